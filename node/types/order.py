@@ -1,9 +1,9 @@
 """Members in order of score, then of bytes: what finds ranks and ranges of a big sorted set in O(log N).
 
-Redis has a skiplist. Here the order is cut into blocks of some hundred members, each an array of scores and a list of
+Redis has a skiplist. Here the order is cut into blocks of 64 to 256 members, each an array of scores and a list of
 members side by side, so that searching and moving within a block is done by C code in a few kilobytes of memory. Which
 block is told by the last entries of all; how many members stand before it by a Fenwick tree over the sizes of the
-blocks, which is built when first asked for and lost when a block is split or joined, once in some hundred changes.
+blocks, which is built when first asked for and lost when a block is split or joined, once in a hundred changes.
 """
 
 from __future__ import annotations
@@ -12,12 +12,12 @@ from array import array
 from bisect import bisect_left, bisect_right
 from collections.abc import Callable
 from itertools import compress, count, islice
-from operator import eq, ge, le
+from operator import add, eq, ge, le
 from typing import Any
 
 from gossip.ids import RandomSource
 
-LOAD = 512
+LOAD = 128
 """Members in a block when it is made; it is split at twice as many and joined with a neighbour at half as many."""
 
 _SPLIT_ABOVE = LOAD * 2
@@ -43,7 +43,7 @@ class Order:
         self._scores, self._members = scores, members
         self._last_scores = array("d", [block[-1] for block in scores if block])
         self._last_members = [block[-1] for block in members if block]
-        self._tree: list[int] | None = None
+        self._tree: array[int] | None = None
 
     def copy(self) -> Order:
         """An equal order that shares nothing that changes with this one."""
@@ -267,18 +267,16 @@ class Order:
 
     # Counting -----------------------------------------------------------------------------------------------------
 
-    def _built(self) -> list[int]:
-        """The Fenwick tree over the sizes of the blocks."""
-        tree = self._tree
-        if tree is None:
-            tree = list(map(len, self._scores))
-            size = len(tree)
-            for at in range(size):
-                above = at | (at + 1)
-                if above < size:
-                    tree[above] += tree[at]
-            self._tree = tree
-        return tree
+    def _built(self) -> array[int]:
+        """The Fenwick tree over the sizes of the blocks, made one level at a time."""
+        if self._tree is None:
+            sums = list(map(len, self._scores))
+            width = 2
+            while width <= len(sums):
+                sums[width - 1 :: width] = map(add, sums[width - 1 :: width], sums[width // 2 - 1 :: width])
+                width *= 2
+            self._tree = array("q", sums)
+        return self._tree
 
     def _count(self, at: int, change: int) -> None:
         tree = self._tree

@@ -18,6 +18,16 @@ int arrays_known(void) {
     return known > 0;       /* Without memory it is asked again. */
 }
 
+PyObject *array_of_integers(Py_ssize_t size) {
+    PyObject *module = PyImport_ImportModule("array");
+    PyObject *one = module ? PyObject_CallMethod(module, "array", "s(i)", "q", 0) : NULL;
+    PyObject *made = one ? PySequence_Repeat(one, size) : NULL;
+    PyErr_Clear();
+    Py_XDECREF(one);
+    Py_XDECREF(module);
+    return made;
+}
+
 void *array_open(PyObject *object, Py_ssize_t place, size_t width) {
     Array *array = (Array *)object;
     Py_ssize_t size = Py_SIZE(array);

@@ -4,8 +4,8 @@
 
 enum { SCORES, MEMBERS, LAST_SCORES, LAST_MEMBERS, TREE, SIZE };
 static Class ORDER_CLASS = {"node.types.order", "Order", {"_scores", "_members", "_last_scores", "_last_members", "_tree", "size"}, 0, {0}};
-#define SPLIT_ABOVE 1024
-#define JOIN_BELOW 256
+#define SPLIT_ABOVE 256
+#define JOIN_BELOW 64
 
 int order_known(PyObject *order) { return class_is(&ORDER_CLASS, order) && arrays_known(); }
 
@@ -50,6 +50,8 @@ static inline int is_below(PyObject *one, const Text *other) {
 }
 
 static Py_ssize_t find_member(PyObject *members, const Text *member, Py_ssize_t low, Py_ssize_t high) {
+    enum { FEW = 4 };
+    for (Py_ssize_t at = low; high - low <= FEW && at < high; at++) __builtin_prefetch(PyBytes_AS_STRING(PyList_GET_ITEM(members, at)));
     while (low < high) {
         Py_ssize_t middle = (low + high) / 2;
         if (is_below(PyList_GET_ITEM(members, middle), member)) low = middle + 1;
@@ -67,9 +69,20 @@ static Py_ssize_t find_block(PyObject *order, double score, const Text *member) 
     return at < count ? at : at - 1;
 }
 
+/* Ask for all memory of a block at once: a search would wait for one line after the other. */
+static inline __attribute__((always_inline)) void ask_for_block(PyObject *order, Py_ssize_t at) {
+    enum { IN_A_LINE = 8 };
+    PyObject *scores = block(order, SCORES, at), **members = ((PyListObject *)block(order, MEMBERS, at))->ob_item;
+    for (Py_ssize_t place = 0; place < array_size(scores); place += IN_A_LINE) {
+        __builtin_prefetch(array_doubles(scores) + place);
+        __builtin_prefetch(members + place);
+    }
+}
+
 /* The place within its block. */
 static Py_ssize_t find_place(PyObject *order, Py_ssize_t at, double score, const Text *member) {
     PyObject *scores = block(order, SCORES, at);
+    ask_for_block(order, at);
     Py_ssize_t size = array_size(scores), place = find_score(scores, score);
     if (place == size || array_doubles(scores)[place] != score) return place;
     return find_member(block(order, MEMBERS, at), member, place, find_end(scores, place));
@@ -96,18 +109,11 @@ static int set_size(PyObject *order, int64_t change) {
     return size != NULL;
 }
 
-/* A block has one member more or less: its Fenwick tree, if there is one, is to say so. Without memory Python makes it anew. */
+/* A block has one member more or less: its Fenwick tree, if there is one, is to say so. */
 static void count(PyObject *order, Py_ssize_t at, int64_t change) {
     PyObject *tree = part(order, TREE);
     if (tree == Py_None) return;
-    for (Py_ssize_t size = PyList_GET_SIZE(tree); at < size; at |= at + 1) {
-        PyObject *sum = PyLong_FromLongLong(PyLong_AsLongLong(PyList_GET_ITEM(tree, at)) + change);
-        if (!sum || PyList_SetItem(tree, at, sum)) {
-            PyErr_Clear();
-            slot_clear(order, &ORDER_CLASS, TREE);
-            return;
-        }
-    }
+    for (Py_ssize_t size = array_size(tree); at < size; at |= at + 1) array_integers(tree)[at] += change;
 }
 
 /* A method of Python's that has a block's place as its argument. */
@@ -121,8 +127,17 @@ static int call_for(PyObject *order, const char *method, Py_ssize_t at) {
 
 /* The tree, made if need be; NULL without memory. */
 static PyObject *built(PyObject *order) {
-    if (part(order, TREE) == Py_None && !call_method(order, "_built", NULL)) return NULL;
-    return part(order, TREE);
+    if (part(order, TREE) != Py_None) return part(order, TREE);
+    Py_ssize_t size = blocks(order);
+    PyObject *tree = array_of_integers(size);
+    if (!tree) return NULL;
+    int64_t *sums = array_integers(tree);
+    for (Py_ssize_t at = 0; at < size; at++) {
+        sums[at] += array_size(block(order, SCORES, at));
+        if ((at | (at + 1)) < size) sums[at | (at + 1)] += sums[at];
+    }
+    slot_put(order, &ORDER_CLASS, TREE, tree);
+    return tree;
 }
 
 /* Changing ----------------------------------------------------------------------------------------------------------- */
@@ -135,7 +150,8 @@ static void set_last(PyObject *order, Py_ssize_t at) {
     PyList_SetItem(part(order, LAST_MEMBERS), at, Py_NewRef(PyList_GET_ITEM(members, last)));
 }
 
-int order_add(PyObject *order, double score, PyObject *object) {
+/* These two leave the size to their callers. */
+static int put_in(PyObject *order, double score, PyObject *object) {
     Text member = text_of(object);
     Py_ssize_t at = find_block(order, score, &member), count_of_blocks = array_size(part(order, LAST_SCORES)), place;
     if (!count_of_blocks) return -1;
@@ -150,29 +166,44 @@ int order_add(PyObject *order, double score, PyObject *object) {
         return -1;
     }
     *room = score;
-    int done = set_size(order, 1);
+    int done = 1;
     Py_ssize_t size = array_size(scores);
     if (place == size - 1) set_last(order, at);
-    if (size > SPLIT_ABOVE) done &= call_for(order, "_split", at);
+    if (size > SPLIT_ABOVE) done = call_for(order, "_split", at);
     else count(order, at, 1);
     return done ? 0 : -1;
 }
 
-PyObject *order_remove(PyObject *order, double score, const Text *member) {
+static PyObject *take_out(PyObject *order, double score, const Text *member) {
     Place found;
     if (!find(order, score, member, &found)) return NULL;
     PyObject *scores = block(order, SCORES, found.block);
     array_close(scores, found.place, sizeof score);
     PyObject *taken = list_take(block(order, MEMBERS, found.block), found.place);
     Py_ssize_t size = array_size(scores);
-    int done = set_size(order, -1);
-    if (size < JOIN_BELOW && blocks(order) > 1) done &= call_for(order, "_join", found.block);
+    int done = 1;
+    if (size < JOIN_BELOW && blocks(order) > 1) done = call_for(order, "_join", found.block);
     else {
         count(order, found.block, -1);
         if (found.place == size && size) set_last(order, found.block);
     }
     if (!done) Py_CLEAR(taken);
     return taken;
+}
+
+int order_add(PyObject *order, double score, PyObject *member) { return put_in(order, score, member) || !set_size(order, 1) ? -1 : 0; }
+
+int order_remove(PyObject *order, double score, const Text *member) {
+    PyObject *taken = take_out(order, score, member);
+    Py_XDECREF(taken);
+    return taken && set_size(order, -1) ? 0 : -1;
+}
+
+int order_move(PyObject *order, double before, double score, const Text *member) {
+    PyObject *taken = take_out(order, before, member);      /* the dict's own object, and both go on sharing it */
+    int failed = taken ? put_in(order, score, taken) : -1;
+    Py_XDECREF(taken);
+    return failed;
 }
 
 /* Ranks -------------------------------------------------------------------------------------------------------------- */
@@ -184,7 +215,7 @@ int64_t order_rank(PyObject *order, double score, const Text *member) {
     if (!found.block) return before;
     PyObject *tree = built(order);
     if (!tree) return -1;
-    for (Py_ssize_t at = found.block; at; at &= at - 1) before += PyLong_AsLongLong(PyList_GET_ITEM(tree, at - 1));
+    for (Py_ssize_t at = found.block; at; at &= at - 1) before += array_integers(tree)[at - 1];
     return before;
 }
 
@@ -199,11 +230,11 @@ int order_at(PyObject *order, int64_t rank, Place *place) {
     }
     PyObject *tree = built(order);
     if (!tree) return 0;
-    Py_ssize_t size = PyList_GET_SIZE(tree), step = 1;
+    Py_ssize_t size = array_size(tree), step = 1;
     while (step * 2 <= size) step *= 2;
     for (; step; step /= 2) {
         if (place->block + step > size) continue;
-        int64_t before = PyLong_AsLongLong(PyList_GET_ITEM(tree, place->block + step - 1));
+        int64_t before = array_integers(tree)[place->block + step - 1];
         if (before > place->place) continue;
         place->block += step;
         place->place -= before;

@@ -183,15 +183,10 @@ static int put_score(Big *set, PyObject *member, PyObject *held, double score) {
 
 /* Give a member a score, or another one in place of `before`, which is `held`. */
 static int set_big(Big *set, PyObject *member, PyObject *held, double before, double score) {
-    PyObject *name = NULL;
     Text text = text_of(member);
     int done = put_score(set, member, held, score);
-    if (done && set->order) {
-        name = held ? order_remove(set->order, before, &text) : Py_NewRef(member);       /* the dict's own, and both go on sharing it */
-        if (!name || order_add(set->order, score, name)) drop_order(set);
-    }
-    PyErr_Clear();
-    Py_XDECREF(name);
+    if (!done) PyErr_Clear();
+    else if (set->order && (held ? order_move(set->order, before, score, &text) : order_add(set->order, score, member))) drop_order(set);
     return done;
 }
 
@@ -223,7 +218,7 @@ static int stays_big(const Big *set, int64_t members) {
 /* Set all scores of a request. Nothing is changed before all of them were read. */
 static int put_all(Call *call, Request *r, const Conditions *conditions, Done *done) {
     uint64_t *at;
-    double score;
+    double score = 0;
     int64_t members = (r->argc - conditions->first) / 2;
     for (int i = conditions->first; i < r->argc; i += 2)
         if (!read_double(r->argv[i].at, r->argv[i].size, &score)) return DECLINED;
@@ -235,7 +230,7 @@ static int put_all(Call *call, Request *r, const Conditions *conditions, Done *d
     if (is_small ? members > call->limits->zset_entries || !work_begin(&small) : !big_read(word_entry(*at), &big) || !stays_big(&big, members))
         return DECLINED;
     for (int i = conditions->first; i < r->argc; i += 2) {
-        read_double(r->argv[i].at, r->argv[i].size, &score);
+        if (members > 1) read_double(r->argv[i].at, r->argv[i].size, &score);
         if (!(is_small ? put_small(call, conditions, score, r->argv + i + 1, done) : put_big(call, &big, conditions, score, r->argv + i + 1, done)))
             return DECLINED;
     }
@@ -275,11 +270,7 @@ static int remove_big(Big *set, const Text *text) {
     PyObject *member = PyBytes_FromStringAndSize(text->at, (Py_ssize_t)text->size);
     int found = member ? big_score(set, member, &score) : -1;
     if (found > 0 && PyDict_DelItem(set->scores, member)) found = -1;
-    if (found > 0 && set->order) {
-        PyObject *name = order_remove(set->order, score, text);
-        if (!name) drop_order(set);
-        Py_XDECREF(name);
-    }
+    if (found > 0 && set->order && order_remove(set->order, score, text)) drop_order(set);
     PyErr_Clear();
     Py_XDECREF(member);
     return found;
