@@ -33,6 +33,9 @@ WORKS = {
     "bind": "Addresses to listen on. A `-` in front: never mind if this machine does not have it.",
     "bind-source-addr": "Address from which this node connects to others.",
     "busy-reply-threshold": "Milliseconds after which others are told that a script runs, and may end it.",
+    "client-gather-us": (
+        "Microseconds for which the native engine on Linux waits for more requests while many clients take turns. 0: never."
+    ),
     "client-output-buffer-limit": (
         "A client is closed when more bytes than the hard limit wait for it, or more than the soft limit for so many "
         "seconds. Classes: normal, replica, pubsub. 0: no limit."

@@ -17,4 +17,5 @@ cdef extern from "system.h" nogil:
     int close(int fd)
     bint has_left(int fd)
     int MSG_NOSIGNAL, CLOCK_MONOTONIC, CLOCK_REALTIME
+    void sleep_ns(long ns)
     int64_t clock_ns(int clock)

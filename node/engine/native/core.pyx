@@ -2,6 +2,7 @@
 """The native engine as Python sees it."""
 
 import logging
+cimport cython
 from functools import partial
 
 from cpython.bytearray cimport PyByteArray_AS_STRING, PyByteArray_FromStringAndSize, PyByteArray_GET_SIZE, PyByteArray_Resize
@@ -37,6 +38,7 @@ include "uncovered.pxi"
 include "scripting.pxi"
 include "applying.pxi"
 include "link.pxi"
+include "crowd.pxi"
 include "socket.pxi"
 include "encrypted.pxi"
 include "front.pxi"

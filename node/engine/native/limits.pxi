@@ -21,14 +21,16 @@ cdef class Settings:
 
     cdef Limits limits
     cdef size_t query_max       # how long a request may become before it is whole
+    cdef long gather_ns         # how long requests may gather (crowd.pxi)
     cdef object config
 
     def __cinit__(self, config):
         self.config = config
-        for name in (*LIMITS, "client_query_buffer_limit"):
+        for name in (*LIMITS, "client_query_buffer_limit", "client_gather_us"):
             config.on_change(name.replace("_", "-"), self)
         self(None)
 
     def __call__(self, value):
         read_limits(&self.limits, self.config)
         self.query_max = self.config.client_query_buffer_limit
+        self.gather_ns = 1000 * self.config.client_gather_us

@@ -5,7 +5,7 @@ cdef enum:
     EVENTS = 128
     AHEAD = 16                  # so many clients are read before the first of them is served
     AHEAD_SIZE = 1 << 12        # unless one has sent so much: then there is enough to do
-    AGAIN_NS = 200000           # the event loop has its turn after so long, if some clients or other always have sent something
+    AGAIN_NS = 1000000          # the event loop has its turn after so long, if some clients or other always have sent something
     TRUSTED = 1 << 20           # more is only made room for when a client has sent as much
 
 
@@ -18,6 +18,7 @@ cdef class Socket(Link):
     cdef uint32_t watched           # what epoll waits for; 0 when it does not know the socket
     cdef bint deaf                  # has been woken while it was kept back, and epoll does not wait for it until that is over
     cdef bint waits                 # has been served as long as it may in a turn, and goes on in the next one
+    cdef int64_t last_read          # its number among the reads of all clients
     cdef size_t unsent              # bytes that are in `out` no more and have not left: with TLS alone
 
     def __cinit__(self, Service service, connection, Poller poller, plain):
@@ -113,6 +114,7 @@ cdef class Socket(Link):
         self.service.counters.counted[INPUT_BYTES] += size
         self.service.unseen -= size
         self.received += size
+        self.last_read = self.poller.crowd.read(self.last_read)
         return 0
 
     cdef int receive(self) except -1:
@@ -196,6 +198,7 @@ cdef class Poller:
     cdef int epoll
     cdef set sockets
     cdef list waiting           # who has been served as long as it may, and has sent more
+    cdef Crowd crowd
     cdef char *chunk
     cdef epoll_event[EVENTS] events
     cdef Sent[AHEAD] sent
@@ -203,7 +206,7 @@ cdef class Poller:
 
     def __cinit__(self, Service service):
         self.service = service
-        self.sockets, self.waiting = set(), []
+        self.sockets, self.waiting, self.crowd = set(), [], Crowd()
         self.chunk = <char *>malloc(AHEAD * IN_SIZE)      # What was never used of it takes no memory.
         self.epoll = epoll_create1(EPOLL_CLOEXEC)
         if self.chunk == NULL or self.epoll < 0:
@@ -246,7 +249,7 @@ cdef class Poller:
 
     cdef bint serve_ready(self, uint64_t until) except -1:
         """Serve all who are ready, and who have waited. Returns whether to look for others, which is so until that time."""
-        cdef int at = 0, count = epoll_wait(self.epoll, self.events, EVENTS, 0)
+        cdef int at = 0, count = self.find_ready()
         cdef Socket link
         cdef list waiting = self.waiting
         if count == 0 and not waiting:
@@ -259,6 +262,21 @@ cdef class Poller:
             link.waits = False
             self.wake(link, 0)
         return self.service.end(not self.waiting and ticks_now() < until)
+
+    cdef int find_ready(self) noexcept:
+        """Fill `events`, and return how many there are. Within a turn, when all replies have left, a few may wait for more."""
+        cdef int more, count = epoll_wait(self.epoll, self.events, EVENTS, 0)
+        cdef long wait_ns = self.service.settings.gather_ns
+        cdef uint64_t began
+        if not (self.crowd.is_worth_waiting(count, self.service.engine.call.now_ms) and wait_ns and self.service.in_turn):
+            return count
+        began = ticks_now()
+        with nogil:
+            sleep_ns(wait_ns)
+        self.service.began_ticks += ticks_now() - began     # INFO tells how long turns have worked.
+        more = epoll_wait(self.epoll, self.events, EVENTS, 0)
+        self.crowd.waited(more - count)
+        return more
 
     cdef int serve_some(self, int first, int most) except -1:
         """Serve some of those who are ready, of whom most have sent one request: what all of them need comes from memory while the

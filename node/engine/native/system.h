@@ -31,6 +31,8 @@ static inline int epoll_wait(int epoll, struct epoll_event *events, int count, i
 #define MSG_NOSIGNAL 0
 #endif
 
+static inline void sleep_ns(long ns) { nanosleep(&(struct timespec){0, ns}, NULL); }
+
 static inline int64_t clock_ns(int clock) {
     struct timespec now;
     clock_gettime(clock, &now);
