@@ -8,6 +8,7 @@ a process of its own (--jobs); what is told of a storm does not depend on that.
 from __future__ import annotations
 
 import gc
+import multiprocessing
 import os
 import sys
 import time
@@ -20,12 +21,14 @@ from rich.console import Console
 from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn, TimeElapsedColumn, TimeRemainingColumn
 from rich.table import Table
 
-from tests.simulation import broken
+from tests.simulation import broken, compiled
 from tests.simulation.scenarios import SHAPES, Outcome
 from tests.simulation.storm_faults import KINDS, USUAL
 
 TABLE_WIDTH = 200
 """Columns, where the output is no terminal."""
+COMPARED_EVERY = 200
+"""Of so many compiled storms one also runs as it is written, and must have the same outcome."""
 
 
 @dataclass(slots=True)
@@ -113,26 +116,36 @@ def _table(sums: dict[str, Sums]) -> Table:
 @click.option("--break", "rule", type=click.Choice(list(broken.RULES)), help="With this rule broken, which must fail.")
 @click.option("--minutes", type=float, help="Stop after so long.")
 @click.option("--jobs", type=click.IntRange(1), default=os.cpu_count(), show_default=True, help="Processes at a time.")
+@click.option("--compiled", "is_compiled", is_flag=True, help="Four times as fast, after some minutes of compiling.")
 def main(
-    seeds: int, first: int, faults: str, shape: str | None, by_kind: bool, rule: str | None, minutes: float | None, jobs: int
+    seeds: int, first: int, faults: str, shape: str | None, by_kind: bool, rule: str | None, minutes: float | None,
+    jobs: int, is_compiled: bool,
 ) -> None:
+    if is_compiled and rule:
+        raise click.UsageError("A compiled rule can not be broken: leave out --compiled or --break.")
     kinds = tuple(faults.split(",")) if faults else USUAL
     unknown = set(kinds) - set(KINDS)
     if unknown:
         raise click.BadParameter(f"unknown: {', '.join(sorted(unknown))}", param_hint="--faults")
     series = {kind: (kind,) for kind in kinds} if by_kind else {faults or "all": kinds}
     console = Console(width=None if sys.stdout.isatty() else TABLE_WIDTH)
+    if is_compiled:
+        with console.status("compiling"):
+            sys.path.insert(0, str(compiled.build()))  # For the workers: this process has imported what is written.
     sums = {name: Sums() for name in series}
     ends = time.monotonic() + minutes * 60 if minutes else None
     bars = (
         TextColumn("{task.description}"), BarColumn(), MofNCompleteColumn(), TimeElapsedColumn(), TimeRemainingColumn(),
     )
     # Little of a storm is garbage before its end, and to look for it takes time.
-    workers = ProcessPoolExecutor(jobs, initializer=gc.set_threshold, initargs=(200_000, 20, 100))
+    workers = ProcessPoolExecutor(jobs, multiprocessing.get_context("spawn"), gc.set_threshold, (200_000, 20, 100))
     with workers as pool, Progress(*bars, console=console) as progress:
         task = progress.add_task("storms", total=seeds * len(series))
         for name, chosen in series.items():
             for outcome in _storms(pool, range(first, first + seeds), shape or "", chosen, rule):
+                is_compared = is_compiled and (outcome.seed - first) % COMPARED_EVERY == 0
+                if is_compared and outcome != broken.run(outcome.seed, outcome.shape, chosen, None):
+                    outcome.error = f"has another outcome when it is compiled. {outcome.error}"
                 sums[name].add(outcome)
                 if outcome.error:
                     text = f"[red]seed {outcome.seed}[/] {outcome.error}\n  {outcome.again}"

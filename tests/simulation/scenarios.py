@@ -6,7 +6,8 @@ import traceback
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from tests.simulation.storm import Counts, Storm
+from tests.simulation.storm import Storm
+from tests.simulation.storm_counts import Counts
 from tests.simulation.storm_faults import KINDS, UNFAIR, USUAL
 from tests.simulation.storm_nodes import new_random
 from tests.simulation.world import World

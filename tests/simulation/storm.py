@@ -17,7 +17,6 @@ epochs that never go back):
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from dataclasses import dataclass, field
 
 from cluster.manual_failover import Manner
 from cluster.settings import ClusterSettings
@@ -31,6 +30,7 @@ from gossip.messages import NodeFlag
 from node.simulation.nodes import SimNode
 from node.simulation.world import BUS_PORT, PORT
 from tests.simulation.moving import Mover
+from tests.simulation.storm_counts import Counts
 from tests.simulation.storm_moves import SLOTS
 from tests.simulation.storm_nodes import StormNode, contents, new_random, slot_of
 from tests.simulation.world import World
@@ -42,30 +42,6 @@ AGREED_WITHIN_MS = 30_000
 MOVED_WITHIN_MS = 90_000
 """Who has lost its other end without a word waits for it for a minute."""
 CALM_MS = 3000
-
-
-@dataclass(slots=True)
-class Counts:
-    """What has happened in a storm. healed_ms: from the end of all faults to agreement."""
-
-    acknowledged: int = 0
-    unanswered: int = 0
-    """Done by nodes that could not tell what would become of it, and so ended the connection."""
-    lost: int = 0
-    lost_late: int = 0
-    """Acknowledged when the write's slot was already served by a successor; the lease makes it impossible."""
-    promotions: int = 0
-    with_rivals: int = 0
-    """Promotions for which another replica of the primary was fit to be compared."""
-    votes: int = 0
-    crashes: int = 0
-    torn: int = 0
-    moves: int = 0
-    migrated: int = 0
-    """How often slots were taken over as a whole."""
-    forgeries: int = 0
-    healed_ms: int = 0
-    faults: dict[str, int] = field(default_factory=dict)
 
 
 class Storm(World):
@@ -92,13 +68,8 @@ class Storm(World):
         self._written = 0
         self.over = False
 
-    def add(self, **settings: object) -> StormNode:
-        index = len(self.nodes)
-        chosen = ClusterSettings(
-            port=PORT, bus_port=BUS_PORT, node_timeout_ms=self.timeout_ms, **{**self.settings, **settings}  # type: ignore[arg-type]
-        )
-        node = StormNode(self, f"n{index}", f"10.0.0.{index + 1}", chosen)
-        self.nodes.append(node)
+    def new_host(self, name: str, ip: str, settings: ClusterSettings) -> StormNode:
+        node = StormNode(self, name, ip, settings)
         self.hosts.append(node)
         self.calm_since_ms[node.name] = self.now_ms
         self.troubles[node.name] = 0
@@ -120,11 +91,6 @@ class Storm(World):
             for epoch, owned in self._owned.items() if epoch <= known
         }
         self._ack_epochs = {slot: min(epoch, known) for slot, epoch in self._ack_epochs.items()}
-
-    def forget_unsent(self, host: StormNode) -> None:
-        """What was to be sent over connections that are not made yet never will be."""
-        for key in [key for key in self.waiting if key[0] == host.name]:
-            del self.waiting[key]
 
     # Faults -------------------------------------------------------------------------------------------------------
 

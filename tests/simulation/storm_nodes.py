@@ -63,10 +63,9 @@ class StormNode(Serving):
     whose data it has, "" for none. stream: its link, where that is a real one.
     """
 
-    world: Storm
-
     def __init__(self, world: Storm, name: str, ip: str, settings: ClusterSettings) -> None:
         super().__init__(world, name, ip, settings)
+        self.storm = world
         self.rate: int | None = None
         self.doom: Doom | None = None
         self.disk: dict[str, bytes] = {}
@@ -84,8 +83,8 @@ class StormNode(Serving):
         self.replica_of = None
         self.data_of = self.file_shard if self.writes else ""
         if self.saved is None:
-            self.world.forget(self)
-        self.born_ms = self.world.now_ms
+            self.storm.forget(self)
+        self.born_ms = self.storm.now_ms
         self.mover.resume()
         self.mover.drop_foreign()
 
@@ -96,7 +95,7 @@ class StormNode(Serving):
         self.queued, self.held = [], []
         self.replies.values.clear()
         self.offsets.clear()
-        self.world.forget_unsent(self)
+        self.storm.forget_unsent(self)
         self.mover.end()
         if silent:
             self.saved = self.synced
@@ -112,12 +111,12 @@ class StormNode(Serving):
         self.writes = []
         self.following = (None, "")
         self.cluster = Cluster(self.settings, self.random, now_ms=self.now_ms)
-        self.world.forget_host(self)
+        self.storm.forget_host(self)
 
     def resume(self) -> None:
         waiting, self.paused_events = self.paused_events or [], None
         queued, self.queued = self.queued, []
-        clients_first = self.world.random.random() < 0.5
+        clients_first = self.storm.random.random() < 0.5
         if clients_first:
             self.serve(queued)
         for event in waiting:
@@ -133,7 +132,7 @@ class StormNode(Serving):
             self._carry_out(effect)
             if not self.running or self.life != life:
                 return
-        self.world.check(self)
+        self.storm.check(self)
         self.refresh_guard()
 
     def is_the_end(self, effect: object, doom: Doom) -> bool:
@@ -142,21 +141,21 @@ class StormNode(Serving):
         is_write = isinstance(effect, events.Persist)
         if doom.effects > 0 or (doom.in_write and not is_write):
             return False
-        random = self.world.random
+        random = self.storm.random
         if is_write and random.random() < 0.5:
             self._carry_out(events.Persist())  # The new file has its name, and nothing else has happened.
         elif is_write:
             text = format_nodes_conf(self.cluster.saved_state())
             self.disk[f"nodes.conf.{len(self.disk)}.tmp"] = text[: random.randrange(len(text))]
         self.kill(silent=random.random() < 0.5)
-        self.world.crashed(self)
+        self.storm.crashed(self)
         return True
 
     def _persist(self, lasting: bool) -> None:
         before = self.saved
         super()._persist(lasting)
         assert self.saved is not None
-        self.world.check_disk(self, before, self.saved)
+        self.storm.check_disk(self, before, self.saved)
 
     # Data ---------------------------------------------------------------------------------------------------------
 
@@ -168,13 +167,13 @@ class StormNode(Serving):
 
     def written(self, slot: int, value: int) -> None:
         self.mover.feed(slot, [value])
-        self.world.written(self)
+        self.storm.written(self)
 
     def answer(self, value: int, kept: bool) -> None:
         if kept:
-            self.world.acknowledged(self, value)
+            self.storm.acknowledged(self, value)
         else:
-            self.world.counts.unanswered += 1
+            self.storm.counts.unanswered += 1
 
     def replicate(self) -> bool:
         node, ip = self.following
@@ -182,10 +181,10 @@ class StormNode(Serving):
             if self.stream.primary.id == node and self.stream.go_on():
                 return True
             self.hang_up()
-        primary = self.world.host_at(ip)
+        primary = self.storm.host_at(ip)
         if primary is None or primary.id != node or not primary.running or primary.paused_events is not None:
             return False
-        if not self.world.network.connects(self.name, primary.name):
+        if not self.storm.network.connects(self.name, primary.name):
             return False
         have, theirs = len(self.writes), primary.writes
         if theirs[:have] == self.writes:
@@ -220,9 +219,9 @@ class StormNode(Serving):
         return sorted(contents(self.writes)[slot])
 
     def _tell_data(self) -> None:
-        now_ms = self.world.now_ms
+        now_ms = self.storm.now_ms
         self.offsets.append((now_ms, len(self.writes)))
-        while now_ms - self.offsets[0][0] > 2 * self.world.timeout_ms:
+        while now_ms - self.offsets[0][0] > 2 * self.storm.timeout_ms:
             self.offsets.popleft()
         if self.cluster.myself.is_primary:
             self.hang_up()
@@ -233,7 +232,7 @@ class StormNode(Serving):
 
     def had_ms_ago(self, ago_ms: int) -> int:
         """How much it had then, and has not dropped since; 0 when that is not known."""
-        then = self.world.now_ms - ago_ms
+        then = self.storm.now_ms - ago_ms
         if not self.offsets or self.offsets[0][0] > then:
             return 0
         return min(count for at_ms, count in self.offsets if at_ms >= then - 150)
