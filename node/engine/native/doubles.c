@@ -51,7 +51,8 @@ int read_double(const char *text, size_t size, double *number) {
 #define FIRST_POWER (-348)
 static struct { uint64_t mantissa; int exponent; } powers[POWERS];
 
-static int find_powers(void) {
+int doubles_known(void) {
+    if (powers[0].mantissa) return 1;
     PyObject *module = PyImport_ImportModule("node.text.double_digits");
     PyObject *list = module ? PyObject_GetAttrString(module, "_POWERS") : NULL;
     for (int i = 0; list && i < POWERS && !PyErr_Occurred(); i++) {
@@ -163,7 +164,7 @@ int write_double(char *to, double number) {
         memcpy(to, "inf", 3);
         return minus + 3;
     }
-    if (number != number || (!powers[0].mantissa && !find_powers())) return 0;
+    if (number != number || !doubles_known()) return 0;
     char digits[24];
     count = digits_of(fabs(number), digits, &exponent);
     for (; digits[count - 1] == '0'; count--) exponent++;

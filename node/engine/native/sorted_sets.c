@@ -248,7 +248,7 @@ static int zadd(Call *call, Request *r) {
 static int zincrby(Call *call, Request *r) {
     Conditions conditions = {.increments = 1, .first = 2};
     Done done = {0};
-    return r->argc == 4 && put_all(call, r, &conditions, &done) ? reply_double(call, done.after) : DECLINED;
+    return r->argc == 4 && doubles_known() && put_all(call, r, &conditions, &done) ? reply_double(call, done.after) : DECLINED;
 }
 
 static int zrem_small(Call *call, Request *r, uint64_t *at, Small *set) {
