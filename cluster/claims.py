@@ -95,6 +95,7 @@ def take_over(core: Core, claimant: Member, epoch: int, claimed: int, begun: int
     _follow_failover(core, claimant, won)
     lost = won & slotmap.bits(myself.id)
     from_own_head = (won & slotmap.bits(own_head.id)).bit_count()
+    slotmap.hand(won & _migrating_to(core, claimant), claimant.id)
     core.assign(won, claimant)
     if core.myself.shard_id == claimant.shard_id:
         for slot in [slot for slot in slotmap.importing if won >> slot & 1]:
@@ -211,27 +212,6 @@ def settle(core: Core, now_ms: int) -> None:
         elif one.given and not one.given & claimed and known_ms - one.since_ms > timeout_ms:
             slotmap.untake(one.given)
             core.out.changed(state=False, lasting=False)
-
-
-def adopt(core: Core, now_ms: int) -> None:
-    """Every tick: take slots that this primary is importing, and that nobody claims for two node timeouts.
-
-    Their source has given them to this node's predecessor, which died before its replicas had heard of that.
-    """
-    slotmap, left = core.slotmap, core.left_behind
-    if not slotmap.importing and not left:
-        return
-    claimed = reduce(or_, [int.from_bytes(one.heard.slots, "little") for one in core.members.values() if one.heard], 0)
-    found = [slot for slot in slotmap.importing if core.myself.is_primary and not claimed >> slot & 1]
-    for slot in left.keys() - set(found):
-        del left[slot]
-    for slot in found:
-        since_ms = left.setdefault(slot, now_ms)
-        is_over = now_ms - since_ms > 2 * core.settings.node_timeout_ms and slotmap.is_free(slot)
-        if is_over and core.may_outbid and not lease.may_be_replaced(core, now_ms):
-            core.assign(1 << slot, core.myself)
-            epochs.outbid(core, f"slot {slot} was on its way here, and nobody has it")
-            core.gossip.broadcast_pong(now_ms)
 
 
 def _give_back(core: Core) -> None:

@@ -158,6 +158,12 @@ def ask(core: Core, now_ms: int) -> None:
         contact.acked.clear()
         core.out.put(AskReplicas())
     _hear_majority(core, now_ms)
+    _ask_voters(core, now_ms)
+
+
+def _ask_voters(core: Core, now_ms: int) -> None:
+    """Ask other primaries if writes are still uncovered and the replicas are late."""
+    contact = core.contact
     if contact.since_ms is None:
         return
     age_ms = now_ms - contact.since_ms

@@ -79,7 +79,7 @@ class Core:
         self.asked: dict[NodeId, Vote] = {}
         """On a replica: the same of the votes that its primary may have given."""
         self.left_behind: dict[int, int] = {}
-        """Slots that this node is importing and that nobody claims -> since when, unix ms."""
+        """Slots that were on the move and that nobody claims -> since when, unix ms."""
         self.orphaned: dict[NodeId, int] = {}
         """Primaries with slots and no working replica -> since when, unix ms."""
         self._served_for: tuple[int, bool, bool, NodeId | None] | None = None

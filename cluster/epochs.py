@@ -27,26 +27,29 @@ EPOCH_MAX = 2**63 - 1
 
 
 def hear(core: Core, sender: Member, header: Header, now_ms: int) -> None:
-    """Note the epochs and the replication offset that a member's message tells."""
-    most = EPOCH_MAX
+    """Note the current epoch and the replication offset that any message of a member tells."""
     told = max(header.current_epoch, header.config_epoch)
     if not is_credible(core, told):
-        most = core.current_epoch + EPOCH_LEAP_MAX
         what = f"epoch {told} of {sender.called}, at {core.current_epoch} here"
         proof.refuse(core.gossip, what, sender.link, now_ms)
-    if core.current_epoch < header.current_epoch <= most:
+    if core.current_epoch < header.current_epoch and is_credible(core, header.current_epoch):
         core.current_epoch = header.current_epoch
-        core.out.changed(state=False)
-    # A replica sends its primary's config epoch, which its entry holds too, as in Redis. But not as long as this node
-    # believes that it still has slots: these would be claimed for it in that epoch (`claims._correct`).
-    was_primary = header.primary is not None and sender.slot_count
-    if sender.config_epoch < header.config_epoch <= most and not was_primary:
-        sender.config_epoch = header.config_epoch
         core.out.changed(state=False)
     if header.offset != sender.foreign_offset:
         sender.foreign_offset = None
     sender.offset = header.offset if sender.foreign_offset is None else 0
     sender.offset_ms = now_ms
+
+
+def hear_claim(core: Core, sender: Member, header: Header) -> None:
+    """Note a member's config epoch, only from a message whose slots are taken in too: a node that knew the epoch without
+    the slots would discard every UPDATE about them as old news."""
+    # A replica sends its primary's config epoch, which its entry holds too, as in Redis. But not as long as this node
+    # believes that it still has slots: these would be claimed for it in that epoch (`claims._correct`).
+    was_primary = header.primary is not None and sender.slot_count
+    if sender.config_epoch < header.config_epoch and is_credible(core, header.config_epoch) and not was_primary:
+        sender.config_epoch = header.config_epoch
+        core.out.changed(state=False)
 
 
 def is_credible(core: Core, epoch: int) -> bool:

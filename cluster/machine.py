@@ -13,6 +13,7 @@ from cluster import (
     epochs,
     health,
     lease,
+    left_behind,
     manual_failover,
     replica_migration,
     restarts,
@@ -184,7 +185,7 @@ class Cluster(Core):
         lease.look(self, now_ms)
         contact.ask(self, now_ms)
         claims.settle(self, now_ms)
-        claims.adopt(self, now_ms)
+        left_behind.adopt(self, now_ms)
         if self.myself.is_replica:
             replica_migration.consider(self, now_ms)
         if not self.ok:
@@ -347,6 +348,7 @@ class Cluster(Core):
 
     def heard_state(self, sender: Member, header: Header, link: Link, now_ms: int) -> None:
         """A ping, pong or meet of a known node came."""
+        epochs.hear_claim(self, sender, header)
         roles.hear(self, sender, header)
         claims.hear(self, sender, header)
         if self.votes:

@@ -329,6 +329,8 @@ class Import(Job):
         if self._comes_back and seen.is_primary:
             self._look_back(seen, now_ms)
         elif self.stage is Stage.FAILOVER_GRANTED and not self._comes_back:
+            if not seen.polled:
+                return  # Do.TAKE is still to come.
             if not seen.mine:  # No keys are left to remove: a node that loses slots deletes their keys.
                 self._over(Stage.FAILED, "The slots were taken back", now_ms)
             else:
@@ -357,6 +359,8 @@ class Import(Job):
         """Has the source noticed, before this node ended, that it had taken the slots? Then it claims them no more."""
         if not seen.may_outbid or not seen.majority or not (seen.other or (seen.other_failed and seen.owner != self.source)):
             return
+        if seen.unheard:
+            return  # The source's successor has them in this node's table, and perhaps nowhere else.
         if seen.owner == self.source and seen.epoch <= self._claimed_in:
             self._enter(Stage.CLEANING_UP, now_ms)
             if now_ms - self.updated_ms < OUTBID_MS:

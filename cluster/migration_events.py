@@ -104,7 +104,8 @@ class Owners(Struct, frozen=True):
     node is a primary. other_failed: the majority calls the other side failed. other, majority: the other side, and a
     majority of the primaries, have answered what was sent since the first Do.POLL, of those behind the last effect that
     makes answers old. failing_over: an administrator has ordered that a replica replaces this node. epoch: the one in which
-    the owner claims them. may_outbid: this node may claim slots in a greater one.
+    the owner claims them. may_outbid: this node may claim slots in a greater one. polled: there was such a Do.POLL.
+    unheard: a node that this one believes to have the slots has neither answered that nor failed.
     """
 
     owner: NodeId | None
@@ -116,6 +117,8 @@ class Owners(Struct, frozen=True):
     failing_over: bool = False
     epoch: int = 0
     may_outbid: bool = True
+    polled: bool = True
+    unheard: bool = False
 
 
 class Answer(Struct, frozen=True):

@@ -16,6 +16,8 @@ from cluster import epochs, lease, manual_failover, roles
 from cluster.core import Core
 from cluster.events import ClusterError, DataDropped, Effect, Level
 from cluster.manual_failover import Manner
+from cluster.migration_events import Owners
+from cluster.migration_job import Job
 from cluster.slotmap import ALL_SLOTS, Grant, bits_of
 from gossip import handshake
 from gossip.detector import quorum
@@ -273,6 +275,8 @@ class Operations:
         imported = member is myself and source is not None
         if member is core.shard_head(myself) and source is not None:
             core.slotmap.take(1 << slot, source, now_ms)
+        elif before is core.shard_head(myself) is not member:
+            core.slotmap.hand(1 << slot, member.id)
         core.assign(1 << slot, member)
         was_mine = before is myself and member is not myself
         if was_mine and not myself.slot_count and core.settings.allow_replica_migration:
@@ -372,15 +376,28 @@ class Operations:
         answers = sum(one is core.myself or one.proof_ms >= since_ms for one in voters)
         return answers >= quorum(core.slotmap.owner_count)
 
-    @property
-    def failing_over(self) -> bool:
-        """Whether this primary has agreed to be replaced by one of its replicas."""
-        return self._core.failing_over
+    def owners(self, job: Job, polled_ms: int | None) -> Owners:
+        """What a job is told of its slots. polled_ms: since when answers count for it; None: it has not asked."""
+        core = self._core
 
-    @property
-    def may_outbid(self) -> bool:
-        """See `Core.may_outbid`."""
-        return self._core.may_outbid
+        def has_answered(node: NodeId | None = None) -> bool:
+            return polled_ms is not None and self.answered(polled_ms, node)
+
+        holder, other = core.owner(job.slots[0]), core.members.get(job.other)
+        owner = None if holder is None or job.bits & ~core.slotmap.claimed(holder.id) else holder
+        return Owners(
+            owner=None if owner is None else owner.id,
+            mine=owner is core.myself,
+            is_primary=core.myself.is_primary,
+            other_failed=other is None or other.failed,
+            other=has_answered(job.other),
+            majority=has_answered(),
+            failing_over=core.failing_over,
+            epoch=0 if owner is None else owner.config_epoch,
+            may_outbid=core.may_outbid,
+            polled=polled_ms is not None,
+            unheard=not (holder is None or holder is core.myself or holder.failed or has_answered(holder.id)),
+        )
 
     # Epochs -------------------------------------------------------------------------------------------------------
 

@@ -91,6 +91,7 @@ class SlotMap:
     this node has claimed so, as long as the node that had them may not have noticed.
 
     taken: by source, slots that came by SETSLOT NODE, until it is sure that the source does not claim them any more.
+    handed: by target, slots that left so (`left_behind.py`).
 
     unclaimed: bits of slots that their owner has ceased to claim; they stay its slots until another node claims them.
 
@@ -108,6 +109,7 @@ class SlotMap:
         self.grants: dict[str, Grant] = {}
         self.accepted: dict[str, Grant] = {}
         self.taken: dict[NodeId, Taken] = {}
+        self.handed: dict[NodeId, int] = {}
         self.unclaimed = 0
         self.assigned = 0
         self.owner_count = 0
@@ -202,6 +204,11 @@ class SlotMap:
         one.open |= bits
         one.noted_ms = now_ms
 
+    def hand(self, bits: int, target: NodeId) -> None:
+        """These slots left by SETSLOT NODE."""
+        if bits:
+            self.handed[target] = self.handed.get(target, 0) | bits
+
     def untake(self, bits: int) -> None:
         """These slots belong to another node, or surely to this one: forget from which node they came."""
         for source, one in list(self.taken.items()):
@@ -219,6 +226,7 @@ class SlotMap:
     def close_all(self) -> None:
         """No slot is on the move any longer."""
         self.taken.clear()
+        self.handed.clear()
         self.migrating.clear()
         self.importing.clear()
         self.version += 1
@@ -226,6 +234,7 @@ class SlotMap:
     def close_with(self, node: NodeId) -> None:
         """Slots on the move to or from this node are not any longer: it is gone."""
         self.taken.pop(node, None)
+        self.handed.pop(node, None)
         for opened in (self.migrating, self.importing):
             for slot in [slot for slot, other in opened.items() if other == node]:
                 del opened[slot]

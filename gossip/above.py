@@ -18,7 +18,7 @@ class Above(Protocol):
         """How many primaries own slots."""
 
     def heard_epochs(self, sender: Member, header: Header, now_ms: int) -> None:
-        """Any message of a known node came: its epochs and replication offset."""
+        """Any message of a known node came: its current epoch and replication offset."""
 
     def heard_state(self, sender: Member, header: Header, link: Link, now_ms: int) -> None:
         """A ping, pong or meet of a known node came: its role and its claims."""

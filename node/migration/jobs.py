@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterable, Sequence
 from typing import TYPE_CHECKING, Protocol
 
 from cluster import migration
-from cluster.migration import ENDED, Do, Event, Export, Import, Job, Owners, Stage, Word
+from cluster.migration import ENDED, Do, Event, Export, Import, Job, Stage, Word
 from cluster.slotmap import bits_of, slots_in
 from cluster.slots import SlotRange
 from gossip.events import Level
@@ -280,26 +280,8 @@ class Migrations:
             mine = cluster.slotmap.bits(cluster.myself.id) | bits_of(cluster.slotmap.importing)
             self.cleaner.finish(slots_in(mine & self.cleaner.bits))
         for job in list(self.jobs):
-            if job.stage in ENDED:
-                continue
-            owner = self._owner(job)
-            other = cluster.members.get(job.other)
-            failed = other is None or other.failed
-            orders, since_ms = cluster.operations, self._polled_ms.get(job)
-            self.step(job, Owners(
-                owner, owner == cluster.myself.id, cluster.myself.is_primary, failed,
-                since_ms is not None and other is not None and orders.answered(since_ms, other.id),
-                since_ms is not None and orders.answered(since_ms), orders.failing_over,
-                0 if owner is None else cluster.members[owner].config_epoch, orders.may_outbid,
-            ))
-
-    def _owner(self, job: Job) -> NodeId | None:
-        cluster = self._node.cluster
-        assert cluster is not None
-        owner = cluster.slotmap.owner_of(job.slots[0])
-        if owner is None or job.bits & cluster.slotmap.unclaimed:
-            return None
-        return owner if not job.bits & ~cluster.slotmap.bits(owner) else None
+            if job.stage not in ENDED:
+                self.step(job, cluster.operations.owners(job, self._polled_ms.get(job)))
 
     def tick(self) -> None:
         """Ten times a second."""

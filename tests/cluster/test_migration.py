@@ -172,8 +172,11 @@ def test_it_takes_them_again_when_the_source_claims_them_no_more(late: bool) -> 
     step(job, Tick(), START + ASK_MS)
     if late:
         step(job, Owners(SOURCE, majority=True, other=True), START + ASK_MS)
+    for owner in (None, C):
+        assert step(job, Owners(owner, majority=True, other=True, unheard=True), START + ASK_MS) == []
     taken = step(job, Owners(None, majority=True, other=True), START + ASK_MS)
     assert taken == [Do.RESERVE, Do.PAUSE, Do.TAKE, Do.POLL]
+    assert step(job, Owners(None, polled=False), START + ASK_MS) == [], "between the first of these and the last"
     assert step(job, Owners(TARGET, mine=True), START + ASK_MS) == []
     assert step(job, Owners(TARGET, mine=True, majority=True), START + ASK_MS) == [Do.UNLINK, Do.END, Do.RESUME]
     assert job.stage is Stage.SUCCESS
@@ -422,8 +425,8 @@ def test_who_has_granted_slots_lets_no_replica_take_its_place() -> None:
     cluster = Cluster.from_saved(state, SETTINGS, Random(1), now_ms=NOW)
     cluster.operations.grant(Grant(NAME, B, ((SLOTS[ME][0], SLOTS[ME][0]),)), NOW)
     manual_failover.requested(cluster, cluster.members[D], NOW)
-    assert not cluster.operations.failing_over and not cluster.operations.may_outbid
+    assert not cluster.failing_over and not cluster.may_outbid
     cluster.operations.revoke(NAME, NOW)
-    assert cluster.operations.may_outbid
+    assert cluster.may_outbid
     manual_failover.requested(cluster, cluster.members[D], NOW)
-    assert cluster.operations.failing_over
+    assert cluster.failing_over

@@ -7,7 +7,7 @@ from random import Random
 import pytest
 from msgspec.structs import replace
 
-from cluster import claims, epochs
+from cluster import claims, epochs, left_behind
 from cluster.events import Log, Persist, Send, SlotsLost
 from cluster.machine import Cluster
 from cluster.nodes_conf import format_nodes_conf, parse_nodes_conf
@@ -83,15 +83,40 @@ def test_a_slot_on_its_way_here_that_nobody_has_is_taken() -> None:
     source = Peer(cluster, B)
     says(source, B, 2)
     cluster.operations.set_slot_importing(THEIRS, B, NOW)
-    claims.adopt(cluster, NOW)
-    claims.adopt(cluster, NOW + 3 * T)
+    left_behind.adopt(cluster, NOW)
+    left_behind.adopt(cluster, NOW + 3 * T)
     assert cluster.slotmap.owner_of(THEIRS) == B, "as long as the source claims it"
     says(source, B, 2, gives=THEIRS)
     cluster.lease.granted_ms = NOW + 2 * T
     for wait_ms, owner in ((0, B), (2 * T, B), (2 * T + 1, ME)):
-        claims.adopt(cluster, NOW + wait_ms)
+        left_behind.adopt(cluster, NOW + wait_ms)
         assert cluster.slotmap.owner_of(THEIRS) == owner
     assert cluster.myself.config_epoch > 3
+
+
+@pytest.mark.parametrize("case", ["nobody has it", "a primary is silent", "another has it", "the target is not replaced"])
+def test_a_slot_that_went_to_a_primary_that_was_replaced_comes_back(case: str) -> None:
+    cluster = cluster_of_four()
+    cluster.operations.set_slot_node(MINE, B, False, NOW)
+    if case == "the target is not replaced":
+        says(Peer(cluster, B), B, 2)
+    else:
+        says(Peer(cluster, B), B, 4, primary=D, flags=NodeFlag.REPLICA)
+        says(Peer(cluster, D), D, 4, slots=slots_to_bitmap(SLOTS[B]))
+    says(Peer(cluster, C), C, 3, gets=MINE if case == "another has it" else None)
+    for wait_ms in (0, 4 * T, 4 * T + 1):
+        assert cluster.slotmap.owner_of(MINE) != ME
+        for node in (B, D) if case == "a primary is silent" else (B, C, D):
+            cluster.members[node].proof_ms = NOW + wait_ms
+        left_behind.adopt(cluster, NOW + wait_ms)
+    assert (cluster.slotmap.owner_of(MINE) == ME) == (case == "nobody has it")
+
+
+def test_an_update_counts_although_its_subject_has_told_the_epoch_in_another_message() -> None:
+    cluster = cluster_of_four()
+    Peer(cluster, B).says(Update(header(B, 9, current_epoch=9), 3, C, slots_to_bitmap(SLOTS[C])))
+    Peer(cluster, C).says(Update(header(C, 3, current_epoch=9), 9, B, slots_to_bitmap([MINE, *SLOTS[B]])))
+    assert cluster.slotmap.owner_of(MINE) == B
 
 
 # The target -------------------------------------------------------------------------------------------------------------

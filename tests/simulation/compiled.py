@@ -18,7 +18,7 @@ COPIED = ("gossip", "cluster", "node", "tests/simulation")
 COMPILED = {
     "gossip": "detector events hearsay ids machine members messages outbox pings proof watch",
     "cluster": "claims contact core elections epochs events failover health lease machine manual_failover "
-    "replica_migration restarts roles settings slotmap state voting",
+    "left_behind replica_migration restarts roles settings slotmap state voting",
     "node/engine": "gate",
     "node/simulation": "network nodes serving world",
     "tests/simulation": "storm storm_nodes world",
@@ -36,7 +36,9 @@ import sys
 from mypyc.build import mypycify
 from setuptools import setup
 
-modules = mypycify(["--follow-imports=silent", *sys.argv[1:]], opt_level="1", debug_level="0", multi_file=True)
+# mypyc leaves out what mypy takes for unreachable, which it is not where a call has changed an attribute.
+options = ["--follow-imports=silent", "--warn-unreachable"]
+modules = mypycify([*options, *sys.argv[1:]], opt_level="1", debug_level="0", multi_file=True)
 setup(ext_modules=modules, packages=[], script_args=["build_ext", "--inplace"])
 """
 
@@ -73,7 +75,8 @@ def _spelled_out(source: str) -> str:
         match statement:
             case ast.ImportFrom(module="__future__"):
                 body += ast.parse("from typing import Final").body
-            case ast.Assign(targets=[ast.Name(name)]) if name.isupper() and name != "SLOT_COUNT":  # mypyc fails at 1 << 16384.
+            case ast.Assign(targets=[ast.Name(name)]) if name.isupper() and name != "SLOT_COUNT":
+                # Of that one mypyc would work out 1 << 16384, and fail to write it down.
                 body[-1:] = ast.parse(f"{name}: Final = {ast.unparse(statement.value)}").body
             case ast.ClassDef(bases=[ast.Name("Struct" | "NamedTuple")]):
                 fields = [one for one in statement.body if isinstance(one, ast.AnnAssign)]

@@ -199,22 +199,9 @@ class Mover:
 
     def look(self) -> None:
         """Slots, roles or beliefs may be other than before."""
-        cluster = self.node.cluster
-        orders = cluster.operations
         for job in self.jobs[:]:
-            if job.stage in ENDED:
-                continue
-            owner = cluster.slotmap.owner_of(job.slots[0])
-            if owner is not None and job.bits & (~cluster.slotmap.bits(owner) | cluster.slotmap.unclaimed):
-                owner = None
-            other = cluster.members.get(job.other)
-            failed, since_ms = other is None or other.failed, self._polled_ms.get(job.name)
-            self.step(job, migration.Owners(
-                owner, owner == self.node.id, cluster.myself.is_primary, failed,
-                since_ms is not None and other is not None and orders.answered(since_ms, other.id),
-                since_ms is not None and orders.answered(since_ms), orders.failing_over,
-                0 if owner is None else cluster.members[owner].config_epoch, orders.may_outbid,
-            ))
+            if job.stage not in ENDED:
+                self.step(job, self.node.cluster.operations.owners(job, self._polled_ms.get(job.name)))
 
     def tick(self) -> None:
         """Ten times a second."""

@@ -271,7 +271,10 @@ class Storm(World):
         self.run(3000)
         # A connection that was tried before the end of the faults may have made a node fail another since, for a while.
         self.run_until(lambda: self.agreed(self.hosts), AGREED_WITHIN_MS, "agreement that lasts")
-        self.run_until(lambda: not self._stragglers(), AGREED_WITHIN_MS, "replicas with their primaries' data")
+        # A replica that has more than its primary gets there by taking its place, of which the others have to hear.
+        self.run_until(
+            lambda: not self._stragglers() and self.agreed(self.hosts), AGREED_WITHIN_MS, "replicas in sync"
+        )
         self.check_end()
 
     def _agreed_but_for_open_slots(self) -> bool:

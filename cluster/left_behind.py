@@ -1,0 +1,61 @@
+"""Slots that nobody claims because their target was replaced at the end of a move by SETSLOT.
+
+The source has given the slot away, and the target's successor has not heard that it came. If the successor knows that it
+was importing the slot, it takes it. If it knows nothing of the move, the source takes it back. Slots that an administrator
+has left without an owner (DELSLOTS) stay so.
+"""
+
+from __future__ import annotations
+
+from functools import reduce
+from operator import or_
+
+from cluster import epochs, lease
+from cluster.core import Core
+from cluster.slotmap import bits_of, slots_in
+
+TARGET_TIMEOUTS = 2
+"""After so many node timeouts without a claim the target's successor takes a slot."""
+SOURCE_TIMEOUTS = 4
+"""The source waits longer, because the successor may have keys."""
+
+
+def adopt(core: Core, now_ms: int) -> None:
+    """Every tick: take slots that were on their way to this shard or from it, and that nobody has claimed for long."""
+    slotmap, left = core.slotmap, core.left_behind
+    moved = bits_of(slotmap.importing) | _handed_in_vain(core)
+    if not moved or not core.myself.is_primary:
+        left.clear()
+        return
+    claims = [one.heard.slots for one in core.members.values() if one.heard and one.heard.primary is None]
+    claimed = reduce(or_, [int.from_bytes(slots, "little") for slots in claims], 0)
+    core.left_behind = {slot: left.get(slot, now_ms) for slot in slots_in(moved & ~claimed)}
+    due = [slot for slot, since_ms in core.left_behind.items() if _is_due(core, slot, since_ms, now_ms)]
+    if due and core.may_outbid and not lease.may_be_replaced(core, now_ms):
+        core.assign(bits_of(due), core.myself)
+        epochs.outbid(core, f"slot {due[0]} was on the move, and nobody has it")
+        core.gossip.broadcast_pong(now_ms)
+
+
+def _handed_in_vain(core: Core) -> int:
+    """Slots that this shard gave to nodes that are replicas by now. Those that have found an owner are forgotten."""
+    slotmap, found = core.slotmap, 0
+    for target in [node for node in slotmap.handed if core.members[node].is_replica]:
+        for owner in slotmap.owners():
+            slotmap.handed[target] &= ~slotmap.claimed(owner)
+        found |= slotmap.handed[target]
+        if not slotmap.handed[target]:
+            del slotmap.handed[target]
+    return found
+
+
+def _is_due(core: Core, slot: int, since_ms: int, now_ms: int) -> bool:
+    """Whether this node has waited long enough for another one's claim."""
+    timeout_ms = core.settings.node_timeout_ms
+    if not core.slotmap.is_free(slot):
+        return False
+    if slot in core.slotmap.importing:
+        return now_ms - since_ms > TARGET_TIMEOUTS * timeout_ms
+    # The target may have passed it on. So every node that could have it must say that it has not.
+    others = [one for one in core.gossip.members.others() if one.is_primary or not one.failed]
+    return all(one.proof_ms - since_ms > SOURCE_TIMEOUTS * timeout_ms for one in others)
