@@ -40,7 +40,7 @@ def adopt(core: Core, now_ms: int) -> None:
 def _handed_in_vain(core: Core) -> int:
     """Slots that this shard gave to nodes that are replicas by now. Those that have found an owner are forgotten."""
     slotmap, found = core.slotmap, 0
-    for target in [node for node in slotmap.handed if core.members[node].is_replica]:
+    for target in [node for node in slotmap.handed if node in core.members and core.members[node].is_replica]:
         for owner in slotmap.owners():
             slotmap.handed[target] &= ~slotmap.claimed(owner)
         found |= slotmap.handed[target]

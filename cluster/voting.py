@@ -1,7 +1,9 @@
 """Whether a primary that owns slots votes for a replica that asks. The vote is on disk before the replica hears of it.
 
-Redis's rules (`clusterSendFailoverAuthIfNeeded`), and nine of our own inside them:
+Redis's rules (`clusterSendFailoverAuthIfNeeded`), and ten of our own inside them:
 
+- A request must name the primary that this node knows the replica to follow. Else the vote would be about one primary, and
+  replace another whose lease nobody has looked at.
 - A failed primary may still hold a lease (`lease.py`) if this node has answered one of its PINGs less than a node timeout
   ago. Until that time is over, none of its replicas gets this node's vote, though other nodes find the primary failed;
   and from the vote on, this node does not answer the old primary for a timeout. (Reports of failure live for two
@@ -202,6 +204,8 @@ def _refusal(core: Core, candidate: Member, header: Header, now_ms: int) -> str:
         return "it is a master node"
     if primary is None:
         return "I don't know its master"
+    if header.primary != primary.id:
+        return "it asks for the place of another master than the one that it is known to follow"
     if primary is not core.myself and lease.may_be_replaced(core, now_ms):
         return "another node may have taken this one's place"
     if not primary.failed and not forced and not (primary is core.myself and core.comeback.since_ms is not None):

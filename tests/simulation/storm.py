@@ -265,6 +265,7 @@ class Storm(World):
         self.run_until(self._agreed_but_for_open_slots, AGREED_WITHIN_MS, "agreement after healing")
         self.counts.healed_ms = self.now_ms - healed_ms
         self.run_until(lambda: not any(host.mover.moves for host in self.hosts), MOVED_WITHIN_MS, "the end of all moves")
+        self.run_until(self._open_slots_have_one_owner, AGREED_WITHIN_MS, "agreement on the owners of open slots")
         self._close_slots()
         self.run_until(lambda: self.agreed(self.hosts), AGREED_WITHIN_MS, "agreement after repair")
         self.over = True
@@ -287,6 +288,14 @@ class Storm(World):
             for host in self.hosts
         }
         return len(views) == 1 and all(host.cluster.ok for host in self.hosts)
+
+    def _open_slots_have_one_owner(self) -> bool:
+        """Not so for a round trip after SETSLOT NODE at the target."""
+        opened = {slot for host in self.hosts for slot in (*host.cluster.slotmap.importing, *host.cluster.slotmap.migrating)}
+        return all(len(self._claimants(slot)) == 1 for slot in opened)
+
+    def _claimants(self, slot: int) -> list[StormNode]:
+        return [host for host in self.hosts if host.cluster.slotmap.bits(host.id) >> slot & 1]
 
     def _stragglers(self) -> list[str]:
         """Replicas that have not exactly what their primaries have."""
@@ -375,7 +384,7 @@ class Storm(World):
 
     def owner_of(self, slot: int) -> StormNode:
         """Who owns the slot, in its own eyes."""
-        owners = [host for host in self.hosts if host.cluster.slotmap.bits(host.id) >> slot & 1]
+        owners = self._claimants(slot)
         assert len(owners) == 1, f"slot {slot} has owners {[host.name for host in owners]}, {self}"
         return owners[0]
 

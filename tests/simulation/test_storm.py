@@ -61,6 +61,8 @@ def test_a_storm_of_one_kind(kind: str) -> None:
         pytest.param(500_187, "3x2", USUAL, id="a-replica-comes-along-to-another-shard-with-data-that-is-none-there"),
         pytest.param(801_004, "3x3", USUAL, id="a-manual-failover-waits-for-the-primarys-stream-after-a-restart"),
         pytest.param(830_543, "5x1", USUAL, id="word-of-a-claim-that-was-given-up-comes-late"),
+        pytest.param(5131, "3x3", USUAL, id="a-vote-is-about-the-primary-that-the-request-names"),
+        pytest.param(9475, "3x3", USUAL, id="a-storm-ends-while-a-slot-changes-hands"),
         pytest.param(990_496, "3x3", USUAL, id="a-slot-comes-back-when-its-target-is-replaced-unawares"),
         pytest.param(970_915, "3x3", USUAL, id="who-may-have-been-replaced-is-given-no-slot"),
         pytest.param(960_241, "3x3", USUAL, id="a-primary-that-died-before-it-agreed-to-a-failover-may-have-a-lease"),
