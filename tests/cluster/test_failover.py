@@ -126,6 +126,11 @@ def test_a_vote_is_saved_before_it_is_told() -> None:
     assert granted and line == f"Failover auth granted to {D} () for epoch 4"
 
 
+def test_no_vote_for_a_replica_that_has_gone_to_another_primary_unheard() -> None:
+    granted, line = ask(voter(), D, primary=C)
+    assert not granted and "the place of another master" in line
+
+
 def test_no_vote_against_a_primary_that_may_hold_a_lease_by_this_node_s_answer() -> None:
     """Found by seed 6 of storms of partitions: reports add up to a failure that the voter itself knows nothing of."""
     cluster = voter()
