@@ -122,15 +122,15 @@ def test_beside_valkey(tmp_path: Path) -> None:
         until(lambda: client.set("ready", 1), "writable")
         client.delete("ready")
         client.config_resetstat()
-        for request in lines(LOAD):
+        for words in lines(LOAD):
             try:
-                client.execute_command(*request)
+                client.execute_command(*words)
             except Exception as error:
                 assert "not an integer" in str(error) or "WRONGTYPE" in str(error), error
-            redis.wire(*request)
-        for request in lines(REQUESTS):
-            theirs, ours = from_real(client, request), from_ours(redis, request)
-            assert theirs == ours, request
+            redis.wire(*words)
+        for words in lines(REQUESTS):
+            theirs, ours = from_real(client, words), from_ours(redis, words)
+            assert theirs == ours, words
 
 
 @pytest.mark.real
