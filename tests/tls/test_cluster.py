@@ -1,4 +1,7 @@
-"""Our nodes, Redis 8.8 and Valkey 9.1 in one cluster in which everything is encrypted: made, resharded, with failovers."""
+"""Our nodes with Redis 8.8, and with Valkey 9.1, in a cluster that encrypts everything: made, resharded, with failovers.
+
+Those two can not share a cluster: Valkey takes the secret in the pings of Redis 8 for an address, and sends clients there.
+"""
 
 from __future__ import annotations
 
@@ -16,9 +19,6 @@ import redis
 from tests.clients.up import until
 from tests.servers import ROOT, ServerProcess, free_port, start
 from tests.tls.papers import Papers
-
-KINDS = ["hashslot", "redis8", "valkey", "valkey", "hashslot", "hashslot"]
-"""Three primaries, and a replica of each in the same order."""
 
 
 class Node:
@@ -42,13 +42,14 @@ class Node:
         return b"cluster_state:ok" in self.server.client.execute_command("CLUSTER", "INFO")
 
 
-@pytest.fixture(scope="module")
-def nodes(tmp_path_factory: pytest.TempPathFactory, good: Papers) -> Iterator[list[Node]]:
-    """Those of `KINDS`."""
+@pytest.fixture(scope="module", params=["redis8", "valkey"])
+def nodes(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory, good: Papers) -> Iterator[list[Node]]:
+    """Three primaries, and three replicas."""
+    other = request.param
     folder = tmp_path_factory.mktemp("cluster")
     with ExitStack() as held:
         made = []
-        for kind in KINDS:
+        for kind in "hashslot", other, other, other, "hashslot", "hashslot":
             made.append(Node(kind, folder, good))
             held.callback(made[-1].server.stop)
         administer(good, "create", *(one.name for one in made), "--replicas", "1", "--yes")
@@ -98,9 +99,9 @@ def test_slots_move_and_a_replica_takes_over(nodes: list[Node], good: Papers) ->
         for number in range(2000):
             client.set(f"key:{number}", number)
         primaries = [one for one in nodes if one.server.info()["role"] == "master"]
-        assert {one.kind for one in primaries} == set(KINDS)
+        assert {one.kind for one in primaries} == {one.kind for one in nodes}
         ours = next(one for one in primaries if one.kind == "hashslot")
-        theirs = next(one for one in primaries if one.kind == "redis8")
+        theirs = next(one for one in primaries if one.kind != "hashslot")
         for source, target in ((ours, theirs), (theirs, ours)):
             words = ("--from", source.name, "--to", target.name, "--slots", "100", "--yes")
             administer(good, "reshard", nodes[0].name, *words)
