@@ -93,9 +93,9 @@ def _is_agreed(header: Header) -> bool:
 
 def _note(core: Core, candidate: Member, header: Header, now_ms: int) -> None:
     """This node has no vote. Its primary may give the candidate one, and then be replaced by this node."""
-    primary = candidate.primary
-    if core.myself.is_replica and candidate.is_replica and primary not in (None, core.myself.primary):
-        assert primary is not None
+    # By the request alone: the voter may have heard of a change of the candidate's role or primary that this node has not.
+    primary = None if header.primary is None else core.members.get(header.primary)
+    if core.myself.is_replica and primary is not None and primary is not core.myself.primary:
         void_ms = now_ms + votes_count_ms(core, _is_agreed(header))
         core.asked[primary.id] = Vote(candidate.id, 0, header.current_epoch, void_ms)
 

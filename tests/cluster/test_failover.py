@@ -193,9 +193,10 @@ def test_a_vote_binds_no_longer_than_a_restarted_primary_would_wait() -> None:
     assert answers(NOW + longest_ms) == 1
 
 
-def test_the_votes_of_a_voter_bind_who_takes_its_place() -> None:
+@pytest.mark.parametrize("known_to_follow", [C, B], ids=["known", "moved unheard"])
+def test_the_votes_of_a_voter_bind_who_takes_its_place(known_to_follow: NodeId) -> None:
     """ME replicates B and hears D ask for the place of C, which B may have given its vote."""
-    state = saved(primary(B, 2), primary(C, 3), replica(ME, B, NodeFlag.MYSELF), replica(D, C))
+    state = saved(primary(B, 2), primary(C, 3), replica(ME, B, NodeFlag.MYSELF), replica(D, known_to_follow))
     for knows in (False, True):
         cluster = Cluster.from_saved(state, SETTINGS, Random(1), now_ms=NOW)
         link = Link(cluster.new_link(), True, NOW, opened=True)
