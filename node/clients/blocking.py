@@ -25,6 +25,7 @@ from node.engine.gate import Deferred
 from node.engine.keyspace import Database
 from node.engine.registry import Args, Command, Flag
 from node.engine.resp import Reply
+from node.types.stream import Stream
 
 if TYPE_CHECKING:
     from node.clients.above import Node
@@ -32,6 +33,8 @@ if TYPE_CHECKING:
 UNBLOCKED_BY_ROLE = (
     "UNBLOCKED force unblock from blocking operation, instance state changed (master -> replica?)"
 )
+UNBLOCKED_BY_LOSS = "UNBLOCKED the stream key no longer exists"
+"""For a consumer whose stream went with its database, in the words of Redis 7.0."""
 
 WaitedKey = tuple[int, bytes]
 """Number of the database, key."""
@@ -40,7 +43,7 @@ WaitedKey = tuple[int, bytes]
 @dataclass(slots=True, eq=False)
 class Waiter:
     """One client that waits. args: the request to run again. kind: what one of the keys has to be for that; None when it
-    takes any change, for a command that fails where its key is gone."""
+    takes any change, for XREADGROUP, which fails when its stream is gone."""
 
     client: Client
     command: Command
@@ -64,6 +67,8 @@ class Blocking:
         self._by_client: dict[Client, Waiter] = {}
         self.ready: deque[WaitedKey] = deque()
         """Keys that somebody waits for and that have changed since `serve`."""
+        self._replaced: set[WaitedKey] = set()
+        """Those of them whose database was flushed or swapped."""
 
     @property
     def keys_count(self) -> int:
@@ -213,11 +218,13 @@ class Blocking:
         """FLUSHALL, SWAPDB: what is waited for may be in the database that comes, and what has to be there in the one that
         goes."""
         databases = [database] if by is None else [database, by]
-        self.ready.extend(
+        changed = [
             (index, key)
             for index, key in self.awaited
             if index == database.index and any(key in one.keys_of(key) for one in databases)
-        )
+        ]
+        self.ready.extend(changed)
+        self._replaced.update(changed)
 
     # Serving ------------------------------------------------------------------------------------------------------
 
@@ -226,15 +233,18 @@ class Blocking:
         while self.ready:
             index, key = waited = self.ready.popleft()
             for waiter in list(self.awaited.get(waited, {}).values()):
-                if self._by_client.get(waiter.client) is waiter and self._suits(waiter, index, key):
+                if self._by_client.get(waiter.client) is not waiter:
+                    continue
+                if waiter.kind is None and waited in self._replaced and not self._is(Stream, index, key):
+                    self._dismiss(waiter, CommandError(UNBLOCKED_BY_LOSS))
+                elif waiter.kind is None or self._is(waiter.kind, index, key):
                     self._try(waiter)
+            self._replaced.discard(waited)
 
-    def _suits(self, waiter: Waiter, index: int, key: bytes) -> bool:
-        """Whether the key is now what this client waits for: not another type, nor one that has expired meanwhile."""
-        if waiter.kind is None:
-            return True
+    def _is(self, kind: type, index: int, key: bytes) -> bool:
+        """Whether the key is of this kind now, and has not expired meanwhile."""
         database, now_ms = self._node.databases[index], self._node.now_ms
-        found = type(database.keys_of(key).get(key)) is waiter.kind
+        found = type(database.keys_of(key).get(key)) is kind
         return found and database.expires.get(key, now_ms + 1) > now_ms
 
     def serve_all(self) -> None:

@@ -235,15 +235,16 @@ def test_a_cluster_that_is_down_lets_nobody_wait() -> None:
 
 
 GONE = "NOGROUP No such key 's' or consumer group 'g' in XREADGROUP with GROUP option"
+LOST = "UNBLOCKED the stream key no longer exists"
 
 
 @pytest.mark.parametrize(
     ("change", "error"),
     [
         (("DEL", "s"), GONE),
-        (("FLUSHALL",), GONE),
-        (("FLUSHDB", "ASYNC"), GONE),
-        (("SWAPDB", 0, 1), GONE),
+        (("FLUSHALL",), LOST),
+        (("FLUSHDB", "ASYNC"), LOST),
+        (("SWAPDB", 0, 1), LOST),
         (("MOVE", "s", 1), GONE),
         (("RENAME", "s", "t"), GONE),
         (("XGROUP", "DESTROY", "s", "g"), GONE),
@@ -256,6 +257,17 @@ def test_a_group_that_is_gone_is_not_waited_for(redis: Harness, change: tuple[ob
     redis.run(*change)
     assert isinstance(waiting.value, CommandError)
     assert waiting.value.text == error
+
+
+def test_a_consumer_goes_on_waiting_when_a_flush_is_made_good_in_the_same_transaction(redis: Harness) -> None:
+    create = "XGROUP", "CREATE", "s", "g", "$", "MKSTREAM"
+    redis.run(*create)
+    waiting = Caller(redis).wait("XREADGROUP", "GROUP", "g", "c", "BLOCK", 0, "STREAMS", "s", ">")
+    for request in ("MULTI",), ("FLUSHALL",), create, ("EXEC",):
+        redis.run(*request)
+    assert not waiting.ready
+    redis.run("DEL", "s")
+    assert waiting.value.text == GONE
 
 
 @pytest.mark.parametrize("looked_at", [True, False])
