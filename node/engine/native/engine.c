@@ -17,7 +17,7 @@ char *buffer_grow(Buffer *buffer, size_t size) {
 int buffer_add(Buffer *buffer, const char *text, size_t size) {
     char *to = buffer_room(buffer, size);
     if (!to) return -1;
-    memcpy(to, text, size);
+    copy_bytes(to, text, size);
     buffer->size += size;
     return 0;
 }
@@ -47,6 +47,21 @@ int peek_key(Call *call, Table *table, uint64_t hash, const Text *key, uint64_t 
     if (found && *found & WORD_DUE && entry_deadline(word_entry(*found)) <= call->now_ms) return 0;
     if (found) call->hits++;
     else call->misses++;
+    return 1;
+}
+
+int are_in_one_slot(const Call *call, const Request *r, int step) {
+    if (call->slots->count == 1 || r->argc <= 1 + step) return 1;
+    /* A key that begins as the first one does, up to the end of its hash tag, needs no sum of its own. */
+    const char *first = r->argv[1].at;
+    size_t tag_size;
+    const char *tag = hash_tag(first, r->argv[1].size, &tag_size);
+    size_t same = tag ? (size_t)(tag - first) + tag_size + 1 : SIZE_MAX;
+    for (int i = 1 + step; i < r->argc; i += step) {
+        const Text *key = &r->argv[i];
+        if (key->size >= same && are_same(key->at, first, same)) continue;
+        if (slots_table(call->slots, key->at, key->size) != r->table) return 0;
+    }
     return 1;
 }
 
@@ -140,7 +155,7 @@ static int bulk(Buffer *out, const char *text, size_t size) {
     char *start = buffer_room(out, size + 26);
     if (!start) return -1;
     char *to = write_head(start, '$', (int64_t)size);
-    memcpy(to, text, size);
+    copy_bytes(to, text, size);
     to[size] = '\r';
     to[size + 1] = '\n';
     out->size += (size_t)(to - start) + size + 2;

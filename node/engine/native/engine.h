@@ -87,6 +87,8 @@ int peek_key(Call *call, Table *table, uint64_t hash, const Text *key, uint64_t 
 static inline int find_to_peek(Call *call, Request *r, uint64_t **at) { return peek_key(call, r->table, r->hash, &r->argv[1], at); }
 static inline int find_to_read(Call *call, Request *r, uint64_t **at) { return find_key(call, r->table, r->hash, &r->argv[1], 0, at); }
 static inline int find_to_write(Call *call, Request *r, uint64_t **at) { return find_key(call, r->table, r->hash, &r->argv[1], 1, at); }
+/* Whether a request's keys, which are every `step`-th argument, are all in one slot; else it is an error, which Python tells. */
+int are_in_one_slot(const Call *call, const Request *r, int step);
 
 /* Give a key a value of `size` bytes, which the caller fills at once; NULL without memory, and nothing has changed.
  * at: what find_key said. deadline: unix ms, -1 for none. `before`, if given, gets the old entry, which the caller then has to

@@ -7,10 +7,10 @@
 
 static int exists(Call *call, Request *r) {
     int64_t found = 0;
+    if (!are_in_one_slot(call, r, 1)) return DECLINED;
     for (int i = 1; i < r->argc; i++) {
         const Text *key = &r->argv[i];
         uint64_t *at;
-        if (i > 1 && !is_in_slot(call, r, key)) return DECLINED;
         if (!peek_key(call, r->table, i > 1 ? hash_of(key->at, key->size) : r->hash, key, &at)) return DECLINED;
         found += at != NULL;
     }
@@ -53,9 +53,9 @@ static int ttl_in_ms(Call *call, Request *r) {
 /* DEL and UNLINK. All keys are looked at before the first one goes, and there is room for the reply by then. */
 static int delete(Call *call, Request *r) {
     uint64_t *at = NULL;
+    if (!are_in_one_slot(call, r, 1)) return DECLINED;
     for (int i = 1; i < r->argc; i++) {
         const Text *key = &r->argv[i];
-        if (i > 1 && !is_in_slot(call, r, key)) return DECLINED;
         if (!find_key(call, r->table, i > 1 ? hash_of(key->at, key->size) : r->hash, key, 1, &at)) return DECLINED;
         if (at && !is_quick_to_free(word_entry(*at))) return DECLINED;
     }

@@ -22,9 +22,4 @@ void cut_adopted(Call *call);
 /* Whether a value can be freed at once. Python frees the others, piece by piece where they are big. */
 static inline int is_quick_to_free(const Entry *e) { return entry_kind(e) != OBJECT || is_buffer(e); }
 
-/* Whether another key of a request lives in the slot of its first; else the request is an error, which Python tells. */
-static inline int is_in_slot(const Call *call, const Request *r, const Text *key) {
-    return call->slots->count == 1 || slots_table(call->slots, key->at, key->size) == r->table;
-}
-
 #endif

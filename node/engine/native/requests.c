@@ -28,7 +28,7 @@ static const Native CONNECTION[] = {{"PING", ping, 0}, {0}};
 
 const Native *const GROUPS[] = {CONNECTION, STRINGS, KEYS, HASHES, LISTS, SETS, SORTED_SETS, STREAMS, PUBSUB, NULL};
 
-enum { NAME_SIZE = 16, SPELLINGS = 1024 };
+enum { SPELLINGS = 1024 };
 
 Command NOT_NATIVE;
 static Command commands[COMMANDS];
@@ -52,21 +52,16 @@ static Command *find_command(const Text *name) {
     return &NOT_NATIVE;
 }
 
-/* A name of at most 16 bytes as two numbers, and its size: three comparisons tell whether it is the same. */
-typedef struct { uint64_t low, high; size_t size; Command *command; } Spelling;
+/* A name as it was sent, and its command. */
+typedef struct { Short text; size_t size; Command *command; } Spelling;
 static Spelling spellings[SPELLINGS];
 
 Command *command_named(const Text *name) {
-    uint64_t low = 0, high = 0;
-    if (!name->size || name->size > NAME_SIZE) return &NOT_NATIVE;
-    if (name->size <= 8) memcpy(&low, name->at, name->size);
-    else {
-        memcpy(&low, name->at, 8);
-        memcpy(&high, name->at + 8, name->size - 8);
-    }
-    Spelling *found = &spellings[((low ^ high * 31) * 0x9e3779b97f4a7c15ull) >> 54];
-    if (found->low != low || found->high != high || found->size != name->size)
-        *found = (Spelling){low, high, name->size, find_command(name)};
+    if (!name->size || name->size > SHORT_MAX) return &NOT_NATIVE;
+    Short text = short_of(name->at, name->size);
+    Spelling *found = &spellings[((text.front ^ text.back * 31) * 0x9e3779b97f4a7c15ull) >> 54];
+    if (found->text.front != text.front || found->text.back != text.back || found->size != name->size)
+        *found = (Spelling){text, name->size, find_command(name)};
     return found->command;
 }
 
@@ -74,14 +69,21 @@ void forget_spellings(void) { memset(spellings, 0, sizeof spellings); }
 
 /* Reading ------------------------------------------------------------------------------------------------------------ */
 
+static inline int is_line_break(const char *at) { return !memcmp(at, "\r\n", 2); }
+
 /* The number at *at and the line break behind it: *at is behind both then. Only its canonical form of up to nine digits is
  * read here. -1: the chunk ends too early, -2: it is something else. */
-static int64_t read_count(const char **at, const char *end) {
+static inline __attribute__((always_inline)) int64_t read_count(const char **at, const char *end) {
     const char *digit = *at;
+    if (end - digit >= 4) {      /* Nearly all have one digit or two. */
+        unsigned first = (unsigned)(digit[0] - '0'), second = (unsigned)(digit[1] - '0');
+        if (first <= 9 && is_line_break(digit + 1)) { *at += 3; return first; }
+        if (first - 1 < 9 && second <= 9 && is_line_break(digit + 2)) { *at += 4; return first * 10 + second; }
+    }
     int64_t value = 0;
     while (digit < end && (unsigned char)(*digit - '0') <= 9 && digit - *at < 9) value = value * 10 + (*digit++ - '0');
     if (end - digit < 2) return digit == end || digit > *at ? -1 : -2;
-    if (digit == *at || digit[0] != '\r' || digit[1] != '\n' || (**at == '0' && digit - *at > 1)) return -2;
+    if (digit == *at || !is_line_break(digit) || (**at == '0' && digit - *at > 1)) return -2;
     *at = digit + 2;
     return value;
 }
@@ -105,13 +107,34 @@ static enum Reading read_request(Engine *engine, Request *r, const char *chunk, 
         }
         arguments[i] = (Text){at, (size_t)size};
         at += size + 2;
-        r->is_canonical &= at[-2] == '\r' && at[-1] == '\n';
+        if (!is_line_break(at - 2)) r->is_canonical = 0;
     }
     r->argc = (int)count;
     r->argv = arguments;
     r->start = start;
     r->end = (size_t)(at - chunk);
     return WHOLE;
+}
+
+/* The number of the argument behind a request's last key. */
+static inline int keys_end(const Request *r) { return r->command->keys_end + (r->command->keys_end > 0 ? 0 : r->argc); }
+
+/* Ask for the memory of the keys that requests name, as many as the processor's nearest caches keep until they are needed. */
+static void ask_for_keys(const Batch *batch) {
+    enum { FURTHER = 512 };
+    struct { const Table *table; uint64_t hash; } asked[BATCH + FURTHER];
+    int count = 0;
+    for (const Request *r = batch->requests; r < batch->requests + batch->count; r++) {
+        if (!r->table) continue;
+        int at = 1, end = keys_end(r) < r->argc ? keys_end(r) : r->argc;
+        do {
+            asked[count].table = r->table;
+            asked[count].hash = at > 1 ? hash_of(r->argv[at].at, r->argv[at].size) : r->hash;
+            table_ask_for_word(r->table, asked[count++].hash);
+            at += r->command->keys_step;
+        } while (at < end && count < FURTHER);
+    }
+    for (int i = 0; count > 1 && i < count; i++) table_ask_for_entry(asked[i].table, asked[i].hash);
 }
 
 /* Ask for the memory of what requests name in big hashes and sets, as for that of their keys. */
@@ -158,12 +181,8 @@ void read_requests(Engine *engine, const char *chunk, size_t size, size_t at) {
         count++;
     }
     batch->count = count;
-    if (count == 1) return;
-    for (int i = 0; i < count; i++)
-        if (batch->requests[i].table) table_ask_for_word(batch->requests[i].table, batch->requests[i].hash);
-    for (int i = 0; i < count; i++)
-        if (batch->requests[i].table) table_ask_for_entry(batch->requests[i].table, batch->requests[i].hash);
-    ask_for_fields(batch);
+    ask_for_keys(batch);
+    if (count > 1) ask_for_fields(batch);
 }
 
 void ask_for_first(Engine *engine, Sent *sent, int count) {
@@ -200,7 +219,7 @@ static int key_is_awaited(const Engine *engine, const char *text, size_t size) {
 
 /* The same of one of the keys that a request names. */
 static int is_awaited(const Engine *engine, const Request *r) {
-    int end = r->command->keys_end > 0 ? r->command->keys_end : r->argc + r->command->keys_end, found = 0;
+    int end = keys_end(r), found = 0;
     for (int i = 1; i < end && !found; i += r->command->keys_step)
         found = key_is_awaited(engine, r->argv[i].at, r->argv[i].size);
     return found;
@@ -208,7 +227,7 @@ static int is_awaited(const Engine *engine, const Request *r) {
 
 /* Whether one of several keys is cached by a client. Which of them a request changes, and so has to be told, Python's handlers say. */
 static int is_one_cached(const Engine *engine, const Request *r) {
-    int end = r->command->keys_end > 0 ? r->command->keys_end : r->argc + r->command->keys_end, step = r->command->keys_step;
+    int end = keys_end(r), step = r->command->keys_step;
     if (1 + step >= end) return 0;
     for (int i = 1; i < end; i += step)
         if (cached_cares(&engine->cached, hash_of(r->argv[i].at, r->argv[i].size), r->argv[i].at, r->argv[i].size)) return 1;
@@ -290,7 +309,7 @@ int make_room(Engine *engine) {
 /* A request has changed its keys: they count as used. */
 static void note_changes(const Call *call, const Request *r) {
     const Command *command = r->command;
-    int end = command->keys_end > 0 ? command->keys_end : r->argc + command->keys_end;
+    int end = keys_end(r);
     for (int i = 1; command->has_key && i < end; i += command->keys_step) {
         const Text *key = &r->argv[i];
         uint64_t *at = table_find(slots_table(call->slots, key->at, key->size), hash_of(key->at, key->size), key->at, key->size);

@@ -8,7 +8,7 @@
 #include "objects.h"
 
 #define OK "+OK\r\n"
-enum { DIGITS = 20, KEYS_AHEAD = 64 };
+enum { DIGITS = 20 };
 
 /* Reading ------------------------------------------------------------------------------------------------------------ */
 
@@ -58,25 +58,12 @@ static int get_range(Call *call, Request *r) {
     return first > last ? reply_text(call, "", 0) : reply_text(call, text.at + first, (size_t)(last - first + 1));
 }
 
-/* Ask for the memory of all keys of a request, which are every `step`-th argument, before the first one is looked for. */
-static void ask_for_keys(const Request *r, int step) {
-    uint64_t hashes[KEYS_AHEAD];
-    int count = 0;
-    for (int i = 1; i < r->argc && count < KEYS_AHEAD; i += step, count++) {
-        hashes[count] = hash_of(r->argv[i].at, r->argv[i].size);
-        table_ask_for_word(r->table, hashes[count]);
-    }
-    for (int i = 0; i < count; i++) table_ask_for_entry(r->table, hashes[i]);
-}
-
 static int get_many(Call *call, Request *r) {
     char digits[DIGITS];
-    if (r->argc < 2 || reply_array(call, r->argc - 1) == DECLINED) return DECLINED;
-    ask_for_keys(r, 1);
+    if (r->argc < 2 || !are_in_one_slot(call, r, 1) || !reply_array(call, r->argc - 1)) return DECLINED;
     for (int i = 1; i < r->argc; i++) {
         Text *key = &r->argv[i], text;
         uint64_t *at;
-        if (i > 1 && !is_in_slot(call, r, key)) return DECLINED;
         if (!find_key(call, r->table, i > 1 ? hash_of(key->at, key->size) : r->hash, key, 0, &at)) return DECLINED;
         int is_text = at && read_text(word_entry(*at), digits, &text);       /* what is no string shows as nil */
         if (!(is_text ? reply_text(call, text.at, text.size) : reply_nil(call))) return DECLINED;
@@ -264,11 +251,10 @@ static Request at_key(const Request *r, int place) {
 /* All keys are looked at before the first one changes. Without memory halfway Python sets them all once more. */
 static int set_many(Call *call, Request *r) {
     uint64_t *at;
-    if (r->argc < 3 || !(r->argc & 1)) return DECLINED;
-    ask_for_keys(r, 2);
+    if (r->argc < 3 || !(r->argc & 1) || !are_in_one_slot(call, r, 2)) return DECLINED;
     for (int i = 1; i < r->argc; i += 2) {
         Request one = at_key(r, i);
-        if ((i > 1 && !is_in_slot(call, r, &r->argv[i])) || !find_to_replace(call, &one, &at)) return DECLINED;
+        if (!find_to_replace(call, &one, &at)) return DECLINED;
     }
     if (!reply_line(call, OK, 5)) return DECLINED;
     for (int i = 1; i < r->argc; i += 2) {

@@ -41,16 +41,13 @@ static inline uint64_t fold(uint64_t a, uint64_t b) {
     return (uint64_t)r ^ (uint64_t)(r >> 64);
 }
 
-static inline uint64_t load4(const char *at) { uint32_t v; memcpy(&v, at, 4); return v; }
-
 /* Sixteen bytes a step, each folded with a wide multiplication. */
 uint64_t hash_of(const char *p, size_t n) {
     uint64_t a, b, state = hash_seed[0] ^ n;
-    if (n <= 16) {
-        if (n >= 8) { a = load8(p); b = load8(p + n - 8); }
-        else if (n >= 4) { a = load4(p); b = load4(p + n - 4); }
-        else if (n) { a = (uint64_t)(uint8_t)p[0] << 16 | (uint64_t)(uint8_t)p[n >> 1] << 8 | (uint8_t)p[n - 1]; b = 0; }
-        else a = b = 0;
+    if (n <= SHORT_MAX) {
+        Short text = short_of(p, n);
+        a = text.front;
+        b = text.back;
     } else {
         size_t left = n;
         for (; left > 16; left -= 16, p += 16) state = fold(load8(p) ^ hash_seed[1], load8(p + 8) ^ state);
@@ -83,13 +80,17 @@ static uint16_t crc16(const char *text, size_t n) {
     return c;
 }
 
-uint16_t slot_of(const char *key, size_t size) {
+const char *hash_tag(const char *key, size_t size, size_t *tag_size) {
     const char *open = memchr(key, '{', size);
-    if (open) {
-        const char *close = memchr(open + 1, '}', (size_t)(key + size - open - 1));
-        if (close && close > open + 1) return crc16(open + 1, (size_t)(close - open - 1)) & 16383;
-    }
-    return crc16(key, size) & 16383;
+    const char *close = open ? memchr(open + 1, '}', (size_t)(key + size - open - 1)) : NULL;
+    *tag_size = close ? (size_t)(close - open - 1) : 0;
+    return *tag_size ? open + 1 : NULL;
+}
+
+uint16_t slot_of(const char *key, size_t size) {
+    size_t tag_size;
+    const char *tag = hash_tag(key, size, &tag_size);
+    return (tag ? crc16(tag, tag_size) : crc16(key, size)) & 16383;
 }
 
 /* Tables ------------------------------------------------------------------------------------------------------------- */
@@ -98,11 +99,10 @@ uint64_t *table_find(Table *t, uint64_t hash, const char *key, size_t size) {
     t = table_leaf(t, &hash);
     if (!t->size) return NULL;
     uint64_t tag = hash >> 48, word;
-    for (uint64_t *at = t->words + table_home(tag, t->size); (word = *at) && word >> 48 <= tag; at++)
-        if (word >> 48 == tag) {
-            Entry *e = word_entry(word);
-            if (entry_key_size(e) == size && !memcmp(entry_key(e), key, size)) return at;
-        }
+    for (uint64_t *at = table_seek(t->words + table_home(tag, t->size), tag); (word = *at) && word >> 48 == tag; at++) {
+        Entry *e = word_entry(word);
+        if (entry_key_size(e) == size && are_same(entry_key(e), key, size)) return at;
+    }
     return NULL;
 }
 

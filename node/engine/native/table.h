@@ -12,9 +12,7 @@
 #ifndef HASHSLOT_TABLE_H
 #define HASHSLOT_TABLE_H
 
-#include <stddef.h>
-#include <stdint.h>
-#include <string.h>
+#include "bytes.h"
 
 /* Entries ------------------------------------------------------------------------------------------------------------ */
 
@@ -43,8 +41,6 @@ enum Kind {
  * their keys copies them. */
 enum { TEXT_MAX = 1 << 19 };
 
-static inline uint64_t load8(const void *at) { uint64_t v; memcpy(&v, at, 8); return v; }
-
 static inline unsigned entry_kind(const Entry *e) { return e->meta & KIND; }
 static inline size_t entry_key_size(const Entry *e) { return e->meta & IS_BIG ? load8(e + 1) : e->lens & 255; }
 static inline size_t entry_size(const Entry *e) { return e->meta & IS_BIG ? load8((const char *)(e + 1) + 8) : e->lens >> 8; }
@@ -72,6 +68,7 @@ static inline void entry_set_clock(Entry *e, uint32_t clock) { e->meta = (e->met
 
 extern uint64_t hash_seed[2];   /* drawn at import, so that nobody can prepare keys that collide */
 uint64_t hash_of(const char *text, size_t size);
+const char *hash_tag(const char *key, size_t size, size_t *tag_size);   /* what stands in its braces; NULL for none */
 uint16_t slot_of(const char *key, size_t size);   /* CRC16 of the key, or of its hash tag, mod 16384 */
 
 /* Tables ------------------------------------------------------------------------------------------------------------- */
@@ -108,6 +105,15 @@ typedef struct Slots {
 
 static inline Entry *word_entry(uint64_t word) { return (Entry *)(word & WORD_ADDRESS); }
 static inline uint32_t table_home(uint64_t tag, uint32_t size) { return (uint32_t)((tag * (size - TABLE_TAIL)) >> 16); }
+/* From the home of these hash bits on, the first word that is empty or has no smaller ones. The nearest words are counted, not
+ * walked: the processor can not foresee where a walk ends. Behind a gap all words are greater. */
+static inline uint64_t *table_seek(const uint64_t *home, uint64_t tag) {
+    const uint64_t *at = home, least = tag << 48;
+#pragma GCC unroll 8
+    for (unsigned i = 0; i < TABLE_TAIL; i++) at += home[i] - 1 < least;
+    while (*at - 1 < least) at++;
+    return (uint64_t *)at;
+}
 /* The table that holds a hash, through its directories; `hash` loses the bits that were used up. */
 static inline Table *table_leaf(Table *t, uint64_t *hash) {
     while (t->size == TABLE_DIRECTORY) { t = (Table *)t->words + (*hash >> 60); *hash <<= 4; }
@@ -129,14 +135,16 @@ static inline const uint64_t *table_first_word(const Table *t, uint64_t hash, ui
 static inline void table_ask_for_word(const Table *t, uint64_t hash) {
     uint64_t tag;
     const uint64_t *word = table_first_word(t, hash, &tag);
-    if (word) __builtin_prefetch(word);
+    if (!word) return;
+    __builtin_prefetch(word);
+    __builtin_prefetch(word + TABLE_TAIL - 1);
 }
 static inline void table_ask_for_entry(const Table *t, uint64_t hash) {
     uint64_t tag;
     const uint64_t *word = table_first_word(t, hash, &tag);
     if (!word) return;
-    while (*word && *word >> 48 < tag) word++;
-    if (*word) __builtin_prefetch(word_entry(*word));
+    word = table_seek(word, tag);
+    if (*word >> 48 == tag) __builtin_prefetch(word_entry(*word));
 }
 
 /* Where the word of a key stands; NULL when the key is not there. Good until the table changes. */
