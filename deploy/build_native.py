@@ -229,7 +229,8 @@ def _run_sanitized(command: Sequence[str]) -> int:
         "HASHSLOT_NATIVE": "1",
         "LD_PRELOAD": library,
         "PYTHONMALLOC": "malloc",
-        "ASAN_OPTIONS": "detect_leaks=0:abort_on_error=1",
+        # Python does not free everything when it ends: tests/engine/player.py has leaks looked for while it runs.
+        "ASAN_OPTIONS": "detect_leaks=1:leak_check_at_exit=0:abort_on_error=1",
         "UBSAN_OPTIONS": "print_stacktrace=1:abort_on_error=1",
     }
     return subprocess.run(command, cwd=ROOT, env={**os.environ, **settings}, check=False).returncode

@@ -121,6 +121,20 @@ class Play:
         library.mallinfo2.restype = _MallInfo
         return sys.getallocatedblocks(), library.mallinfo2().uordblks
 
+    def left(self, number: int, data: list[bytes]) -> object:
+        """What is left of all plays before, which are over: bytes in native tables, objects that the collector knows, and whether
+        LeakSanitizer, if it is there, finds memory that nothing points to. It can not tell of the collector's objects."""
+        while gc.collect():
+            pass
+        check = getattr(ctypes.CDLL(None), "__lsan_do_recoverable_leak_check", None)
+        return {"bytes": core.heap()[0], "objects": len(gc.get_objects()), "leaks": check and check()}
+
+    def lose(self, number: int, data: list[bytes]) -> None:
+        """So many references to new lists and bytes are lost on purpose."""
+        for size in range(number):
+            for lost in [], bytes(size):
+                ctypes.pythonapi.Py_IncRef(ctypes.py_object(lost))
+
     def _client(self, name: object) -> Transport:
         if name not in self.clients or self.clients[name].ended:
             self.clients[name] = Transport(self.stage)
