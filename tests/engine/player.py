@@ -17,6 +17,7 @@ if __name__ == "__main__":
 
 import ctypes
 import gc
+import inspect
 import logging
 import pickle
 import traceback
@@ -122,12 +123,15 @@ class Play:
         return sys.getallocatedblocks(), library.mallinfo2().uordblks
 
     def left(self, number: int, data: list[bytes]) -> object:
-        """What is left of all plays before, which are over: bytes in native tables, objects that the collector knows, and whether
-        LeakSanitizer, if it is there, finds memory that nothing points to. It can not tell of the collector's objects."""
+        """What is left of all plays before, which are over: whether LeakSanitizer, if it is there, finds memory that nothing
+        points to; bytes in native tables; and the collector's objects, to which something always points."""
         while gc.collect():
             pass
         check = getattr(ctypes.CDLL(None), "__lsan_do_recoverable_leak_check", None)
-        return {"bytes": core.heap()[0], "objects": len(gc.get_objects()), "leaks": check and check()}
+        # It does not see Python's stack, and takes what only that holds for lost: such as the objects of running frames.
+        self.frames = list(traceback.walk_stack(inspect.currentframe()))
+        leaks = check and check()
+        return {"leaks": leaks, "bytes": core.heap()[0], "objects": len(gc.get_objects())}
 
     def lose(self, number: int, data: list[bytes]) -> None:
         """So many references to new lists and bytes are lost on purpose."""
