@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 from node.engine import errors
 from node.engine.errors import CommandError
 from node.engine.keyspace import Database, Value
-from node.persistence.options import RDB_VERSION_VALKEY, EncodingLimits, SaveOptions
+from node.persistence.options import RDB_VERSION_FIELD_DEADLINES, RDB_VERSION_VALKEY, EncodingLimits, SaveOptions
 from node.types.hash import Hash
 
 if TYPE_CHECKING:
@@ -23,11 +23,11 @@ def database_at(node: Node, index: int) -> Database:
 
 
 def save_options(node: Node) -> SaveOptions:
-    """How values are written to payloads, by the settings of this node. Fields that expire go in Valkey's form, since Redis
-    has none up to the 7.2 whose commands are complete here."""
+    """How values are written to payloads, by the settings of this node."""
     config = node.config
     limits = EncodingLimits(config.hash_max_listpack_entries, config.hash_max_listpack_value)
-    return SaveOptions(limits, compress=config.rdbcompression, version=RDB_VERSION_VALKEY)
+    version = RDB_VERSION_VALKEY if config.dump_payload_format == "valkey" else RDB_VERSION_FIELD_DEADLINES
+    return SaveOptions(limits, compress=config.rdbcompression, version=version)
 
 
 def track_fields(ctx: Context, key: bytes, found: Hash) -> None:

@@ -64,6 +64,7 @@ class FileSettings:
     rdbcompression = Bool(True)
     rdbchecksum = Bool(True, immutable=True)
     rdb_version_check = Choice("strict", "strict relaxed")
+    dump_payload_format = Choice("valkey", "valkey redis")
     rdb_del_sync_files = Bool(False)
     rdb_save_incremental_fsync = Bool(True)
     rdb_key_save_delay = Int(0, low=INT_MIN, hidden=True)

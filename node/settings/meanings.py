@@ -99,6 +99,7 @@ WORKS = {
     "databases": "Number of databases. A cluster has one.",
     "dbfilename": "Name of the RDB file in `dir`.",
     "dir": "Working directory: data, nodes.conf and relative names of log files.",
+    "dump-payload-format": "For whom DUMP writes a hash with fields that expire: Valkey 9, or Redis from 7.4 on.",
     "enable-debug-command": "Who may use DEBUG: nobody, everybody, or clients of this machine.",
     "enable-protected-configs": (
         "Who may change protected settings by CONFIG SET: nobody, everybody, or clients of this machine."

@@ -42,6 +42,22 @@ def test_data_and_deadlines_of_fields(first: str, second: str, tmp_path: Path) -
         assert content(replica) == content(primary)
 
 
+@pytest.mark.parametrize(("kind", "own", "foreign"), [("redis8", "redis", "valkey"), ("valkey", "valkey", "redis")])
+def test_fields_that_expire_are_dumped_for_either_server(kind: str, own: str, foreign: str, tmp_path: Path) -> None:
+    with start("hashslot", tmp_path) as ours, start(kind, tmp_path) as theirs:
+        ours.client.config_set("dump-payload-format", own)
+        for key, size in (("small hash", 3), ("big hash", 2000), ("later hash", 0)):
+            ours.client.hset(key, mapping={"f": "1", "g": "2", **{f"field {at}": at for at in range(size)}})
+            ours.client.execute_command("HPEXPIREAT", key, MS, "FIELDS", 1, "f")
+            theirs.client.restore(key, 0, ours.client.dump(key))
+        expected = content(ours), [[MS, -1]] * 3
+        assert (content(theirs), deadlines(theirs)) == expected
+        theirs.client.flushall()
+        ours.client.config_set("dump-payload-format", foreign)
+        ours.client.migrate("127.0.0.1", theirs.port, ours.client.keys(), 0, 20_000)
+        assert (content(theirs), deadlines(theirs)) == expected, "MIGRATE finds the form by itself"
+
+
 def test_an_rdb_file_of_redis_8(tmp_path: Path) -> None:
     with start("redis8", tmp_path) as real:
         fill(real.client, 200)
