@@ -130,6 +130,7 @@ _USUAL = [_compiled(_NATIVE)] * 12 + [_compiled(_OTHER)]
 _ODD_STATES = [_compiled(_STATES)]
 _IN_CLUSTER = [*_ODD_STATES, _compiled(_CLUSTER)]
 _VERY_ODD = 0.05
+_NEW_LIMITS = _compiled("CONFIG SET {limit} {count}|CONFIG SET {limit} 128")
 
 
 class Requests:
@@ -140,6 +141,8 @@ class Requests:
         self._states = _IN_CLUSTER if clustered else _ODD_STATES
         self._oddity = random.choice((0.0, 0.004, 0.004, _VERY_ODD))
         """How many requests leave the client, or the node, in another state."""
+        self._unrest = random.choice((0.0, 0.0, 0.0, 0.05))
+        """How many change the limits of small collections under those that are there."""
         self._tags = random.choice((_TAGS[1:], _TAGS[1:2], _TAGS, _TAGS))
         self._rare: list[Words] = []
 
@@ -148,6 +151,8 @@ class Requests:
         random, requests = self._random, []
         odd_for = 0
         for _ in range(count):
+            if random.random() < self._unrest:
+                requests.append(self._filled(_NEW_LIMITS))
             if random.random() < self._oddity:
                 requests.append(self._filled(random.choice(self._states)))
                 odd_for = random.randrange(2, 12)

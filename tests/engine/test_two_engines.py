@@ -74,6 +74,14 @@ def test_keys_of_one_request_that_begin_alike() -> None:
     assert plain == native and "CROSSSLOT" in plain[0][1] and "{b}1199" in plain[0][1]
 
 
+def test_a_zadd_of_nothing_heeds_a_limit_that_was_lowered() -> None:
+    requests = [b"ZADD z 1 \0", b"CONFIG SET zset-max-listpack-entries 0", b"ZADD z XX 1 none", b"OBJECT ENCODING z"]
+    sent = [resp.request(request.split()) for request in requests]
+    with pair() as both:
+        for came, errors in both.play([("alone", 1 << 20, []), ("send", 0, sent)], told=True):
+            assert "skiplist" in came[1] and not errors
+
+
 def test_what_stands_behind_quit_is_not_run() -> None:
     """Not even while the last replies wait, here for nodes.conf to be written."""
     requests = [b"CLUSTER SETSLOT 11298 IMPORTING " + b"b" * 40, b"QUIT", *[b"INCR s1{b}"] * 40]

@@ -227,8 +227,8 @@ static int put_all(Call *call, Request *r, const Conditions *conditions, Done *d
     Big big = {0};
     int is_small = !at || small_read(word_entry(*at), &ZSET_FORM, &small);
     if (!at && conditions->only_old) return DONE;
-    if (is_small ? members > call->limits->zset_entries || !work_begin(&small) : !big_read(word_entry(*at), &big) || !stays_big(&big, members))
-        return DECLINED;
+    if (is_small ? !work_begin(&small) : !big_read(word_entry(*at), &big) || !stays_big(&big, members)) return DECLINED;
+    if (!big.skiplist && members > call->limits->zset_entries) return DECLINED;     /* It becomes one, even if none is new. */
     for (int i = conditions->first; i < r->argc; i += 2) {
         if (members > 1) read_double(r->argv[i].at, r->argv[i].size, &score);
         if (!(is_small ? put_small(call, conditions, score, r->argv + i + 1, done) : put_big(call, &big, conditions, score, r->argv + i + 1, done)))
