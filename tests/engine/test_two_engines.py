@@ -50,6 +50,7 @@ def test_both_engines_give_the_same_bytes() -> None:
 
 
 def test_lost_references_would_be_seen() -> None:
+    """Under the sanitizers this prints a report of 399 leaks for each engine: those that it makes."""
     with pair() as both:
         before, _ = _left(both)
         both.play([("lose", 2 * OBJECTS_MAX, [])])
