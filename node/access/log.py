@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from collections import deque
-from dataclasses import dataclass
+
+from msgspec import Struct
 
 from node.engine.resp import Reply
 
@@ -12,8 +13,7 @@ _LOOKED_THROUGH = 10
 """Among so many of the newest entries one is looked for that says the same."""
 
 
-@dataclass(slots=True)
-class Entry:
+class Entry(Struct):
     """reason: what was missing, in one word. context: "toplevel", "multi" or "lua". what: the command, key or channel.
     client: as CLIENT LIST describes the one that asked last."""
 

@@ -13,8 +13,9 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Container, Sequence
-from dataclasses import dataclass
 from typing import TYPE_CHECKING
+
+from msgspec import Struct
 
 from cluster.routing import DOWN
 from cluster.slots import key_slot
@@ -40,8 +41,7 @@ WaitedKey = tuple[int, bytes]
 """Number of the database, key."""
 
 
-@dataclass(slots=True, eq=False)
-class Waiter:
+class Waiter(Struct, eq=False):
     """One client that waits. args: the request to run again. kind: what one of the keys has to be for that; None when it
     takes any change, for XREADGROUP, which fails when its stream is gone."""
 

@@ -6,8 +6,9 @@ Nothing of it costs anything while nobody has asked: answers are looked for whil
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
+
+from msgspec import Struct, field
 
 from node.engine.client import Client, Unusual
 from node.engine.errors import CommandError
@@ -20,8 +21,7 @@ if TYPE_CHECKING:
     from node.clients.above import Node
 
 
-@dataclass(slots=True)
-class Answer:
+class Answer(Struct):
     """What the next requests for a key get. left: how many of them.
 
     error: the reply, "" for none. delay_ms: they are run later. closes: the client's connection ends; without an error the
@@ -38,8 +38,7 @@ KeptKey = tuple[int, Value, int | None]
 """Slot, value, and the ms that are left to it; None for ever."""
 
 
-@dataclass(frozen=True, slots=True)
-class Kept:
+class Kept(Struct, frozen=True):
     """Data to go back to. keys: by number of the database and name. functions: the code of the libraries."""
 
     keys: dict[int, dict[bytes, KeptKey]] = field(default_factory=dict)

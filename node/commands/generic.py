@@ -5,8 +5,9 @@ Beside it: `expiry.py` (EXPIRE, TTL ...), `transfer.py` (COPY, MOVE, DUMP, RESTO
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from typing import TYPE_CHECKING
+
+from msgspec import Struct
 
 from gossip.messages import SLOT_COUNT
 from node.commands.arguments import scan_count, scan_cursor, scan_pattern
@@ -165,8 +166,7 @@ def scan(ctx: Context, args: Args) -> Reply:
     return [b"%d" % cursor, chosen(ctx, found, options)]
 
 
-@dataclass(slots=True)
-class ScanOptions:
+class ScanOptions(Struct):
     """What a scan of keys returns. kind: the name of a type."""
 
     matches: Matcher | None = None

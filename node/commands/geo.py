@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from msgspec import Struct
 
 from node.commands.sorted_sets import zadd
 from node.commands.sorted_sets_common import read_score, store
@@ -166,8 +166,7 @@ def _coordinates(place: Place) -> list[HumanDouble]:
 # Searching ------------------------------------------------------------------------------------------------------------
 
 
-@dataclass(slots=True)
-class Search:
+class Search(Struct):
     """What a search asks for. count: 0 for all. unit_m: of the distances that are told or stored."""
 
     center: Place | None = None

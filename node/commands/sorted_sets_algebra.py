@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from dataclasses import dataclass, field
+
+from msgspec import Struct, field
 
 from node.commands.arguments import integer
 from node.commands.sorted_sets_common import KEYS_COUNTED, KEYS_STORED, read_score, store, with_scores
@@ -48,8 +49,7 @@ _AGGREGATES: dict[bytes, Aggregate] = {b"SUM": _sum, b"MIN": _min, b"MAX": _max,
 """COUNT adds up weights: every score counts 1."""
 
 
-@dataclass(slots=True)
-class _Request:
+class _Request(Struct):
     """Inputs (None for a key that is not there) with their weights, and options. limit: 0 for none."""
 
     inputs: list[ZSet | Set | None]

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass, field
 from functools import lru_cache
 from typing import TYPE_CHECKING
+
+from msgspec import Struct, field
 
 from node.commands.arguments import Options, integer
 from node.commands.streams_common import (
@@ -38,8 +39,7 @@ _ENTRIES_PER_TRIM = (10_000, 1_000_000)
 """How many entries an approximate trim removes at most: when nodes have no limit, and in any case."""
 
 
-@dataclass(slots=True)
-class _Options:
+class _Options(Struct):
     """The options of XADD and XTRIM. at: where what follows them stands; for XADD that is the id.
 
     policy: KEEPREF, DELREF or ACKED: what becomes of entries that groups know of. removed: the ids of those that went by

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from typing import TYPE_CHECKING
+
+from msgspec import Struct
 
 from node.commands.arguments import integer
 from node.commands.streams_common import (
@@ -58,8 +59,7 @@ def _shown(stream: Stream, number: int, just_id: bool) -> bytes:
     return bulk(format_id(number)) if entry is None else entry
 
 
-@dataclass(slots=True)
-class _Claim:
+class _Claim(Struct):
     """The options of XCLAIM. time_ms: when the entries count as delivered; None for now."""
 
     force: bool = False

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
+
+from msgspec import Struct, field
 
 from node.commands.arguments import Options
 from node.commands.streams_common import (
@@ -42,8 +43,7 @@ NEW = ID_MAX
 """What XREADGROUP's ">" stands for: what the group was not given yet."""
 
 
-@dataclass(slots=True)
-class Reading:
+class Reading(Struct):
     """One XREAD or XREADGROUP. block_ms: None when it does not wait, 0 for as long as it takes; count: 0 for no limit.
 
     after: by key, entries with ids above it are wanted. args: the request with "$" made definite, to be run again.

@@ -3,14 +3,13 @@ cuts this node off."""
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from msgspec import Struct
 
 from node.engine.client import Client
 from node.engine.registry import Command, Flag
 
 
-@dataclass(slots=True)
-class Pause:
+class Pause(Struct):
     """CLIENT PAUSE: until when, and whether only writes wait; a manual failover's own pause of writes; and whether they wait
     since those before are not covered (`cluster/contact.py`). admitted: the id of the only client that is served while a
     test has cut this node off.

@@ -7,8 +7,9 @@ tasks, in Redis's words.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass
 from typing import TYPE_CHECKING
+
+from msgspec import Struct
 
 from cluster import migration
 from cluster.migration import ENDED, Export, Import, Job, Stage
@@ -42,8 +43,7 @@ _STATES = {
 }
 
 
-@dataclass(slots=True, eq=False)
-class Task:
+class Task(Struct, eq=False):
     """What a caller of IMPORT was promised. Times are those of the jobs' clock; state: until there is a job."""
 
     id: str

@@ -10,9 +10,10 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Iterable
-from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING
+
+from msgspec import Struct
 
 from node.engine.client import Unusual
 from node.persistence.options import (
@@ -43,8 +44,7 @@ _RETRY_MS = 5000
 """After a save that failed, the save points wait so long before they try again."""
 
 
-@dataclass(slots=True, eq=False)
-class _Save:
+class _Save(Struct, eq=False):
     """One save in the background. asked: not since all data was dropped. walk, file: None until its first turn."""
 
     began_ms: int

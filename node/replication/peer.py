@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 from collections import deque
-from dataclasses import dataclass
 from enum import Enum
 from typing import TYPE_CHECKING
+
+from msgspec import Struct
 
 from node.persistence.options import RDB_VERSION_FIELD_DEADLINES, rdb_version_for_replica
 
@@ -22,8 +23,7 @@ class Phase(Enum):
     ONLINE = "online"
 
 
-@dataclass(slots=True)
-class Announced:
+class Announced(Struct):
     """What a client has said with REPLCONF before it asks for the data."""
 
     port: int = 0

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from dataclasses import dataclass
 from typing import Any
+
+from msgspec import Struct
 
 from node.engine.client import Client
 from node.engine.errors import CommandError
@@ -15,8 +16,7 @@ from node.scripts.source import ScriptFlag, flags_of, read_library
 from node.text.numbers import parse_int
 
 
-@dataclass(slots=True, eq=False)
-class Function:
+class Function(Struct, eq=False):
     """A function of a library. flags: what it has declared, as Redis names it."""
 
     name: bytes
@@ -27,8 +27,7 @@ class Function:
     ends: bool = False
 
 
-@dataclass(slots=True, eq=False)
-class Library:
+class Library(Struct, eq=False):
     """code: as it was given to FUNCTION LOAD."""
 
     name: str

@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass, field
+from msgspec import Struct, field
 
 
-@dataclass(slots=True)
-class Identity:
+class Identity(Struct):
     """What a process is, fixed at its start."""
 
     run_id: str
@@ -17,8 +16,7 @@ class Identity:
     arguments: list[str] = field(default_factory=list)
 
 
-@dataclass(slots=True)
-class DebugSwitches:
+class DebugSwitches(Struct):
     """What DEBUG can turn: `active_expire` (SET-ACTIVE-EXPIRE), bus packets to drop (DROP-CLUSTER-PACKET-FILTER), whether
     scripts may call what they usually may not (SET-DISABLE-DENY-SCRIPTS)."""
 

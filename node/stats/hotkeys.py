@@ -7,10 +7,9 @@ from __future__ import annotations
 
 import os
 from collections.abc import Collection
-from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
-from msgspec import Struct
+from msgspec import Struct, field
 
 from cluster.slots import to_ranges
 from gossip.messages import SLOT_COUNT
@@ -55,8 +54,7 @@ class Wish(Struct, frozen=True):
     slots: frozenset[int] = frozenset()
 
 
-@dataclass(slots=True)
-class _Cost:
+class _Cost(Struct):
     ns: int = 0
     size: int = 0
 
@@ -65,8 +63,7 @@ class _Cost:
         self.size += size
 
 
-@dataclass(slots=True)
-class _Session:
+class _Session(Struct):
     """One count, from START to RESET. ended_ms: 0 while it goes on."""
 
     wish: Wish

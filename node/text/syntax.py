@@ -16,8 +16,9 @@ line has none.
 from __future__ import annotations
 
 import re
-from dataclasses import dataclass, field
 from functools import lru_cache
+
+from msgspec import Struct, field
 
 _PIECES = re.compile(r"\.\.\.|[\[\]<>|]|[^\s\[\]<>|]+")
 
@@ -67,8 +68,7 @@ _WAIT_FOR_KEYS = ("BLPOP", "BRPOP", "BLMOVE", "BRPOPLPUSH", "BLMPOP", "BZPOPMIN"
 _BY_SCORE = ("ZCOUNT", "ZRANGEBYSCORE", "ZREVRANGEBYSCORE", "ZREMRANGEBYSCORE")
 
 
-@dataclass(slots=True)
-class Argument:
+class Argument(Struct):
     """One argument, or a group of them. `token` is the word that introduces it ("" for none)."""
 
     name: str
