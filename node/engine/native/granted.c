@@ -14,7 +14,7 @@ int is_granted(const Granted *granted, int number, const Request *r) {
     int access = granted->needs[number];
     if (access == ASK) return 0;
     if (access == NO_KEYS || granted->every_key) return 1;
-    int end = r->command->keys_end > 0 ? r->command->keys_end : r->argc + r->command->keys_end;
+    int end = keys_end(r);
     for (int i = 1; i < end; i += r->command->keys_step)
         if (!allows_key(granted, &r->argv[i], access)) return 0;
     return 1;

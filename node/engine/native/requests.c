@@ -116,9 +116,6 @@ static enum Reading read_request(Engine *engine, Request *r, const char *chunk, 
     return WHOLE;
 }
 
-/* The number of the argument behind a request's last key. */
-static inline int keys_end(const Request *r) { return r->command->keys_end + (r->command->keys_end > 0 ? 0 : r->argc); }
-
 /* Ask for the memory of the keys that requests name, as many as the processor's nearest caches keep until they are needed. */
 static void ask_for_keys(const Batch *batch) {
     enum { FURTHER = 512 };

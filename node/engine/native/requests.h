@@ -31,6 +31,9 @@ struct Command {
 };
 extern Command NOT_NATIVE;
 
+/* The number of the argument behind a request's last key. */
+static inline int keys_end(const Request *r) { return r->command->keys_end + (r->command->keys_end > 0 ? 0 : r->argc); }
+
 /* A command by its name as sent. Which spelling leads to which command is remembered in a small table, which a new spelling
  * may push out of its place. */
 Command *command_named(const Text *name);
