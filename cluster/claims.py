@@ -14,14 +14,14 @@ from __future__ import annotations
 from functools import reduce
 from operator import or_
 
-from cluster import epochs, lease, roles
-from cluster.core import Core
-from cluster.events import Level, SlotsLost
-from cluster.slotmap import bits_of, slots_in
-from gossip import proof
-from gossip.ids import NodeId
-from gossip.members import FAIL, Link, Member
-from gossip.messages import SLOT_BITMAP_BYTES, Header, Update
+from hashslot.cluster import epochs, lease, roles
+from hashslot.cluster.core import Core
+from hashslot.cluster.events import Level, SlotsLost
+from hashslot.cluster.slotmap import bits_of, slots_in
+from hashslot.gossip import proof
+from hashslot.gossip.ids import NodeId
+from hashslot.gossip.members import FAIL, Link, Member
+from hashslot.gossip.messages import SLOT_BITMAP_BYTES, Header, Update
 
 NOTED_AHEAD_MS = 2000
 """How long a primary waits at most for its replicas to note a SETSLOT, unless the command says otherwise."""

@@ -43,15 +43,15 @@ from typing import TYPE_CHECKING
 
 from msgspec import Struct, field
 
-from cluster import lease
-from cluster.events import AskReplicas, Level
-from gossip import watch
-from gossip.detector import quorum
-from gossip.ids import NodeId
-from gossip.members import HANDSHAKE, NOFAILOVER, Member
+from hashslot.cluster import lease
+from hashslot.cluster.events import AskReplicas, Level
+from hashslot.gossip import watch
+from hashslot.gossip.detector import quorum
+from hashslot.gossip.ids import NodeId
+from hashslot.gossip.members import HANDSHAKE, NOFAILOVER, Member
 
 if TYPE_CHECKING:
-    from cluster.core import Core
+    from hashslot.cluster.core import Core
 
 LEAST_MS = 100
 TIMEOUT_SHARE = 20

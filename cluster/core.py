@@ -6,17 +6,17 @@
 
 from __future__ import annotations
 
-from cluster.contact import Contact
-from cluster.events import Effect, ResumeWrites, RoleChanged
-from cluster.failover import NO_LINK, Comeback, DataLink, Election, ManualFailover, Vote
-from cluster.lease import Lease
-from cluster.settings import ClusterSettings
-from cluster.slotmap import SlotMap
-from gossip.ids import Address, NodeId, RandomSource, ShardId
-from gossip.machine import Gossip
-from gossip.members import LIGHT_HEADER, MIGRATE_TO, NOFAILOVER, Member
-from gossip.messages import SLOT_BITMAP_BYTES, SLOT_COUNT, Header, MessageFlag, message_flags, node_flags
-from gossip.outbox import Outbox
+from hashslot.cluster.contact import Contact
+from hashslot.cluster.events import Effect, ResumeWrites, RoleChanged
+from hashslot.cluster.failover import NO_LINK, Comeback, DataLink, Election, ManualFailover, Vote
+from hashslot.cluster.lease import Lease
+from hashslot.cluster.settings import ClusterSettings
+from hashslot.cluster.slotmap import SlotMap
+from hashslot.gossip.ids import Address, NodeId, RandomSource, ShardId
+from hashslot.gossip.machine import Gossip
+from hashslot.gossip.members import LIGHT_HEADER, MIGRATE_TO, NOFAILOVER, Member
+from hashslot.gossip.messages import SLOT_BITMAP_BYTES, SLOT_COUNT, Header, MessageFlag, message_flags, node_flags
+from hashslot.gossip.outbox import Outbox
 
 _SPEAKS_EXTENSIONS = int(MessageFlag.EXTENSIONS)
 

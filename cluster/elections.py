@@ -18,13 +18,13 @@ another shard tells 0 until it has this one's data (`Core.told_offset`), and doe
 
 from __future__ import annotations
 
-from cluster import epochs, health, restarts, roles, voting
-from cluster.core import Core
-from cluster.events import Level
-from cluster.failover import Election, Obstacle
-from gossip.detector import quorum
-from gossip.members import FAIL, HANDSHAKE, NOFAILOVER, PFAIL, Member
-from gossip.messages import Fail, FailoverAuthRequest, Header, MessageFlag, MessageType
+from hashslot.cluster import epochs, health, restarts, roles, voting
+from hashslot.cluster.core import Core
+from hashslot.cluster.events import Level
+from hashslot.cluster.failover import Election, Obstacle
+from hashslot.gossip.detector import quorum
+from hashslot.gossip.members import FAIL, HANDSHAKE, NOFAILOVER, PFAIL, Member
+from hashslot.gossip.messages import Fail, FailoverAuthRequest, Header, MessageFlag, MessageType
 
 DELAY_MS = 500
 JITTER_MS = 500

@@ -13,11 +13,11 @@ rule (`resolve_collision`).
 
 from __future__ import annotations
 
-from cluster.core import Core
-from cluster.events import Level
-from gossip import proof
-from gossip.members import Member
-from gossip.messages import Header
+from hashslot.cluster.core import Core
+from hashslot.cluster.events import Level
+from hashslot.gossip import proof
+from hashslot.gossip.members import Member
+from hashslot.gossip.messages import Header
 
 EPOCH_LEAP_MAX = 2**32
 """No cluster has held so many elections since this node last heard of one. A greater leap is a forgery or a fault, and

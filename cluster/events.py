@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from msgspec import Struct
 
-from gossip.events import (
+from hashslot.gossip.events import (
     Close,
     Connect,
     GossipEffect,
@@ -23,7 +23,7 @@ from gossip.events import (
     Send,
     Tick,
 )
-from gossip.ids import Address, NodeId
+from hashslot.gossip.ids import Address, NodeId
 
 Event = GossipEvent
 

@@ -12,7 +12,7 @@ from enum import Enum
 
 from msgspec import Struct, field
 
-from gossip.ids import NodeId
+from hashslot.gossip.ids import NodeId
 
 
 class Obstacle(Enum):

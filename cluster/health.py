@@ -8,12 +8,12 @@ meanwhile, and the other nodes need time to say so.
 
 from __future__ import annotations
 
-from cluster import lease, restarts
-from cluster.core import Core
-from cluster.events import Level, StateChanged
-from gossip.detector import quorum
-from gossip.members import FAIL, HANDSHAKE, MYSELF, NOADDR, PFAIL
-from gossip.messages import SLOT_COUNT
+from hashslot.cluster import lease, restarts
+from hashslot.cluster.core import Core
+from hashslot.cluster.events import Level, StateChanged
+from hashslot.gossip.detector import quorum
+from hashslot.gossip.members import FAIL, HANDSHAKE, MYSELF, NOADDR, PFAIL
+from hashslot.gossip.messages import SLOT_COUNT
 
 REJOIN_DELAY_MIN_MS = 500
 REJOIN_DELAY_MAX_MS = 5000

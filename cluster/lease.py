@@ -24,15 +24,15 @@ from typing import TYPE_CHECKING
 
 from msgspec import Struct, field
 
-from cluster.events import Level
-from gossip import watch
-from gossip.detector import quorum
-from gossip.ids import NodeId
-from gossip.members import FAIL, PFAIL, Member
-from gossip.messages import Update
+from hashslot.cluster.events import Level
+from hashslot.gossip import watch
+from hashslot.gossip.detector import quorum
+from hashslot.gossip.ids import NodeId
+from hashslot.gossip.members import FAIL, PFAIL, Member
+from hashslot.gossip.messages import Update
 
 if TYPE_CHECKING:
-    from cluster.core import Core
+    from hashslot.cluster.core import Core
 
 RENEW_SHARE = 4
 """A primary whose last proof is older than a quarter of the timeout is pinged again."""

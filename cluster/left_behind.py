@@ -10,9 +10,9 @@ from __future__ import annotations
 from functools import reduce
 from operator import or_
 
-from cluster import epochs, lease
-from cluster.core import Core
-from cluster.slotmap import bits_of, slots_in
+from hashslot.cluster import epochs, lease
+from hashslot.cluster.core import Core
+from hashslot.cluster.slotmap import bits_of, slots_in
 
 TARGET_TIMEOUTS = 2
 """After so many node timeouts without a claim the target's successor takes a slot."""

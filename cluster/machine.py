@@ -6,7 +6,7 @@ epochs, the cluster's state. It knows no socket, file or clock; `node/net/bus.py
 
 from __future__ import annotations
 
-from cluster import (
+from hashslot.cluster import (
     claims,
     contact,
     elections,
@@ -20,19 +20,19 @@ from cluster import (
     roles,
     voting,
 )
-from cluster.core import Core
-from cluster.events import Deliver, Effect, Event, Tick
-from cluster.failover import DataLink
-from cluster.operations import Operations
-from cluster.settings import ClusterSettings
-from cluster.state import SavedNode, SavedState
-from cluster.views import BusCounters, ClusterView, NodeView
-from gossip.detector import count_reports
-from gossip.events import LinkId
-from gossip.ids import NodeId, RandomSource, ShardId, random_id
-from gossip.machine import Gossip
-from gossip.members import FAIL, HANDSHAKE, LIGHT_HEADER, MYSELF, PRIMARY, Link, Member
-from gossip.messages import (
+from hashslot.cluster.core import Core
+from hashslot.cluster.events import Deliver, Effect, Event, Tick
+from hashslot.cluster.failover import DataLink
+from hashslot.cluster.operations import Operations
+from hashslot.cluster.settings import ClusterSettings
+from hashslot.cluster.state import SavedNode, SavedState
+from hashslot.cluster.views import BusCounters, ClusterView, NodeView
+from hashslot.gossip.detector import count_reports
+from hashslot.gossip.events import LinkId
+from hashslot.gossip.ids import NodeId, RandomSource, ShardId, random_id
+from hashslot.gossip.machine import Gossip
+from hashslot.gossip.members import FAIL, HANDSHAKE, LIGHT_HEADER, MYSELF, PRIMARY, Link, Member
+from hashslot.gossip.messages import (
     SLOT_BITMAP_BYTES,
     FailoverAuthAck,
     FailoverAuthRequest,

@@ -9,13 +9,13 @@ from __future__ import annotations
 
 from enum import Enum
 
-from cluster import elections, epochs
-from cluster.core import Core
-from cluster.events import ClusterError, Level, PauseWrites
-from cluster.failover import ManualFailover
-from gossip import proof
-from gossip.members import Member
-from gossip.messages import Header, MessageFlag, MessageType, MfStart
+from hashslot.cluster import elections, epochs
+from hashslot.cluster.core import Core
+from hashslot.cluster.events import ClusterError, Level, PauseWrites
+from hashslot.cluster.failover import ManualFailover
+from hashslot.gossip import proof
+from hashslot.gossip.members import Member
+from hashslot.gossip.messages import Header, MessageFlag, MessageType, MfStart
 
 PAUSE_FACTOR = 2
 """The pause lasts so many times the failover's timeout: a primary must not go on while its replica may still win."""

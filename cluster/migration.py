@@ -32,8 +32,8 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from cluster.events import Level
-from cluster.migration_events import (
+from hashslot.cluster.events import Level
+from hashslot.cluster.migration_events import (
     CONFIRM_MS,
     Answer,
     Broken,
@@ -55,10 +55,10 @@ from cluster.migration_events import (
     Tick,
     Word,
 )
-from cluster.migration_job import ACK_MS, ENDED, Job
-from cluster.slotmap import Grant
-from cluster.slots import SlotRange
-from gossip.ids import NodeId
+from hashslot.cluster.migration_job import ACK_MS, ENDED, Job
+from hashslot.cluster.slotmap import Grant
+from hashslot.cluster.slots import SlotRange
+from hashslot.gossip.ids import NodeId
 
 TAKE_MS = 1000
 """How long after its request the target may take over. Valkey's source keeps writes out for twice that at least."""

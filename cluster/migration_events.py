@@ -6,8 +6,8 @@ from enum import StrEnum
 
 from msgspec import Struct
 
-from gossip.events import Level
-from gossip.ids import NodeId
+from hashslot.gossip.events import Level
+from hashslot.gossip.ids import NodeId
 
 CONFIRM_MS = 500
 """How long the target waits for its replicas to have everything, before it goes on without them."""

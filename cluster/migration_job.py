@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from cluster.events import Level
-from cluster.migration_events import Do, Effect, Event, Log, Say, Stage, Word
-from cluster.slotmap import Grant, ranges_to_bits
-from cluster.slots import SlotRange, expand_ranges
-from gossip.ids import NodeId
+from hashslot.cluster.events import Level
+from hashslot.cluster.migration_events import Do, Effect, Event, Log, Say, Stage, Word
+from hashslot.cluster.slotmap import Grant, ranges_to_bits
+from hashslot.cluster.slots import SlotRange, expand_ranges
+from hashslot.gossip.ids import NodeId
 
 ACK_MS = 1000
 """Both sides tell so often that they are there."""

@@ -15,13 +15,13 @@ from functools import lru_cache
 
 from msgspec import Struct, field
 
-from cluster.slotmap import Grant, ranges_to_bits, slots_in
-from cluster.slots import SlotRange, bitmap_to_ranges, format_range, ranges_to_bitmap
-from cluster.state import SavedNode, SavedState, SavedVote
-from cluster.views import FLAG_NAMES, flag_names, format_open_slots
-from gossip.fields import is_hostname, is_human_nodename, is_ip, is_ip_of
-from gossip.ids import BUS_PORT_OFFSET, Address, ClientAddress, NodeId, ShardId, is_id
-from gossip.messages import NO_SLOTS, SLOT_COUNT, NodeFlag
+from hashslot.cluster.slotmap import Grant, ranges_to_bits, slots_in
+from hashslot.cluster.slots import SlotRange, bitmap_to_ranges, format_range, ranges_to_bitmap
+from hashslot.cluster.state import SavedNode, SavedState, SavedVote
+from hashslot.cluster.views import FLAG_NAMES, flag_names, format_open_slots
+from hashslot.gossip.fields import is_hostname, is_human_nodename, is_ip, is_ip_of
+from hashslot.gossip.ids import BUS_PORT_OFFSET, Address, ClientAddress, NodeId, ShardId, is_id
+from hashslot.gossip.messages import NO_SLOTS, SLOT_COUNT, NodeFlag
 
 _FLAGS_BY_NAME = {name: flag for flag, name in FLAG_NAMES} | {"noflags": NodeFlag.NONE}
 _NUMBER = re.compile(r"[0-9]{1,20}", re.ASCII)

@@ -12,17 +12,17 @@ from ipaddress import ip_address
 
 from msgspec import Struct
 
-from cluster import epochs, lease, manual_failover, roles
-from cluster.core import Core
-from cluster.events import ClusterError, DataDropped, Effect, Level
-from cluster.manual_failover import Manner
-from cluster.migration_events import Owners
-from cluster.migration_job import Job
-from cluster.slotmap import ALL_SLOTS, Grant, bits_of
-from gossip import handshake
-from gossip.detector import quorum
-from gossip.ids import Address, NodeId, ShardId, random_id
-from gossip.members import FAIL, Member
+from hashslot.cluster import epochs, lease, manual_failover, roles
+from hashslot.cluster.core import Core
+from hashslot.cluster.events import ClusterError, DataDropped, Effect, Level
+from hashslot.cluster.manual_failover import Manner
+from hashslot.cluster.migration_events import Owners
+from hashslot.cluster.migration_job import Job
+from hashslot.cluster.slotmap import ALL_SLOTS, Grant, bits_of
+from hashslot.gossip import handshake
+from hashslot.gossip.detector import quorum
+from hashslot.gossip.ids import Address, NodeId, ShardId, random_id
+from hashslot.gossip.members import FAIL, Member
 
 _PORT_MAX = 65_535
 

@@ -6,10 +6,10 @@ the smallest id moves, once the other primary has been without a replica for fiv
 
 from __future__ import annotations
 
-from cluster import roles
-from cluster.core import Core
-from cluster.events import Level
-from gossip.members import FAIL, MIGRATE_TO, PFAIL, Member
+from hashslot.cluster import roles
+from hashslot.cluster.core import Core
+from hashslot.cluster.events import Level
+from hashslot.gossip.members import FAIL, MIGRATE_TO, PFAIL, Member
 
 DELAY_MS = 5000
 

@@ -30,10 +30,10 @@ cluster in which no replica can win does not stay down for ever. Replicas that m
 
 from __future__ import annotations
 
-from cluster.core import Core
-from cluster.events import Level
-from gossip.members import FAIL, NOFAILOVER, PFAIL, Member
-from gossip.messages import Header, MessageFlag
+from hashslot.cluster.core import Core
+from hashslot.cluster.events import Level
+from hashslot.gossip.members import FAIL, NOFAILOVER, PFAIL, Member
+from hashslot.gossip.messages import Header, MessageFlag
 
 _DOWN = PFAIL | FAIL
 

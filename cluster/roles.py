@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from cluster.core import Core
-from cluster.events import Level, RoleChanged
-from cluster.failover import Comeback
-from gossip.ids import ShardId, random_id
-from gossip.members import MIGRATE_TO, MYSELF, PRIMARY, REPLICA, Member
-from gossip.messages import Header
+from hashslot.cluster.core import Core
+from hashslot.cluster.events import Level, RoleChanged
+from hashslot.cluster.failover import Comeback
+from hashslot.gossip.ids import ShardId, random_id
+from hashslot.gossip.members import MIGRATE_TO, MYSELF, PRIMARY, REPLICA, Member
+from hashslot.gossip.messages import Header
 
 
 def hear(core: Core, sender: Member, header: Header) -> None:

@@ -11,9 +11,9 @@ from typing import NamedTuple
 
 from msgspec import Struct
 
-from cluster.machine import Cluster
-from cluster.views import ClusterView, Viewer, client_port, endpoint
-from gossip.members import Member
+from hashslot.cluster.machine import Cluster
+from hashslot.cluster.views import ClusterView, Viewer, client_port, endpoint
+from hashslot.gossip.members import Member
 
 
 class Kind(Enum):

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from msgspec import Struct
 
-from cluster.views import EndpointType
-from gossip.ids import ClientAddress
+from hashslot.cluster.views import EndpointType
+from hashslot.gossip.ids import ClientAddress
 
 
 class ClusterSettings(Struct, frozen=True):

@@ -11,9 +11,9 @@ from collections.abc import Iterable
 
 from msgspec import Struct
 
-from cluster.slots import SlotRange, bitmap_to_ranges, bitmap_to_slots, bits_to_ranges
-from gossip.ids import NodeId
-from gossip.messages import NO_SLOTS, SLOT_BITMAP_BYTES, SLOT_COUNT
+from hashslot.cluster.slots import SlotRange, bitmap_to_ranges, bitmap_to_slots, bits_to_ranges
+from hashslot.gossip.ids import NodeId
+from hashslot.gossip.messages import NO_SLOTS, SLOT_BITMAP_BYTES, SLOT_COUNT
 
 ALL_SLOTS = (1 << SLOT_COUNT) - 1
 FEW = 32

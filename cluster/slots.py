@@ -10,7 +10,7 @@ import re
 from binascii import crc_hqx
 from collections.abc import Callable, Iterable, Iterator, Sequence
 
-from gossip.messages import SLOT_BITMAP_BYTES, SLOT_COUNT
+from hashslot.gossip.messages import SLOT_BITMAP_BYTES, SLOT_COUNT
 
 SlotRange = tuple[int, int]
 """First and last slot, both inclusive."""

@@ -9,9 +9,9 @@ from collections.abc import Mapping
 
 from msgspec import Struct, field
 
-from cluster.slotmap import Grant
-from gossip.ids import AS_FOR_NODES, Address, ClientAddress, NodeId, ShardId
-from gossip.messages import NO_SLOTS, NodeFlag
+from hashslot.cluster.slotmap import Grant
+from hashslot.gossip.ids import AS_FOR_NODES, Address, ClientAddress, NodeId, ShardId
+from hashslot.gossip.messages import NO_SLOTS, NodeFlag
 
 
 class SavedNode(Struct, frozen=True):

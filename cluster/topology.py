@@ -9,10 +9,10 @@ from collections.abc import Sequence
 
 from msgspec import Struct
 
-from cluster.slots import ranges_to_bitmap
-from cluster.state import SavedNode, SavedState
-from gossip.ids import Address, NodeId, RandomSource, ShardId, random_id
-from gossip.messages import NO_SLOTS, SLOT_COUNT, NodeFlag
+from hashslot.cluster.slots import ranges_to_bitmap
+from hashslot.cluster.state import SavedNode, SavedState
+from hashslot.gossip.ids import Address, NodeId, RandomSource, ShardId, random_id
+from hashslot.gossip.messages import NO_SLOTS, SLOT_COUNT, NodeFlag
 
 
 class TopologyError(Exception):

@@ -14,9 +14,9 @@ from functools import lru_cache
 
 from msgspec import Struct, field
 
-from cluster.slots import SlotRange, format_range
-from gossip.ids import AS_FOR_NODES, Address, ClientAddress, NodeId, ShardId
-from gossip.messages import MessageType, NodeFlag
+from hashslot.cluster.slots import SlotRange, format_range
+from hashslot.gossip.ids import AS_FOR_NODES, Address, ClientAddress, NodeId, ShardId
+from hashslot.gossip.messages import MessageType, NodeFlag
 
 Endpoint = list[bytes | int | dict[bytes, bytes] | None]
 """[name to connect to, port, node id, further names]."""

@@ -30,16 +30,16 @@ Redis's rules (`clusterSendFailoverAuthIfNeeded`), and ten of our own inside the
 
 from __future__ import annotations
 
-from cluster import claims, lease, restarts
-from cluster.core import Core
-from cluster.events import Level
-from cluster.failover import Vote
-from cluster.slotmap import slots_in
-from cluster.state import SavedVote
-from gossip import proof
-from gossip.ids import NodeId
-from gossip.members import FAIL, NOFAILOVER, PFAIL, Link, Member
-from gossip.messages import FailoverAuthAck, Header, MessageFlag
+from hashslot.cluster import claims, lease, restarts
+from hashslot.cluster.core import Core
+from hashslot.cluster.events import Level
+from hashslot.cluster.failover import Vote
+from hashslot.cluster.slotmap import slots_in
+from hashslot.cluster.state import SavedVote
+from hashslot.gossip import proof
+from hashslot.gossip.ids import NodeId
+from hashslot.gossip.members import FAIL, NOFAILOVER, PFAIL, Link, Member
+from hashslot.gossip.messages import FailoverAuthAck, Header, MessageFlag
 
 VOTE_TIMEOUTS = 2
 """For this many node timeouts after a vote, no other replica of the same primary gets one."""

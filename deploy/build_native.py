@@ -33,7 +33,7 @@ ROOT = Path(__file__).resolve().parent.parent
 SOURCES = ROOT / "node" / "engine" / "native"
 OBJECTS = ROOT / "build" / "native"
 """What is compiled in place leaves its parts here, so that the next time only what changed is compiled."""
-INSTALLED = "hashslot/floors/node/engine/native"
+INSTALLED = "hashslot/node/engine/native"
 MODULE = f"core{sysconfig.get_config_var('EXT_SUFFIX')}"
 NOT_BUILT = "not_built.txt"
 """In the place of the module where there is none: the reason, which node/engine/choice.py tells."""
@@ -106,7 +106,8 @@ def translate(objects: Path) -> Path:
     result = objects / "core.c"
     if is_older(result, [one for one in SOURCES.iterdir() if one.suffix in (".pyx", ".pxi", ".pxd")]):
         source = SOURCES.relative_to(ROOT) / "core.pyx"
-        _run([sys.executable, "-m", "cython", "-3", "-o", str(result), str(source)])
+        options = ["-3", "--module-name", "hashslot.node.engine.native.core", "-I", str(source.parent)]
+        _run([sys.executable, "-m", "cython", *options, "-o", str(result), str(source)])
     return result
 
 

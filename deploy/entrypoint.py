@@ -29,15 +29,10 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-if __name__ == "__main__":
-    from hashslot.__main__ import floors
-
-    sys.path.insert(0, str(floors()))
-
-from cluster.nodes_conf import format_nodes_conf
-from cluster.topology import PlannedNode, TopologyError, plan, saved_state
-from gossip.ids import BUS_PORT_OFFSET, Address, ClientAddress
-from node.persistence.files import write_atomically
+from hashslot.cluster.nodes_conf import format_nodes_conf
+from hashslot.cluster.topology import PlannedNode, TopologyError, plan, saved_state
+from hashslot.gossip.ids import BUS_PORT_OFFSET, Address, ClientAddress
+from hashslot.node.persistence.files import write_atomically
 
 FIRST_START_WAIT_S = 60.0
 """The first nodes.conf needs every address: wait for the slowest container of the six."""

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Protocol
 
-from gossip.members import Link, Member
-from gossip.messages import Header, Message, Update
+from hashslot.gossip.members import Link, Member
+from hashslot.gossip.messages import Header, Message, Update
 
 
 class Above(Protocol):

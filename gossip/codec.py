@@ -12,10 +12,10 @@ from collections.abc import Callable
 from struct import Struct
 from struct import error as StructError
 
-from gossip.extensions import MAX_EXTENSIONS, decode_extensions, encode_extensions
-from gossip.fields import CodecError, expect_length, id_from, id_to, ip_from, ip_to
-from gossip.ids import ID_LENGTH
-from gossip.messages import (
+from hashslot.gossip.extensions import MAX_EXTENSIONS, decode_extensions, encode_extensions
+from hashslot.gossip.fields import CodecError, expect_length, id_from, id_to, ip_from, ip_to
+from hashslot.gossip.ids import ID_LENGTH
+from hashslot.gossip.messages import (
     NO_EXTENSIONS,
     SLOT_BITMAP_BYTES,
     Fail,

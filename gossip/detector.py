@@ -7,8 +7,8 @@ specification), with one clear word on who votes: primaries that own slots, on a
 
 from __future__ import annotations
 
-from gossip.ids import NodeId
-from gossip.members import FAIL, PFAIL, REPLICA, Member
+from hashslot.gossip.ids import NodeId
+from hashslot.gossip.members import FAIL, PFAIL, REPLICA, Member
 
 REPORT_LIFETIMES = 2
 """A report is void after this many node timeouts."""

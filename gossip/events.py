@@ -9,7 +9,7 @@ from enum import Enum
 
 from msgspec import Struct
 
-from gossip.messages import Message
+from hashslot.gossip.messages import Message
 
 LinkId = int
 """One bus connection, in or out. Numbers come from the machine's `new_link()` alone and are never used again."""

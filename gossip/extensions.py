@@ -9,9 +9,9 @@ from collections.abc import Callable, Iterator
 from functools import lru_cache
 from struct import Struct
 
-from gossip.fields import CodecError, expect_length, id_from, id_to, is_hostname, is_human_nodename, is_ip_of
-from gossip.ids import AS_FOR_NODES, ID_LENGTH, ClientAddress, NodeId, ShardId
-from gossip.messages import Extensions, ExtensionType
+from hashslot.gossip.fields import CodecError, expect_length, id_from, id_to, is_hostname, is_human_nodename, is_ip_of
+from hashslot.gossip.ids import AS_FOR_NODES, ID_LENGTH, ClientAddress, NodeId, ShardId
+from hashslot.gossip.messages import Extensions, ExtensionType
 
 MAX_EXTENSIONS = 4096
 """A node forgets nodes one at a time and for a minute each: more extensions than this in one ping is no honest peer."""

@@ -6,7 +6,7 @@ import re
 from functools import lru_cache
 from ipaddress import ip_address
 
-from gossip.ids import NodeId, is_id
+from hashslot.gossip.ids import NodeId, is_id
 
 _IP_FIELD_BYTES = 46
 _MAX_NAME_BYTES = 255

@@ -14,14 +14,14 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from gossip import proof
-from gossip.events import Level
-from gossip.ids import Address, random_id
-from gossip.members import HANDSHAKE, MEET, PRIMARY, REPLICA, Link, Member, told_flags
-from gossip.messages import Header
+from hashslot.gossip import proof
+from hashslot.gossip.events import Level
+from hashslot.gossip.ids import Address, random_id
+from hashslot.gossip.members import HANDSHAKE, MEET, PRIMARY, REPLICA, Link, Member, told_flags
+from hashslot.gossip.messages import Header
 
 if TYPE_CHECKING:
-    from gossip.machine import Gossip
+    from hashslot.gossip.machine import Gossip
 
 LEAST_LIFETIME_MS = 1000
 REMEMBERED_MS = 600_000

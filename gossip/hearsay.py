@@ -9,11 +9,11 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import TYPE_CHECKING
 
-from gossip import watch
-from gossip.detector import add_report, count_reports, withdraw_report
-from gossip.events import Level
-from gossip.ids import Address, NodeId
-from gossip.members import (
+from hashslot.gossip import watch
+from hashslot.gossip.detector import add_report, count_reports, withdraw_report
+from hashslot.gossip.events import Level
+from hashslot.gossip.ids import Address, NodeId
+from hashslot.gossip.members import (
     EXTENSIONS,
     FAIL,
     MIGRATE_TO,
@@ -25,10 +25,10 @@ from gossip.members import (
     Member,
     told_flags,
 )
-from gossip.messages import NO_EXTENSIONS, Extensions, GossipEntry, MessageFlag, Ping
+from hashslot.gossip.messages import NO_EXTENSIONS, Extensions, GossipEntry, MessageFlag, Ping
 
 if TYPE_CHECKING:
-    from gossip.machine import Gossip
+    from hashslot.gossip.machine import Gossip
 
 FUTURE_TOLERANCE_MS = 500
 """How far ahead of this node's clock a gossiped time may be."""

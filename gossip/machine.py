@@ -11,12 +11,12 @@ from __future__ import annotations
 
 from typing import Any
 
-from gossip import handshake, hearsay, proof, watch
-from gossip.above import Above
-from gossip.detector import may_clear_fail
-from gossip.events import Connect, GossipEvent, Level, LinkAccepted, LinkClosed, LinkId, LinkOpened, Received, Tick
-from gossip.ids import Address, NodeId, RandomSource
-from gossip.members import (
+from hashslot.gossip import handshake, hearsay, proof, watch
+from hashslot.gossip.above import Above
+from hashslot.gossip.detector import may_clear_fail
+from hashslot.gossip.events import Connect, GossipEvent, Level, LinkAccepted, LinkClosed, LinkId, LinkOpened, Received, Tick
+from hashslot.gossip.ids import Address, NodeId, RandomSource
+from hashslot.gossip.members import (
     ANNOUNCED,
     EXTENSIONS,
     FAIL,
@@ -31,7 +31,7 @@ from gossip.members import (
     Member,
     MemberTable,
 )
-from gossip.messages import (
+from hashslot.gossip.messages import (
     NO_EXTENSIONS,
     Fail,
     GossipEntry,
@@ -42,8 +42,8 @@ from gossip.messages import (
     MessageType,
     Ping,
 )
-from gossip.outbox import Outbox
-from gossip.pings import choose_gossip, own_extensions
+from hashslot.gossip.outbox import Outbox
+from hashslot.gossip.pings import choose_gossip, own_extensions
 
 LINK_SILENT_TIMEOUTS = 2
 """A member's accepted link that has been silent for so many node timeouts gives way to another."""

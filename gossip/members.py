@@ -15,9 +15,9 @@ from collections.abc import Iterable, Iterator
 
 from msgspec import Struct, field
 
-from gossip.events import LinkId
-from gossip.ids import AS_FOR_NODES, Address, ClientAddress, NodeId, RandomSource, ShardId
-from gossip.messages import GossipEntry, Header, Message, NodeFlag
+from hashslot.gossip.events import LinkId
+from hashslot.gossip.ids import AS_FOR_NODES, Address, ClientAddress, NodeId, RandomSource, ShardId
+from hashslot.gossip.messages import GossipEntry, Header, Message, NodeFlag
 
 PRIMARY = int(NodeFlag.PRIMARY)
 REPLICA = int(NodeFlag.REPLICA)

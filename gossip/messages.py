@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 from msgspec import Struct
 
-from gossip.ids import AS_FOR_NODES, ClientAddress, NodeId, ShardId
+from hashslot.gossip.ids import AS_FOR_NODES, ClientAddress, NodeId, ShardId
 
 SLOT_COUNT = 16_384
 SLOT_BITMAP_BYTES = SLOT_COUNT // 8

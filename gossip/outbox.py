@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Generic, TypeVar
 
-from gossip.events import Close, GossipEffect, Level, LinkId, Log, Persist, Send
-from gossip.messages import (
+from hashslot.gossip.events import Close, GossipEffect, Level, LinkId, Log, Persist, Send
+from hashslot.gossip.messages import (
     Fail,
     FailoverAuthAck,
     FailoverAuthRequest,

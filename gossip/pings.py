@@ -13,9 +13,9 @@ from functools import lru_cache
 
 from msgspec.structs import replace
 
-from gossip.ids import AS_FOR_NODES, ClientAddress, RandomSource, ShardId
-from gossip.members import HANDSHAKE, LIGHT_HEADER, MYSELF, NOADDR, PFAIL, Member, MemberTable
-from gossip.messages import Extensions, GossipEntry, node_flags
+from hashslot.gossip.ids import AS_FOR_NODES, ClientAddress, RandomSource, ShardId
+from hashslot.gossip.members import HANDSHAKE, LIGHT_HEADER, MYSELF, NOADDR, PFAIL, Member, MemberTable
+from hashslot.gossip.messages import Extensions, GossipEntry, node_flags
 
 GOSSIP_LEAST = 3
 GOSSIP_SHARE = 10

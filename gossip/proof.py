@@ -32,11 +32,11 @@ from typing import TYPE_CHECKING
 from msgspec import Struct
 from msgspec.structs import replace
 
-from gossip import handshake, hearsay
-from gossip.events import Level
-from gossip.ids import Address
-from gossip.members import ANNOUNCED, FAIL, MYSELF, NOADDR, PFAIL, PRIMARY, REPLICA, Link, Member
-from gossip.messages import (
+from hashslot.gossip import handshake, hearsay
+from hashslot.gossip.events import Level
+from hashslot.gossip.ids import Address
+from hashslot.gossip.members import ANNOUNCED, FAIL, MYSELF, NOADDR, PFAIL, PRIMARY, REPLICA, Link, Member
+from hashslot.gossip.messages import (
     NO_EXTENSIONS,
     Fail,
     FailoverAuthAck,
@@ -53,7 +53,7 @@ from gossip.messages import (
 )
 
 if TYPE_CHECKING:
-    from gossip.machine import Gossip
+    from hashslot.gossip.machine import Gossip
 
 SILENT_SHARE = 2
 """Half the timeout without an answer: a FAIL from elsewhere is credible."""

@@ -9,15 +9,15 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from gossip import handshake, proof
-from gossip.detector import should_fail
-from gossip.events import Level
-from gossip.ids import NodeId
-from gossip.members import FAIL, HANDSHAKE, MYSELF, NOADDR, PFAIL, Link, Member
-from gossip.messages import Fail, MessageType
+from hashslot.gossip import handshake, proof
+from hashslot.gossip.detector import should_fail
+from hashslot.gossip.events import Level
+from hashslot.gossip.ids import NodeId
+from hashslot.gossip.members import FAIL, HANDSHAKE, MYSELF, NOADDR, PFAIL, Link, Member
+from hashslot.gossip.messages import Fail, MessageType
 
 if TYPE_CHECKING:
-    from gossip.machine import Gossip
+    from hashslot.gossip.machine import Gossip
 
 PING_SHARE = 8
 """Pings to each member in a node timeout, in a small cluster: its silence is seen as soon as it counts."""

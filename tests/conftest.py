@@ -3,7 +3,7 @@
 import pytest
 
 from deploy.build_native import is_outdated
-from node.engine.choice import ENGINE, NATIVE
+from hashslot.node.engine.choice import ENGINE, NATIVE
 from tests.clients.six_nodes import six_nodes
 
 __all__ = ["six_nodes"]

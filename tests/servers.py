@@ -29,7 +29,7 @@ from tests import programs
 from tests.forked import Forked, fork
 
 ROOT = Path(__file__).parent.parent
-OURS = [sys.executable, "-m", "node.program.cli", "node"]
+OURS = [sys.executable, "-m", "hashslot", "node"]
 START_TIMEOUT_S = 20.0
 
 

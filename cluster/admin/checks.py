@@ -11,9 +11,9 @@ from enum import Enum
 
 from msgspec import Struct
 
-from cluster.admin.picture import Member, Picture
-from cluster.slots import SlotRange, format_range, to_ranges
-from gossip.ids import NodeId
+from hashslot.cluster.admin.picture import Member, Picture
+from hashslot.cluster.slots import SlotRange, format_range, to_ranges
+from hashslot.gossip.ids import NodeId
 
 Keys = Mapping[NodeId, Mapping[int, int]]
 """How many keys reachable primaries hold in the slots that were asked about: node -> slot -> count above 0."""

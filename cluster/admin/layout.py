@@ -11,10 +11,10 @@ from collections.abc import Sequence
 
 from msgspec import Struct
 
-from cluster.admin.picture import Host
-from cluster.slots import SlotRange
-from cluster.topology import TopologyError
-from gossip.messages import SLOT_COUNT
+from hashslot.cluster.admin.picture import Host
+from hashslot.cluster.slots import SlotRange
+from hashslot.cluster.topology import TopologyError
+from hashslot.gossip.messages import SLOT_COUNT
 
 FEWEST_FOR_ELECTIONS = 3
 """Primaries: with fewer there is no majority left when one dies, and no replica can be elected."""

@@ -11,8 +11,8 @@ from fractions import Fraction
 
 from msgspec import Struct
 
-from cluster.slots import SlotRange, to_ranges
-from gossip.ids import NodeId
+from hashslot.cluster.slots import SlotRange, to_ranges
+from hashslot.gossip.ids import NodeId
 
 Slots = Mapping[NodeId, Sequence[int]]
 """The slots of each primary, ascending; every primary is in it, those without slots too."""

@@ -13,9 +13,9 @@ from functools import cached_property
 
 from msgspec import Struct, field
 
-from cluster.slots import SlotRange, expand_ranges, to_ranges
-from gossip.ids import BUS_PORT_OFFSET, NodeId, is_id
-from gossip.messages import SLOT_COUNT
+from hashslot.cluster.slots import SlotRange, expand_ranges, to_ranges
+from hashslot.gossip.ids import BUS_PORT_OFFSET, NodeId, is_id
+from hashslot.gossip.messages import SLOT_COUNT
 
 _OPEN_SLOT = re.compile(r"\[([0-9]{1,5})-([<>])-([0-9a-f]{40})\]", re.ASCII)
 _LEAST_FIELDS = 8

@@ -17,10 +17,10 @@ from collections.abc import Iterable
 from msgspec import Struct, field
 from msgspec.structs import replace
 
-from cluster.admin.checks import Keys, claimed_twice, disagreements, shown_slots, uncovered
-from cluster.admin.moves import level
-from cluster.admin.picture import Member, Picture
-from gossip.ids import NodeId
+from hashslot.cluster.admin.checks import Keys, claimed_twice, disagreements, shown_slots, uncovered
+from hashslot.cluster.admin.moves import level
+from hashslot.cluster.admin.picture import Member, Picture
+from hashslot.gossip.ids import NodeId
 
 
 class Repair(Struct, frozen=True):

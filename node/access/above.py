@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Protocol
 
-from node.clients import above
-from node.engine.client import Client
+from hashslot.node.clients import above
+from hashslot.node.engine.client import Client
 
 
 class Node(above.Node, Protocol):

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from node.access.catalogue import Catalogue
-from node.access.selectors import UNKNOWN, RuleError, has_spaces
-from node.access.user import User, joined
-from node.persistence.files import write_atomically
-from node.text.encodings import plain_text
+from hashslot.node.access.catalogue import Catalogue
+from hashslot.node.access.selectors import UNKNOWN, RuleError, has_spaces
+from hashslot.node.access.user import User, joined
+from hashslot.node.persistence.files import write_atomically
+from hashslot.node.text.encodings import plain_text
 
 
 class FileError(Exception):

@@ -6,7 +6,7 @@ from collections import deque
 
 from msgspec import Struct
 
-from node.engine.resp import Reply
+from hashslot.node.engine.resp import Reply
 
 _SAME_WITHIN_MS = 60_000
 _LOOKED_THROUGH = 10

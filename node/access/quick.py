@@ -6,9 +6,9 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Final, NamedTuple
 
-from node.access.rights import CHANNELS_AT, access_of
-from node.access.selectors import Selector
-from node.engine.registry import Command
+from hashslot.node.access.rights import CHANNELS_AT, access_of
+from hashslot.node.access.selectors import Selector
+from hashslot.node.engine.registry import Command
 
 NO_KEYS: Final = -1
 _SPECIAL = frozenset(b"*?[\\")

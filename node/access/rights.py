@@ -7,11 +7,11 @@ from enum import IntEnum
 from functools import lru_cache
 from typing import NamedTuple
 
-from node.access.selectors import READ, WRITE, Selector
-from node.engine.registry import Args, Command, Flag
-from node.engine.uses import key_uses
-from node.text.glob import Matcher, compile_glob
-from node.text.numbers import parse_int
+from hashslot.node.access.selectors import READ, WRITE, Selector
+from hashslot.node.engine.registry import Args, Command, Flag
+from hashslot.node.engine.uses import key_uses
+from hashslot.node.text.glob import Matcher, compile_glob
+from hashslot.node.text.numbers import parse_int
 
 
 class Reason(IntEnum):

@@ -10,9 +10,9 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
-from node.access.catalogue import Catalogue
-from node.engine.registry import Command
-from node.text.numbers import INT_MAX
+from hashslot.node.access.catalogue import Catalogue
+from hashslot.node.engine.registry import Command
+from hashslot.node.text.numbers import INT_MAX
 
 READ: Final = 1
 WRITE: Final = 2

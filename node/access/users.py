@@ -5,24 +5,24 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING
 
-from node.access import rights
-from node.access.catalogue import Catalogue
-from node.access.log import AccessLog, Entry
-from node.access.quick import quick
-from node.access.rights import Denial, Place, Reason, Rights, allows_channel
-from node.access.selectors import RuleError, has_spaces
-from node.access.user import DEFAULT, User, joined
-from node.clients.closing import hang_up
-from node.engine import errors
-from node.engine.client import Client, Kind, Unusual
-from node.engine.errors import CommandError
-from node.engine.registry import Args, Command, CommandTable
-from node.settings.config import Config
-from node.settings.kinds import to_bytes, to_text
-from node.text.numbers import parse_int
+from hashslot.node.access import rights
+from hashslot.node.access.catalogue import Catalogue
+from hashslot.node.access.log import AccessLog, Entry
+from hashslot.node.access.quick import quick
+from hashslot.node.access.rights import Denial, Place, Reason, Rights, allows_channel
+from hashslot.node.access.selectors import RuleError, has_spaces
+from hashslot.node.access.user import DEFAULT, User, joined
+from hashslot.node.clients.closing import hang_up
+from hashslot.node.engine import errors
+from hashslot.node.engine.client import Client, Kind, Unusual
+from hashslot.node.engine.errors import CommandError
+from hashslot.node.engine.registry import Args, Command, CommandTable
+from hashslot.node.settings.config import Config
+from hashslot.node.settings.kinds import to_bytes, to_text
+from hashslot.node.text.numbers import parse_int
 
 if TYPE_CHECKING:
-    from node.access.above import Node
+    from hashslot.node.access.above import Node
 
 _THINGS = {Reason.KEY: "key", Reason.CHANNEL: "channel", Reason.DATABASE: "database"}
 _CHANGED = (
@@ -139,13 +139,13 @@ class Users:
 
     def load(self) -> None:
         """Have the users that are in the file. FileError when it is wrong, and nothing has changed."""
-        from node.access import file
+        from hashslot.node.access import file
 
         self.replace_all(file.load(self._config.aclfile, self.catalogue, all_channels=self._all_channels))
 
     def save(self) -> None:
         """Write the users into the file. OSError."""
-        from node.access import file
+        from hashslot.node.access import file
 
         file.save(self._config.aclfile, self.lines())
 

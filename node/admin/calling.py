@@ -7,10 +7,10 @@ from typing import Any
 
 import click
 
-from cluster.admin.picture import Host, Member
-from node.admin import show
-from node.admin.cluster import Cluster, text_of
-from node.admin.link import Access, AdminError
+from hashslot.cluster.admin.picture import Host, Member
+from hashslot.node.admin import show
+from hashslot.node.admin.cluster import Cluster, text_of
+from hashslot.node.admin.link import Access, AdminError
 
 
 def call_all(entry: Host, access: Access, words: Sequence[str], only: str | None) -> bool:

@@ -13,14 +13,14 @@ from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor, wait
 from typing import Protocol
 
-from cluster.admin.checks import shown_slots
-from cluster.admin.moves import Move
-from cluster.admin.picture import parse_view
-from gossip.ids import NodeId
-from node.admin.cluster import Cluster, text_of
-from node.admin.interrupt import Interrupt
-from node.admin.keys import KeyMover, Transfer
-from node.admin.link import AdminError, Link, Refusal, Word, raise_first
+from hashslot.cluster.admin.checks import shown_slots
+from hashslot.cluster.admin.moves import Move
+from hashslot.cluster.admin.picture import parse_view
+from hashslot.gossip.ids import NodeId
+from hashslot.node.admin.cluster import Cluster, text_of
+from hashslot.node.admin.interrupt import Interrupt
+from hashslot.node.admin.keys import KeyMover, Transfer
+from hashslot.node.admin.link import AdminError, Link, Refusal, Word, raise_first
 
 BATCH = 16
 """Slots that are opened, emptied and handed over together."""

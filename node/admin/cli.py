@@ -10,11 +10,11 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from node.admin.options import CLUSTER, PLAN_OPTIONS, USUAL_CLUSTER, add_options, command, go_on, to_hosts
+from hashslot.node.admin.options import CLUSTER, PLAN_OPTIONS, USUAL_CLUSTER, add_options, command, go_on, to_hosts
 
 if TYPE_CHECKING:
-    from cluster.admin.picture import Host
-    from node.admin.link import Access
+    from hashslot.cluster.admin.picture import Host
+    from hashslot.node.admin.link import Access
 
 
 @click.group("cluster")
@@ -51,8 +51,8 @@ def info(access: Access, entry: Host, as_json: bool) -> None:
       hashslot cluster info 127.0.0.1:7000
       hashslot cluster info 127.0.0.1:7000 --json | jq '.nodes[] | select(.role == "primary") | .keys'
     """
-    from node.admin import show
-    from node.admin.cluster import Cluster
+    from hashslot.node.admin import show
+    from hashslot.node.admin.cluster import Cluster
 
     with Cluster(entry, access) as running:
         if as_json:
@@ -77,10 +77,10 @@ def check(access: Access, entry: Host, strays: bool, wait: float, as_json: bool)
       hashslot cluster check 127.0.0.1:7000
       hashslot cluster check 127.0.0.1:7000 --search-multiple-owners --json
     """
-    from cluster.admin.checks import has_errors, problems
-    from gossip.messages import SLOT_COUNT
-    from node.admin import show
-    from node.admin.cluster import Cluster
+    from hashslot.cluster.admin.checks import has_errors, problems
+    from hashslot.gossip.messages import SLOT_COUNT
+    from hashslot.node.admin import show
+    from hashslot.node.admin.cluster import Cluster
 
     with Cluster(entry, access) as running:
         running.settle(wait)
@@ -121,8 +121,8 @@ def _move(
     access: Access, entry: Host, plan: Any, *, yes: bool, dry_run: bool, **how: Any
 ) -> None:
     """Plan moves in a sound cluster and carry them out. plan: from the cluster's picture to moves."""
-    from node.admin import jobs, show
-    from node.admin.cluster import Cluster
+    from hashslot.node.admin import jobs, show
+    from hashslot.node.admin.cluster import Cluster
 
     moving = jobs.moving_of(how["method"], how["pipeline"], how["migrate_timeout"], how["replace"])
     with Cluster(entry, access) as running:
@@ -152,9 +152,9 @@ def reshard(
       hashslot cluster reshard 127.0.0.1:7000 --from 3f2a --from 91c0 --to blue --slots 500 --dry-run
       hashslot cluster reshard 127.0.0.1:7000 --to 127.0.0.1:7001 --ranges 0-99,5000
     """
-    from cluster.admin import moves
-    from cluster.admin.picture import Picture
-    from node.admin.jobs import parse_slots, primary_of
+    from hashslot.cluster.admin import moves
+    from hashslot.cluster.admin.picture import Picture
+    from hashslot.node.admin.jobs import parse_slots, primary_of
 
     if (slots is None) == (ranges is None) or (ranges is not None and sources):
         raise click.UsageError("give --slots (with --from or without), or --ranges")
@@ -196,9 +196,9 @@ def rebalance(
       hashslot cluster rebalance 127.0.0.1:7000 --use-empty-primaries --dry-run
       hashslot cluster rebalance 127.0.0.1:7000 --weight 127.0.0.1:7001=2 --weight 3f2a=0
     """
-    from cluster.admin import moves
-    from cluster.admin.picture import Picture
-    from node.admin.jobs import parse_weights, primary_of
+    from hashslot.cluster.admin import moves
+    from hashslot.cluster.admin.picture import Picture
+    from hashslot.node.admin.jobs import parse_weights, primary_of
 
     asked = parse_weights(weights)
 
@@ -238,7 +238,7 @@ def fix(access: Access, entry: Host, yes: bool, dry_run: bool, **how: Any) -> No
       hashslot cluster fix 127.0.0.1:7000 --dry-run
       hashslot cluster fix 127.0.0.1:7000 --search-multiple-owners --on-conflict target
     """
-    from node.admin.fixing import fix_cluster
+    from hashslot.node.admin.fixing import fix_cluster
 
     fix_cluster(entry, access, yes=yes, dry_run=dry_run, **how)
 
@@ -261,8 +261,8 @@ def create(access: Access, nodes: tuple[Host, ...], replicas: int, allow_few: bo
       hashslot cluster create 10.0.0.1:7000 10.0.0.2:7000 10.0.0.3:7000
       hashslot cluster create --replicas 1 127.0.0.1:7000 127.0.0.1:7001 ... 127.0.0.1:7005 --yes
     """
-    from node.admin import show
-    from node.admin.creating import Creation
+    from hashslot.node.admin import show
+    from hashslot.node.admin.creating import Creation
 
     creation = Creation(nodes, replicas, access, allow_few=allow_few)
     try:
@@ -290,7 +290,7 @@ def add_node(
       hashslot cluster add-node 127.0.0.1:7006 127.0.0.1:7000
       hashslot cluster add-node 127.0.0.1:7007 127.0.0.1:7000 --replica-of 127.0.0.1:7006
     """
-    from node.admin.leaving_and_joining import join
+    from hashslot.node.admin.leaving_and_joining import join
 
     if replica and replica_of:
         raise click.UsageError("--replica chooses the primary, --replica-of names it: give one of them")
@@ -309,7 +309,7 @@ def del_node(access: Access, entry: Host, node: str, evacuate: bool, **how: Any)
     \b
       hashslot cluster del-node 127.0.0.1:7000 127.0.0.1:7006 --evacuate
     """
-    from node.admin.leaving_and_joining import leave
+    from hashslot.node.admin.leaving_and_joining import leave
 
     leave(entry, access, node, evacuate=evacuate, **how)
 
@@ -324,7 +324,7 @@ def forget(access: Access, entry: Host, node: str, yes: bool, dry_run: bool) -> 
     \b
       hashslot cluster forget 127.0.0.1:7000 3f2a91c0
     """
-    from node.admin.leaving_and_joining import forget_node
+    from hashslot.node.admin.leaving_and_joining import forget_node
 
     forget_node(entry, access, node, yes=yes, dry_run=dry_run)
 
@@ -339,7 +339,7 @@ def failover(access: Access, entry: Host, node: str, yes: bool, dry_run: bool) -
     \b
       hashslot cluster failover 127.0.0.1:7000 127.0.0.1:7003
     """
-    from node.admin.taking_over import take_over
+    from hashslot.node.admin.taking_over import take_over
 
     take_over(entry, access, node, yes=yes, dry_run=dry_run)
 
@@ -360,7 +360,7 @@ def call(access: Access, entry: Host, only: str | None, words: tuple[str, ...]) 
       hashslot cluster call 127.0.0.1:7000 CONFIG GET maxmemory
       hashslot cluster call --only replicas 127.0.0.1:7000 INFO replication
     """
-    from node.admin.calling import call_all
+    from hashslot.node.admin.calling import call_all
 
     if words[0].startswith("-") or (len(words) > 2 and words[-2] == "--only" and words[-1] in ("primaries", "replicas")):
         raise click.UsageError("options of `call` go before CLUSTER: what follows it is the command")
@@ -379,7 +379,7 @@ def set_timeout(access: Access, entry: Host, milliseconds: int) -> None:
     \b
       hashslot cluster set-timeout 127.0.0.1:7000 5000
     """
-    from node.admin.calling import set_node_timeout
+    from hashslot.node.admin.calling import set_node_timeout
 
     if not set_node_timeout(entry, access, milliseconds):
         sys.exit(1)

@@ -13,10 +13,10 @@ from typing import Any, Self
 
 from msgspec.structs import replace
 
-from cluster.admin.checks import claimed_twice, disagreements, uncovered
-from cluster.admin.picture import Host, Member, Picture, PictureError, Seen, parse_view
-from gossip.ids import NodeId
-from node.admin.link import Access, AdminError, Link, Refusal, Unreachable, Word
+from hashslot.cluster.admin.checks import claimed_twice, disagreements, uncovered
+from hashslot.cluster.admin.picture import Host, Member, Picture, PictureError, Seen, parse_view
+from hashslot.gossip.ids import NodeId
+from hashslot.node.admin.link import Access, AdminError, Link, Refusal, Unreachable, Word
 
 SETTLE_TIMEOUT_S = 30.0
 _POLL_S = 0.1

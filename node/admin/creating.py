@@ -8,13 +8,13 @@ from __future__ import annotations
 from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
 
-from cluster.admin.layout import Shard, layout
-from cluster.admin.picture import Host, Member, Picture
-from cluster.slots import expand_ranges
-from cluster.topology import TopologyError
-from gossip.ids import NodeId
-from node.admin.cluster import Cluster, agreed, describe
-from node.admin.link import Access, AdminError, Link, Refusal, Unreachable
+from hashslot.cluster.admin.layout import Shard, layout
+from hashslot.cluster.admin.picture import Host, Member, Picture
+from hashslot.cluster.slots import expand_ranges
+from hashslot.cluster.topology import TopologyError
+from hashslot.gossip.ids import NodeId
+from hashslot.node.admin.cluster import Cluster, agreed, describe
+from hashslot.node.admin.link import Access, AdminError, Link, Refusal, Unreachable
 
 
 class Creation:

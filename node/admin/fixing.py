@@ -4,17 +4,17 @@ from __future__ import annotations
 
 from typing import NoReturn
 
-from cluster.admin.checks import has_errors, problems
-from cluster.admin.picture import Host, Picture
-from cluster.admin.repairs import Repairs, meetings, repairs, suspects
-from gossip.messages import SLOT_COUNT
-from node.admin import show
-from node.admin.cluster import Cluster
-from node.admin.interrupt import Interrupt
-from node.admin.keys import OnConflict, Transfer
-from node.admin.link import Access, AdminError
-from node.admin.options import go_on
-from node.admin.repairing import Repairer, introduce
+from hashslot.cluster.admin.checks import has_errors, problems
+from hashslot.cluster.admin.picture import Host, Picture
+from hashslot.cluster.admin.repairs import Repairs, meetings, repairs, suspects
+from hashslot.gossip.messages import SLOT_COUNT
+from hashslot.node.admin import show
+from hashslot.node.admin.cluster import Cluster
+from hashslot.node.admin.interrupt import Interrupt
+from hashslot.node.admin.keys import OnConflict, Transfer
+from hashslot.node.admin.link import Access, AdminError
+from hashslot.node.admin.options import go_on
+from hashslot.node.admin.repairing import Repairer, introduce
 
 _SETTLE_S = 15.0
 

@@ -5,18 +5,18 @@ from __future__ import annotations
 import math
 from collections.abc import Sequence
 
-from cluster.admin.checks import in_the_way
-from cluster.admin.moves import Move, MoveError
-from cluster.admin.picture import Member, Picture
-from cluster.slots import SlotError, parse_slot
-from gossip.messages import SLOT_COUNT
-from node.admin import show
-from node.admin.cluster import Cluster
-from node.admin.interrupt import Interrupt
-from node.admin.keys import OnConflict, Transfer
-from node.admin.link import AdminError
-from node.admin.moving import Mover, Moving, way_of
-from node.admin.options import go_on
+from hashslot.cluster.admin.checks import in_the_way
+from hashslot.cluster.admin.moves import Move, MoveError
+from hashslot.cluster.admin.picture import Member, Picture
+from hashslot.cluster.slots import SlotError, parse_slot
+from hashslot.gossip.messages import SLOT_COUNT
+from hashslot.node.admin import show
+from hashslot.node.admin.cluster import Cluster
+from hashslot.node.admin.interrupt import Interrupt
+from hashslot.node.admin.keys import OnConflict, Transfer
+from hashslot.node.admin.link import AdminError
+from hashslot.node.admin.moving import Mover, Moving, way_of
+from hashslot.node.admin.options import go_on
 
 
 def moving_of(method: str, pipeline: int, migrate_timeout: float, replace: bool) -> Moving:

@@ -7,10 +7,10 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from enum import Enum
 
-from cluster.admin.checks import shown_slots
-from gossip.ids import NodeId
-from node.admin.cluster import Cluster
-from node.admin.link import AdminError, Link, Refusal, Word, raise_first
+from hashslot.cluster.admin.checks import shown_slots
+from hashslot.gossip.ids import NodeId
+from hashslot.node.admin.cluster import Cluster
+from hashslot.node.admin.link import AdminError, Link, Refusal, Word, raise_first
 
 MIGRATE_TIMEOUT_S = 60.0
 _STALE_ROUNDS = 50

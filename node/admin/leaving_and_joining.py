@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from typing import Any
 
-from cluster.admin.moves import evacuate as evacuation
-from cluster.admin.picture import Host
-from node.admin import jobs, membership, show
-from node.admin.cluster import Cluster
-from node.admin.link import Access
-from node.admin.options import go_on
+from hashslot.cluster.admin.moves import evacuate as evacuation
+from hashslot.cluster.admin.picture import Host
+from hashslot.node.admin import jobs, membership, show
+from hashslot.node.admin.cluster import Cluster
+from hashslot.node.admin.link import Access
+from hashslot.node.admin.options import go_on
 
 
 def join(

@@ -12,7 +12,7 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
-from cluster.admin.picture import Host
+from hashslot.cluster.admin.picture import Host
 
 DEFAULT_PORT = 6379
 AUTH_HINT = "give the cluster's password with -a, or in HASHSLOT_AUTH or REDISCLI_AUTH"

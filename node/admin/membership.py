@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from contextlib import suppress
 
-from cluster.admin.checks import shown_slots
-from cluster.admin.picture import Host, Member, Picture
-from gossip.ids import NodeId
-from node.admin.cluster import Cluster, describe
-from node.admin.link import AdminError, Refusal, Unreachable
+from hashslot.cluster.admin.checks import shown_slots
+from hashslot.cluster.admin.picture import Host, Member, Picture
+from hashslot.gossip.ids import NodeId
+from hashslot.node.admin.cluster import Cluster, describe
+from hashslot.node.admin.link import AdminError, Refusal, Unreachable
 
 EMPTY_TIMEOUT_S = 5.0
 

@@ -10,15 +10,15 @@ import time
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 
-from cluster.admin.checks import shown_slots
-from cluster.admin.moves import Move
-from cluster.admin.picture import parse_view
-from gossip.ids import NodeId
-from node.admin.classic import ClassicMove, Progress
-from node.admin.cluster import Cluster, map_of, text_of
-from node.admin.interrupt import Interrupt, Interrupted
-from node.admin.keys import Transfer
-from node.admin.link import AdminError, Refusal, Word
+from hashslot.cluster.admin.checks import shown_slots
+from hashslot.cluster.admin.moves import Move
+from hashslot.cluster.admin.picture import parse_view
+from hashslot.gossip.ids import NodeId
+from hashslot.node.admin.classic import ClassicMove, Progress
+from hashslot.node.admin.cluster import Cluster, map_of, text_of
+from hashslot.node.admin.interrupt import Interrupt, Interrupted
+from hashslot.node.admin.keys import Transfer
+from hashslot.node.admin.link import AdminError, Refusal, Word
 
 METHODS = ("auto", "atomic", "classic")
 BY_SOURCE, BY_TARGET, CLASSIC = "atomic (MIGRATESLOTS)", "atomic (MIGRATION IMPORT)", "classic"

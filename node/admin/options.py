@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 import click
 
 if TYPE_CHECKING:
-    from node.admin.link import Access
+    from hashslot.node.admin.link import Access
 
 Command = TypeVar("Command", bound=Callable[..., Any])
 
@@ -23,7 +23,7 @@ INTERRUPTED_STATUS = 130
 
 def to_hosts(context: click.Context, parameter: click.Parameter, value: Any) -> Any:
     """For arguments that are HOST:PORT, one or several."""
-    from node.admin.link import parse_host
+    from hashslot.node.admin.link import parse_host
 
     if value is None:
         return None
@@ -100,7 +100,7 @@ def access_words(access: Access) -> list[str]:
 
 
 def _access(given: dict[str, Any]) -> Access:
-    from node.admin.link import Access
+    from hashslot.node.admin.link import Access
 
     tls, insecure = given.pop("tls"), given.pop("insecure")
     options: dict[str, Any] = {theirs: value for name, theirs in _CERTIFICATES.items() if (value := given.pop(name))}
@@ -116,10 +116,10 @@ def _access(given: dict[str, Any]) -> Access:
 
 def _in_order(name: str, run: Callable[[], None]) -> None:
     """Run the command; what goes wrong becomes one line and an exit status: 1, or 2 for what was typed wrong."""
-    from cluster.admin.moves import MoveError
-    from cluster.admin.picture import UnknownName
-    from node.admin.interrupt import Interrupted
-    from node.admin.link import AdminError
+    from hashslot.cluster.admin.moves import MoveError
+    from hashslot.cluster.admin.picture import UnknownName
+    from hashslot.node.admin.interrupt import Interrupted
+    from hashslot.node.admin.link import AdminError
 
     try:
         run()

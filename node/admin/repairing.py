@@ -8,15 +8,15 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 
-from cluster.admin.checks import shown_slots
-from cluster.admin.picture import Picture
-from cluster.admin.repairs import Meeting, Repair
-from gossip.ids import NodeId
-from node.admin.classic import Progress, set_slots, tell_owner
-from node.admin.cluster import Cluster
-from node.admin.interrupt import Interrupt, Interrupted
-from node.admin.keys import KeyMover, OnConflict, Transfer
-from node.admin.link import AdminError, Word, raise_first
+from hashslot.cluster.admin.checks import shown_slots
+from hashslot.cluster.admin.picture import Picture
+from hashslot.cluster.admin.repairs import Meeting, Repair
+from hashslot.gossip.ids import NodeId
+from hashslot.node.admin.classic import Progress, set_slots, tell_owner
+from hashslot.node.admin.cluster import Cluster
+from hashslot.node.admin.interrupt import Interrupt, Interrupted
+from hashslot.node.admin.keys import KeyMover, OnConflict, Transfer
+from hashslot.node.admin.link import AdminError, Word, raise_first
 
 BATCH = 64
 """Slots that are repaired together: few enough to finish after Ctrl-C, enough to be done in few round trips."""

@@ -12,12 +12,12 @@ from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn, T
 from rich.table import Table
 from rich.text import Text
 
-from cluster.admin.checks import Keys, Problem, Severity, shown_slots
-from cluster.admin.layout import Shard
-from cluster.admin.moves import Move
-from cluster.admin.picture import Member, Picture
-from cluster.admin.repairs import Repairs
-from cluster.slots import format_range, to_ranges
+from hashslot.cluster.admin.checks import Keys, Problem, Severity, shown_slots
+from hashslot.cluster.admin.layout import Shard
+from hashslot.cluster.admin.moves import Move
+from hashslot.cluster.admin.picture import Member, Picture
+from hashslot.cluster.admin.repairs import Repairs
+from hashslot.cluster.slots import format_range, to_ranges
 
 _WIDTH = 110
 """Where the output is no terminal."""

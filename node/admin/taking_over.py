@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import time
 
-from cluster.admin.checks import shown_slots
-from cluster.admin.picture import Host, Member, Picture
-from gossip.ids import NodeId
-from node.admin import jobs, show
-from node.admin.cluster import Cluster, agreed
-from node.admin.link import Access, AdminError
-from node.admin.options import go_on
+from hashslot.cluster.admin.checks import shown_slots
+from hashslot.cluster.admin.picture import Host, Member, Picture
+from hashslot.gossip.ids import NodeId
+from hashslot.node.admin import jobs, show
+from hashslot.node.admin.cluster import Cluster, agreed
+from hashslot.node.admin.link import Access, AdminError
+from hashslot.node.admin.options import go_on
 
 _ATTEMPT_S = 7.0
 """A node gives a manual failover up after 5 s, and says so in its log only."""

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Protocol
 
-from node.replication import above
-from node.replication.state import Replication
+from hashslot.node.replication import above
+from hashslot.node.replication.state import Replication
 
 
 class Node(above.Node, Protocol):

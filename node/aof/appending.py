@@ -13,17 +13,17 @@ import logging
 import os
 from typing import TYPE_CHECKING
 
-from node.aof.folder import Folder
-from node.aof.requests import Place
-from node.aof.rewriting import Rewriting, write_base_now
-from node.aof.tail import Increment, Tail
-from node.engine import resp
-from node.engine.client import Unusual
-from node.engine.errors import CommandError
-from node.program.logs import NOTICE
+from hashslot.node.aof.folder import Folder
+from hashslot.node.aof.requests import Place
+from hashslot.node.aof.rewriting import Rewriting, write_base_now
+from hashslot.node.aof.tail import Increment, Tail
+from hashslot.node.engine import resp
+from hashslot.node.engine.client import Unusual
+from hashslot.node.engine.errors import CommandError
+from hashslot.node.program.logs import NOTICE
 
 if TYPE_CHECKING:
-    from node.aof.above import Node
+    from hashslot.node.aof.above import Node
 
 log = logging.getLogger("hashslot")
 

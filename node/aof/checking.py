@@ -12,13 +12,13 @@ from typing import BinaryIO
 
 import click
 
-from node.aof.manifest import ManifestError, parse
-from node.aof.requests import Damaged
-from node.engine.errors import ProtocolError
-from node.persistence.errors import RdbError
-from node.persistence.files import InUse, lock, lock_of
-from node.persistence.rdb import RdbReader
-from node.replication.stream import StreamParser
+from hashslot.node.aof.manifest import ManifestError, parse
+from hashslot.node.aof.requests import Damaged
+from hashslot.node.engine.errors import ProtocolError
+from hashslot.node.persistence.errors import RdbError
+from hashslot.node.persistence.files import InUse, lock, lock_of
+from hashslot.node.persistence.rdb import RdbReader
+from hashslot.node.replication.stream import StreamParser
 
 _BYTES = 1 << 20
 

@@ -19,13 +19,13 @@ from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from node.aof.manifest import BASE, INCREMENT, Manifest, ManifestError, Part, parse
-from node.aof.tail import Increment
-from node.persistence.files import sync_folder, write_atomically
-from node.persistence.snapshot_file import remove_leftovers
+from hashslot.node.aof.manifest import BASE, INCREMENT, Manifest, ManifestError, Part, parse
+from hashslot.node.aof.tail import Increment
+from hashslot.node.persistence.files import sync_folder, write_atomically
+from hashslot.node.persistence.snapshot_file import remove_leftovers
 
 if TYPE_CHECKING:
-    from node.settings.config import Config
+    from hashslot.node.settings.config import Config
 
 
 log = logging.getLogger("hashslot")

@@ -13,8 +13,8 @@ from collections.abc import Iterable, Iterator
 from msgspec import Struct
 from msgspec.structs import replace
 
-from node.text.encodings import plain_text
-from node.text.words import quoted, split_words
+from hashslot.node.text.encodings import plain_text
+from hashslot.node.text.words import quoted, split_words
 
 BASE, INCREMENT, HISTORY = b"b", b"i", b"h"
 

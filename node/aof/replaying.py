@@ -17,20 +17,20 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, BinaryIO
 
-from node.aof.folder import Folder
-from node.aof.manifest import ManifestError
-from node.aof.requests import Damaged, Place, first_place, goes_on, is_blank, place_in
-from node.engine.client import Client, Unusual
-from node.engine.errors import CommandError, ProtocolError
-from node.persistence.errors import RdbError
-from node.persistence.loading import CHUNK_BYTES, TURN_NS, USED_MEMORY, LoadError, Teller, progress
-from node.persistence.rdb import RdbReader, native_taker
-from node.persistence.records import Aux, Function, Key
-from node.program.logs import NOTICE
-from node.replication.stream import StreamParser
+from hashslot.node.aof.folder import Folder
+from hashslot.node.aof.manifest import ManifestError
+from hashslot.node.aof.requests import Damaged, Place, first_place, goes_on, is_blank, place_in
+from hashslot.node.engine.client import Client, Unusual
+from hashslot.node.engine.errors import CommandError, ProtocolError
+from hashslot.node.persistence.errors import RdbError
+from hashslot.node.persistence.loading import CHUNK_BYTES, TURN_NS, USED_MEMORY, LoadError, Teller, progress
+from hashslot.node.persistence.rdb import RdbReader, native_taker
+from hashslot.node.persistence.records import Aux, Function, Key
+from hashslot.node.program.logs import NOTICE
+from hashslot.node.replication.stream import StreamParser
 
 if TYPE_CHECKING:
-    from node.aof.above import Node
+    from hashslot.node.aof.above import Node
 
 log = logging.getLogger("hashslot")
 

@@ -7,8 +7,8 @@ from typing import BinaryIO
 
 from msgspec import Struct
 
-from node.engine.errors import ProtocolError
-from node.replication.stream import StreamParser
+from hashslot.node.engine.errors import ProtocolError
+from hashslot.node.replication.stream import StreamParser
 
 PLACE = b"#AT:"
 _LOOK_BYTES = 1 << 20

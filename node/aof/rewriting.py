@@ -15,17 +15,17 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
-from node.aof.folder import Folder
-from node.aof.manifest import BASE, Part
-from node.aof.tail import Increment
-from node.persistence.options import RDB_VERSION_OLDEST_WRITTEN
-from node.persistence.rdb import standard_aux
-from node.persistence.saving import BYTES_PER_SLICE, KEYS_PER_SLICE, walk_for_file, write_now
-from node.persistence.snapshot import SnapshotWalk
-from node.persistence.snapshot_file import SnapshotFile
+from hashslot.node.aof.folder import Folder
+from hashslot.node.aof.manifest import BASE, Part
+from hashslot.node.aof.tail import Increment
+from hashslot.node.persistence.options import RDB_VERSION_OLDEST_WRITTEN
+from hashslot.node.persistence.rdb import standard_aux
+from hashslot.node.persistence.saving import BYTES_PER_SLICE, KEYS_PER_SLICE, walk_for_file, write_now
+from hashslot.node.persistence.snapshot import SnapshotWalk
+from hashslot.node.persistence.snapshot_file import SnapshotFile
 
 if TYPE_CHECKING:
-    from node.aof.above import Node
+    from hashslot.node.aof.above import Node
 
 
 _SLICES_AT_ONCE = 32

@@ -19,11 +19,11 @@ from pathlib import Path
 from threading import Event
 from typing import TYPE_CHECKING
 
-from node.program.logs import NOTICE
+from hashslot.node.program.logs import NOTICE
 
 if TYPE_CHECKING:
-    from node.engine.above import NodeIO
-    from node.engine.client import Client
+    from hashslot.node.engine.above import NodeIO
+    from hashslot.node.engine.client import Client
 
 log = logging.getLogger("hashslot")
 

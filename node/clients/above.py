@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from typing import Protocol
 
-from node.clients.notices import Plans
-from node.clients.pubsub import PubSub
-from node.engine import above
-from node.engine.client import Client
-from node.engine.executor import Executor
+from hashslot.node.clients.notices import Plans
+from hashslot.node.clients.pubsub import PubSub
+from hashslot.node.engine import above
+from hashslot.node.engine.client import Client
+from hashslot.node.engine.executor import Executor
 
 
 class Node(above.Node, Protocol):

@@ -17,19 +17,19 @@ from typing import TYPE_CHECKING
 
 from msgspec import Struct
 
-from cluster.routing import DOWN
-from cluster.slots import key_slot
-from node.engine.client import Client, Unusual
-from node.engine.context import NOT_YET
-from node.engine.errors import CommandError
-from node.engine.gate import Deferred
-from node.engine.keyspace import Database
-from node.engine.registry import Args, Command, Flag
-from node.engine.resp import Reply
-from node.types.stream import Stream
+from hashslot.cluster.routing import DOWN
+from hashslot.cluster.slots import key_slot
+from hashslot.node.engine.client import Client, Unusual
+from hashslot.node.engine.context import NOT_YET
+from hashslot.node.engine.errors import CommandError
+from hashslot.node.engine.gate import Deferred
+from hashslot.node.engine.keyspace import Database
+from hashslot.node.engine.registry import Args, Command, Flag
+from hashslot.node.engine.resp import Reply
+from hashslot.node.types.stream import Stream
 
 if TYPE_CHECKING:
-    from node.clients.above import Node
+    from hashslot.node.clients.above import Node
 
 UNBLOCKED_BY_ROLE = (
     "UNBLOCKED force unblock from blocking operation, instance state changed (master -> replica?)"

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from node.engine.client import Client
+from hashslot.node.engine.client import Client
 
 if TYPE_CHECKING:
-    from node.clients.above import Node
+    from hashslot.node.clients.above import Node
 
 
 def hang_up(node: Node, client: Client) -> None:

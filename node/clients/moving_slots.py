@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping
 from typing import Final, NamedTuple
 
-from gossip.ids import NodeId
+from hashslot.gossip.ids import NodeId
 
 GATHER_MS: Final = 1000
 SETTLE_MS: Final = 200

@@ -19,17 +19,17 @@ from collections.abc import Iterable
 from itertools import groupby
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from cluster.slots import bits_to_ranges
-from cluster.views import ClusterView, Viewer, client_port, endpoint
-from gossip.ids import NodeId
-from node.clients.moving_slots import Leaving, MovingSlots, News
-from node.engine.client import Client
-from node.engine.redirection import viewer_of
-from node.engine.resp import Push, Reply
+from hashslot.cluster.slots import bits_to_ranges
+from hashslot.cluster.views import ClusterView, Viewer, client_port, endpoint
+from hashslot.gossip.ids import NodeId
+from hashslot.node.clients.moving_slots import Leaving, MovingSlots, News
+from hashslot.node.engine.client import Client
+from hashslot.node.engine.redirection import viewer_of
+from hashslot.node.engine.resp import Push, Reply
 
 if TYPE_CHECKING:
-    from cluster.machine import Cluster
-    from node.clients.above import Node
+    from hashslot.cluster.machine import Cluster
+    from hashslot.node.clients.above import Node
 
 NO_ADDRESS: Final = "none"
 ENDPOINT_TYPES: Final = ("internal-ip", "internal-fqdn", "external-ip", "external-fqdn", NO_ADDRESS)

@@ -13,12 +13,12 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final
 
-from node.engine.keyspace import Database, Value
-from node.settings.special import KEYSPACE_CLASSES
-from node.types import type_name
+from hashslot.node.engine.keyspace import Database, Value
+from hashslot.node.settings.special import KEYSPACE_CLASSES
+from hashslot.node.types import type_name
 
 if TYPE_CHECKING:
-    from node.clients.above import Node
+    from hashslot.node.clients.above import Node
 
 _EVENTS: Final = {
     "g": "del rename_from rename_to move_from move_to copy_to restore expire persist",

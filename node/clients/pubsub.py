@@ -12,13 +12,13 @@ from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from typing import TYPE_CHECKING
 
-from cluster.slots import key_slot
-from node.engine.client import Client, Kind, Subscriptions, Unusual
-from node.engine.resp import Encoded, Push, Several, encode2, encode3
-from node.text.glob import Matcher, compile_glob
+from hashslot.cluster.slots import key_slot
+from hashslot.node.engine.client import Client, Kind, Subscriptions, Unusual
+from hashslot.node.engine.resp import Encoded, Push, Several, encode2, encode3
+from hashslot.node.text.glob import Matcher, compile_glob
 
 if TYPE_CHECKING:
-    from node.clients.above import Node
+    from hashslot.node.clients.above import Node
 
 Subscribers = dict[Client, None]
 """Clients in the order in which they came."""

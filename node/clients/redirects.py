@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from node.engine.client import Client, Unusual
+from hashslot.node.engine.client import Client, Unusual
 
 if TYPE_CHECKING:
-    from node.clients.above import Node
+    from hashslot.node.clients.above import Node
 
 
 def redirect(node: Node, client: Client) -> None:

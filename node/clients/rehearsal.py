@@ -10,15 +10,15 @@ from typing import TYPE_CHECKING, Any
 
 from msgspec import Struct, field
 
-from node.engine.client import Client, Unusual
-from node.engine.errors import CommandError
-from node.engine.executor import Postponed
-from node.engine.keyspace import Value
-from node.engine.registry import Args, Command
+from hashslot.node.engine.client import Client, Unusual
+from hashslot.node.engine.errors import CommandError
+from hashslot.node.engine.executor import Postponed
+from hashslot.node.engine.keyspace import Value
+from hashslot.node.engine.registry import Args, Command
 
 if TYPE_CHECKING:
-    from gossip.ids import NodeId
-    from node.clients.above import Node
+    from hashslot.gossip.ids import NodeId
+    from hashslot.node.clients.above import Node
 
 
 class Answer(Struct):

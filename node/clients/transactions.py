@@ -8,11 +8,11 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import TYPE_CHECKING
 
-from node.engine.client import Client, Transaction, Unusual, WatchedKey
-from node.engine.keyspace import Database
+from hashslot.node.engine.client import Client, Transaction, Unusual, WatchedKey
+from hashslot.node.engine.keyspace import Database
 
 if TYPE_CHECKING:
-    from node.clients.above import Node
+    from hashslot.node.clients.above import Node
 
 
 class Watches:

@@ -1,6 +1,6 @@
 """All commands, by group. A new file of commands is one line here."""
 
-from node.commands import (
+from hashslot.node.commands import (
     acl,
     arrays,
     arrays_ranges,

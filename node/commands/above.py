@@ -6,18 +6,18 @@ from __future__ import annotations
 from collections.abc import Collection, Sequence
 from typing import Protocol
 
-from node.access.users import Users
-from node.clients.notices import Notices
-from node.clients.rehearsal import Rehearsal
-from node.engine.client import Client
-from node.engine.keyspace import Database
-from node.engine.resp import Reply
-from node.migration.slot_orders import SlotOrders
-from node.replication.above import Closing as Ending
-from node.scripts.debugging import Debugging
-from node.settings.process import DebugSwitches
-from node.stats import above
-from node.stats.slot_stats import SlotStats
+from hashslot.node.access.users import Users
+from hashslot.node.clients.notices import Notices
+from hashslot.node.clients.rehearsal import Rehearsal
+from hashslot.node.engine.client import Client
+from hashslot.node.engine.keyspace import Database
+from hashslot.node.engine.resp import Reply
+from hashslot.node.migration.slot_orders import SlotOrders
+from hashslot.node.replication.above import Closing as Ending
+from hashslot.node.scripts.debugging import Debugging
+from hashslot.node.settings.process import DebugSwitches
+from hashslot.node.stats import above
+from hashslot.node.stats.slot_stats import SlotStats
 
 
 class Node(above.Node, Protocol):

@@ -6,18 +6,18 @@ import logging
 from itertools import islice
 from typing import TYPE_CHECKING
 
-from node.access.rights import Place, denial
-from node.access.selectors import Selector
-from node.access.users import explained
-from node.commands.arguments import integer
-from node.commands.help import add_help
-from node.engine.errors import CommandError
-from node.engine.registry import Args, Flag, Group
-from node.engine.resp import OK, OrderedSet, Reply
-from node.settings.kinds import to_text
+from hashslot.node.access.rights import Place, denial
+from hashslot.node.access.selectors import Selector
+from hashslot.node.access.users import explained
+from hashslot.node.commands.arguments import integer
+from hashslot.node.commands.help import add_help
+from hashslot.node.engine.errors import CommandError
+from hashslot.node.engine.registry import Args, Flag, Group
+from hashslot.node.engine.resp import OK, OrderedSet, Reply
+from hashslot.node.settings.kinds import to_text
 
 if TYPE_CHECKING:
-    from node.commands.context import Context
+    from hashslot.node.commands.context import Context
 
 log = logging.getLogger("hashslot")
 
@@ -257,7 +257,7 @@ def _wrong_number(args: Args) -> CommandError:
     of="ACL",
 )
 def acl_load(ctx: Context, args: Args) -> Reply:
-    from node.access.file import FileError
+    from hashslot.node.access.file import FileError
 
     if not ctx.node.config.aclfile:
         raise CommandError(_NO_FILE)

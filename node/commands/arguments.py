@@ -9,9 +9,9 @@ from __future__ import annotations
 import math
 from collections.abc import Iterator
 
-from node.engine.errors import NOT_A_FLOAT, NOT_AN_INTEGER, SYNTAX, CommandError
-from node.text.glob import Matcher, compile_glob
-from node.text.numbers import (
+from hashslot.node.engine.errors import NOT_A_FLOAT, NOT_AN_INTEGER, SYNTAX, CommandError
+from hashslot.node.text.glob import Matcher, compile_glob
+from hashslot.node.text.numbers import (
     INT_MAX,
     INT_MIN,
     LLONG_MAX,

@@ -7,13 +7,13 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from node.commands.arguments import SPACES, unsigned
-from node.engine.context import Context
-from node.engine.errors import SYNTAX, CommandError, wrong_arity
-from node.engine.registry import KEY_DELETE, KEY_READ, KEY_UPDATE, Args, Flag, Group
-from node.engine.resp import BigNumber, Reply
-from node.text.numbers import LLONG_MAX, parse_int
-from node.types.array import PLACE_MAX, SLICE_BITS, Array
+from hashslot.node.commands.arguments import SPACES, unsigned
+from hashslot.node.engine.context import Context
+from hashslot.node.engine.errors import SYNTAX, CommandError, wrong_arity
+from hashslot.node.engine.registry import KEY_DELETE, KEY_READ, KEY_UPDATE, Args, Flag, Group
+from hashslot.node.engine.resp import BigNumber, Reply
+from hashslot.node.text.numbers import LLONG_MAX, parse_int
+from hashslot.node.types.array import PLACE_MAX, SLICE_BITS, Array
 
 group = Group("array")
 

@@ -10,16 +10,16 @@ from functools import reduce
 from operator import and_, or_, xor
 from typing import Any
 
-from node.commands.arguments import integer
-from node.commands.arrays import ACL, place_of, place_shown
-from node.engine.context import Context
-from node.engine.errors import SYNTAX, CommandError, wrong_arity
-from node.engine.registry import KEY_READ, Args, Flag, Group
-from node.engine.resp import Reply
-from node.text.expressions import BackReferenceError, ExpressionError, compile_expression
-from node.text.glob import compile_glob
-from node.text.numbers import LLONG_MAX, LLONG_MIN, LongDouble, add_float, parse_float, parse_int, rank
-from node.types.array import Array
+from hashslot.node.commands.arguments import integer
+from hashslot.node.commands.arrays import ACL, place_of, place_shown
+from hashslot.node.engine.context import Context
+from hashslot.node.engine.errors import SYNTAX, CommandError, wrong_arity
+from hashslot.node.engine.registry import KEY_READ, Args, Flag, Group
+from hashslot.node.engine.resp import Reply
+from hashslot.node.text.expressions import BackReferenceError, ExpressionError, compile_expression
+from hashslot.node.text.glob import compile_glob
+from hashslot.node.text.numbers import LLONG_MAX, LLONG_MIN, LongDouble, add_float, parse_float, parse_int, rank
+from hashslot.node.types.array import Array
 
 group = Group("array")
 

@@ -8,14 +8,14 @@ from __future__ import annotations
 
 from msgspec import Struct
 
-from node.commands.arguments import integer
-from node.commands.bitmaps import bit_offset, opened, string_at
-from node.engine.context import Context
-from node.engine.errors import SYNTAX, CommandError
-from node.engine.registry import KEY_READ, Args, Flag, Group, KeySpec
-from node.engine.resp import Reply
-from node.text.numbers import LLONG_MAX, parse_int
-from node.types.reading import will_change
+from hashslot.node.commands.arguments import integer
+from hashslot.node.commands.bitmaps import bit_offset, opened, string_at
+from hashslot.node.engine.context import Context
+from hashslot.node.engine.errors import SYNTAX, CommandError
+from hashslot.node.engine.registry import KEY_READ, Args, Flag, Group, KeySpec
+from hashslot.node.engine.resp import Reply
+from hashslot.node.text.numbers import LLONG_MAX, parse_int
+from hashslot.node.types.reading import will_change
 
 group = Group("bitmap")
 

@@ -9,14 +9,14 @@ from collections.abc import Callable, Sequence
 from functools import reduce
 from operator import and_, or_, xor
 
-from node.commands.arguments import integer
-from node.engine.context import Context
-from node.engine.errors import SYNTAX, WRONG_TYPE, CommandError
-from node.engine.registry import KEY_ACCESS_UPDATE, KEY_READ, Args, Flag, Group, KeySpec
-from node.engine.resp import Reply
-from node.text.numbers import parse_int
-from node.types.reading import will_change
-from node.types.string import STRING_TYPES, StringValue, buffer_of
+from hashslot.node.commands.arguments import integer
+from hashslot.node.engine.context import Context
+from hashslot.node.engine.errors import SYNTAX, WRONG_TYPE, CommandError
+from hashslot.node.engine.registry import KEY_ACCESS_UPDATE, KEY_READ, Args, Flag, Group, KeySpec
+from hashslot.node.engine.resp import Reply
+from hashslot.node.text.numbers import parse_int
+from hashslot.node.types.reading import will_change
+from hashslot.node.types.string import STRING_TYPES, StringValue, buffer_of
 
 group = Group("bitmap")
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from node.commands.arguments import Options
-from node.commands.probabilistic import (
+from hashslot.node.commands.arguments import Options
+from hashslot.node.commands.probabilistic import (
     EXISTS,
     NOT_FOUND,
     changed,
@@ -16,11 +16,11 @@ from node.commands.probabilistic import (
     to_change,
     to_read,
 )
-from node.engine.context import Context
-from node.engine.errors import SYNTAX, WRONG_TYPE, CommandError, wrong_arity
-from node.engine.registry import KEY_INSERT, KEY_READ, KEY_UPDATE, Args, Flag, Group
-from node.engine.resp import OK, Reply
-from node.types.bloom import (
+from hashslot.node.engine.context import Context
+from hashslot.node.engine.errors import SYNTAX, WRONG_TYPE, CommandError, wrong_arity
+from hashslot.node.engine.registry import KEY_INSERT, KEY_READ, KEY_UPDATE, Args, Flag, Group
+from hashslot.node.engine.resp import OK, Reply
+from hashslot.node.types.bloom import (
     DEFAULT_CAPACITY,
     DEFAULT_ERROR_RATE,
     DEFAULT_EXPANSION,

@@ -4,22 +4,22 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from node.clients.closing import hang_up
-from node.clients.redirects import redirect
-from node.commands.arguments import integer
-from node.commands.client_filters import FILTERS, chosen_clients, flags_of
-from node.commands.connection import checked_name
-from node.commands.help import add_help
-from node.engine import errors
-from node.engine.client import Client, Kind, Subscriptions, Unusual
-from node.engine.errors import CommandError
-from node.engine.registry import Args, CommandTable, Flag, Group
-from node.engine.resp import OK, SILENCE, Reply, Verbatim
-from node.memory.clients import memory_of, queued_bytes
-from node.text.numbers import parse_int
+from hashslot.node.clients.closing import hang_up
+from hashslot.node.clients.redirects import redirect
+from hashslot.node.commands.arguments import integer
+from hashslot.node.commands.client_filters import FILTERS, chosen_clients, flags_of
+from hashslot.node.commands.connection import checked_name
+from hashslot.node.commands.help import add_help
+from hashslot.node.engine import errors
+from hashslot.node.engine.client import Client, Kind, Subscriptions, Unusual
+from hashslot.node.engine.errors import CommandError
+from hashslot.node.engine.registry import Args, CommandTable, Flag, Group
+from hashslot.node.engine.resp import OK, SILENCE, Reply, Verbatim
+from hashslot.node.memory.clients import memory_of, queued_bytes
+from hashslot.node.text.numbers import parse_int
 
 if TYPE_CHECKING:
-    from node.commands.context import Context
+    from hashslot.node.commands.context import Context
 
 group = Group("connection")
 

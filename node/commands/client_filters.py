@@ -5,14 +5,14 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
-from node.engine import errors
-from node.engine.client import Client, Unusual
-from node.engine.errors import CommandError
-from node.engine.registry import Args
-from node.text.numbers import parse_int
+from hashslot.node.engine import errors
+from hashslot.node.engine.client import Client, Unusual
+from hashslot.node.engine.errors import CommandError
+from hashslot.node.engine.registry import Args
+from hashslot.node.text.numbers import parse_int
 
 if TYPE_CHECKING:
-    from node.commands.context import Context
+    from hashslot.node.commands.context import Context
 
 Filter = Callable[[Client], bool]
 

@@ -5,15 +5,15 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from node.clients.notices import ENDPOINT_TYPES, NO_ADDRESS
-from node.commands.client_tracking import group as client_group
-from node.engine import errors
-from node.engine.errors import CommandError
-from node.engine.registry import Args, Flag
-from node.engine.resp import OK, Reply
+from hashslot.node.clients.notices import ENDPOINT_TYPES, NO_ADDRESS
+from hashslot.node.commands.client_tracking import group as client_group
+from hashslot.node.engine import errors
+from hashslot.node.engine.errors import CommandError
+from hashslot.node.engine.registry import Args, Flag
+from hashslot.node.engine.resp import OK, Reply
 
 if TYPE_CHECKING:
-    from node.commands.context import Context
+    from hashslot.node.commands.context import Context
 
 group = client_group
 

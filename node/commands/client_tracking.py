@@ -5,17 +5,17 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from node.clients.cached_keys import overlap
-from node.commands.arguments import integer
-from node.commands.client import group as client_group
-from node.engine import errors
-from node.engine.client import Caching
-from node.engine.errors import CommandError
-from node.engine.registry import Args, Flag
-from node.engine.resp import OK, OrderedSet, Reply
+from hashslot.node.clients.cached_keys import overlap
+from hashslot.node.commands.arguments import integer
+from hashslot.node.commands.client import group as client_group
+from hashslot.node.engine import errors
+from hashslot.node.engine.client import Caching
+from hashslot.node.engine.errors import CommandError
+from hashslot.node.engine.registry import Args, Flag
+from hashslot.node.engine.resp import OK, OrderedSet, Reply
 
 if TYPE_CHECKING:
-    from node.commands.context import Context
+    from hashslot.node.commands.context import Context
 
 group = client_group
 

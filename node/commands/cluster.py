@@ -9,20 +9,20 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import Any
 
-from cluster import views
-from cluster.events import ClusterError, Effect
-from cluster.machine import Cluster
-from cluster.manual_failover import Manner
-from gossip.ids import BUS_PORT_OFFSET, NodeId
-from node.commands.help import container_help
-from node.engine import redirection
-from node.engine.client import Unusual
-from node.engine.context import Context
-from node.engine.errors import NOT_AN_INTEGER, NOT_CLUSTERED, SYNTAX, CommandError
-from node.engine.registry import Args, Flag, Group, Handler
-from node.engine.resp import OK, Reply, Verbatim
-from node.migration.slot_orders import not_saved
-from node.text.numbers import parse_int
+from hashslot.cluster import views
+from hashslot.cluster.events import ClusterError, Effect
+from hashslot.cluster.machine import Cluster
+from hashslot.cluster.manual_failover import Manner
+from hashslot.gossip.ids import BUS_PORT_OFFSET, NodeId
+from hashslot.node.commands.help import container_help
+from hashslot.node.engine import redirection
+from hashslot.node.engine.client import Unusual
+from hashslot.node.engine.context import Context
+from hashslot.node.engine.errors import NOT_AN_INTEGER, NOT_CLUSTERED, SYNTAX, CommandError
+from hashslot.node.engine.registry import Args, Flag, Group, Handler
+from hashslot.node.engine.resp import OK, Reply, Verbatim
+from hashslot.node.migration.slot_orders import not_saved
+from hashslot.node.text.numbers import parse_int
 
 group = Group("cluster")
 

@@ -6,17 +6,17 @@ CLUSTER's own subcommands like those of `cluster.py`, in whose group they are de
 
 from __future__ import annotations
 
-from cluster.machine import Cluster
-from cluster.migration import ENDED, Export, Import, Job, Stage, Word
-from cluster.slots import SlotError, SlotRange, parse_slot
-from gossip.ids import NodeId
-from node.commands import cluster as cluster_commands
-from node.commands.cluster import cluster_of, subcommand
-from node.commands.context import Context
-from node.engine.errors import SYNTAX, CommandError, wrong_arity
-from node.engine.registry import Args, Flag
-from node.engine.resp import OK, SILENCE, Reply
-from node.text.numbers import parse_int
+from hashslot.cluster.machine import Cluster
+from hashslot.cluster.migration import ENDED, Export, Import, Job, Stage, Word
+from hashslot.cluster.slots import SlotError, SlotRange, parse_slot
+from hashslot.gossip.ids import NodeId
+from hashslot.node.commands import cluster as cluster_commands
+from hashslot.node.commands.cluster import cluster_of, subcommand
+from hashslot.node.commands.context import Context
+from hashslot.node.engine.errors import SYNTAX, CommandError, wrong_arity
+from hashslot.node.engine.registry import Args, Flag
+from hashslot.node.engine.resp import OK, SILENCE, Reply
+from hashslot.node.text.numbers import parse_int
 
 group = cluster_commands.group
 """CLUSTER and its companions, with what is declared here."""

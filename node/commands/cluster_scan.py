@@ -9,17 +9,17 @@ from __future__ import annotations
 from functools import cache
 from typing import TYPE_CHECKING
 
-from cluster.slots import key_slot
-from gossip.messages import SLOT_COUNT
-from node.commands.cluster import cluster_of
-from node.commands.generic import chosen, scan_options
-from node.engine.errors import CommandError
-from node.engine.registry import Args, Flag, Group, KeySpec
-from node.engine.resp import Reply
-from node.text.numbers import parse_int
+from hashslot.cluster.slots import key_slot
+from hashslot.gossip.messages import SLOT_COUNT
+from hashslot.node.commands.cluster import cluster_of
+from hashslot.node.commands.generic import chosen, scan_options
+from hashslot.node.engine.errors import CommandError
+from hashslot.node.engine.registry import Args, Flag, Group, KeySpec
+from hashslot.node.engine.resp import Reply
+from hashslot.node.text.numbers import parse_int
 
 if TYPE_CHECKING:
-    from node.commands.context import Context
+    from hashslot.node.commands.context import Context
 
 group = Group("cluster")
 

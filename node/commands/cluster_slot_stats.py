@@ -5,15 +5,15 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable
 from operator import itemgetter
 
-from cluster.machine import Cluster
-from gossip.messages import SLOT_COUNT
-from node.commands import cluster_slots
-from node.commands.cluster import cluster_of, subcommand, wrong_shape
-from node.commands.context import Context
-from node.engine.errors import SYNTAX, CommandError
-from node.engine.registry import Args, Flag
-from node.engine.resp import ANY_INTEGER, Alike, Reply
-from node.text.numbers import parse_int
+from hashslot.cluster.machine import Cluster
+from hashslot.gossip.messages import SLOT_COUNT
+from hashslot.node.commands import cluster_slots
+from hashslot.node.commands.cluster import cluster_of, subcommand, wrong_shape
+from hashslot.node.commands.context import Context
+from hashslot.node.engine.errors import SYNTAX, CommandError
+from hashslot.node.engine.registry import Args, Flag
+from hashslot.node.engine.resp import ANY_INTEGER, Alike, Reply
+from hashslot.node.text.numbers import parse_int
 
 group = cluster_slots.group
 """CLUSTER and its companions, with what is declared here."""

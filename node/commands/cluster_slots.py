@@ -7,12 +7,12 @@ from __future__ import annotations
 
 from itertools import islice
 
-from cluster.events import ClusterError
-from cluster.operations import SlotAction, SlotOrder
-from cluster.slots import SlotError, key_slot, parse_slot, range_slots_to_assign, slots_to_assign
-from gossip.messages import SLOT_COUNT
-from node.commands import cluster as cluster_commands
-from node.commands.cluster import (
+from hashslot.cluster.events import ClusterError
+from hashslot.cluster.operations import SlotAction, SlotOrder
+from hashslot.cluster.slots import SlotError, key_slot, parse_slot, range_slots_to_assign, slots_to_assign
+from hashslot.gossip.messages import SLOT_COUNT
+from hashslot.node.commands import cluster as cluster_commands
+from hashslot.node.commands.cluster import (
     ASKS,
     CHANGES,
     VARIES,
@@ -25,13 +25,13 @@ from node.commands.cluster import (
     subcommand,
     wrong_shape,
 )
-from node.commands.cluster_migration import refuse_moving
-from node.commands.context import Context
-from node.engine.errors import NO_REPLICAS, SYNTAX, CommandError, wrong_arity
-from node.engine.gate import Deferred
-from node.engine.registry import Args, Flag
-from node.engine.resp import OK, Reply
-from node.text.numbers import parse_int
+from hashslot.node.commands.cluster_migration import refuse_moving
+from hashslot.node.commands.context import Context
+from hashslot.node.engine.errors import NO_REPLICAS, SYNTAX, CommandError, wrong_arity
+from hashslot.node.engine.gate import Deferred
+from hashslot.node.engine.registry import Args, Flag
+from hashslot.node.engine.resp import OK, Reply
+from hashslot.node.text.numbers import parse_int
 
 group = cluster_commands.group
 """CLUSTER and its companions, with what is declared here."""

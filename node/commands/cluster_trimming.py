@@ -4,15 +4,15 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from cluster.slots import SlotError, parse_ranges
-from node.commands.arguments import integer
-from node.commands.cluster import cluster_of
-from node.engine.errors import CommandError
-from node.engine.registry import Args, Flag, Group
-from node.engine.resp import OK, Reply
+from hashslot.cluster.slots import SlotError, parse_ranges
+from hashslot.node.commands.arguments import integer
+from hashslot.node.commands.cluster import cluster_of
+from hashslot.node.engine.errors import CommandError
+from hashslot.node.engine.registry import Args, Flag, Group
+from hashslot.node.engine.resp import OK, Reply
 
 if TYPE_CHECKING:
-    from node.commands.context import Context
+    from hashslot.node.commands.context import Context
 
 group = Group("server")
 

@@ -4,15 +4,15 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from node.engine import errors
-from node.engine.errors import CommandError
-from node.engine.keyspace import Database, Value
-from node.persistence.options import RDB_VERSION_FIELD_DEADLINES, RDB_VERSION_VALKEY, EncodingLimits, SaveOptions
-from node.types.hash import Hash
+from hashslot.node.engine import errors
+from hashslot.node.engine.errors import CommandError
+from hashslot.node.engine.keyspace import Database, Value
+from hashslot.node.persistence.options import RDB_VERSION_FIELD_DEADLINES, RDB_VERSION_VALKEY, EncodingLimits, SaveOptions
+from hashslot.node.types.hash import Hash
 
 if TYPE_CHECKING:
-    from node.engine.above import Node
-    from node.engine.context import Context
+    from hashslot.node.engine.above import Node
+    from hashslot.node.engine.context import Context
 
 
 def database_at(node: Node, index: int) -> Database:

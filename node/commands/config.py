@@ -4,16 +4,16 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from node.commands.help import add_help
-from node.engine import errors
-from node.engine.errors import CommandError
-from node.engine.registry import Args, Flag, Group
-from node.engine.resp import OK, Reply
-from node.settings.config import ConfigError
-from node.settings.config_rewrite import rewrite
+from hashslot.node.commands.help import add_help
+from hashslot.node.engine import errors
+from hashslot.node.engine.errors import CommandError
+from hashslot.node.engine.registry import Args, Flag, Group
+from hashslot.node.engine.resp import OK, Reply
+from hashslot.node.settings.config import ConfigError
+from hashslot.node.settings.config_rewrite import rewrite
 
 if TYPE_CHECKING:
-    from node.commands.context import Context
+    from hashslot.node.commands.context import Context
 
 group = Group("server")
 

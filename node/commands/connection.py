@@ -4,19 +4,19 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from node.commands.arguments import small_integer
-from node.commands.common import database_at
-from node.engine import errors
-from node.engine.client import Unusual
-from node.engine.errors import CommandError, wrong_arity
-from node.engine.registry import Args, Flag, Group
-from node.engine.resp import OK, Reply
-from node.program.version import REDIS_VERSION
-from node.stats.info import modules
-from node.text.numbers import parse_int
+from hashslot.node.commands.arguments import small_integer
+from hashslot.node.commands.common import database_at
+from hashslot.node.engine import errors
+from hashslot.node.engine.client import Unusual
+from hashslot.node.engine.errors import CommandError, wrong_arity
+from hashslot.node.engine.registry import Args, Flag, Group
+from hashslot.node.engine.resp import OK, Reply
+from hashslot.node.program.version import REDIS_VERSION
+from hashslot.node.stats.info import modules
+from hashslot.node.text.numbers import parse_int
 
 if TYPE_CHECKING:
-    from node.commands.context import Context
+    from hashslot.node.commands.context import Context
 
 group = Group("connection")
 

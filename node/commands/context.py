@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from node.engine import context
-from node.engine.client import Client
-from node.engine.keyspace import Database
+from hashslot.node.engine import context
+from hashslot.node.engine.client import Client
+from hashslot.node.engine.keyspace import Database
 
 if TYPE_CHECKING:
-    from node.commands.above import Node
+    from hashslot.node.commands.above import Node
 
 
 class Context(context.Context):

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from node.commands.probabilistic import changed, fraction_or, integer_or, to_change, to_read
-from node.engine.context import Context
-from node.engine.errors import CommandError, wrong_arity
-from node.engine.registry import KEY_INSERT, KEY_READ, KEY_UPDATE, Args, Flag, Group, KeySpec
-from node.engine.resp import OK, Reply
-from node.types.count_min import COUNTER_MAX, CountMin, SketchOverflow, SketchTooLarge, dimensions
+from hashslot.node.commands.probabilistic import changed, fraction_or, integer_or, to_change, to_read
+from hashslot.node.engine.context import Context
+from hashslot.node.engine.errors import CommandError, wrong_arity
+from hashslot.node.engine.registry import KEY_INSERT, KEY_READ, KEY_UPDATE, Args, Flag, Group, KeySpec
+from hashslot.node.engine.resp import OK, Reply
+from hashslot.node.types.count_min import COUNTER_MAX, CountMin, SketchOverflow, SketchTooLarge, dimensions
 
 group = Group("module")
 

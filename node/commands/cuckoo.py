@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-from node.commands.arguments import Options
-from node.commands.probabilistic import EXISTS, NOT_FOUND, changed, integer_or, only, to_change, to_read
-from node.engine.context import Context
-from node.engine.errors import SYNTAX, WRONG_TYPE, CommandError, wrong_arity
-from node.engine.registry import KEY_DELETE, KEY_INSERT, KEY_READ, KEY_UPDATE, Args, Flag, Group
-from node.engine.resp import OK, Reply
-from node.types.bloom import BadDump, FilterFull, FilterTooLarge
-from node.types.cuckoo import (
+from hashslot.node.commands.arguments import Options
+from hashslot.node.commands.probabilistic import EXISTS, NOT_FOUND, changed, integer_or, only, to_change, to_read
+from hashslot.node.engine.context import Context
+from hashslot.node.engine.errors import SYNTAX, WRONG_TYPE, CommandError, wrong_arity
+from hashslot.node.engine.registry import KEY_DELETE, KEY_INSERT, KEY_READ, KEY_UPDATE, Args, Flag, Group
+from hashslot.node.engine.resp import OK, Reply
+from hashslot.node.types.bloom import BadDump, FilterFull, FilterTooLarge
+from hashslot.node.types.cuckoo import (
     BUCKET_SIZE_MAX,
     DEFAULT_BUCKET_SIZE,
     DEFAULT_CAPACITY,

@@ -14,33 +14,33 @@ import time
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
-from node.commands.arguments import integer
-from node.commands.common import save_options
-from node.commands.objects import references
-from node.engine import errors
-from node.engine.errors import CommandError
-from node.engine.keyspace import Database, Value
-from node.engine.registry import Args, Flag, Group
-from node.engine.resp import OK, Attributed, BigNumber, OrderedSet, Push, Reply, Verbatim
-from node.persistence.encodings import SAVERS
-from node.persistence.loading import LoadError, load_at_once
-from node.persistence.options import SaveOptions
-from node.persistence.payload import dump
-from node.settings.config_rewrite import rewrite
-from node.text.glob import match
-from node.text.numbers import ULLONG_MAX, format_double, parse_int, parse_memory
-from node.text.words import quoted
-from node.types import encoding_of, type_name
-from node.types.hash import Hash
-from node.types.list import List
-from node.types.set import Set
-from node.types.stream import Stream
-from node.types.vectors import VectorSet
-from node.types.zset import ZSet
+from hashslot.node.commands.arguments import integer
+from hashslot.node.commands.common import save_options
+from hashslot.node.commands.objects import references
+from hashslot.node.engine import errors
+from hashslot.node.engine.errors import CommandError
+from hashslot.node.engine.keyspace import Database, Value
+from hashslot.node.engine.registry import Args, Flag, Group
+from hashslot.node.engine.resp import OK, Attributed, BigNumber, OrderedSet, Push, Reply, Verbatim
+from hashslot.node.persistence.encodings import SAVERS
+from hashslot.node.persistence.loading import LoadError, load_at_once
+from hashslot.node.persistence.options import SaveOptions
+from hashslot.node.persistence.payload import dump
+from hashslot.node.settings.config_rewrite import rewrite
+from hashslot.node.text.glob import match
+from hashslot.node.text.numbers import ULLONG_MAX, format_double, parse_int, parse_memory
+from hashslot.node.text.words import quoted
+from hashslot.node.types import encoding_of, type_name
+from hashslot.node.types.hash import Hash
+from hashslot.node.types.list import List
+from hashslot.node.types.set import Set
+from hashslot.node.types.stream import Stream
+from hashslot.node.types.vectors import VectorSet
+from hashslot.node.types.zset import ZSet
 
 if TYPE_CHECKING:
-    from node.commands.above import Node
-    from node.commands.context import Context
+    from hashslot.node.commands.above import Node
+    from hashslot.node.commands.context import Context
 
 log = logging.getLogger("hashslot")
 

@@ -4,15 +4,15 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from node.commands.arguments import integer
-from node.commands.common import removal_of
-from node.engine.errors import CommandError
-from node.engine.registry import KEY_READ, KEY_UPDATE, Args, Flag, Group
-from node.engine.resp import Reply
-from node.text.numbers import LLONG_MAX, LLONG_MIN
+from hashslot.node.commands.arguments import integer
+from hashslot.node.commands.common import removal_of
+from hashslot.node.engine.errors import CommandError
+from hashslot.node.engine.registry import KEY_READ, KEY_UPDATE, Args, Flag, Group
+from hashslot.node.engine.resp import Reply
+from hashslot.node.text.numbers import LLONG_MAX, LLONG_MIN
 
 if TYPE_CHECKING:
-    from node.engine.context import Context
+    from hashslot.node.engine.context import Context
 
 group = Group("generic")
 

@@ -5,18 +5,18 @@
 
 from __future__ import annotations
 
-from node.commands.context import Context
-from node.commands.help import container_help
-from node.commands.scripts import ANY_USE, RUNS, script_keys
-from node.engine.errors import CommandError
-from node.engine.registry import Args, Flag, Group
-from node.engine.resp import OK, OrderedSet, Reply
-from node.persistence.errors import PayloadError
-from node.persistence.options import SaveOptions
-from node.persistence.payload import dump_functions, restore_functions
-from node.scripts.busy import Kind
-from node.scripts.libraries import Function, Library
-from node.text.glob import compile_glob
+from hashslot.node.commands.context import Context
+from hashslot.node.commands.help import container_help
+from hashslot.node.commands.scripts import ANY_USE, RUNS, script_keys
+from hashslot.node.engine.errors import CommandError
+from hashslot.node.engine.registry import Args, Flag, Group
+from hashslot.node.engine.resp import OK, OrderedSet, Reply
+from hashslot.node.persistence.errors import PayloadError
+from hashslot.node.persistence.options import SaveOptions
+from hashslot.node.persistence.payload import dump_functions, restore_functions
+from hashslot.node.scripts.busy import Kind
+from hashslot.node.scripts.libraries import Function, Library
+from hashslot.node.text.glob import compile_glob
 
 group = Group("scripting")
 

@@ -9,19 +9,19 @@ from typing import TYPE_CHECKING
 
 from msgspec import Struct
 
-from gossip.messages import SLOT_COUNT
-from node.commands.arguments import scan_count, scan_cursor, scan_pattern
-from node.commands.common import store
-from node.engine import errors
-from node.engine.errors import CommandError
-from node.engine.registry import KEY_LOOK, Args, Flag, Group, KeySpec
-from node.engine.resp import OK, Reply
-from node.text.glob import Matcher, compile_glob
-from node.text.numbers import parse_int
-from node.types import type_name
+from hashslot.gossip.messages import SLOT_COUNT
+from hashslot.node.commands.arguments import scan_count, scan_cursor, scan_pattern
+from hashslot.node.commands.common import store
+from hashslot.node.engine import errors
+from hashslot.node.engine.errors import CommandError
+from hashslot.node.engine.registry import KEY_LOOK, Args, Flag, Group, KeySpec
+from hashslot.node.engine.resp import OK, Reply
+from hashslot.node.text.glob import Matcher, compile_glob
+from hashslot.node.text.numbers import parse_int
+from hashslot.node.types import type_name
 
 if TYPE_CHECKING:
-    from node.engine.context import Context
+    from hashslot.node.engine.context import Context
 
 group = Group("generic")
 

@@ -4,16 +4,16 @@ from __future__ import annotations
 
 from msgspec import Struct
 
-from node.commands.sorted_sets import zadd
-from node.commands.sorted_sets_common import read_score, store
-from node.engine.context import Context
-from node.engine.errors import SYNTAX, CommandError
-from node.engine.registry import KEY_READ, KEY_UPDATE, Args, Flag, Group, KeySpec
-from node.engine.resp import NULL_ARRAY, HumanDouble, Reply
-from node.text.numbers import parse_double, parse_int
-from node.types import geohash
-from node.types.geohash import Box, Circle, Place, Polygon, Shape
-from node.types.zset import ScoreRange, ZSet
+from hashslot.node.commands.sorted_sets import zadd
+from hashslot.node.commands.sorted_sets_common import read_score, store
+from hashslot.node.engine.context import Context
+from hashslot.node.engine.errors import SYNTAX, CommandError
+from hashslot.node.engine.registry import KEY_READ, KEY_UPDATE, Args, Flag, Group, KeySpec
+from hashslot.node.engine.resp import NULL_ARRAY, HumanDouble, Reply
+from hashslot.node.text.numbers import parse_double, parse_int
+from hashslot.node.types import geohash
+from hashslot.node.types.geohash import Box, Circle, Place, Polygon, Shape
+from hashslot.node.types.zset import ScoreRange, ZSet
 
 group = Group("geo")
 

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from node.commands.geo import READ, UPPERCASE_UNITS, WRITE, Search, finish, member_place, place_of, radius_of
-from node.engine.context import Context
-from node.engine.errors import SYNTAX, CommandError
-from node.engine.registry import KEY_READ, Args, Group, KeySpec
-from node.engine.resp import Reply
-from node.types.zset import ZSet
+from hashslot.node.commands.geo import READ, UPPERCASE_UNITS, WRITE, Search, finish, member_place, place_of, radius_of
+from hashslot.node.engine.context import Context
+from hashslot.node.engine.errors import SYNTAX, CommandError
+from hashslot.node.engine.registry import KEY_READ, Args, Group, KeySpec
+from hashslot.node.engine.resp import Reply
+from hashslot.node.types.zset import ZSet
 
 group = Group("geo")
 

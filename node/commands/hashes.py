@@ -2,14 +2,24 @@
 
 from __future__ import annotations
 
-from node.commands.arguments import integer, integer_between
-from node.commands.scanning import begun, page
-from node.engine.context import Context
-from node.engine.errors import NOT_A_FLOAT, OVERFLOW, SYNTAX, WRONG_TYPE, CommandError, wrong_arity
-from node.engine.registry import KEY_ACCESS_UPDATE, KEY_DELETE, KEY_INSERT, KEY_LOOK, KEY_READ, KEY_UPDATE, Args, Flag, Group
-from node.engine.repeats import Repeats
-from node.engine.resp import OK, FlatMap, Pairs, Reply, Texts
-from node.text.numbers import (
+from hashslot.node.commands.arguments import integer, integer_between
+from hashslot.node.commands.scanning import begun, page
+from hashslot.node.engine.context import Context
+from hashslot.node.engine.errors import NOT_A_FLOAT, OVERFLOW, SYNTAX, WRONG_TYPE, CommandError, wrong_arity
+from hashslot.node.engine.registry import (
+    KEY_ACCESS_UPDATE,
+    KEY_DELETE,
+    KEY_INSERT,
+    KEY_LOOK,
+    KEY_READ,
+    KEY_UPDATE,
+    Args,
+    Flag,
+    Group,
+)
+from hashslot.node.engine.repeats import Repeats
+from hashslot.node.engine.resp import OK, FlatMap, Pairs, Reply, Texts
+from hashslot.node.text.numbers import (
     LLONG_MAX,
     LLONG_MIN,
     LONG_MAX,
@@ -19,8 +29,8 @@ from node.text.numbers import (
     parse_float,
     parse_int,
 )
-from node.types.fields import Table
-from node.types.hash import Hash
+from hashslot.node.types.fields import Table
+from hashslot.node.types.hash import Hash
 
 group = Group("hash")
 

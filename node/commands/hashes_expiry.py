@@ -8,10 +8,10 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from node.commands.common import track_fields
-from node.engine.context import Context
-from node.engine.errors import NOT_AN_INTEGER, CommandError
-from node.engine.registry import (
+from hashslot.node.commands.common import track_fields
+from hashslot.node.engine.context import Context
+from hashslot.node.engine.errors import NOT_AN_INTEGER, CommandError
+from hashslot.node.engine.registry import (
     KEY_ACCESS_DELETE,
     KEY_READ,
     KEY_UPDATE,
@@ -21,9 +21,9 @@ from node.engine.registry import (
     Handler,
     KeySpec,
 )
-from node.engine.resp import Reply
-from node.text.numbers import parse_int
-from node.types.hash import Hash
+from hashslot.node.engine.resp import Reply
+from hashslot.node.text.numbers import parse_int
+from hashslot.node.types.hash import Hash
 
 group = Group("hash")
 

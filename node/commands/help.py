@@ -5,11 +5,11 @@ from __future__ import annotations
 from textwrap import wrap
 from typing import TYPE_CHECKING
 
-from node.engine.registry import Args, Command, Flag, Group
-from node.engine.resp import Reply
+from hashslot.node.engine.registry import Args, Command, Flag, Group
+from hashslot.node.engine.resp import Reply
 
 if TYPE_CHECKING:
-    from node.engine.context import Context
+    from hashslot.node.engine.context import Context
 
 _WIDTH = 74
 

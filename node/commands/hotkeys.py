@@ -4,18 +4,18 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from gossip.messages import SLOT_COUNT
-from node.commands.arguments import Options
-from node.commands.help import add_help
-from node.engine import errors
-from node.engine.errors import CommandError
-from node.engine.registry import Args, Flag, Group
-from node.engine.resp import OK, Reply
-from node.stats.hotkeys import Wish
-from node.text.numbers import INT_MAX, parse_int
+from hashslot.gossip.messages import SLOT_COUNT
+from hashslot.node.commands.arguments import Options
+from hashslot.node.commands.help import add_help
+from hashslot.node.engine import errors
+from hashslot.node.engine.errors import CommandError
+from hashslot.node.engine.registry import Args, Flag, Group
+from hashslot.node.engine.resp import OK, Reply
+from hashslot.node.stats.hotkeys import Wish
+from hashslot.node.text.numbers import INT_MAX, parse_int
 
 if TYPE_CHECKING:
-    from node.commands.context import Context
+    from hashslot.node.commands.context import Context
 
 group = Group("server")
 

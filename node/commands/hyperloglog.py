@@ -2,17 +2,17 @@
 
 from __future__ import annotations
 
-from node.commands.context import Context
-from node.engine.choice import NATIVE
-from node.engine.errors import WRONG_TYPE, CommandError
-from node.engine.registry import KEY_INSERT, Args, Flag, Group, KeySpec
-from node.engine.resp import OK, Reply
-from node.types import hyperloglog as hll
-from node.types.reading import will_change
-from node.types.string import STRING_TYPES, StringValue, buffer_of
+from hashslot.node.commands.context import Context
+from hashslot.node.engine.choice import NATIVE
+from hashslot.node.engine.errors import WRONG_TYPE, CommandError
+from hashslot.node.engine.registry import KEY_INSERT, Args, Flag, Group, KeySpec
+from hashslot.node.engine.resp import OK, Reply
+from hashslot.node.types import hyperloglog as hll
+from hashslot.node.types.reading import will_change
+from hashslot.node.types.string import STRING_TYPES, StringValue, buffer_of
 
 if NATIVE:
-    from node.engine.native.core import add_all
+    from hashslot.node.engine.native.core import add_all
 else:
     add_all = hll.add_all
 

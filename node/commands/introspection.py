@@ -5,17 +5,17 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator
 from typing import TYPE_CHECKING
 
-from node.commands.help import add_help
-from node.engine import errors
-from node.engine.errors import CommandError
-from node.engine.registry import Args, Command, Flag, Group, KeySpec
-from node.engine.resp import OrderedSet, Reply
-from node.engine.uses import key_uses
-from node.text.glob import compile_glob
-from node.text.syntax import Argument, parse_syntax
+from hashslot.node.commands.help import add_help
+from hashslot.node.engine import errors
+from hashslot.node.engine.errors import CommandError
+from hashslot.node.engine.registry import Args, Command, Flag, Group, KeySpec
+from hashslot.node.engine.resp import OrderedSet, Reply
+from hashslot.node.engine.uses import key_uses
+from hashslot.node.text.glob import compile_glob
+from hashslot.node.text.syntax import Argument, parse_syntax
 
 if TYPE_CHECKING:
-    from node.engine.context import Context
+    from hashslot.node.engine.context import Context
 
 group = Group("server")
 

@@ -6,7 +6,7 @@ from collections.abc import Iterable
 from itertools import chain
 from typing import Any
 
-from node.commands.json_common import (
+from hashslot.node.commands.json_common import (
     ACL,
     KEY_CHANGED,
     NEW_NOT_AT_ROOT,
@@ -25,11 +25,11 @@ from node.commands.json_common import (
     value_of,
     values_of,
 )
-from node.engine.context import Context
-from node.engine.errors import SYNTAX, CommandError, wrong_arity
-from node.engine.registry import KEY_READ, Args, Flag, Group, KeySpec
-from node.engine.resp import OK, Reply
-from node.types.json import (
+from hashslot.node.engine.context import Context
+from hashslot.node.engine.errors import SYNTAX, CommandError, wrong_arity
+from hashslot.node.engine.registry import KEY_READ, Args, Flag, Group, KeySpec
+from hashslot.node.engine.resp import OK, Reply
+from hashslot.node.types.json import (
     DOCUMENT_DEPTH_MAX,
     TOO_DEEP,
     Json,
@@ -40,8 +40,8 @@ from node.types.json import (
     to_spaced_text,
     to_text,
 )
-from node.types.json_floats import TYPES, narrowed
-from node.types.json_path import ROOT, Match, MissingLibrary, Path, PathError
+from hashslot.node.types.json_floats import TYPES, narrowed
+from hashslot.node.types.json_path import ROOT, Match, MissingLibrary, Path, PathError
 
 group = Group("module")
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
-from node.commands.json import native, reply_format
-from node.commands.json_common import (
+from hashslot.node.commands.json import native, reply_format
+from hashslot.node.commands.json_common import (
     ACL,
     KEY_CHANGED,
     changed,
@@ -25,13 +25,13 @@ from node.commands.json_common import (
     values_of,
     wrong_type,
 )
-from node.engine.context import Context
-from node.engine.errors import CommandError, wrong_arity
-from node.engine.registry import KEY_READ, Args, Flag, Group
-from node.engine.resp import Reply
-from node.text.numbers import LLONG_MAX, parse_int
-from node.types.json import Json, copied, same, to_text
-from node.types.json_path import ROOT, Match, Path
+from hashslot.node.engine.context import Context
+from hashslot.node.engine.errors import CommandError, wrong_arity
+from hashslot.node.engine.registry import KEY_READ, Args, Flag, Group
+from hashslot.node.engine.resp import Reply
+from hashslot.node.text.numbers import LLONG_MAX, parse_int
+from hashslot.node.types.json import Json, copied, same, to_text
+from hashslot.node.types.json_path import ROOT, Match, Path
 
 group = Group("module")
 

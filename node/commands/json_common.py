@@ -12,14 +12,14 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
-from node.engine.context import Context
-from node.engine.errors import STRING_TOO_LONG, CommandError
-from node.engine.registry import KeySpec
-from node.engine.resp import Reply
-from node.text.numbers import LLONG_MAX, LLONG_MIN, parse_int
-from node.types import json_path
-from node.types.json import DOCUMENT_DEPTH_MAX, TOO_DEEP, Json, JsonError, depth_of, parse, type_name
-from node.types.json_path import Match, Path, PathError, Query
+from hashslot.node.engine.context import Context
+from hashslot.node.engine.errors import STRING_TOO_LONG, CommandError
+from hashslot.node.engine.registry import KeySpec
+from hashslot.node.engine.resp import Reply
+from hashslot.node.text.numbers import LLONG_MAX, LLONG_MIN, parse_int
+from hashslot.node.types import json_path
+from hashslot.node.types.json import DOCUMENT_DEPTH_MAX, TOO_DEEP, Json, JsonError, depth_of, parse, type_name
+from hashslot.node.types.json_path import Match, Path, PathError, Query
 
 ACL = ("json",)
 KEY_CHANGED = (KeySpec("RW access update"),)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from node.commands.json_common import (
+from hashslot.node.commands.json_common import (
     ACL,
     KEY_CHANGED,
     changed,
@@ -25,12 +25,12 @@ from node.commands.json_common import (
     values_of,
     wrong_type,
 )
-from node.engine.context import Context
-from node.engine.errors import CommandError, wrong_arity
-from node.engine.registry import KEY_READ, Args, Flag, Group, KeySpec
-from node.engine.resp import Reply
-from node.types.json import Json, JsonError, calculated, is_number, memory_of, to_text, type_name
-from node.types.json_path import Match, Path
+from hashslot.node.engine.context import Context
+from hashslot.node.engine.errors import CommandError, wrong_arity
+from hashslot.node.engine.registry import KEY_READ, Args, Flag, Group, KeySpec
+from hashslot.node.engine.resp import Reply
+from hashslot.node.types.json import Json, JsonError, calculated, is_number, memory_of, to_text, type_name
+from hashslot.node.types.json_path import Match, Path
 
 group = Group("module")
 

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from node.commands.help import add_help
-from node.engine.errors import CommandError
-from node.engine.registry import Args, Flag, Group
-from node.engine.resp import Reply, Verbatim
+from hashslot.node.commands.help import add_help
+from hashslot.node.engine.errors import CommandError
+from hashslot.node.engine.registry import Args, Flag, Group
+from hashslot.node.engine.resp import Reply, Verbatim
 
 if TYPE_CHECKING:
-    from node.commands.context import Context
+    from hashslot.node.commands.context import Context
 
 group = Group("server")
 

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from node.commands.arguments import Options, integer, integer_between, positive_integer
-from node.engine.context import Context
-from node.engine.errors import NO_SUCH_KEY, OUT_OF_RANGE, SYNTAX, CommandError, wrong_arity
-from node.engine.registry import (
+from hashslot.node.commands.arguments import Options, integer, integer_between, positive_integer
+from hashslot.node.engine.context import Context
+from hashslot.node.engine.errors import NO_SUCH_KEY, OUT_OF_RANGE, SYNTAX, CommandError, wrong_arity
+from hashslot.node.engine.registry import (
     KEY_ACCESS_DELETE,
     KEY_DELETE,
     KEY_INSERT,
@@ -15,9 +15,9 @@ from node.engine.registry import (
     Group,
     KeySpec,
 )
-from node.engine.resp import NULL_ARRAY, OK, Reply
-from node.text.numbers import LONG_MAX, parse_int
-from node.types.list import List
+from hashslot.node.engine.resp import NULL_ARRAY, OK, Reply
+from hashslot.node.text.numbers import LONG_MAX, parse_int
+from hashslot.node.types.list import List
 
 group = Group("list")
 

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from node.commands.arguments import timeout_ms
-from node.commands.lists import end_of, lmpop_arguments, moved, popped_from, taken_from
-from node.engine.context import Context
-from node.engine.registry import Args, Flag, Group, KeySpec
-from node.engine.resp import NULL_ARRAY, Reply
-from node.types.list import List
+from hashslot.node.commands.arguments import timeout_ms
+from hashslot.node.commands.lists import end_of, lmpop_arguments, moved, popped_from, taken_from
+from hashslot.node.engine.context import Context
+from hashslot.node.engine.registry import Args, Flag, Group, KeySpec
+from hashslot.node.engine.resp import NULL_ARRAY, Reply
+from hashslot.node.types.list import List
 
 group = Group("list")
 

@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-from node.commands.arguments import Options, integer, integer_between
-from node.engine.context import Context
-from node.engine.errors import SYNTAX, CommandError
-from node.engine.registry import KEY_LOOK, KEY_READ, Args, Flag, Group
-from node.engine.repeats import Repeats
-from node.engine.resp import Reply, Texts
-from node.text.numbers import LONG_MAX, parse_int
-from node.types.list import List
+from hashslot.node.commands.arguments import Options, integer, integer_between
+from hashslot.node.engine.context import Context
+from hashslot.node.engine.errors import SYNTAX, CommandError
+from hashslot.node.engine.registry import KEY_LOOK, KEY_READ, Args, Flag, Group
+from hashslot.node.engine.repeats import Repeats
+from hashslot.node.engine.resp import Reply, Texts
+from hashslot.node.text.numbers import LONG_MAX, parse_int
+from hashslot.node.types.list import List
 
 group = Group("list")
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import math
 
-from gossip.ids import RandomSource
+from hashslot.gossip.ids import RandomSource
 
 _DOTS = ((0x01, 0x08), (0x02, 0x10), (0x04, 0x20), (0x40, 0x80))
 """The braille bit of each dot: by row, by column."""

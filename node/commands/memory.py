@@ -6,20 +6,20 @@ import gc
 from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
-from node.commands.arguments import integer
-from node.commands.help import add_help
-from node.engine import errors
-from node.engine.errors import CommandError
-from node.engine.registry import Args, Flag, Group, KeySpec
-from node.engine.resp import OK, Reply, Verbatim
-from node.memory.clients import clients_limit
-from node.memory.process import give_back
-from node.memory.report import Report, report
-from node.memory.sizes import SAMPLES, size_in
+from hashslot.node.commands.arguments import integer
+from hashslot.node.commands.help import add_help
+from hashslot.node.engine import errors
+from hashslot.node.engine.errors import CommandError
+from hashslot.node.engine.registry import Args, Flag, Group, KeySpec
+from hashslot.node.engine.resp import OK, Reply, Verbatim
+from hashslot.node.memory.clients import clients_limit
+from hashslot.node.memory.process import give_back
+from hashslot.node.memory.report import Report, report
+from hashslot.node.memory.sizes import SAMPLES, size_in
 
 if TYPE_CHECKING:
-    from node.commands.above import Node
-    from node.commands.context import Context
+    from hashslot.node.commands.above import Node
+    from hashslot.node.commands.context import Context
 
 group = Group("server")
 

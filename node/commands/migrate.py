@@ -9,13 +9,13 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator
 
-from node.commands.arguments import integer
-from node.commands.common import save_options
-from node.commands.context import Context
-from node.engine.errors import SYNTAX, CommandError
-from node.engine.registry import Args, Flag, Group, KeySpec
-from node.engine.resp import Reply
-from node.migration.transit import Order
+from hashslot.node.commands.arguments import integer
+from hashslot.node.commands.common import save_options
+from hashslot.node.commands.context import Context
+from hashslot.node.engine.errors import SYNTAX, CommandError
+from hashslot.node.engine.registry import Args, Flag, Group, KeySpec
+from hashslot.node.engine.resp import Reply
+from hashslot.node.migration.transit import Order
 
 group = Group("generic")
 

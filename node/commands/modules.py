@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from node.commands.help import add_help
-from node.engine.errors import CommandError
-from node.engine.registry import Args, Flag, Group
-from node.engine.resp import Reply
-from node.stats.info import modules
+from hashslot.node.commands.help import add_help
+from hashslot.node.engine.errors import CommandError
+from hashslot.node.engine.registry import Args, Flag, Group
+from hashslot.node.engine.resp import Reply
+from hashslot.node.stats.info import modules
 
 if TYPE_CHECKING:
-    from node.commands.context import Context
+    from hashslot.node.commands.context import Context
 
 group = Group("server")
 

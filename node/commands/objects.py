@@ -4,16 +4,16 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from node.commands.help import add_help
-from node.engine.errors import CommandError
-from node.engine.keyspace import Value
-from node.engine.registry import Args, Flag, Group, KeySpec
-from node.engine.resp import Reply
-from node.text.numbers import INT_MAX
-from node.types import encoding_of
+from hashslot.node.commands.help import add_help
+from hashslot.node.engine.errors import CommandError
+from hashslot.node.engine.keyspace import Value
+from hashslot.node.engine.registry import Args, Flag, Group, KeySpec
+from hashslot.node.engine.resp import Reply
+from hashslot.node.text.numbers import INT_MAX
+from hashslot.node.types import encoding_of
 
 if TYPE_CHECKING:
-    from node.commands.context import Context
+    from hashslot.node.commands.context import Context
 
 group = Group("generic")
 

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import logging
 
-from node.commands.context import Context
-from node.engine.errors import SYNTAX, CommandError
-from node.engine.registry import Args, Flag, Group
-from node.engine.resp import OK, Reply
+from hashslot.node.commands.context import Context
+from hashslot.node.engine.errors import SYNTAX, CommandError
+from hashslot.node.engine.registry import Args, Flag, Group
+from hashslot.node.engine.resp import OK, Reply
 
 log = logging.getLogger("hashslot")
 

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from typing import TypeVar
 
-from node.engine.context import Context
-from node.engine.errors import CommandError
-from node.engine.resp import Reply
-from node.text.numbers import parse_double, parse_int
+from hashslot.node.engine.context import Context
+from hashslot.node.engine.errors import CommandError
+from hashslot.node.engine.resp import Reply
+from hashslot.node.text.numbers import parse_double, parse_int
 
 T = TypeVar("T")
 

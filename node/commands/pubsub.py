@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-from node.clients.pubsub import Subscribers
-from node.commands.context import Context
-from node.commands.help import add_help
-from node.engine.client import Kind
-from node.engine.errors import CommandError
-from node.engine.registry import Args, Flag, Group, KeySpec
-from node.engine.resp import Reply
-from node.text.glob import compile_glob
+from hashslot.node.clients.pubsub import Subscribers
+from hashslot.node.commands.context import Context
+from hashslot.node.commands.help import add_help
+from hashslot.node.engine.client import Kind
+from hashslot.node.engine.errors import CommandError
+from hashslot.node.engine.registry import Args, Flag, Group, KeySpec
+from hashslot.node.engine.resp import Reply
+from hashslot.node.text.glob import compile_glob
 
 group = Group("pubsub")
 

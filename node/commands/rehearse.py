@@ -7,22 +7,22 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING
 
-from cluster.events import ClusterError
-from gossip.ids import NodeId
-from node.clients.rehearsal import Answer, Kept, KeptKey
-from node.commands.arguments import integer
-from node.commands.cluster import cluster_of
-from node.engine.errors import SYNTAX, CommandError
-from node.engine.keyspace import Value
-from node.engine.registry import Args, Flag, Group
-from node.engine.resp import OK, Reply
-from node.settings.config import BY_NAME, ConfigError
-from node.types import copy_of
-from node.types.hash import Hash
+from hashslot.cluster.events import ClusterError
+from hashslot.gossip.ids import NodeId
+from hashslot.node.clients.rehearsal import Answer, Kept, KeptKey
+from hashslot.node.commands.arguments import integer
+from hashslot.node.commands.cluster import cluster_of
+from hashslot.node.engine.errors import SYNTAX, CommandError
+from hashslot.node.engine.keyspace import Value
+from hashslot.node.engine.registry import Args, Flag, Group
+from hashslot.node.engine.resp import OK, Reply
+from hashslot.node.settings.config import BY_NAME, ConfigError
+from hashslot.node.types import copy_of
+from hashslot.node.types.hash import Hash
 
 if TYPE_CHECKING:
-    from node.commands.above import Node
-    from node.commands.context import Context
+    from hashslot.node.commands.above import Node
+    from hashslot.node.commands.context import Context
 
 group = Group("server")
 

@@ -4,15 +4,15 @@ from __future__ import annotations
 
 import logging
 
-from node.commands.context import Context
-from node.engine.errors import NOT_AN_INTEGER, SYNTAX, CommandError
-from node.engine.registry import Args, Flag, Group
-from node.engine.resp import OK, SILENCE, Reply
-from node.program.logs import NOTICE
-from node.replication import failover
-from node.replication.foreign import OWN_CAPABILITY
-from node.replication.peer import Phase, notes_setslot
-from node.text.numbers import parse_int
+from hashslot.node.commands.context import Context
+from hashslot.node.engine.errors import NOT_AN_INTEGER, SYNTAX, CommandError
+from hashslot.node.engine.registry import Args, Flag, Group
+from hashslot.node.engine.resp import OK, SILENCE, Reply
+from hashslot.node.program.logs import NOTICE
+from hashslot.node.replication import failover
+from hashslot.node.replication.foreign import OWN_CAPABILITY
+from hashslot.node.replication.peer import Phase, notes_setslot
+from hashslot.node.text.numbers import parse_int
 
 log = logging.getLogger("hashslot")
 

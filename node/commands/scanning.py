@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from node.commands.arguments import Options, scan_count, scan_cursor, scan_pattern
-from node.engine.context import Context, T
-from node.engine.errors import SYNTAX, CommandError
-from node.engine.registry import Args
-from node.types.fields import Table
+from hashslot.node.commands.arguments import Options, scan_count, scan_cursor, scan_pattern
+from hashslot.node.engine.context import Context, T
+from hashslot.node.engine.errors import SYNTAX, CommandError
+from hashslot.node.engine.registry import Args
+from hashslot.node.types.fields import Table
 
 _COUNT = 10
 """How many names come when nobody says COUNT."""

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from node.commands.context import Context
-from node.commands.help import container_help
-from node.engine.errors import CommandError
-from node.engine.registry import Args, Flag, Group, KeySpec
-from node.engine.resp import OK, Reply
-from node.scripts.busy import Kind
+from hashslot.node.commands.context import Context
+from hashslot.node.commands.help import container_help
+from hashslot.node.engine.errors import CommandError
+from hashslot.node.engine.registry import Args, Flag, Group, KeySpec
+from hashslot.node.engine.resp import OK, Reply
+from hashslot.node.scripts.busy import Kind
 
 group = Group("scripting")
 

@@ -4,20 +4,20 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from node.commands.arguments import integer
-from node.commands.common import database_at
-from node.commands.lolwut import schotter, slot_ring
-from node.engine import errors
-from node.engine.client import Unusual
-from node.engine.errors import CommandError
-from node.engine.registry import Args, Flag, Group
-from node.engine.resp import OK, SILENCE, Reply, Verbatim
-from node.program.version import HASHSLOT_VERSION, REDIS_VERSION
-from node.stats.info import info
-from node.text.numbers import INT_MAX, INT_MIN, parse_int
+from hashslot.node.commands.arguments import integer
+from hashslot.node.commands.common import database_at
+from hashslot.node.commands.lolwut import schotter, slot_ring
+from hashslot.node.engine import errors
+from hashslot.node.engine.client import Unusual
+from hashslot.node.engine.errors import CommandError
+from hashslot.node.engine.registry import Args, Flag, Group
+from hashslot.node.engine.resp import OK, SILENCE, Reply, Verbatim
+from hashslot.node.program.version import HASHSLOT_VERSION, REDIS_VERSION
+from hashslot.node.stats.info import info
+from hashslot.node.text.numbers import INT_MAX, INT_MIN, parse_int
 
 if TYPE_CHECKING:
-    from node.commands.context import Context
+    from hashslot.node.commands.context import Context
 
 group = Group("server")
 

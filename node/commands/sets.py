@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from node.commands.arguments import Options, integer_between, positive_integer
-from node.commands.lists import key_count
-from node.commands.scanning import begun, page
-from node.engine.context import Context
-from node.engine.errors import SYNTAX, CommandError
-from node.engine.registry import (
+from hashslot.node.commands.arguments import Options, integer_between, positive_integer
+from hashslot.node.commands.lists import key_count
+from hashslot.node.commands.scanning import begun, page
+from hashslot.node.engine.context import Context
+from hashslot.node.engine.errors import SYNTAX, CommandError
+from hashslot.node.engine.registry import (
     KEY_ACCESS_DELETE,
     KEY_DELETE,
     KEY_INSERT,
@@ -18,9 +18,9 @@ from node.engine.registry import (
     Group,
     KeySpec,
 )
-from node.engine.resp import OrderedSet, Reply
-from node.text.numbers import LONG_MAX, parse_int
-from node.types.set import Set, difference, intersection, union
+from hashslot.node.engine.resp import OrderedSet, Reply
+from hashslot.node.text.numbers import LONG_MAX, parse_int
+from hashslot.node.types.set import Set, difference, intersection, union
 
 group = Group("set")
 

@@ -5,15 +5,15 @@ from __future__ import annotations
 from itertools import islice
 from typing import TYPE_CHECKING
 
-from node.commands.help import add_help
-from node.engine.errors import CommandError
-from node.engine.registry import Args, Flag, Group
-from node.engine.resp import OK, Reply
-from node.stats.command_log import Log
-from node.text.numbers import parse_int
+from hashslot.node.commands.help import add_help
+from hashslot.node.engine.errors import CommandError
+from hashslot.node.engine.registry import Args, Flag, Group
+from hashslot.node.engine.resp import OK, Reply
+from hashslot.node.stats.command_log import Log
+from hashslot.node.text.numbers import parse_int
 
 if TYPE_CHECKING:
-    from node.commands.context import Context
+    from hashslot.node.commands.context import Context
 
 group = Group("server")
 

@@ -5,9 +5,9 @@ Ranges are in `sorted_sets_ranges`, operations on several sets in `sorted_sets_a
 
 from __future__ import annotations
 
-from node.commands.arguments import integer_between, positive_integer
-from node.commands.scanning import begun, page
-from node.commands.sorted_sets_common import (
+from hashslot.node.commands.arguments import integer_between, positive_integer
+from hashslot.node.commands.scanning import begun, page
+from hashslot.node.commands.sorted_sets_common import (
     emptied,
     opened,
     pop,
@@ -16,9 +16,9 @@ from node.commands.sorted_sets_common import (
     with_scores,
     zmpop_arguments,
 )
-from node.engine.context import Context
-from node.engine.errors import SYNTAX, CommandError, wrong_arity
-from node.engine.registry import (
+from hashslot.node.engine.context import Context
+from hashslot.node.engine.errors import SYNTAX, CommandError, wrong_arity
+from hashslot.node.engine.registry import (
     KEY_ACCESS_DELETE,
     KEY_ACCESS_UPDATE,
     KEY_DELETE,
@@ -30,9 +30,9 @@ from node.engine.registry import (
     Group,
     KeySpec,
 )
-from node.engine.resp import NULL_ARRAY, Reply
-from node.text.numbers import LONG_MAX, format_double, format_double_17g
-from node.types.zset import ZSet
+from hashslot.node.engine.resp import NULL_ARRAY, Reply
+from hashslot.node.text.numbers import LONG_MAX, format_double, format_double_17g
+from hashslot.node.types.zset import ZSet
 
 group = Group("sorted-set")
 

@@ -6,15 +6,15 @@ from collections.abc import Callable, Iterable
 
 from msgspec import Struct, field
 
-from node.commands.arguments import integer
-from node.commands.sorted_sets_common import KEYS_COUNTED, KEYS_STORED, read_score, store, with_scores
-from node.engine.context import Context
-from node.engine.errors import SYNTAX, WRONG_TYPE, CommandError
-from node.engine.registry import Args, Flag, Group
-from node.engine.resp import Reply
-from node.text.numbers import parse_int
-from node.types.set import Set
-from node.types.zset import ZSet
+from hashslot.node.commands.arguments import integer
+from hashslot.node.commands.sorted_sets_common import KEYS_COUNTED, KEYS_STORED, read_score, store, with_scores
+from hashslot.node.engine.context import Context
+from hashslot.node.engine.errors import SYNTAX, WRONG_TYPE, CommandError
+from hashslot.node.engine.registry import Args, Flag, Group
+from hashslot.node.engine.resp import Reply
+from hashslot.node.text.numbers import parse_int
+from hashslot.node.types.set import Set
+from hashslot.node.types.zset import ZSet
 
 group = Group("sorted-set")
 

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from node.commands.arguments import timeout_ms
-from node.commands.sorted_sets_common import opened, pop, popped_from, zmpop_arguments
-from node.engine.context import Context
-from node.engine.registry import Args, Flag, Group, KeySpec
-from node.engine.resp import NULL_ARRAY, Reply
-from node.types.zset import ZSet
+from hashslot.node.commands.arguments import timeout_ms
+from hashslot.node.commands.sorted_sets_common import opened, pop, popped_from, zmpop_arguments
+from hashslot.node.engine.context import Context
+from hashslot.node.engine.registry import Args, Flag, Group, KeySpec
+from hashslot.node.engine.resp import NULL_ARRAY, Reply
+from hashslot.node.types.zset import ZSet
 
 group = Group("sorted-set")
 

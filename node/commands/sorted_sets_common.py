@@ -5,13 +5,13 @@ from __future__ import annotations
 import re
 from collections.abc import Sequence
 
-from node.commands.arguments import Options
-from node.engine.context import Context
-from node.engine.errors import NOT_A_FLOAT, SYNTAX, CommandError
-from node.engine.registry import Args, KeySpec
-from node.engine.resp import Scored
-from node.text.numbers import parse_double, parse_int
-from node.types.zset import LexBound, LexRange, ScoreRange, ZSet
+from hashslot.node.commands.arguments import Options
+from hashslot.node.engine.context import Context
+from hashslot.node.engine.errors import NOT_A_FLOAT, SYNTAX, CommandError
+from hashslot.node.engine.registry import Args, KeySpec
+from hashslot.node.engine.resp import Scored
+from hashslot.node.text.numbers import parse_double, parse_int
+from hashslot.node.types.zset import LexBound, LexRange, ScoreRange, ZSet
 
 KEYS_COUNTED = (KeySpec("RO access", begin=1, count_at=0),)
 KEYS_STORED = (KeySpec("OW update"), KeySpec("RO access", begin=2, count_at=0))

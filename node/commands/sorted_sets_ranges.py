@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from node.commands.arguments import integer
-from node.commands.sorted_sets_common import emptied, lex_range, opened, score_range, store, with_scores
-from node.engine.context import Context
-from node.engine.errors import SYNTAX, CommandError
-from node.engine.registry import KEY_DELETE, KEY_READ, Args, Flag, Group, KeySpec
-from node.engine.repeats import Repeats
-from node.engine.resp import Reply, Texts
-from node.types.zset import ZSet
+from hashslot.node.commands.arguments import integer
+from hashslot.node.commands.sorted_sets_common import emptied, lex_range, opened, score_range, store, with_scores
+from hashslot.node.engine.context import Context
+from hashslot.node.engine.errors import SYNTAX, CommandError
+from hashslot.node.engine.registry import KEY_DELETE, KEY_READ, Args, Flag, Group, KeySpec
+from hashslot.node.engine.repeats import Repeats
+from hashslot.node.engine.resp import Reply, Texts
+from hashslot.node.types.zset import ZSet
 
 group = Group("sorted-set")
 

@@ -8,19 +8,19 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 
-from cluster.slots import key_slot
-from node.commands.arguments import integer
-from node.engine.client import Unusual
-from node.engine.context import Context
-from node.engine.errors import SYNTAX, WRONG_TYPE, CommandError
-from node.engine.registry import Args, Flag, Group, KeySpec
-from node.engine.resp import Reply
-from node.text.numbers import parse_double
-from node.types.hash import Hash
-from node.types.list import List
-from node.types.set import Set
-from node.types.string import STRING_TYPES, text_of
-from node.types.zset import ZSet
+from hashslot.cluster.slots import key_slot
+from hashslot.node.commands.arguments import integer
+from hashslot.node.engine.client import Unusual
+from hashslot.node.engine.context import Context
+from hashslot.node.engine.errors import SYNTAX, WRONG_TYPE, CommandError
+from hashslot.node.engine.registry import Args, Flag, Group, KeySpec
+from hashslot.node.engine.resp import Reply
+from hashslot.node.text.numbers import parse_double
+from hashslot.node.types.hash import Hash
+from hashslot.node.types.list import List
+from hashslot.node.types.set import Set
+from hashslot.node.types.string import STRING_TYPES, text_of
+from hashslot.node.types.zset import ZSet
 
 group = Group("generic")
 

@@ -7,8 +7,8 @@ from typing import TYPE_CHECKING
 
 from msgspec import Struct, field
 
-from node.commands.arguments import Options, integer
-from node.commands.streams_common import (
+from hashslot.node.commands.arguments import Options, integer
+from hashslot.node.commands.streams_common import (
     REFERENCE_POLICIES,
     entries,
     range_end,
@@ -18,17 +18,17 @@ from node.commands.streams_common import (
     tell_deletion,
     tell_release,
 )
-from node.commands.streams_producers import note_message
-from node.engine.errors import NO_SUCH_KEY, SYNTAX, CommandError, wrong_arity
-from node.engine.registry import KEY_DELETE, KEY_LOOK, KEY_READ, KEY_UPDATE, Args, Flag, Group, KeySpec
-from node.engine.resp import NULL_ARRAY, OK, Reply
-from node.text.numbers import parse_int
-from node.types.stream import NODE_BYTES_MAX, Stream
-from node.types.stream_id import ID_MAX, MS_SHIFT, SEQUENCE_MASK, format_id, parse_id
-from node.types.stream_producers import fingerprint
+from hashslot.node.commands.streams_producers import note_message
+from hashslot.node.engine.errors import NO_SUCH_KEY, SYNTAX, CommandError, wrong_arity
+from hashslot.node.engine.registry import KEY_DELETE, KEY_LOOK, KEY_READ, KEY_UPDATE, Args, Flag, Group, KeySpec
+from hashslot.node.engine.resp import NULL_ARRAY, OK, Reply
+from hashslot.node.text.numbers import parse_int
+from hashslot.node.types.stream import NODE_BYTES_MAX, Stream
+from hashslot.node.types.stream_id import ID_MAX, MS_SHIFT, SEQUENCE_MASK, format_id, parse_id
+from hashslot.node.types.stream_producers import fingerprint
 
 if TYPE_CHECKING:
-    from node.engine.context import Context
+    from hashslot.node.engine.context import Context
 
 group = Group("stream")
 

@@ -6,8 +6,8 @@ from typing import TYPE_CHECKING
 
 from msgspec import Struct
 
-from node.commands.arguments import integer
-from node.commands.streams_common import (
+from hashslot.node.commands.arguments import integer
+from hashslot.node.commands.streams_common import (
     consumer_at,
     group_at,
     no_group,
@@ -18,16 +18,16 @@ from node.commands.streams_common import (
     tell_delivery,
     tell_group_id,
 )
-from node.engine.errors import SYNTAX, CommandError
-from node.engine.registry import KEY_UPDATE, Args, Flag, Group, KeySpec
-from node.engine.resp import Reply, bulk, encoded_array
-from node.text.numbers import LONG_MAX, parse_int
-from node.types.stream import Stream
-from node.types.stream_groups import DELIVERIES_MAX, Consumer, ConsumerGroup
-from node.types.stream_id import format_id, parse_id
+from hashslot.node.engine.errors import SYNTAX, CommandError
+from hashslot.node.engine.registry import KEY_UPDATE, Args, Flag, Group, KeySpec
+from hashslot.node.engine.resp import Reply, bulk, encoded_array
+from hashslot.node.text.numbers import LONG_MAX, parse_int
+from hashslot.node.types.stream import Stream
+from hashslot.node.types.stream_groups import DELIVERIES_MAX, Consumer, ConsumerGroup
+from hashslot.node.types.stream_id import format_id, parse_id
 
 if TYPE_CHECKING:
-    from node.engine.context import Context
+    from hashslot.node.engine.context import Context
 
 group = Group("stream")
 

@@ -4,15 +4,15 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from node.engine.errors import CommandError
-from node.engine.registry import Args
-from node.engine.resp import EncodedArray, bulk, encoded_array, request
-from node.types.stream import Stream
-from node.types.stream_groups import NEVER, Consumer, ConsumerGroup, Delivery
-from node.types.stream_id import ID_MAX, SEQUENCE_MASK, format_id, parse_bound, parse_id
+from hashslot.node.engine.errors import CommandError
+from hashslot.node.engine.registry import Args
+from hashslot.node.engine.resp import EncodedArray, bulk, encoded_array, request
+from hashslot.node.types.stream import Stream
+from hashslot.node.types.stream_groups import NEVER, Consumer, ConsumerGroup, Delivery
+from hashslot.node.types.stream_id import ID_MAX, SEQUENCE_MASK, format_id, parse_bound, parse_id
 
 if TYPE_CHECKING:
-    from node.engine.context import Context
+    from hashslot.node.engine.context import Context
 
 REFERENCE_POLICIES = (b"KEEPREF", b"DELREF", b"ACKED")
 """What becomes of an entry's references in groups when it goes: they stay, they go too, or the entry stays with them."""

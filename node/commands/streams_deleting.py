@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from node.commands.streams_common import (
+from hashslot.node.commands.streams_common import (
     REFERENCE_POLICIES,
     group_at,
     release_everywhere,
@@ -16,14 +16,14 @@ from node.commands.streams_common import (
     tell_deletion,
     tell_release,
 )
-from node.engine.errors import SYNTAX, CommandError
-from node.engine.registry import KEY_DELETE, Args, Flag, Group, KeySpec
-from node.engine.resp import Reply
-from node.text.numbers import parse_int
-from node.types.stream import Stream
+from hashslot.node.engine.errors import SYNTAX, CommandError
+from hashslot.node.engine.registry import KEY_DELETE, Args, Flag, Group, KeySpec
+from hashslot.node.engine.resp import Reply
+from hashslot.node.text.numbers import parse_int
+from hashslot.node.types.stream import Stream
 
 if TYPE_CHECKING:
-    from node.engine.context import Context
+    from hashslot.node.engine.context import Context
 
 group = Group("stream")
 

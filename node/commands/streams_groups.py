@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from node.commands.arguments import integer
-from node.commands.help import add_help
-from node.commands.streams_common import (
+from hashslot.node.commands.arguments import integer
+from hashslot.node.commands.help import add_help
+from hashslot.node.commands.streams_common import (
     consumer_at,
     group_at,
     loose_id,
@@ -16,15 +16,15 @@ from node.commands.streams_common import (
     shown,
     stream_id,
 )
-from node.engine.errors import SYNTAX, CommandError
-from node.engine.registry import KEY_READ, KEY_UPDATE, Args, Flag, Group, KeySpec
-from node.engine.resp import NULL_ARRAY, OK, Reply
-from node.types.stream import Stream
-from node.types.stream_groups import UNKNOWN, ConsumerGroup
-from node.types.stream_id import format_id
+from hashslot.node.engine.errors import SYNTAX, CommandError
+from hashslot.node.engine.registry import KEY_READ, KEY_UPDATE, Args, Flag, Group, KeySpec
+from hashslot.node.engine.resp import NULL_ARRAY, OK, Reply
+from hashslot.node.types.stream import Stream
+from hashslot.node.types.stream_groups import UNKNOWN, ConsumerGroup
+from hashslot.node.types.stream_id import format_id
 
 if TYPE_CHECKING:
-    from node.engine.context import Context
+    from hashslot.node.engine.context import Context
 
 group = Group("stream")
 

@@ -5,19 +5,19 @@ from __future__ import annotations
 from itertools import islice
 from typing import TYPE_CHECKING, Any
 
-from node.commands.arguments import integer
-from node.commands.help import add_help
-from node.commands.streams_common import entries, render
-from node.commands.streams_groups import no_such_group, wrong_subcommand
-from node.engine.errors import NO_SUCH_KEY, CommandError
-from node.engine.registry import Args, Flag, Group, KeySpec
-from node.engine.resp import EncodedArray, Reply
-from node.types.stream import Stream
-from node.types.stream_groups import NEVER, UNKNOWN, Consumer, ConsumerGroup, Pending
-from node.types.stream_id import ID_MAX, format_id
+from hashslot.node.commands.arguments import integer
+from hashslot.node.commands.help import add_help
+from hashslot.node.commands.streams_common import entries, render
+from hashslot.node.commands.streams_groups import no_such_group, wrong_subcommand
+from hashslot.node.engine.errors import NO_SUCH_KEY, CommandError
+from hashslot.node.engine.registry import Args, Flag, Group, KeySpec
+from hashslot.node.engine.resp import EncodedArray, Reply
+from hashslot.node.types.stream import Stream
+from hashslot.node.types.stream_groups import NEVER, UNKNOWN, Consumer, ConsumerGroup, Pending
+from hashslot.node.types.stream_id import ID_MAX, format_id
 
 if TYPE_CHECKING:
-    from node.engine.context import Context
+    from hashslot.node.engine.context import Context
 
 group = Group("stream")
 

@@ -8,17 +8,17 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from node.commands.arguments import Options
-from node.commands.streams_common import stream_id
-from node.engine.errors import NO_SUCH_KEY, SYNTAX, CommandError
-from node.engine.registry import KEY_UPDATE, Args, Flag, Group
-from node.engine.resp import OK, Reply
-from node.types.stream import Stream
-from node.types.stream_id import format_id
-from node.types.stream_producers import DURATION_S_LIMIT, MESSAGES_LIMIT, Producers
+from hashslot.node.commands.arguments import Options
+from hashslot.node.commands.streams_common import stream_id
+from hashslot.node.engine.errors import NO_SUCH_KEY, SYNTAX, CommandError
+from hashslot.node.engine.registry import KEY_UPDATE, Args, Flag, Group
+from hashslot.node.engine.resp import OK, Reply
+from hashslot.node.types.stream import Stream
+from hashslot.node.types.stream_id import format_id
+from hashslot.node.types.stream_producers import DURATION_S_LIMIT, MESSAGES_LIMIT, Producers
 
 if TYPE_CHECKING:
-    from node.engine.context import Context
+    from hashslot.node.engine.context import Context
 
 group = Group("stream")
 

@@ -6,8 +6,8 @@ from typing import TYPE_CHECKING
 
 from msgspec import Struct, field
 
-from node.commands.arguments import Options
-from node.commands.streams_common import (
+from hashslot.node.commands.arguments import Options
+from hashslot.node.commands.streams_common import (
     consumer_at,
     entries,
     no_group,
@@ -16,16 +16,16 @@ from node.commands.streams_common import (
     tell_delivery,
     tell_group_id,
 )
-from node.engine.errors import SYNTAX, WRONG_TYPE, CommandError
-from node.engine.registry import Args, Flag, Group, KeySpec
-from node.engine.resp import NULL_ARRAY, ByName, EncodedArray, Reply, encoded_array
-from node.text.numbers import LLONG_MAX, parse_int
-from node.types.stream import Stream
-from node.types.stream_groups import Consumer, ConsumerGroup
-from node.types.stream_id import ID_MAX, format_id
+from hashslot.node.engine.errors import SYNTAX, WRONG_TYPE, CommandError
+from hashslot.node.engine.registry import Args, Flag, Group, KeySpec
+from hashslot.node.engine.resp import NULL_ARRAY, ByName, EncodedArray, Reply, encoded_array
+from hashslot.node.text.numbers import LLONG_MAX, parse_int
+from hashslot.node.types.stream import Stream
+from hashslot.node.types.stream_groups import Consumer, ConsumerGroup
+from hashslot.node.types.stream_id import ID_MAX, format_id
 
 if TYPE_CHECKING:
-    from node.commands.context import Context
+    from hashslot.node.commands.context import Context
 
 group = Group("stream")
 

@@ -2,13 +2,22 @@
 
 from __future__ import annotations
 
-from node.commands.arguments import EXPIRY_UNITS, expiry_ms
-from node.engine.context import Context
-from node.engine.errors import SYNTAX, WRONG_TYPE, CommandError, wrong_arity
-from node.engine.registry import KEY_ACCESS_DELETE, KEY_ACCESS_UPDATE, KEY_OVERWRITE, KEY_READ, Args, Flag, Group, KeySpec
-from node.engine.resp import OK, Reply
-from node.types.string import ABOVE_DIGITS, STRING_TYPES, StringValue, compact, text_of
-from node.types.xxh3 import hex_digest
+from hashslot.node.commands.arguments import EXPIRY_UNITS, expiry_ms
+from hashslot.node.engine.context import Context
+from hashslot.node.engine.errors import SYNTAX, WRONG_TYPE, CommandError, wrong_arity
+from hashslot.node.engine.registry import (
+    KEY_ACCESS_DELETE,
+    KEY_ACCESS_UPDATE,
+    KEY_OVERWRITE,
+    KEY_READ,
+    Args,
+    Flag,
+    Group,
+    KeySpec,
+)
+from hashslot.node.engine.resp import OK, Reply
+from hashslot.node.types.string import ABOVE_DIGITS, STRING_TYPES, StringValue, compact, text_of
+from hashslot.node.types.xxh3 import hex_digest
 
 group = Group("string")
 

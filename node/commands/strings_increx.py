@@ -8,12 +8,12 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any, NamedTuple
 
-from node.commands.arguments import EXPIRY_UNITS, expiry_ms
-from node.engine.context import Context
-from node.engine.errors import NOT_A_FLOAT, NOT_AN_INTEGER, SYNTAX, WRONG_TYPE, CommandError
-from node.engine.registry import KEY_ACCESS_UPDATE, Args, Flag, Group
-from node.engine.resp import HumanDouble, Reply
-from node.text.numbers import (
+from hashslot.node.commands.arguments import EXPIRY_UNITS, expiry_ms
+from hashslot.node.engine.context import Context
+from hashslot.node.engine.errors import NOT_A_FLOAT, NOT_AN_INTEGER, SYNTAX, WRONG_TYPE, CommandError
+from hashslot.node.engine.registry import KEY_ACCESS_UPDATE, Args, Flag, Group
+from hashslot.node.engine.resp import HumanDouble, Reply
+from hashslot.node.text.numbers import (
     INFINITE,
     LLONG_MAX,
     LLONG_MIN,
@@ -26,7 +26,7 @@ from node.text.numbers import (
     parse_int,
     rank,
 )
-from node.types.string import STRING_TYPES, compact, text_of
+from hashslot.node.types.string import STRING_TYPES, compact, text_of
 
 group = Group("string")
 

@@ -5,15 +5,15 @@ Replicas are told of them in words that any server knows (SET, DEL).
 
 from __future__ import annotations
 
-from node.commands.arguments import EXPIRY_UNITS, expiry_ms
-from node.commands.strings import COMPARISONS, compares, store
-from node.engine.context import Context
-from node.engine.errors import SYNTAX, WRONG_TYPE, CommandError, wrong_arity
-from node.engine.registry import KEY_READ, Args, Flag, Group, KeySpec
-from node.engine.resp import Reply
-from node.text.numbers import INT_MAX, parse_int
-from node.types.string import STRING_TYPES, text_of
-from node.types.xxh3 import hex_digest
+from hashslot.node.commands.arguments import EXPIRY_UNITS, expiry_ms
+from hashslot.node.commands.strings import COMPARISONS, compares, store
+from hashslot.node.engine.context import Context
+from hashslot.node.engine.errors import SYNTAX, WRONG_TYPE, CommandError, wrong_arity
+from hashslot.node.engine.registry import KEY_READ, Args, Flag, Group, KeySpec
+from hashslot.node.engine.resp import Reply
+from hashslot.node.text.numbers import INT_MAX, parse_int
+from hashslot.node.types.string import STRING_TYPES, text_of
+from hashslot.node.types.xxh3 import hex_digest
 
 group = Group("string")
 

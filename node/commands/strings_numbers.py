@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from node.commands.arguments import integer, long_double
-from node.engine.context import Context
-from node.engine.errors import NOT_AN_INTEGER, OVERFLOW, WRONG_TYPE, CommandError
-from node.engine.registry import KEY_ACCESS_UPDATE, Args, Flag, Group
-from node.engine.resp import Reply
-from node.text.numbers import LLONG_MAX, LLONG_MIN, ZERO, add_float, format_long_double
-from node.types.string import STRING_TYPES, integer_of, text_of
+from hashslot.node.commands.arguments import integer, long_double
+from hashslot.node.engine.context import Context
+from hashslot.node.engine.errors import NOT_AN_INTEGER, OVERFLOW, WRONG_TYPE, CommandError
+from hashslot.node.engine.registry import KEY_ACCESS_UPDATE, Args, Flag, Group
+from hashslot.node.engine.resp import Reply
+from hashslot.node.text.numbers import LLONG_MAX, LLONG_MIN, ZERO, add_float, format_long_double
+from hashslot.node.types.string import STRING_TYPES, integer_of, text_of
 
 group = Group("string")
 

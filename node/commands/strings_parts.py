@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-from node.commands.arguments import Options, integer
-from node.engine.context import Context
-from node.engine.errors import STRING_TOO_LONG, SYNTAX, WRONG_TYPE, CommandError
-from node.engine.registry import KEY_INSERT, KEY_LOOK, KEY_READ, Args, Flag, Group, KeySpec
-from node.engine.resp import Reply
-from node.types import lcs as subsequence
-from node.types.reading import will_change
-from node.types.string import STRING_TYPES, StringValue, buffer_of, compact, size_of, text_of
+from hashslot.node.commands.arguments import Options, integer
+from hashslot.node.engine.context import Context
+from hashslot.node.engine.errors import STRING_TOO_LONG, SYNTAX, WRONG_TYPE, CommandError
+from hashslot.node.engine.registry import KEY_INSERT, KEY_LOOK, KEY_READ, Args, Flag, Group, KeySpec
+from hashslot.node.engine.resp import Reply
+from hashslot.node.types import lcs as subsequence
+from hashslot.node.types.reading import will_change
+from hashslot.node.types.string import STRING_TYPES, StringValue, buffer_of, compact, size_of, text_of
 
 group = Group("string")
 

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import math
 
-from node.commands.arguments import Options
-from node.commands.probabilistic import changed, double_or, integer_or, to_change, to_read
-from node.engine.context import Context
-from node.engine.errors import CommandError, wrong_arity
-from node.engine.registry import KEY_INSERT, KEY_READ, KEY_UPDATE, Args, Flag, Group, KeySpec
-from node.engine.resp import OK, Reply
-from node.types.tdigest import DEFAULT_COMPRESSION, WEIGHT_MAX, DigestOverflow, DigestTooLarge, TDigest, View
+from hashslot.node.commands.arguments import Options
+from hashslot.node.commands.probabilistic import changed, double_or, integer_or, to_change, to_read
+from hashslot.node.engine.context import Context
+from hashslot.node.engine.errors import CommandError, wrong_arity
+from hashslot.node.engine.registry import KEY_INSERT, KEY_READ, KEY_UPDATE, Args, Flag, Group, KeySpec
+from hashslot.node.engine.resp import OK, Reply
+from hashslot.node.types.tdigest import DEFAULT_COMPRESSION, WEIGHT_MAX, DigestOverflow, DigestTooLarge, TDigest, View
 
 group = Group("module")
 

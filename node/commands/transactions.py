@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from node.commands.context import Context
-from node.engine.errors import CommandError
-from node.engine.registry import Args, Flag, Group, KeySpec
-from node.engine.resp import NULL_ARRAY, OK, Reply, behind
+from hashslot.node.commands.context import Context
+from hashslot.node.engine.errors import CommandError
+from hashslot.node.engine.registry import Args, Flag, Group, KeySpec
+from hashslot.node.engine.resp import NULL_ARRAY, OK, Reply, behind
 
 group = Group("transactions")
 

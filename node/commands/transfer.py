@@ -4,22 +4,22 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
-from node.commands.arguments import integer, small_integer
-from node.commands.common import database_at, removal_of, save_options, store
-from node.engine import errors
-from node.engine.errors import CommandError
-from node.engine.keyspace import Value
-from node.engine.registry import KEY_ACCESS_UPDATE, KEY_OVERWRITE, KEY_READ, Args, Flag, Group, KeySpec
-from node.engine.resp import OK, Reply
-from node.persistence.errors import PayloadError
-from node.persistence.payload import dump as dump_value
-from node.persistence.payload import for_the_oldest
-from node.persistence.payload import restore as restore_value
-from node.types import copy_of
-from node.types.hash import Hash
+from hashslot.node.commands.arguments import integer, small_integer
+from hashslot.node.commands.common import database_at, removal_of, save_options, store
+from hashslot.node.engine import errors
+from hashslot.node.engine.errors import CommandError
+from hashslot.node.engine.keyspace import Value
+from hashslot.node.engine.registry import KEY_ACCESS_UPDATE, KEY_OVERWRITE, KEY_READ, Args, Flag, Group, KeySpec
+from hashslot.node.engine.resp import OK, Reply
+from hashslot.node.persistence.errors import PayloadError
+from hashslot.node.persistence.payload import dump as dump_value
+from hashslot.node.persistence.payload import for_the_oldest
+from hashslot.node.persistence.payload import restore as restore_value
+from hashslot.node.types import copy_of
+from hashslot.node.types.hash import Hash
 
 if TYPE_CHECKING:
-    from node.commands.context import Context
+    from hashslot.node.commands.context import Context
 
 group = Group("generic")
 server_group = Group("server")

@@ -6,15 +6,15 @@ from array import array
 from bisect import bisect_left, bisect_right
 from collections.abc import Callable
 
-from node.commands.probabilistic import integer_or
-from node.engine.context import Context
-from node.engine.errors import CommandError, wrong_arity
-from node.engine.registry import KEY_DELETE, KEY_READ, KEY_UPDATE, Args, Flag, Group
-from node.engine.resp import NULL_ARRAY, Reply
-from node.text.filters import FilterError, condition
-from node.text.numbers import parse_double
-from node.types.vector_graph import BITS, BYTES, FLOATS, largest
-from node.types.vectors import (
+from hashslot.node.commands.probabilistic import integer_or
+from hashslot.node.engine.context import Context
+from hashslot.node.engine.errors import CommandError, wrong_arity
+from hashslot.node.engine.registry import KEY_DELETE, KEY_READ, KEY_UPDATE, Args, Flag, Group
+from hashslot.node.engine.resp import NULL_ARRAY, Reply
+from hashslot.node.text.filters import FilterError, condition
+from hashslot.node.text.numbers import parse_double
+from hashslot.node.types.vector_graph import BITS, BYTES, FLOATS, largest
+from hashslot.node.types.vectors import (
     DEFAULT_EFFORT,
     DEFAULT_WIDTH,
     DIMENSIONS_MAX,

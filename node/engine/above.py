@@ -11,19 +11,19 @@ from collections.abc import Callable, Sequence
 from contextlib import AbstractContextManager
 from typing import Any, Protocol
 
-from cluster.machine import Cluster
-from cluster.views import LinkView
-from gossip.ids import RandomSource
-from node.engine.client import Client, Unusual
-from node.engine.context import Context, Observer
-from node.engine.errors import CommandError
-from node.engine.gate import Deferred, ReplyGate
-from node.engine.keyspace import Database, Value
-from node.engine.pause import Pause
-from node.engine.registry import Args, Command, CommandTable
-from node.engine.resp import Encoded, Reply
-from node.engine.stats import Stats
-from node.settings.config import Config
+from hashslot.cluster.machine import Cluster
+from hashslot.cluster.views import LinkView
+from hashslot.gossip.ids import RandomSource
+from hashslot.node.engine.client import Client, Unusual
+from hashslot.node.engine.context import Context, Observer
+from hashslot.node.engine.errors import CommandError
+from hashslot.node.engine.gate import Deferred, ReplyGate
+from hashslot.node.engine.keyspace import Database, Value
+from hashslot.node.engine.pause import Pause
+from hashslot.node.engine.registry import Args, Command, CommandTable
+from hashslot.node.engine.resp import Encoded, Reply
+from hashslot.node.engine.stats import Stats
+from hashslot.node.settings.config import Config
 
 
 class Node(Protocol):

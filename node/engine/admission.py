@@ -5,13 +5,13 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from node.engine import errors
-from node.engine.client import Client, Unusual
-from node.engine.errors import CommandError
-from node.engine.registry import Args, Command, Flag
+from hashslot.node.engine import errors
+from hashslot.node.engine.client import Client, Unusual
+from hashslot.node.engine.errors import CommandError
+from hashslot.node.engine.registry import Args, Command, Flag
 
 if TYPE_CHECKING:
-    from node.engine.above import Node
+    from hashslot.node.engine.above import Node
 
 # As plain numbers: what is done with an IntFlag takes its time.
 _UNAUTHENTICATED = int(Unusual.UNAUTHENTICATED)

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import logging
 
-from node.engine.client import Client
-from node.engine.resp import SILENCE, Reply
+from hashslot.node.engine.client import Client
+from hashslot.node.engine.resp import SILENCE, Reply
 
 log = logging.getLogger("hashslot")
 

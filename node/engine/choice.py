@@ -12,7 +12,7 @@ from collections.abc import Mapping
 from importlib import import_module
 from pathlib import Path
 
-_MODULE = "node.engine.native.core"
+_MODULE = "hashslot.node.engine.native.core"
 _FOLDER = Path(__file__).with_name("native")
 NOT_BUILT = "not_built.txt"
 """The file in the native engine's folder in which an installation without it says why."""

@@ -10,12 +10,12 @@ from dataclasses import dataclass
 from enum import Enum, IntFlag
 from typing import TYPE_CHECKING
 
-from node.engine import resp
-from node.engine.registry import Args, Command, Flag
+from hashslot.node.engine import resp
+from hashslot.node.engine.registry import Args, Command, Flag
 
 if TYPE_CHECKING:
-    from node.engine.gate import Deferred
-    from node.engine.keyspace import Database
+    from hashslot.node.engine.gate import Deferred
+    from hashslot.node.engine.keyspace import Database
 
 
 class Unusual(IntFlag):

@@ -10,8 +10,8 @@ from itertools import islice
 from sys import getsizeof
 from typing import Any
 
-from gossip.messages import SLOT_COUNT
-from node.engine.scan import Listings
+from hashslot.gossip.messages import SLOT_COUNT
+from hashslot.node.engine.scan import Listings
 
 _SLOT_BITS = 14
 _COUNTED_MAX = 1024

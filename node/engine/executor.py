@@ -12,22 +12,22 @@ from binascii import crc_hqx
 from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING, cast
 
-from cluster.routing import UNBOUND
-from cluster.slots import key_slot
-from gossip.messages import SLOT_COUNT
-from node.engine import errors
-from node.engine.admission import check_client, refusal
-from node.engine.browsers import OF_BROWSERS, Browsers
-from node.engine.client import RUN_AT_ONCE, Client, Unusual
-from node.engine.context import NOT_YET
-from node.engine.errors import CommandError
-from node.engine.gate import Deferred
-from node.engine.measuring import Measuring
-from node.engine.registry import Args, Command, Flag
-from node.engine.resp import Reply, behind, only_messages
+from hashslot.cluster.routing import UNBOUND
+from hashslot.cluster.slots import key_slot
+from hashslot.gossip.messages import SLOT_COUNT
+from hashslot.node.engine import errors
+from hashslot.node.engine.admission import check_client, refusal
+from hashslot.node.engine.browsers import OF_BROWSERS, Browsers
+from hashslot.node.engine.client import RUN_AT_ONCE, Client, Unusual
+from hashslot.node.engine.context import NOT_YET
+from hashslot.node.engine.errors import CommandError
+from hashslot.node.engine.gate import Deferred
+from hashslot.node.engine.measuring import Measuring
+from hashslot.node.engine.registry import Args, Command, Flag
+from hashslot.node.engine.resp import Reply, behind, only_messages
 
 if TYPE_CHECKING:
-    from node.engine.above import Node
+    from hashslot.node.engine.above import Node
 
 log = logging.getLogger("hashslot")
 

@@ -14,12 +14,12 @@ from collections.abc import Iterable
 from sys import getrefcount
 from typing import Any
 
-from node.engine.choice import NATIVE
-from node.types import elements_of
-from node.types.json import Json
+from hashslot.node.engine.choice import NATIVE
+from hashslot.node.types import elements_of
+from hashslot.node.types.json import Json
 
 if NATIVE:
-    from node.engine.native.core import Fields, Graph, Keyspace, Walk
+    from hashslot.node.engine.native.core import Fields, Graph, Keyspace, Walk
 
 LONG = 1000
 """Values of more elements than these are worth freeing piece by piece."""

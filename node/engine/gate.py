@@ -16,10 +16,10 @@ from dataclasses import dataclass
 from enum import Enum
 from typing import TYPE_CHECKING, Protocol
 
-from node.engine.resp import Reply
+from hashslot.node.engine.resp import Reply
 
 if TYPE_CHECKING:
-    from cluster.machine import Cluster
+    from hashslot.cluster.machine import Cluster
 
 
 class Deferred:

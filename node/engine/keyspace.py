@@ -13,18 +13,18 @@ from collections.abc import Iterable, Iterator, Sequence
 from heapq import heappop, heappush
 from typing import TYPE_CHECKING, Any, Protocol
 
-from cluster.slots import key_slot
-from gossip.ids import RandomSource
-from gossip.messages import SLOT_COUNT
-from node.engine.choice import NATIVE
-from node.engine.dicts import Dicts
-from node.engine.scan import Listings
-from node.types import Limits
-from node.types.fields import Table
-from node.types.hash import Hash
+from hashslot.cluster.slots import key_slot
+from hashslot.gossip.ids import RandomSource
+from hashslot.gossip.messages import SLOT_COUNT
+from hashslot.node.engine.choice import NATIVE
+from hashslot.node.engine.dicts import Dicts
+from hashslot.node.engine.scan import Listings
+from hashslot.node.types import Limits
+from hashslot.node.types.fields import Table
+from hashslot.node.types.hash import Hash
 
 if NATIVE and not TYPE_CHECKING:
-    from node.engine.native.core import Keyspace
+    from hashslot.node.engine.native.core import Keyspace
 else:
     Keyspace = Dicts
 """What holds the keys. Its mappings behave as dicts."""

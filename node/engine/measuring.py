@@ -8,15 +8,15 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
-from node.engine.client import Client, Unusual
-from node.engine.context import NOT_YET
-from node.engine.errors import CommandError
-from node.engine.gate import Deferred
-from node.engine.registry import Args, Command
-from node.engine.resp import Reply
+from hashslot.node.engine.client import Client, Unusual
+from hashslot.node.engine.context import NOT_YET
+from hashslot.node.engine.errors import CommandError
+from hashslot.node.engine.gate import Deferred
+from hashslot.node.engine.registry import Args, Command
+from hashslot.node.engine.resp import Reply
 
 if TYPE_CHECKING:
-    from node.engine.above import Node
+    from hashslot.node.engine.above import Node
 
 _QUIET = int(Unusual.FROM_PRIMARY | Unusual.REPLY_OFF)
 _AROUND_UNIT = len(b"*1\r\n$5\r\nMULTI\r\n*1\r\n$4\r\nEXEC\r\n"), len(b"+OK\r\n")

@@ -5,8 +5,8 @@ from __future__ import annotations
 
 from msgspec import Struct
 
-from node.engine.client import Client
-from node.engine.registry import Command, Flag
+from hashslot.node.engine.client import Client
+from hashslot.node.engine.registry import Command, Flag
 
 
 class Pause(Struct):

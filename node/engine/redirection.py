@@ -6,16 +6,16 @@ from collections.abc import Sequence
 from functools import lru_cache
 from typing import TYPE_CHECKING
 
-from cluster.networks import parse_networks
-from cluster.routing import Presence, route
-from cluster.views import EndpointType, Viewer
-from node.engine.client import Client, Unusual
-from node.engine.errors import CommandError
-from node.engine.registry import Flag
+from hashslot.cluster.networks import parse_networks
+from hashslot.cluster.routing import Presence, route
+from hashslot.cluster.views import EndpointType, Viewer
+from hashslot.node.engine.client import Client, Unusual
+from hashslot.node.engine.errors import CommandError
+from hashslot.node.engine.registry import Flag
 
 if TYPE_CHECKING:
-    from node.engine.above import Node
-    from node.engine.registry import Command
+    from hashslot.node.engine.above import Node
+    from hashslot.node.engine.registry import Command
 
 _networks = lru_cache(maxsize=8)(parse_networks)
 

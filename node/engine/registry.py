@@ -21,9 +21,9 @@ from typing import Any
 
 from msgspec import Struct
 
-from node.engine.errors import CommandError, wrong_arity
-from node.engine.resp import Reply
-from node.engine.spans import Spans
+from hashslot.node.engine.errors import CommandError, wrong_arity
+from hashslot.node.engine.resp import Reply
+from hashslot.node.engine.spans import Spans
 
 _CALLS = attrgetter("calls")
 _NSEC = attrgetter("nsec")

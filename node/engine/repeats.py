@@ -6,7 +6,7 @@ right for as long as it is that very object: nobody has to be told of changes, a
 
 from __future__ import annotations
 
-from node.engine.resp import Kept, Reply
+from hashslot.node.engine.resp import Kept, Reply
 
 _PLACES = 256
 _BYTES_MAX = 8192

@@ -35,8 +35,8 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Iterable, Sequence
 from typing import Any, Final
 
-from node.engine.errors import CommandError
-from node.text.numbers import LongDouble, format_double, format_double_human, format_long_double
+from hashslot.node.engine.errors import CommandError
+from hashslot.node.text.numbers import LongDouble, format_double, format_double_human, format_long_double
 
 Reply = Any
 """A value of the table above; nesting makes a precise type useless to callers."""

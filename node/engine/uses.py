@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from node.engine.registry import Args, Command, KeySpec
+from hashslot.node.engine.registry import Args, Command, KeySpec
 
 Use = tuple[int, str]
 """Where a key stands in a request, and the flags of its key spec: "RW access update"."""

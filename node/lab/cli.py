@@ -16,12 +16,12 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from node.admin.options import to_hosts, with_access
+from hashslot.node.admin.options import to_hosts, with_access
 
 if TYPE_CHECKING:
-    from cluster.admin.picture import Host
-    from node.admin.link import Access
-    from node.lab.figures import Frame
+    from hashslot.cluster.admin.picture import Host
+    from hashslot.node.admin.link import Access
+    from hashslot.node.lab.figures import Frame
 
 
 @click.command("lab", context_settings={"help_option_names": ["-h", "--help"]})
@@ -52,11 +52,11 @@ def lab(access: Access, entry: Host | None, recording: Path | None, **asked: Any
       hashslot lab --json | jq .figures                   for plots
       hashslot lab --record failover.jsonl                and later: hashslot lab --replay failover.jsonl
     """
-    from node.lab.lab import Plan, replay, run
-    from node.lab.load import BadLoad, Load, parse_load
-    from node.lab.nodes import NotStarted
-    from node.lab.recording import NoRecording, read
-    from node.lab.watching import NoCluster
+    from hashslot.node.lab.lab import Plan, replay, run
+    from hashslot.node.lab.load import BadLoad, Load, parse_load
+    from hashslot.node.lab.nodes import NotStarted
+    from hashslot.node.lab.recording import NoRecording, read
+    from hashslot.node.lab.watching import NoCluster
 
     page = _page(asked["page"], asked["watch"] or asked["as_json"])
     opens = not asked["no_open"] and sys.stdout.isatty() and _has_screen()
@@ -120,11 +120,11 @@ def _page(text: str, is_elsewhere: bool) -> tuple[str, int] | None:
 
 def _listener(watch: bool, as_json: bool, closing: ExitStack) -> Callable[[Frame], None] | None:
     if watch:
-        from node.lab.terminal import Screen
+        from hashslot.node.lab.terminal import Screen
 
         return closing.enter_context(Screen()).show
     if as_json:
-        from node.lab.recording import write
+        from hashslot.node.lab.recording import write
 
         return lambda frame: write(frame, sys.stdout)
     return None

@@ -10,14 +10,14 @@ import shlex
 from collections.abc import Awaitable, Callable, Mapping
 from typing import Any
 
-from cluster.slots import hash_tag, key_slot
-from node.admin.link import Access
-from node.admin.options import access_words
-from node.lab.load import BadLoad, Client, parse_load
-from node.lab.nodes import Nodes, NotStarted
-from node.lab.watching import Watcher
-from node.lab.wire import Lost, Refused, Wires
-from node.program.process import own_command
+from hashslot.cluster.slots import hash_tag, key_slot
+from hashslot.node.admin.link import Access
+from hashslot.node.admin.options import access_words
+from hashslot.node.lab.load import BadLoad, Client, parse_load
+from hashslot.node.lab.nodes import Nodes, NotStarted
+from hashslot.node.lab.watching import Watcher
+from hashslot.node.lab.wire import Lost, Refused, Wires
+from hashslot.node.program.process import own_command
 
 _PATIENCE_S = 5.0
 

@@ -9,10 +9,10 @@ from typing import Any
 
 from msgspec import Struct
 
-from cluster.slots import to_ranges
-from gossip.messages import SLOT_COUNT
-from node.lab.looks import Look, Numbers
-from node.lab.story import Event, Outages, by_way, changes
+from hashslot.cluster.slots import to_ranges
+from hashslot.gossip.messages import SLOT_COUNT
+from hashslot.node.lab.looks import Look, Numbers
+from hashslot.node.lab.story import Event, Outages, by_way, changes
 
 Frame = dict[str, Any]
 

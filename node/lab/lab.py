@@ -17,15 +17,15 @@ from typing import Any
 
 from msgspec import Struct, field
 
-from node.admin.link import Access
-from node.lab.doing import CanNot, Doing, explain_key
-from node.lab.figures import Frame
-from node.lab.load import WORKERS, Client, Load
-from node.lab.nodes import Nodes
-from node.lab.recording import write
-from node.lab.watching import KEPT_EVENTS, Watcher
-from node.lab.web import Ask, Frames, Site
-from node.lab.wire import Address, Wires
+from hashslot.node.admin.link import Access
+from hashslot.node.lab.doing import CanNot, Doing, explain_key
+from hashslot.node.lab.figures import Frame
+from hashslot.node.lab.load import WORKERS, Client, Load
+from hashslot.node.lab.nodes import Nodes
+from hashslot.node.lab.recording import write
+from hashslot.node.lab.watching import KEPT_EVENTS, Watcher
+from hashslot.node.lab.web import Ask, Frames, Site
+from hashslot.node.lab.wire import Address, Wires
 
 _LOOPBACK = ("127.0.0.1", "localhost", "::1")
 _ANSWER_S = 600.0

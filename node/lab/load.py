@@ -20,9 +20,9 @@ from itertools import accumulate
 
 from msgspec import Struct
 
-from cluster.slots import key_slot
-from gossip.messages import SLOT_COUNT
-from node.lab.wire import Address, Lost, Refused, Wire, Wires
+from hashslot.cluster.slots import key_slot
+from hashslot.gossip.messages import SLOT_COUNT
+from hashslot.node.lab.wire import Address, Lost, Refused, Wire, Wires
 
 PREFIX = "lab:"
 _KEPT_S = 3600

@@ -10,10 +10,10 @@ from typing import Any
 from msgspec import Struct, field
 from msgspec.structs import replace
 
-from cluster.admin.picture import Seen, View
-from cluster.slots import expand_ranges
-from gossip.messages import SLOT_COUNT
-from node.admin.cluster import map_of
+from hashslot.cluster.admin.picture import Seen, View
+from hashslot.cluster.slots import expand_ranges
+from hashslot.gossip.messages import SLOT_COUNT
+from hashslot.node.admin.cluster import map_of
 
 TRANSIT_QUESTIONS = (("CLUSTER", "GETSLOTMIGRATIONS"), ("CLUSTER", "MIGRATION", "STATUS", "ALL"))
 """How a node is asked which slots move as a whole: Valkey 9 and hashslot know the first, Redis 8.4 the second."""

@@ -15,7 +15,7 @@ from typing import Any
 
 from msgspec import Struct
 
-from node.program.process import own_command
+from hashslot.node.program.process import own_command
 
 _USUAL = {"enable-rehearse-command": "yes", "cluster-node-timeout": "2000", "cluster-slot-stats-enabled": "yes"}
 """A failover is over in seconds, and the map shows what slots cost."""
@@ -50,7 +50,7 @@ class Nodes:
         plan = {"nodes": count, "replicas": replicas, "port": port}
         _, environment = own_command([])
         self._running = await asyncio.create_subprocess_exec(
-            sys.executable, "-m", "node.program.directed", env=environment,
+            sys.executable, "-m", "hashslot.node.program.directed", env=environment,
             stdin=asyncio.subprocess.PIPE, stdout=asyncio.subprocess.PIPE,
         )  # fmt: skip
         await self._ask({**plan, "options": options})

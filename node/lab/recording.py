@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import IO, Any
 
-from node.lab.figures import Frame
+from hashslot.node.lab.figures import Frame
 
 
 class NoRecording(Exception):

@@ -6,8 +6,8 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 
 from msgspec import Struct
 
-from cluster.slots import format_range, to_ranges
-from node.lab.looks import Look, NodeLook
+from hashslot.cluster.slots import format_range, to_ranges
+from hashslot.node.lab.looks import Look, NodeLook
 
 _SHOWN_RANGES = 4
 _LONGEST_SUM_S = 10

@@ -11,8 +11,8 @@ from rich.live import Live
 from rich.table import Table
 from rich.text import Text
 
-from gossip.messages import SLOT_COUNT
-from node.lab.figures import Frame, home_of
+from hashslot.gossip.messages import SLOT_COUNT
+from hashslot.node.lab.figures import Frame, home_of
 
 _INKS = ("blue", "yellow", "green", "magenta", "cyan", "bright_blue", "bright_yellow", "bright_green")
 _WIDTH, _LINES = 64, 2

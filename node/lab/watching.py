@@ -14,14 +14,23 @@ from collections.abc import Awaitable, Callable, Iterable
 
 from msgspec.structs import asdict
 
-from cluster.admin.picture import PictureError, View, parse_view
-from gossip.messages import SLOT_COUNT
-from node.admin.cluster import fields_of, text_of
-from node.lab.figures import Figures, Frame
-from node.lab.load import Client
-from node.lab.looks import TRANSIT_QUESTIONS, Look, Standing, in_transit, look_at, numbers_of, standing_of, with_host
-from node.lab.story import Event, Redirects, events
-from node.lab.wire import Address, Lost, Refused, Wires
+from hashslot.cluster.admin.picture import PictureError, View, parse_view
+from hashslot.gossip.messages import SLOT_COUNT
+from hashslot.node.admin.cluster import fields_of, text_of
+from hashslot.node.lab.figures import Figures, Frame
+from hashslot.node.lab.load import Client
+from hashslot.node.lab.looks import (
+    TRANSIT_QUESTIONS,
+    Look,
+    Standing,
+    in_transit,
+    look_at,
+    numbers_of,
+    standing_of,
+    with_host,
+)
+from hashslot.node.lab.story import Event, Redirects, events
+from hashslot.node.lab.wire import Address, Lost, Refused, Wires
 
 _LOOK_S = 0.2
 _NUMBERS_EVERY = 5

@@ -20,7 +20,7 @@ from pathlib import Path
 from socketserver import TCPServer
 from typing import Any
 
-from node.lab.figures import Frame
+from hashslot.node.lab.figures import Frame
 
 log = logging.getLogger("hashslot")
 

@@ -9,7 +9,7 @@ from typing import Any
 
 import hiredis
 
-from node.admin.link import Access
+from hashslot.node.admin.link import Access
 
 Address = tuple[str, int]
 Words = Sequence[Any]

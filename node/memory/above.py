@@ -4,15 +4,15 @@ from __future__ import annotations
 
 from typing import Protocol
 
-from node.aof.appending import AppendOnlyFile
-from node.engine.above import Room
-from node.memory.access import AccessNotes
-from node.migration import above
-from node.migration.jobs import Migrations
-from node.replication.state import Replication
-from node.scripts.libraries import Libraries
-from node.scripts.running import Runner
-from node.scripts.scripts import Scripts
+from hashslot.node.aof.appending import AppendOnlyFile
+from hashslot.node.engine.above import Room
+from hashslot.node.memory.access import AccessNotes
+from hashslot.node.migration import above
+from hashslot.node.migration.jobs import Migrations
+from hashslot.node.replication.state import Replication
+from hashslot.node.scripts.libraries import Libraries
+from hashslot.node.scripts.running import Runner
+from hashslot.node.scripts.scripts import Scripts
 
 
 class Node(above.Node, Protocol):

@@ -19,16 +19,16 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Any, ClassVar
 
-from node.engine.choice import NATIVE
-from node.engine.client import Client, Unusual
-from node.engine.keyspace import Database
-from node.engine.registry import Args, Command
-from node.memory.sizes import tables_of
-from node.persistence.rdb import encode_note
-from node.persistence.records import Key
+from hashslot.node.engine.choice import NATIVE
+from hashslot.node.engine.client import Client, Unusual
+from hashslot.node.engine.keyspace import Database
+from hashslot.node.engine.registry import Args, Command
+from hashslot.node.memory.sizes import tables_of
+from hashslot.node.persistence.rdb import encode_note
+from hashslot.node.persistence.records import Key
 
 if TYPE_CHECKING:
-    from node.engine.above import Node
+    from hashslot.node.engine.above import Node
 
 _FIRST_FREQUENCY = 5
 _FREQUENCY_MAX = 255

@@ -9,12 +9,12 @@ from __future__ import annotations
 from functools import cache
 from typing import TYPE_CHECKING, NamedTuple
 
-from node.engine.choice import NATIVE
-from node.engine.keyspace import Database
-from node.memory.sizes import tables_of
+from hashslot.node.engine.choice import NATIVE
+from hashslot.node.engine.keyspace import Database
+from hashslot.node.memory.sizes import tables_of
 
 if TYPE_CHECKING:
-    from node.memory.above import Node
+    from hashslot.node.memory.above import Node
 
 _REMEMBERED = 16
 _ORDERS = {"lru": 1, "lrm": 1, "lfu": 2, "ttl": 3, "random": 4}

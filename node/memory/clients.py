@@ -9,11 +9,11 @@ from __future__ import annotations
 import logging
 from typing import TYPE_CHECKING
 
-from node.engine.client import Client
-from node.program.logs import NOTICE
+from hashslot.node.engine.client import Client
+from hashslot.node.program.logs import NOTICE
 
 if TYPE_CHECKING:
-    from node.memory.above import Node
+    from hashslot.node.memory.above import Node
 
 log = logging.getLogger("hashslot")
 

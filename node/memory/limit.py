@@ -15,20 +15,20 @@ import logging
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Protocol
 
-from node.engine.choice import NATIVE
-from node.engine.client import Unusual
-from node.engine.freeing import Remains, takes_long
-from node.engine.keyspace import Database
-from node.memory.choosing import Policy, Sampler
-from node.memory.clients import clients_limit
-from node.memory.process import resident_bytes
-from node.memory.sizes import is_in_tables, size_in
+from hashslot.node.engine.choice import NATIVE
+from hashslot.node.engine.client import Unusual
+from hashslot.node.engine.freeing import Remains, takes_long
+from hashslot.node.engine.keyspace import Database
+from hashslot.node.memory.choosing import Policy, Sampler
+from hashslot.node.memory.clients import clients_limit
+from hashslot.node.memory.process import resident_bytes
+from hashslot.node.memory.sizes import is_in_tables, size_in
 
 if NATIVE:
-    from node.engine.native.core import gather, heap, settle
+    from hashslot.node.engine.native.core import gather, heap, settle
 
 if TYPE_CHECKING:
-    from node.memory.above import Node
+    from hashslot.node.memory.above import Node
 
 log = logging.getLogger("hashslot")
 

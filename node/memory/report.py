@@ -7,15 +7,15 @@ from typing import TYPE_CHECKING
 
 from msgspec import Struct
 
-from node.engine.choice import NATIVE
-from node.memory.clients import memory_of
-from node.memory.process import STARTUP_BYTES, peak_bytes
+from hashslot.node.engine.choice import NATIVE
+from hashslot.node.memory.clients import memory_of
+from hashslot.node.memory.process import STARTUP_BYTES, peak_bytes
 
 if NATIVE:
-    from node.engine.native.core import heap
+    from hashslot.node.engine.native.core import heap
 
 if TYPE_CHECKING:
-    from node.memory.above import Node
+    from hashslot.node.memory.above import Node
 
 
 class Report(Struct, frozen=True):

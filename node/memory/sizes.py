@@ -6,14 +6,14 @@ import sys
 from itertools import islice
 from typing import TYPE_CHECKING, cast
 
-from node.engine.choice import NATIVE
-from node.engine.keyspace import Database
+from hashslot.node.engine.choice import NATIVE
+from hashslot.node.engine.keyspace import Database
 
 if NATIVE:
-    from node.engine.native.core import Fields
+    from hashslot.node.engine.native.core import Fields
 
 if TYPE_CHECKING:
-    from node.engine.native.core import Keyspace
+    from hashslot.node.engine.native.core import Keyspace
 
 SAMPLES = 5
 _PLACE_BYTES = 104

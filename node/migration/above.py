@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import Protocol
 
-from node.clients.transactions import Watches
-from node.replication import above
-from node.replication.state import Replication
+from hashslot.node.clients.transactions import Watches
+from hashslot.node.replication import above
+from hashslot.node.replication.state import Replication
 
 
 class Node(above.Node, Protocol):

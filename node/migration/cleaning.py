@@ -10,11 +10,11 @@ from collections.abc import Callable, Iterable
 from itertools import islice
 from typing import TYPE_CHECKING
 
-from cluster.slotmap import bits_of
-from node.engine.client import Unusual
+from hashslot.cluster.slotmap import bits_of
+from hashslot.node.engine.client import Unusual
 
 if TYPE_CHECKING:
-    from node.migration.above import Node
+    from hashslot.node.migration.above import Node
 
 _REPLICA = int(Unusual.REPLICA)
 _KEYS_PER_SLICE = 512

@@ -10,8 +10,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Any
 
-from node.engine.resp import request
-from node.types.json import count_up_to, to_text
+from hashslot.node.engine.resp import request
+from hashslot.node.types.json import count_up_to, to_text
 
 _CONTAINERS = frozenset((dict, list))
 _PIECE_VALUES = 256

@@ -10,25 +10,25 @@ import logging
 from collections.abc import Callable, Iterable, Sequence
 from typing import TYPE_CHECKING, Protocol
 
-from cluster import migration
-from cluster.migration import ENDED, Do, Event, Export, Import, Job, Stage, Word
-from cluster.slotmap import bits_of, slots_in
-from cluster.slots import SlotRange
-from gossip.events import Level
-from gossip.ids import NodeId, random_id
-from gossip.messages import SLOT_COUNT
-from node.engine import resp
-from node.engine.client import Client, Unusual
-from node.engine.errors import CommandError
-from node.engine.registry import Args, Command
-from node.migration.cleaning import Cleaner
-from node.migration.sender import Sender
-from node.migration.tasks import Tasks
-from node.migration.transit import would_change
-from node.program.logs import NOTICE
+from hashslot.cluster import migration
+from hashslot.cluster.migration import ENDED, Do, Event, Export, Import, Job, Stage, Word
+from hashslot.cluster.slotmap import bits_of, slots_in
+from hashslot.cluster.slots import SlotRange
+from hashslot.gossip.events import Level
+from hashslot.gossip.ids import NodeId, random_id
+from hashslot.gossip.messages import SLOT_COUNT
+from hashslot.node.engine import resp
+from hashslot.node.engine.client import Client, Unusual
+from hashslot.node.engine.errors import CommandError
+from hashslot.node.engine.registry import Args, Command
+from hashslot.node.migration.cleaning import Cleaner
+from hashslot.node.migration.sender import Sender
+from hashslot.node.migration.tasks import Tasks
+from hashslot.node.migration.transit import would_change
+from hashslot.node.program.logs import NOTICE
 
 if TYPE_CHECKING:
-    from node.migration.above import Node
+    from hashslot.node.migration.above import Node
 
 log = logging.getLogger("hashslot")
 

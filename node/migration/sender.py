@@ -5,17 +5,17 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
-from cluster import migration
-from cluster.migration import Export
-from node.engine import resp
-from node.engine.registry import Args
-from node.migration.walk import SlotWalk
-from node.persistence.options import SaveOptions
-from node.replication.foreign import Needs, needs
+from hashslot.cluster import migration
+from hashslot.cluster.migration import Export
+from hashslot.node.engine import resp
+from hashslot.node.engine.registry import Args
+from hashslot.node.migration.walk import SlotWalk
+from hashslot.node.persistence.options import SaveOptions
+from hashslot.node.replication.foreign import Needs, needs
 
 if TYPE_CHECKING:
-    from node.migration.above import Node
-    from node.migration.jobs import Migrations
+    from hashslot.node.migration.above import Node
+    from hashslot.node.migration.jobs import Migrations
 
 COST_PER_SLICE = 2048
 """Small strings of one slice: about a millisecond."""

@@ -8,12 +8,12 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from node.engine.errors import CommandError
-from node.engine.gate import Deferred
-from node.engine.resp import OK, Reply
+from hashslot.node.engine.errors import CommandError
+from hashslot.node.engine.gate import Deferred
+from hashslot.node.engine.resp import OK, Reply
 
 if TYPE_CHECKING:
-    from node.migration.above import Node
+    from hashslot.node.migration.above import Node
 
 _MOST = 512
 """So many orders are not kept waiting for more."""

@@ -11,15 +11,15 @@ from typing import TYPE_CHECKING
 
 from msgspec import Struct
 
-from cluster import migration
-from cluster.migration import ENDED, Export, Import, Job, Stage
-from cluster.slots import SlotRange, format_range
-from gossip.ids import NodeId, random_id
-from node.engine.resp import Reply
+from hashslot.cluster import migration
+from hashslot.cluster.migration import ENDED, Export, Import, Job, Stage
+from hashslot.cluster.slots import SlotRange, format_range
+from hashslot.gossip.ids import NodeId, random_id
+from hashslot.node.engine.resp import Reply
 
 if TYPE_CHECKING:
-    from node.migration.above import Node
-    from node.migration.jobs import Migrations
+    from hashslot.node.migration.above import Node
+    from hashslot.node.migration.jobs import Migrations
 
 _STATES = {
     Stage.CONNECTING: "connecting",

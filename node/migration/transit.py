@@ -18,22 +18,22 @@ from typing import TYPE_CHECKING
 from msgspec import Struct
 from msgspec.structs import replace
 
-from node.engine.client import RUN_AT_ONCE, Client, Unusual
-from node.engine.errors import CommandError
-from node.engine.gate import Deferred
-from node.engine.keyspace import Database
-from node.engine.registry import Args, Command, Flag
-from node.engine.resp import OK, Reply
-from node.engine.resp import request as encode_request
-from node.persistence.encodings import version_needed
-from node.persistence.encodings.modules import TAG_MODULE_2
-from node.persistence.options import RDB_VERSION_FIELD_DEADLINES, SaveOptions
-from node.persistence.payload import BAD_DATA, WRONG_FOOTER, dump_pieces, other_version
-from node.types import KINDS
-from node.types.hash import Hash
+from hashslot.node.engine.client import RUN_AT_ONCE, Client, Unusual
+from hashslot.node.engine.errors import CommandError
+from hashslot.node.engine.gate import Deferred
+from hashslot.node.engine.keyspace import Database
+from hashslot.node.engine.registry import Args, Command, Flag
+from hashslot.node.engine.resp import OK, Reply
+from hashslot.node.engine.resp import request as encode_request
+from hashslot.node.persistence.encodings import version_needed
+from hashslot.node.persistence.encodings.modules import TAG_MODULE_2
+from hashslot.node.persistence.options import RDB_VERSION_FIELD_DEADLINES, SaveOptions
+from hashslot.node.persistence.payload import BAD_DATA, WRONG_FOOTER, dump_pieces, other_version
+from hashslot.node.types import KINDS
+from hashslot.node.types.hash import Hash
 
 if TYPE_CHECKING:
-    from node.migration.above import Node
+    from hashslot.node.migration.above import Node
 
 NOT_A_PRIMARY = "UNBLOCKED force unblock from blocking operation, instance state changed (master -> replica?)"
 

@@ -10,21 +10,21 @@ from __future__ import annotations
 from collections.abc import Iterator
 from itertools import islice
 
-from node.engine.keyspace import Value
-from node.engine.resp import request
-from node.migration import documents
-from node.persistence.options import SaveOptions
-from node.persistence.payload import dump
-from node.types.array import PLACE_MAX, Array
-from node.types.hash import Hash
-from node.types.json import Json, count_up_to
-from node.types.list import List
-from node.types.reading import LONG, Reading
-from node.types.set import Set
-from node.types.stream import Stream
-from node.types.stream_groups import ConsumerGroup
-from node.types.stream_id import format_id
-from node.types.zset import ZSet
+from hashslot.node.engine.keyspace import Value
+from hashslot.node.engine.resp import request
+from hashslot.node.migration import documents
+from hashslot.node.persistence.options import SaveOptions
+from hashslot.node.persistence.payload import dump
+from hashslot.node.types.array import PLACE_MAX, Array
+from hashslot.node.types.hash import Hash
+from hashslot.node.types.json import Json, count_up_to
+from hashslot.node.types.list import List
+from hashslot.node.types.reading import LONG, Reading
+from hashslot.node.types.set import Set
+from hashslot.node.types.stream import Stream
+from hashslot.node.types.stream_groups import ConsumerGroup
+from hashslot.node.types.stream_id import format_id
+from hashslot.node.types.zset import ZSet
 
 BIG = 1024
 """Values of more elements are sent in pieces, with others served in between."""

@@ -15,11 +15,11 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import islice
 from typing import Any
 
-from node.engine.keyspace import Database
-from node.migration.values import BIG, as_commands, elements_in
-from node.persistence.cursors import SlotCursor, slot_cursor_of
-from node.persistence.encodings import MODULE_CLASSES
-from node.persistence.options import SaveOptions
+from hashslot.node.engine.keyspace import Database
+from hashslot.node.migration.values import BIG, as_commands, elements_in
+from hashslot.node.persistence.cursors import SlotCursor, slot_cursor_of
+from hashslot.node.persistence.encodings import MODULE_CLASSES
+from hashslot.node.persistence.options import SaveOptions
 
 _BATCH = 128
 """Strings that one MSET makes."""

@@ -12,16 +12,16 @@ import time
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
-from node.engine.choice import NATIVE
-from node.net.clock import CLOCK
-from node.net.connection import Connection
+from hashslot.node.engine.choice import NATIVE
+from hashslot.node.net.clock import CLOCK
+from hashslot.node.net.connection import Connection
 
 if TYPE_CHECKING:
-    from node.net.encryption import Encryption
-    from node.net.server import Server
+    from hashslot.node.net.encryption import Encryption
+    from hashslot.node.net.server import Server
 
 if NATIVE:
-    from node.engine.native import core
+    from hashslot.node.engine.native import core
 
 log = logging.getLogger("hashslot")
 

@@ -12,28 +12,28 @@ from typing import TYPE_CHECKING, cast
 
 from msgspec.structs import replace
 
-from cluster import events
-from cluster.failover import DataLink
-from cluster.machine import Cluster
-from cluster.nodes_conf import format_nodes_conf
-from cluster.settings import ClusterSettings
-from cluster.views import EndpointType, LinkView
-from gossip.codec import decode, encode, frame_length
-from gossip.fields import CodecError
-from gossip.messages import Message
-from node.engine.client import Unusual
-from node.engine.gate import Guard
-from node.net.bus_protection import watch
-from node.net.clock import steady_ms, wall_ahead_ms
-from node.net.sockets import open_listeners
-from node.net.wires import Wires, bus_port, replication_port
-from node.persistence.files import write_atomically
-from node.program.logs import NOTICE
-from node.replication.peer import Peer
-from node.settings.config import Config
+from hashslot.cluster import events
+from hashslot.cluster.failover import DataLink
+from hashslot.cluster.machine import Cluster
+from hashslot.cluster.nodes_conf import format_nodes_conf
+from hashslot.cluster.settings import ClusterSettings
+from hashslot.cluster.views import EndpointType, LinkView
+from hashslot.gossip.codec import decode, encode, frame_length
+from hashslot.gossip.fields import CodecError
+from hashslot.gossip.messages import Message
+from hashslot.node.engine.client import Unusual
+from hashslot.node.engine.gate import Guard
+from hashslot.node.net.bus_protection import watch
+from hashslot.node.net.clock import steady_ms, wall_ahead_ms
+from hashslot.node.net.sockets import open_listeners
+from hashslot.node.net.wires import Wires, bus_port, replication_port
+from hashslot.node.persistence.files import write_atomically
+from hashslot.node.program.logs import NOTICE
+from hashslot.node.replication.peer import Peer
+from hashslot.node.settings.config import Config
 
 if TYPE_CHECKING:
-    from node.program.node import Node
+    from hashslot.node.program.node import Node
 
 log = logging.getLogger("hashslot")
 

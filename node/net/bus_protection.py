@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import logging
 
-from node.net.sockets import is_loopback
-from node.settings.config import Config
+from hashslot.node.net.sockets import is_loopback
+from hashslot.node.settings.config import Config
 
 log = logging.getLogger("hashslot")
 

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
-from node.engine.client import Client
+from hashslot.node.engine.client import Client
 
 if TYPE_CHECKING:
-    from node.program.node import Node
+    from hashslot.node.program.node import Node
 
 
 def log_in(node: Node, client: Client, transport: Any) -> bool:

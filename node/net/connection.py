@@ -16,19 +16,19 @@ from operator import length_hint
 from time import time_ns
 from typing import TYPE_CHECKING, cast
 
-from node.engine.client import Unusual
-from node.engine.errors import CommandError
-from node.engine.executor import Postponed
-from node.engine.gate import Deferred, Verdict
-from node.engine.protocol import RequestParser
-from node.engine.registry import Args
-from node.net.certificate_login import log_in
-from node.net.clock import ticks_ns
-from node.net.sockets import hang_up, let_kernel_wait, note_addresses, unserved_bytes
+from hashslot.node.engine.client import Unusual
+from hashslot.node.engine.errors import CommandError
+from hashslot.node.engine.executor import Postponed
+from hashslot.node.engine.gate import Deferred, Verdict
+from hashslot.node.engine.protocol import RequestParser
+from hashslot.node.engine.registry import Args
+from hashslot.node.net.certificate_login import log_in
+from hashslot.node.net.clock import ticks_ns
+from hashslot.node.net.sockets import hang_up, let_kernel_wait, note_addresses, unserved_bytes
 
 if TYPE_CHECKING:
-    from node.aof.tail import Tail
-    from node.net.server import Server
+    from hashslot.node.aof.tail import Tail
+    from hashslot.node.net.server import Server
 
 log = logging.getLogger("hashslot")
 

@@ -15,16 +15,16 @@ from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING
 
-from node.engine.client import Client
-from node.engine.errors import CommandError
-from node.engine.gate import Deferred
-from node.net.clock import ticks_ns
-from node.net.connection import Connection
-from node.net.encryption import Encryption
-from node.scripts.debugging import Session
+from hashslot.node.engine.client import Client
+from hashslot.node.engine.errors import CommandError
+from hashslot.node.engine.gate import Deferred
+from hashslot.node.net.clock import ticks_ns
+from hashslot.node.net.connection import Connection
+from hashslot.node.net.encryption import Encryption
+from hashslot.node.scripts.debugging import Session
 
 if TYPE_CHECKING:
-    from node.program.node import Node
+    from hashslot.node.program.node import Node
 
 log = logging.getLogger("hashslot")
 

@@ -15,7 +15,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Any, cast
 
-from node.net.handshakes import Handshakes, explained
+from hashslot.node.net.handshakes import Handshakes, explained
 
 _RECORD_BYTES = 1 << 14
 """No record of TLS holds more."""

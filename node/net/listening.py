@@ -10,8 +10,8 @@ import socket
 from collections.abc import Awaitable, Callable, Sequence
 from pathlib import Path
 
-from node.net.sockets import Listener, ListenError, listening_socket, listening_sockets
-from node.settings.config import Config
+from hashslot.node.net.sockets import Listener, ListenError, listening_socket, listening_sockets
+from hashslot.node.settings.config import Config
 
 log = logging.getLogger("hashslot")
 

@@ -15,20 +15,20 @@ from typing import TYPE_CHECKING, Any, cast
 
 import hiredis
 
-from cluster import migration
-from cluster.migration import Export, Stage, Word
-from cluster.slots import SlotRange
-from gossip.ids import NodeId
-from node.engine import resp
-from node.migration.jobs import Migrations
-from node.net.clock import steady_ms
-from node.net.connection import Connection
-from node.net.sockets import keep_alive
-from node.net.unread import Unread
-from node.net.wires import Wires, replication_port
+from hashslot.cluster import migration
+from hashslot.cluster.migration import Export, Stage, Word
+from hashslot.cluster.slots import SlotRange
+from hashslot.gossip.ids import NodeId
+from hashslot.node.engine import resp
+from hashslot.node.migration.jobs import Migrations
+from hashslot.node.net.clock import steady_ms
+from hashslot.node.net.connection import Connection
+from hashslot.node.net.sockets import keep_alive
+from hashslot.node.net.unread import Unread
+from hashslot.node.net.wires import Wires, replication_port
 
 if TYPE_CHECKING:
-    from node.program.node import Node
+    from hashslot.node.program.node import Node
 
 log = logging.getLogger("hashslot")
 

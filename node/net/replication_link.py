@@ -8,13 +8,13 @@ import socket
 import time
 from typing import TYPE_CHECKING, cast
 
-from node.net.sockets import keep_alive
-from node.net.unread import Unread
-from node.net.wires import Wires
+from hashslot.node.net.sockets import keep_alive
+from hashslot.node.net.unread import Unread
+from hashslot.node.net.wires import Wires
 
 if TYPE_CHECKING:
-    from node.program.node import Node
-    from node.replication.following import Following
+    from hashslot.node.program.node import Node
+    from hashslot.node.replication.following import Following
 
 log = logging.getLogger("hashslot")
 

@@ -17,7 +17,7 @@ from typing import Any
 
 from msgspec import Struct
 
-from node.settings.config import Config
+from hashslot.node.settings.config import Config
 
 log = logging.getLogger("hashslot")
 

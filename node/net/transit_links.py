@@ -12,11 +12,11 @@ import time
 from collections.abc import Iterator
 from typing import TYPE_CHECKING, cast
 
-from node.migration.transit import Failure, Shipment
-from node.net.wires import Wires
+from hashslot.node.migration.transit import Failure, Shipment
+from hashslot.node.net.wires import Wires
 
 if TYPE_CHECKING:
-    from node.program.node import Node
+    from hashslot.node.program.node import Node
 
 KEPT_S = 10.0
 KEPT_MAX = 64

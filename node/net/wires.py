@@ -12,15 +12,15 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
-from gossip.ids import BUS_PORT_OFFSET, Address
-from node.net.handshakes import Handshakes
-from node.net.sockets import ListenError, source_address
-from node.program.logs import NOTICE
-from node.settings.config import BY_NAME, Config
+from hashslot.gossip.ids import BUS_PORT_OFFSET, Address
+from hashslot.node.net.handshakes import Handshakes
+from hashslot.node.net.sockets import ListenError, source_address
+from hashslot.node.program.logs import NOTICE
+from hashslot.node.settings.config import BY_NAME, Config
 
 if TYPE_CHECKING:
-    from node.net.encryption import Adopter
-    from node.net.tls import Contexts
+    from hashslot.node.net.encryption import Adopter
+    from hashslot.node.net.tls import Contexts
 
 log = logging.getLogger("hashslot")
 
@@ -108,7 +108,7 @@ class Wires:
 
     def accept_client(self, made: Maker, adopt: Adopter | None = None) -> asyncio.BaseProtocol:
         """For one who has connected to `tls-port`. adopt: who has the socket after the handshake, if not the event loop."""
-        from node.net.encryption import EncryptedLink
+        from hashslot.node.net.encryption import EncryptedLink
 
         assert self._contexts is not None
         called = "Error accepting a client connection from"
@@ -118,7 +118,7 @@ class Wires:
         """For one who has connected to the bus."""
         if not self._config.tls_cluster or self._contexts is None:
             return made()
-        from node.net.encryption import EncryptedLink
+        from hashslot.node.net.encryption import EncryptedLink
 
         called = "Error accepting cluster node connection from"
         return EncryptedLink(self._contexts.nodes, made, self.handshakes, called=called)
@@ -131,7 +131,7 @@ class Wires:
             return transport
         if self._contexts is None:  # Settings that have just changed hold from the next turn of the loop on.
             raise ConnectionError("TLS is not ready yet")
-        from node.net.encryption import EncryptedLink, connect_encrypted
+        from hashslot.node.net.encryption import EncryptedLink, connect_encrypted
 
         context, called = self._contexts.others, f"Connecting by TLS to port {port} of"
         return await connect_encrypted(
@@ -143,7 +143,7 @@ def _contexts(config: Config, *, lenient: bool = False) -> Contexts | None:
     """What the settings ask for; None when nothing is encrypted. ValueError."""
     if not (config.tls_port or config.tls_replication or config.tls_cluster):
         return None
-    from node.net.tls import contexts
+    from hashslot.node.net.tls import contexts
 
     return contexts(config, lenient=lenient)
 

@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Any, Protocol
 
-from node.clients import above
-from node.engine.above import Stream
-from node.engine.registry import Args
-from node.persistence.saving import Saving
+from hashslot.node.clients import above
+from hashslot.node.engine.above import Stream
+from hashslot.node.engine.registry import Args
+from hashslot.node.persistence.saving import Saving
 
 
 class Node(above.Node, Protocol):

@@ -13,19 +13,19 @@ from typing import Any
 
 import orjson
 
-from node.persistence.payload import dump
-from node.persistence.records import Key
-from node.types import type_name
-from node.types.array import PLACE_MAX, Array
-from node.types.hash import Hash
-from node.types.json import Json, to_text
-from node.types.list import List
-from node.types.set import Set
-from node.types.stream import Stream
-from node.types.stream_groups import ConsumerGroup
-from node.types.stream_id import MS_SHIFT, SEQUENCE_MASK
-from node.types.string import STRING_TYPES, text_of
-from node.types.zset import ZSet
+from hashslot.node.persistence.payload import dump
+from hashslot.node.persistence.records import Key
+from hashslot.node.types import type_name
+from hashslot.node.types.array import PLACE_MAX, Array
+from hashslot.node.types.hash import Hash
+from hashslot.node.types.json import Json, to_text
+from hashslot.node.types.list import List
+from hashslot.node.types.set import Set
+from hashslot.node.types.stream import Stream
+from hashslot.node.types.stream_groups import ConsumerGroup
+from hashslot.node.types.stream_id import MS_SHIFT, SEQUENCE_MASK
+from hashslot.node.types.string import STRING_TYPES, text_of
+from hashslot.node.types.zset import ZSet
 
 
 def text(data: bytes) -> str | dict[str, str]:

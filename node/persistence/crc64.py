@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from typing import Protocol
 
-from node.engine.choice import NATIVE
+from hashslot.node.engine.choice import NATIVE
 
 
 class Crc64(Protocol):
@@ -26,7 +26,7 @@ def _of_crcmod() -> Crc64:
 _POLYNOMIAL = 0x1AD93D23594C935A9
 
 if NATIVE:
-    from node.engine.native import core
+    from hashslot.node.engine.native import core
 
     crc64: Crc64 = core.crc64
 else:

@@ -11,12 +11,12 @@ from collections.abc import Iterable, Iterator, Sequence
 from itertools import islice
 from typing import Any
 
-from node.engine.choice import NATIVE
-from node.engine.dicts import Dicts
-from node.engine.keyspace import Database, Keys
+from hashslot.node.engine.choice import NATIVE
+from hashslot.node.engine.dicts import Dicts
+from hashslot.node.engine.keyspace import Database, Keys
 
 if NATIVE:
-    from node.engine.native.core import Walk
+    from hashslot.node.engine.native.core import Walk
 
 _UNIT_MAX = 1024
 """Keys listed one by one at a time. Bigger slots are dealt into buckets of about this size."""

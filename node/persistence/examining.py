@@ -6,9 +6,9 @@ from collections import Counter
 from dataclasses import dataclass, field
 from heapq import heappush, heappushpop
 
-from node.persistence.records import Aux, End, Function, Header, Key, Record
-from node.types import type_name
-from node.types.string import STRING_TYPES
+from hashslot.node.persistence.records import Aux, End, Function, Header, Key, Record
+from hashslot.node.types import type_name
+from hashslot.node.types.string import STRING_TYPES
 
 
 @dataclass(slots=True)

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from itertools import pairwise
 from struct import Struct, unpack_from
 
-from node.persistence.errors import RdbError
+from hashslot.node.persistence.errors import RdbError
 
 _HEADER = Struct("<II")
 _FORMATS = {2: "h", 4: "i", 8: "q"}

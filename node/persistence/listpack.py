@@ -9,8 +9,8 @@ from __future__ import annotations
 from collections.abc import Iterable
 from struct import Struct
 
-from node.persistence.errors import RdbError
-from node.persistence.wire import canonical_int
+from hashslot.node.persistence.errors import RdbError
+from hashslot.node.persistence.wire import canonical_int
 
 _HEADER = Struct("<IH")
 _MANY = 0xFFFF

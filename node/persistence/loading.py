@@ -12,16 +12,16 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import TYPE_CHECKING, BinaryIO
 
-from node.engine.client import Unusual
-from node.engine.errors import CommandError
-from node.persistence.errors import RdbError
-from node.persistence.rdb import RdbReader, native_taker
-from node.persistence.records import Aux, Function, Header, Key, Record, Resize, SelectDb, SlotImport, SlotInfo
-from node.persistence.saving import SHARD
-from node.program.logs import NOTICE
+from hashslot.node.engine.client import Unusual
+from hashslot.node.engine.errors import CommandError
+from hashslot.node.persistence.errors import RdbError
+from hashslot.node.persistence.rdb import RdbReader, native_taker
+from hashslot.node.persistence.records import Aux, Function, Header, Key, Record, Resize, SelectDb, SlotImport, SlotInfo
+from hashslot.node.persistence.saving import SHARD
+from hashslot.node.program.logs import NOTICE
 
 if TYPE_CHECKING:
-    from node.persistence.above import Node
+    from hashslot.node.persistence.above import Node
 
 log = logging.getLogger("hashslot")
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from node.persistence.errors import RdbError
+from hashslot.node.persistence.errors import RdbError
 
 _BEST_RATIO = 88
 """Three compressed bytes stand for at most 264: a longer claim is a lie and is refused before memory is taken."""

@@ -11,19 +11,26 @@ from collections.abc import Iterable, Iterator
 
 from msgspec.structs import replace
 
-from node.persistence.crc64 import crc64
-from node.persistence.encodings import LOADERS, PIECEWISE_SAVERS, SAVERS, VALKEY_LOADERS, unsupported, version_needed
-from node.persistence.encodings.arrays import TAG_ARRAY
-from node.persistence.encodings.modules import TAG_MODULE_2
-from node.persistence.errors import NeedMore, PayloadError, RdbError
-from node.persistence.options import (
+from hashslot.node.persistence.crc64 import crc64
+from hashslot.node.persistence.encodings import (
+    LOADERS,
+    PIECEWISE_SAVERS,
+    SAVERS,
+    VALKEY_LOADERS,
+    unsupported,
+    version_needed,
+)
+from hashslot.node.persistence.encodings.arrays import TAG_ARRAY
+from hashslot.node.persistence.encodings.modules import TAG_MODULE_2
+from hashslot.node.persistence.errors import NeedMore, PayloadError, RdbError
+from hashslot.node.persistence.options import (
     DEFAULT_OPTIONS,
     RDB_VERSION_FIELD_DEADLINES,
     RDB_VERSION_OLDEST_WRITTEN,
     RDB_VERSION_VALKEY,
     SaveOptions,
 )
-from node.persistence.rdb import (
+from hashslot.node.persistence.rdb import (
     FUNCTION,
     FUNCTION_PRE_RELEASE,
     KEY_FACTS,
@@ -31,7 +38,7 @@ from node.persistence.rdb import (
     NEWEST_VALKEY,
     pass_over_key_facts,
 )
-from node.persistence.wire import Cursor, encode_string
+from hashslot.node.persistence.wire import Cursor, encode_string
 
 WRONG_FOOTER = "DUMP payload version or checksum are wrong"
 BAD_DATA = "Bad data format"

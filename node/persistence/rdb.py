@@ -9,19 +9,19 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from struct import Struct
 
-from node.engine.choice import NATIVE
-from node.engine.keyspace import Database
-from node.persistence.crc64 import crc64
-from node.persistence.encodings import LOADERS, PIECEWISE_SAVERS, SAVERS, VALKEY_LOADERS, unsupported
-from node.persistence.encodings.base import Pieces
-from node.persistence.encodings.hashes import checked_template
-from node.persistence.errors import EmptyValue, NeedMore, RdbError
-from node.persistence.options import DEFAULT_OPTIONS, RDB_VERSION_VALKEY, SaveOptions
-from node.persistence.records import Aux, End, Function, Header, Key, Record, Resize, SelectDb, SlotImport, SlotInfo
-from node.persistence.wire import MAX_STRING, Cursor, Shared, encode_int, encode_length, encode_string
+from hashslot.node.engine.choice import NATIVE
+from hashslot.node.engine.keyspace import Database
+from hashslot.node.persistence.crc64 import crc64
+from hashslot.node.persistence.encodings import LOADERS, PIECEWISE_SAVERS, SAVERS, VALKEY_LOADERS, unsupported
+from hashslot.node.persistence.encodings.base import Pieces
+from hashslot.node.persistence.encodings.hashes import checked_template
+from hashslot.node.persistence.errors import EmptyValue, NeedMore, RdbError
+from hashslot.node.persistence.options import DEFAULT_OPTIONS, RDB_VERSION_VALKEY, SaveOptions
+from hashslot.node.persistence.records import Aux, End, Function, Header, Key, Record, Resize, SelectDb, SlotImport, SlotInfo
+from hashslot.node.persistence.wire import MAX_STRING, Cursor, Shared, encode_int, encode_length, encode_string
 
 if NATIVE:
-    from node.engine.native.core import read_keys
+    from hashslot.node.engine.native.core import read_keys
 
 SLOT_IMPORT, SLOT_INFO, FUNCTION, FUNCTION_PRE_RELEASE, MODULE_AUX = 0xF3, 0xF4, 0xF5, 0xF6, 0xF7
 KEY_STAYS, HASH_TEMPLATE, KEY_FACTS = 0xF1, 0xF2, 0xF3

@@ -15,20 +15,20 @@ from typing import TYPE_CHECKING
 
 from msgspec import Struct
 
-from node.engine.client import Unusual
-from node.persistence.options import (
+from hashslot.node.engine.client import Unusual
+from hashslot.node.persistence.options import (
     RDB_VERSION,
     RDB_VERSION_FIELD_DEADLINES,
     EncodingLimits,
     SaveOptions,
 )
-from node.persistence.rdb import standard_aux
-from node.persistence.snapshot import SnapshotWalk
-from node.persistence.snapshot_file import SnapshotFile
-from node.program.logs import NOTICE
+from hashslot.node.persistence.rdb import standard_aux
+from hashslot.node.persistence.snapshot import SnapshotWalk
+from hashslot.node.persistence.snapshot_file import SnapshotFile
+from hashslot.node.program.logs import NOTICE
 
 if TYPE_CHECKING:
-    from node.persistence.above import Node
+    from hashslot.node.persistence.above import Node
 
 log = logging.getLogger("hashslot")
 

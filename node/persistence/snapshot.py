@@ -15,22 +15,22 @@ from collections.abc import Callable, Iterable, Sequence
 from itertools import islice
 from typing import Any
 
-from node.engine.keyspace import Database, Value
-from node.persistence.cursors import Cursor, TableCursor, cursor_of
-from node.persistence.encodings import is_readable
-from node.persistence.errors import Unreadable
-from node.persistence.options import SaveOptions
-from node.persistence.rdb import KeyPieces, RdbWriter, encode_key
-from node.types.array import Array
-from node.types.hash import Hash
-from node.types.json import Json, count_up_to
-from node.types.list import List
-from node.types.reading import LONG
-from node.types.set import Set
-from node.types.stream import Stream
-from node.types.string import STRING_TYPES
-from node.types.vectors import VectorSet
-from node.types.zset import ZSet
+from hashslot.node.engine.keyspace import Database, Value
+from hashslot.node.persistence.cursors import Cursor, TableCursor, cursor_of
+from hashslot.node.persistence.encodings import is_readable
+from hashslot.node.persistence.errors import Unreadable
+from hashslot.node.persistence.options import SaveOptions
+from hashslot.node.persistence.rdb import KeyPieces, RdbWriter, encode_key
+from hashslot.node.types.array import Array
+from hashslot.node.types.hash import Hash
+from hashslot.node.types.json import Json, count_up_to
+from hashslot.node.types.list import List
+from hashslot.node.types.reading import LONG
+from hashslot.node.types.set import Set
+from hashslot.node.types.stream import Stream
+from hashslot.node.types.string import STRING_TYPES
+from hashslot.node.types.vectors import VectorSet
+from hashslot.node.types.zset import ZSet
 
 Note = Callable[[int, Any, bytes], bytes]
 

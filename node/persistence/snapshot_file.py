@@ -15,7 +15,7 @@ from itertools import count
 from pathlib import Path
 from queue import SimpleQueue
 
-from node.persistence.files import sync_folder
+from hashslot.node.persistence.files import sync_folder
 
 _TEMPORARY = re.compile(r"temp-(\d+)(?:-\d+)?\.rdb")
 _SYNC_EVERY = 8 << 20

@@ -8,8 +8,8 @@ from __future__ import annotations
 
 from struct import Struct
 
-from node.persistence import lzf
-from node.persistence.errors import NeedMore, RdbError
+from hashslot.node.persistence import lzf
+from hashslot.node.persistence.errors import NeedMore, RdbError
 
 MAX_STRING = 1 << 32
 """Longest string believed unless the cursor is told otherwise: a damaged length must not have us wait for ever."""

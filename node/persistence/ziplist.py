@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from struct import Struct
 
-from node.persistence.errors import RdbError
+from hashslot.node.persistence.errors import RdbError
 
 _HEADER = Struct("<IIH")
 _MANY = 0xFFFF

@@ -8,9 +8,9 @@ import subprocess
 from collections.abc import Sequence
 from pathlib import Path
 
-from gossip.ids import Address
-from node.program.readiness import shown
-from node.program.watching import Running
+from hashslot.gossip.ids import Address
+from hashslot.node.program.readiness import shown
+from hashslot.node.program.watching import Running
 
 LOG = "node.log"
 _PASSWORD_RULE = re.compile(r"(?<!\S)>\S+")

@@ -9,7 +9,7 @@ from typing import Any
 
 import click
 
-from node.program.version import HASHSLOT_VERSION, REDIS_VERSION
+from hashslot.node.program.version import HASHSLOT_VERSION, REDIS_VERSION
 
 _PASS_ON = {"ignore_unknown_options": True, "allow_extra_args": True}
 
@@ -22,30 +22,30 @@ class _Lazy(click.Group):
 
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
         if cmd_name == "cluster":
-            from node.admin.cli import cluster
+            from hashslot.node.admin.cli import cluster
 
             return cluster
         if cmd_name == "lab":
-            from node.lab.cli import lab
+            from hashslot.node.lab.cli import lab
 
             return lab
         if cmd_name == "aof":
-            from node.aof.checking import aof
+            from hashslot.node.aof.checking import aof
 
             return aof
         if cmd_name == "rdb":
-            from node.program.rdb_files import rdb
+            from hashslot.node.program.rdb_files import rdb
 
             return rdb
         if cmd_name == "simulate":
-            from node.simulation.cli import simulate
+            from hashslot.node.simulation.cli import simulate
 
             return simulate
         return super().get_command(ctx, cmd_name)
 
     def resolve_command(self, ctx: click.Context, args: list[str]) -> Any:
         """An unknown command that people expect is answered with what does it here."""
-        from node.program.misspelled import COMMANDS
+        from hashslot.node.program.misspelled import COMMANDS
 
         if self.get_command(ctx, args[0]) is None and args[0] in COMMANDS:
             ctx.fail(f"There is no command {args[0]!r}: {COMMANDS[args[0]]}.")
@@ -54,7 +54,7 @@ class _Lazy(click.Group):
 
 def _versions() -> str:
     """What `--version` tells: ours, the commands', and which engine runs."""
-    from node.engine.choice import ENGINE
+    from hashslot.node.engine.choice import ENGINE
 
     return f"v={HASHSLOT_VERSION} redis_version={REDIS_VERSION} engine={ENGINE}"
 
@@ -112,8 +112,8 @@ def up(ctx: click.Context, /, folder: Path | None, options: tuple[str, ...], **a
 
         hashslot up --cluster-node-timeout 2000 --requirepass secret
     """
-    from node.program.launcher import Launcher, LaunchError, Plan, Stopped
-    from node.program.misspelled import wrong_word
+    from hashslot.node.program.launcher import Launcher, LaunchError, Plan, Stopped
+    from hashslot.node.program.misspelled import wrong_word
 
     names = [name.lstrip("-") for one in ctx.command.params if isinstance(one, click.Option) for name in one.opts]
     if wrong := wrong_word(options, names):
@@ -127,8 +127,8 @@ def up(ctx: click.Context, /, folder: Path | None, options: tuple[str, ...], **a
         for line in launcher.prepare():
             click.echo(line)
         launcher.start()
-        from node.program.own_tls import client_options
-        from node.program.tables import connect_hints, nodes_table
+        from hashslot.node.program.own_tls import client_options
+        from hashslot.node.program.tables import connect_hints, nodes_table
 
         facts = launcher.wait_until_usable(click.echo)
         if launcher.grows:
@@ -160,7 +160,7 @@ def node(arguments: tuple[str, ...]) -> None:
     FILE has redis.conf syntax; every setting of Redis 7.2 and of Valkey 8 and 9 is known.
     `hashslot node --help-settings` lists them, and says which have no effect here or are refused.
     """
-    from node.settings.config_file import ConfigFileError
+    from hashslot.node.settings.config_file import ConfigFileError
 
     if arguments in (("--version",), ("-v",)):
         click.echo(f"hashslot server {_versions()}")
@@ -169,11 +169,11 @@ def node(arguments: tuple[str, ...]) -> None:
         click.echo(click.get_current_context().get_help())
         return
     if arguments == ("--help-settings",):
-        from node.settings.document import help_text
+        from hashslot.node.settings.document import help_text
 
         click.echo(help_text())
         return
-    from node.program.process import read_config, run_node
+    from hashslot.node.program.process import read_config, run_node
 
     try:
         config = read_config(arguments)
@@ -181,7 +181,3 @@ def node(arguments: tuple[str, ...]) -> None:
         click.echo(str(error), err=True)
         sys.exit(1)
     sys.exit(run_node(config, arguments))
-
-
-if __name__ == "__main__":
-    main()

@@ -13,16 +13,16 @@ from __future__ import annotations
 import logging
 from typing import TYPE_CHECKING
 
-from node.engine.client import Unusual
-from node.engine.errors import CommandError
-from node.engine.gate import Deferred
-from node.engine.resp import SILENCE, Reply
-from node.text.numbers import LLONG_MAX
+from hashslot.node.engine.client import Unusual
+from hashslot.node.engine.errors import CommandError
+from hashslot.node.engine.gate import Deferred
+from hashslot.node.engine.resp import SILENCE, Reply
+from hashslot.node.text.numbers import LLONG_MAX
 
 if TYPE_CHECKING:
     from collections.abc import Collection
 
-    from node.commands.above import Node
+    from hashslot.node.commands.above import Node
 
 log = logging.getLogger("hashslot")
 

@@ -19,8 +19,8 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
-from node.program.children import LOG, by_hand
-from node.program.launcher import Launcher, LaunchError, Plan, Stopped
+from hashslot.node.program.children import LOG, by_hand
+from hashslot.node.program.launcher import Launcher, LaunchError, Plan, Stopped
 
 _ATTEMPTS = 3
 """A port that was free may be somebody else's when its node wants it."""

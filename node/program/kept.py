@@ -14,13 +14,13 @@ from typing import Any
 from msgspec import Struct
 from msgspec.structs import replace
 
-from cluster.nodes_conf import NodesConfError, format_nodes_conf, parse_nodes_conf
-from cluster.slots import bitmap_to_ranges
-from cluster.state import SavedNode, SavedState
-from gossip.ids import Address, NodeId
-from gossip.messages import NodeFlag
-from node.persistence.files import write_atomically
-from node.text.encodings import plain_text
+from hashslot.cluster.nodes_conf import NodesConfError, format_nodes_conf, parse_nodes_conf
+from hashslot.cluster.slots import bitmap_to_ranges
+from hashslot.cluster.state import SavedNode, SavedState
+from hashslot.gossip.ids import Address, NodeId
+from hashslot.gossip.messages import NodeFlag
+from hashslot.node.persistence.files import write_atomically
+from hashslot.node.text.encodings import plain_text
 
 FILE = "cluster.json"
 NODES_CONF = "nodes.conf"

@@ -23,20 +23,20 @@ from typing import IO, TYPE_CHECKING
 from msgspec import Struct, field
 from msgspec.structs import replace
 
-from cluster.nodes_conf import format_nodes_conf
-from cluster.topology import PlannedNode, TopologyError, plan, saved_state
-from gossip.ids import BUS_PORT_OFFSET, Address, NodeId
-from node.engine.choice import NATIVE
-from node.persistence.files import InUse, lock, sync_folder, write_atomically
-from node.program import kept, own_tls, ports
-from node.program.certificates import CertificateError
-from node.program.children import LOG, Child, by_hand
-from node.program.kept import Member, Record
-from node.program.process import FLOORS, WITH_INPUT, node_command, own_command, read_config, run_node
-from node.program.readiness import Facts, Readiness
-from node.program.watching import Running, Watcher
-from node.settings.config import Config
-from node.settings.config_file import ConfigFileError
+from hashslot.cluster.nodes_conf import format_nodes_conf
+from hashslot.cluster.topology import PlannedNode, TopologyError, plan, saved_state
+from hashslot.gossip.ids import BUS_PORT_OFFSET, Address, NodeId
+from hashslot.node.engine.choice import NATIVE
+from hashslot.node.persistence.files import InUse, lock, sync_folder, write_atomically
+from hashslot.node.program import kept, own_tls, ports
+from hashslot.node.program.certificates import CertificateError
+from hashslot.node.program.children import LOG, Child, by_hand
+from hashslot.node.program.kept import Member, Record
+from hashslot.node.program.process import FLOORS, WITH_INPUT, node_command, own_command, read_config, run_node
+from hashslot.node.program.readiness import Facts, Readiness
+from hashslot.node.program.watching import Running, Watcher
+from hashslot.node.settings.config import Config
+from hashslot.node.settings.config_file import ConfigFileError
 
 if TYPE_CHECKING:
     import ssl
@@ -263,7 +263,7 @@ class Launcher(Watcher):
         with suppress(ImportError):
             import uvloop  # noqa: F401  Once for all children, which use it.
         if NATIVE:
-            import node.types.entries  # noqa: F401
+            import hashslot.node.types.entries  # noqa: F401
         # Children would else write to pages that they share: to names, when the cache of methods lets go of them, and to
         # what the collector notes of each object.
         sys._clear_type_cache()

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from difflib import get_close_matches
 
-from node.settings.config import BY_NAME
-from node.settings.config_file import RETIRED
+from hashslot.node.settings.config import BY_NAME
+from hashslot.node.settings.config_file import RETIRED
 
 _DIRECTIVES = frozenset(("include", "rename-command", "user", "loadmodule", *RETIRED))
 _MEANT = {

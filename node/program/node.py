@@ -10,56 +10,56 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from typing import TYPE_CHECKING
 
-from cluster.machine import Cluster
-from cluster.slotmap import bits_of
-from gossip.ids import RandomSource, random_id
-from node.access.users import Users
-from node.aof.appending import AppendOnlyFile
-from node.clients.blocking import Blocking
-from node.clients.notices import Notices, Plans
-from node.clients.notifications import Notifications
-from node.clients.pubsub import PubSub
-from node.clients.rehearsal import Rehearsal
-from node.clients.tracking import Tracking
-from node.clients.transactions import Watches
-from node.commands import FOR_TESTS, GROUPS, migrate
-from node.commands.client import describe
-from node.commands.context import Context
-from node.engine import redirection, resp
-from node.engine.client import Client, Unusual
-from node.engine.context import Observer
-from node.engine.errors import CommandError
-from node.engine.executor import Executor
-from node.engine.gate import ReplyGate
-from node.engine.keyspace import Database
-from node.engine.pause import Pause
-from node.engine.registry import Args, Command, CommandTable
-from node.engine.stats import Stats
-from node.memory.access import AccessNotes
-from node.memory.limit import Memory
-from node.migration.jobs import Migrations
-from node.migration.slot_orders import SlotOrders
-from node.migration.transit import Transit
-from node.persistence.saving import Saving
-from node.program.closing import Closing
-from node.replication.state import Replication
-from node.scripts.debugging import Debugging
-from node.scripts.libraries import Libraries
-from node.scripts.running import Runner
-from node.scripts.scripts import Scripts
-from node.settings.config import BY_NAME, Config
-from node.settings.process import DebugSwitches, Identity
-from node.settings.relied import answer_for
-from node.stats.command_log import CommandLog
-from node.stats.hotkeys import HotKeys
-from node.stats.latency import Latency
-from node.stats.slot_stats import SlotStats
-from node.text.numbers import LLONG_MAX
-from node.text.words import quoted
+from hashslot.cluster.machine import Cluster
+from hashslot.cluster.slotmap import bits_of
+from hashslot.gossip.ids import RandomSource, random_id
+from hashslot.node.access.users import Users
+from hashslot.node.aof.appending import AppendOnlyFile
+from hashslot.node.clients.blocking import Blocking
+from hashslot.node.clients.notices import Notices, Plans
+from hashslot.node.clients.notifications import Notifications
+from hashslot.node.clients.pubsub import PubSub
+from hashslot.node.clients.rehearsal import Rehearsal
+from hashslot.node.clients.tracking import Tracking
+from hashslot.node.clients.transactions import Watches
+from hashslot.node.commands import FOR_TESTS, GROUPS, migrate
+from hashslot.node.commands.client import describe
+from hashslot.node.commands.context import Context
+from hashslot.node.engine import redirection, resp
+from hashslot.node.engine.client import Client, Unusual
+from hashslot.node.engine.context import Observer
+from hashslot.node.engine.errors import CommandError
+from hashslot.node.engine.executor import Executor
+from hashslot.node.engine.gate import ReplyGate
+from hashslot.node.engine.keyspace import Database
+from hashslot.node.engine.pause import Pause
+from hashslot.node.engine.registry import Args, Command, CommandTable
+from hashslot.node.engine.stats import Stats
+from hashslot.node.memory.access import AccessNotes
+from hashslot.node.memory.limit import Memory
+from hashslot.node.migration.jobs import Migrations
+from hashslot.node.migration.slot_orders import SlotOrders
+from hashslot.node.migration.transit import Transit
+from hashslot.node.persistence.saving import Saving
+from hashslot.node.program.closing import Closing
+from hashslot.node.replication.state import Replication
+from hashslot.node.scripts.debugging import Debugging
+from hashslot.node.scripts.libraries import Libraries
+from hashslot.node.scripts.running import Runner
+from hashslot.node.scripts.scripts import Scripts
+from hashslot.node.settings.config import BY_NAME, Config
+from hashslot.node.settings.process import DebugSwitches, Identity
+from hashslot.node.settings.relied import answer_for
+from hashslot.node.stats.command_log import CommandLog
+from hashslot.node.stats.hotkeys import HotKeys
+from hashslot.node.stats.latency import Latency
+from hashslot.node.stats.slot_stats import SlotStats
+from hashslot.node.text.numbers import LLONG_MAX
+from hashslot.node.text.words import quoted
 
 if TYPE_CHECKING:
-    from node.engine.above import Meter, NodeIO
-    from node.persistence.above import Progress
+    from hashslot.node.engine.above import Meter, NodeIO
+    from hashslot.node.persistence.above import Progress
 
 _EXPORTING = int(Unusual.EXPORTING)
 

@@ -7,8 +7,8 @@ from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from node.program.certificates import AUTHORITY, CERTIFICATE, KEY, provide
-from node.settings.config import Config
+from hashslot.node.program.certificates import AUTHORITY, CERTIFICATE, KEY, provide
+from hashslot.node.settings.config import Config
 
 if TYPE_CHECKING:
     import ssl

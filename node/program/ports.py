@@ -6,7 +6,7 @@ import os
 import socket
 import sys
 
-from gossip.ids import BUS_PORT_OFFSET, Address
+from hashslot.gossip.ids import BUS_PORT_OFFSET, Address
 
 _AIRPLAY = (5000, 7000)
 """Ports on which macOS listens itself, for others that want to show something on this screen."""

@@ -7,7 +7,7 @@ import socket
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
-from node.engine import resp
+from hashslot.node.engine import resp
 
 if TYPE_CHECKING:
     import ssl

@@ -19,29 +19,29 @@ from pathlib import Path
 from threading import Thread
 from typing import IO
 
-from cluster.machine import Cluster
-from cluster.nodes_conf import NodesConfError, is_whole, parse_nodes_conf
-from gossip.ids import random_id
-from node.access.file import FileError
-from node.access.users import reason_against
-from node.engine.choice import ENGINE
-from node.net.bus import cluster_settings
-from node.net.bus_protection import obstacle
-from node.net.clock import steady_ms
-from node.net.server import Server, new_event_loop
-from node.net.sockets import OWN_FILES, ListenError, make_room_for
-from node.net.supervision import supervisor
-from node.net.wires import bus_port
-from node.persistence.files import InUse, lock, lock_of
-from node.program import logs
-from node.program.logs import NOTICE
-from node.program.node import COMMANDS
-from node.program.processors import keep_to
-from node.program.version import HASHSLOT_VERSION, REDIS_VERSION
-from node.settings.config import Config, idle_settings
-from node.settings.config_file import Loader, load_command_line
-from node.settings.process import Identity
-from node.text.encodings import plain_text
+from hashslot.cluster.machine import Cluster
+from hashslot.cluster.nodes_conf import NodesConfError, is_whole, parse_nodes_conf
+from hashslot.gossip.ids import random_id
+from hashslot.node.access.file import FileError
+from hashslot.node.access.users import reason_against
+from hashslot.node.engine.choice import ENGINE
+from hashslot.node.net.bus import cluster_settings
+from hashslot.node.net.bus_protection import obstacle
+from hashslot.node.net.clock import steady_ms
+from hashslot.node.net.server import Server, new_event_loop
+from hashslot.node.net.sockets import OWN_FILES, ListenError, make_room_for
+from hashslot.node.net.supervision import supervisor
+from hashslot.node.net.wires import bus_port
+from hashslot.node.persistence.files import InUse, lock, lock_of
+from hashslot.node.program import logs
+from hashslot.node.program.logs import NOTICE
+from hashslot.node.program.node import COMMANDS
+from hashslot.node.program.processors import keep_to
+from hashslot.node.program.version import HASHSLOT_VERSION, REDIS_VERSION
+from hashslot.node.settings.config import Config, idle_settings
+from hashslot.node.settings.config_file import Loader, load_command_line
+from hashslot.node.settings.process import Identity
+from hashslot.node.text.encodings import plain_text
 
 log = logging.getLogger("hashslot")
 
@@ -49,8 +49,8 @@ WITH_INPUT = "HASHSLOT_ENDS_WITH_INPUT"
 """The variable that ties a node to its launcher where that can not fork: it ends when its standard input does."""
 
 
-FLOORS = str(Path(__file__).resolve().parents[2])
-"""The folder with gossip/, cluster/ and node/."""
+FLOORS = str(Path(__file__).absolute().parents[3])
+"""The directory that contains the `hashslot` package. In a checkout, resolving links would give the wrong one."""
 
 
 class StartError(Exception):
@@ -137,7 +137,7 @@ def own_command(words: Sequence[str]) -> tuple[list[str], dict[str, str]]:
     """Command line and environment of `hashslot` with these words, installed or in a checkout. What the user's own
     PYTHONPATH names is found, too: it may be where the packages are (`pip install --target`)."""
     path = os.pathsep.join([FLOORS, *filter(None, [os.environ.get("PYTHONPATH")])])
-    return [sys.executable, "-m", "node.program.cli", *words], {**os.environ, "PYTHONPATH": path}
+    return [sys.executable, "-m", "hashslot", *words], {**os.environ, "PYTHONPATH": path}
 
 
 def _enter(folder: str) -> None:

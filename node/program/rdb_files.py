@@ -12,12 +12,12 @@ from typing import IO, Any
 
 import click
 
-from node.persistence.as_json import key_as_json
-from node.persistence.errors import RdbError
-from node.persistence.examining import Summary
-from node.persistence.rdb import RdbReader
-from node.persistence.records import Key, Record
-from node.program.tables import text_table
+from hashslot.node.persistence.as_json import key_as_json
+from hashslot.node.persistence.errors import RdbError
+from hashslot.node.persistence.examining import Summary
+from hashslot.node.persistence.rdb import RdbReader
+from hashslot.node.persistence.records import Key, Record
+from hashslot.node.program.tables import text_table
 
 _CHUNK_BYTES = 256 * 1024
 _KEY_SHOWN_MAX = 60

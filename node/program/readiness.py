@@ -6,10 +6,10 @@ import socket
 from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING
 
-from gossip.ids import Address
-from gossip.messages import SLOT_COUNT
-from node.program.kept import Member
-from node.program.probe import Probe
+from hashslot.gossip.ids import Address
+from hashslot.gossip.messages import SLOT_COUNT
+from hashslot.node.program.kept import Member
+from hashslot.node.program.probe import Probe
 
 if TYPE_CHECKING:
     import ssl

@@ -9,11 +9,11 @@ from typing import TYPE_CHECKING
 
 import click
 
-from gossip.ids import Address
-from node.engine.choice import REASON
+from hashslot.gossip.ids import Address
+from hashslot.node.engine.choice import REASON
 
 if TYPE_CHECKING:
-    from node.program.children import Child
+    from hashslot.node.program.children import Child
 
 _PYTHON_NAMES = {
     "cacert": "ssl_ca_certs", "cacertdir": "ssl_ca_path", "cert": "ssl_certfile", "key": "ssl_keyfile",

@@ -149,7 +149,7 @@ class Watcher:
         """Let the small program go on from here. It keeps these files open. Returns when that can not be."""
         left = (self._folder, self._parent, _own_name(), [(one.name, one.log, one.pid, one.command) for one in self.nodes])
         environment = {**os.environ, "PYTHONPATH": floors, _LEFT: marshal.dumps(left).hex()}
-        command = [sys.executable, "-SPc", "from node.program.watching import main; main()", *sys.argv]
+        command = [sys.executable, "-SPc", "from hashslot.node.program.watching import main; main()", *sys.argv]
         for file in files:
             os.set_inheritable(file, True)
         sys.stdout.flush()

@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Protocol
 
-from cluster.slots import SlotRange
-from gossip.ids import NodeId
-from node.clients.blocking import Blocking
-from node.clients.tracking import Tracking
-from node.engine.above import Holding
-from node.engine.client import Client
-from node.persistence import above
+from hashslot.cluster.slots import SlotRange
+from hashslot.gossip.ids import NodeId
+from hashslot.node.clients.blocking import Blocking
+from hashslot.node.clients.tracking import Tracking
+from hashslot.node.engine.above import Holding
+from hashslot.node.engine.client import Client
+from hashslot.node.persistence import above
 
 
 class Node(above.Node, Protocol):

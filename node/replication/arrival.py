@@ -10,16 +10,16 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
-from node.engine.client import Unusual
-from node.engine.errors import CommandError
-from node.persistence.errors import RdbError
-from node.persistence.rdb import RdbReader, native_taker
-from node.persistence.records import Aux, Function, Key, SlotImport
-from node.replication.spool import Spool
+from hashslot.node.engine.client import Unusual
+from hashslot.node.engine.errors import CommandError
+from hashslot.node.persistence.errors import RdbError
+from hashslot.node.persistence.rdb import RdbReader, native_taker
+from hashslot.node.persistence.records import Aux, Function, Key, SlotImport
+from hashslot.node.replication.spool import Spool
 
 if TYPE_CHECKING:
-    from node.replication.above import Node
-    from node.replication.state import Replication
+    from hashslot.node.replication.above import Node
+    from hashslot.node.replication.state import Replication
 
 BYTES_PER_SLICE = 32 * 1024
 

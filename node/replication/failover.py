@@ -8,13 +8,13 @@ from __future__ import annotations
 import logging
 from typing import TYPE_CHECKING
 
-from node.program.logs import NOTICE
-from node.replication.peer import Peer, Phase
-from node.text.numbers import LLONG_MAX
+from hashslot.node.program.logs import NOTICE
+from hashslot.node.replication.peer import Peer, Phase
+from hashslot.node.text.numbers import LLONG_MAX
 
 if TYPE_CHECKING:
-    from node.replication.above import Node
-    from node.replication.state import Replication
+    from hashslot.node.replication.above import Node
+    from hashslot.node.replication.state import Replication
 
 log = logging.getLogger("hashslot")
 

@@ -12,23 +12,23 @@ from collections.abc import Callable
 from functools import partial
 from typing import TYPE_CHECKING
 
-from node.engine import resp
-from node.engine.client import Client, Unusual
-from node.engine.errors import CommandError, ProtocolError
-from node.engine.keyspace import Database
-from node.persistence.rdb import native_taker
-from node.persistence.records import Aux, Function, Key, Record, SlotImport
-from node.program.logs import NOTICE
-from node.program.version import REPLICA_VERSION
-from node.replication import replica
-from node.replication.arrival import Arrival
-from node.replication.obeying import obey
-from node.replication.replica import Introduction, Session, Step
-from node.replication.stream import StreamParser
+from hashslot.node.engine import resp
+from hashslot.node.engine.client import Client, Unusual
+from hashslot.node.engine.errors import CommandError, ProtocolError
+from hashslot.node.engine.keyspace import Database
+from hashslot.node.persistence.rdb import native_taker
+from hashslot.node.persistence.records import Aux, Function, Key, Record, SlotImport
+from hashslot.node.program.logs import NOTICE
+from hashslot.node.program.version import REPLICA_VERSION
+from hashslot.node.replication import replica
+from hashslot.node.replication.arrival import Arrival
+from hashslot.node.replication.obeying import obey
+from hashslot.node.replication.replica import Introduction, Session, Step
+from hashslot.node.replication.stream import StreamParser
 
 if TYPE_CHECKING:
-    from node.replication.above import Node
-    from node.replication.state import Replication
+    from hashslot.node.replication.above import Node
+    from hashslot.node.replication.state import Replication
 
 log = logging.getLogger("hashslot")
 

@@ -17,16 +17,16 @@ from enum import IntEnum
 from functools import lru_cache
 from typing import TYPE_CHECKING
 
-from node.engine.registry import Args
-from node.persistence.encodings import MODULE_CLASSES, OLD_HEADS
-from node.persistence.encodings.arrays import TAG_ARRAY
-from node.persistence.encodings.modules import TAG_MODULE_2, is_old
-from node.persistence.options import expires_fields
-from node.types import KINDS
+from hashslot.node.engine.registry import Args
+from hashslot.node.persistence.encodings import MODULE_CLASSES, OLD_HEADS
+from hashslot.node.persistence.encodings.arrays import TAG_ARRAY
+from hashslot.node.persistence.encodings.modules import TAG_MODULE_2, is_old
+from hashslot.node.persistence.options import expires_fields
+from hashslot.node.types import KINDS
 
 if TYPE_CHECKING:
-    from node.engine.keyspace import Database
-    from node.replication.peer import Announced
+    from hashslot.node.engine.keyspace import Database
+    from hashslot.node.replication.peer import Announced
 
 OWN_CAPABILITY = b"hashslot"
 """What a replica of our own kind says with REPLCONF capa; real primaries pass over capabilities that they do not know."""

@@ -8,10 +8,10 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from node.persistence.saving import BYTES_PER_SLICE, KEYS_PER_SLICE
-from node.persistence.snapshot import SnapshotWalk
-from node.replication.peer import Peer, Phase
-from node.replication.spool import Spool
+from hashslot.node.persistence.saving import BYTES_PER_SLICE, KEYS_PER_SLICE
+from hashslot.node.persistence.snapshot import SnapshotWalk
+from hashslot.node.replication.peer import Peer, Phase
+from hashslot.node.replication.spool import Spool
 
 CONGESTED_BYTES = 64 * 1024
 """Unsent bytes of a replica above which the walk waits for it."""

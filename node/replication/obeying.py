@@ -5,11 +5,11 @@ from __future__ import annotations
 import logging
 from typing import TYPE_CHECKING
 
-from node.engine.client import Client
-from node.engine.errors import CommandError
+from hashslot.node.engine.client import Client
+from hashslot.node.engine.errors import CommandError
 
 if TYPE_CHECKING:
-    from node.replication.above import Node
+    from hashslot.node.replication.above import Node
 
 log = logging.getLogger("hashslot")
 

@@ -7,11 +7,11 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from node.engine.client import Unusual
-from node.engine.keyspace import Database
+from hashslot.node.engine.client import Unusual
+from hashslot.node.engine.keyspace import Database
 
 if TYPE_CHECKING:
-    from node.replication.above import Node
+    from hashslot.node.replication.above import Node
 
 _VISITS = 1000
 """Keys looked at ten times a second."""

@@ -8,11 +8,11 @@ from typing import TYPE_CHECKING
 
 from msgspec import Struct
 
-from node.persistence.options import RDB_VERSION_FIELD_DEADLINES, rdb_version_for_replica
+from hashslot.node.persistence.options import RDB_VERSION_FIELD_DEADLINES, rdb_version_for_replica
 
 if TYPE_CHECKING:
-    from node.engine.client import Client
-    from node.settings.special import BufferLimit
+    from hashslot.node.engine.client import Client
+    from hashslot.node.settings.special import BufferLimit
 
 
 class Phase(Enum):

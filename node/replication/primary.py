@@ -10,28 +10,28 @@ from __future__ import annotations
 import logging
 from typing import TYPE_CHECKING
 
-from gossip.ids import random_id
-from node.engine.client import Unusual
-from node.persistence.errors import Unreadable
-from node.persistence.options import (
+from hashslot.gossip.ids import random_id
+from hashslot.node.engine.client import Unusual
+from hashslot.node.persistence.errors import Unreadable
+from hashslot.node.persistence.options import (
     EncodingLimits,
     SaveOptions,
     expires_fields,
 )
-from node.persistence.rdb import standard_aux
-from node.persistence.snapshot import SnapshotWalk
-from node.program.logs import NOTICE
-from node.replication import foreign
-from node.replication.foreign import Needs
-from node.replication.fullsync import CONGESTED_BYTES, FullSync
-from node.replication.peer import Announced, Peer, Phase
+from hashslot.node.persistence.rdb import standard_aux
+from hashslot.node.persistence.snapshot import SnapshotWalk
+from hashslot.node.program.logs import NOTICE
+from hashslot.node.replication import foreign
+from hashslot.node.replication.foreign import Needs
+from hashslot.node.replication.fullsync import CONGESTED_BYTES, FullSync
+from hashslot.node.replication.peer import Announced, Peer, Phase
 
 if TYPE_CHECKING:
-    from node.engine.client import Client
-    from node.engine.registry import Args
-    from node.replication.above import Node
-    from node.replication.state import Replication
-    from node.settings.special import BufferLimit
+    from hashslot.node.engine.client import Client
+    from hashslot.node.engine.registry import Args
+    from hashslot.node.replication.above import Node
+    from hashslot.node.replication.state import Replication
+    from hashslot.node.settings.special import BufferLimit
 
 log = logging.getLogger("hashslot")
 

@@ -14,11 +14,11 @@ from enum import Enum
 
 from msgspec import Struct
 
-from node.engine import resp
-from node.persistence.errors import RdbError
-from node.persistence.rdb import RdbReader, TakeKeys
-from node.persistence.records import Record
-from node.replication.foreign import OWN_CAPABILITY
+from hashslot.node.engine import resp
+from hashslot.node.persistence.errors import RdbError
+from hashslot.node.persistence.rdb import RdbReader, TakeKeys
+from hashslot.node.persistence.records import Record
+from hashslot.node.replication.foreign import OWN_CAPABILITY
 
 _LINE_MAX = 64 * 1024
 _MARK_SIZE = 40

@@ -10,24 +10,24 @@ import logging
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING
 
-from gossip.ids import random_id
-from node.clients.redirects import redirect_all
-from node.engine import resp
-from node.engine.client import Unusual
-from node.program.logs import NOTICE
-from node.program.version import REDIS_VERSION
-from node.replication.backlog import Backlog
-from node.replication.failover import Failover
-from node.replication.following import Following
-from node.replication.foreign import Needs, Unit, hardest, needs, units
-from node.replication.own_keys import OwnKeys
-from node.replication.peer import Peer
-from node.replication.primary import PrimarySide
+from hashslot.gossip.ids import random_id
+from hashslot.node.clients.redirects import redirect_all
+from hashslot.node.engine import resp
+from hashslot.node.engine.client import Unusual
+from hashslot.node.program.logs import NOTICE
+from hashslot.node.program.version import REDIS_VERSION
+from hashslot.node.replication.backlog import Backlog
+from hashslot.node.replication.failover import Failover
+from hashslot.node.replication.following import Following
+from hashslot.node.replication.foreign import Needs, Unit, hardest, needs, units
+from hashslot.node.replication.own_keys import OwnKeys
+from hashslot.node.replication.peer import Peer
+from hashslot.node.replication.primary import PrimarySide
 
 if TYPE_CHECKING:
-    from node.engine.client import Client
-    from node.engine.registry import Args
-    from node.replication.above import Node, Recorder
+    from hashslot.node.engine.client import Client
+    from hashslot.node.engine.registry import Args
+    from hashslot.node.replication.above import Node, Recorder
 
 log = logging.getLogger("hashslot")
 

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from typing import Protocol
 
-from node.access.users import Users
-from node.clients.pubsub import PubSub
-from node.engine import above
-from node.engine.executor import Executor
-from node.scripts.running import Runner
+from hashslot.node.access.users import Users
+from hashslot.node.clients.pubsub import PubSub
+from hashslot.node.engine import above
+from hashslot.node.engine.executor import Executor
+from hashslot.node.scripts.running import Runner
 
 
 class Node(above.Node, Protocol):

@@ -15,16 +15,16 @@ from contextlib import contextmanager
 from enum import Enum
 from typing import TYPE_CHECKING, Any, Final
 
-from node.engine.client import Unusual
-from node.engine.errors import CommandError
-from node.engine.gate import Deferred
-from node.engine.registry import Args
-from node.engine.resp import Reply
+from hashslot.node.engine.client import Unusual
+from hashslot.node.engine.errors import CommandError
+from hashslot.node.engine.gate import Deferred
+from hashslot.node.engine.registry import Args
+from hashslot.node.engine.resp import Reply
 
 if TYPE_CHECKING:
     from greenlet import greenlet
 
-    from node.scripts.above import Node
+    from hashslot.node.scripts.above import Node
 
 log = logging.getLogger("hashslot")
 

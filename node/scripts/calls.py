@@ -16,25 +16,25 @@ from binascii import crc_hqx
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Any, Final, Protocol
 
-from cluster.routing import UNBOUND
-from cluster.slots import key_slot
-from gossip.messages import SLOT_COUNT
-from node.engine import errors, resp
-from node.engine.client import Client, Unusual
-from node.engine.errors import CommandError
-from node.engine.gate import Deferred
-from node.engine.registry import Args, Command, Flag
-from node.engine.resp import Reply
-from node.program.logs import NOTICE
-from node.program.version import REDIS_VERSION
-from node.scripts import packing
-from node.scripts.busy import Busy
-from node.scripts.source import FLAGS
-from node.text.numbers import format_double
+from hashslot.cluster.routing import UNBOUND
+from hashslot.cluster.slots import key_slot
+from hashslot.gossip.messages import SLOT_COUNT
+from hashslot.node.engine import errors, resp
+from hashslot.node.engine.client import Client, Unusual
+from hashslot.node.engine.errors import CommandError
+from hashslot.node.engine.gate import Deferred
+from hashslot.node.engine.registry import Args, Command, Flag
+from hashslot.node.engine.resp import Reply
+from hashslot.node.program.logs import NOTICE
+from hashslot.node.program.version import REDIS_VERSION
+from hashslot.node.scripts import packing
+from hashslot.node.scripts.busy import Busy
+from hashslot.node.scripts.source import FLAGS
+from hashslot.node.text.numbers import format_double
 
 if TYPE_CHECKING:
-    from node.scripts.above import Node
-    from node.scripts.debugger import Debugger
+    from hashslot.node.scripts.above import Node
+    from hashslot.node.scripts.debugger import Debugger
 
 log = logging.getLogger("hashslot")
 

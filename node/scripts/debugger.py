@@ -12,12 +12,12 @@ from collections import deque
 from collections.abc import Callable, Generator
 from typing import Any, ClassVar, Final, Protocol
 
-from node.engine import resp
-from node.engine.errors import CommandError
-from node.engine.protocol import RequestParser
-from node.engine.registry import Args
-from node.engine.resp import Reply
-from node.text.words import quoted
+from hashslot.node.engine import resp
+from hashslot.node.engine.errors import CommandError
+from hashslot.node.engine.protocol import RequestParser
+from hashslot.node.engine.registry import Args
+from hashslot.node.engine.resp import Reply
+from hashslot.node.text.words import quoted
 
 Look = tuple[bytes, bytes | int]
 """What to look at, and its name. Or what becomes of the script: `FAIL` and the error by which it ends; `PASS`, and how many

@@ -7,16 +7,16 @@ import os
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Protocol
 
-from node.engine.client import Client, Unusual
-from node.engine.errors import CommandError
-from node.engine.gate import Deferred
-from node.engine.registry import Args, Command
-from node.engine.resp import Reply
-from node.scripts.scripts import NO_SCRIPT
+from hashslot.node.engine.client import Client, Unusual
+from hashslot.node.engine.errors import CommandError
+from hashslot.node.engine.gate import Deferred
+from hashslot.node.engine.registry import Args, Command
+from hashslot.node.engine.resp import Reply
+from hashslot.node.scripts.scripts import NO_SCRIPT
 
 if TYPE_CHECKING:
-    from node.scripts.above import Node
-    from node.scripts.debugger import Wire
+    from hashslot.node.scripts.above import Node
+    from hashslot.node.scripts.debugger import Wire
 
 log = logging.getLogger("hashslot")
 

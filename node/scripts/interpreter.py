@@ -16,8 +16,8 @@ from typing import Any
 
 from lupa import lua51
 
-from node.engine.errors import CommandError
-from node.scripts.calls import MEMORY_MAX, OUT_OF_MEMORY
+from hashslot.node.engine.errors import CommandError
+from hashslot.node.scripts.calls import MEMORY_MAX, OUT_OF_MEMORY
 
 RESERVE = 1 << 30
 ARGS_ON_STACK = 1000

@@ -7,13 +7,13 @@ from typing import Any
 
 from msgspec import Struct
 
-from node.engine.client import Client
-from node.engine.errors import CommandError
-from node.engine.registry import Args
-from node.engine.resp import Reply
-from node.scripts.running import Runner
-from node.scripts.source import ScriptFlag, flags_of, read_library
-from node.text.numbers import parse_int
+from hashslot.node.engine.client import Client
+from hashslot.node.engine.errors import CommandError
+from hashslot.node.engine.registry import Args
+from hashslot.node.engine.resp import Reply
+from hashslot.node.scripts.running import Runner
+from hashslot.node.scripts.source import ScriptFlag, flags_of, read_library
+from hashslot.node.text.numbers import parse_int
 
 
 class Function(Struct, eq=False):

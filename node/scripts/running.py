@@ -6,19 +6,19 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any, Protocol
 
-from node.engine import errors
-from node.engine.client import Client, Unusual
-from node.engine.errors import CommandError
-from node.engine.registry import Args
-from node.engine.resp import Encoded, Reply
-from node.scripts.busy import Busy, Kind
-from node.scripts.calls import MEMORY_MAX, OUT_OF_MEMORY, Calls, NativeCalls
-from node.scripts.source import ScriptFlag, keeping_lines
+from hashslot.node.engine import errors
+from hashslot.node.engine.client import Client, Unusual
+from hashslot.node.engine.errors import CommandError
+from hashslot.node.engine.registry import Args
+from hashslot.node.engine.resp import Encoded, Reply
+from hashslot.node.scripts.busy import Busy, Kind
+from hashslot.node.scripts.calls import MEMORY_MAX, OUT_OF_MEMORY, Calls, NativeCalls
+from hashslot.node.scripts.source import ScriptFlag, keeping_lines
 
 if TYPE_CHECKING:
-    from node.scripts.above import Node
-    from node.scripts.debugger import Wire
-    from node.scripts.interpreter import Interpreter
+    from hashslot.node.scripts.above import Node
+    from hashslot.node.scripts.debugger import Wire
+    from hashslot.node.scripts.interpreter import Interpreter
 
 _TRACKED = int(Unusual.TRACKED)
 _UNFIT = int(Unusual.REPLICA | Unusual.STALE | Unusual.SAVE_FAILED | Unusual.LOG_FAILED | Unusual.TOO_FEW_REPLICAS)
@@ -102,7 +102,7 @@ class Runner:
     def interpreter(self) -> Interpreter:
         """The state of Lua that all scripts of this node share."""
         if self._interpreter is None:
-            from node.scripts.interpreter import Interpreter
+            from hashslot.node.scripts.interpreter import Interpreter
 
             self._interpreter = made = Interpreter(self._calls.host(self._look))
             self._calls.is_full, self._calls.table = made.is_full, made.table
@@ -119,7 +119,7 @@ class Runner:
     @contextmanager
     def debugging(self, text: bytes, wire: Wire) -> Iterator[None]:
         """The script with this text runs meanwhile, with a debugger to which a client speaks."""
-        from node.scripts.debugger import Debugger
+        from hashslot.node.scripts.debugger import Debugger
 
         interpreter, calls, io = self.interpreter, self._calls, self._node.io
         patience_ns = (self._node.config.busy_reply_threshold or _PATIENCE_MS) * 1_000_000

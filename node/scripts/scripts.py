@@ -6,15 +6,15 @@ import hashlib
 from dataclasses import dataclass
 from typing import Any
 
-from node.engine import errors
-from node.engine.client import Client
-from node.engine.errors import CommandError
-from node.engine.registry import Args
-from node.engine.resp import Reply
-from node.engine.stats import Stats
-from node.scripts.running import Runner
-from node.scripts.source import ScriptFlag, ends_by_itself, names_arguments_one_by_one, read_shebang
-from node.text.numbers import parse_int
+from hashslot.node.engine import errors
+from hashslot.node.engine.client import Client
+from hashslot.node.engine.errors import CommandError
+from hashslot.node.engine.registry import Args
+from hashslot.node.engine.resp import Reply
+from hashslot.node.engine.stats import Stats
+from hashslot.node.scripts.running import Runner
+from hashslot.node.scripts.source import ScriptFlag, ends_by_itself, names_arguments_one_by_one, read_shebang
+from hashslot.node.text.numbers import parse_int
 
 NO_SCRIPT = "NOSCRIPT No matching script. Please use EVAL."
 EVALUATED_MAX = 500

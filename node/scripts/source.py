@@ -6,8 +6,8 @@ import re
 from collections.abc import Iterable
 from enum import IntFlag
 
-from node.engine.errors import CommandError
-from node.text.words import split_words
+from hashslot.node.engine.errors import CommandError
+from hashslot.node.text.words import split_words
 
 
 class ScriptFlag(IntFlag):

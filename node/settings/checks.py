@@ -5,8 +5,8 @@ from __future__ import annotations
 import ipaddress
 import string
 
-from cluster.networks import parse_networks
-from gossip.fields import is_ip
+from hashslot.cluster.networks import parse_networks
+from hashslot.gossip.fields import is_ip
 
 #: Words of a title template, and whether they stand for something in any process.
 _TITLE_WORDS = {

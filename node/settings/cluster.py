@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from node.settings import checks
-from node.settings.kinds import Bool, Choice, Int, Memory, SignedMemory, Text
-from node.settings.special import Primary
-from node.text.numbers import LLONG_MAX, LLONG_MIN, LONG_MAX, ULLONG_MAX
+from hashslot.node.settings import checks
+from hashslot.node.settings.kinds import Bool, Choice, Int, Memory, SignedMemory, Text
+from hashslot.node.settings.special import Primary
+from hashslot.node.text.numbers import LLONG_MAX, LLONG_MIN, LONG_MAX, ULLONG_MAX
 
 MB = 1 << 20
 

@@ -11,12 +11,12 @@ import os
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any, TypeVar, overload
 
-from node.settings.cluster import ClusterSettings, ReplicationSettings
-from node.settings.data import FileSettings, MemorySettings, TlsSettings
-from node.settings.kinds import AnySetting, Setting, SettingError, to_bytes, to_text
-from node.settings.meanings import NO_EFFECT
-from node.settings.network import CommandSettings, NetworkSettings, ProcessSettings
-from node.text.glob import compile_glob
+from hashslot.node.settings.cluster import ClusterSettings, ReplicationSettings
+from hashslot.node.settings.data import FileSettings, MemorySettings, TlsSettings
+from hashslot.node.settings.kinds import AnySetting, Setting, SettingError, to_bytes, to_text
+from hashslot.node.settings.meanings import NO_EFFECT
+from hashslot.node.settings.network import CommandSettings, NetworkSettings, ProcessSettings
+from hashslot.node.text.glob import compile_glob
 
 T = TypeVar("T")
 Listener = Callable[[Any], "str | None"]

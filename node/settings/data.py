@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from node.settings import checks
-from node.settings.kinds import Bool, Choice, Int, Memory, Text
-from node.settings.special import Save
-from node.text.numbers import INT_MAX, INT_MIN, LLONG_MAX, LONG_MAX, ULLONG_MAX
+from hashslot.node.settings import checks
+from hashslot.node.settings.kinds import Bool, Choice, Int, Memory, Text
+from hashslot.node.settings.special import Save
+from hashslot.node.text.numbers import INT_MAX, INT_MIN, LLONG_MAX, LONG_MAX, ULLONG_MAX
 
 MB = 1 << 20
 

@@ -1,6 +1,6 @@
-"""The settings as a page: ``node/SETTINGS.md`` is this text, and ``hashslot node --help-settings`` prints its like.
+"""The settings as a page: ``docs/settings.md`` is this text, and ``hashslot node --help-settings`` prints its like.
 
-Run ``python -m node.settings.document`` from the repository's root to write the page anew: I/O.
+Run ``python -m hashslot.node.settings.document`` from the repository's root to write the page anew: I/O.
 """
 
 from __future__ import annotations
@@ -8,17 +8,17 @@ from __future__ import annotations
 from collections.abc import Mapping
 from pathlib import Path
 
-from node.settings.config import BY_NAME
-from node.settings.kinds import AnySetting
-from node.settings.meanings import MISSING, NO_EFFECT, WORKS
+from hashslot.node.settings.config import BY_NAME
+from hashslot.node.settings.kinds import AnySetting
+from hashslot.node.settings.meanings import MISSING, NO_EFFECT, WORKS
 
-PAGE = Path(__file__).resolve().parent.parent / "SETTINGS.md"
+PAGE = Path(__file__).resolve().parents[2] / "docs" / "settings.md"
 
 _INTRODUCTION = """# Settings
 
 Every setting name of Redis 7.2 and 8.2 and of Valkey 8 and 9 is known, in a file, on the command line and by CONFIG SET, and
 is shown by CONFIG GET. It works, has no effect here, or is refused since it is not there yet: three tables. This page is
-made from the declarations: `python -m node.settings.document`.
+made from the declarations: `python -m hashslot.node.settings.document`.
 
 *When*: `any time` can be set by CONFIG SET; `at start` only in a file or on the command line; `protected` by CONFIG SET
 if `enable-protected-configs` allows it. *Hidden* settings are shown by their exact name only.
@@ -44,7 +44,7 @@ _RETIRED = """
 - `include PATH`: reads another file here; `*` and `?` stand for several.
 - `rename-command NAME OTHER`: clients know the command by the other name only, or with `""` not at all. Replicas are told
   the usual one.
-- `user NAME RULE ...`: a user and what it may do ([docs/access.md](../docs/access.md)).
+- `user NAME RULE ...`: a user and what it may do ([access.md](access.md)).
 - `loadmodule PATH`: accepted for the modules of JSON and the probabilistic types, whose commands are built in. Others are
   refused.
 

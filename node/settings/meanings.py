@@ -6,7 +6,7 @@
 - `MISSING`: what it asks for is not there, and somebody relies on it: a guard, a bound, data that is kept. The start is
   refused with its line, and so is CONFIG SET. Its default asks for nothing, and is accepted.
 
-A setting that begins to work moves into `WORKS`: that is all, as far as the settings are concerned. `node/SETTINGS.md` and
+A setting that begins to work moves into `WORKS`: that is all, as far as the settings are concerned. `docs/settings.md` and
 `--help-settings` are made from here.
 """
 

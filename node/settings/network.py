@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from node.settings import checks
-from node.settings.kinds import Bool, Choice, Flags, Int, Memory, MemoryOrPercent, Octal, Text
-from node.settings.special import (
+from hashslot.node.settings import checks
+from hashslot.node.settings.kinds import Bool, Choice, Flags, Int, Memory, MemoryOrPercent, Octal, Text
+from hashslot.node.settings.special import (
     Addresses,
     BufferLimit,
     BufferLimits,
@@ -14,7 +14,7 @@ from node.settings.special import (
     OutputBufferLimit,
     Percentiles,
 )
-from node.text.numbers import LLONG_MAX, LONG_MAX, UINT_MAX
+from hashslot.node.text.numbers import LLONG_MAX, LONG_MAX, UINT_MAX
 
 MB = 1 << 20
 _SHUTDOWN = "default save nosave now force"

@@ -10,9 +10,9 @@ from collections.abc import Sequence
 from functools import partial
 from pathlib import PurePath
 
-from node.program.logs import NOTICE
-from node.settings.config import BY_NAME, Config
-from node.settings.meanings import MISSING, NO_EFFECT
+from hashslot.node.program.logs import NOTICE
+from hashslot.node.settings.config import BY_NAME, Config
+from hashslot.node.settings.meanings import MISSING, NO_EFFECT
 
 log = logging.getLogger("hashslot")
 

@@ -10,8 +10,8 @@ import os
 from collections.abc import Sequence
 from typing import Any, NamedTuple
 
-from node.settings.kinds import Setting, SettingError, quote, to_bytes
-from node.text.numbers import format_memory, parse_double, parse_memory, strtoll
+from hashslot.node.settings.kinds import Setting, SettingError, quote, to_bytes
+from hashslot.node.text.numbers import format_memory, parse_double, parse_memory, strtoll
 
 SavePoints = tuple[tuple[int, int], ...]
 MAX_BIND_ADDRESSES = 16

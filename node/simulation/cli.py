@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 if TYPE_CHECKING:
-    from node.simulation.report import Report
+    from hashslot.node.simulation.report import Report
 
 _WIDTH = 120
 """Where the output is no terminal."""
@@ -44,7 +44,7 @@ def simulate(
 
     Several values of a parameter are tried one by one, with every seed. Times are in ms or have a unit.
     """
-    from node.simulation.values import ScenarioError
+    from hashslot.node.simulation.values import ScenarioError
 
     try:
         if scenario is None:
@@ -59,7 +59,7 @@ def simulate(
 
 
 def _list() -> None:
-    from node.simulation.scenario import READY, find
+    from hashslot.node.simulation.scenario import READY, find
 
     for name in READY:
         click.echo(f"{name:<12} {find(name).question}")
@@ -69,7 +69,7 @@ def _list() -> None:
 def _source(name: str) -> str:
     from inspect import getsourcefile
 
-    from node.simulation.scenario import find
+    from hashslot.node.simulation.scenario import find
 
     path = name if Path(name).is_file() else getsourcefile(find(name).function)
     assert path is not None
@@ -79,10 +79,10 @@ def _source(name: str) -> str:
 def _play(
     name: str, settings: tuple[str, ...], seeds: range, files: tuple[Path, ...], figure: str, jobs: int
 ) -> None:
-    from node.simulation.report import Report
-    from node.simulation.scenario import find
-    from node.simulation.sweep import runs
-    from node.simulation.values import ScenarioError, split
+    from hashslot.node.simulation.report import Report
+    from hashslot.node.simulation.scenario import find
+    from hashslot.node.simulation.sweep import runs
+    from hashslot.node.simulation.values import ScenarioError, split
 
     for path in files:
         if path.suffix.lower() not in (".svg", ".csv", ".jsonl"):
@@ -111,7 +111,7 @@ def _progress() -> Any:
     """A bar on the terminal, for as long as there is more than one run to come."""
     if not sys.stderr.isatty():
         return nullcontext()
-    from node.simulation.progress import Bar
+    from hashslot.node.simulation.progress import Bar
 
     return Bar()
 
@@ -121,7 +121,7 @@ def _print(report: Report) -> None:
     from rich.table import Table
     from rich.text import Text
 
-    from node.simulation.values import shown, shown_name
+    from hashslot.node.simulation.values import shown, shown_name
 
     console = Console(highlight=False, width=None if sys.stdout.isatty() else _WIDTH)
 

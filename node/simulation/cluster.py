@@ -15,16 +15,16 @@ from collections.abc import Callable, Iterable, Sequence
 from random import Random
 from typing import Any
 
-from cluster.events import ClusterError
-from cluster.manual_failover import Manner
-from cluster.settings import ClusterSettings
-from cluster.topology import TopologyError
-from gossip.messages import SLOT_COUNT
-from node.simulation.hosts import Host
-from node.simulation.network import Faults, below
-from node.simulation.story import Story
-from node.simulation.values import ScenarioError, known, milliseconds, split, value_of
-from node.simulation.world import World
+from hashslot.cluster.events import ClusterError
+from hashslot.cluster.manual_failover import Manner
+from hashslot.cluster.settings import ClusterSettings
+from hashslot.cluster.topology import TopologyError
+from hashslot.gossip.messages import SLOT_COUNT
+from hashslot.node.simulation.hosts import Host
+from hashslot.node.simulation.network import Faults, below
+from hashslot.node.simulation.story import Story
+from hashslot.node.simulation.values import ScenarioError, known, milliseconds, split, value_of
+from hashslot.node.simulation.world import World
 
 UNTIL_SERVED_TIMEOUTS = 20
 SLOW_MS = 1000

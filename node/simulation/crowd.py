@@ -10,14 +10,14 @@ from collections import deque
 from collections.abc import Sequence
 from random import Random
 
-from cluster import events
-from cluster.machine import Cluster
-from cluster.settings import ClusterSettings
-from cluster.topology import plan, saved_state
-from gossip.codec import encode
-from gossip.ids import Address, NodeId
-from gossip.messages import GossipEntry, Header, MessageFlag, MessageType, NodeFlag, Ping
-from gossip.pings import GOSSIP_LEAST, GOSSIP_MOST, GOSSIP_SHARE, gossip_entry
+from hashslot.cluster import events
+from hashslot.cluster.machine import Cluster
+from hashslot.cluster.settings import ClusterSettings
+from hashslot.cluster.topology import plan, saved_state
+from hashslot.gossip.codec import encode
+from hashslot.gossip.ids import Address, NodeId
+from hashslot.gossip.messages import GossipEntry, Header, MessageFlag, MessageType, NodeFlag, Ping
+from hashslot.gossip.pings import GOSSIP_LEAST, GOSSIP_MOST, GOSSIP_SHARE, gossip_entry
 
 TICK_MS = 100
 PORT, BUS_PORT = 7000, 17_000

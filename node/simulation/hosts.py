@@ -8,15 +8,15 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
-from cluster import events
-from cluster.settings import ClusterSettings
-from cluster.state import SavedState
-from gossip.messages import SLOT_COUNT
-from node.simulation.network import Connection, End
-from node.simulation.serving import Serving
+from hashslot.cluster import events
+from hashslot.cluster.settings import ClusterSettings
+from hashslot.cluster.state import SavedState
+from hashslot.gossip.messages import SLOT_COUNT
+from hashslot.node.simulation.network import Connection, End
+from hashslot.node.simulation.serving import Serving
 
 if TYPE_CHECKING:
-    from node.simulation.cluster import Cluster
+    from hashslot.node.simulation.cluster import Cluster
 
 
 class Stream:

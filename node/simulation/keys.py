@@ -12,7 +12,7 @@ from pathlib import Path
 from random import Random
 from typing import Any
 
-from node.simulation.values import ScenarioError
+from hashslot.node.simulation.values import ScenarioError
 
 MOST_BYTES = 1 << 28
 ZIPF = 1.0

@@ -9,13 +9,13 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from urllib.parse import unquote, urlsplit
 
-from cluster.slots import to_ranges
-from gossip.ids import NodeId
-from gossip.messages import SLOT_COUNT
-from node.admin.cluster import Cluster
-from node.admin.link import Access, AdminError, Refusal, parse_host
-from node.admin.options import AUTH_VARIABLES
-from node.simulation.values import ScenarioError
+from hashslot.cluster.slots import to_ranges
+from hashslot.gossip.ids import NodeId
+from hashslot.gossip.messages import SLOT_COUNT
+from hashslot.node.admin.cluster import Cluster
+from hashslot.node.admin.link import Access, AdminError, Refusal, parse_host
+from hashslot.node.admin.options import AUTH_VARIABLES
+from hashslot.node.simulation.values import ScenarioError
 
 KEYS, CPU = "key-count", "cpu-usec"
 

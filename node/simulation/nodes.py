@@ -12,19 +12,19 @@ from collections.abc import Callable, Sequence
 from random import Random
 from typing import TYPE_CHECKING
 
-from cluster import events
-from cluster.failover import DataLink
-from cluster.machine import Cluster
-from cluster.nodes_conf import format_nodes_conf, parse_nodes_conf
-from cluster.settings import ClusterSettings
-from cluster.state import SavedState
-from gossip.codec import decode, encode
-from gossip.ids import NodeId
-from gossip.messages import LightPublish, Message, Ping
-from node.simulation.network import Connection, End
+from hashslot.cluster import events
+from hashslot.cluster.failover import DataLink
+from hashslot.cluster.machine import Cluster
+from hashslot.cluster.nodes_conf import format_nodes_conf, parse_nodes_conf
+from hashslot.cluster.settings import ClusterSettings
+from hashslot.cluster.state import SavedState
+from hashslot.gossip.codec import decode, encode
+from hashslot.gossip.ids import NodeId
+from hashslot.gossip.messages import LightPublish, Message, Ping
+from hashslot.node.simulation.network import Connection, End
 
 if TYPE_CHECKING:
-    from node.simulation.world import World
+    from hashslot.node.simulation.world import World
 
 TICK_MS = 100
 

@@ -11,10 +11,10 @@ from collections.abc import Callable, Sequence
 from functools import cached_property
 from hashlib import blake2b
 
-from cluster.admin import moves
-from cluster.slots import hash_tag, key_slot
-from gossip.ids import NodeId
-from gossip.messages import SLOT_COUNT
+from hashslot.cluster.admin import moves
+from hashslot.cluster.slots import hash_tag, key_slot
+from hashslot.gossip.ids import NodeId
+from hashslot.gossip.messages import SLOT_COUNT
 
 VIRTUAL_NODES = 160
 """Places of each node on the ring, as Ketama has them."""

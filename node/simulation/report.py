@@ -10,10 +10,10 @@ from dataclasses import dataclass
 from statistics import median
 from typing import Any
 
-from node.simulation import story
-from node.simulation.charts import Line, bar_chart, lanes_chart, line_chart
-from node.simulation.scenario import Run, Scenario
-from node.simulation.values import ScenarioError, head, known, label, shown, shown_name
+from hashslot.node.simulation import story
+from hashslot.node.simulation.charts import Line, bar_chart, lanes_chart, line_chart
+from hashslot.node.simulation.scenario import Run, Scenario
+from hashslot.node.simulation.values import ScenarioError, head, known, label, shown, shown_name
 
 STATE_COLOURS = {
     story.SERVES: "#0072b2", story.REPLICA: "#9ac3dd", story.STOPPED: "#e69f00", story.PAUSED: "#cc79a7",

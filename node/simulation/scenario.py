@@ -16,9 +16,9 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
-from node.simulation.cluster import DEFAULTS, Cluster
-from node.simulation.story import Tale
-from node.simulation.values import ScenarioError, fitting, known, milliseconds
+from hashslot.node.simulation.cluster import DEFAULTS, Cluster
+from hashslot.node.simulation.story import Tale
+from hashslot.node.simulation.values import ScenarioError, fitting, known, milliseconds
 
 READY = ("failover", "gossip", "hot-key", "placement", "lost-writes", "what-if")
 _EXAMPLE = 'def scenario(cluster):\n    cluster.kill("p1")\n    cluster.run("5s")'
@@ -103,7 +103,7 @@ def find(what: str | Path | Callable[..., Any]) -> Scenario:
         return of_function(what)
     name = str(what)
     if name in READY:
-        return _of_module(importlib.import_module(f"node.simulation.ready.{name.replace('-', '_')}"), name)
+        return _of_module(importlib.import_module(f"hashslot.node.simulation.ready.{name.replace('-', '_')}"), name)
     path = Path(name)
     if not path.is_file():
         known(name, [one.replace("-", "_") for one in READY], "scenario or file")

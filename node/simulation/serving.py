@@ -9,14 +9,14 @@ from abc import ABC, abstractmethod
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
-from cluster import events
-from cluster.settings import ClusterSettings
-from cluster.state import SavedState
-from node.engine.gate import Guard, Verdict
-from node.simulation.nodes import Replies, SimNode
+from hashslot.cluster import events
+from hashslot.cluster.settings import ClusterSettings
+from hashslot.cluster.state import SavedState
+from hashslot.node.engine.gate import Guard, Verdict
+from hashslot.node.simulation.nodes import Replies, SimNode
 
 if TYPE_CHECKING:
-    from node.simulation.world import World
+    from hashslot.node.simulation.world import World
 
 
 class Serving(SimNode, ABC):

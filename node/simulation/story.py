@@ -7,12 +7,12 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
-from cluster import events
-from gossip.events import Level
-from node.simulation.nodes import SimNode
+from hashslot.cluster import events
+from hashslot.gossip.events import Level
+from hashslot.node.simulation.nodes import SimNode
 
 if TYPE_CHECKING:
-    from node.simulation.cluster import Cluster
+    from hashslot.node.simulation.cluster import Cluster
 
 _MEMBER = re.compile(r"\b([0-9a-f]{40})\b(?: \(\w*\))?")
 _TOLD = (Level.NOTICE, Level.WARNING)

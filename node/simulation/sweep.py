@@ -13,12 +13,11 @@ import subprocess
 import sys
 from collections.abc import Callable, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
-from pathlib import Path
 from queue import SimpleQueue
 from typing import Any
 
-from node.simulation.scenario import Run, Scenario, find
-from node.simulation.values import ScenarioError
+from hashslot.node.simulation.scenario import Run, Scenario, find
+from hashslot.node.simulation.values import ScenarioError
 
 _FEW = 3
 """So many runs are done before other processes would have started."""
@@ -86,9 +85,11 @@ class Worker:
     """
 
     def __init__(self) -> None:
-        root = str(Path(__file__).resolve().parents[2])
-        start = f"import sys; sys.path.insert(0, {root!r}); from node.simulation.sweep import serve; serve()"
-        self._process = subprocess.Popen([sys.executable, "-c", start], stdin=subprocess.PIPE, stdout=subprocess.PIPE)
+        from hashslot.node.program.process import own_command
+
+        _, environment = own_command([])
+        command = [sys.executable, "-c", "from hashslot.node.simulation.sweep import serve; serve()"]
+        self._process = subprocess.Popen(command, env=environment, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
 
     def play(self, source: str, parameters: dict[str, Any], seed: int) -> Run:
         """One run. What the scenario raises is raised here."""

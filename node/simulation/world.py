@@ -7,14 +7,14 @@ from random import Random
 
 from msgspec.structs import replace
 
-from cluster import events
-from cluster.settings import ClusterSettings
-from cluster.topology import plan, saved_state
-from gossip.ids import Address, NodeId
-from gossip.members import FAIL, HANDSHAKE, PFAIL
-from gossip.messages import SLOT_COUNT, Message
-from node.simulation.network import Clock, Connection, End, Faults, Network
-from node.simulation.nodes import SimNode
+from hashslot.cluster import events
+from hashslot.cluster.settings import ClusterSettings
+from hashslot.cluster.topology import plan, saved_state
+from hashslot.gossip.ids import Address, NodeId
+from hashslot.gossip.members import FAIL, HANDSHAKE, PFAIL
+from hashslot.gossip.messages import SLOT_COUNT, Message
+from hashslot.node.simulation.network import Clock, Connection, End, Faults, Network
+from hashslot.node.simulation.nodes import SimNode
 
 EPOCH_START_MS = 1_700_000_000_000
 CONNECT_TIMEOUT_MS = 1000

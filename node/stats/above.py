@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from typing import Protocol
 
-from node.memory import above
-from node.memory.limit import Memory
-from node.migration.transit import Transit
-from node.settings.process import Identity
-from node.stats.command_log import CommandLog
-from node.stats.hotkeys import HotKeys
-from node.stats.latency import Latency
+from hashslot.node.memory import above
+from hashslot.node.memory.limit import Memory
+from hashslot.node.migration.transit import Transit
+from hashslot.node.settings.process import Identity
+from hashslot.node.stats.command_log import CommandLog
+from hashslot.node.stats.hotkeys import HotKeys
+from hashslot.node.stats.latency import Latency
 
 
 class Node(above.Node, Protocol):

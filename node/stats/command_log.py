@@ -11,14 +11,14 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING, NamedTuple, Protocol
 
-from node.engine.client import Client
-from node.engine.errors import CommandError
-from node.engine.registry import Args, Command, Flag
-from node.stats.slot_stats import request_bytes
-from node.text.numbers import LLONG_MAX
+from hashslot.node.engine.client import Client
+from hashslot.node.engine.errors import CommandError
+from hashslot.node.engine.registry import Args, Command, Flag
+from hashslot.node.stats.slot_stats import request_bytes
+from hashslot.node.text.numbers import LLONG_MAX
 
 if TYPE_CHECKING:
-    from node.stats.above import Node
+    from hashslot.node.stats.above import Node
 
 _ARGS_MAX = 32
 _ARG_MAX = 128

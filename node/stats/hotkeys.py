@@ -11,14 +11,14 @@ from typing import TYPE_CHECKING
 
 from msgspec import Struct, field
 
-from cluster.slots import to_ranges
-from gossip.messages import SLOT_COUNT
-from node.engine.client import Unusual
-from node.engine.registry import Args, Command
-from node.stats.slot_stats import request_bytes
+from hashslot.cluster.slots import to_ranges
+from hashslot.gossip.messages import SLOT_COUNT
+from hashslot.node.engine.client import Unusual
+from hashslot.node.engine.registry import Args, Command
+from hashslot.node.stats.slot_stats import request_bytes
 
 if TYPE_CHECKING:
-    from node.stats.above import Node
+    from hashslot.node.stats.above import Node
 
 _NS_PER_USEC = 1000
 _KEYS_MAX = 4096

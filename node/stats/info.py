@@ -13,11 +13,11 @@ from collections.abc import Callable, Iterable
 from itertools import islice
 from typing import TYPE_CHECKING
 
-from node.engine.choice import NATIVE, REASON
-from node.memory.process import total_memory_bytes
-from node.memory.report import report
-from node.program.version import HASHSLOT_VERSION, REDIS_VERSION
-from node.settings.special import trimmed
+from hashslot.node.engine.choice import NATIVE, REASON
+from hashslot.node.memory.process import total_memory_bytes
+from hashslot.node.memory.report import report
+from hashslot.node.program.version import HASHSLOT_VERSION, REDIS_VERSION
+from hashslot.node.settings.special import trimmed
 
 try:
     import resource
@@ -25,8 +25,8 @@ except ImportError:  # Windows
     resource = None  # type: ignore[assignment]
 
 if TYPE_CHECKING:
-    from node.aof.appending import AppendOnlyFile
-    from node.stats.above import Node
+    from hashslot.node.aof.appending import AppendOnlyFile
+    from hashslot.node.stats.above import Node
 
 Fields = dict[str, object]
 """By name. None: the name is the whole line."""

@@ -10,13 +10,13 @@ from array import array
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
-from gossip.messages import SLOT_COUNT
-from node.engine.client import Unusual
-from node.engine.protocol import Inline
-from node.engine.registry import Args, Command
+from hashslot.gossip.messages import SLOT_COUNT
+from hashslot.node.engine.client import Unusual
+from hashslot.node.engine.protocol import Inline
+from hashslot.node.engine.registry import Args, Command
 
 if TYPE_CHECKING:
-    from node.engine.above import Node
+    from hashslot.node.engine.above import Node
 
 _NS_PER_USEC = 1000
 

@@ -12,7 +12,7 @@ import re
 from collections.abc import Callable
 from typing import Any
 
-from node.text.numbers import parse_double
+from hashslot.node.text.numbers import parse_double
 
 Scalar = Any
 """A float, a str, a list of these, or None."""

@@ -15,7 +15,7 @@ import math
 import re
 from typing import NamedTuple
 
-from node.text.double_digits import double_digits
+from hashslot.node.text.double_digits import double_digits
 
 LLONG_MIN = -(1 << 63)
 LLONG_MAX = (1 << 63) - 1

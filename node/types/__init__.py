@@ -7,21 +7,21 @@ from typing import Any, Protocol
 
 from msgspec import Struct
 
-from node.types import string
-from node.types.array import Array
-from node.types.blocks import ListLimits
-from node.types.bloom import Bloom
-from node.types.count_min import CountMin
-from node.types.cuckoo import Cuckoo
-from node.types.hash import Hash, HashLimits
-from node.types.json import Json
-from node.types.list import List
-from node.types.set import Set, SetLimits
-from node.types.stream import Stream, StreamLimits
-from node.types.tdigest import TDigest
-from node.types.top_k import TopK
-from node.types.vectors import VectorSet
-from node.types.zset import ZSet, ZSetLimits
+from hashslot.node.types import string
+from hashslot.node.types.array import Array
+from hashslot.node.types.blocks import ListLimits
+from hashslot.node.types.bloom import Bloom
+from hashslot.node.types.count_min import CountMin
+from hashslot.node.types.cuckoo import Cuckoo
+from hashslot.node.types.hash import Hash, HashLimits
+from hashslot.node.types.json import Json
+from hashslot.node.types.list import List
+from hashslot.node.types.set import Set, SetLimits
+from hashslot.node.types.stream import Stream, StreamLimits
+from hashslot.node.types.tdigest import TDigest
+from hashslot.node.types.top_k import TopK
+from hashslot.node.types.vectors import VectorSet
+from hashslot.node.types.zset import ZSet, ZSetLimits
 
 
 class Limits(HashLimits, ListLimits, SetLimits, StreamLimits, ZSetLimits, Protocol):

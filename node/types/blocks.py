@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Protocol
 
-from node.text.numbers import parse_int
+from hashslot.node.text.numbers import parse_int
 
 LISTPACK_OVERHEAD = 7
 PLAIN = 1 << 62

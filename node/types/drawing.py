@@ -10,8 +10,8 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Any
 
-from gossip.ids import RandomSource
-from node.types.fields import Table
+from hashslot.gossip.ids import RandomSource
+from hashslot.node.types.fields import Table
 
 _DRAWN_FROM_A_LIST_ABOVE = 128
 

@@ -10,16 +10,16 @@ from __future__ import annotations
 from array import array
 from struct import Struct
 
-from node.engine.native import core
-from node.types import digests, fields, vectors
-from node.types.blocks import ListLimits
-from node.types.hash import Hash, HashLimits
-from node.types.list import List
-from node.types.set import Set, SetLimits
-from node.types.stream import Stream, StreamLimits
-from node.types.stream_id import MS_SHIFT, SEQUENCE_MASK
-from node.types.stream_node import Node
-from node.types.zset import ZSet, ZSetLimits
+from hashslot.node.engine.native import core
+from hashslot.node.types import digests, fields, vectors
+from hashslot.node.types.blocks import ListLimits
+from hashslot.node.types.hash import Hash, HashLimits
+from hashslot.node.types.list import List
+from hashslot.node.types.set import Set, SetLimits
+from hashslot.node.types.stream import Stream, StreamLimits
+from hashslot.node.types.stream_id import MS_SHIFT, SEQUENCE_MASK
+from hashslot.node.types.stream_node import Node
+from hashslot.node.types.zset import ZSet, ZSetLimits
 
 _LIST_HEAD = Struct("=II")
 """How many elements, and their size as a listpack."""

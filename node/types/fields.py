@@ -10,7 +10,7 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, TypeAlias
 
 if TYPE_CHECKING:
-    from node.engine.native.core import Fields
+    from hashslot.node.engine.native.core import Fields
 
 Table: TypeAlias = "dict[bytes, Any] | Fields"
 

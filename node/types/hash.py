@@ -12,9 +12,9 @@ from collections.abc import Iterable, Iterator, Sequence
 from heapq import heapify, heappop, heappush
 from typing import Protocol, TypeAlias
 
-from gossip.ids import RandomSource
-from node.types.drawing import Drawable, shuffle_front
-from node.types.fields import Table, as_table
+from hashslot.gossip.ids import RandomSource
+from hashslot.node.types.drawing import Drawable, shuffle_front
+from hashslot.node.types.fields import Table, as_table
 
 _FIELD, _VALUE, _ESCAPE = b"\xc1", b"\xc0", b"\xff"
 _FIELD_BYTE = ord(_FIELD)  # Faster to look for than bytes are.

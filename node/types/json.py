@@ -14,7 +14,7 @@ from functools import cache
 from types import ModuleType
 from typing import Any
 
-from node.text.numbers import LLONG_MAX, LLONG_MIN
+from hashslot.node.text.numbers import LLONG_MAX, LLONG_MIN
 
 TEXT_DEPTH_MAX = 128
 """How deep arrays and objects may nest in a text that a client sends."""

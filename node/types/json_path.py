@@ -18,7 +18,7 @@ from typing import Any
 
 from msgspec import Struct
 
-from node.types.json import same
+from hashslot.node.types.json import same
 
 VISITS_MAX = 8_000_000
 """How many values one path may look at: `$..*..*..*` of a deep document is refused, not served for minutes."""
@@ -186,7 +186,7 @@ _kept_path = lru_cache(maxsize=256)(_path)
 
 def compile_path(text: str) -> Query:
     """Compile a path that begins with `$`. PathError, with the place of the mistake, when it is none."""
-    from node.types.json_path_syntax import Parser
+    from hashslot.node.types.json_path_syntax import Parser
 
     return Parser(text).path()
 

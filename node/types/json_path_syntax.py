@@ -14,8 +14,8 @@ from __future__ import annotations
 import re
 from typing import Any, NoReturn
 
-from node.types import json_path
-from node.types.json_path import PathError, Query, Step, Term, Test
+from hashslot.node.types import json_path
+from hashslot.node.types.json_path import PathError, Query, Step, Term, Test
 
 _NAME = re.compile(r"[-A-Za-z0-9_`~+#%$^/:\u0080-\U0010ffff]+")
 _INTEGER = re.compile(r"-?[0-9]{1,18}(?![0-9])")

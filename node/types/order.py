@@ -15,7 +15,7 @@ from itertools import compress, count, islice
 from operator import add, eq, ge, le
 from typing import Any
 
-from gossip.ids import RandomSource
+from hashslot.gossip.ids import RandomSource
 
 LOAD = 128
 """Members in a block when it is made; it is split at twice as many and joined with a neighbour at half as many."""

@@ -16,10 +16,10 @@ from collections.abc import Iterable
 from itertools import islice
 from typing import Any, Protocol, TypeAlias
 
-from gossip.ids import RandomSource
-from node.text.numbers import parse_int
-from node.types.drawing import Drawable, shuffle_front
-from node.types.fields import Table, as_table
+from hashslot.gossip.ids import RandomSource
+from hashslot.node.text.numbers import parse_int
+from hashslot.node.types.drawing import Drawable, shuffle_front
+from hashslot.node.types.fields import Table, as_table
 
 _INTSET_ENTRIES_MAX = 1 << 30
 _WIDER = {"h": "i", "i": "q"}

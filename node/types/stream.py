@@ -12,11 +12,11 @@ from collections.abc import Callable, Iterator
 from operator import attrgetter
 from typing import Protocol
 
-from node.types.stream_groups import UNKNOWN, ConsumerGroup
-from node.types.stream_id import ID_MAX, MS_SHIFT, format_id
-from node.types.stream_node import Node, Render
-from node.types.stream_producers import Producers
-from node.types.stream_radix import RadixNodes
+from hashslot.node.types.stream_groups import UNKNOWN, ConsumerGroup
+from hashslot.node.types.stream_id import ID_MAX, MS_SHIFT, format_id
+from hashslot.node.types.stream_node import Node, Render
+from hashslot.node.types.stream_producers import Producers
+from hashslot.node.types.stream_radix import RadixNodes
 
 NODE_BYTES_MAX = 1 << 30
 """Redis's bound of a node, and of the fields and values of one entry together."""

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import re
 
-from node.text.numbers import ULLONG_MAX, parse_int
+from hashslot.node.text.numbers import ULLONG_MAX, parse_int
 
 MS_SHIFT = 64
 SEQUENCE_MASK = ULLONG_MAX

@@ -12,9 +12,17 @@ from __future__ import annotations
 from array import array
 from collections.abc import Callable
 
-from node.persistence.errors import RdbError
-from node.persistence.listpack import SHORT_HEADS, SHORT_MAX, SHORT_TAILS, backlen_size, decode, int_entry, text_entry
-from node.types.stream_id import MS_SHIFT, SEQUENCE_MASK
+from hashslot.node.persistence.errors import RdbError
+from hashslot.node.persistence.listpack import (
+    SHORT_HEADS,
+    SHORT_MAX,
+    SHORT_TAILS,
+    backlen_size,
+    decode,
+    int_entry,
+    text_entry,
+)
+from hashslot.node.types.stream_id import MS_SHIFT, SEQUENCE_MASK
 
 Render = Callable[[int, list[bytes]], bytes]
 """What an entry looks like to a reader: of its id, and its fields and values in turn. Never empty."""

@@ -10,8 +10,8 @@ from __future__ import annotations
 from collections import OrderedDict
 from collections.abc import Sequence
 
-from node.types.stream_id import MS_SHIFT
-from node.types.xxh3 import digest_pair
+from hashslot.node.types.stream_id import MS_SHIFT
+from hashslot.node.types.xxh3 import digest_pair
 
 DURATION_S, MESSAGES_MAX = 100, 100
 """What the settings say unless they are set."""

@@ -5,7 +5,7 @@ The three are the encodings of Redis in other words (embstr and raw, int, raw), 
 
 from __future__ import annotations
 
-from node.text.numbers import parse_int
+from hashslot.node.text.numbers import parse_int
 
 StringValue = bytes | int | bytearray
 

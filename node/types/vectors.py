@@ -11,9 +11,9 @@ from collections.abc import Callable
 from itertools import count as counted
 from zlib import crc32
 
-from gossip.ids import RandomSource
-from node.types import vector_graph
-from node.types.vector_graph import BITS, FLOATS, STEPS, Graph, floats, largest, single, size_of
+from hashslot.gossip.ids import RandomSource
+from hashslot.node.types import vector_graph
+from hashslot.node.types.vector_graph import BITS, FLOATS, STEPS, Graph, floats, largest, single, size_of
 
 NAMES = ("f32", "int8", "bin")
 """By how vectors are kept."""

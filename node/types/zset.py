@@ -17,8 +17,8 @@ from bisect import bisect_left, bisect_right
 from struct import Struct
 from typing import NamedTuple, Protocol
 
-from gossip.ids import RandomSource
-from node.types.order import Order
+from hashslot.gossip.ids import RandomSource
+from hashslot.node.types.order import Order
 
 ORDERED_ABOVE = 1024
 _DRAWN_FROM_A_LIST_UP_TO = 128

@@ -6,9 +6,9 @@ from pathlib import Path
 
 import pytest
 
-from node.engine import resp
-from node.engine.client import Client
-from node.engine.errors import CommandError
+from hashslot.node.engine import resp
+from hashslot.node.engine.client import Client
+from hashslot.node.engine.errors import CommandError
 from tests.commands.harness import Harness
 
 

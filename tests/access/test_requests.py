@@ -5,8 +5,8 @@ from __future__ import annotations
 import random
 from pathlib import Path
 
-from node.engine.registry import Flag
-from node.program.node import COMMANDS
+from hashslot.node.engine.registry import Flag
+from hashslot.node.program.node import COMMANDS
 from tests.oracle.drawn_users import request, user_rules
 from tests.oracle.oracle import SEED
 from tests.oracle.wire import Wire

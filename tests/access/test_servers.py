@@ -22,7 +22,7 @@ USERS += ["--user", "shop on >pa55 ~shop:* ~{shop}* +@read +@write +cluster +com
 
 def run(*words: str) -> subprocess.CompletedProcess[str]:
     """`hashslot` with these words."""
-    command = [sys.executable, "-m", "node.program.cli", *words]
+    command = [sys.executable, "-m", "hashslot", *words]
     return subprocess.run(command, capture_output=True, text=True, cwd=ROOT, timeout=100, check=False)
 
 

@@ -5,11 +5,11 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Any
 
-from node.aof.replaying import Replay
-from node.persistence.loading import LoadError, Loading
-from node.persistence.payload import dump
-from node.types.hash import Hash
-from node.types.set import Set
+from hashslot.node.aof.replaying import Replay
+from hashslot.node.persistence.loading import LoadError, Loading
+from hashslot.node.persistence.payload import dump
+from hashslot.node.types.hash import Hash
+from hashslot.node.types.set import Set
 from tests.replication.world import Member, World, plain
 
 Content = dict[tuple[int, bytes], tuple[Any, int | None]]

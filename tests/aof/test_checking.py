@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner, Result
 
-from node.aof.checking import aof
+from hashslot.node.aof.checking import aof
 from tests.aof.disk import content, rewrite, start
 
 

@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from node.engine import resp
-from node.engine.errors import CommandError
+from hashslot.node.engine import resp
+from hashslot.node.engine.errors import CommandError
 from tests.aof.disk import NotLoaded, content, end_all, start, tick
 from tests.persistence.faults import Case, FaultyDisk, every_fault
 from tests.replication.world import Member

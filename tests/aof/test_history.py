@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from node.engine.resp import OK
+from hashslot.node.engine.resp import OK
 from tests.aof.disk import Content, NotLoaded, content, end_all, files, rewrite, start, tick, write
 from tests.persistence.faults import FaultyDisk
 from tests.replication.world import Member, World

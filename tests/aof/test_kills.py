@@ -14,7 +14,7 @@ from pathlib import Path
 
 import pytest
 
-from node.engine import resp
+from hashslot.node.engine import resp
 from tests.servers import ServerProcess, start
 
 ROUNDS = int(os.environ.get("HASHSLOT_KILLS", "4"))

@@ -10,9 +10,9 @@ import pytest
 import redis
 from click.testing import CliRunner
 
-from node.aof.checking import aof
-from node.engine.client import Unusual
-from node.persistence.files import InUse, lock
+from hashslot.node.aof.checking import aof
+from hashslot.node.engine.client import Unusual
+from hashslot.node.persistence.files import InUse, lock
 from tests.aof.disk import start as start_member
 from tests.aof.disk import tick
 from tests.forked import fork

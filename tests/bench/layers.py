@@ -17,11 +17,11 @@ from collections.abc import Callable
 from itertools import islice
 from typing import Any, cast
 
-from gossip.messages import SLOT_COUNT
-from node.engine.protocol import RequestParser
-from node.net.connection import Connection
-from node.program.node import Node
-from node.settings.config import Config
+from hashslot.gossip.messages import SLOT_COUNT
+from hashslot.node.engine.protocol import RequestParser
+from hashslot.node.net.connection import Connection
+from hashslot.node.program.node import Node
+from hashslot.node.settings.config import Config
 from tests.bench.client import encode
 from tests.bench.filling import adding
 from tests.bench.requests import KEYS, NUMBER, REQUESTS, prepared

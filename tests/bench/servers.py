@@ -48,7 +48,7 @@ def hashslot_node(repository: Path = REPOSITORY) -> Kind:
     """One node of ours, from a checkout, with its modules compiled as in an installation: a start is measured too."""
     for floor in ("gossip", "cluster", "node"):
         compileall.compile_dir(repository / floor, quiet=2)
-    return Kind("hashslot", (sys.executable, "-m", "node.program.cli", "node"), repository)
+    return Kind("hashslot", (sys.executable, "-m", "hashslot", "node"), repository)
 
 
 def memory_bytes(process: psutil.Process) -> int:

@@ -12,9 +12,9 @@ from mmap import mmap
 from pathlib import Path
 from time import thread_time_ns
 
-from node.net.server import new_event_loop
-from node.program import process
-from node.program.cli import main
+from hashslot.node.net.server import new_event_loop
+from hashslot.node.program import process
+from hashslot.node.program.cli import main
 
 STEP_NS = 50_000
 STEPS = 4000

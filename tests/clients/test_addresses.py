@@ -17,8 +17,8 @@ import redis
 from redis.cluster import RedisCluster
 from redis.crc import key_slot
 
-from cluster.nodes_conf import parse_nodes_conf
-from gossip.ids import ClientAddress
+from hashslot.cluster.nodes_conf import parse_nodes_conf
+from hashslot.gossip.ids import ClientAddress
 from tests.clients.conftest import RUN, tool
 from tests.clients.test_nodejs import run_script
 from tests.clients.up import free_range, until

@@ -20,12 +20,12 @@ import pytest
 from click.testing import CliRunner, Result
 from redis.cluster import RedisCluster
 
-from cluster.admin.layout import Shard
-from cluster.admin.picture import Host
-from cluster.slots import key_slot
-from node.admin import show
-from node.admin.link import Access, Link
-from node.program.cli import main
+from hashslot.cluster.admin.layout import Shard
+from hashslot.cluster.admin.picture import Host
+from hashslot.cluster.slots import key_slot
+from hashslot.node.admin import show
+from hashslot.node.admin.link import Access, Link
+from hashslot.node.program.cli import main
 from tests.clients.up import until
 from tests.servers import ROOT, ServerProcess, free_port, start
 
@@ -232,7 +232,7 @@ def moving(mixed: Mixed) -> subprocess.Popen[str]:
     """A reshard in its own process that has moved the first of many slots."""
     ranges = f"{MANY_SLOTS[0]}-{MANY_SLOTS[-1]}"
     words = ["reshard", mixed.r, "--to", mixed.v, "--ranges", ranges, "--yes", "--pipeline", "1"]
-    command = [sys.executable, "-m", "node.program.cli", "cluster", *words, "--method", "classic"]
+    command = [sys.executable, "-m", "hashslot", "cluster", *words, "--method", "classic"]
     process = subprocess.Popen(command, cwd=ROOT, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
     until(lambda: mixed.owner(MANY_SLOTS[0]) == "v", "moving")
     assert process.poll() is None
@@ -408,7 +408,7 @@ def test_an_ipv6_address_is_shown_whole(capsys: pytest.CaptureFixture[str]) -> N
 
 def test_starting_a_node_does_not_read_the_admin_tools() -> None:
     code = (
-        "import sys, node.program.cli, node.program.process\n"
+        "import sys, hashslot.node.program.cli, hashslot.node.program.process\n"
         "print([name for name in sys.modules if 'admin' in name or name == 'redis'])"
     )
     done = subprocess.run([sys.executable, "-c", code], cwd=ROOT, capture_output=True, text=True)

@@ -14,7 +14,7 @@ from pathlib import Path
 
 import pytest
 
-from node.engine.choice import NATIVE
+from hashslot.node.engine.choice import NATIVE
 from tests.servers import start
 
 MIB = 1 << 20

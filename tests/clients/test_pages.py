@@ -45,6 +45,6 @@ def test_a_cluster_whose_default_user_is_off() -> None:
     assert (up[:2], check[:3]) == (["hashslot", "up"], ["hashslot", "cluster", "check"])
     with Up(*up[2:]) as cluster:
         words = [word.replace("7000", str(cluster.port)) for word in check[1:]]
-        command = [sys.executable, "-m", "node.program.cli", *words]
+        command = [sys.executable, "-m", "hashslot", *words]
         done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, timeout=60, check=False)
     assert done.returncode == 0 and "No problem found." in done.stdout, done.stdout + done.stderr

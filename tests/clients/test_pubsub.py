@@ -14,7 +14,7 @@ from typing import Any
 import pytest
 from redis.cluster import ClusterNode, RedisCluster
 
-from node.engine import resp
+from hashslot.node.engine import resp
 from tests.clients.conftest import RUN, SixNodes
 from tests.clients.up import until
 from tests.servers import ServerProcess, start

@@ -28,7 +28,7 @@ from tests.closing import Closing
 from tests.forked import Forked, fork
 from tests.servers import ROOT
 
-COMMAND = [sys.executable, "-m", "node.program.cli"]
+COMMAND = [sys.executable, "-m", "hashslot"]
 READY = "Ctrl-C ends all nodes."
 """The last line that `hashslot up` prints when the cluster is usable."""
 

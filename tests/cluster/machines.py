@@ -6,18 +6,18 @@ from random import Random
 
 from msgspec.structs import replace
 
-from cluster.events import (
+from hashslot.cluster.events import (
     Effect,
     LinkAccepted,
     LinkOpened,
     Received,
 )
-from cluster.machine import Cluster, ClusterSettings
-from cluster.slots import slots_to_bitmap
-from cluster.state import SavedNode, SavedState
-from gossip.events import GossipEvent
-from gossip.ids import Address, NodeId, ShardId
-from gossip.messages import (
+from hashslot.cluster.machine import Cluster, ClusterSettings
+from hashslot.cluster.slots import slots_to_bitmap
+from hashslot.cluster.state import SavedNode, SavedState
+from hashslot.gossip.events import GossipEvent
+from hashslot.gossip.ids import Address, NodeId, ShardId
+from hashslot.gossip.messages import (
     NO_SLOTS,
     SLOT_COUNT,
     Extensions,

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from cluster.slotmap import Grant
-from cluster.slots import ranges_to_bitmap
-from cluster.state import SavedNode, SavedState, SavedVote
-from gossip.ids import Address, ClientAddress, NodeId, ShardId
-from gossip.messages import NodeFlag
+from hashslot.cluster.slotmap import Grant
+from hashslot.cluster.slots import ranges_to_bitmap
+from hashslot.cluster.state import SavedNode, SavedState, SavedVote
+from hashslot.gossip.ids import Address, ClientAddress, NodeId, ShardId
+from hashslot.gossip.messages import NodeFlag
 from tests.servers import ServerProcess, start
 
 ME, PRIMARY, REPLICA = NodeId("a" * 40), NodeId("b" * 40), NodeId("c" * 40)

@@ -9,15 +9,15 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from cluster.admin import moves
-from cluster.admin.checks import Severity, has_errors, in_the_way, problems, shown_slots
-from cluster.admin.layout import layout
-from cluster.admin.picture import Host, Member, Picture, PictureError, Seen, UnknownName, View, parse_view
-from cluster.admin.repairs import Meeting, meetings, repairs, suspects
-from cluster.slots import to_ranges
-from cluster.topology import TopologyError
-from gossip.ids import NodeId
-from gossip.messages import SLOT_COUNT
+from hashslot.cluster.admin import moves
+from hashslot.cluster.admin.checks import Severity, has_errors, in_the_way, problems, shown_slots
+from hashslot.cluster.admin.layout import layout
+from hashslot.cluster.admin.picture import Host, Member, Picture, PictureError, Seen, UnknownName, View, parse_view
+from hashslot.cluster.admin.repairs import Meeting, meetings, repairs, suspects
+from hashslot.cluster.slots import to_ranges
+from hashslot.cluster.topology import TopologyError
+from hashslot.gossip.ids import NodeId
+from hashslot.gossip.messages import SLOT_COUNT
 
 NAMES = [NodeId(character * 40) for character in "abcdef012"]
 A, B, C, D = NAMES[:4]

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from cluster.nodes_conf import format_nodes_conf
-from gossip.messages import MessageType, Ping
-from gossip.pings import gossip_entry
+from hashslot.cluster.nodes_conf import format_nodes_conf
+from hashslot.gossip.messages import MessageType, Ping
+from hashslot.gossip.pings import gossip_entry
 from tests.cluster.machines import NOW, B, C, ping
 from tests.cluster.test_lease import HEADERS, T, Three
 

@@ -5,11 +5,11 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from cluster import contact
-from cluster.events import AskReplicas, Effect, Send
-from gossip.ids import NodeId
-from gossip.members import NOFAILOVER
-from gossip.messages import MessageType, Ping
+from hashslot.cluster import contact
+from hashslot.cluster.events import AskReplicas, Effect, Send
+from hashslot.gossip.ids import NodeId
+from hashslot.gossip.members import NOFAILOVER
+from hashslot.gossip.messages import MessageType, Ping
 from tests.cluster.machines import SETTINGS, B, C, D, address, of_kind
 from tests.cluster.test_lease import Three
 

@@ -8,18 +8,29 @@ from random import Random
 import pytest
 from msgspec.structs import replace
 
-from cluster import elections, lease, manual_failover, restarts, roles, voting
-from cluster.elections import DELAY_MS, JITTER_MS, RANK_DELAY_MS
-from cluster.events import ClusterError, Effect, Level, Log, PauseWrites, Persist, Received, ResumeWrites, Send, Tick
-from cluster.failover import DataLink
-from cluster.machine import Cluster
-from cluster.manual_failover import WORD_MS, Manner
-from cluster.nodes_conf import format_nodes_conf, parse_nodes_conf
-from cluster.restarts import longest_wait_ms
-from cluster.slots import slots_to_bitmap
-from gossip.ids import NodeId
-from gossip.members import FAIL, NOFAILOVER, PFAIL, Link, Member
-from gossip.messages import (
+from hashslot.cluster import elections, lease, manual_failover, restarts, roles, voting
+from hashslot.cluster.elections import DELAY_MS, JITTER_MS, RANK_DELAY_MS
+from hashslot.cluster.events import (
+    ClusterError,
+    Effect,
+    Level,
+    Log,
+    PauseWrites,
+    Persist,
+    Received,
+    ResumeWrites,
+    Send,
+    Tick,
+)
+from hashslot.cluster.failover import DataLink
+from hashslot.cluster.machine import Cluster
+from hashslot.cluster.manual_failover import WORD_MS, Manner
+from hashslot.cluster.nodes_conf import format_nodes_conf, parse_nodes_conf
+from hashslot.cluster.restarts import longest_wait_ms
+from hashslot.cluster.slots import slots_to_bitmap
+from hashslot.gossip.ids import NodeId
+from hashslot.gossip.members import FAIL, NOFAILOVER, PFAIL, Link, Member
+from hashslot.gossip.messages import (
     SLOT_COUNT,
     FailoverAuthAck,
     FailoverAuthRequest,

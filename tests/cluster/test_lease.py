@@ -5,14 +5,14 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from cluster import lease
-from cluster.events import Effect, Log, Send, Tick
-from cluster.health import rejoin_delay_ms
-from cluster.machine import Cluster
-from cluster.slots import slots_to_bitmap
-from gossip.ids import NodeId
-from gossip.members import FAIL
-from gossip.messages import MessageType, NodeFlag, Ping, Update
+from hashslot.cluster import lease
+from hashslot.cluster.events import Effect, Log, Send, Tick
+from hashslot.cluster.health import rejoin_delay_ms
+from hashslot.cluster.machine import Cluster
+from hashslot.cluster.slots import slots_to_bitmap
+from hashslot.gossip.ids import NodeId
+from hashslot.gossip.members import FAIL
+from hashslot.gossip.messages import MessageType, NodeFlag, Ping, Update
 from tests.cluster.machines import ME, NOW, SETTINGS, SLOTS, B, C, Caller, D, Peer, header, ping, three
 
 T = SETTINGS.node_timeout_ms

@@ -8,7 +8,7 @@ from random import Random
 import pytest
 from msgspec.structs import replace
 
-from cluster.events import (
+from hashslot.cluster.events import (
     ClusterError,
     Connect,
     DataDropped,
@@ -19,11 +19,11 @@ from cluster.events import (
     StateChanged,
     Tick,
 )
-from cluster.machine import Cluster
-from cluster.slotmap import SlotMap, bits_of, slots_in
-from cluster.slots import slots_to_bitmap
-from gossip.ids import NodeId, ShardId
-from gossip.messages import (
+from hashslot.cluster.machine import Cluster
+from hashslot.cluster.slotmap import SlotMap, bits_of, slots_in
+from hashslot.cluster.slots import slots_to_bitmap
+from hashslot.gossip.ids import NodeId, ShardId
+from hashslot.gossip.messages import (
     SLOT_COUNT,
     MessageType,
     NodeFlag,

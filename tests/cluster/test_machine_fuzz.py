@@ -6,14 +6,24 @@ from random import Random
 
 import pytest
 
-from cluster.events import ClusterError, Connect, LinkAccepted, LinkClosed, LinkOpened, Persist, Received, Send, Tick
-from cluster.machine import Cluster
-from cluster.nodes_conf import format_nodes_conf, parse_nodes_conf
-from cluster.slotmap import bits_of
-from cluster.slots import slots_to_bitmap
-from gossip.ids import NodeId, ShardId
-from gossip.members import FAIL, HANDSHAKE, PFAIL, PRIMARY, REPLICA
-from gossip.messages import (
+from hashslot.cluster.events import (
+    ClusterError,
+    Connect,
+    LinkAccepted,
+    LinkClosed,
+    LinkOpened,
+    Persist,
+    Received,
+    Send,
+    Tick,
+)
+from hashslot.cluster.machine import Cluster
+from hashslot.cluster.nodes_conf import format_nodes_conf, parse_nodes_conf
+from hashslot.cluster.slotmap import bits_of
+from hashslot.cluster.slots import slots_to_bitmap
+from hashslot.gossip.ids import NodeId, ShardId
+from hashslot.gossip.members import FAIL, HANDSHAKE, PFAIL, PRIMARY, REPLICA
+from hashslot.gossip.messages import (
     SLOT_COUNT,
     Extensions,
     Fail,

@@ -7,7 +7,7 @@ from random import Random
 import pytest
 from msgspec.structs import replace
 
-from cluster.events import (
+from hashslot.cluster.events import (
     Deliver,
     LinkClosed,
     LinkOpened,
@@ -19,10 +19,10 @@ from cluster.events import (
     StateChanged,
     Tick,
 )
-from cluster.machine import Cluster
-from cluster.slots import slots_to_bitmap
-from gossip.ids import AS_FOR_NODES, Address, ClientAddress, NodeId, ShardId
-from gossip.messages import (
+from hashslot.cluster.machine import Cluster
+from hashslot.cluster.slots import slots_to_bitmap
+from hashslot.gossip.ids import AS_FOR_NODES, Address, ClientAddress, NodeId, ShardId
+from hashslot.gossip.messages import (
     SLOT_COUNT,
     Extensions,
     Fail,

@@ -7,10 +7,10 @@ from random import Random
 import pytest
 from msgspec.structs import replace
 
-from cluster import manual_failover, migration
-from cluster.events import Persist
-from cluster.machine import Cluster
-from cluster.migration import (
+from hashslot.cluster import manual_failover, migration
+from hashslot.cluster.events import Persist
+from hashslot.cluster.machine import Cluster
+from hashslot.cluster.migration import (
     ACK_MS,
     ASK_MS,
     OUTBID_MS,
@@ -31,11 +31,11 @@ from cluster.migration import (
     Tick,
     Word,
 )
-from cluster.nodes_conf import format_nodes_conf, parse_nodes_conf
-from cluster.slotmap import Grant
-from cluster.slots import slots_to_bitmap
-from gossip.ids import NodeId
-from gossip.messages import MessageType, NodeFlag
+from hashslot.cluster.nodes_conf import format_nodes_conf, parse_nodes_conf
+from hashslot.cluster.slotmap import Grant
+from hashslot.cluster.slots import slots_to_bitmap
+from hashslot.gossip.ids import NodeId
+from hashslot.gossip.messages import MessageType, NodeFlag
 from tests.cluster.machines import ME, NOW, SETTINGS, SLOTS, B, C, D, Peer, header, ping, primary, replica, saved
 
 NAME, SOURCE, TARGET, OTHER = "f" * 40, NodeId("a" * 40), NodeId("b" * 40), NodeId("c" * 40)

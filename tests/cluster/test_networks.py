@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from cluster.networks import parse_networks
+from hashslot.cluster.networks import parse_networks
 
 COMPOSE = "127.0.0.0/8 ::1/128 172.18.0.0/16 !172.18.0.1"
 

@@ -9,12 +9,12 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from cluster.nodes_conf import NodesConfError, format_nodes_conf, is_whole, parse_nodes_conf
-from cluster.slotmap import Grant
-from cluster.slots import bitmap_to_ranges, ranges_to_bitmap
-from cluster.state import SavedNode, SavedState
-from gossip.ids import Address, ClientAddress, NodeId, ShardId
-from gossip.messages import NodeFlag
+from hashslot.cluster.nodes_conf import NodesConfError, format_nodes_conf, is_whole, parse_nodes_conf
+from hashslot.cluster.slotmap import Grant
+from hashslot.cluster.slots import bitmap_to_ranges, ranges_to_bitmap
+from hashslot.cluster.state import SavedNode, SavedState
+from hashslot.gossip.ids import Address, ClientAddress, NodeId, ShardId
+from hashslot.gossip.messages import NodeFlag
 
 A, B, C = NodeId("a" * 40), NodeId("b" * 40), NodeId("c" * 40)
 SHARD = ShardId("5" * 40)

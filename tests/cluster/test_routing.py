@@ -7,15 +7,15 @@ from random import Random
 import pytest
 from msgspec.structs import replace
 
-from cluster import claims
-from cluster.events import ClusterError, Tick
-from cluster.machine import Cluster
-from cluster.operations import SlotAction, SlotOrder
-from cluster.routing import Presence, route
-from cluster.views import EndpointType, Viewer
-from gossip.ids import Address, ClientAddress, NodeId, ShardId
-from gossip.members import PRIMARY, Member
-from gossip.messages import NodeFlag
+from hashslot.cluster import claims
+from hashslot.cluster.events import ClusterError, Tick
+from hashslot.cluster.machine import Cluster
+from hashslot.cluster.operations import SlotAction, SlotOrder
+from hashslot.cluster.routing import Presence, route
+from hashslot.cluster.views import EndpointType, Viewer
+from hashslot.gossip.ids import Address, ClientAddress, NodeId, ShardId
+from hashslot.gossip.members import PRIMARY, Member
+from hashslot.gossip.messages import NodeFlag
 from tests.cluster.machines import ME, NOW, SETTINGS, THIRD, B, C, primary, replica, saved, three
 
 IP = Viewer()

@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from cluster.slots import (
+from hashslot.cluster.slots import (
     SlotError,
     bitmap_to_ranges,
     bitmap_to_slots,

@@ -7,13 +7,13 @@ from random import Random
 import pytest
 from msgspec.structs import replace
 
-from cluster.epochs import EPOCH_LEAP_MAX
-from cluster.events import Close, Connect, Deliver, Effect, Log, PauseWrites, Persist, Send, Tick
-from cluster.machine import Cluster
-from cluster.slots import slots_to_bitmap
-from gossip.events import LinkClosed, LinkOpened, Received
-from gossip.ids import Address, NodeId
-from gossip.messages import (
+from hashslot.cluster.epochs import EPOCH_LEAP_MAX
+from hashslot.cluster.events import Close, Connect, Deliver, Effect, Log, PauseWrites, Persist, Send, Tick
+from hashslot.cluster.machine import Cluster
+from hashslot.cluster.slots import slots_to_bitmap
+from hashslot.gossip.events import LinkClosed, LinkOpened, Received
+from hashslot.gossip.ids import Address, NodeId
+from hashslot.gossip.messages import (
     SLOT_COUNT,
     Extensions,
     Fail,

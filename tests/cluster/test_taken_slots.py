@@ -7,16 +7,16 @@ from random import Random
 import pytest
 from msgspec.structs import replace
 
-from cluster import claims, epochs, left_behind
-from cluster.events import Log, Persist, Send, SlotsLost
-from cluster.machine import Cluster
-from cluster.nodes_conf import format_nodes_conf, parse_nodes_conf
-from cluster.operations import SlotAction, SlotOrder
-from cluster.slotmap import Grant
-from cluster.slots import bitmap_to_slots, slots_to_bitmap
-from gossip.events import Tick
-from gossip.ids import NodeId, ShardId
-from gossip.messages import MessageType, NodeFlag, Update
+from hashslot.cluster import claims, epochs, left_behind
+from hashslot.cluster.events import Log, Persist, Send, SlotsLost
+from hashslot.cluster.machine import Cluster
+from hashslot.cluster.nodes_conf import format_nodes_conf, parse_nodes_conf
+from hashslot.cluster.operations import SlotAction, SlotOrder
+from hashslot.cluster.slotmap import Grant
+from hashslot.cluster.slots import bitmap_to_slots, slots_to_bitmap
+from hashslot.gossip.events import Tick
+from hashslot.gossip.ids import NodeId, ShardId
+from hashslot.gossip.messages import MessageType, NodeFlag, Update
 from tests.cluster.machines import ME, NOW, SETTINGS, SLOTS, B, C, D, Peer, header, ping, primary, replica, saved
 
 MINE, THEIRS = SLOTS[ME][0], SLOTS[B][0]

@@ -9,7 +9,7 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from cluster.views import (
+from hashslot.cluster.views import (
     BusCounters,
     ClusterView,
     EndpointType,
@@ -26,8 +26,8 @@ from cluster.views import (
     shards_list,
     slots_list,
 )
-from gossip.ids import AS_FOR_NODES, Address, ClientAddress, NodeId, ShardId
-from gossip.messages import MessageType, NodeFlag
+from hashslot.gossip.ids import AS_FOR_NODES, Address, ClientAddress, NodeId, ShardId
+from hashslot.gossip.messages import MessageType, NodeFlag
 
 A, B, C = NodeId("f0" * 20), NodeId("47" * 20), NodeId("38" * 20)
 SHARD_A, SHARD_B = ShardId("aa" * 20), ShardId("bb" * 20)

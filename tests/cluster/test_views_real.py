@@ -11,10 +11,10 @@ import pytest
 from msgspec.structs import replace
 from redis.connection import Connection
 
-from cluster.nodes_conf import format_nodes_conf
-from cluster.slots import bitmap_to_ranges
-from cluster.state import SavedNode, SavedState
-from cluster.views import (
+from hashslot.cluster.nodes_conf import format_nodes_conf
+from hashslot.cluster.slots import bitmap_to_ranges
+from hashslot.cluster.state import SavedNode, SavedState
+from hashslot.cluster.views import (
     BusCounters,
     ClusterView,
     EndpointType,
@@ -26,7 +26,7 @@ from cluster.views import (
     shards_list,
     slots_list,
 )
-from gossip.ids import AS_FOR_NODES, Address
+from hashslot.gossip.ids import AS_FOR_NODES, Address
 from tests.cluster.real_servers import ME, PRIMARY, start_on, state_with_silent_peers
 
 pytestmark = pytest.mark.real

@@ -16,20 +16,20 @@ from typing import Any
 
 import hiredis
 
-from cluster.events import Tick
-from cluster.machine import Cluster
-from cluster.settings import ClusterSettings
-from cluster.views import LinkView
-from gossip.messages import SLOT_COUNT
-from node.engine import resp
-from node.engine.client import Client
-from node.engine.errors import CommandError
-from node.engine.gate import Deferred
-from node.engine.keyspace import Database
-from node.migration.transit import Shipment
-from node.program.node import Node
-from node.settings.config import Config
-from node.types.json import Json
+from hashslot.cluster.events import Tick
+from hashslot.cluster.machine import Cluster
+from hashslot.cluster.settings import ClusterSettings
+from hashslot.cluster.views import LinkView
+from hashslot.gossip.messages import SLOT_COUNT
+from hashslot.node.engine import resp
+from hashslot.node.engine.client import Client
+from hashslot.node.engine.errors import CommandError
+from hashslot.node.engine.gate import Deferred
+from hashslot.node.engine.keyspace import Database
+from hashslot.node.migration.transit import Shipment
+from hashslot.node.program.node import Node
+from hashslot.node.settings.config import Config
+from hashslot.node.types.json import Json
 
 START_MS = 1_700_000_000_000
 

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import pytest
 
-from cluster.events import Tick
-from node.engine.client import Client
-from node.engine.errors import CommandError
-from node.engine.gate import Deferred
-from node.engine.resp import NULL_ARRAY, Reply
+from hashslot.cluster.events import Tick
+from hashslot.node.engine.client import Client
+from hashslot.node.engine.errors import CommandError
+from hashslot.node.engine.gate import Deferred
+from hashslot.node.engine.resp import NULL_ARRAY, Reply
 from tests.commands.harness import Harness, encoded
 
 

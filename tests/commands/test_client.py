@@ -6,9 +6,9 @@ from pathlib import Path
 
 import pytest
 
-from node.engine.client import Client
-from node.engine.executor import Postponed
-from node.engine.resp import SILENCE, Verbatim
+from hashslot.node.engine.client import Client
+from hashslot.node.engine.executor import Postponed
+from hashslot.node.engine.resp import SILENCE, Verbatim
 from tests.commands.harness import Harness
 from tests.servers import start
 

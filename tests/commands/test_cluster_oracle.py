@@ -13,16 +13,16 @@ import pytest
 from redis._parsers.base import BaseParser
 from redis.connection import Connection
 
-from cluster.events import Tick
-from cluster.machine import Cluster
-from cluster.nodes_conf import format_nodes_conf
-from cluster.settings import ClusterSettings
-from cluster.slots import ranges_to_bitmap
-from cluster.state import SavedNode, SavedState
-from gossip.ids import Address, NodeId, ShardId
-from gossip.messages import NodeFlag
-from node.engine import resp
-from node.program.node import COMMANDS
+from hashslot.cluster.events import Tick
+from hashslot.cluster.machine import Cluster
+from hashslot.cluster.nodes_conf import format_nodes_conf
+from hashslot.cluster.settings import ClusterSettings
+from hashslot.cluster.slots import ranges_to_bitmap
+from hashslot.cluster.state import SavedNode, SavedState
+from hashslot.gossip.ids import Address, NodeId, ShardId
+from hashslot.gossip.messages import NodeFlag
+from hashslot.node.engine import resp
+from hashslot.node.program.node import COMMANDS
 from tests.commands.harness import START_MS, Harness
 from tests.servers import ServerProcess, free_port, start
 

@@ -7,9 +7,9 @@ from typing import Any
 
 import pytest
 
-from cluster.slots import key_slot
-from gossip.messages import SLOT_COUNT
-from node.commands.cluster_scan import tag_of
+from hashslot.cluster.slots import key_slot
+from hashslot.gossip.messages import SLOT_COUNT
+from hashslot.node.commands.cluster_scan import tag_of
 from tests.clients.up import until
 from tests.commands.harness import Harness
 from tests.servers import start

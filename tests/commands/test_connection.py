@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from node.engine.client import Unusual
+from hashslot.node.engine.client import Unusual
 from tests.commands.harness import Harness
 
 

@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from node.commands import debug
-from node.engine.resp import Push, encode3
+from hashslot.node.commands import debug
+from hashslot.node.engine.resp import Push, encode3
 from tests.commands.harness import Harness
 
 REFUSED = "ERR DEBUG command not allowed."

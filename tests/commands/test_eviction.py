@@ -7,14 +7,14 @@ from collections.abc import Callable
 
 import pytest
 
-from node.engine.choice import NATIVE
-from node.engine.client import Unusual
-from node.memory.clients import evict_clients, memory_of
-from node.memory.limit import tenacity_ns
+from hashslot.node.engine.choice import NATIVE
+from hashslot.node.engine.client import Unusual
+from hashslot.node.memory.clients import evict_clients, memory_of
+from hashslot.node.memory.limit import tenacity_ns
 from tests.commands.harness import Harness, RecordingObserver
 
 if NATIVE:
-    from node.engine.native.core import heap
+    from hashslot.node.engine.native.core import heap
 
 PROGRAM = 50 << 20
 VALUE = "v" * 1000

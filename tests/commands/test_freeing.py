@@ -8,12 +8,12 @@ from typing import Any
 
 import pytest
 
-from node.engine.freeing import LONG, Remains, takes_long
-from node.settings.config import Config
-from node.types import fields
-from node.types.hash import Hash
-from node.types.set import Set
-from node.types.zset import ZSet
+from hashslot.node.engine.freeing import LONG, Remains, takes_long
+from hashslot.node.settings.config import Config
+from hashslot.node.types import fields
+from hashslot.node.types.hash import Hash
+from hashslot.node.types.set import Set
+from hashslot.node.types.zset import ZSet
 from tests.commands.harness import Harness
 
 SIZE = 20_000
@@ -76,7 +76,7 @@ def test_what_somebody_holds_stays_whole(make: Any) -> None:
 
 
 def test_a_table_of_the_native_engine_is_freed_in_slices() -> None:
-    core = pytest.importorskip("node.engine.native.core", reason="the native engine is not compiled here")
+    core = pytest.importorskip("hashslot.node.engine.native.core", reason="the native engine is not compiled here")
     remains = Remains()
     value = Hash(core.Fields({b"%d" % at: b"" for at in range(SIZE)}))
     held = value.lookup()

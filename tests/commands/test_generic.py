@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from node.engine.client import Unusual
-from node.persistence import payload
-from node.types.hash import Hash
+from hashslot.node.engine.client import Unusual
+from hashslot.node.persistence import payload
+from hashslot.node.types.hash import Hash
 from tests.commands.harness import START_MS, Harness
 
 

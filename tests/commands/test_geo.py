@@ -10,8 +10,8 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from node.types import geohash
-from node.types.geohash import Box, Circle, Place
+from hashslot.node.types import geohash
+from hashslot.node.types.geohash import Box, Circle, Place
 from tests.commands.harness import Harness
 
 places = st.builds(Place, st.floats(-180, 180), st.floats(-85, 85))

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import pytest
 
-from cluster.migration import TAKE_MS
-from cluster.slotmap import Grant
-from cluster.slots import key_slot
-from gossip.ids import NodeId
-from node.engine.executor import Postponed
+from hashslot.cluster.migration import TAKE_MS
+from hashslot.cluster.slotmap import Grant
+from hashslot.cluster.slots import key_slot
+from hashslot.gossip.ids import NodeId
+from hashslot.node.engine.executor import Postponed
 from tests.commands.harness import Harness, lone_cluster
 
 NAME, GONE = "f" * 40, NodeId("b" * 40)

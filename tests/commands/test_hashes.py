@@ -10,8 +10,8 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from node.settings.config import Config
-from node.types.hash import Hash
+from hashslot.node.settings.config import Config
+from hashslot.node.types.hash import Hash
 from tests.commands.harness import START_MS, Harness
 from tests.commands.test_strings import events
 

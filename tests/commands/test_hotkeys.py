@@ -7,9 +7,9 @@ from typing import Any
 
 import pytest
 
-from cluster.slots import key_slot
-from node.engine.resp import request
-from node.stats.hotkeys import _KEYS_MAX, _Sums
+from hashslot.cluster.slots import key_slot
+from hashslot.node.engine.resp import request
+from hashslot.node.stats.hotkeys import _KEYS_MAX, _Sums
 from tests.clients.up import until
 from tests.commands.harness import Harness
 from tests.engine.wires import Served

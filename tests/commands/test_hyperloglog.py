@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from node.types import hyperloglog as hll
+from hashslot.node.types import hyperloglog as hll
 from tests.commands.harness import Harness
 from tests.commands.test_strings import events
 

@@ -9,10 +9,10 @@ from typing import Any
 
 import pytest
 
-from cluster.views import LinkView
-from gossip.ids import NodeId
-from node.engine.client import Client
-from node.engine.registry import Args
+from hashslot.cluster.views import LinkView
+from hashslot.gossip.ids import NodeId
+from hashslot.node.engine.client import Client
+from hashslot.node.engine.registry import Args
 from tests.commands.harness import START_MS, Harness
 from tests.engine.wires import Served
 from tests.servers import start

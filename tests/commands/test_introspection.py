@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from node.engine.registry import Command
-from node.program.node import COMMANDS
-from node.text.syntax import Argument, parse_syntax
+from hashslot.node.engine.registry import Command
+from hashslot.node.program.node import COMMANDS
+from hashslot.node.text.syntax import Argument, parse_syntax
 from tests.commands.harness import Harness
 
 LOOSE = {"hotkeys|start": -2, "cluster|migrateslots": -4}

@@ -13,7 +13,7 @@ from typing import Any
 
 import pytest
 
-from node.engine.resp import encode2, encode3
+from hashslot.node.engine.resp import encode2, encode3
 from tests.commands.harness import Harness
 from tests.commands.test_strings import events
 from tests.oracle.oracle import Told
@@ -514,7 +514,7 @@ def test_facts(redis: Harness) -> None:
 def test_a_node_without_documents_loads_nothing_for_them() -> None:
     script = (
         "import sys; from tests.commands.harness import Harness; node = Harness(); node.run('SET', 'a', 'b')\n"
-        "libraries = {'orjson', 're2', 'node.types.json_path_syntax'}\n"
+        "libraries = {'orjson', 're2', 'hashslot.node.types.json_path_syntax'}\n"
         "assert not libraries & set(sys.modules)\n"
         "node.run('JSON.SET', 'd', '$', '[\"x\"]'); node.run('JSON.GET', 'd', '$[?(@ =~ \"x\")]')\n"
         "assert libraries <= set(sys.modules)"

@@ -6,8 +6,8 @@ import random
 
 import pytest
 
-from node.engine.errors import CommandError
-from node.engine.resp import encode2, encode3
+from hashslot.node.engine.errors import CommandError
+from hashslot.node.engine.resp import encode2, encode3
 from tests.commands.harness import Harness
 from tests.oracle.oracle import Told
 

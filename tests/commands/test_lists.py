@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from node.types.list import List
+from hashslot.node.types.list import List
 from tests.commands.harness import START_MS, Harness
 from tests.commands.test_strings import events
 from tests.oracle.oracle import Told

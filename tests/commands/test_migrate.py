@@ -6,16 +6,16 @@ from typing import Any, cast
 
 import pytest
 
-from cluster.events import Persist, Tick
-from cluster.slots import key_slot
-from node.engine.client import Client, Unusual
-from node.engine.errors import CommandError
-from node.engine.executor import Postponed
-from node.engine.gate import Deferred
-from node.engine.protocol import RequestParser
-from node.migration.transit import Failure, Shipment
-from node.persistence import payload
-from node.program.node import COMMANDS, without_passwords
+from hashslot.cluster.events import Persist, Tick
+from hashslot.cluster.slots import key_slot
+from hashslot.node.engine.client import Client, Unusual
+from hashslot.node.engine.errors import CommandError
+from hashslot.node.engine.executor import Postponed
+from hashslot.node.engine.gate import Deferred
+from hashslot.node.engine.protocol import RequestParser
+from hashslot.node.migration.transit import Failure, Shipment
+from hashslot.node.persistence import payload
+from hashslot.node.program.node import COMMANDS, without_passwords
 from tests.cluster.machines import ME, NOW, SLOTS, THIRD, B, C, three
 from tests.commands.harness import Harness, RecordingObserver, encoded
 

@@ -12,8 +12,8 @@ import pytest
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
-from node.migration import documents, values
-from node.persistence.options import SaveOptions
+from hashslot.node.migration import documents, values
+from hashslot.node.persistence.options import SaveOptions
 from tests.commands.harness import Harness
 
 OPTIONS = SaveOptions(version=11)

@@ -6,14 +6,14 @@ import random
 
 import pytest
 
-from node.persistence.crc64 import crc64
-from node.persistence.errors import PayloadError
-from node.persistence.options import SaveOptions
-from node.persistence.payload import dump, restore
-from node.persistence.rdb import RdbReader, RdbWriter
-from node.persistence.records import Key
-from node.types.hash import Hash
-from node.types.xxh3 import hex_digest
+from hashslot.node.persistence.crc64 import crc64
+from hashslot.node.persistence.errors import PayloadError
+from hashslot.node.persistence.options import SaveOptions
+from hashslot.node.persistence.payload import dump, restore
+from hashslot.node.persistence.rdb import RdbReader, RdbWriter
+from hashslot.node.persistence.records import Key
+from hashslot.node.types.hash import Hash
+from hashslot.node.types.xxh3 import hex_digest
 from tests.commands.harness import START_MS, Harness
 from tests.commands.test_strings import events
 from tests.oracle.oracle import Told

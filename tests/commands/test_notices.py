@@ -9,10 +9,10 @@ import pytest
 from redis._parsers.base import MSG_TYPE_TO_MAINT_NOTIFICATION_PARSER_MAPPING
 from redis.maint_notifications import NodeMovingNotification, OSSNodeMigratedNotification
 
-from cluster.slotmap import bits_of
-from gossip.ids import Address, NodeId
-from gossip.members import PRIMARY, Member
-from node.clients.moving_slots import GATHER_MS, SETTLE_MS, Leaving, Moved, MovingSlots
+from hashslot.cluster.slotmap import bits_of
+from hashslot.gossip.ids import Address, NodeId
+from hashslot.gossip.members import PRIMARY, Member
+from hashslot.node.clients.moving_slots import GATHER_MS, SETTLE_MS, Leaving, Moved, MovingSlots
 from tests.commands.harness import Harness, lone_cluster
 from tests.commands.test_pubsub import Ear
 from tests.oracle.wire import Tree

@@ -7,12 +7,12 @@ import random
 
 import pytest
 
-from node.engine.errors import WRONG_TYPE, CommandError
-from node.persistence.crc64 import crc64
-from node.persistence.errors import PayloadError
-from node.persistence.options import SaveOptions
-from node.persistence.payload import dump, restore
-from node.persistence.rdb import KeyPieces, encode_key
+from hashslot.node.engine.errors import WRONG_TYPE, CommandError
+from hashslot.node.persistence.crc64 import crc64
+from hashslot.node.persistence.errors import PayloadError
+from hashslot.node.persistence.options import SaveOptions
+from hashslot.node.persistence.payload import dump, restore
+from hashslot.node.persistence.rdb import KeyPieces, encode_key
 from tests.commands.harness import START_MS, Harness, encoded
 from tests.commands.test_strings import events
 from tests.persistence.old_probabilistic import OLD

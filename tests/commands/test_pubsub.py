@@ -11,12 +11,12 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from cluster.slots import key_slot
-from gossip.messages import SLOT_COUNT
-from node.clients.notifications import CLASS_OF
-from node.engine.client import Client, Kind, Unusual
-from node.engine.resp import Push
-from node.settings.special import KEYSPACE_CLASSES
+from hashslot.cluster.slots import key_slot
+from hashslot.gossip.messages import SLOT_COUNT
+from hashslot.node.clients.notifications import CLASS_OF
+from hashslot.node.engine.client import Client, Kind, Unusual
+from hashslot.node.engine.resp import Push
+from hashslot.node.settings.special import KEYSPACE_CLASSES
 from tests.commands.harness import Harness, encoded
 from tests.oracle.oracle import Told
 from tests.oracle.wire import parse

@@ -6,12 +6,12 @@ from typing import Any
 
 import pytest
 
-from cluster.machine import Cluster
-from gossip.ids import Address, NodeId
-from gossip.members import PRIMARY, Member
-from node.clients.rehearsal import KeptKey
-from node.engine.errors import CommandError
-from node.engine.executor import Postponed
+from hashslot.cluster.machine import Cluster
+from hashslot.gossip.ids import Address, NodeId
+from hashslot.gossip.members import PRIMARY, Member
+from hashslot.node.clients.rehearsal import KeptKey
+from hashslot.node.engine.errors import CommandError
+from hashslot.node.engine.executor import Postponed
 from tests.commands.harness import START_MS, Harness, lone_cluster
 
 ALLOWED = {"enable-rehearse-command": "yes"}

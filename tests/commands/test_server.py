@@ -7,9 +7,9 @@ from pathlib import Path
 
 import pytest
 
-from node.engine.client import Unusual
-from node.engine.resp import SILENCE
-from node.stats.info import human_size
+from hashslot.node.engine.client import Unusual
+from hashslot.node.engine.resp import SILENCE
+from hashslot.node.stats.info import human_size
 from tests.commands.harness import START_MS, Harness
 
 

@@ -8,17 +8,17 @@ import random
 import pytest
 from msgspec.structs import replace
 
-from cluster.events import LinkOpened, Received, Send, Tick
-from cluster.machine import Cluster
-from cluster.migration import Stage
-from cluster.slotmap import Grant
-from cluster.slots import key_slot, ranges_to_bitmap
-from cluster.state import SavedNode, SavedState
-from gossip.ids import Address, NodeId, ShardId
-from gossip.members import FAIL
-from gossip.messages import Header, MessageType, NodeFlag, Ping
-from node.engine.executor import Postponed
-from node.engine.resp import OK
+from hashslot.cluster.events import LinkOpened, Received, Send, Tick
+from hashslot.cluster.machine import Cluster
+from hashslot.cluster.migration import Stage
+from hashslot.cluster.slotmap import Grant
+from hashslot.cluster.slots import key_slot, ranges_to_bitmap
+from hashslot.cluster.state import SavedNode, SavedState
+from hashslot.gossip.ids import Address, NodeId, ShardId
+from hashslot.gossip.members import FAIL
+from hashslot.gossip.messages import Header, MessageType, NodeFlag, Ping
+from hashslot.node.engine.executor import Postponed
+from hashslot.node.engine.resp import OK
 from tests.commands.harness import CLUSTER_SETTINGS, START_MS, Harness
 
 ME, TARGET, OTHER = (NodeId(letter * 40) for letter in "abc")

@@ -8,10 +8,10 @@ from typing import Any
 
 import pytest
 
-from cluster.slots import key_slot
-from node.engine.client import Unusual
-from node.engine.errors import CommandError
-from node.engine.resp import request
+from hashslot.cluster.slots import key_slot
+from hashslot.node.engine.client import Unusual
+from hashslot.node.engine.errors import CommandError
+from hashslot.node.engine.resp import request
 from tests.clients.up import until
 from tests.commands.harness import Harness
 from tests.servers import start

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from node.engine.errors import CommandError
+from hashslot.node.engine.errors import CommandError
 from tests.commands.harness import Harness
 from tests.commands.test_strings import events
 

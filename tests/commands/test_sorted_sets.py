@@ -9,13 +9,13 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from node.persistence import listpack
-from node.persistence.encodings import LOADERS, zsets
-from node.persistence.errors import NeedMore, PayloadError
-from node.persistence.options import SaveOptions
-from node.persistence.payload import dump, restore
-from node.persistence.wire import Cursor, encode_string
-from node.types.zset import ZSet
+from hashslot.node.persistence import listpack
+from hashslot.node.persistence.encodings import LOADERS, zsets
+from hashslot.node.persistence.errors import NeedMore, PayloadError
+from hashslot.node.persistence.options import SaveOptions
+from hashslot.node.persistence.payload import dump, restore
+from hashslot.node.persistence.wire import Cursor, encode_string
+from hashslot.node.types.zset import ZSet
 from tests.commands.harness import START_MS, Harness
 from tests.commands.test_strings import events
 from tests.persistence import samples

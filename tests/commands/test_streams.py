@@ -6,9 +6,9 @@ import random
 
 import pytest
 
-from node.engine.errors import CommandError
-from node.engine.resp import NULL_ARRAY, encode2
-from node.types.stream import Stream
+from hashslot.node.engine.errors import CommandError
+from hashslot.node.engine.resp import NULL_ARRAY, encode2
+from hashslot.node.types.stream import Stream
 from tests.commands.harness import START_MS, Harness, encoded
 from tests.commands.test_blocking import Caller
 from tests.commands.test_strings import events

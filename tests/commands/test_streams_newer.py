@@ -7,10 +7,10 @@ from typing import Any
 
 import pytest
 
-from node.commands import streams_deleting
-from node.engine.gate import Deferred
-from node.engine.resp import NULL_ARRAY
-from node.types.stream import Stream
+from hashslot.node.commands import streams_deleting
+from hashslot.node.engine.gate import Deferred
+from hashslot.node.engine.resp import NULL_ARRAY
+from hashslot.node.types.stream import Stream
 from tests.commands.harness import Harness
 from tests.oracle.facts import declared, plain
 from tests.oracle.streams import plain_stream

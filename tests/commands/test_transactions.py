@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from node.engine.errors import CommandError
-from node.engine.executor import Postponed
-from node.engine.resp import NULL_ARRAY
+from hashslot.node.engine.errors import CommandError
+from hashslot.node.engine.executor import Postponed
+from hashslot.node.engine.resp import NULL_ARRAY
 from tests.commands.harness import Harness, encoded
 
 

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from node.settings.config import BY_NAME, SETTINGS, Config, ConfigError
-from node.settings.document import PAGE, help_text, page
-from node.settings.special import BufferLimit
+from hashslot.node.settings.config import BY_NAME, SETTINGS, Config, ConfigError
+from hashslot.node.settings.document import PAGE, help_text, page
+from hashslot.node.settings.special import BufferLimit
 
 
 def test_attributes_are_typed_plain_values() -> None:
@@ -114,7 +114,7 @@ def test_settings_of_newer_servers_are_checked(name: str, value: str, reason: st
 
 
 def test_the_page_is_up_to_date() -> None:
-    assert PAGE.read_text(encoding="utf-8") == page(), "run: python -m node.settings.document"
+    assert PAGE.read_text(encoding="utf-8") == page(), "run: python -m hashslot.node.settings.document"
 
 
 def test_the_page_and_the_help_name_everything() -> None:

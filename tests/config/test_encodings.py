@@ -6,9 +6,9 @@ import io
 
 import pytest
 
-from node.settings.config import Config
-from node.settings.config_file import load_command_line
-from node.text.encodings import plain_text
+from hashslot.node.settings.config import Config
+from hashslot.node.settings.config_file import load_command_line
+from hashslot.node.text.encodings import plain_text
 
 TEXT = "# größe\nport 7001\nrequirepass grüße\n"
 

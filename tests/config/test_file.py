@@ -11,9 +11,9 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from node.settings.config import Config
-from node.settings.config_file import ConfigFileError, FatalConfigError, Loader, load_command_line, words_of
-from node.settings.kinds import quote, to_bytes, to_text
+from hashslot.node.settings.config import Config
+from hashslot.node.settings.config_file import ConfigFileError, FatalConfigError, Loader, load_command_line, words_of
+from hashslot.node.settings.kinds import quote, to_bytes, to_text
 from tests.servers import program
 
 COMMANDS = frozenset(("get", "set", "flushall", "config"))

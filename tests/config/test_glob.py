@@ -9,7 +9,7 @@ import pytest
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
-from node.text.glob import compile_glob, match
+from hashslot.node.text.glob import compile_glob, match
 from tests.config.conftest import Client
 
 ALPHABET = b"ab-]^[\\*?Z"

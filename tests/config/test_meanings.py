@@ -7,13 +7,13 @@ import re
 
 import pytest
 
-from node.program.process import read_config
-from node.settings.config import BY_NAME, SETTINGS, Config, ConfigError, idle_settings
-from node.settings.config_file import ConfigFileError
-from node.settings.document import PAGE
-from node.settings.kinds import AnySetting, Bool, Choice, Int
-from node.settings.meanings import MISSING, NO_EFFECT, WORKS
-from node.settings.relied import answer_for
+from hashslot.node.program.process import read_config
+from hashslot.node.settings.config import BY_NAME, SETTINGS, Config, ConfigError, idle_settings
+from hashslot.node.settings.config_file import ConfigFileError
+from hashslot.node.settings.document import PAGE
+from hashslot.node.settings.kinds import AnySetting, Bool, Choice, Int
+from hashslot.node.settings.meanings import MISSING, NO_EFFECT, WORKS
+from hashslot.node.settings.relied import answer_for
 
 SPECIAL = {"latency-tracking-info-percentiles": "50", "oom-score-adj-values": "1 2 3", "proc-title-template": "{title} x"}
 ONE_VALUE = {"rdma-bind", "rdma-port", "locale-collate"}

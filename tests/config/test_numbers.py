@@ -10,7 +10,7 @@ import redis
 from hypothesis import given
 from hypothesis import strategies as st
 
-from node.text.numbers import (
+from hashslot.node.text.numbers import (
     LLONG_MAX,
     LLONG_MIN,
     add_float,

@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 import redis
 
-from node.settings.config import BY_NAME, SETTINGS, Config, ConfigError
-from node.settings.kinds import Choice, Flags, Int, Memory, Text
-from node.text.numbers import INT_MAX, LLONG_MAX, UINT_MAX
+from hashslot.node.settings.config import BY_NAME, SETTINGS, Config, ConfigError
+from hashslot.node.settings.kinds import Choice, Flags, Int, Memory, Text
+from hashslot.node.text.numbers import INT_MAX, LLONG_MAX, UINT_MAX
 from tests.config.conftest import Client
 
 #: Names whose setting touches the real process or our connection to it.

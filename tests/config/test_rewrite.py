@@ -8,9 +8,9 @@ from pathlib import Path
 
 import pytest
 
-from node.settings.config import BY_NAME, SETTINGS, Config
-from node.settings.config_file import Loader, load_command_line
-from node.settings.config_rewrite import SIGNATURE, rewrite, rewritten
+from hashslot.node.settings.config import BY_NAME, SETTINGS, Config
+from hashslot.node.settings.config_file import Loader, load_command_line
+from hashslot.node.settings.config_rewrite import SIGNATURE, rewrite, rewritten
 from tests.servers import start
 
 OLD_FILE = """# top comment

@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from node.program.process import read_config
-from node.settings.config import idle_settings
+from hashslot.node.program.process import read_config
+from hashslot.node.settings.config import idle_settings
 
 FIRST = """
 daemonize no

@@ -19,7 +19,7 @@ from deploy.entrypoint import RecipeError
 from tests.servers import program
 
 ROOT = Path(__file__).resolve().parents[2]
-PYTHONPATH = f"{ROOT}:{ROOT / 'deploy' / 'package'}"
+PYTHONPATH = str(ROOT)
 SIX = "node-0:7000 node-1:7001 node-2:7002 node-3:7003 node-4:7004 node-5:7005"
 ADDRESSES = {f"node-{index}": f"172.18.0.{index + 2}" for index in range(6)}
 ROUTES = """Iface\tDestination\tGateway \tFlags\tRefCnt\tUse\tMetric\tMask\t\tMTU\tWindow\tIRTT

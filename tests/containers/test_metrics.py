@@ -15,8 +15,8 @@ from urllib.parse import urlencode
 from urllib.request import urlopen
 
 import pytest
-from hashslot import Cluster
 
+from hashslot import Cluster
 from tests.containers.conftest import unavailable
 from tests.servers import free_port
 

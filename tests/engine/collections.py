@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections import Counter
 from typing import Any
 
-from node.commands.common import save_options
-from node.persistence import payload
-from node.types import KINDS, encoding_of
+from hashslot.node.commands.common import save_options
+from hashslot.node.persistence import payload
+from hashslot.node.types import KINDS, encoding_of
 from tests.engine.twins import Twins
 
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from random import Random
 
-from node.engine import resp
+from hashslot.node.engine import resp
 from tests.engine.turned import START_MS
 from tests.oracle.sequences import DRAWN_AT_RANDOM, sequence
 

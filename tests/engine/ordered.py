@@ -5,9 +5,9 @@ from __future__ import annotations
 from random import Random
 from typing import Any
 
-from node.types.list import List
-from node.types.stream import Stream
-from node.types.zset import ZSet
+from hashslot.node.types.list import List
+from hashslot.node.types.stream import Stream
+from hashslot.node.types.zset import ZSet
 from tests.engine.collections import Collections
 from tests.types.test_list import check as check_list
 

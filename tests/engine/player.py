@@ -27,13 +27,13 @@ from typing import Any, cast
 
 import hiredis
 
-from node.commands.common import save_options
-from node.engine import resp
-from node.engine.native import core
-from node.persistence import payload
-from node.program.node import COMMANDS, Node
-from node.types import encoding_of, fields
-from node.types.stream import Stream
+from hashslot.node.commands.common import save_options
+from hashslot.node.engine import resp
+from hashslot.node.engine.native import core
+from hashslot.node.persistence import payload
+from hashslot.node.program.node import COMMANDS, Node
+from hashslot.node.types import encoding_of, fields
+from hashslot.node.types.stream import Stream
 from tests.engine.drawn import Script
 from tests.engine.stage import Replica, Stage, Transport, two_nodes
 from tests.oracle.oracle import plain

@@ -6,14 +6,14 @@ import asyncio
 from random import Random
 from typing import Any, cast
 
-from cluster.machine import Cluster
-from cluster.slots import ranges_to_bitmap
-from gossip.ids import NodeId
-from gossip.messages import NodeFlag
-from node.net.replication_link import ReplicaLink, _Protocol
-from node.net.server import Server
-from node.replication.state import _GETACK
-from node.settings.config import Config
+from hashslot.cluster.machine import Cluster
+from hashslot.cluster.slots import ranges_to_bitmap
+from hashslot.gossip.ids import NodeId
+from hashslot.gossip.messages import NodeFlag
+from hashslot.node.net.replication_link import ReplicaLink, _Protocol
+from hashslot.node.net.server import Server
+from hashslot.node.replication.state import _GETACK
+from hashslot.node.settings.config import Config
 from tests.commands.test_cluster import machine, node_of
 from tests.engine.turned import CLOCK, Loop
 

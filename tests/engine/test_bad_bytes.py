@@ -10,7 +10,7 @@ from random import Random
 
 import pytest
 
-from node.engine import resp
+from hashslot.node.engine import resp
 from tests.commands.harness import encoded
 from tests.engine.drawn import Script, Step, script
 from tests.engine.pair import pair

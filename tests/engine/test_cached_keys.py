@@ -8,8 +8,8 @@ from unittest.mock import patch
 
 import pytest
 
-from cluster.slots import key_slot
-from node.net.connection import Connection
+from hashslot.cluster.slots import key_slot
+from hashslot.node.net.connection import Connection
 from tests.engine.wires import Served, Wire
 
 

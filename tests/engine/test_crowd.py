@@ -6,7 +6,7 @@ from collections import Counter
 
 import pytest
 
-from node.engine.choice import NATIVE
+from hashslot.node.engine.choice import NATIVE
 
 pytestmark = pytest.mark.skipif(not NATIVE, reason="the native engine is not in use")
 
@@ -16,7 +16,7 @@ IN_TURN = [*range(50)] * 4
 
 def after(clients: list[int], *, at_once: int):
     """These clients were read one after the other, and at most so many were ready at a time."""
-    from node.engine.native.core import Crowd
+    from hashslot.node.engine.native.core import Crowd
 
     crowd, last = Crowd(), Counter()
     crowd.is_worth_waiting(at_once, NOW)

@@ -6,7 +6,7 @@ from random import Random
 
 import pytest
 
-from node.text.numbers import LLONG_MAX
+from hashslot.node.text.numbers import LLONG_MAX
 from tests.engine.collections import Collections
 from tests.engine.twins import chance, drawn, one_of, some_of
 

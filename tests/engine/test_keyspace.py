@@ -7,20 +7,20 @@ from typing import Any
 
 import pytest
 
-from cluster.slots import key_slot
-from node.engine.choice import NATIVE
-from node.engine.freeing import Remains
-from node.engine.keyspace import Database
-from node.persistence.options import SaveOptions
-from node.persistence.rdb import RdbReader
-from node.persistence.records import Key
-from node.persistence.snapshot import SnapshotWalk
-from node.settings.config import Config
-from node.text.numbers import INT_MAX
-from node.types.hash import Hash
-from node.types.list import List
-from node.types.set import Set
-from node.types.zset import ZSet
+from hashslot.cluster.slots import key_slot
+from hashslot.node.engine.choice import NATIVE
+from hashslot.node.engine.freeing import Remains
+from hashslot.node.engine.keyspace import Database
+from hashslot.node.persistence.options import SaveOptions
+from hashslot.node.persistence.rdb import RdbReader
+from hashslot.node.persistence.records import Key
+from hashslot.node.persistence.snapshot import SnapshotWalk
+from hashslot.node.settings.config import Config
+from hashslot.node.text.numbers import INT_MAX
+from hashslot.node.types.hash import Hash
+from hashslot.node.types.list import List
+from hashslot.node.types.set import Set
+from hashslot.node.types.zset import ZSet
 from tests.commands.harness import Harness
 from tests.engine.twins import chance
 from tests.replication.test_snapshot import Writer
@@ -28,7 +28,7 @@ from tests.seeds import FUZZ_SEED
 
 pytestmark = pytest.mark.skipif(not NATIVE, reason="the native engine does not run")
 if NATIVE:
-    from node.engine.native.core import Keyspace, Walk, serve
+    from hashslot.node.engine.native.core import Keyspace, Walk, serve
 
 CONFIG = Config()
 

@@ -6,7 +6,7 @@ from random import Random
 
 import pytest
 
-from node.text.numbers import INT_MAX, INT_MIN
+from hashslot.node.text.numbers import INT_MAX, INT_MIN
 from tests.engine.ordered import Ordered
 from tests.engine.twins import chance
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from node.engine import resp
-from node.engine.choice import NATIVE
+from hashslot.node.engine import resp
+from hashslot.node.engine.choice import NATIVE
 from tests.engine.stage import Replica, Stage, Transport
 
 LONG = bytes(range(251)) * 10_000

@@ -10,14 +10,14 @@ from unittest.mock import patch
 
 import pytest
 
-from cluster.slots import key_slot
-from gossip.messages import SLOT_COUNT
-from node.engine.client import Unusual
-from node.engine.gate import FOREVER_NS
-from node.engine.resp import request
-from node.net.connection import Connection
-from node.replication.peer import Announced, Peer, Phase
-from node.settings.special import BufferLimit
+from hashslot.cluster.slots import key_slot
+from hashslot.gossip.messages import SLOT_COUNT
+from hashslot.node.engine.client import Unusual
+from hashslot.node.engine.gate import FOREVER_NS
+from hashslot.node.engine.resp import request
+from hashslot.node.net.connection import Connection
+from hashslot.node.replication.peer import Announced, Peer, Phase
+from hashslot.node.settings.special import BufferLimit
 from tests.engine.wires import NativeWire, PlainWire, Served, Wire, core
 from tests.protocol.test_connection import Lease
 

@@ -7,7 +7,7 @@ from random import Random
 
 import pytest
 
-from node.engine import resp
+from hashslot.node.engine import resp
 from tests.engine.collections import Collections
 from tests.engine.twins import chance, core, drawn, one_of
 

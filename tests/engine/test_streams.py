@@ -6,7 +6,7 @@ from random import Random
 
 import pytest
 
-from node.text.numbers import LLONG_MAX
+from hashslot.node.text.numbers import LLONG_MAX
 from tests.commands.harness import START_MS
 from tests.engine.ordered import Ordered
 from tests.engine.twins import chance

@@ -16,12 +16,12 @@ from ast import literal_eval
 
 import pytest
 
-from node.engine import resp
+from hashslot.node.engine import resp
 from tests.engine.drawn import Script, script
 from tests.engine.pair import Pair, pair
 from tests.seeds import FUZZ_SEED
 
-pytest.importorskip("node.engine.native.core", reason="the native engine is not compiled here")
+pytest.importorskip("hashslot.node.engine.native.core", reason="the native engine is not compiled here")
 
 BLOCKS_MAX = 500
 """After ten scripts of a thousand requests the native engine may have given out so many pieces of memory more than plain

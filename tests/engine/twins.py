@@ -8,12 +8,12 @@ from collections.abc import Callable
 
 import pytest
 
-from node.engine import resp
+from hashslot.node.engine import resp
 from tests.commands.harness import Harness
 from tests.oracle.oracle import Told
 from tests.seeds import FUZZ_SEED
 
-core = pytest.importorskip("node.engine.native.core", reason="the native engine is not compiled here")
+core = pytest.importorskip("hashslot.node.engine.native.core", reason="the native engine is not compiled here")
 
 LIMITS = {
     "hash-max-listpack-entries": "hash_entries",

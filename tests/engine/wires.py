@@ -19,18 +19,18 @@ from unittest.mock import patch
 
 import pytest
 
-from node.engine.choice import NATIVE
-from node.engine.client import Client
-from node.engine.errors import ProtocolError
-from node.engine.gate import Guard
-from node.engine.resp import request
-from node.net.clock import CLOCK
-from node.net.connection import Connection, leave_together
-from node.settings.special import BufferLimit
+from hashslot.node.engine.choice import NATIVE
+from hashslot.node.engine.client import Client
+from hashslot.node.engine.errors import ProtocolError
+from hashslot.node.engine.gate import Guard
+from hashslot.node.engine.resp import request
+from hashslot.node.net.clock import CLOCK
+from hashslot.node.net.connection import Connection, leave_together
+from hashslot.node.settings.special import BufferLimit
 from tests.commands.harness import START_MS, Harness
 from tests.protocol.test_connection import Transport
 
-core = pytest.importorskip("node.engine.native.core", reason="the native engine is not compiled here")
+core = pytest.importorskip("hashslot.node.engine.native.core", reason="the native engine is not compiled here")
 
 _SILENCE_S = 5.0
 
@@ -101,7 +101,7 @@ class Served:
         """Let connections read the test's time of day."""
         if self.service is not None:
             self.service.set_ms = self.now_ms
-        return patch("node.net.connection.time_ns", lambda: self.now_ms * 1_000_000)
+        return patch("hashslot.node.net.connection.time_ns", lambda: self.now_ms * 1_000_000)
 
     def _turn(self) -> None:
         while self.poller is not None and select([self.poller], [], [], 0)[0]:

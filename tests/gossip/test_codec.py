@@ -12,10 +12,10 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from gossip.codec import HEADER_BYTES, LIGHT_HEADER_BYTES, decode, encode, frame_length
-from gossip.fields import CodecError
-from gossip.ids import ClientAddress, NodeId, ShardId
-from gossip.messages import (
+from hashslot.gossip.codec import HEADER_BYTES, LIGHT_HEADER_BYTES, decode, encode, frame_length
+from hashslot.gossip.fields import CodecError
+from hashslot.gossip.ids import ClientAddress, NodeId, ShardId
+from hashslot.gossip.messages import (
     Extensions,
     Fail,
     FailoverAuthAck,

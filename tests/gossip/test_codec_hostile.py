@@ -9,10 +9,10 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from gossip.codec import MAX_FRAME_BYTES, MAX_PING_BYTES, decode, encode, frame_length
-from gossip.fields import CodecError
-from gossip.ids import NodeId
-from gossip.messages import (
+from hashslot.gossip.codec import MAX_FRAME_BYTES, MAX_PING_BYTES, decode, encode, frame_length
+from hashslot.gossip.fields import CodecError
+from hashslot.gossip.ids import NodeId
+from hashslot.gossip.messages import (
     Extensions,
     GossipEntry,
     Header,

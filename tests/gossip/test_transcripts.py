@@ -11,9 +11,9 @@ from pathlib import Path
 
 import pytest
 
-from gossip.messages import SLOT_COUNT
-from node.simulation.network import Faults
-from node.simulation.world import BUS_PORT, PORT
+from hashslot.gossip.messages import SLOT_COUNT
+from hashslot.node.simulation.network import Faults
+from hashslot.node.simulation.world import BUS_PORT, PORT
 from tests.gossip.transcript import Transcript
 from tests.simulation.world import World
 

@@ -8,13 +8,13 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from cluster import events
-from cluster.slots import bitmap_to_ranges, format_range
-from gossip.ids import NodeId
-from gossip.messages import Fail, LightPublish, Message, NodeFlag, Ping, Publish, Update
-from gossip.outbox import type_of
-from node.simulation.nodes import SimNode
-from node.simulation.world import EPOCH_START_MS
+from hashslot.cluster import events
+from hashslot.cluster.slots import bitmap_to_ranges, format_range
+from hashslot.gossip.ids import NodeId
+from hashslot.gossip.messages import Fail, LightPublish, Message, NodeFlag, Ping, Publish, Update
+from hashslot.gossip.outbox import type_of
+from hashslot.node.simulation.nodes import SimNode
+from hashslot.node.simulation.world import EPOCH_START_MS
 from tests.simulation.world import World
 
 

@@ -13,7 +13,7 @@ from collections.abc import Iterator
 from itertools import islice
 from pathlib import Path
 
-from node.engine import resp
+from hashslot.node.engine import resp
 from tests.engine.stage import Stage, Transport
 from tests.growth.counting import Counter
 from tests.growth.requests import requests

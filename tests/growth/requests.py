@@ -6,9 +6,9 @@ small, however big the data is.
 
 from __future__ import annotations
 
-from node.engine.registry import Command
-from node.program.node import COMMANDS
-from node.text.syntax import Argument, parse_syntax
+from hashslot.node.engine.registry import Command
+from hashslot.node.program.node import COMMANDS
+from hashslot.node.text.syntax import Argument, parse_syntax
 
 _WHOLE = frozenset(
     """

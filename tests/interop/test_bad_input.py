@@ -22,8 +22,8 @@ import redis
 from redis.backoff import NoBackoff
 from redis.retry import Retry
 
-from gossip.codec import decode, encode
-from gossip.messages import Ping
+from hashslot.gossip.codec import decode, encode
+from hashslot.gossip.messages import Ping
 from tests.clients.up import free_range, until
 from tests.servers import ServerProcess, start
 

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 import redis
 
-from node.replication.foreign import Needs, needs
+from hashslot.node.replication.foreign import Needs, needs
 from tests.servers import ServerProcess, start
 
 pytestmark = pytest.mark.real

@@ -18,10 +18,10 @@ import pytest
 from msgspec.structs import replace
 from redis.crc import key_slot
 
-from cluster.slots import slots_to_bitmap
-from gossip.codec import encode
-from gossip.ids import NodeId
-from gossip.messages import (
+from hashslot.cluster.slots import slots_to_bitmap
+from hashslot.gossip.codec import encode
+from hashslot.gossip.ids import NodeId
+from hashslot.gossip.messages import (
     SLOT_COUNT,
     Fail,
     FailoverAuthAck,

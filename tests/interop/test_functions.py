@@ -64,7 +64,7 @@ def test_files_hold_them(writer: str, reader: str, tmp_path: Path) -> None:
 
 def test_a_library_that_can_not_be_loaded_stops_the_start(tmp_path: Path) -> None:
     """Else it would be gone with the next save."""
-    from node.persistence.rdb import RdbWriter
+    from hashslot.node.persistence.rdb import RdbWriter
 
     writer = RdbWriter()
     writer.header()

@@ -14,16 +14,16 @@ from random import Random
 import pytest
 from msgspec.structs import replace
 
-from cluster.events import Connect, Effect, LinkAccepted, LinkOpened, Received, Send, Tick
-from cluster.machine import Cluster
-from cluster.nodes_conf import format_nodes_conf
-from cluster.settings import ClusterSettings
-from cluster.slots import ranges_to_bitmap
-from cluster.state import SavedNode, SavedState
-from gossip.codec import decode, encode, frame_length
-from gossip.events import GossipEvent
-from gossip.ids import Address, NodeId, ShardId
-from gossip.messages import MessageType, NodeFlag, Ping
+from hashslot.cluster.events import Connect, Effect, LinkAccepted, LinkOpened, Received, Send, Tick
+from hashslot.cluster.machine import Cluster
+from hashslot.cluster.nodes_conf import format_nodes_conf
+from hashslot.cluster.settings import ClusterSettings
+from hashslot.cluster.slots import ranges_to_bitmap
+from hashslot.cluster.state import SavedNode, SavedState
+from hashslot.gossip.codec import decode, encode, frame_length
+from hashslot.gossip.events import GossipEvent
+from hashslot.gossip.ids import Address, NodeId, ShardId
+from hashslot.gossip.messages import MessageType, NodeFlag, Ping
 from tests.servers import ServerProcess, free_port, start
 
 pytestmark = pytest.mark.real

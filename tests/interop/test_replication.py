@@ -15,8 +15,8 @@ from typing import Any
 import pytest
 import redis
 
-from node.persistence.rdb import RdbReader
-from node.persistence.records import Key
+from hashslot.node.persistence.rdb import RdbReader
+from hashslot.node.persistence.records import Key
 from tests.servers import ServerProcess, program, start
 
 pytestmark = pytest.mark.real

@@ -22,13 +22,13 @@ from statistics import median
 import click
 import psutil
 
-from node.admin.link import Access
-from node.lab.load import WORKERS, Client, parse_load
-from node.lab.wire import Wires
+from hashslot.node.admin.link import Access
+from hashslot.node.lab.load import WORKERS, Client, parse_load
+from hashslot.node.lab.wire import Wires
 from tests.clients.up import Up
 from tests.servers import ROOT
 
-LAB = [sys.executable, "-m", "node.program.cli", "lab", "--no-open"]
+LAB = [sys.executable, "-m", "hashslot", "lab", "--no-open"]
 SETTLES_S = 3.0
 
 

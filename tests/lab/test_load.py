@@ -9,9 +9,9 @@ from typing import Any
 
 import pytest
 
-from cluster.slots import key_slot
-from node.lab.load import BadLoad, Client, Drawer, Load, parse_load
-from node.lab.wire import Address, Refused
+from hashslot.cluster.slots import key_slot
+from hashslot.node.lab.load import BadLoad, Client, Drawer, Load, parse_load
+from hashslot.node.lab.wire import Address, Refused
 
 
 @pytest.mark.parametrize(

@@ -7,11 +7,11 @@ import io
 
 from rich.console import Console
 
-from cluster.admin.picture import parse_view
-from node.lab.figures import Figures
-from node.lab.looks import Look, Numbers, Standing, in_transit, look_at, numbers_of, standing_of
-from node.lab.story import Event, Redirects, changes, events
-from node.lab.terminal import Screen
+from hashslot.cluster.admin.picture import parse_view
+from hashslot.node.lab.figures import Figures
+from hashslot.node.lab.looks import Look, Numbers, Standing, in_transit, look_at, numbers_of, standing_of
+from hashslot.node.lab.story import Event, Redirects, changes, events
+from hashslot.node.lab.terminal import Screen
 
 A, B, C = ("a" * 40, "b" * 40, "c" * 40)
 PORTS = {A: 7000, B: 7001, C: 7002}

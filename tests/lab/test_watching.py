@@ -8,11 +8,11 @@ from collections import Counter
 from collections.abc import Sequence
 from typing import Any
 
-from node.admin.link import Access
-from node.lab import watching
-from node.lab.load import Client, parse_load
-from node.lab.watching import Watcher
-from node.lab.wire import Address, Lost, Refused, Wires
+from hashslot.node.admin.link import Access
+from hashslot.node.lab import watching
+from hashslot.node.lab.load import Client, parse_load
+from hashslot.node.lab.watching import Watcher
+from hashslot.node.lab.wire import Address, Lost, Refused, Wires
 from tests.lab.test_story import WHOLE, view
 
 QUICKER = 20

@@ -11,8 +11,8 @@ from typing import Any
 
 import pytest
 
-from node.lab.web import Frames, Site
-from node.program.process import FLOORS, own_command
+from hashslot.node.lab.web import Frames, Site
+from hashslot.node.program.process import FLOORS, own_command
 
 OURS = {"X-Lab-Token": "none", "Content-Type": "application/json"}
 

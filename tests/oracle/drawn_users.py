@@ -6,9 +6,9 @@ from __future__ import annotations
 import random
 from collections.abc import Iterator, Sequence
 
-from node.access.catalogue import CATEGORIES
-from node.engine.registry import Command
-from node.text.syntax import Argument, parse_syntax
+from hashslot.node.access.catalogue import CATEGORIES
+from hashslot.node.engine.registry import Command
+from hashslot.node.text.syntax import Argument, parse_syntax
 
 _KEYS = ("a", "b", "a1", "b1", "c:x", "c:y", "{t}a")
 _CHANNELS = ("a", "n:1", "n:2", "x")

@@ -9,8 +9,8 @@ from __future__ import annotations
 import re
 from typing import Any
 
-from node.commands.introspection import key_range
-from node.engine.registry import Command, Flag, KeySpec
+from hashslot.node.commands.introspection import key_range
+from hashslot.node.engine.registry import Command, Flag, KeySpec
 from tests.commands.harness import Harness
 from tests.oracle.wire import Tree, Wire, parse_whole
 

@@ -19,17 +19,17 @@ from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from node.engine import resp
-from node.persistence import payload
-from node.persistence.options import EncodingLimits, SaveOptions
-from node.types import encoding_of, type_name
-from node.types.array import PLACE_MAX, Array
-from node.types.hash import Hash
-from node.types.list import List
-from node.types.set import Set
-from node.types.stream import Stream as StreamValue
-from node.types.string import STRING_TYPES, text_of
-from node.types.zset import ZSet
+from hashslot.node.engine import resp
+from hashslot.node.persistence import payload
+from hashslot.node.persistence.options import EncodingLimits, SaveOptions
+from hashslot.node.types import encoding_of, type_name
+from hashslot.node.types.array import PLACE_MAX, Array
+from hashslot.node.types.hash import Hash
+from hashslot.node.types.list import List
+from hashslot.node.types.set import Set
+from hashslot.node.types.stream import Stream as StreamValue
+from hashslot.node.types.string import STRING_TYPES, text_of
+from hashslot.node.types.zset import ZSet
 from tests.commands.harness import Harness, encoded
 from tests.oracle.streams import plain_stream, same_bytes
 from tests.oracle.wire import Tree, Wire, parse_whole, unordered, unordered_pairs

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from node.text.numbers import format_double, parse_double
+from hashslot.node.text.numbers import format_double, parse_double
 from tests.oracle.oracle import Judge, Unlike, words
 from tests.oracle.wire import Tree
 

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import Any
 
-from node.persistence import payload
-from node.persistence.options import SaveOptions
-from node.types.stream import Stream
+from hashslot.node.persistence import payload
+from hashslot.node.persistence.options import SaveOptions
+from hashslot.node.types.stream import Stream
 from tests.oracle.wire import Tree
 
 _FOOTER = 10

@@ -6,9 +6,9 @@ import random
 
 import pytest
 
-from node.commands import arrays, arrays_ranges
-from node.persistence.payload import restore
-from node.types.array import Array
+from hashslot.node.commands import arrays, arrays_ranges
+from hashslot.node.persistence.payload import restore
+from hashslot.node.types.array import Array
 from tests.oracle.conftest import Servers
 from tests.oracle.facts import arguments_declared, arguments_told, declared, told
 from tests.oracle.oracle import EXAMPLES, SEED, Judge

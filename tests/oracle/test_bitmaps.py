@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from node.commands import bitfields, bitmaps
+from hashslot.node.commands import bitfields, bitmaps
 from tests.oracle.conftest import Servers
 from tests.oracle.drawn import drawn
 from tests.oracle.facts import declared, told

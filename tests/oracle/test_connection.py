@@ -7,9 +7,9 @@ from pathlib import Path
 
 import pytest
 
-from node.engine import resp
-from node.engine.client import Unusual
-from node.engine.errors import CommandError
+from hashslot.node.engine import resp
+from hashslot.node.engine.client import Unusual
+from hashslot.node.engine.errors import CommandError
 from tests.commands.harness import Harness
 from tests.oracle.oracle import Judge, Unlike, start_real
 from tests.oracle.wire import Wire, parse_whole

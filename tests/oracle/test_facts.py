@@ -6,8 +6,8 @@ from typing import Any
 
 import pytest
 
-from node.commands import hashes, strings, strings_numbers, strings_parts
-from node.engine.registry import Command
+from hashslot.node.commands import hashes, strings, strings_numbers, strings_parts
+from hashslot.node.engine.registry import Command
 from tests.commands.harness import Harness
 from tests.oracle.conftest import Servers
 from tests.oracle.facts import declared, plain, told

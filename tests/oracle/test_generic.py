@@ -7,8 +7,8 @@ import time
 
 import pytest
 
-from node.persistence import payload
-from node.types.hash import Hash
+from hashslot.node.persistence import payload
+from hashslot.node.types.hash import Hash
 from tests.commands.harness import Harness
 from tests.oracle.oracle import SEED, Judge, Stream, Told, Unlike, unordered, words
 from tests.servers import ServerProcess

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from node.types import encoding_of
+from hashslot.node.types import encoding_of
 from tests.oracle.oracle import Judge, Unlike, unordered_pairs
 from tests.oracle.wire import Tree
 

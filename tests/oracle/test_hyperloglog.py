@@ -8,8 +8,8 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from node.commands import hyperloglog
-from node.types import hyperloglog as hll
+from hashslot.node.commands import hyperloglog
+from hashslot.node.types import hyperloglog as hll
 from tests.oracle.conftest import Servers
 from tests.oracle.drawn import drawn
 from tests.oracle.facts import declared, told

@@ -6,8 +6,8 @@ import random
 
 import pytest
 
-from node.commands import lists, lists_reading
-from node.engine.registry import Command
+from hashslot.node.commands import lists, lists_reading
+from hashslot.node.engine.registry import Command
 from tests.oracle.conftest import Servers
 from tests.oracle.facts import arguments_declared, arguments_told, declared, told
 from tests.oracle.oracle import EXAMPLES, SEED, Judge, Unlike

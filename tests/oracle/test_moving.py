@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import pytest
 
-from node.program.node import COMMANDS
+from hashslot.node.program.node import COMMANDS
 from tests.oracle.conftest import Servers
 from tests.oracle.facts import arguments_declared, arguments_told, declared, told
 from tests.oracle.oracle import Judge

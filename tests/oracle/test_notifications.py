@@ -12,8 +12,8 @@ from collections.abc import Iterator
 
 import pytest
 
-from node.persistence import payload
-from node.persistence.options import EncodingLimits, SaveOptions
+from hashslot.node.persistence import payload
+from hashslot.node.persistence.options import EncodingLimits, SaveOptions
 from tests.commands.harness import Harness
 from tests.oracle.conftest import Servers
 from tests.oracle.oracle import EXAMPLES, SEED, words

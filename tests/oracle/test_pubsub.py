@@ -12,9 +12,9 @@ from typing import Any
 
 import pytest
 
-from node.commands import pubsub
-from node.engine import resp
-from node.engine.registry import Command
+from hashslot.node.commands import pubsub
+from hashslot.node.engine import resp
+from hashslot.node.engine.registry import Command
 from tests.oracle.conftest import Servers
 from tests.oracle.facts import declared, told
 from tests.oracle.oracle import words

@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterator
 
 import pytest
 
-from node.commands import (
+from hashslot.node.commands import (
     cluster_trimming,
     hashes_expiry,
     streams_claims,

@@ -15,8 +15,8 @@ from collections.abc import Callable, Sequence
 
 import pytest
 
-from node.types.hash import Hash
-from node.types.zset import ZSet
+from hashslot.node.types.hash import Hash
+from hashslot.node.types.zset import ZSet
 from tests.commands.harness import encoded
 from tests.oracle.oracle import EXAMPLES, SEED, Judge
 from tests.oracle.scores import shortened

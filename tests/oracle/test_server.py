@@ -9,10 +9,10 @@ from typing import Any
 
 import pytest
 
-from node.commands.debug import dataset_digest
-from node.commands.introspection import described, documented
-from node.program.node import COMMANDS
-from node.stats.info import info
+from hashslot.node.commands.debug import dataset_digest
+from hashslot.node.commands.introspection import described, documented
+from hashslot.node.program.node import COMMANDS
+from hashslot.node.stats.info import info
 from tests.commands.harness import Harness
 from tests.oracle.oracle import SEED, Judge, Unlike
 from tests.oracle.wire import Tree, Wire

@@ -6,8 +6,8 @@ import random
 
 import pytest
 
-from node.commands import sets
-from node.engine.registry import Command
+from hashslot.node.commands import sets
+from hashslot.node.engine.registry import Command
 from tests.commands.harness import Harness
 from tests.oracle.conftest import Servers
 from tests.oracle.facts import arguments_declared, arguments_told, declared, told

@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from node.types.zset import ZSet
+from hashslot.node.types.zset import ZSet
 from tests.oracle.drawn import drawn
 from tests.oracle.oracle import Judge
 from tests.oracle.scores import check

@@ -7,8 +7,8 @@ from typing import Any
 
 import pytest
 
-from node.commands import geo, geo_radius, introspection, sorted_sets, sorted_sets_algebra, sorted_sets_ranges
-from node.engine.registry import Command
+from hashslot.node.commands import geo, geo_radius, introspection, sorted_sets, sorted_sets_algebra, sorted_sets_ranges
+from hashslot.node.engine.registry import Command
 from tests.commands.harness import Harness
 from tests.oracle.conftest import Servers
 from tests.oracle.facts import declared, told

@@ -10,7 +10,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from node.commands import GROUPS
+from hashslot.node.commands import GROUPS
 from tests.commands.harness import Harness
 from tests.oracle.conftest import Servers
 from tests.oracle.drawn import drawn

@@ -14,9 +14,9 @@ from typing import Any
 import pytest
 import redis
 
-from node.engine.errors import CommandError
-from node.engine.registry import Command
-from node.program.node import COMMANDS
+from hashslot.node.engine.errors import CommandError
+from hashslot.node.engine.registry import Command
+from hashslot.node.program.node import COMMANDS
 from tests.commands.harness import Harness
 from tests.oracle.conftest import Servers
 from tests.oracle.drawn_users import DATABASES, request, user_rules, wild_rules

@@ -7,10 +7,10 @@ from array import array
 
 import pytest
 
-from node.commands import vectors
-from node.engine.choice import NATIVE
-from node.persistence.payload import restore
-from node.types.vectors import VectorSet
+from hashslot.node.commands import vectors
+from hashslot.node.engine.choice import NATIVE
+from hashslot.node.persistence.payload import restore
+from hashslot.node.types.vectors import VectorSet
 from tests.oracle.conftest import Servers
 from tests.oracle.facts import told
 from tests.oracle.oracle import SEED, Judge

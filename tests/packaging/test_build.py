@@ -17,13 +17,13 @@ from pathlib import Path
 import pytest
 
 from deploy import build_native
-from node.engine import choice
+from hashslot.node.engine import choice
 
 pytest.importorskip("hatchling", reason="pip install hatchling")
 
 pytestmark = pytest.mark.timeout(600)  # One of them compiles the whole engine.
 ROOT = Path(__file__).parents[2]
-NATIVE = "hashslot/floors/node/engine/native/"
+NATIVE = "hashslot/node/engine/native/"
 
 
 def hatchling(source: Path, target: str, folder: Path, **environment: str) -> subprocess.CompletedProcess[str]:
@@ -71,7 +71,7 @@ def test_an_sdist_becomes_a_native_wheel_without_git_and_cython(tmp_path: Path) 
     (wheel,) = tmp_path.glob("*.whl")
     assert f"cp3{sys.version_info.minor}-linux" in wheel.name or sys.platform != "linux"
     names = {name for name in zipfile.ZipFile(wheel).namelist() if name.startswith(NATIVE)}
-    assert names == {f"{NATIVE}__init__.py", f"{NATIVE}{build_native.MODULE}"}
+    assert names == {f"{NATIVE}__init__.py", f"{NATIVE}core.pyi", f"{NATIVE}{build_native.MODULE}"}
     assert version_of(wheel, tmp_path / "installed").endswith("engine=native")
 
 

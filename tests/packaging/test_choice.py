@@ -7,10 +7,10 @@ from pathlib import Path
 
 import pytest
 
-from node.engine import choice
+from hashslot.node.engine import choice
 from tests.commands.harness import Harness
 
-MISSING = "node.engine.native.there_is_no_such_engine"
+MISSING = "hashslot.node.engine.native.there_is_no_such_engine"
 
 
 def test_it_is_one_of_two() -> None:

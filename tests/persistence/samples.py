@@ -5,8 +5,8 @@ from __future__ import annotations
 import random
 import struct
 
-from node.persistence.crc64 import crc64
-from node.types.hash import Hash
+from hashslot.node.persistence.crc64 import crc64
+from hashslot.node.types.hash import Hash
 
 EDGE_INTS = sorted(
     {

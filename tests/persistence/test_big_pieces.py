@@ -9,16 +9,16 @@ from unittest.mock import patch
 import orjson
 import pytest
 
-from node.engine.keyspace import Database
-from node.persistence import snapshot
-from node.persistence.encodings import json as json_encoding
-from node.persistence.encodings import streams
-from node.persistence.options import SaveOptions
-from node.persistence.payload import dump, dump_pieces, restore
-from node.persistence.rdb import RdbReader
-from node.persistence.records import Key
-from node.persistence.snapshot import SnapshotWalk
-from node.types import json as json_types
+from hashslot.node.engine.keyspace import Database
+from hashslot.node.persistence import snapshot
+from hashslot.node.persistence.encodings import json as json_encoding
+from hashslot.node.persistence.encodings import streams
+from hashslot.node.persistence.options import SaveOptions
+from hashslot.node.persistence.payload import dump, dump_pieces, restore
+from hashslot.node.persistence.rdb import RdbReader
+from hashslot.node.persistence.records import Key
+from hashslot.node.persistence.snapshot import SnapshotWalk
+from hashslot.node.types import json as json_types
 from tests.commands.harness import Harness
 
 OPTIONS = SaveOptions(version=11)

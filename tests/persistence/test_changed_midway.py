@@ -6,19 +6,19 @@ from typing import Any
 
 import pytest
 
-from node.engine import resp
-from node.engine.choice import NATIVE
-from node.persistence.options import SaveOptions
-from node.persistence.payload import dump
-from node.persistence.rdb import RdbReader
-from node.persistence.records import Key
-from node.persistence.snapshot import SnapshotWalk
-from node.types.hash import Hash
-from node.types.set import Set
+from hashslot.node.engine import resp
+from hashslot.node.engine.choice import NATIVE
+from hashslot.node.persistence.options import SaveOptions
+from hashslot.node.persistence.payload import dump
+from hashslot.node.persistence.rdb import RdbReader
+from hashslot.node.persistence.records import Key
+from hashslot.node.persistence.snapshot import SnapshotWalk
+from hashslot.node.types.hash import Hash
+from hashslot.node.types.set import Set
 from tests.engine.stage import Stage, Transport
 
 if NATIVE:
-    from node.engine.native import core
+    from hashslot.node.engine.native import core
 
 OPTIONS = SaveOptions()
 COUNT = 6000

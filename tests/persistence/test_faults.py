@@ -9,10 +9,10 @@ from typing import Any
 
 import pytest
 
-from cluster.nodes_conf import format_nodes_conf, parse_nodes_conf
-from node.engine.errors import CommandError
-from node.persistence.files import write_atomically
-from node.persistence.snapshot_file import SnapshotFile
+from hashslot.cluster.nodes_conf import format_nodes_conf, parse_nodes_conf
+from hashslot.node.engine.errors import CommandError
+from hashslot.node.persistence.files import write_atomically
+from hashslot.node.persistence.snapshot_file import SnapshotFile
 from tests.commands.harness import START_MS, lone_cluster
 from tests.persistence.faults import Case, Crash, FaultyDisk, every_fault
 from tests.persistence.test_rdb_files import info, let_it_save, saving_node

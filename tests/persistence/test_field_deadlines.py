@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import pytest
 
-from node.persistence.errors import RdbError
-from node.persistence.options import SaveOptions
-from node.persistence.rdb import KeyPieces, RdbReader, RdbWriter
-from node.persistence.records import Key, SlotImport
-from node.persistence.wire import encode_length, encode_string
-from node.types.hash import FieldDeadlines, Hash
+from hashslot.node.persistence.errors import RdbError
+from hashslot.node.persistence.options import SaveOptions
+from hashslot.node.persistence.rdb import KeyPieces, RdbReader, RdbWriter
+from hashslot.node.persistence.records import Key, SlotImport
+from hashslot.node.persistence.wire import encode_length, encode_string
+from hashslot.node.types.hash import FieldDeadlines, Hash
 
 
 @pytest.mark.parametrize("fields", [1, 3, 5000])

@@ -8,10 +8,10 @@ from pathlib import Path
 
 import pytest
 
-from node.persistence.options import SaveOptions, rdb_version_for_replica
-from node.persistence.rdb import RdbReader, RdbWriter, standard_aux
-from node.persistence.records import Header, Key, Record
-from node.types.hash import Hash
+from hashslot.node.persistence.options import SaveOptions, rdb_version_for_replica
+from hashslot.node.persistence.rdb import RdbReader, RdbWriter, standard_aux
+from hashslot.node.persistence.records import Header, Key, Record
+from hashslot.node.types.hash import Hash
 from tests.persistence.conftest import start_real
 from tests.servers import ServerProcess
 

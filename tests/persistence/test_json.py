@@ -11,13 +11,13 @@ import pytest
 import redis
 from hypothesis import given, settings
 
-from node.persistence.crc64 import crc64
-from node.persistence.encodings import LOADERS
-from node.persistence.encodings.json import TYPE_NAME, module_id, module_name
-from node.persistence.errors import NeedMore, PayloadError
-from node.persistence.payload import dump, restore
-from node.persistence.wire import Cursor, encode_length, encode_string
-from node.types.json import DOCUMENT_DEPTH_MAX, Json, same
+from hashslot.node.persistence.crc64 import crc64
+from hashslot.node.persistence.encodings import LOADERS
+from hashslot.node.persistence.encodings.json import TYPE_NAME, module_id, module_name
+from hashslot.node.persistence.errors import NeedMore, PayloadError
+from hashslot.node.persistence.payload import dump, restore
+from hashslot.node.persistence.wire import Cursor, encode_length, encode_string
+from hashslot.node.types.json import DOCUMENT_DEPTH_MAX, Json, same
 from tests.persistence.samples import seal
 from tests.servers import start
 from tests.types.test_json import VALUES

@@ -9,16 +9,16 @@ from typing import Any
 
 import pytest
 
-from node.persistence import intset, listpack
-from node.persistence.errors import PayloadError
-from node.persistence.options import SaveOptions
-from node.persistence.payload import BAD_DATA, dump, restore
-from node.persistence.rdb import RdbReader, RdbWriter, standard_aux
-from node.persistence.records import Key
-from node.persistence.wire import encode_length, encode_string
-from node.types.blocks import PLAIN, Block
-from node.types.list import List
-from node.types.set import Set
+from hashslot.node.persistence import intset, listpack
+from hashslot.node.persistence.errors import PayloadError
+from hashslot.node.persistence.options import SaveOptions
+from hashslot.node.persistence.payload import BAD_DATA, dump, restore
+from hashslot.node.persistence.rdb import RdbReader, RdbWriter, standard_aux
+from hashslot.node.persistence.records import Key
+from hashslot.node.persistence.wire import encode_length, encode_string
+from hashslot.node.types.blocks import PLAIN, Block
+from hashslot.node.types.list import List
+from hashslot.node.types.set import Set
 from tests.commands.harness import Harness
 from tests.persistence import samples
 from tests.servers import ServerProcess
@@ -248,7 +248,7 @@ def test_a_file_that_arrives_in_pieces(step: int) -> None:
 
 def test_a_full_sync_has_them_as_they_were() -> None:
     """A command changes each of them while the walk is under way; the walk has them as they were when it began."""
-    from node.persistence.snapshot import SnapshotWalk
+    from hashslot.node.persistence.snapshot import SnapshotWalk
 
     redis = Harness()
     expected: dict[bytes, Any] = {}

@@ -6,16 +6,16 @@ import tracemalloc
 
 import pytest
 
-from node.engine import resp
-from node.engine.choice import NATIVE
-from node.persistence.options import SaveOptions
-from node.persistence.rdb import RdbReader
-from node.persistence.records import Key
-from node.persistence.snapshot import SnapshotWalk
+from hashslot.node.engine import resp
+from hashslot.node.engine.choice import NATIVE
+from hashslot.node.persistence.options import SaveOptions
+from hashslot.node.persistence.rdb import RdbReader
+from hashslot.node.persistence.records import Key
+from hashslot.node.persistence.snapshot import SnapshotWalk
 from tests.engine.stage import Stage, Transport
 
 if NATIVE:
-    from node.engine.native.core import heap
+    from hashslot.node.engine.native.core import heap
 
 SIZE = 8 << 20
 TEXT = bytes(range(256)) * (SIZE >> 8)

@@ -8,17 +8,17 @@ from collections.abc import Iterator
 
 import pytest
 
-from node.engine.choice import NATIVE
-from node.persistence.options import SaveOptions
-from node.persistence.rdb import RdbReader, encode_key
-from node.persistence.records import Key
-from node.persistence.snapshot import SnapshotWalk
+from hashslot.node.engine.choice import NATIVE
+from hashslot.node.persistence.options import SaveOptions
+from hashslot.node.persistence.rdb import RdbReader, encode_key
+from hashslot.node.persistence.records import Key
+from hashslot.node.persistence.snapshot import SnapshotWalk
 from tests.commands.harness import START_MS, Harness
 from tests.persistence.samples import EDGE_INTS, NEARLY_INTS, noise
 from tests.seeds import FUZZ_SEED
 
 if NATIVE:
-    from node.engine.native.core import read_keys
+    from hashslot.node.engine.native.core import read_keys
 
 pytestmark = pytest.mark.skipif(not NATIVE, reason="it is about the native engine")
 

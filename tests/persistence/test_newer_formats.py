@@ -6,18 +6,18 @@ import struct
 
 import pytest
 
-from node.persistence import listpack
-from node.persistence.crc64 import crc64
-from node.persistence.encodings.json import TYPE_NAME, module_id
-from node.persistence.errors import PayloadError, RdbError
-from node.persistence.options import RDB_VERSION_OLDEST_WRITTEN, SaveOptions
-from node.persistence.payload import dump, restore
-from node.persistence.rdb import RdbReader
-from node.persistence.records import Key
-from node.persistence.wire import encode_length, encode_string
-from node.types.hash import Hash
-from node.types.json import Json
-from node.types.stream import Stream
+from hashslot.node.persistence import listpack
+from hashslot.node.persistence.crc64 import crc64
+from hashslot.node.persistence.encodings.json import TYPE_NAME, module_id
+from hashslot.node.persistence.errors import PayloadError, RdbError
+from hashslot.node.persistence.options import RDB_VERSION_OLDEST_WRITTEN, SaveOptions
+from hashslot.node.persistence.payload import dump, restore
+from hashslot.node.persistence.rdb import RdbReader
+from hashslot.node.persistence.records import Key
+from hashslot.node.persistence.wire import encode_length, encode_string
+from hashslot.node.types.hash import Hash
+from hashslot.node.types.json import Json
+from hashslot.node.types.stream import Stream
 from tests.commands.harness import Harness
 from tests.persistence import samples
 

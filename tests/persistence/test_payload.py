@@ -6,13 +6,13 @@ import random
 
 import pytest
 
-from node.persistence import listpack
-from node.persistence.crc64 import crc64
-from node.persistence.errors import PayloadError
-from node.persistence.options import EncodingLimits, SaveOptions
-from node.persistence.payload import BAD_DATA, WRONG_FOOTER, dump, restore
-from node.persistence.wire import encode_string
-from node.types.hash import Hash
+from hashslot.node.persistence import listpack
+from hashslot.node.persistence.crc64 import crc64
+from hashslot.node.persistence.errors import PayloadError
+from hashslot.node.persistence.options import EncodingLimits, SaveOptions
+from hashslot.node.persistence.payload import BAD_DATA, WRONG_FOOTER, dump, restore
+from hashslot.node.persistence.wire import encode_string
+from hashslot.node.types.hash import Hash
 from tests.persistence import samples
 
 

@@ -6,10 +6,10 @@ from pathlib import Path
 
 import pytest
 
-from node.engine.errors import CommandError
-from node.engine.resp import Verbatim
-from node.persistence.rdb import RdbReader
-from node.persistence.records import Aux, Key
+from hashslot.node.engine.errors import CommandError
+from hashslot.node.engine.resp import Verbatim
+from hashslot.node.persistence.rdb import RdbReader
+from hashslot.node.persistence.records import Aux, Key
 from tests.replication.world import Member, World, follow
 
 

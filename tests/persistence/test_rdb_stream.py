@@ -8,14 +8,14 @@ import tracemalloc
 
 import pytest
 
-from node.persistence import listpack
-from node.persistence.crc64 import crc64
-from node.persistence.errors import RdbError
-from node.persistence.options import EncodingLimits, SaveOptions
-from node.persistence.rdb import KeyPieces, RdbReader, RdbWriter, encode_key, standard_aux
-from node.persistence.records import Aux, End, Function, Header, Key, Record, Resize, SelectDb, SlotInfo
-from node.persistence.wire import encode_length, encode_string
-from node.types.hash import Hash
+from hashslot.node.persistence import listpack
+from hashslot.node.persistence.crc64 import crc64
+from hashslot.node.persistence.errors import RdbError
+from hashslot.node.persistence.options import EncodingLimits, SaveOptions
+from hashslot.node.persistence.rdb import KeyPieces, RdbReader, RdbWriter, encode_key, standard_aux
+from hashslot.node.persistence.records import Aux, End, Function, Header, Key, Record, Resize, SelectDb, SlotInfo
+from hashslot.node.persistence.wire import encode_length, encode_string
+from hashslot.node.types.hash import Hash
 from tests.persistence import samples
 from tests.seeds import FUZZ_SEED
 

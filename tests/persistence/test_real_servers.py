@@ -9,14 +9,14 @@ from typing import Any
 import pytest
 import redis
 
-from node.persistence import lzf
-from node.persistence.errors import PayloadError
-from node.persistence.options import SaveOptions
-from node.persistence.payload import dump, dump_pieces, restore
-from node.persistence.rdb import RdbReader, RdbWriter, standard_aux
-from node.persistence.records import Aux, End, Key, Record, Resize
-from node.persistence.wire import encode_string
-from node.types.hash import Hash
+from hashslot.node.persistence import lzf
+from hashslot.node.persistence.errors import PayloadError
+from hashslot.node.persistence.options import SaveOptions
+from hashslot.node.persistence.payload import dump, dump_pieces, restore
+from hashslot.node.persistence.rdb import RdbReader, RdbWriter, standard_aux
+from hashslot.node.persistence.records import Aux, End, Key, Record, Resize
+from hashslot.node.persistence.wire import encode_string
+from hashslot.node.types.hash import Hash
 from tests.persistence import samples
 from tests.persistence.conftest import start_real
 from tests.servers import ServerProcess

@@ -19,7 +19,7 @@ from pathlib import Path
 
 import pytest
 
-from node.engine import resp
+from hashslot.node.engine import resp
 from tests.commands.harness import Harness
 from tests.oracle.wire import Wire
 from tests.persistence.payloads import payloads

@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from node.persistence.rdb import RdbReader
-from node.persistence.records import Key
+from hashslot.node.persistence.rdb import RdbReader
+from hashslot.node.persistence.records import Key
 from tests.commands.harness import Harness
 from tests.servers import start
 

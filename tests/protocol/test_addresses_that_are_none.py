@@ -6,11 +6,11 @@ import asyncio
 from types import SimpleNamespace
 from typing import Any, cast
 
-from gossip.codec import decode, encode
-from gossip.ids import NodeId
-from gossip.messages import Header, MessageType, NodeFlag, Ping
-from node.net.bus import Bus
-from node.net.replication_link import ReplicaLink
+from hashslot.gossip.codec import decode, encode
+from hashslot.gossip.ids import NodeId
+from hashslot.gossip.messages import Header, MessageType, NodeFlag, Ping
+from hashslot.node.net.bus import Bus
+from hashslot.node.net.replication_link import ReplicaLink
 
 NO_NAME = "a..b"
 

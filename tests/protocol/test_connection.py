@@ -11,17 +11,17 @@ from typing import Any, cast
 
 import pytest
 
-from node.engine import gate
-from node.engine.client import Client, Unusual
-from node.engine.errors import CommandError, ProtocolError
-from node.engine.executor import Executor, Postponed
-from node.engine.gate import FOREVER_NS, Deferred, Guard, ReplyGate
-from node.engine.keyspace import Database
-from node.engine.resp import SILENCE, request
-from node.engine.stats import Stats
-from node.net.clock import ticks_ns
-from node.net.connection import Connection
-from node.net.server import Server as NodeServer
+from hashslot.node.engine import gate
+from hashslot.node.engine.client import Client, Unusual
+from hashslot.node.engine.errors import CommandError, ProtocolError
+from hashslot.node.engine.executor import Executor, Postponed
+from hashslot.node.engine.gate import FOREVER_NS, Deferred, Guard, ReplyGate
+from hashslot.node.engine.keyspace import Database
+from hashslot.node.engine.resp import SILENCE, request
+from hashslot.node.engine.stats import Stats
+from hashslot.node.net.clock import ticks_ns
+from hashslot.node.net.connection import Connection
+from hashslot.node.net.server import Server as NodeServer
 
 
 class Transport(asyncio.Transport):

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from node.engine.gate import Deferred, ReplyGate
+from hashslot.node.engine.gate import Deferred, ReplyGate
 
 
 def count(gate: ReplyGate, offset: int) -> Callable[[], int]:

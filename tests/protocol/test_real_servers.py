@@ -6,7 +6,7 @@ import time
 
 import pytest
 
-from node.engine.resp import request
+from hashslot.node.engine.resp import request
 from tests.protocol.conftest import PASSWORD, Peer
 from tests.protocol.test_requests import BAD, WHOLE
 

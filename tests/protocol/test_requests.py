@@ -11,15 +11,15 @@ import pytest
 from hypothesis import assume, example, given, settings
 from hypothesis import strategies as st
 
-from node.engine.protocol import (
+from hashslot.node.engine.protocol import (
     ARGUMENTS_MAX,
     INLINE_MAX,
     UNAUTHENTICATED_ARGUMENTS_MAX,
     UNAUTHENTICATED_BULK_MAX,
     RequestParser,
 )
-from node.engine.resp import request
-from node.text.words import split_words
+from hashslot.node.engine.resp import request
+from hashslot.node.text.words import split_words
 
 Outcome = tuple[list[list[bytes]], str]
 """The requests that were read, and the error after them ("" for none)."""

@@ -10,9 +10,9 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from node.engine import resp
-from node.engine.errors import CommandError
-from node.engine.resp import (
+from hashslot.node.engine import resp
+from hashslot.node.engine.errors import CommandError
+from hashslot.node.engine.resp import (
     NULL_ARRAY,
     SILENCE,
     Attributed,

@@ -7,8 +7,8 @@ import math
 from hypothesis import given
 from hypothesis import strategies as st
 
-from node.engine.repeats import Repeats
-from node.engine.resp import ANY_INTEGER, Alike, FlatMap, Kept, Pairs, Scored, Texts, encode2, encode3
+from hashslot.node.engine.repeats import Repeats
+from hashslot.node.engine.resp import ANY_INTEGER, Alike, FlatMap, Kept, Pairs, Scored, Texts, encode2, encode3
 
 TEXTS = st.one_of(st.binary(max_size=6), st.sampled_from([b"", b"x" * 1023, b"x" * 1024, b"\r\n"]))
 SCORES = st.one_of(

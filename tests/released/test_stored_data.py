@@ -13,9 +13,9 @@ from pathlib import Path
 import pytest
 import redis
 
-from cluster.nodes_conf import format_nodes_conf, parse_nodes_conf
-from node.engine.errors import CommandError
-from node.program import kept
+from hashslot.cluster.nodes_conf import format_nodes_conf, parse_nodes_conf
+from hashslot.node.engine.errors import CommandError
+from hashslot.node.program import kept
 from tests.clients.up import Up
 from tests.commands.harness import Harness
 from tests.released.contents import CLUSTER, QUESTIONS, STANDALONE

@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from node.replication.backlog import Backlog
+from hashslot.node.replication.backlog import Backlog
 
 
 @given(

@@ -19,10 +19,10 @@ import pytest
 from hypothesis import HealthCheck, given, note, settings
 from hypothesis import strategies as st
 
-from node.engine.client import Unusual
-from node.replication.peer import Peer
-from node.replication.primary import PrimarySide
-from node.replication.state import Replication
+from hashslot.node.engine.client import Unusual
+from hashslot.node.replication.peer import Peer
+from hashslot.node.replication.primary import PrimarySide
+from hashslot.node.replication.state import Replication
 from tests.replication.world import Member, World, follow
 
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from node.engine.client import Unusual
-from node.engine.executor import Postponed
+from hashslot.node.engine.client import Unusual
+from hashslot.node.engine.executor import Postponed
 from tests.commands.harness import Harness
 from tests.replication.world import Member, World, follow, pair
 

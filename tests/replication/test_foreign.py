@@ -6,14 +6,14 @@ from typing import Any
 
 import pytest
 
-from node.engine import resp
-from node.engine.protocol import RequestParser
-from node.persistence.rdb import RdbReader
-from node.persistence.records import Key
-from node.program.node import COMMANDS
-from node.replication import foreign, fullsync
-from node.replication.foreign import Needs
-from node.replication.peer import Announced
+from hashslot.node.engine import resp
+from hashslot.node.engine.protocol import RequestParser
+from hashslot.node.persistence.rdb import RdbReader
+from hashslot.node.persistence.records import Key
+from hashslot.node.program.node import COMMANDS
+from hashslot.node.replication import foreign, fullsync
+from hashslot.node.replication.foreign import Needs
+from hashslot.node.replication.peer import Announced
 from tests.persistence.old_probabilistic import OLD
 from tests.replication.world import Member, World, follow, pair
 

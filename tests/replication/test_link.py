@@ -11,12 +11,12 @@ from typing import Any
 
 import pytest
 
-from node.net.replication_link import ReplicaLink
-from node.net.server import new_event_loop
-from node.net.tls import contexts
-from node.net.unread import Unread
-from node.net.wires import Wires
-from node.settings.config import Config
+from hashslot.node.net.replication_link import ReplicaLink
+from hashslot.node.net.server import new_event_loop
+from hashslot.node.net.tls import contexts
+from hashslot.node.net.unread import Unread
+from hashslot.node.net.wires import Wires
+from hashslot.node.settings.config import Config
 from tests.tls.papers import Papers, papers
 
 RESET = struct.pack("ii", 1, 0)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from types import SimpleNamespace
 
-from node.replication.peer import Announced, Peer, Phase
+from hashslot.node.replication.peer import Announced, Peer, Phase
 
 
 def test_what_was_kept_leaves_in_slices_and_in_order() -> None:

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import pytest
 
-from node.engine import resp
-from node.persistence.rdb import RdbWriter
-from node.persistence.records import Key
-from node.replication import replica
-from node.replication.replica import Introduction, Session
+from hashslot.node.engine import resp
+from hashslot.node.persistence.rdb import RdbWriter
+from hashslot.node.persistence.records import Key
+from hashslot.node.replication import replica
+from hashslot.node.replication.replica import Introduction, Session
 
 ID = "a" * 40
 OTHER_ID = "b" * 40

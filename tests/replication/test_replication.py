@@ -8,11 +8,11 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from node.engine import resp
-from node.engine.executor import Postponed
-from node.replication import fullsync
-from node.replication.primary import PrimarySide
-from node.replication.spool import Spool
+from hashslot.node.engine import resp
+from hashslot.node.engine.executor import Postponed
+from hashslot.node.replication import fullsync
+from hashslot.node.replication.primary import PrimarySide
+from hashslot.node.replication.spool import Spool
 from tests.replication.world import Member, Wire, World, follow, pair
 
 
@@ -100,7 +100,7 @@ def test_a_payload_of_known_length(monkeypatch: pytest.MonkeyPatch) -> None:
 def test_cut_at_every_byte(form: str, monkeypatch: pytest.MonkeyPatch) -> None:
     """The link is cut after n bytes, for every n: the replica ends equal, and syncs in full only where it must."""
     if form == "length":
-        monkeypatch.setattr("node.replication.primary.PrimarySide.ask", _without_eof)
+        monkeypatch.setattr("hashslot.node.replication.primary.PrimarySide.ask", _without_eof)
     length = payload_end = 0
     at = 0
     while at == 0 or at <= length:

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from node.engine import resp
-from node.engine.errors import MASTER_DOWN, NO_REPLICAS, READ_ONLY, CommandError
-from node.replication import fullsync
+from hashslot.node.engine import resp
+from hashslot.node.engine.errors import MASTER_DOWN, NO_REPLICAS, READ_ONLY, CommandError
+from hashslot.node.replication import fullsync
 from tests.replication.world import World, follow, pair
 
 

@@ -9,15 +9,15 @@ from typing import Any, cast
 
 import pytest
 
-from cluster.migration import Export
-from cluster.slots import key_slot
-from node.engine.client import Unusual
-from node.engine.errors import CommandError
-from node.engine.freeing import Remains
-from node.migration import sender
-from node.migration.sender import Sender
-from node.persistence import cursors
-from node.replication.stream import StreamParser
+from hashslot.cluster.migration import Export
+from hashslot.cluster.slots import key_slot
+from hashslot.node.engine.client import Unusual
+from hashslot.node.engine.errors import CommandError
+from hashslot.node.engine.freeing import Remains
+from hashslot.node.migration import sender
+from hashslot.node.migration.sender import Sender
+from hashslot.node.persistence import cursors
+from hashslot.node.replication.stream import StreamParser
 from tests.commands.harness import Harness
 from tests.seeds import FUZZ_SEED
 

@@ -10,21 +10,21 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from node.engine.choice import NATIVE
-from node.engine.freeing import Remains
-from node.engine.keyspace import Database
-from node.persistence import cursors, snapshot
-from node.persistence.encodings import hashes, sets, strings, zsets
-from node.persistence.options import SaveOptions
-from node.persistence.rdb import RdbReader
-from node.persistence.records import End, Key
-from node.persistence.snapshot import SnapshotWalk
-from node.settings.config import Config
-from node.types import reading
-from node.types.hash import FieldDeadlines, Hash
-from node.types.list import List
-from node.types.set import Set
-from node.types.zset import ZSet
+from hashslot.node.engine.choice import NATIVE
+from hashslot.node.engine.freeing import Remains
+from hashslot.node.engine.keyspace import Database
+from hashslot.node.persistence import cursors, snapshot
+from hashslot.node.persistence.encodings import hashes, sets, strings, zsets
+from hashslot.node.persistence.options import SaveOptions
+from hashslot.node.persistence.rdb import RdbReader
+from hashslot.node.persistence.records import End, Key
+from hashslot.node.persistence.snapshot import SnapshotWalk
+from hashslot.node.settings.config import Config
+from hashslot.node.types import reading
+from hashslot.node.types.hash import FieldDeadlines, Hash
+from hashslot.node.types.list import List
+from hashslot.node.types.set import Set
+from hashslot.node.types.zset import ZSet
 
 Content = dict[tuple[int, bytes], tuple[Any, int | None]]
 

@@ -8,9 +8,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from node.engine import resp
-from node.engine.errors import ProtocolError
-from node.replication.stream import StreamParser
+from hashslot.node.engine import resp
+from hashslot.node.engine.errors import ProtocolError
+from hashslot.node.replication.stream import StreamParser
 
 _REQUESTS = st.lists(st.lists(st.binary(max_size=40), min_size=1, max_size=5), max_size=8)
 

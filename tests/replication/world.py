@@ -15,21 +15,21 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any
 
-from cluster.views import LinkView
-from node.engine import resp
-from node.engine.client import Client, Unusual
-from node.engine.errors import CommandError
-from node.engine.gate import Deferred
-from node.engine.protocol import RequestParser
-from node.migration.transit import Shipment
-from node.persistence.encodings import MODULE_CLASSES
-from node.persistence.loading import LoadError, Loading
-from node.persistence.payload import dump
-from node.program.node import Node
-from node.replication.following import Following
-from node.settings.config import Config
-from node.types.hash import Hash
-from node.types.set import Set
+from hashslot.cluster.views import LinkView
+from hashslot.node.engine import resp
+from hashslot.node.engine.client import Client, Unusual
+from hashslot.node.engine.errors import CommandError
+from hashslot.node.engine.gate import Deferred
+from hashslot.node.engine.protocol import RequestParser
+from hashslot.node.migration.transit import Shipment
+from hashslot.node.persistence.encodings import MODULE_CLASSES
+from hashslot.node.persistence.loading import LoadError, Loading
+from hashslot.node.persistence.payload import dump
+from hashslot.node.program.node import Node
+from hashslot.node.replication.following import Following
+from hashslot.node.settings.config import Config
+from hashslot.node.types.hash import Hash
+from hashslot.node.types.set import Set
 from tests.commands.harness import START_MS, encoded
 
 TICK_MS = 100

@@ -9,7 +9,7 @@ import time
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
-from node.engine import resp
+from hashslot.node.engine import resp
 from tests.clients.up import until
 from tests.rounds.nodes import CLIENT, NODES, PORT, PRIMARIES, Nodes, tag_of
 from tests.rounds.writer import Pipeline, Writer

@@ -13,7 +13,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any
 
-from cluster.slots import key_slot
+from hashslot.cluster.slots import key_slot
 from tests.clients.up import until
 from tests.rounds.faults import WARM_S, Outcome
 from tests.rounds.nodes import CLIENT, PRIMARIES, Nodes, tag_of

@@ -12,10 +12,10 @@ import redis
 from redis.backoff import NoBackoff
 from redis.retry import Retry
 
-from cluster.nodes_conf import format_nodes_conf
-from cluster.slots import key_slot
-from cluster.topology import plan, saved_state
-from gossip.ids import Address
+from hashslot.cluster.nodes_conf import format_nodes_conf
+from hashslot.cluster.slots import key_slot
+from hashslot.cluster.topology import plan, saved_state
+from hashslot.gossip.ids import Address
 from tests.clients.up import until
 from tests.closing import Closing
 from tests.rounds.hosts import Hosts

@@ -11,7 +11,7 @@ from itertools import pairwise
 
 import redis
 
-from node.engine import resp
+from hashslot.node.engine import resp
 from tests.rounds.nodes import PORT, Nodes
 
 _CHECK_BATCH = 5000

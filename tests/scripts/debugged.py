@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Sequence
 
-from node.engine import resp
-from node.engine.client import Client
-from node.engine.gate import Deferred
-from node.scripts.debugging import Session
+from hashslot.node.engine import resp
+from hashslot.node.engine.client import Client
+from hashslot.node.engine.gate import Deferred
+from hashslot.node.scripts.debugging import Session
 from tests.commands.harness import Harness, encoded
 
 

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import pytest
 
-from node.engine.client import Client
-from node.engine.errors import CommandError
-from node.engine.gate import Deferred
-from node.engine.resp import Reply
+from hashslot.node.engine.client import Client
+from hashslot.node.engine.errors import CommandError
+from hashslot.node.engine.gate import Deferred
+from hashslot.node.engine.resp import Reply
 from tests.commands.harness import Harness, encoded
 from tests.oracle.oracle import Told
 

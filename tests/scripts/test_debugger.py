@@ -7,8 +7,8 @@ from __future__ import annotations
 
 import pytest
 
-from node.engine.client import Unusual
-from node.scripts.debugger import HELP, UNREAD_MAX
+from hashslot.node.engine.client import Unusual
+from hashslot.node.scripts.debugger import HELP, UNREAD_MAX
 from tests.commands.harness import Harness
 from tests.scripts.debugged import Debugged
 

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from cluster.slots import key_slot
-from node.engine.client import Unusual
-from node.scripts.scripts import EVALUATED_MAX
+from hashslot.cluster.slots import key_slot
+from hashslot.node.engine.client import Unusual
+from hashslot.node.scripts.scripts import EVALUATED_MAX
 from tests.commands.harness import Harness, RecordingObserver
 from tests.oracle.oracle import Told
 

@@ -7,15 +7,15 @@ from contextlib import ExitStack, contextmanager, nullcontext
 from dataclasses import dataclass
 from unittest.mock import patch
 
-from cluster import claims, contact, elections, epochs, lease, voting
-from cluster.core import Core
-from cluster.failover import Vote
-from cluster.machine import Cluster
-from cluster.slotmap import SlotMap
-from gossip import proof
-from gossip.machine import Gossip
-from gossip.members import Link, Member
-from gossip.messages import FailoverAuthAck, Header, Message
+from hashslot.cluster import claims, contact, elections, epochs, lease, voting
+from hashslot.cluster.core import Core
+from hashslot.cluster.failover import Vote
+from hashslot.cluster.machine import Cluster
+from hashslot.cluster.slotmap import SlotMap
+from hashslot.gossip import proof
+from hashslot.gossip.machine import Gossip
+from hashslot.gossip.members import Link, Member
+from hashslot.gossip.messages import FailoverAuthAck, Header, Message
 from tests.simulation import scenarios
 
 

@@ -23,11 +23,11 @@ import redis
 from rich.console import Console
 from rich.table import Table
 
-from cluster.slots import key_slot
-from node.persistence.files import write_atomically
-from node.simulation.scenario import find
-from node.simulation.sweep import runs
-from node.simulation.values import value_of
+from hashslot.cluster.slots import key_slot
+from hashslot.node.persistence.files import write_atomically
+from hashslot.node.simulation.scenario import find
+from hashslot.node.simulation.sweep import runs
+from hashslot.node.simulation.values import value_of
 from tests.clients.up import Up
 
 NAMESPACE = "HASHSLOT_MEASURED_APART"

@@ -10,11 +10,11 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Any
 
-from cluster import migration
-from cluster.migration import ENDED, Do, Export, Import, Say, Stage
-from cluster.slots import SlotRange
-from gossip.ids import NodeId
-from node.simulation.nodes import SimNode
+from hashslot.cluster import migration
+from hashslot.cluster.migration import ENDED, Do, Export, Import, Say, Stage
+from hashslot.cluster.slots import SlotRange
+from hashslot.gossip.ids import NodeId
+from hashslot.node.simulation.nodes import SimNode
 from tests.simulation.world import World
 
 RETRY_MS = 20

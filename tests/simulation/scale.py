@@ -19,11 +19,11 @@ import click
 from rich.console import Console
 from rich.table import Table
 
-from cluster import events
-from gossip.codec import decode, encode
-from gossip.messages import Message, Ping
-from node.simulation.network import Faults
-from node.simulation.nodes import TICK_MS, SimNode
+from hashslot.cluster import events
+from hashslot.gossip.codec import decode, encode
+from hashslot.gossip.messages import Message, Ping
+from hashslot.node.simulation.network import Faults
+from hashslot.node.simulation.nodes import TICK_MS, SimNode
 from tests.simulation.world import World
 
 SECOND_MS = 1000

@@ -18,17 +18,17 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 
-from cluster.manual_failover import Manner
-from cluster.settings import ClusterSettings
-from cluster.slotmap import ALL_SLOTS, bits_of
-from cluster.state import SavedState
-from cluster.voting import patience_ms
-from gossip.detector import quorum
-from gossip.ids import NodeId
-from gossip.members import HANDSHAKE, NOFAILOVER
-from gossip.messages import NodeFlag
-from node.simulation.nodes import SimNode
-from node.simulation.world import BUS_PORT, PORT
+from hashslot.cluster.manual_failover import Manner
+from hashslot.cluster.settings import ClusterSettings
+from hashslot.cluster.slotmap import ALL_SLOTS, bits_of
+from hashslot.cluster.state import SavedState
+from hashslot.cluster.voting import patience_ms
+from hashslot.gossip.detector import quorum
+from hashslot.gossip.ids import NodeId
+from hashslot.gossip.members import HANDSHAKE, NOFAILOVER
+from hashslot.gossip.messages import NodeFlag
+from hashslot.node.simulation.nodes import SimNode
+from hashslot.node.simulation.world import BUS_PORT, PORT
 from tests.simulation.moving import Mover
 from tests.simulation.storm_counts import Counts
 from tests.simulation.storm_moves import SLOTS

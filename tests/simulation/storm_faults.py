@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Callable
 from random import Random
 
-from cluster.events import ClusterError, LinkAccepted, LinkClosed, Received
-from cluster.manual_failover import Manner
-from cluster.operations import SlotAction, SlotOrder
-from gossip.messages import (
+from hashslot.cluster.events import ClusterError, LinkAccepted, LinkClosed, Received
+from hashslot.cluster.manual_failover import Manner
+from hashslot.cluster.operations import SlotAction, SlotOrder
+from hashslot.gossip.messages import (
     Fail,
     FailoverAuthAck,
     FailoverAuthRequest,
@@ -19,7 +19,7 @@ from gossip.messages import (
     Ping,
     Update,
 )
-from node.simulation.network import Faults
+from hashslot.node.simulation.network import Faults
 from tests.simulation.storm import FORGED_EPOCH, Storm
 from tests.simulation.storm_moves import SLOTS, move
 from tests.simulation.storm_nodes import Doom, StormNode, contents

@@ -6,12 +6,12 @@ from collections.abc import Sequence
 from random import Random
 from typing import TYPE_CHECKING
 
-from cluster import migration
-from cluster.migration import ENDED, Do, Export
-from cluster.slotmap import slots_in
-from cluster.slots import SlotRange, expand_ranges
-from gossip.ids import random_id
-from gossip.messages import SLOT_COUNT
+from hashslot.cluster import migration
+from hashslot.cluster.migration import ENDED, Do, Export
+from hashslot.cluster.slotmap import slots_in
+from hashslot.cluster.slots import SlotRange, expand_ranges
+from hashslot.gossip.ids import random_id
+from hashslot.gossip.messages import SLOT_COUNT
 from tests.simulation.moving import Mover
 
 if TYPE_CHECKING:

@@ -13,13 +13,13 @@ from dataclasses import dataclass
 from random import Random
 from typing import TYPE_CHECKING
 
-from cluster import events
-from cluster.machine import Cluster
-from cluster.nodes_conf import format_nodes_conf
-from cluster.settings import ClusterSettings
-from cluster.state import SavedState
-from gossip.ids import NodeId
-from node.simulation.serving import Serving
+from hashslot.cluster import events
+from hashslot.cluster.machine import Cluster
+from hashslot.cluster.nodes_conf import format_nodes_conf
+from hashslot.cluster.settings import ClusterSettings
+from hashslot.cluster.state import SavedState
+from hashslot.gossip.ids import NodeId
+from hashslot.node.simulation.serving import Serving
 from tests.simulation.storm_moves import SLOTS, StormMover
 from tests.simulation.storm_streams import Stream
 

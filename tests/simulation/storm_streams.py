@@ -11,7 +11,7 @@ from contextlib import suppress
 from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any
 
-from node.net.replication_link import _Protocol
+from hashslot.node.net.replication_link import _Protocol
 
 if TYPE_CHECKING:
     from tests.simulation.storm_nodes import StormNode

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from node.simulation.nodes import SimNode
+from hashslot.node.simulation.nodes import SimNode
 from tests.simulation.world import World
 
 T = 3000

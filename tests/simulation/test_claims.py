@@ -7,13 +7,13 @@ from operator import or_
 
 import pytest
 
-from cluster.slotmap import bits_of
-from gossip.ids import Address
-from gossip.members import PRIMARY, Member
-from gossip.messages import SLOT_COUNT
-from node.simulation.network import Faults
-from node.simulation.nodes import SimNode
-from node.simulation.world import BUS_PORT, PORT
+from hashslot.cluster.slotmap import bits_of
+from hashslot.gossip.ids import Address
+from hashslot.gossip.members import PRIMARY, Member
+from hashslot.gossip.messages import SLOT_COUNT
+from hashslot.node.simulation.network import Faults
+from hashslot.node.simulation.nodes import SimNode
+from hashslot.node.simulation.world import BUS_PORT, PORT
 from tests.simulation.world import World
 
 

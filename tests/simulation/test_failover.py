@@ -7,17 +7,17 @@ from itertools import pairwise
 import pytest
 from msgspec.structs import replace
 
-from cluster import voting
-from cluster.elections import QUICK_TRIES, attempt_ms
-from cluster.events import Tick
-from cluster.machine import Cluster
-from cluster.manual_failover import Manner
-from cluster.operations import SlotAction, SlotOrder
-from cluster.replica_migration import DELAY_MS as MIGRATION_DELAY_MS
-from cluster.restarts import longest_wait_ms
-from cluster.voting import patience_ms
-from node.simulation.network import Faults
-from node.simulation.nodes import SimNode
+from hashslot.cluster import voting
+from hashslot.cluster.elections import QUICK_TRIES, attempt_ms
+from hashslot.cluster.events import Tick
+from hashslot.cluster.machine import Cluster
+from hashslot.cluster.manual_failover import Manner
+from hashslot.cluster.operations import SlotAction, SlotOrder
+from hashslot.cluster.replica_migration import DELAY_MS as MIGRATION_DELAY_MS
+from hashslot.cluster.restarts import longest_wait_ms
+from hashslot.cluster.voting import patience_ms
+from hashslot.node.simulation.network import Faults
+from hashslot.node.simulation.nodes import SimNode
 from tests.simulation.world import World
 
 T = 2000

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import pytest
 
-from cluster.health import rejoin_delay_ms
-from gossip.members import PFAIL
-from gossip.watch import ping_period_ms
-from node.simulation.network import Faults
-from node.simulation.nodes import SimNode
+from hashslot.cluster.health import rejoin_delay_ms
+from hashslot.gossip.members import PFAIL
+from hashslot.gossip.watch import ping_period_ms
+from hashslot.node.simulation.network import Faults
+from hashslot.node.simulation.nodes import SimNode
 from tests.simulation.world import World
 
 SLACK_MS = 1100

@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import pytest
 
-from node.simulation.nodes import SimNode
+from hashslot.node.simulation.nodes import SimNode
 from tests.simulation.world import World
 
 T = 2000

@@ -9,11 +9,11 @@ from collections.abc import Sequence
 
 import pytest
 
-from cluster import contact, events
-from gossip.messages import MessageType
-from node.engine.gate import Guard, Verdict
-from node.simulation.network import Faults
-from node.simulation.nodes import Replies, SimNode
+from hashslot.cluster import contact, events
+from hashslot.gossip.messages import MessageType
+from hashslot.node.engine.gate import Guard, Verdict
+from hashslot.node.simulation.network import Faults
+from hashslot.node.simulation.nodes import Replies, SimNode
 from tests.simulation.test_failover import own_slot, replicas_of
 from tests.simulation.world import World
 

@@ -10,17 +10,17 @@ from typing import Any
 import pytest
 from click.testing import CliRunner
 
-from cluster.admin.moves import Move
-from cluster.slots import key_slot
-from gossip.ids import NodeId
-from gossip.messages import SLOT_COUNT
-from node.simulation.cli import simulate
-from node.simulation.crowd import Crowd
-from node.simulation.keys import keys, lines
-from node.simulation.loads import ask
-from node.simulation.placement import SCHEMES, Keys, jump
-from node.simulation.ready import gossip, hot_key, placement, what_if
-from node.simulation.values import ScenarioError
+from hashslot.cluster.admin.moves import Move
+from hashslot.cluster.slots import key_slot
+from hashslot.gossip.ids import NodeId
+from hashslot.gossip.messages import SLOT_COUNT
+from hashslot.node.simulation.cli import simulate
+from hashslot.node.simulation.crowd import Crowd
+from hashslot.node.simulation.keys import keys, lines
+from hashslot.node.simulation.loads import ask
+from hashslot.node.simulation.placement import SCHEMES, Keys, jump
+from hashslot.node.simulation.ready import gossip, hot_key, placement, what_if
+from hashslot.node.simulation.values import ScenarioError
 from tests.clients.up import Up
 
 WORDS = ["user:1", "cafe\u0301", "{a}b", "two words"]

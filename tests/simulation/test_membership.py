@@ -7,13 +7,13 @@ from itertools import pairwise
 import pytest
 from msgspec.structs import replace
 
-from cluster.events import ClusterError
-from gossip import handshake, watch
-from gossip.ids import ClientAddress
-from gossip.members import EXTENSIONS, LIGHT_HEADER, NOADDR
-from gossip.messages import SLOT_COUNT
-from node.simulation.network import Faults
-from node.simulation.world import BUS_PORT, PORT
+from hashslot.cluster.events import ClusterError
+from hashslot.gossip import handshake, watch
+from hashslot.gossip.ids import ClientAddress
+from hashslot.gossip.members import EXTENSIONS, LIGHT_HEADER, NOADDR
+from hashslot.gossip.messages import SLOT_COUNT
+from hashslot.node.simulation.network import Faults
+from hashslot.node.simulation.world import BUS_PORT, PORT
 from tests.simulation.world import World
 
 

@@ -13,11 +13,11 @@ from random import Random
 import pytest
 from msgspec.structs import replace
 
-from cluster import migration
-from cluster.machine import Cluster
-from cluster.migration import Do, Export, Import, Stage
-from gossip.ids import random_id
-from node.simulation.nodes import SimNode
+from hashslot.cluster import migration
+from hashslot.cluster.machine import Cluster
+from hashslot.cluster.migration import Do, Export, Import, Stage
+from hashslot.gossip.ids import random_id
+from hashslot.node.simulation.nodes import SimNode
 from tests.simulation.moving import Mover
 from tests.simulation.world import World
 

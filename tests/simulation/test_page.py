@@ -12,9 +12,9 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
-from node.simulation.cli import simulate
-from node.simulation.scenario import find
-from node.simulation.sweep import runs
+from hashslot.node.simulation.cli import simulate
+from hashslot.node.simulation.scenario import find
+from hashslot.node.simulation.sweep import runs
 from tests.servers import ROOT
 from tests.tidy.test_pages import blocks, shell_lines
 

@@ -5,13 +5,13 @@ from __future__ import annotations
 import time
 from collections.abc import Sequence
 
-from cluster import events
-from gossip.codec import GOSSIP_ENTRY_BYTES, HEADER_BYTES
-from gossip.members import PFAIL
-from gossip.messages import MessageType, Ping
-from gossip.pings import GOSSIP_MOST
-from gossip.watch import PING_MEMBERS, SPREAD_MAX
-from node.simulation.crowd import TICK_MS, Crowd
+from hashslot.cluster import events
+from hashslot.gossip.codec import GOSSIP_ENTRY_BYTES, HEADER_BYTES
+from hashslot.gossip.members import PFAIL
+from hashslot.gossip.messages import MessageType, Ping
+from hashslot.gossip.pings import GOSSIP_MOST
+from hashslot.gossip.watch import PING_MEMBERS, SPREAD_MAX
+from hashslot.node.simulation.crowd import TICK_MS, Crowd
 from tests.simulation.scale import measure
 
 T = 2000

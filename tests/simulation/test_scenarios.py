@@ -13,13 +13,13 @@ from xml.etree import ElementTree
 import pytest
 from click.testing import CliRunner, Result
 
-from node.simulation.charts import Line, bar_chart, line_chart
-from node.simulation.cli import simulate
-from node.simulation.cluster import Cluster
-from node.simulation.report import Report
-from node.simulation.scenario import READY, Scenario, find
-from node.simulation.sweep import runs
-from node.simulation.values import ScenarioError, milliseconds, value_of
+from hashslot.node.simulation.charts import Line, bar_chart, line_chart
+from hashslot.node.simulation.cli import simulate
+from hashslot.node.simulation.cluster import Cluster
+from hashslot.node.simulation.report import Report
+from hashslot.node.simulation.scenario import READY, Scenario, find
+from hashslot.node.simulation.sweep import runs
+from hashslot.node.simulation.values import ScenarioError, milliseconds, value_of
 from tests.servers import ROOT
 
 TOML = """
@@ -124,7 +124,7 @@ def test_the_same_seed_gives_the_same_bytes(tmp_path: Path) -> None:
     written = []
     for jobs in ("1", "2"):
         files = [tmp_path / f"a{suffix}" for suffix in (".svg", ".csv", ".jsonl")]
-        command = [sys.executable, "-m", "node.program.cli", "simulate", "failover", "node-timeout=300ms,400ms"]
+        command = [sys.executable, "-m", "hashslot", "simulate", "failover", "node-timeout=300ms,400ms"]
         command += ["--seeds", "2", "--jobs", jobs, *(word for path in files for word in ("-o", str(path)))]
         environment = {**os.environ, "PYTHONHASHSEED": jobs, "PYTHONPATH": str(ROOT)}
         done = subprocess.run(command, env=environment, capture_output=True, check=True)

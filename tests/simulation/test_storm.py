@@ -10,7 +10,7 @@ from contextlib import nullcontext
 
 import pytest
 
-from cluster.slotmap import slots_in
+from hashslot.cluster.slotmap import slots_in
 from tests.simulation.broken import RULES, broken
 from tests.simulation.scenarios import run
 from tests.simulation.storm import Storm

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from typing import ClassVar
 
-from cluster.slotmap import slots_in
-from cluster.state import SavedState
-from gossip.ids import NodeId
-from gossip.messages import FailoverAuthAck, LightPublish, Message
-from node.simulation import world
-from node.simulation.nodes import SimNode
+from hashslot.cluster.slotmap import slots_in
+from hashslot.cluster.state import SavedState
+from hashslot.gossip.ids import NodeId
+from hashslot.gossip.messages import FailoverAuthAck, LightPublish, Message
+from hashslot.node.simulation import world
+from hashslot.node.simulation.nodes import SimNode
 
 
 class World(world.World):

@@ -15,6 +15,7 @@ from functools import partial
 from typing import Any
 
 import redis.cluster  # noqa: F401  As applications do, whose tests these are.
+
 from hashslot import Cluster
 
 _IMPORT = "import pytest, time; began = time.perf_counter(); import hashslot.plugin; print(time.perf_counter() - began)"

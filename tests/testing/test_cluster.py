@@ -16,9 +16,9 @@ from typing import Any
 import psutil
 import pytest
 import redis
-from hashslot import Cluster, NotStarted, Server
 from redis.exceptions import MovedError
 
+from hashslot import Cluster, NotStarted, Server
 from tests.clients.up import alive, until
 
 pytestmark = pytest.mark.real
@@ -323,7 +323,7 @@ def test_it_needs_nothing_that_only_linux_has(tmp_path: Path, system: str) -> No
     assert done.stdout.split() == ["b'1'", "None"], done.stderr
 
 
-WITHOUT_FORK = "import os; del os.fork; from hashslot.directed import main; main()"
+WITHOUT_FORK = "import os; del os.fork; from hashslot.testing.__main__ import main; main()"
 
 
 @pytest.mark.skipif(os.name != "posix", reason="needs SIGKILL")

@@ -10,8 +10,8 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from hashslot import Cluster, factories
 
+from hashslot import Cluster, factories
 from tests.clients.up import alive, until
 
 pytestmark = pytest.mark.real

@@ -8,8 +8,8 @@ import shlex
 import click
 import pytest
 
-from node.program.cli import main
-from node.settings.config import BY_NAME
+from hashslot.node.program.cli import main
+from hashslot.node.settings.config import BY_NAME
 from tests.tidy.test_pages import PAGES, shell_lines, text_of
 
 

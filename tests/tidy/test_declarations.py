@@ -10,8 +10,8 @@ from collections.abc import Iterator
 
 import pytest
 
-from node.commands import FOR_TESTS, GROUPS
-from node.engine.registry import Command, Flag, Group
+from hashslot.node.commands import FOR_TESTS, GROUPS
+from hashslot.node.engine.registry import Command, Flag, Group
 from tests.tidy.sources import floor
 from tests.tidy.test_style import is_stub
 
@@ -36,12 +36,12 @@ def test_every_file_of_commands_is_in_the_list() -> None:
     declaring = {
         source.name
         for source in floor("node")
-        if source.name.startswith("node.commands.")
+        if source.name.startswith("hashslot.node.commands.")
         for one in source.tree.body
         if isinstance(one, ast.Assign) and isinstance(one.value, ast.Call) and ast.unparse(one.value.func) == "Group"
     }
     owners = {command.handler.__module__ for command in ALL}
-    assert declaring <= owners, f"no command of these is in node.commands.GROUPS: {sorted(declaring - owners)}"
+    assert declaring <= owners, f"no command of these is in hashslot.node.commands.GROUPS: {sorted(declaring - owners)}"
     assert all(isinstance(group, Group) and group.commands for group in GROUPS)
 
 

@@ -7,7 +7,7 @@ from pathlib import Path
 
 from msgspec import Struct
 
-from node.program.certificates import provide
+from hashslot.node.program.certificates import provide
 
 HOSTS = ("127.0.0.1", "localhost")
 

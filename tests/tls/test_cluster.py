@@ -58,7 +58,7 @@ def nodes(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFacto
 
 def administer(good: Papers, *words: str) -> str:
     """`hashslot cluster` over TLS."""
-    command = [sys.executable, "-m", "node.program.cli", "cluster", words[0], "--tls", "--cacert", good.authority]
+    command = [sys.executable, "-m", "hashslot", "cluster", words[0], "--tls", "--cacert", good.authority]
     done = subprocess.run([*command, *words[1:]], capture_output=True, text=True, cwd=ROOT, timeout=100, check=False)
     assert done.returncode == 0, done.stdout + done.stderr
     return done.stdout

@@ -18,9 +18,9 @@ from click.testing import CliRunner
 from redis.backoff import NoBackoff
 from redis.retry import Retry
 
-from node.net import handshakes
-from node.net.handshakes import Handshakes
-from node.program.cli import main
+from hashslot.node.net import handshakes
+from hashslot.node.net.handshakes import Handshakes
+from hashslot.node.program.cli import main
 from tests.servers import ServerProcess, free_port, start
 from tests.tls.papers import Papers, papers
 

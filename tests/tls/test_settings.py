@@ -8,9 +8,9 @@ from pathlib import Path
 
 import pytest
 
-from node.net.bus_protection import obstacle, watch
-from node.net.tls import Contexts, TlsError, contexts
-from node.settings.config import Config, ConfigError
+from hashslot.node.net.bus_protection import obstacle, watch
+from hashslot.node.net.tls import Contexts, TlsError, contexts
+from hashslot.node.settings.config import Config, ConfigError
 from tests.tls.papers import Papers, papers
 
 

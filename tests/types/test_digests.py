@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import pytest
 
-from node.engine.choice import NATIVE
-from node.types import digests
+from hashslot.node.engine.choice import NATIVE
+from hashslot.node.types import digests
 
 COMPUTED = [(digests._murmur32, digests._murmur64)]
 if NATIVE:
-    from node.engine.native import core
+    from hashslot.node.engine.native import core
 
     COMPUTED.append((core.murmur32, core.murmur64))
 

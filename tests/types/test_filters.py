@@ -8,8 +8,8 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from node.types.bloom import BadDump, Bloom, FilterFull, FilterTooLarge
-from node.types.cuckoo import LAYERS_MAX, Cuckoo
+from hashslot.node.types.bloom import BadDump, Bloom, FilterFull, FilterTooLarge
+from hashslot.node.types.cuckoo import LAYERS_MAX, Cuckoo
 
 STRANGERS = [b"stranger:%d" % at for at in range(20_000)]
 

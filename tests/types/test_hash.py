@@ -9,8 +9,8 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from node.settings.config import Config
-from node.types.hash import Hash
+from hashslot.node.settings.config import Config
+from hashslot.node.types.hash import Hash
 
 TEXTS = st.one_of(
     st.binary(max_size=4),

@@ -6,13 +6,13 @@ import random
 
 import pytest
 
-from node.engine.choice import NATIVE
-from node.types import hyperloglog as hll
+from hashslot.node.engine.choice import NATIVE
+from hashslot.node.types import hyperloglog as hll
 
 if not NATIVE:
     pytest.skip("there is no native engine", allow_module_level=True)
 
-from node.engine.native import core
+from hashslot.node.engine.native import core
 
 SEED = 20261218
 

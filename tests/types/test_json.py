@@ -10,7 +10,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from node.types.json import (
+from hashslot.node.types.json import (
     TEXT_DEPTH_MAX,
     Json,
     JsonError,

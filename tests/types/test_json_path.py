@@ -9,8 +9,8 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from node.types import json_path
-from node.types.json_path import PathError, path_of
+from hashslot.node.types import json_path
+from hashslot.node.types.json_path import PathError, path_of
 from tests.types.test_json import VALUES
 
 STORE: Any = {

@@ -6,7 +6,7 @@ import pytest
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
-from node.types import lcs
+from hashslot.node.types import lcs
 
 short = st.binary(max_size=40) | st.text("ab", max_size=60).map(str.encode)
 

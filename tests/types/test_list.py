@@ -10,9 +10,9 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from node.persistence import listpack
-from node.types.blocks import LISTPACK_OVERHEAD, PLAIN, Block, entry_size, exceeds
-from node.types.list import List
+from hashslot.node.persistence import listpack
+from hashslot.node.types.blocks import LISTPACK_OVERHEAD, PLAIN, Block, entry_size, exceeds
+from hashslot.node.types.list import List
 from tests.persistence.samples import EDGE_INTS, texts
 
 

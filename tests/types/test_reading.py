@@ -6,8 +6,8 @@ import random
 
 import pytest
 
-from node.types import reading
-from node.types.reading import Reading, will_change
+from hashslot.node.types import reading
+from hashslot.node.types.reading import Reading, will_change
 from tests.seeds import FUZZ_SEED
 
 

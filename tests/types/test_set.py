@@ -11,8 +11,8 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from node.types import fields
-from node.types.set import Set, difference, intersection, union
+from hashslot.node.types import fields
+from hashslot.node.types.set import Set, difference, intersection, union
 
 
 @dataclass(frozen=True)

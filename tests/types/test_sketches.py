@@ -12,10 +12,10 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from node.types import count_min, tdigest, top_k
-from node.types.count_min import COUNTER_MAX, CountMin, SketchOverflow, dimensions
-from node.types.tdigest import DigestOverflow, DigestTooLarge, TDigest
-from node.types.top_k import TopK
+from hashslot.node.types import count_min, tdigest, top_k
+from hashslot.node.types.count_min import COUNTER_MAX, CountMin, SketchOverflow, dimensions
+from hashslot.node.types.tdigest import DigestOverflow, DigestTooLarge, TDigest
+from hashslot.node.types.top_k import TopK
 
 
 def zipf(seed: int, count: int, kinds: int) -> list[bytes]:

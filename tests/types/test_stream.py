@@ -9,17 +9,17 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from node.persistence import payload
-from node.persistence.encodings import LOADERS
-from node.persistence.encodings.streams import save_piecewise
-from node.persistence.errors import NeedMore, PayloadError, RdbError
-from node.persistence.options import SaveOptions
-from node.persistence.wire import Cursor, encode_length, encode_string
-from node.types.stream import Stream
-from node.types.stream_groups import Consumer, ConsumerGroup, Delivery, Pending
-from node.types.stream_id import ID_MAX, format_id, parse_bound, parse_id
-from node.types.stream_node import Node
-from node.types.stream_radix import RadixNodes
+from hashslot.node.persistence import payload
+from hashslot.node.persistence.encodings import LOADERS
+from hashslot.node.persistence.encodings.streams import save_piecewise
+from hashslot.node.persistence.errors import NeedMore, PayloadError, RdbError
+from hashslot.node.persistence.options import SaveOptions
+from hashslot.node.persistence.wire import Cursor, encode_length, encode_string
+from hashslot.node.types.stream import Stream
+from hashslot.node.types.stream_groups import Consumer, ConsumerGroup, Delivery, Pending
+from hashslot.node.types.stream_id import ID_MAX, format_id, parse_bound, parse_id
+from hashslot.node.types.stream_node import Node
+from hashslot.node.types.stream_radix import RadixNodes
 from tests.oracle.streams import plain_stream
 from tests.persistence import samples
 

@@ -6,10 +6,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from node.persistence.options import EncodingLimits
-from node.settings.config import Config
-from node.types import copy_of, elements_of, encoding_of, string, type_name
-from node.types.hash import Hash
+from hashslot.node.persistence.options import EncodingLimits
+from hashslot.node.settings.config import Config
+from hashslot.node.types import copy_of, elements_of, encoding_of, string, type_name
+from hashslot.node.types.hash import Hash
 
 LIMITS = EncodingLimits()
 

@@ -9,14 +9,14 @@ from typing import Any
 
 import pytest
 
-from node.engine.choice import NATIVE
-from node.types import vector_graph, vectors
-from node.types.vector_graph import BITS, BYTES, FLOATS, Graph
-from node.types.vectors import VectorSet
+from hashslot.node.engine.choice import NATIVE
+from hashslot.node.types import vector_graph, vectors
+from hashslot.node.types.vector_graph import BITS, BYTES, FLOATS, Graph
+from hashslot.node.types.vectors import VectorSet
 from tests.seeds import FUZZ_SEED
 
 if NATIVE:
-    from node.engine.native import core
+    from hashslot.node.engine.native import core
 
 _DIMENSIONS = 12
 

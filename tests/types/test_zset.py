@@ -10,9 +10,9 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from node.types import order as order_module
-from node.types.order import Descent, Order
-from node.types.zset import LexBound, LexRange, ScoreRange, ZSet
+from hashslot.node.types import order as order_module
+from hashslot.node.types.order import Descent, Order
+from hashslot.node.types.zset import LexBound, LexRange, ScoreRange, ZSet
 
 
 @dataclass

@@ -14,7 +14,7 @@ cdef class Applier:
     cdef Buffer unheard         # replies that nobody gets
 
     def __init__(self, Service service):
-        from node.engine.client import Unusual as U
+        from hashslot.node.engine.client import Unusual as U
         self.service = service
         self.harmless = int(
             U.FROM_PRIMARY | U.REPLICA | U.STALE | U.PAUSED | U.TOO_FEW_REPLICAS | U.SAVE_FAILED | U.LOG_FAILED | U.NOTED

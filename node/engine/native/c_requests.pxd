@@ -3,7 +3,7 @@
 from cpython.ref cimport PyObject
 from libc.stdint cimport int64_t, uint64_t
 
-from node.engine.native.c_engine cimport Buffer, Call, Command, Native, Request, Slots, Table
+from c_engine cimport Buffer, Call, Command, Native, Request, Slots, Table
 
 cdef extern from "cached.h":
     ctypedef struct Cached:

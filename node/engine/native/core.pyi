@@ -5,7 +5,7 @@ import socket
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, MutableMapping, Sequence
 from typing import Any, Literal
 
-from node.types.vector_graph import Graph as VectorGraph
+from hashslot.node.types.vector_graph import Graph as VectorGraph
 
 KIND_HASH: int
 KIND_SET: int

@@ -14,10 +14,10 @@ from libc.stdint cimport SIZE_MAX
 from libc.stdlib cimport malloc
 from libc.string cimport memmove, memset
 
-from node.engine.native.c_counted cimport *
-from node.engine.native.c_engine cimport *
-from node.engine.native.c_requests cimport *
-from node.engine.native.c_system cimport *
+from c_counted cimport *
+from c_engine cimport *
+from c_requests cimport *
+from c_system cimport *
 
 cdef object log = logging.getLogger("hashslot")
 

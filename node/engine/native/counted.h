@@ -5,11 +5,11 @@
 #include "classes.h"
 
 enum { CALLS, NSEC };
-static Class COMMAND = {"node.engine.registry", "Command", {"calls", "nsec"}, NULL, {0}};
+static Class COMMAND = {"hashslot.node.engine.registry", "Command", {"calls", "nsec"}, NULL, {0}};
 
 enum { INPUT_BYTES, OUTPUT_BYTES, READS, WRITES, HITS, MISSES, EVICTED, TURNS, TURNS_NS, STATS_SLOTS };
 static Class STATS = {
-    "node.engine.stats", "Stats",
+    "hashslot.node.engine.stats", "Stats",
     {
         "net_input_bytes", "net_output_bytes", "total_reads_processed", "total_writes_processed", "keyspace_hits",
         "keyspace_misses", "evicted_keys", "turns", "turns_ns",
@@ -19,17 +19,17 @@ static Class STATS = {
 
 enum { LAST_SEEN, LAST_REQUEST, WRITE_OFFSET, UNUSUAL, CLIENT_DATABASE, RESP, SENT };
 static Class CLIENT = {
-    "node.engine.client", "Client", {"last_seen_ms", "last_request", "write_offset", "unusual", "database", "resp", "sent"}, NULL, {0},
+    "hashslot.node.engine.client", "Client", {"last_seen_ms", "last_request", "write_offset", "unusual", "database", "resp", "sent"}, NULL, {0},
 };
 
 enum { RING, RING_AT, RING_END, RING_LENGTH, RING_SIZE };
-static Class BACKLOG = {"node.replication.backlog", "Backlog", {"_ring", "_at", "end", "length", "size"}, NULL, {0}};
+static Class BACKLOG = {"hashslot.node.replication.backlog", "Backlog", {"_ring", "_at", "end", "length", "size"}, NULL, {0}};
 
 enum { UNTIL, ANSWERS, ASKS, BEHIND };
-static Class GUARD = {"node.engine.gate", "Guard", {"until_ns", "answers_ns", "asks_ns", "_behind_ns"}, NULL, {0}};
+static Class GUARD = {"hashslot.node.engine.gate", "Guard", {"until_ns", "answers_ns", "asks_ns", "_behind_ns"}, NULL, {0}};
 
 enum { NOW };
-static Class CONTEXT = {"node.engine.context", "Context", {"now_ms"}, NULL, {0}};
+static Class CONTEXT = {"hashslot.node.engine.context", "Context", {"now_ms"}, NULL, {0}};
 
 /* Find the places of their slots: 0, or -1 with an exception where a class is not as it is written here. */
 static inline int counted_find(void) {

@@ -53,7 +53,7 @@ static struct { uint64_t mantissa; int exponent; } powers[POWERS];
 
 int doubles_known(void) {
     if (powers[0].mantissa) return 1;
-    PyObject *module = PyImport_ImportModule("node.text.double_digits");
+    PyObject *module = PyImport_ImportModule("hashslot.node.text.double_digits");
     PyObject *list = module ? PyObject_GetAttrString(module, "_POWERS") : NULL;
     for (int i = 0; list && i < POWERS && !PyErr_Occurred(); i++) {
         PyObject *power = PySequence_GetItem(list, i);

@@ -7,8 +7,8 @@ PyTypeObject *fields_class;
 Py_ssize_t fields_at;
 
 static Class HOLDERS[] = {
-    {.module = "node.types.hash", .name = "Hash", .slots = {"store"}},
-    {.module = "node.types.set", .name = "Set", .slots = {"store"}},
+    {.module = "hashslot.node.types.hash", .name = "Hash", .slots = {"store"}},
+    {.module = "hashslot.node.types.set", .name = "Set", .slots = {"store"}},
 };
 
 Slots *fields_in(const Entry *e) {

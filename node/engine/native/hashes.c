@@ -9,7 +9,7 @@
 #define ESCAPE '\xff'
 enum { PACKED_FIELDS_MAX = 512, PACKED_BYTES_MAX = 32 * 1024 };
 
-static Class HASH_CLASS = {.module = "node.types.hash", .name = "Hash", .slots = {"store", "table", "deadlines"}};
+static Class HASH_CLASS = {.module = "hashslot.node.types.hash", .name = "Hash", .slots = {"store", "table", "deadlines"}};
 enum { STORE, TABLE, DEADLINES };
 
 /* A hash as it was found: either packed in its entry or in a table, and neither when the key is not there. */

@@ -30,7 +30,7 @@ def add_all(bytearray buffer not None, list elements not None, size_t sparse_max
     if size != <size_t>PyByteArray_GET_SIZE(buffer):
         PyByteArray_Resize(buffer, size)
     if result < 0:
-        from node.types.hyperloglog import CorruptedError
+        from hashslot.node.types.hyperloglog import CorruptedError
         raise CorruptedError
     return changed
 

@@ -2,7 +2,7 @@
 #include "classes.h"
 
 enum { SEND, RESP, CLOSING };
-static Class LISTENER = {"node.engine.client", "Client", {"send", "resp", "closing"}, NULL, {0}};
+static Class LISTENER = {"hashslot.node.engine.client", "Client", {"send", "resp", "closing"}, NULL, {0}};
 
 /* The message as clients of a protocol get it; NULL without memory. */
 static PyObject *encoded(const Request *r, int resp) {

@@ -75,7 +75,7 @@ cdef class Service:
             self.spread = node.spread
             self.engine.call.spread = <PyObject *>self.spread
             self.engine.call.members = <PyObject *>node.cluster.gossip.members.everyone
-        from node.engine.client import Unusual
+        from hashslot.node.engine.client import Unusual
         self.readonly = int(Unusual.READONLY)
         self.noted, self.follows = int(Unusual.NOTED), int(Unusual.REPLICA | Unusual.OUT_OF_MEMORY)
         self.measured, self.exporting = int(Unusual.MEASURED), int(Unusual.EXPORTING)

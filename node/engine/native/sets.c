@@ -4,7 +4,7 @@
 #include "fields.h"
 #include "packed.h"
 
-static Class SET_CLASS = {.module = "node.types.set", .name = "Set", .slots = {"store", "table", "loaded"}};
+static Class SET_CLASS = {.module = "hashslot.node.types.set", .name = "Set", .slots = {"store", "table", "loaded"}};
 enum { STORE, TABLE, LOADED };
 enum { DIGITS = 20, NUMBERS_MAX = 1 << 30 };
 

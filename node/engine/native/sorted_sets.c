@@ -2,7 +2,7 @@
 #include "sorted_sets.h"
 
 enum { PACKED, COUNT, SCORES, ORDER, SKIPLIST };
-Class ZSET_CLASS = {"node.types.zset", "ZSet", {"_packed", "_count", "_scores", "_order", "skiplist"}, 0, {0}};
+Class ZSET_CLASS = {"hashslot.node.types.zset", "ZSet", {"_packed", "_count", "_scores", "_order", "skiplist"}, 0, {0}};
 const Form ZSET_FORM = {ZSET, &ZSET_CLASS, PACKED, COUNT, SKIPLIST, -1};
 
 #define PACKED_MEMBERS_MAX 256      /* these three are the same in node/types/zset.py */

@@ -15,10 +15,10 @@ typedef unsigned __int128 Id;       /* ms * 2^64 + sequence, as in node/types/st
 #define COUNTERS_MAX 40
 
 enum { NODES, START, LENGTH, LAST_ID, FIRST_ID, ADDED };
-static Class STREAM_CLASS = {"node.types.stream", "Stream", {"_nodes", "_start", "length", "last_id", "first_id", "entries_added"}, 0, {0}};
+static Class STREAM_CLASS = {"hashslot.node.types.stream", "Stream", {"_nodes", "_start", "length", "last_id", "first_id", "entries_added"}, 0, {0}};
 enum { NODE_FIRST, FIELDS, HEAD, COUNT, DELETED, BODY, OFFSETS, SHOWN };
 static Class NODE_CLASS = {
-    "node.types.stream_node", "Node", {"first", "fields", "head", "count", "deleted", "body", "offsets", "shown"}, 0, {0}
+    "hashslot.node.types.stream_node", "Node", {"first", "fields", "head", "count", "deleted", "body", "offsets", "shown"}, 0, {0}
 };
 
 /* Ids ---------------------------------------------------------------------------------------------------------------- */

@@ -10,7 +10,7 @@ cdef class Uncovered:
     cdef object go_on, wait
 
     def __cinit__(self, Service service):
-        from node.engine.gate import Verdict
+        from hashslot.node.engine.gate import Verdict
         self.service, self.links = service, []
         self.go_on, self.wait = Verdict.GO_ON, Verdict.WAIT
 

@@ -77,7 +77,7 @@ cdef class Graph:
     cdef dict points            # by number: the address of its Point
 
     def __cinit__(self, int kind, size_t dimensions, size_t width):
-        from node.types.vector_graph import size_of
+        from hashslot.node.types.vector_graph import size_of
         cdef Points *graph = &self.graph
         graph.kind, graph.dimensions, graph.width = kind, dimensions, width
         graph.size = size_of(kind, dimensions)

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import Any
 
-from node.engine.choice import NATIVE
-from node.persistence import lzf
-from node.persistence.encodings import (
+from hashslot.node.engine.choice import NATIVE
+from hashslot.node.persistence import lzf
+from hashslot.node.persistence.encodings import (
     arrays,
     bloom,
     count_min,
@@ -22,13 +22,13 @@ from node.persistence.encodings import (
     vectors,
     zsets,
 )
-from node.persistence.encodings.base import Encoding, Loader, PiecewiseSaver, Saver
-from node.persistence.encodings.modules import TAG_MODULE_2, encoding_of_modules, is_old
-from node.persistence.options import RDB_VERSION_FIELD_DEADLINES, RDB_VERSION_VALKEY, SaveOptions
-from node.persistence.wire import encode_length
+from hashslot.node.persistence.encodings.base import Encoding, Loader, PiecewiseSaver, Saver
+from hashslot.node.persistence.encodings.modules import TAG_MODULE_2, encoding_of_modules, is_old
+from hashslot.node.persistence.options import RDB_VERSION_FIELD_DEADLINES, RDB_VERSION_VALKEY, SaveOptions
+from hashslot.node.persistence.wire import encode_length
 
 if NATIVE:
-    from node.engine.native import core
+    from hashslot.node.engine.native import core
 
     lzf.use(core.compress, core.expand)
 

@@ -7,12 +7,12 @@ import re
 from collections.abc import Iterator
 from struct import Struct
 
-from node.persistence.encodings.base import Encoding, Pieces, Rest
-from node.persistence.errors import EmptyValue, RdbError
-from node.persistence.options import SaveOptions
-from node.persistence.wire import Cursor, encode_length, encode_string
-from node.text.numbers import format_double, parse_int
-from node.types.array import PLACE_MAX, Array
+from hashslot.node.persistence.encodings.base import Encoding, Pieces, Rest
+from hashslot.node.persistence.errors import EmptyValue, RdbError
+from hashslot.node.persistence.options import SaveOptions
+from hashslot.node.persistence.wire import Cursor, encode_length, encode_string
+from hashslot.node.text.numbers import format_double, parse_int
+from hashslot.node.types.array import PLACE_MAX, Array
 
 TAG_ARRAY = 28
 

@@ -8,12 +8,12 @@ from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
 from msgspec import Struct
 
-from node.engine.choice import NATIVE
-from node.persistence.options import SaveOptions
-from node.persistence.wire import Cursor
+from hashslot.node.engine.choice import NATIVE
+from hashslot.node.persistence.options import SaveOptions
+from hashslot.node.persistence.wire import Cursor
 
 if NATIVE or TYPE_CHECKING:
-    from node.engine.native.core import Fields, FieldsWalk
+    from hashslot.node.engine.native.core import Fields, FieldsWalk
 
 Loader = Callable[[Cursor], object]
 """Reads one value, the tag already read. Raises RdbError, EmptyValue or NeedMore; after NeedMore it is called again at

@@ -5,9 +5,9 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from node.persistence.encodings.modules import ModuleType, Part, PartReader, sliced
-from node.persistence.errors import RdbError
-from node.types.bloom import DEFAULT_EXPANSION, BadDump, Bloom, FilterTooLarge, Layer, layer_of
+from hashslot.node.persistence.encodings.modules import ModuleType, Part, PartReader, sliced
+from hashslot.node.persistence.errors import RdbError
+from hashslot.node.types.bloom import DEFAULT_EXPANSION, BadDump, Bloom, FilterTooLarge, Layer, layer_of
 
 _SIZE_MAX = 1 << 62
 

@@ -11,9 +11,9 @@ import struct
 from collections.abc import Callable
 from typing import Any
 
-from node.persistence.errors import RdbError
-from node.persistence.wire import Shared
-from node.types.json import DOCUMENT_DEPTH_MAX
+from hashslot.node.persistence.errors import RdbError
+from hashslot.node.persistence.wire import Shared
+from hashslot.node.types.json import DOCUMENT_DEPTH_MAX
 
 _DEFINED, _REFERRED = 6, 7
 _PLAIN, _OF_THE_RDB, _OF_THE_RDB_ANEW, _OWN = range(4)

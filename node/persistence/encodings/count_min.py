@@ -5,9 +5,9 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from node.persistence.encodings.modules import ModuleType, Part, PartReader, sliced
-from node.persistence.errors import RdbError
-from node.types.count_min import CELLS_MAX, CountMin, array_of, bytes_of
+from hashslot.node.persistence.encodings.modules import ModuleType, Part, PartReader, sliced
+from hashslot.node.persistence.errors import RdbError
+from hashslot.node.types.count_min import CELLS_MAX, CountMin, array_of, bytes_of
 
 
 def _parts(value: CountMin) -> Iterator[Part]:

@@ -5,10 +5,10 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from node.persistence.encodings.modules import ModuleType, Part, PartReader, sliced
-from node.persistence.errors import RdbError
-from node.types.bloom import BadDump, FilterTooLarge
-from node.types.cuckoo import LAYERS_MAX, Cuckoo
+from hashslot.node.persistence.encodings.modules import ModuleType, Part, PartReader, sliced
+from hashslot.node.persistence.errors import RdbError
+from hashslot.node.types.bloom import BadDump, FilterTooLarge
+from hashslot.node.types.cuckoo import LAYERS_MAX, Cuckoo
 
 _NUMBER_MAX = (1 << 63) - 1
 

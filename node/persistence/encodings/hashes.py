@@ -11,13 +11,13 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from itertools import chain
 
-from node.persistence import listpack, ziplist
-from node.persistence.encodings.base import Encoding, Loader, Pieces, Rest, walk_over
-from node.persistence.errors import EmptyValue, RdbError
-from node.persistence.options import RDB_VERSION_VALKEY, SaveOptions
-from node.persistence.wire import INT64_MAX, Cursor, canonical_int, encode_length, encode_string
-from node.types.fields import table_for
-from node.types.hash import FieldDeadlines, Hash, fits_listpack
+from hashslot.node.persistence import listpack, ziplist
+from hashslot.node.persistence.encodings.base import Encoding, Loader, Pieces, Rest, walk_over
+from hashslot.node.persistence.errors import EmptyValue, RdbError
+from hashslot.node.persistence.options import RDB_VERSION_VALKEY, SaveOptions
+from hashslot.node.persistence.wire import INT64_MAX, Cursor, canonical_int, encode_length, encode_string
+from hashslot.node.types.fields import table_for
+from hashslot.node.types.hash import FieldDeadlines, Hash, fits_listpack
 
 TAG_HASH = 4
 TAG_HASH_ZIPMAP = 9

@@ -7,13 +7,13 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 
-from node.persistence import listpack, ziplist
-from node.persistence.encodings.base import Encoding, Loader, Pieces, Rest
-from node.persistence.errors import EmptyValue, RdbError
-from node.persistence.options import SaveOptions
-from node.persistence.wire import Cursor, encode_length, encode_string
-from node.types.blocks import LISTPACK_OVERHEAD, PLAIN, Block, entry_size
-from node.types.list import OPEN, List
+from hashslot.node.persistence import listpack, ziplist
+from hashslot.node.persistence.encodings.base import Encoding, Loader, Pieces, Rest
+from hashslot.node.persistence.errors import EmptyValue, RdbError
+from hashslot.node.persistence.options import SaveOptions
+from hashslot.node.persistence.wire import Cursor, encode_length, encode_string
+from hashslot.node.types.blocks import LISTPACK_OVERHEAD, PLAIN, Block, entry_size
+from hashslot.node.types.list import OPEN, List
 
 TAG_LIST = 1
 TAG_LIST_ZIPLIST = 10

@@ -13,10 +13,10 @@ from dataclasses import dataclass
 from struct import Struct
 from typing import Any
 
-from node.persistence.encodings.base import Encoding, Loader, Pieces
-from node.persistence.errors import RdbError
-from node.persistence.options import SaveOptions
-from node.persistence.wire import Cursor, encode_length, encode_string
+from hashslot.node.persistence.encodings.base import Encoding, Loader, Pieces
+from hashslot.node.persistence.errors import RdbError
+from hashslot.node.persistence.options import SaveOptions
+from hashslot.node.persistence.wire import Cursor, encode_length, encode_string
 
 TAG_MODULE_2 = 7
 

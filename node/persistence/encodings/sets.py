@@ -9,13 +9,13 @@ from __future__ import annotations
 from array import array
 from collections.abc import Callable, Iterator
 
-from node.persistence import intset, listpack
-from node.persistence.encodings.base import Encoding, Pieces, Rest, walk_over
-from node.persistence.errors import EmptyValue, RdbError
-from node.persistence.options import SaveOptions
-from node.persistence.wire import Cursor, encode_length, encode_string
-from node.types.fields import table_for
-from node.types.set import Set
+from hashslot.node.persistence import intset, listpack
+from hashslot.node.persistence.encodings.base import Encoding, Pieces, Rest, walk_over
+from hashslot.node.persistence.errors import EmptyValue, RdbError
+from hashslot.node.persistence.options import SaveOptions
+from hashslot.node.persistence.wire import Cursor, encode_length, encode_string
+from hashslot.node.types.fields import table_for
+from hashslot.node.types.set import Set
 
 TAG_SET = 2
 TAG_SET_INTSET = 11

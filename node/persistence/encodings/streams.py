@@ -14,15 +14,15 @@ from __future__ import annotations
 from collections import OrderedDict
 from collections.abc import Callable, Iterator
 
-from node.persistence.encodings.base import Encoding, Loader, Pieces, Rest
-from node.persistence.errors import RdbError
-from node.persistence.options import SaveOptions
-from node.persistence.wire import Cursor, encode_length, encode_string
-from node.types.stream import Stream
-from node.types.stream_groups import UNKNOWN, Consumer, ConsumerGroup
-from node.types.stream_id import MS_SHIFT, SEQUENCE_MASK
-from node.types.stream_node import Node
-from node.types.stream_producers import Producers
+from hashslot.node.persistence.encodings.base import Encoding, Loader, Pieces, Rest
+from hashslot.node.persistence.errors import RdbError
+from hashslot.node.persistence.options import SaveOptions
+from hashslot.node.persistence.wire import Cursor, encode_length, encode_string
+from hashslot.node.types.stream import Stream
+from hashslot.node.types.stream_groups import UNKNOWN, Consumer, ConsumerGroup
+from hashslot.node.types.stream_id import MS_SHIFT, SEQUENCE_MASK
+from hashslot.node.types.stream_node import Node
+from hashslot.node.types.stream_producers import Producers
 
 TAG_STREAM_5 = 15
 TAG_STREAM_7 = 19

@@ -11,10 +11,10 @@ import sys
 from array import array
 from collections.abc import Iterator
 
-from node.persistence.encodings.modules import ModuleType, Part, PartReader
-from node.persistence.errors import RdbError
-from node.types.count_min import array_of
-from node.types.tdigest import COMPRESSION_MAX, WEIGHT_MAX, TDigest
+from hashslot.node.persistence.encodings.modules import ModuleType, Part, PartReader
+from hashslot.node.persistence.errors import RdbError
+from hashslot.node.types.count_min import array_of
+from hashslot.node.types.tdigest import COMPRESSION_MAX, WEIGHT_MAX, TDigest
 
 
 def _parts(value: TDigest) -> Iterator[Part]:

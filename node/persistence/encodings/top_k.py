@@ -10,10 +10,10 @@ from array import array
 from collections.abc import Iterator
 from struct import Struct
 
-from node.persistence.encodings.modules import ModuleType, Part, PartReader, sliced
-from node.persistence.errors import RdbError
-from node.types.count_min import array_of, bytes_of
-from node.types.top_k import CELLS_MAX, COUNT_MAX, FIRST_DICE, K_MAX, TopK
+from hashslot.node.persistence.encodings.modules import ModuleType, Part, PartReader, sliced
+from hashslot.node.persistence.errors import RdbError
+from hashslot.node.types.count_min import array_of, bytes_of
+from hashslot.node.types.top_k import CELLS_MAX, COUNT_MAX, FIRST_DICE, K_MAX, TopK
 
 _PLACE = Struct("<IIQI4x")
 

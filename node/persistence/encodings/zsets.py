@@ -11,14 +11,14 @@ from collections.abc import Callable, Iterator, Sequence
 from itertools import chain
 from struct import Struct
 
-from node.persistence import listpack, ziplist
-from node.persistence.encodings.base import Encoding, Loader, Pieces
-from node.persistence.errors import EmptyValue, RdbError
-from node.persistence.options import SaveOptions
-from node.persistence.wire import Cursor, encode_length, encode_string
-from node.text.numbers import format_double, parse_double
-from node.types.order import LOAD, Descent
-from node.types.zset import ORDERED_ABOVE, ZSet
+from hashslot.node.persistence import listpack, ziplist
+from hashslot.node.persistence.encodings.base import Encoding, Loader, Pieces
+from hashslot.node.persistence.errors import EmptyValue, RdbError
+from hashslot.node.persistence.options import SaveOptions
+from hashslot.node.persistence.wire import Cursor, encode_length, encode_string
+from hashslot.node.text.numbers import format_double, parse_double
+from hashslot.node.types.order import LOAD, Descent
+from hashslot.node.types.zset import ORDERED_ABOVE, ZSet
 
 TAG_ZSET = 3
 TAG_ZSET_BINARY = 5

@@ -7,8 +7,8 @@ will have none: there is no replica, or no majority that could elect it.
 
 from __future__ import annotations
 
-from node.simulation.cluster import Cluster
-from node.simulation.network import below
+from hashslot.node.simulation.cluster import Cluster
+from hashslot.node.simulation.network import below
 
 CHART = {"y": "without_owner_ms", "x": "node_timeout"}
 

@@ -8,12 +8,12 @@ from __future__ import annotations
 
 from typing import Any
 
-from gossip.codec import encode
-from gossip.messages import Message
-from node.simulation.cluster import Cluster
-from node.simulation.crowd import Crowd
-from node.simulation.nodes import SimNode
-from node.simulation.values import milliseconds
+from hashslot.gossip.codec import encode
+from hashslot.gossip.messages import Message
+from hashslot.node.simulation.cluster import Cluster
+from hashslot.node.simulation.crowd import Crowd
+from hashslot.node.simulation.nodes import SimNode
+from hashslot.node.simulation.values import milliseconds
 
 CHART = {"y": "sent_kb", "x": "nodes", "by": "node_timeout"}
 WHOLE_MOST = 30

@@ -13,10 +13,10 @@ from __future__ import annotations
 
 from typing import Any
 
-from cluster.slots import key_slot
-from gossip.messages import SLOT_COUNT
-from node.simulation.keys import zipf
-from node.simulation.values import ScenarioError
+from hashslot.cluster.slots import key_slot
+from hashslot.gossip.messages import SLOT_COUNT
+from hashslot.node.simulation.keys import zipf
+from hashslot.node.simulation.values import ScenarioError
 
 CHART = {"y": "busiest_percent", "x": "skew", "by": "cure"}
 CURES = ("none", "client caching", "replica reads", "split key")

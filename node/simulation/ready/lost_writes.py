@@ -7,9 +7,9 @@ p1 dies together with its replica, and all that was in their memory.
 
 from __future__ import annotations
 
-from node.simulation.cluster import Cluster
-from node.simulation.network import below
-from node.simulation.values import ScenarioError
+from hashslot.node.simulation.cluster import Cluster
+from hashslot.node.simulation.network import below
+from hashslot.node.simulation.values import ScenarioError
 
 CHART = {"y": "lost", "x": "fault", "by": "wait"}
 FAULTS = ("kill", "power-off", "pause", "cut", "cut with replica")

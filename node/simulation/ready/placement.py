@@ -9,10 +9,10 @@ from __future__ import annotations
 
 from typing import Any
 
-from node.simulation.keys import function_in
-from node.simulation.keys import keys as keys_of
-from node.simulation.placement import SCHEMES, Keys, Own, Scheme
-from node.simulation.values import ScenarioError, known
+from hashslot.node.simulation.keys import function_in
+from hashslot.node.simulation.keys import keys as keys_of
+from hashslot.node.simulation.placement import SCHEMES, Keys, Own, Scheme
+from hashslot.node.simulation.values import ScenarioError, known
 
 CHART = {"y": "largest_over_mean", "x": "keys", "by": "scheme"}
 

@@ -18,11 +18,11 @@ from functools import lru_cache
 from pathlib import Path
 from typing import Any
 
-from cluster.admin import moves
-from cluster.admin.moves import Move
-from gossip.ids import NodeId
-from node.simulation.loads import KEYS, Loads, ask, read, write
-from node.simulation.values import ScenarioError, known
+from hashslot.cluster.admin import moves
+from hashslot.cluster.admin.moves import Move
+from hashslot.gossip.ids import NodeId
+from hashslot.node.simulation.loads import KEYS, Loads, ask, read, write
+from hashslot.node.simulation.values import ScenarioError, known
 
 CHART = {"y": "busiest_percent", "x": "plan"}
 HERE = True

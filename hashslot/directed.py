@@ -1,4 +1,4 @@
-"""The process that runs the nodes: `python -m hashslot.directed`, and the program's end of it.
+"""The process that runs the nodes: `python -m hashslot.testing`, and the program's end of it.
 
 What the two say to each other is written in `node/program/directed.py`.
 """
@@ -10,9 +10,7 @@ import subprocess
 import sys
 from typing import IO, Any
 
-from hashslot.__main__ import enter
-
-COMMAND = (sys.executable, "-m", "hashslot.directed")
+COMMAND = (sys.executable, "-m", "hashslot.testing")
 
 
 class NotStarted(Exception):
@@ -60,15 +58,3 @@ class Process:
 def _open(pipe: IO[bytes] | None) -> IO[bytes]:
     assert pipe is not None
     return pipe
-
-
-def main() -> None:
-    """Be the process that runs the nodes."""
-    enter()
-    from node.program.directed import main as run
-
-    run()
-
-
-if __name__ == "__main__":
-    main()

@@ -22,9 +22,9 @@ from weakref import WeakKeyDictionary
 import pytest
 
 if TYPE_CHECKING:
-    from hashslot.cluster import Cluster
     from hashslot.running import RunningCluster
     from hashslot.servers import Fill, Server, Servers
+    from hashslot.testing.cluster import Cluster
 
 ServersT = TypeVar("ServersT", bound="Servers")
 
@@ -107,7 +107,7 @@ def redis_cluster_proc(
     @pytest.fixture(scope="session")
     def process(request: pytest.FixtureRequest) -> Iterator[Cluster]:
         """A running cluster: its nodes, ports and URL, clients for it, and failures on request."""
-        from hashslot.cluster import Cluster
+        from hashslot.testing.cluster import Cluster
 
         options = _chosen(
             request.config, "redis_cluster", nodes=nodes, replicas=replicas, port=port, load=load, settings=settings

@@ -1,0 +1,31 @@
+"""hashslot: a Redis-compatible cluster that you can pip install. Start it with `hashslot up`, or from a program:
+
+    from hashslot import Cluster
+
+    with Cluster(nodes=6) as cluster:
+        cluster.get_client().set("a", 1)
+
+Importing this package is cheap, because pytest does so in every project that has it installed.
+"""
+
+TYPE_CHECKING = False  # Type checkers treat this as true. Importing `typing` would add memory to the supervisor.
+
+__all__ = ["Cluster", "Node", "NotStarted", "Server"]
+
+if TYPE_CHECKING:
+    from hashslot.directed import NotStarted
+    from hashslot.servers import Node, Server
+    from hashslot.testing.cluster import Cluster
+else:
+
+    def __getattr__(name: str) -> object:
+        """Import a public name on first use. Hidden from type checkers, so that they reject misspelled names."""
+        if name == "Cluster":
+            from hashslot.testing import cluster
+
+            return cluster.Cluster
+        if name in __all__:
+            from hashslot import servers
+
+            return getattr(servers, name)
+        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")

@@ -1,0 +1,30 @@
+"""The entry point of `hashslot` and `python -m hashslot`."""
+
+from __future__ import annotations
+
+import gc
+import sys
+
+
+def enter() -> None:
+    """Run the garbage collector less often: imports create no garbage, and scanning for it takes 5 % of their time."""
+    gc.set_threshold(100_000, 20, 100)
+
+
+def main() -> None:
+    """The `hashslot` command."""
+    enter()
+    try:
+        from hashslot.node.program.cli import main as run
+
+        run()
+    except KeyboardInterrupt:  # while it was still importing
+        sys.exit(130)
+    except ImportError as error:
+        if error.name != "hashslot.node.engine.native.core":
+            raise
+        sys.exit(f"hashslot: {error}")  # HASHSLOT_NATIVE=1 where there is no native engine
+
+
+if __name__ == "__main__":
+    main()
