@@ -18,7 +18,7 @@ from hashslot.cluster import epochs, lease, roles
 from hashslot.cluster.core import Core
 from hashslot.cluster.events import Level, SlotsLost
 from hashslot.cluster.slotmap import bits_of, slots_in
-from hashslot.gossip import proof
+from hashslot.gossip import verification
 from hashslot.gossip.ids import NodeId
 from hashslot.gossip.members import FAIL, Link, Member
 from hashslot.gossip.messages import SLOT_BITMAP_BYTES, Header, Update
@@ -286,7 +286,7 @@ def _winnable(core: Core, claimant: Member, epoch: int, contested: int) -> int:
                 held &= ~(slotmap.migrating_to(claimant.id) | slotmap.granted_to(claimant.id))
             if held & won:
                 what = f"claim of {claimant.called}, which owns no slots, to slots of {owner.called} in epoch {epoch}"
-                proof.refuse(core.gossip, what, claimant.link, core.gossip.ticked_ms)
+                verification.refuse(core.gossip, what, claimant.link, core.gossip.ticked_ms)
                 won &= ~held
     return won
 

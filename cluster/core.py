@@ -6,12 +6,12 @@
 
 from __future__ import annotations
 
-from hashslot.cluster.contact import Contact
 from hashslot.cluster.events import Effect, ResumeWrites, RoleChanged
-from hashslot.cluster.failover import NO_LINK, Comeback, DataLink, Election, ManualFailover, Vote
+from hashslot.cluster.failover_state import NO_LINK, Comeback, DataLink, Election, ManualFailover, Vote
 from hashslot.cluster.lease import Lease
 from hashslot.cluster.settings import ClusterSettings
 from hashslot.cluster.slotmap import SlotMap
+from hashslot.cluster.write_confirmation import Contact
 from hashslot.gossip.ids import Address, NodeId, RandomSource, ShardId
 from hashslot.gossip.machine import Gossip
 from hashslot.gossip.members import LIGHT_HEADER, MIGRATE_TO, NOFAILOVER, Member

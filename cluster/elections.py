@@ -21,7 +21,7 @@ from __future__ import annotations
 from hashslot.cluster import epochs, health, restarts, roles, voting
 from hashslot.cluster.core import Core
 from hashslot.cluster.events import Level
-from hashslot.cluster.failover import Election, Obstacle
+from hashslot.cluster.failover_state import Election, Obstacle
 from hashslot.gossip.detector import quorum
 from hashslot.gossip.members import FAIL, HANDSHAKE, NOFAILOVER, PFAIL, Member
 from hashslot.gossip.messages import Fail, FailoverAuthRequest, Header, MessageFlag, MessageType

@@ -15,7 +15,7 @@ from __future__ import annotations
 
 from hashslot.cluster.core import Core
 from hashslot.cluster.events import Level
-from hashslot.gossip import proof
+from hashslot.gossip import verification
 from hashslot.gossip.members import Member
 from hashslot.gossip.messages import Header
 
@@ -31,7 +31,7 @@ def hear(core: Core, sender: Member, header: Header, now_ms: int) -> None:
     told = max(header.current_epoch, header.config_epoch)
     if not is_credible(core, told):
         what = f"epoch {told} of {sender.called}, at {core.current_epoch} here"
-        proof.refuse(core.gossip, what, sender.link, now_ms)
+        verification.refuse(core.gossip, what, sender.link, now_ms)
     if core.current_epoch < header.current_epoch and is_credible(core, header.current_epoch):
         core.current_epoch = header.current_epoch
         core.out.changed(state=False)

@@ -25,7 +25,7 @@ from typing import TYPE_CHECKING
 from msgspec import Struct, field
 
 from hashslot.cluster.events import Level
-from hashslot.gossip import watch
+from hashslot.gossip import cron
 from hashslot.gossip.detector import quorum
 from hashslot.gossip.ids import NodeId
 from hashslot.gossip.members import FAIL, PFAIL, Member
@@ -142,7 +142,7 @@ def look(core: Core, now_ms: int) -> None:
 
 def _renew(core: Core, now_ms: int) -> None:
     timeout_ms = core.settings.node_timeout_ms
-    renew_ms = min(max(timeout_ms // RENEW_SHARE, watch.ping_period_ms(core.gossip)), timeout_ms // 2)
+    renew_ms = min(max(timeout_ms // RENEW_SHARE, cron.ping_period_ms(core.gossip)), timeout_ms // 2)
     ask_voters(core, now_ms, proof_by_ms=now_ms - renew_ms, patience_ms=timeout_ms // PATIENCE_SHARE)
 
 
@@ -179,7 +179,7 @@ def _latest_first(member: Member) -> int:
 
 def _begin(core: Core, slept_ms: int, now_ms: int) -> None:
     lease = core.lease
-    watch.awake(core.gossip, now_ms)
+    cron.awake(core.gossip, now_ms)
     lease.granted_ms = min(lease.granted_ms, now_ms - 1)
     lease.verifying_ms = now_ms
     lease.second = False

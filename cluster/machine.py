@@ -8,24 +8,24 @@ from __future__ import annotations
 
 from hashslot.cluster import (
     claims,
-    contact,
     elections,
     epochs,
     health,
     lease,
-    left_behind,
     manual_failover,
     replica_migration,
     restarts,
     roles,
+    unowned_slots,
     voting,
+    write_confirmation,
 )
 from hashslot.cluster.core import Core
 from hashslot.cluster.events import Deliver, Effect, Event, Tick
-from hashslot.cluster.failover import DataLink
+from hashslot.cluster.failover_state import DataLink
 from hashslot.cluster.operations import Operations
+from hashslot.cluster.saved_state import SavedNode, SavedState
 from hashslot.cluster.settings import ClusterSettings
-from hashslot.cluster.state import SavedNode, SavedState
 from hashslot.cluster.views import BusCounters, ClusterView, NodeView
 from hashslot.gossip.detector import count_reports
 from hashslot.gossip.events import LinkId
@@ -183,9 +183,9 @@ class Cluster(Core):
         restarts.tick(self, now_ms)
         voting.tick(self, now_ms)
         lease.look(self, now_ms)
-        contact.ask(self, now_ms)
+        write_confirmation.ask(self, now_ms)
         claims.settle(self, now_ms)
-        left_behind.adopt(self, now_ms)
+        unowned_slots.adopt(self, now_ms)
         if self.myself.is_replica:
             replica_migration.consider(self, now_ms)
         if not self.ok:
@@ -193,7 +193,7 @@ class Cluster(Core):
 
     def _finish(self, now_ms: int) -> list[Effect]:
         lease.progress(self, now_ms)
-        contact.progress(self, now_ms)
+        write_confirmation.progress(self, now_ms)
         if self.out.reassess:
             self.out.reassess = False
             health.reassess(self, now_ms)
@@ -211,7 +211,7 @@ class Cluster(Core):
         `answers_until_ms`.
         """
         lease.look(self, now_ms)
-        contact.ask(self, now_ms)
+        write_confirmation.ask(self, now_ms)
         return self._finish(now_ms)
 
     @property
@@ -221,7 +221,7 @@ class Cluster(Core):
 
     def wrote(self, now_ms: int) -> list[Effect]:
         """Clients' writes were done, up to `stream_end`. To be called before their replies leave, from `asks_at_ms` on."""
-        contact.wrote(self, now_ms)
+        write_confirmation.wrote(self, now_ms)
         return self._finish(now_ms)
 
     def replicas_asked(self) -> None:
@@ -235,13 +235,13 @@ class Cluster(Core):
 
     def acknowledged(self, ip: str, port: int, offset: int, now_ms: int) -> list[Effect]:
         """The replica at this address has the stream up to an offset, bytes."""
-        contact.acknowledged(self, ip, port, offset, now_ms)
+        write_confirmation.acknowledged(self, ip, port, offset, now_ms)
         return self._finish(now_ms)
 
     @property
     def answers_until_ms(self) -> int | None:
         """Until when (unix ms) replies of writes may leave; None: as long as clients are served."""
-        return contact.answers_until_ms(self)
+        return write_confirmation.answers_until_ms(self)
 
     @property
     def withholds(self) -> bool:
@@ -251,7 +251,7 @@ class Cluster(Core):
     @property
     def asks_at_ms(self) -> int | None:
         """From when on (unix ms) `wrote` must be called after writes; None: not at all, as things are."""
-        return contact.asks_at_ms(self)
+        return write_confirmation.asks_at_ms(self)
 
     def new_link(self) -> LinkId:
         """The number for a connection that was accepted; LinkAccepted carries it."""

@@ -12,8 +12,8 @@ from enum import Enum
 from hashslot.cluster import elections, epochs
 from hashslot.cluster.core import Core
 from hashslot.cluster.events import ClusterError, Level, PauseWrites
-from hashslot.cluster.failover import ManualFailover
-from hashslot.gossip import proof
+from hashslot.cluster.failover_state import ManualFailover
+from hashslot.gossip import verification
 from hashslot.gossip.members import Member
 from hashslot.gossip.messages import Header, MessageFlag, MessageType, MfStart
 
@@ -127,7 +127,7 @@ def _awaits_word(core: Core, now_ms: int) -> bool:
     if not manual.word_by_ms:
         manual.word_by_ms = now_ms + WORD_MS
         core.out.put(PauseWrites(now_ms + PAUSE_FACTOR * WORD_MS))
-    proof.ask(core.gossip, replica, now_ms)
+    verification.ask(core.gossip, replica, now_ms)
     return now_ms <= manual.word_by_ms
 
 

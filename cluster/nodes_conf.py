@@ -15,9 +15,9 @@ from functools import lru_cache
 
 from msgspec import Struct, field
 
+from hashslot.cluster.saved_state import SavedNode, SavedState, SavedVote
 from hashslot.cluster.slotmap import Grant, ranges_to_bits, slots_in
 from hashslot.cluster.slots import SlotRange, bitmap_to_ranges, format_range, ranges_to_bitmap
-from hashslot.cluster.state import SavedNode, SavedState, SavedVote
 from hashslot.cluster.views import FLAG_NAMES, flag_names, format_open_slots
 from hashslot.gossip.fields import is_hostname, is_human_nodename, is_ip, is_ip_of
 from hashslot.gossip.ids import BUS_PORT_OFFSET, Address, ClientAddress, NodeId, ShardId, is_id

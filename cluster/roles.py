@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from hashslot.cluster.core import Core
 from hashslot.cluster.events import Level, RoleChanged
-from hashslot.cluster.failover import Comeback
+from hashslot.cluster.failover_state import Comeback
 from hashslot.gossip.ids import ShardId, random_id
 from hashslot.gossip.members import MIGRATE_TO, MYSELF, PRIMARY, REPLICA, Member
 from hashslot.gossip.messages import Header

@@ -33,10 +33,10 @@ from __future__ import annotations
 from hashslot.cluster import claims, lease, restarts
 from hashslot.cluster.core import Core
 from hashslot.cluster.events import Level
-from hashslot.cluster.failover import Vote
+from hashslot.cluster.failover_state import Vote
+from hashslot.cluster.saved_state import SavedVote
 from hashslot.cluster.slotmap import slots_in
-from hashslot.cluster.state import SavedVote
-from hashslot.gossip import proof
+from hashslot.gossip import verification
 from hashslot.gossip.ids import NodeId
 from hashslot.gossip.members import FAIL, NOFAILOVER, PFAIL, Link, Member
 from hashslot.gossip.messages import FailoverAuthAck, Header, MessageFlag
@@ -173,7 +173,7 @@ def _settled(core: Core, primary: Member, now_ms: int) -> None:
     if link is not None and link.owed:
         if primary.heard is not None:
             claims.correct(core, primary, primary.heard, link)  # In front of the answers, as ever.
-        proof.answer_owed(core.gossip, link, now_ms)
+        verification.answer_owed(core.gossip, link, now_ms)
     core.out.changed(lasting=False)
 
 

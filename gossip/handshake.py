@@ -14,7 +14,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from hashslot.gossip import proof
+from hashslot.gossip import verification
 from hashslot.gossip.events import Level
 from hashslot.gossip.ids import Address, random_id
 from hashslot.gossip.members import HANDSHAKE, MEET, PRIMARY, REPLICA, Link, Member, told_flags
@@ -84,7 +84,7 @@ def finish(gossip: Gossip, link: Link, sender: Member | None, header: Header, no
         what = f"Handshake: we already know node {sender.called}, updating the address if needed."
         gossip.out.log(Level.VERBOSE, what)
         if member.address != sender.address:
-            proof.claim_address(gossip, sender, member.address, now_ms)
+            verification.claim_address(gossip, sender, member.address, now_ms)
         gossip.remove(member)
         return None
     gossip.members.rename(member, header.sender)

@@ -11,11 +11,11 @@ from __future__ import annotations
 
 from typing import Any
 
-from hashslot.gossip import handshake, hearsay, proof, watch
-from hashslot.gossip.above import Above
+from hashslot.gossip import cron, gossip_section, handshake, verification
 from hashslot.gossip.detector import may_clear_fail
 from hashslot.gossip.events import Connect, GossipEvent, Level, LinkAccepted, LinkClosed, LinkId, LinkOpened, Received, Tick
 from hashslot.gossip.ids import Address, NodeId, RandomSource
+from hashslot.gossip.interfaces import Above
 from hashslot.gossip.members import (
     ANNOUNCED,
     EXTENSIONS,
@@ -83,10 +83,10 @@ class Gossip:
         """Send nothing unasked and answer no ping, so that other nodes see this one fail."""
         self.suspects: dict[NodeId, Member] = {}
         """All members that are PFAIL, and some that were at the last tick."""
-        self.refusals = proof.Refusals()
+        self.refusals = verification.Refusals()
         self.alleged: dict[NodeId, tuple[Member, Fail, Link, int]] = {}
         """Members about which a FAIL came that this node can not confirm yet: its sender, the message, the link, when."""
-        self.moves: dict[NodeId, proof.AddressClaim] = {}
+        self.moves: dict[NodeId, verification.AddressClaim] = {}
         """Members that are said to have moved."""
         self.missed: dict[tuple[str, int], int] = {}
         """IP and bus port of nodes that have not answered MEET in time -> when they were given up."""
@@ -107,7 +107,7 @@ class Gossip:
             self._received(event, now_ms)
         elif isinstance(event, Tick):
             self.ticks += 1
-            watch.tick(self, now_ms)
+            cron.tick(self, now_ms)
         elif isinstance(event, LinkOpened):
             self._opened(event, now_ms)
         elif isinstance(event, LinkAccepted):
@@ -180,7 +180,7 @@ class Gossip:
             return
         self._unlink(link)
         if link.probes is not None:
-            proof.probe_closed(self, link)
+            verification.probe_closed(self, link)
         member = link.member
         if member is not None and not link.inbound and not member.ping_sent_ms:
             # A ping counts as sent when a link is lost or can not be made, else a member that can not be reached would
@@ -218,7 +218,7 @@ class Gossip:
         if self.mute:
             self.mute = False
             for link in list(self.links.values()):
-                proof.answer_owed(self, link, now_ms)
+                verification.answer_owed(self, link, now_ms)
 
     def broadcast(self, message: Message) -> None:
         """Send a message to every member to whom there is a link."""
@@ -265,7 +265,7 @@ class Gossip:
             self.out.changed()
             self.above.address_changed(member)
         else:
-            proof.told_address(self, member, address, now_ms)
+            verification.told_address(self, member, address, now_ms)
 
     def move(self, member: Member, address: Address, now_ms: int) -> None:
         """A member has another address: connect there."""
@@ -294,11 +294,11 @@ class Gossip:
         if header.sender == self.myself.id:
             self._heard_myself(link, message, now_ms)
         elif link.probes is not None:
-            proof.probed(self, link, message, now_ms)
+            verification.probed(self, link, message, now_ms)
         elif self._is_from_its_member(link, header, message):
             sender = self._sender(link, header, now_ms)
             if link.inbound:
-                proof.hear(self, link, sender, message, now_ms)
+                verification.hear(self, link, sender, message, now_ms)
             else:
                 self._heard_word(link, sender, message, now_ms)
 
@@ -317,7 +317,7 @@ class Gossip:
         elif sender is None:
             self.out.log(Level.DEBUG, f"Ignoring {type(message).__name__} message from unknown node {header.sender}")
         elif isinstance(message, Fail):
-            proof.hear_fail(self, link, sender, message, now_ms)
+            verification.hear_fail(self, link, sender, message, now_ms)
         else:
             self.above.heard(sender, message, link, now_ms)
 
@@ -391,9 +391,9 @@ class Gossip:
         if kind is MessageType.PONG:
             self._answered(sender, link, now_ms)
         self.above.heard_state(sender, header, link, now_ms)
-        hearsay.hear(self, sender, message.gossip, now_ms)
-        hearsay.hear_extensions(self, sender, message, now_ms)
-        proof.answered(self, sender, link, header, now_ms)
+        gossip_section.hear(self, sender, message.gossip, now_ms)
+        gossip_section.hear_extensions(self, sender, message, now_ms)
+        verification.answered(self, sender, link, header, now_ms)
         self.update_address(sender, header, now_ms)
 
     def learn_own_ip(self, link: Link, kind: MessageType, sender: Member | None) -> None:

@@ -13,9 +13,9 @@ TYPE_CHECKING = False  # Type checkers treat this as true. Importing `typing` wo
 __all__ = ["Cluster", "Node", "NotStarted", "Server"]
 
 if TYPE_CHECKING:
-    from hashslot.directed import NotStarted
-    from hashslot.servers import Node, Server
     from hashslot.testing.cluster import Cluster
+    from hashslot.testing.launcher_process import NotStarted
+    from hashslot.testing.servers import Node, Server
 else:
 
     def __getattr__(name: str) -> object:
@@ -25,7 +25,7 @@ else:
 
             return cluster.Cluster
         if name in __all__:
-            from hashslot import servers
+            from hashslot.testing import servers
 
             return getattr(servers, name)
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")

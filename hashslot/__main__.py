@@ -15,7 +15,7 @@ def main() -> None:
     """The `hashslot` command."""
     enter()
     try:
-        from hashslot.node.program.cli import main as run
+        from hashslot.cli.main import main as run
 
         run()
     except KeyboardInterrupt:  # while it was still importing

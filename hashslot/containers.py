@@ -20,10 +20,10 @@ from docker.errors import APIError, ImageNotFound
 from testcontainers.core.container import DockerContainer
 from testcontainers.core.network import Network
 
-from hashslot.clients import ReachableCluster
-from hashslot.directed import NotStarted
-from hashslot.links import Links
-from hashslot.servers import as_settings, replicas_each
+from hashslot.testing.connections import Links
+from hashslot.testing.endpoints import ReachableCluster
+from hashslot.testing.launcher_process import NotStarted
+from hashslot.testing.servers import as_settings, replicas_each
 
 if TYPE_CHECKING:
     from typing import Self

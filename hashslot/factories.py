@@ -22,9 +22,9 @@ from weakref import WeakKeyDictionary
 import pytest
 
 if TYPE_CHECKING:
-    from hashslot.running import RunningCluster
-    from hashslot.servers import Fill, Server, Servers
     from hashslot.testing.cluster import Cluster
+    from hashslot.testing.external import RunningCluster
+    from hashslot.testing.servers import Fill, Server, Servers
 
 ServersT = TypeVar("ServersT", bound="Servers")
 
@@ -126,7 +126,7 @@ def redis_cluster_noproc(
     @pytest.fixture(scope="session")
     def running(request: pytest.FixtureRequest) -> Iterator[RunningCluster]:
         """A cluster that runs already. Tests empty it."""
-        from hashslot.running import RunningCluster
+        from hashslot.testing.external import RunningCluster
 
         options = _chosen(request.config, "redis_cluster_noproc", host=host, port=port, password=password, load=load)
         cluster = RunningCluster(**options)
@@ -144,7 +144,7 @@ def redis_node_proc(
     @pytest.fixture(scope="session")
     def process(request: pytest.FixtureRequest) -> Iterator[Server]:
         """A running standalone server."""
-        from hashslot.servers import Server
+        from hashslot.testing.servers import Server
 
         options = _chosen(request.config, "redis_node", port=port, load=load, settings=settings)
         with _put_right_after_tests(Server(**options)) as server:

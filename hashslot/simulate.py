@@ -16,11 +16,11 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
-from hashslot.node.simulation.cluster import Cluster
-from hashslot.node.simulation.report import Report
-from hashslot.node.simulation.scenario import READY, find
-from hashslot.node.simulation.sweep import runs
-from hashslot.node.simulation.values import ScenarioError
+from hashslot.simulation.cluster import Cluster
+from hashslot.simulation.report import Report
+from hashslot.simulation.scenario import READY, find
+from hashslot.simulation.sweep import runs
+from hashslot.simulation.values import ScenarioError
 
 
 def run(

@@ -107,8 +107,8 @@ def fork(command: Sequence[str], output: Path, directory: Path = _ROOT, **enviro
 
 def _serve() -> None:
     signal.signal(signal.SIGINT, signal.SIG_IGN)  # Ctrl-C is for pytest, which then lets go of us
-    import hashslot.node.program.cli
-    import hashslot.node.program.process  # what the command imports late
+    import hashslot.cli.main
+    import hashslot.node.runtime.process  # what the command imports late
 
     running: set[int] = set()
     for line in sys.stdin:
@@ -122,7 +122,7 @@ def _serve() -> None:
             with contextlib.suppress(OSError):  # the child has done so, or ended
                 os.setpgid(answer, answer)
         else:
-            _become(request, hashslot.node.program.cli.main)
+            _become(request, hashslot.cli.main.main)
         print(json.dumps(answer), flush=True)
     for pid in running:
         os.kill(pid, signal.SIGKILL)

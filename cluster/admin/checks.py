@@ -11,7 +11,7 @@ from enum import Enum
 
 from msgspec import Struct
 
-from hashslot.cluster.admin.picture import Member, Picture
+from hashslot.cluster.admin.observed import Member, Picture
 from hashslot.cluster.slots import SlotRange, format_range, to_ranges
 from hashslot.gossip.ids import NodeId
 

@@ -11,7 +11,7 @@ from collections.abc import Sequence
 
 from msgspec import Struct
 
-from hashslot.cluster.admin.picture import Host
+from hashslot.cluster.admin.observed import Host
 from hashslot.cluster.slots import SlotRange
 from hashslot.cluster.topology import TopologyError
 from hashslot.gossip.messages import SLOT_COUNT

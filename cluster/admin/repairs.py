@@ -19,7 +19,7 @@ from msgspec.structs import replace
 
 from hashslot.cluster.admin.checks import Keys, claimed_twice, disagreements, shown_slots, uncovered
 from hashslot.cluster.admin.moves import level
-from hashslot.cluster.admin.picture import Member, Picture
+from hashslot.cluster.admin.observed import Member, Picture
 from hashslot.gossip.ids import NodeId
 
 

@@ -6,7 +6,7 @@ from hashslot.__main__ import enter
 def main() -> None:
     """Serve the control channel on standard input and output until the test process closes it."""
     enter()
-    from hashslot.node.program.directed import main as run
+    from hashslot.cli.control import main as run
 
     run()
 

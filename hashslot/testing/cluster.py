@@ -5,8 +5,8 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Iterable
 
-from hashslot.clients import ReachableCluster
-from hashslot.servers import Fill, Key, Node, Servers, replicas_each
+from hashslot.testing.endpoints import ReachableCluster
+from hashslot.testing.servers import Fill, Key, Node, Servers, replicas_each
 
 _PATIENCE_S = 30.0
 _CALM = {"cluster-replica-no-failover": "yes", "cluster-allow-replica-migration": "no"}

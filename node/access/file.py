@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from hashslot.node.access.catalogue import Catalogue
+from hashslot.node.access.catalog import Catalogue
 from hashslot.node.access.selectors import UNKNOWN, RuleError, has_spaces
 from hashslot.node.access.user import User, joined
 from hashslot.node.persistence.files import write_atomically

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
-from hashslot.node.access.catalogue import Catalogue
+from hashslot.node.access.catalog import Catalogue
 from hashslot.node.engine.registry import Command
 from hashslot.node.text.numbers import INT_MAX
 

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from hashslot.node.access.catalogue import Catalogue
+from hashslot.node.access.catalog import Catalogue
 from hashslot.node.access.selectors import RuleError, Selector
-from hashslot.node.text.words import split_words
+from hashslot.node.text.quoting import split_words
 
 DEFAULT = "default"
 """Whose rights clients have that have not logged in, as long as this user needs no password."""

@@ -5,24 +5,24 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING
 
-from hashslot.node.access import rights
-from hashslot.node.access.catalogue import Catalogue
+from hashslot.node.access import permissions
+from hashslot.node.access.catalog import Catalogue
 from hashslot.node.access.log import AccessLog, Entry
-from hashslot.node.access.quick import quick
-from hashslot.node.access.rights import Denial, Place, Reason, Rights, allows_channel
+from hashslot.node.access.native_grants import quick
+from hashslot.node.access.permissions import Denial, Place, Reason, Rights, allows_channel
 from hashslot.node.access.selectors import RuleError, has_spaces
 from hashslot.node.access.user import DEFAULT, User, joined
-from hashslot.node.clients.closing import hang_up
+from hashslot.node.clients.disconnect import hang_up
 from hashslot.node.engine import errors
 from hashslot.node.engine.client import Client, Kind, Unusual
 from hashslot.node.engine.errors import CommandError
 from hashslot.node.engine.registry import Args, Command, CommandTable
 from hashslot.node.settings.config import Config
-from hashslot.node.settings.kinds import to_bytes, to_text
+from hashslot.node.settings.setting_types import to_bytes, to_text
 from hashslot.node.text.numbers import parse_int
 
 if TYPE_CHECKING:
-    from hashslot.node.access.above import Node
+    from hashslot.node.access.interfaces import Node
 
 _THINGS = {Reason.KEY: "key", Reason.CHANNEL: "channel", Reason.DATABASE: "database"}
 _CHANGED = (
@@ -240,7 +240,7 @@ class Users:
 
     def denial(self, client: Client, command: Command, args: Args) -> Denial | None:
         """What keeps a client's user from this request; None when nothing does."""
-        return rights.denial(self.rights_of(self.by_name[client.user]), command, args, self._place(client))
+        return permissions.denial(self.rights_of(self.by_name[client.user]), command, args, self._place(client))
 
     def _place(self, client: Client) -> Place:
         """Where the next request of a client runs, or would behind what it has queued."""

@@ -14,7 +14,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from hashslot.node.text.encodings import plain_text
-from hashslot.node.text.words import quoted, split_words
+from hashslot.node.text.quoting import quoted, split_words
 
 BASE, INCREMENT, HISTORY = b"b", b"i", b"h"
 

@@ -29,7 +29,7 @@ from hashslot.node.engine.resp import Reply
 from hashslot.node.types.stream import Stream
 
 if TYPE_CHECKING:
-    from hashslot.node.clients.above import Node
+    from hashslot.node.clients.interfaces import Node
 
 UNBLOCKED_BY_ROLE = (
     "UNBLOCKED force unblock from blocking operation, instance state changed (master -> replica?)"

@@ -14,11 +14,11 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final
 
 from hashslot.node.engine.keyspace import Database, Value
-from hashslot.node.settings.special import KEYSPACE_CLASSES
+from hashslot.node.settings.compound_types import KEYSPACE_CLASSES
 from hashslot.node.types import type_name
 
 if TYPE_CHECKING:
-    from hashslot.node.clients.above import Node
+    from hashslot.node.clients.interfaces import Node
 
 _EVENTS: Final = {
     "g": "del rename_from rename_to move_from move_to copy_to restore expire persist",

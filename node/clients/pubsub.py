@@ -18,7 +18,7 @@ from hashslot.node.engine.resp import Encoded, Push, Several, encode2, encode3
 from hashslot.node.text.glob import Matcher, compile_glob
 
 if TYPE_CHECKING:
-    from hashslot.node.clients.above import Node
+    from hashslot.node.clients.interfaces import Node
 
 Subscribers = dict[Client, None]
 """Clients in the order in which they came."""

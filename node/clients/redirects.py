@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 from hashslot.node.engine.client import Client, Unusual
 
 if TYPE_CHECKING:
-    from hashslot.node.clients.above import Node
+    from hashslot.node.clients.interfaces import Node
 
 
 def redirect(node: Node, client: Client) -> None:

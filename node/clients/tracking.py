@@ -13,14 +13,14 @@ from collections.abc import Callable, Iterable
 from functools import partial
 from typing import TYPE_CHECKING, Final, Protocol
 
-from hashslot.node.clients.cached_keys import Prefixes, ReadKeys
+from hashslot.node.clients.tracking_table import Prefixes, ReadKeys
 from hashslot.node.engine.client import Caching, Client, Unusual
 from hashslot.node.engine.keyspace import Database
 from hashslot.node.engine.registry import Args, Command, Flag
 from hashslot.node.engine.resp import Push
 
 if TYPE_CHECKING:
-    from hashslot.node.clients.above import Node
+    from hashslot.node.clients.interfaces import Node
 
 CHANNEL: Final = b"__redis__:invalidate"
 """Where a client that speaks RESP2 hears in place of another one."""

@@ -12,7 +12,7 @@ from hashslot.node.engine.client import Client, Transaction, Unusual, WatchedKey
 from hashslot.node.engine.keyspace import Database
 
 if TYPE_CHECKING:
-    from hashslot.node.clients.above import Node
+    from hashslot.node.clients.interfaces import Node
 
 
 class Watches:

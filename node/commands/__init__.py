@@ -1,73 +1,54 @@
 """All commands, by group. A new file of commands is one line here."""
 
-from hashslot.node.commands import (
+from hashslot.node.commands.arrays import commands as arrays
+from hashslot.node.commands.arrays import ranges
+from hashslot.node.commands.bitmaps import bitfields
+from hashslot.node.commands.bitmaps import commands as bitmaps
+from hashslot.node.commands.cluster import scan, slot_stats, trimslots
+from hashslot.node.commands.connection import commands as connection
+from hashslot.node.commands.connection import maint_notifications
+from hashslot.node.commands.generic import commands as generic
+from hashslot.node.commands.generic import expiry, migrate, objects, sorting, transfer
+from hashslot.node.commands.geo import commands as geo
+from hashslot.node.commands.geo import search
+from hashslot.node.commands.hashes import commands as hashes
+from hashslot.node.commands.hashes import field_expiry
+from hashslot.node.commands.hyperloglog import commands as hyperloglog
+from hashslot.node.commands.json import arrays as json_arrays
+from hashslot.node.commands.json import commands as json
+from hashslot.node.commands.json import values
+from hashslot.node.commands.lists import blocking, reading
+from hashslot.node.commands.lists import commands as lists
+from hashslot.node.commands.probabilistic import bloom, count_min, cuckoo, tdigest, top_k
+from hashslot.node.commands.pubsub import commands as pubsub
+from hashslot.node.commands.scripting import functions, scripts
+from hashslot.node.commands.server import (
     acl,
-    arrays,
-    arrays_ranges,
-    bitfields,
-    bitmaps,
-    bloom,
-    client_notices,
-    cluster_scan,
-    cluster_slot_stats,
-    cluster_trimming,
     config,
-    connection,
-    count_min,
-    cuckoo,
     debug,
-    expiry,
-    functions,
-    generic,
-    geo,
-    geo_radius,
-    hashes,
-    hashes_expiry,
     hotkeys,
-    hyperloglog,
     introspection,
-    json,
-    json_arrays,
-    json_values,
     latency,
-    lists,
-    lists_blocking,
-    lists_reading,
     memory,
-    migrate,
     modules,
-    objects,
     persistence,
-    pubsub,
     rehearse,
     replication,
-    scripts,
-    server,
-    sets,
     slowlog,
-    sorted_sets,
-    sorted_sets_algebra,
-    sorted_sets_blocking,
-    sorted_sets_ranges,
-    sorting,
-    streams,
-    streams_claims,
-    streams_deleting,
-    streams_groups,
-    streams_info,
-    streams_producers,
-    streams_reading,
-    strings,
-    strings_increx,
-    strings_newer,
-    strings_numbers,
-    strings_parts,
-    tdigest,
-    top_k,
-    transactions,
-    transfer,
-    vectors,
 )
+from hashslot.node.commands.server import commands as server
+from hashslot.node.commands.sets import commands as sets
+from hashslot.node.commands.sorted_sets import blocking as sorted_sets_blocking
+from hashslot.node.commands.sorted_sets import commands as sorted_sets
+from hashslot.node.commands.sorted_sets import ranges as sorted_sets_ranges
+from hashslot.node.commands.sorted_sets import set_operations
+from hashslot.node.commands.streams import claims, deletion, groups, idempotency, info
+from hashslot.node.commands.streams import commands as streams
+from hashslot.node.commands.streams import reading as streams_reading
+from hashslot.node.commands.strings import commands as strings
+from hashslot.node.commands.strings import conditional, counters, increx, substrings
+from hashslot.node.commands.transactions import commands as transactions
+from hashslot.node.commands.vector_sets import commands as vectors
 
 GROUPS = [
     transactions.group,
@@ -75,28 +56,28 @@ GROUPS = [
     functions.group,
     pubsub.group,
     strings.group,
-    strings_newer.group,
-    strings_increx.group,
-    strings_parts.group,
-    strings_numbers.group,
+    conditional.group,
+    increx.group,
+    substrings.group,
+    counters.group,
     hashes.group,
-    hashes_expiry.group,
+    field_expiry.group,
     bitmaps.group,
     bitfields.group,
     hyperloglog.group,
     lists.group,
-    lists_blocking.group,
-    lists_reading.group,
+    blocking.group,
+    reading.group,
     sets.group,
     sorted_sets.group,
     sorted_sets_ranges.group,
-    sorted_sets_algebra.group,
+    set_operations.group,
     sorted_sets_blocking.group,
     geo.group,
-    geo_radius.group,
+    search.group,
     json.group,
     json_arrays.group,
-    json_values.group,
+    values.group,
     bloom.group,
     cuckoo.group,
     count_min.group,
@@ -104,14 +85,14 @@ GROUPS = [
     vectors.group,
     tdigest.group,
     arrays.group,
-    arrays_ranges.group,
+    ranges.group,
     streams.group,
     streams_reading.group,
-    streams_groups.group,
-    streams_claims.group,
-    streams_deleting.group,
-    streams_info.group,
-    streams_producers.group,
+    groups.group,
+    claims.group,
+    deletion.group,
+    info.group,
+    idempotency.group,
     generic.group,
     sorting.group,
     expiry.group,
@@ -120,7 +101,7 @@ GROUPS = [
     transfer.server_group,
     objects.group,
     connection.group,
-    client_notices.group,
+    maint_notifications.group,
     acl.group,
     server.group,
     slowlog.group,
@@ -134,9 +115,9 @@ GROUPS = [
     debug.group,
     replication.group,
     replication.wait_group,
-    cluster_slot_stats.group,
-    cluster_trimming.group,
-    cluster_scan.group,
+    slot_stats.group,
+    trimslots.group,
+    scan.group,
 ]
 
 FOR_TESTS = [rehearse.group]

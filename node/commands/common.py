@@ -11,8 +11,8 @@ from hashslot.node.persistence.options import RDB_VERSION_FIELD_DEADLINES, RDB_V
 from hashslot.node.types.hash import Hash
 
 if TYPE_CHECKING:
-    from hashslot.node.engine.above import Node
     from hashslot.node.engine.context import Context
+    from hashslot.node.engine.interfaces import Node
 
 
 def database_at(node: Node, index: int) -> Database:

@@ -9,7 +9,7 @@ from hashslot.node.engine.client import Client
 from hashslot.node.engine.keyspace import Database
 
 if TYPE_CHECKING:
-    from hashslot.node.commands.above import Node
+    from hashslot.node.commands.interfaces import Node
 
 
 class Context(context.Context):

@@ -11,7 +11,7 @@ from hashslot.node.engine.errors import CommandError
 from hashslot.node.engine.registry import Args, Command, Flag
 
 if TYPE_CHECKING:
-    from hashslot.node.engine.above import Node
+    from hashslot.node.engine.interfaces import Node
 
 # As plain numbers: what is done with an IntFlag takes its time.
 _UNAUTHENTICATED = int(Unusual.UNAUTHENTICATED)

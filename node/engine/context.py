@@ -15,14 +15,14 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final, Protocol, TypeVar
 
 from hashslot.node.engine.errors import WRONG_TYPE, CommandError
-from hashslot.node.engine.freeing import takes_long
 from hashslot.node.engine.keyspace import Database, Keys, Value
+from hashslot.node.engine.lazy_free import takes_long
 from hashslot.node.engine.registry import Args
 from hashslot.node.engine.resp import Reply
 
 if TYPE_CHECKING:
-    from hashslot.node.engine.above import Node
     from hashslot.node.engine.client import Client
+    from hashslot.node.engine.interfaces import Node
 
 T = TypeVar("T")
 

@@ -17,17 +17,17 @@ from hashslot.cluster.slots import key_slot
 from hashslot.gossip.messages import SLOT_COUNT
 from hashslot.node.engine import errors
 from hashslot.node.engine.admission import check_client, refusal
-from hashslot.node.engine.browsers import OF_BROWSERS, Browsers
 from hashslot.node.engine.client import RUN_AT_ONCE, Client, Unusual
 from hashslot.node.engine.context import NOT_YET
+from hashslot.node.engine.cross_protocol import OF_BROWSERS, Browsers
 from hashslot.node.engine.errors import CommandError
 from hashslot.node.engine.gate import Deferred
-from hashslot.node.engine.measuring import Measuring
+from hashslot.node.engine.metering import Measuring
 from hashslot.node.engine.registry import Args, Command, Flag
 from hashslot.node.engine.resp import Reply, behind, only_messages
 
 if TYPE_CHECKING:
-    from hashslot.node.engine.above import Node
+    from hashslot.node.engine.interfaces import Node
 
 log = logging.getLogger("hashslot")
 

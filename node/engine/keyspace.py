@@ -17,10 +17,10 @@ from hashslot.cluster.slots import key_slot
 from hashslot.gossip.ids import RandomSource
 from hashslot.gossip.messages import SLOT_COUNT
 from hashslot.node.engine.choice import NATIVE
-from hashslot.node.engine.dicts import Dicts
+from hashslot.node.engine.dict_keyspace import Dicts
 from hashslot.node.engine.scan import Listings
 from hashslot.node.types import Limits
-from hashslot.node.types.fields import Table
+from hashslot.node.types.field_tables import Table
 from hashslot.node.types.hash import Hash
 
 if NATIVE and not TYPE_CHECKING:

@@ -20,7 +20,7 @@ import hiredis
 from hashslot.node.engine.errors import EncryptedRequest, ProtocolError
 from hashslot.node.engine.registry import Args
 from hashslot.node.text.numbers import parse_int
-from hashslot.node.text.words import split_words
+from hashslot.node.text.quoting import split_words
 
 ARGUMENTS_MAX = 1024 * 1024
 INLINE_MAX = 64 * 1024

@@ -14,7 +14,7 @@ from hashslot.node.engine.errors import CommandError
 from hashslot.node.engine.registry import Flag
 
 if TYPE_CHECKING:
-    from hashslot.node.engine.above import Node
+    from hashslot.node.engine.interfaces import Node
     from hashslot.node.engine.registry import Command
 
 _networks = lru_cache(maxsize=8)(parse_networks)

@@ -22,8 +22,8 @@ from typing import Any
 from msgspec import Struct
 
 from hashslot.node.engine.errors import CommandError, wrong_arity
+from hashslot.node.engine.histogram import Spans
 from hashslot.node.engine.resp import Reply
-from hashslot.node.engine.spans import Spans
 
 _CALLS = attrgetter("calls")
 _NSEC = attrgetter("nsec")

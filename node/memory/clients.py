@@ -10,10 +10,10 @@ import logging
 from typing import TYPE_CHECKING
 
 from hashslot.node.engine.client import Client
-from hashslot.node.program.logs import NOTICE
+from hashslot.node.runtime.logs import NOTICE
 
 if TYPE_CHECKING:
-    from hashslot.node.memory.above import Node
+    from hashslot.node.memory.interfaces import Node
 
 log = logging.getLogger("hashslot")
 

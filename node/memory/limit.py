@@ -17,10 +17,10 @@ from typing import TYPE_CHECKING, Protocol
 
 from hashslot.node.engine.choice import NATIVE
 from hashslot.node.engine.client import Unusual
-from hashslot.node.engine.freeing import Remains, takes_long
 from hashslot.node.engine.keyspace import Database
-from hashslot.node.memory.choosing import Policy, Sampler
+from hashslot.node.engine.lazy_free import Remains, takes_long
 from hashslot.node.memory.clients import clients_limit
+from hashslot.node.memory.eviction import Policy, Sampler
 from hashslot.node.memory.process import resident_bytes
 from hashslot.node.memory.sizes import is_in_tables, size_in
 
@@ -28,7 +28,7 @@ if NATIVE:
     from hashslot.node.engine.native.core import gather, heap, settle
 
 if TYPE_CHECKING:
-    from hashslot.node.memory.above import Node
+    from hashslot.node.memory.interfaces import Node
 
 log = logging.getLogger("hashslot")
 

@@ -15,7 +15,7 @@ if NATIVE:
     from hashslot.node.engine.native.core import heap
 
 if TYPE_CHECKING:
-    from hashslot.node.memory.above import Node
+    from hashslot.node.memory.interfaces import Node
 
 
 class Report(Struct, frozen=True):

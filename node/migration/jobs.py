@@ -21,14 +21,14 @@ from hashslot.node.engine import resp
 from hashslot.node.engine.client import Client, Unusual
 from hashslot.node.engine.errors import CommandError
 from hashslot.node.engine.registry import Args, Command
-from hashslot.node.migration.cleaning import Cleaner
+from hashslot.node.migration.import_tasks import Tasks
+from hashslot.node.migration.key_migration import would_change
 from hashslot.node.migration.sender import Sender
-from hashslot.node.migration.tasks import Tasks
-from hashslot.node.migration.transit import would_change
-from hashslot.node.program.logs import NOTICE
+from hashslot.node.migration.slot_cleaner import Cleaner
+from hashslot.node.runtime.logs import NOTICE
 
 if TYPE_CHECKING:
-    from hashslot.node.migration.above import Node
+    from hashslot.node.migration.interfaces import Node
 
 log = logging.getLogger("hashslot")
 

@@ -9,12 +9,12 @@ from hashslot.cluster import migration
 from hashslot.cluster.migration import Export
 from hashslot.node.engine import resp
 from hashslot.node.engine.registry import Args
-from hashslot.node.migration.walk import SlotWalk
+from hashslot.node.migration.slot_snapshot import SlotWalk
 from hashslot.node.persistence.options import SaveOptions
-from hashslot.node.replication.foreign import Needs, needs
+from hashslot.node.replication.compatibility import Needs, needs
 
 if TYPE_CHECKING:
-    from hashslot.node.migration.above import Node
+    from hashslot.node.migration.interfaces import Node
     from hashslot.node.migration.jobs import Migrations
 
 COST_PER_SLICE = 2048

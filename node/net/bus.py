@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, cast
 from msgspec.structs import replace
 
 from hashslot.cluster import events
-from hashslot.cluster.failover import DataLink
+from hashslot.cluster.failover_state import DataLink
 from hashslot.cluster.machine import Cluster
 from hashslot.cluster.nodes_conf import format_nodes_conf
 from hashslot.cluster.settings import ClusterSettings
@@ -26,14 +26,14 @@ from hashslot.node.engine.gate import Guard
 from hashslot.node.net.bus_protection import watch
 from hashslot.node.net.clock import steady_ms, wall_ahead_ms
 from hashslot.node.net.sockets import open_listeners
-from hashslot.node.net.wires import Wires, bus_port, replication_port
+from hashslot.node.net.transports import Wires, bus_port, replication_port
 from hashslot.node.persistence.files import write_atomically
-from hashslot.node.program.logs import NOTICE
-from hashslot.node.replication.peer import Peer
+from hashslot.node.replication.connected_replica import Peer
+from hashslot.node.runtime.logs import NOTICE
 from hashslot.node.settings.config import Config
 
 if TYPE_CHECKING:
-    from hashslot.node.program.node import Node
+    from hashslot.node.runtime.node import Node
 
 log = logging.getLogger("hashslot")
 

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any
 from hashslot.node.engine.client import Client
 
 if TYPE_CHECKING:
-    from hashslot.node.program.node import Node
+    from hashslot.node.runtime.node import Node
 
 
 def log_in(node: Node, client: Client, transport: Any) -> bool:

@@ -27,7 +27,7 @@ from hashslot.node.net.clock import ticks_ns
 from hashslot.node.net.sockets import hang_up, let_kernel_wait, note_addresses, unserved_bytes
 
 if TYPE_CHECKING:
-    from hashslot.node.aof.tail import Tail
+    from hashslot.node.aof.writer import Tail
     from hashslot.node.net.server import Server
 
 log = logging.getLogger("hashslot")

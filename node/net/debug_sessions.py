@@ -21,10 +21,10 @@ from hashslot.node.engine.gate import Deferred
 from hashslot.node.net.clock import ticks_ns
 from hashslot.node.net.connection import Connection
 from hashslot.node.net.encryption import Encryption
-from hashslot.node.scripts.debugging import Session
+from hashslot.node.scripts.debug_mode import Session
 
 if TYPE_CHECKING:
-    from hashslot.node.program.node import Node
+    from hashslot.node.runtime.node import Node
 
 log = logging.getLogger("hashslot")
 

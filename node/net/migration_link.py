@@ -24,11 +24,11 @@ from hashslot.node.migration.jobs import Migrations
 from hashslot.node.net.clock import steady_ms
 from hashslot.node.net.connection import Connection
 from hashslot.node.net.sockets import keep_alive
+from hashslot.node.net.transports import Wires, replication_port
 from hashslot.node.net.unread import Unread
-from hashslot.node.net.wires import Wires, replication_port
 
 if TYPE_CHECKING:
-    from hashslot.node.program.node import Node
+    from hashslot.node.runtime.node import Node
 
 log = logging.getLogger("hashslot")
 

@@ -9,12 +9,12 @@ import time
 from typing import TYPE_CHECKING, cast
 
 from hashslot.node.net.sockets import keep_alive
+from hashslot.node.net.transports import Wires
 from hashslot.node.net.unread import Unread
-from hashslot.node.net.wires import Wires
 
 if TYPE_CHECKING:
-    from hashslot.node.program.node import Node
-    from hashslot.node.replication.following import Following
+    from hashslot.node.replication.replica_side import Following
+    from hashslot.node.runtime.node import Node
 
 log = logging.getLogger("hashslot")
 

@@ -21,34 +21,34 @@ from typing import Any
 from hashslot.cluster.machine import Cluster
 from hashslot.cluster.views import LinkView
 from hashslot.gossip.ids import RandomSource
-from hashslot.node.aof.replaying import Replay
+from hashslot.node.aof.loader import Replay
 from hashslot.node.engine.choice import NATIVE
 from hashslot.node.engine.client import Client, Unusual
 from hashslot.node.engine.errors import CommandError, EncryptedRequest, ProtocolError
-from hashslot.node.engine.freeing import Remains
 from hashslot.node.engine.gate import Guard
+from hashslot.node.engine.lazy_free import Remains
 from hashslot.node.memory.clients import evict_clients
 from hashslot.node.memory.process import give_back
-from hashslot.node.migration.transit import Shipment
-from hashslot.node.net.accepting import PROTECTED, NativeClients
+from hashslot.node.migration.key_migration import Shipment
 from hashslot.node.net.bus import Bus
 from hashslot.node.net.clock import EPOCH_NS, steady_ms, ticks_ns
 from hashslot.node.net.connection import Connection, leave_together
 from hashslot.node.net.debug_sessions import DebugSessions
-from hashslot.node.net.listening import Listening
+from hashslot.node.net.listeners import Listening
+from hashslot.node.net.migrate_pool import TransitLinks
 from hashslot.node.net.migration_link import Links
+from hashslot.node.net.native_clients import PROTECTED, NativeClients
 from hashslot.node.net.replication_link import ReplicaLink
 from hashslot.node.net.sockets import Listener, has_left, is_loopback, make_room_for
 from hashslot.node.net.supervision import tell_ready, tell_stopping
-from hashslot.node.net.transit_links import TransitLinks
-from hashslot.node.net.wires import Wires
-from hashslot.node.persistence.loading import LoadError, Loading
+from hashslot.node.net.transports import Wires
+from hashslot.node.persistence.rdb_loader import LoadError, Loading
 from hashslot.node.persistence.snapshot_file import remove_leftovers
-from hashslot.node.program.logs import NOTICE
-from hashslot.node.program.node import Node
+from hashslot.node.runtime.logs import NOTICE
+from hashslot.node.runtime.node import Node
+from hashslot.node.settings.compound_types import BufferLimit
 from hashslot.node.settings.config import BY_NAME, Config
 from hashslot.node.settings.process import Identity
-from hashslot.node.settings.special import BufferLimit
 
 log = logging.getLogger("hashslot")
 

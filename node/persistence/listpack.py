@@ -10,7 +10,7 @@ from collections.abc import Iterable
 from struct import Struct
 
 from hashslot.node.persistence.errors import RdbError
-from hashslot.node.persistence.wire import canonical_int
+from hashslot.node.persistence.primitives import canonical_int
 
 _HEADER = Struct("<IH")
 _MANY = 0xFFFF

@@ -30,6 +30,7 @@ from hashslot.node.persistence.options import (
     RDB_VERSION_VALKEY,
     SaveOptions,
 )
+from hashslot.node.persistence.primitives import Cursor, encode_string
 from hashslot.node.persistence.rdb import (
     FUNCTION,
     FUNCTION_PRE_RELEASE,
@@ -38,7 +39,6 @@ from hashslot.node.persistence.rdb import (
     NEWEST_VALKEY,
     pass_over_key_facts,
 )
-from hashslot.node.persistence.wire import Cursor, encode_string
 
 WRONG_FOOTER = "DUMP payload version or checksum are wrong"
 BAD_DATA = "Bad data format"

@@ -17,8 +17,8 @@ from hashslot.node.persistence.encodings.base import Pieces
 from hashslot.node.persistence.encodings.hashes import checked_template
 from hashslot.node.persistence.errors import EmptyValue, NeedMore, RdbError
 from hashslot.node.persistence.options import DEFAULT_OPTIONS, RDB_VERSION_VALKEY, SaveOptions
+from hashslot.node.persistence.primitives import MAX_STRING, Cursor, Shared, encode_int, encode_length, encode_string
 from hashslot.node.persistence.records import Aux, End, Function, Header, Key, Record, Resize, SelectDb, SlotImport, SlotInfo
-from hashslot.node.persistence.wire import MAX_STRING, Cursor, Shared, encode_int, encode_length, encode_string
 
 if NATIVE:
     from hashslot.node.engine.native.core import read_keys

@@ -16,20 +16,20 @@ from itertools import islice
 from typing import Any
 
 from hashslot.node.engine.keyspace import Database, Value
-from hashslot.node.persistence.cursors import Cursor, TableCursor, cursor_of
 from hashslot.node.persistence.encodings import is_readable
 from hashslot.node.persistence.errors import Unreadable
 from hashslot.node.persistence.options import SaveOptions
 from hashslot.node.persistence.rdb import KeyPieces, RdbWriter, encode_key
+from hashslot.node.persistence.snapshot_cursors import Cursor, TableCursor, cursor_of
 from hashslot.node.types.array import Array
 from hashslot.node.types.hash import Hash
 from hashslot.node.types.json import Json, count_up_to
 from hashslot.node.types.list import List
-from hashslot.node.types.reading import LONG
 from hashslot.node.types.set import Set
 from hashslot.node.types.stream import Stream
 from hashslot.node.types.string import STRING_TYPES
-from hashslot.node.types.vectors import VectorSet
+from hashslot.node.types.string_snapshot import LONG
+from hashslot.node.types.vector_set import VectorSet
 from hashslot.node.types.zset import ZSet
 
 Note = Callable[[int, Any, bytes], bytes]

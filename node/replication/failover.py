@@ -8,12 +8,12 @@ from __future__ import annotations
 import logging
 from typing import TYPE_CHECKING
 
-from hashslot.node.program.logs import NOTICE
-from hashslot.node.replication.peer import Peer, Phase
+from hashslot.node.replication.connected_replica import Peer, Phase
+from hashslot.node.runtime.logs import NOTICE
 from hashslot.node.text.numbers import LLONG_MAX
 
 if TYPE_CHECKING:
-    from hashslot.node.replication.above import Node
+    from hashslot.node.replication.interfaces import Node
     from hashslot.node.replication.state import Replication
 
 log = logging.getLogger("hashslot")

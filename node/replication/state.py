@@ -14,20 +14,20 @@ from hashslot.gossip.ids import random_id
 from hashslot.node.clients.redirects import redirect_all
 from hashslot.node.engine import resp
 from hashslot.node.engine.client import Unusual
-from hashslot.node.program.logs import NOTICE
-from hashslot.node.program.version import REDIS_VERSION
 from hashslot.node.replication.backlog import Backlog
+from hashslot.node.replication.compatibility import Needs, Unit, hardest, needs, units
+from hashslot.node.replication.connected_replica import Peer
 from hashslot.node.replication.failover import Failover
-from hashslot.node.replication.following import Following
-from hashslot.node.replication.foreign import Needs, Unit, hardest, needs, units
-from hashslot.node.replication.own_keys import OwnKeys
-from hashslot.node.replication.peer import Peer
-from hashslot.node.replication.primary import PrimarySide
+from hashslot.node.replication.primary_side import PrimarySide
+from hashslot.node.replication.replica_side import Following
+from hashslot.node.replication.writable_replica import OwnKeys
+from hashslot.node.runtime.logs import NOTICE
+from hashslot.node.runtime.version import REDIS_VERSION
 
 if TYPE_CHECKING:
     from hashslot.node.engine.client import Client
     from hashslot.node.engine.registry import Args
-    from hashslot.node.replication.above import Node, Recorder
+    from hashslot.node.replication.interfaces import Node, Recorder
 
 log = logging.getLogger("hashslot")
 

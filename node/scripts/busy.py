@@ -24,7 +24,7 @@ from hashslot.node.engine.resp import Reply
 if TYPE_CHECKING:
     from greenlet import greenlet
 
-    from hashslot.node.scripts.above import Node
+    from hashslot.node.scripts.interfaces import Node
 
 log = logging.getLogger("hashslot")
 

@@ -25,16 +25,16 @@ from hashslot.node.engine.errors import CommandError
 from hashslot.node.engine.gate import Deferred
 from hashslot.node.engine.registry import Args, Command, Flag
 from hashslot.node.engine.resp import Reply
-from hashslot.node.program.logs import NOTICE
-from hashslot.node.program.version import REDIS_VERSION
-from hashslot.node.scripts import packing
+from hashslot.node.runtime.logs import NOTICE
+from hashslot.node.runtime.version import REDIS_VERSION
+from hashslot.node.scripts import struct_library
 from hashslot.node.scripts.busy import Busy
 from hashslot.node.scripts.source import FLAGS
 from hashslot.node.text.numbers import format_double
 
 if TYPE_CHECKING:
-    from hashslot.node.scripts.above import Node
     from hashslot.node.scripts.debugger import Debugger
+    from hashslot.node.scripts.interfaces import Node
 
 log = logging.getLogger("hashslot")
 
@@ -153,7 +153,7 @@ class Calls:
             "both_bits": operator.and_,
             "either_bits": operator.or_,
             "one_bit": operator.xor,
-            **packing.FOR_LUA,
+            **struct_library.FOR_LUA,
             "version": REDIS_VERSION.encode(),
             "version_number": version_number(REDIS_VERSION),
         }

@@ -17,7 +17,7 @@ from hashslot.node.engine.errors import CommandError
 from hashslot.node.engine.protocol import RequestParser
 from hashslot.node.engine.registry import Args
 from hashslot.node.engine.resp import Reply
-from hashslot.node.text.words import quoted
+from hashslot.node.text.quoting import quoted
 
 Look = tuple[bytes, bytes | int]
 """What to look at, and its name. Or what becomes of the script: `FAIL` and the error by which it ends; `PASS`, and how many

@@ -11,7 +11,7 @@ from hashslot.node.engine.client import Client
 from hashslot.node.engine.errors import CommandError
 from hashslot.node.engine.registry import Args
 from hashslot.node.engine.resp import Reply
-from hashslot.node.scripts.running import Runner
+from hashslot.node.scripts.runner import Runner
 from hashslot.node.scripts.source import ScriptFlag, flags_of, read_library
 from hashslot.node.text.numbers import parse_int
 

@@ -7,7 +7,7 @@ from collections.abc import Iterable
 from enum import IntFlag
 
 from hashslot.node.engine.errors import CommandError
-from hashslot.node.text.words import split_words
+from hashslot.node.text.quoting import split_words
 
 
 class ScriptFlag(IntFlag):

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from hashslot.node.settings import checks
-from hashslot.node.settings.kinds import Bool, Choice, Int, Memory, SignedMemory, Text
-from hashslot.node.settings.special import Primary
+from hashslot.node.settings.compound_types import Primary
+from hashslot.node.settings.setting_types import Bool, Choice, Int, Memory, SignedMemory, Text
 from hashslot.node.text.numbers import LLONG_MAX, LLONG_MIN, LONG_MAX, ULLONG_MAX
 
 MB = 1 << 20

@@ -13,9 +13,9 @@ from typing import Any, TypeVar, overload
 
 from hashslot.node.settings.cluster import ClusterSettings, ReplicationSettings
 from hashslot.node.settings.data import FileSettings, MemorySettings, TlsSettings
-from hashslot.node.settings.kinds import AnySetting, Setting, SettingError, to_bytes, to_text
-from hashslot.node.settings.meanings import NO_EFFECT
+from hashslot.node.settings.descriptions import NO_EFFECT
 from hashslot.node.settings.network import CommandSettings, NetworkSettings, ProcessSettings
+from hashslot.node.settings.setting_types import AnySetting, Setting, SettingError, to_bytes, to_text
 from hashslot.node.text.glob import compile_glob
 
 T = TypeVar("T")

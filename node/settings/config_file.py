@@ -13,10 +13,10 @@ from collections.abc import Callable, Sequence
 from typing import BinaryIO
 
 from hashslot.node.settings.config import BY_NAME, Config
-from hashslot.node.settings.kinds import SettingError, quote, to_bytes, to_text
-from hashslot.node.settings.relied import reason_against
+from hashslot.node.settings.setting_types import SettingError, quote, to_bytes, to_text
+from hashslot.node.settings.unsupported import reason_against
 from hashslot.node.text.encodings import plain_text
-from hashslot.node.text.words import split_words
+from hashslot.node.text.quoting import split_words
 
 #: Settings of old versions that a file may still name; they say nothing and are not kept.
 RETIRED = frozenset(("list-max-ziplist-entries", "list-max-ziplist-value", "lua-replicate-commands"))

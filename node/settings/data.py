@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from hashslot.node.settings import checks
-from hashslot.node.settings.kinds import Bool, Choice, Int, Memory, Text
-from hashslot.node.settings.special import Save
+from hashslot.node.settings.compound_types import Save
+from hashslot.node.settings.setting_types import Bool, Choice, Int, Memory, Text
 from hashslot.node.text.numbers import INT_MAX, INT_MIN, LLONG_MAX, LONG_MAX, ULLONG_MAX
 
 MB = 1 << 20

@@ -9,8 +9,8 @@ from collections.abc import Mapping
 from pathlib import Path
 
 from hashslot.node.settings.config import BY_NAME
-from hashslot.node.settings.kinds import AnySetting
-from hashslot.node.settings.meanings import MISSING, NO_EFFECT, WORKS
+from hashslot.node.settings.descriptions import MISSING, NO_EFFECT, WORKS
+from hashslot.node.settings.setting_types import AnySetting
 
 PAGE = Path(__file__).resolve().parents[2] / "docs" / "settings.md"
 

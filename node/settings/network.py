@@ -3,8 +3,7 @@
 from __future__ import annotations
 
 from hashslot.node.settings import checks
-from hashslot.node.settings.kinds import Bool, Choice, Flags, Int, Memory, MemoryOrPercent, Octal, Text
-from hashslot.node.settings.special import (
+from hashslot.node.settings.compound_types import (
     Addresses,
     BufferLimit,
     BufferLimits,
@@ -14,6 +13,7 @@ from hashslot.node.settings.special import (
     OutputBufferLimit,
     Percentiles,
 )
+from hashslot.node.settings.setting_types import Bool, Choice, Flags, Int, Memory, MemoryOrPercent, Octal, Text
 from hashslot.node.text.numbers import LLONG_MAX, LONG_MAX, UINT_MAX
 
 MB = 1 << 20

@@ -18,7 +18,7 @@ from hashslot.node.stats.slot_stats import request_bytes
 from hashslot.node.text.numbers import LLONG_MAX
 
 if TYPE_CHECKING:
-    from hashslot.node.stats.above import Node
+    from hashslot.node.stats.interfaces import Node
 
 _ARGS_MAX = 32
 _ARG_MAX = 128

@@ -18,7 +18,7 @@ from hashslot.node.engine.registry import Args, Command
 from hashslot.node.stats.slot_stats import request_bytes
 
 if TYPE_CHECKING:
-    from hashslot.node.stats.above import Node
+    from hashslot.node.stats.interfaces import Node
 
 _NS_PER_USEC = 1000
 _KEYS_MAX = 4096

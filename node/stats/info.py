@@ -16,8 +16,8 @@ from typing import TYPE_CHECKING
 from hashslot.node.engine.choice import NATIVE, REASON
 from hashslot.node.memory.process import total_memory_bytes
 from hashslot.node.memory.report import report
-from hashslot.node.program.version import HASHSLOT_VERSION, REDIS_VERSION
-from hashslot.node.settings.special import trimmed
+from hashslot.node.runtime.version import HASHSLOT_VERSION, REDIS_VERSION
+from hashslot.node.settings.compound_types import trimmed
 
 try:
     import resource
@@ -25,8 +25,8 @@ except ImportError:  # Windows
     resource = None  # type: ignore[assignment]
 
 if TYPE_CHECKING:
-    from hashslot.node.aof.appending import AppendOnlyFile
-    from hashslot.node.stats.above import Node
+    from hashslot.node.aof.append_only_file import AppendOnlyFile
+    from hashslot.node.stats.interfaces import Node
 
 Fields = dict[str, object]
 """By name. None: the name is the whole line."""

@@ -9,7 +9,7 @@ from collections import deque
 from typing import TYPE_CHECKING, NamedTuple
 
 if TYPE_CHECKING:
-    from hashslot.node.stats.above import Node
+    from hashslot.node.stats.interfaces import Node
 
 _SAMPLES = 160
 _COLUMNS = 80

@@ -16,7 +16,7 @@ from hashslot.node.engine.protocol import Inline
 from hashslot.node.engine.registry import Args, Command
 
 if TYPE_CHECKING:
-    from hashslot.node.engine.above import Node
+    from hashslot.node.engine.interfaces import Node
 
 _NS_PER_USEC = 1000
 

@@ -9,18 +9,18 @@ from msgspec import Struct
 
 from hashslot.node.types import string
 from hashslot.node.types.array import Array
-from hashslot.node.types.blocks import ListLimits
 from hashslot.node.types.bloom import Bloom
 from hashslot.node.types.count_min import CountMin
 from hashslot.node.types.cuckoo import Cuckoo
 from hashslot.node.types.hash import Hash, HashLimits
 from hashslot.node.types.json import Json
 from hashslot.node.types.list import List
+from hashslot.node.types.list_blocks import ListLimits
 from hashslot.node.types.set import Set, SetLimits
 from hashslot.node.types.stream import Stream, StreamLimits
 from hashslot.node.types.tdigest import TDigest
 from hashslot.node.types.top_k import TopK
-from hashslot.node.types.vectors import VectorSet
+from hashslot.node.types.vector_set import VectorSet
 from hashslot.node.types.zset import ZSet, ZSetLimits
 
 

@@ -15,7 +15,7 @@ import sys
 from collections.abc import Iterator
 from struct import Struct, error
 
-from hashslot.node.types.digests import VALUE_BYTES_MAX, hash_pair, murmur64
+from hashslot.node.types.murmur import VALUE_BYTES_MAX, hash_pair, murmur64
 
 DEFAULT_ERROR_RATE = 0.01
 DEFAULT_CAPACITY = 100

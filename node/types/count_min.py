@@ -12,7 +12,7 @@ import sys
 from array import array
 from collections.abc import Sequence
 
-from hashslot.node.types.digests import hash_pair, murmur32
+from hashslot.node.types.murmur import hash_pair, murmur32
 
 COUNTER_MAX = (1 << 32) - 1
 """What a counter holds at most: one that got there is no longer to be believed."""

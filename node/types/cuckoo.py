@@ -12,7 +12,7 @@ from __future__ import annotations
 from struct import Struct, error
 
 from hashslot.node.types.bloom import CHUNK_BYTES, BadDump, FilterFull, FilterTooLarge
-from hashslot.node.types.digests import VALUE_BYTES_MAX, hash_pair, murmur64
+from hashslot.node.types.murmur import VALUE_BYTES_MAX, hash_pair, murmur64
 
 DEFAULT_CAPACITY = 1024
 DEFAULT_BUCKET_SIZE = 2

@@ -13,8 +13,8 @@ from heapq import heapify, heappop, heappush
 from typing import Protocol, TypeAlias
 
 from hashslot.gossip.ids import RandomSource
-from hashslot.node.types.drawing import Drawable, shuffle_front
-from hashslot.node.types.fields import Table, as_table
+from hashslot.node.types.field_tables import Table, as_table
+from hashslot.node.types.random_members import Drawable, shuffle_front
 
 _FIELD, _VALUE, _ESCAPE = b"\xc1", b"\xc0", b"\xff"
 _FIELD_BYTE = ord(_FIELD)  # Faster to look for than bytes are.

@@ -17,7 +17,7 @@ from __future__ import annotations
 import math
 from binascii import a2b_base64, b2a_base64
 
-from hashslot.node.types.digests import murmur64
+from hashslot.node.types.murmur import murmur64
 
 REGISTERS = 16384
 HEADER_SIZE = 16

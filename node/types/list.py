@@ -16,7 +16,7 @@ from bisect import bisect_right
 from collections.abc import Iterator
 from itertools import accumulate, chain, islice
 
-from hashslot.node.types.blocks import (
+from hashslot.node.types.list_blocks import (
     ABOVE_INTEGERS,
     ESTIMATE,
     LISTPACK_OVERHEAD,

@@ -18,8 +18,8 @@ from typing import Any, Protocol, TypeAlias
 
 from hashslot.gossip.ids import RandomSource
 from hashslot.node.text.numbers import parse_int
-from hashslot.node.types.drawing import Drawable, shuffle_front
-from hashslot.node.types.fields import Table, as_table
+from hashslot.node.types.field_tables import Table, as_table
+from hashslot.node.types.random_members import Drawable, shuffle_front
 
 _INTSET_ENTRIES_MAX = 1 << 30
 _WIDER = {"h": "i", "i": "q"}

@@ -15,7 +15,7 @@ import math
 from array import array
 from heapq import heapify, heappush, heapreplace
 
-from hashslot.node.types.digests import hash_pair, murmur32
+from hashslot.node.types.murmur import hash_pair, murmur32
 
 DEFAULT_WIDTH = 8
 DEFAULT_DEPTH = 7

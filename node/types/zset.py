@@ -18,7 +18,7 @@ from struct import Struct
 from typing import NamedTuple, Protocol
 
 from hashslot.gossip.ids import RandomSource
-from hashslot.node.types.order import Order
+from hashslot.node.types.sorted_index import Order
 
 ORDERED_ABOVE = 1024
 _DRAWN_FROM_A_LIST_UP_TO = 128

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from tests.oracle.oracle import words
-from tests.oracle.wire import Tree, Wire
+from tests.oracle.replies import Tree, Wire
 from tests.servers import ServerProcess, start
 
 TRANSCRIPT = r"""

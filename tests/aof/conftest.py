@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.aof.disk import end_all
+from tests.aof.nodes import end_all
 
 
 @pytest.fixture(autouse=True)

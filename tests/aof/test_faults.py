@@ -11,7 +11,7 @@ import pytest
 
 from hashslot.node.engine import resp
 from hashslot.node.engine.errors import CommandError
-from tests.aof.disk import NotLoaded, content, end_all, start, tick
+from tests.aof.nodes import NotLoaded, content, end_all, start, tick
 from tests.persistence.faults import Case, FaultyDisk, every_fault
 from tests.replication.world import Member
 

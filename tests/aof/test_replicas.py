@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.aof.disk import content, start, tick
+from tests.aof.nodes import content, start, tick
 from tests.replication.world import Member, World, follow
 
 
@@ -102,7 +102,7 @@ def test_replicas_tell_what_their_disk_has(tmp_path: Path) -> None:
 
 def test_a_slow_disk_holds_the_stream_up(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """A replica can refuse nothing: it reads no more than it can keep, and what comes waits at its primary."""
-    monkeypatch.setattr("hashslot.node.aof.appending._QUEUED_MAX", 10_000)
+    monkeypatch.setattr("hashslot.node.aof.append_only_file._QUEUED_MAX", 10_000)
     world = World()
     primary, replica = pair(tmp_path, world)
     world.until(lambda: replica.node.aof.rewriting is None)

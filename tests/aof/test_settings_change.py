@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.aof.disk import content, files, rewrite, start, tick, write
+from tests.aof.nodes import content, files, rewrite, start, tick, write
 from tests.persistence.faults import FaultyDisk
 from tests.replication.world import Member
 

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 import redis
 
-from tests.aof.disk import start, tick, write
+from tests.aof.nodes import start, tick, write
 from tests.forked import fork
 from tests.persistence.faults import FaultyDisk
 from tests.replication.world import World

@@ -11,7 +11,7 @@ import pytest
 from tests.apps.environments import sources_of
 from tests.apps.test_redis_py import PACKAGES, VERSION, need_tests, outcomes
 from tests.servers import free_port, start
-from tests.tls.papers import papers
+from tests.tls.certificates import papers
 
 pytestmark = [pytest.mark.real, pytest.mark.timeout(900)]
 

@@ -10,7 +10,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
 from tests.bench.client import encode
-from tests.bench.filling import ADDING, element, fill
+from tests.bench.datasets import ADDING, element, fill
 from tests.bench.servers import Kind, Running, started
 from tests.bench.tables import Table, figure
 

@@ -7,7 +7,7 @@ import tempfile
 from collections.abc import Callable, Sequence
 from pathlib import Path
 
-from hashslot.node.program.certificates import AUTHORITY, CERTIFICATE, KEY, provide
+from hashslot.cli.certificates import AUTHORITY, CERTIFICATE, KEY, provide
 from tests.bench.load import run
 from tests.bench.requests import REQUESTS, prepared
 from tests.bench.servers import Kind, free_ports, started

@@ -20,10 +20,10 @@ from typing import Any, cast
 from hashslot.gossip.messages import SLOT_COUNT
 from hashslot.node.engine.protocol import RequestParser
 from hashslot.node.net.connection import Connection
-from hashslot.node.program.node import Node
+from hashslot.node.runtime.node import Node
 from hashslot.node.settings.config import Config
 from tests.bench.client import encode
-from tests.bench.filling import adding
+from tests.bench.datasets import adding
 from tests.bench.requests import KEYS, NUMBER, REQUESTS, prepared
 from tests.bench.tables import Table
 from tests.commands.harness import RecordingIO

@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field
 
 from tests.bench.client import BenchError
-from tests.bench.filling import fill
+from tests.bench.datasets import fill
 from tests.bench.requests import KEYS, Request, prepared
 from tests.bench.servers import Kind, Running, started
 

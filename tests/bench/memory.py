@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from functools import partial
 
 from tests.bench.client import BenchError, encode
-from tests.bench.filling import ADDING, adding
+from tests.bench.datasets import ADDING, adding
 from tests.bench.servers import Kind, Running, started
 from tests.bench.tables import Cell, Table, figure, judged
 

@@ -17,14 +17,14 @@ from pathlib import Path
 from textwrap import fill
 from typing import Any, Self
 
-from tests.bench import load, turns
+from tests.bench import event_loop, load
 from tests.bench.client import BenchError, Client, encode
-from tests.bench.filling import ADDING, MIXED_ELEMENTS, adding, mixed
+from tests.bench.datasets import ADDING, MIXED_ELEMENTS, adding, mixed
+from tests.bench.event_loop import Held
 from tests.bench.report import BASE, OURS
 from tests.bench.requests import REQUESTS
 from tests.bench.servers import Kind, Running, running_in, starting_in
 from tests.bench.tables import Cell, Table, figure, judged
-from tests.bench.turns import Held
 
 MIXED = "mixed"
 _OPTIONS = ("--save", "", "--cluster-enabled", "no")
@@ -256,7 +256,7 @@ class Found:
     def tables(self) -> list[Table]:
         """What a key costs, how long others wait, the append-only file, and how long the loop is held."""
         found = [_cost_table(self.costs), _waits_table(self.waits), _appending_table(self.appending, self.count)]
-        return [*found, turns.table(self.held)] if self.held else found
+        return [*found, event_loop.table(self.held)] if self.held else found
 
     def caption(self) -> str:
         """How it was measured."""
@@ -274,7 +274,7 @@ def measure(kinds: Sequence[Kind], count: int, tell: Callable[[str], None]) -> F
     before = os.getloadavg()[0]
     costs, waits = snapshots(kinds, count, tell)
     appended, replays = appending(kinds, count, tell)
-    held = turns.measure(count, tell) if any(kind.name == OURS for kind in kinds) else []
+    held = event_loop.measure(count, tell) if any(kind.name == OURS for kind in kinds) else []
     order = [kind.name for kind in kinds]
     return Found(count, before, costs, sorted(waits + replays, key=lambda one: order.index(one.server)), appended, held)
 

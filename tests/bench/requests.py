@@ -7,7 +7,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 
 from tests.bench.client import encode
-from tests.bench.filling import adding
+from tests.bench.datasets import adding
 
 KEYS = 100_000
 """How many different numbers redis-benchmark puts in the place of `NUMBER`."""

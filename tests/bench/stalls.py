@@ -18,7 +18,7 @@ from dataclasses import dataclass
 from typing import IO, Self
 
 from tests.bench.client import BenchError, encode
-from tests.bench.filling import ADDING, fill
+from tests.bench.datasets import ADDING, fill
 from tests.bench.servers import Kind, Running, started
 from tests.bench.tables import Table
 

@@ -20,12 +20,12 @@ import pytest
 from click.testing import CliRunner, Result
 from redis.cluster import RedisCluster
 
+from hashslot.admin import display
+from hashslot.admin.connection import Access, Link
+from hashslot.cli.main import main
 from hashslot.cluster.admin.layout import Shard
-from hashslot.cluster.admin.picture import Host
+from hashslot.cluster.admin.observed import Host
 from hashslot.cluster.slots import key_slot
-from hashslot.node.admin import show
-from hashslot.node.admin.link import Access, Link
-from hashslot.node.program.cli import main
 from tests.clients.up import until
 from tests.servers import ROOT, ServerProcess, free_port, start
 
@@ -402,13 +402,13 @@ def test_a_cluster_of_one_with_a_password(mixed: Mixed) -> None:
 
 
 def test_an_ipv6_address_is_shown_whole(capsys: pytest.CaptureFixture[str]) -> None:
-    show.layout_table([Shard(Host("fd00::1", 7000), (0, 16383), (Host("abc", 1),))])
+    display.layout_table([Shard(Host("fd00::1", 7000), (0, 16383), (Host("abc", 1),))])
     assert "[fd00::1]:7000" in capsys.readouterr().out
 
 
 def test_starting_a_node_does_not_read_the_admin_tools() -> None:
     code = (
-        "import sys, hashslot.node.program.cli, hashslot.node.program.process\n"
+        "import sys, hashslot.cli.main, hashslot.node.runtime.process\n"
         "print([name for name in sys.modules if 'admin' in name or name == 'redis'])"
     )
     done = subprocess.run([sys.executable, "-c", code], cwd=ROOT, capture_output=True, text=True)

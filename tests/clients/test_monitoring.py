@@ -14,7 +14,7 @@ from typing import Any
 
 import pytest
 
-from hashslot.node.program import logs
+from hashslot.node.runtime import logs
 from tests.clients.up import until
 from tests.servers import ServerProcess, free_port, start
 

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 import redis
 
-from hashslot.node.program.processors import processors
+from hashslot.node.runtime.cpu_affinity import processors
 from tests.clients.test_node_process import Run, client_of
 from tests.clients.up import until
 from tests.servers import free_port, program, start

@@ -20,7 +20,7 @@ import redis
 from click.testing import CliRunner
 from redis.cluster import RedisCluster
 
-from hashslot.node.program.cli import main
+from hashslot.cli.main import main
 from tests.clients.test_node_process import Run, client_of
 from tests.clients.up import COMMAND, READY, Up, alive, free_range, listens, until
 from tests.forked import fork
@@ -196,7 +196,7 @@ def test_stopped_while_it_starts() -> None:
 
 def test_who_watches_needs_little() -> None:
     """It runs as long as the cluster: what it imports would be held all the time."""
-    program = "import sys; import hashslot.node.program.watching; print(*sys.modules)"
+    program = "import sys; import hashslot.cli.supervisor; print(*sys.modules)"
     command = [sys.executable, "-SPc", program]
     done = subprocess.run(command, env={**os.environ, "PYTHONPATH": str(ROOT)}, capture_output=True, text=True, check=True)
     assert not {"typing", "re", "pathlib", "subprocess", "msgspec", "click"} & set(done.stdout.split())

@@ -13,7 +13,7 @@ import sys
 import time
 from pathlib import Path
 
-from hashslot.node.program.probe import Probe
+from hashslot.cli.probe import Probe
 from tests.clients.up import Up, free_range
 
 _BAR_S = 1.0

@@ -13,8 +13,8 @@ from hashslot.cluster.events import (
     Received,
 )
 from hashslot.cluster.machine import Cluster, ClusterSettings
+from hashslot.cluster.saved_state import SavedNode, SavedState
 from hashslot.cluster.slots import slots_to_bitmap
-from hashslot.cluster.state import SavedNode, SavedState
 from hashslot.gossip.events import GossipEvent
 from hashslot.gossip.ids import Address, NodeId, ShardId
 from hashslot.gossip.messages import (

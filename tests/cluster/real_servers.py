@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from pathlib import Path
 
+from hashslot.cluster.saved_state import SavedNode, SavedState, SavedVote
 from hashslot.cluster.slotmap import Grant
 from hashslot.cluster.slots import ranges_to_bitmap
-from hashslot.cluster.state import SavedNode, SavedState, SavedVote
 from hashslot.gossip.ids import Address, ClientAddress, NodeId, ShardId
 from hashslot.gossip.messages import NodeFlag
 from tests.servers import ServerProcess, start

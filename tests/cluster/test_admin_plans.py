@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 from hashslot.cluster.admin import moves
 from hashslot.cluster.admin.checks import Severity, has_errors, in_the_way, problems, shown_slots
 from hashslot.cluster.admin.layout import layout
-from hashslot.cluster.admin.picture import Host, Member, Picture, PictureError, Seen, UnknownName, View, parse_view
+from hashslot.cluster.admin.observed import Host, Member, Picture, PictureError, Seen, UnknownName, View, parse_view
 from hashslot.cluster.admin.repairs import Meeting, meetings, repairs, suspects
 from hashslot.cluster.slots import to_ranges
 from hashslot.cluster.topology import TopologyError

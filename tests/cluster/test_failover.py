@@ -22,7 +22,7 @@ from hashslot.cluster.events import (
     Send,
     Tick,
 )
-from hashslot.cluster.failover import DataLink
+from hashslot.cluster.failover_state import DataLink
 from hashslot.cluster.machine import Cluster
 from hashslot.cluster.manual_failover import WORD_MS, Manner
 from hashslot.cluster.nodes_conf import format_nodes_conf, parse_nodes_conf

@@ -10,9 +10,9 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from hashslot.cluster.nodes_conf import NodesConfError, format_nodes_conf, is_whole, parse_nodes_conf
+from hashslot.cluster.saved_state import SavedNode, SavedState
 from hashslot.cluster.slotmap import Grant
 from hashslot.cluster.slots import bitmap_to_ranges, ranges_to_bitmap
-from hashslot.cluster.state import SavedNode, SavedState
 from hashslot.gossip.ids import Address, ClientAddress, NodeId, ShardId
 from hashslot.gossip.messages import NodeFlag
 

@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 
 from hashslot.cluster.nodes_conf import format_nodes_conf, parse_nodes_conf
+from hashslot.cluster.saved_state import SavedState
 from hashslot.cluster.slots import bitmap_to_ranges
-from hashslot.cluster.state import SavedState
 from hashslot.gossip.messages import NodeFlag
 from tests.cluster.real_servers import ME, PRIMARY, REPLICA, start_on, state_with_silent_peers
 from tests.servers import ServerProcess

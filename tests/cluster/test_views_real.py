@@ -12,8 +12,8 @@ from msgspec.structs import replace
 from redis.connection import Connection
 
 from hashslot.cluster.nodes_conf import format_nodes_conf
+from hashslot.cluster.saved_state import SavedNode, SavedState
 from hashslot.cluster.slots import bitmap_to_ranges
-from hashslot.cluster.state import SavedNode, SavedState
 from hashslot.cluster.views import (
     BusCounters,
     ClusterView,

@@ -26,8 +26,8 @@ from hashslot.node.engine.client import Client
 from hashslot.node.engine.errors import CommandError
 from hashslot.node.engine.gate import Deferred
 from hashslot.node.engine.keyspace import Database
-from hashslot.node.migration.transit import Shipment
-from hashslot.node.program.node import Node
+from hashslot.node.migration.key_migration import Shipment
+from hashslot.node.runtime.node import Node
 from hashslot.node.settings.config import Config
 from hashslot.node.types.json import Json
 

@@ -9,14 +9,14 @@ import pytest
 
 from hashslot.cluster.events import LinkOpened, Persist, Received, RoleChanged, Tick
 from hashslot.cluster.machine import Cluster
+from hashslot.cluster.saved_state import SavedNode, SavedState
 from hashslot.cluster.slots import key_slot, ranges_to_bitmap
-from hashslot.cluster.state import SavedNode, SavedState
 from hashslot.gossip.ids import Address, ClientAddress, NodeId, ShardId
 from hashslot.gossip.messages import NO_SLOTS, Header, MessageType, NodeFlag, Ping
 from hashslot.node.engine.client import Client, Unusual
 from hashslot.node.engine.errors import NOT_CLUSTERED, CommandError
 from hashslot.node.engine.resp import OK
-from hashslot.node.program.node import COMMANDS
+from hashslot.node.runtime.node import COMMANDS
 from tests.commands.harness import CLUSTER_SETTINGS, START_MS, Harness, RecordingObserver, encoded
 from tests.oracle.oracle import Told
 

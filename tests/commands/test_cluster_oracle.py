@@ -16,13 +16,13 @@ from redis.connection import Connection
 from hashslot.cluster.events import Tick
 from hashslot.cluster.machine import Cluster
 from hashslot.cluster.nodes_conf import format_nodes_conf
+from hashslot.cluster.saved_state import SavedNode, SavedState
 from hashslot.cluster.settings import ClusterSettings
 from hashslot.cluster.slots import ranges_to_bitmap
-from hashslot.cluster.state import SavedNode, SavedState
 from hashslot.gossip.ids import Address, NodeId, ShardId
 from hashslot.gossip.messages import NodeFlag
 from hashslot.node.engine import resp
-from hashslot.node.program.node import COMMANDS
+from hashslot.node.runtime.node import COMMANDS
 from tests.commands.harness import START_MS, Harness
 from tests.servers import ServerProcess, free_port, start
 

@@ -9,7 +9,7 @@ import pytest
 
 from hashslot.cluster.slots import key_slot
 from hashslot.gossip.messages import SLOT_COUNT
-from hashslot.node.commands.cluster_scan import tag_of
+from hashslot.node.commands.cluster.scan import tag_of
 from tests.clients.up import until
 from tests.commands.harness import Harness
 from tests.servers import start

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from tests.commands.harness import START_MS, Harness
-from tests.engine.wires import Served
+from tests.engine.connections import Served
 from tests.servers import start
 
 EVERYTHING = {"slowlog-log-slower-than": "0"}

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from hashslot.node.settings.meanings import MISSING
+from hashslot.node.settings.descriptions import MISSING
 from tests.commands.harness import Harness
 
 

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from hashslot.node.commands import debug
+from hashslot.node.commands.server import debug
 from hashslot.node.engine.resp import Push, encode3
 from tests.commands.harness import Harness
 

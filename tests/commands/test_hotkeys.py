@@ -12,7 +12,7 @@ from hashslot.node.engine.resp import request
 from hashslot.node.stats.hotkeys import _KEYS_MAX, _Sums
 from tests.clients.up import until
 from tests.commands.harness import Harness
-from tests.engine.wires import Served
+from tests.engine.connections import Served
 from tests.servers import start
 
 

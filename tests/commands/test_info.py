@@ -14,7 +14,7 @@ from hashslot.gossip.ids import NodeId
 from hashslot.node.engine.client import Client
 from hashslot.node.engine.registry import Args
 from tests.commands.harness import START_MS, Harness
-from tests.engine.wires import Served
+from tests.engine.connections import Served
 from tests.servers import start
 
 LOOKS = "STRLEN s | LLEN l | SCARD m | HLEN h | ZCARD z | XLEN x | HEXISTS h f | HSTRLEN h f | SISMEMBER m a"

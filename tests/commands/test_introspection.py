@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from hashslot.node.engine.registry import Command
-from hashslot.node.program.node import COMMANDS
-from hashslot.node.text.syntax import Argument, parse_syntax
+from hashslot.node.runtime.node import COMMANDS
+from hashslot.node.text.command_syntax import Argument, parse_syntax
 from tests.commands.harness import Harness
 
 LOOSE = {"hotkeys|start": -2, "cluster|migrateslots": -4}

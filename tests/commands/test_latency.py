@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from hashslot.node.engine.spans import Spans
+from hashslot.node.engine.histogram import Spans
 from tests.commands.harness import START_MS, Harness
 from tests.servers import start
 

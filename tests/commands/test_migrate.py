@@ -13,9 +13,9 @@ from hashslot.node.engine.errors import CommandError
 from hashslot.node.engine.executor import Postponed
 from hashslot.node.engine.gate import Deferred
 from hashslot.node.engine.protocol import RequestParser
-from hashslot.node.migration.transit import Failure, Shipment
+from hashslot.node.migration.key_migration import Failure, Shipment
 from hashslot.node.persistence import payload
-from hashslot.node.program.node import COMMANDS, without_passwords
+from hashslot.node.runtime.node import COMMANDS, without_passwords
 from tests.cluster.machines import ME, NOW, SLOTS, THIRD, B, C, three
 from tests.commands.harness import Harness, RecordingObserver, encoded
 

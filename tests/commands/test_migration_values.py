@@ -12,7 +12,7 @@ import pytest
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
-from hashslot.node.migration import documents, values
+from hashslot.node.migration import json_commands, value_commands
 from hashslot.node.persistence.options import SaveOptions
 from tests.commands.harness import Harness
 
@@ -28,7 +28,7 @@ def value_of(node: Harness, key: bytes = b"k") -> Any:
 def made_elsewhere(value: Any) -> tuple[Harness, list[bytes]]:
     """A node that has carried out what is sent of a value, and what was sent."""
     there = Harness()
-    sent = list(values.as_commands(b"k", value, None, OPTIONS))
+    sent = list(value_commands.as_commands(b"k", value, None, OPTIONS))
     reader = hiredis.Reader()
     for piece in sent:
         reader.feed(piece)
@@ -83,7 +83,7 @@ def test_a_document_is_the_same_elsewhere(root: Any) -> None:
     """However small the pieces are."""
     node = Harness()
     node.run("JSON.SET", "k", "$", orjson.dumps(root))
-    with patch.object(documents, "_PIECE_VALUES", 3), patch.object(values, "BIG", 2):
+    with patch.object(json_commands, "_PIECE_VALUES", 3), patch.object(value_commands, "BIG", 2):
         there, _ = made_elsewhere(value_of(node))
     assert there.run("JSON.GET", "k") == node.run("JSON.GET", "k")
 

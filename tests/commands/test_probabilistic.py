@@ -15,7 +15,7 @@ from hashslot.node.persistence.payload import dump, restore
 from hashslot.node.persistence.rdb import KeyPieces, encode_key
 from tests.commands.harness import START_MS, Harness, encoded
 from tests.commands.test_strings import events
-from tests.persistence.old_probabilistic import OLD
+from tests.persistence.legacy_probabilistic import OLD
 
 Request = tuple[object, ...]
 

@@ -16,10 +16,10 @@ from hashslot.gossip.messages import SLOT_COUNT
 from hashslot.node.clients.notifications import CLASS_OF
 from hashslot.node.engine.client import Client, Kind, Unusual
 from hashslot.node.engine.resp import Push
-from hashslot.node.settings.special import KEYSPACE_CLASSES
+from hashslot.node.settings.compound_types import KEYSPACE_CLASSES
 from tests.commands.harness import Harness, encoded
 from tests.oracle.oracle import Told
-from tests.oracle.wire import parse
+from tests.oracle.replies import parse
 
 ROOT = Path(__file__).parents[2]
 

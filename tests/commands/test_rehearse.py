@@ -9,7 +9,7 @@ import pytest
 from hashslot.cluster.machine import Cluster
 from hashslot.gossip.ids import Address, NodeId
 from hashslot.gossip.members import PRIMARY, Member
-from hashslot.node.clients.rehearsal import KeptKey
+from hashslot.node.clients.fault_injection import KeptKey
 from hashslot.node.engine.errors import CommandError
 from hashslot.node.engine.executor import Postponed
 from tests.commands.harness import START_MS, Harness, lone_cluster

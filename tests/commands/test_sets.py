@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from hashslot.node.commands.sets import _RANDOM_MEMBERS_MAX
+from hashslot.node.commands.sets.commands import _RANDOM_MEMBERS_MAX
 from tests.commands.harness import START_MS, Harness
 from tests.commands.test_strings import events
 from tests.oracle.oracle import Told

@@ -11,9 +11,9 @@ from msgspec.structs import replace
 from hashslot.cluster.events import LinkOpened, Received, Send, Tick
 from hashslot.cluster.machine import Cluster
 from hashslot.cluster.migration import Stage
+from hashslot.cluster.saved_state import SavedNode, SavedState
 from hashslot.cluster.slotmap import Grant
 from hashslot.cluster.slots import key_slot, ranges_to_bitmap
-from hashslot.cluster.state import SavedNode, SavedState
 from hashslot.gossip.ids import Address, NodeId, ShardId
 from hashslot.gossip.members import FAIL
 from hashslot.gossip.messages import Header, MessageType, NodeFlag, Ping

@@ -14,7 +14,7 @@ from hashslot.node.persistence.encodings import LOADERS, zsets
 from hashslot.node.persistence.errors import NeedMore, PayloadError
 from hashslot.node.persistence.options import SaveOptions
 from hashslot.node.persistence.payload import dump, restore
-from hashslot.node.persistence.wire import Cursor, encode_string
+from hashslot.node.persistence.primitives import Cursor, encode_string
 from hashslot.node.types.zset import ZSet
 from tests.commands.harness import START_MS, Harness
 from tests.commands.test_strings import events

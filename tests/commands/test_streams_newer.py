@@ -7,14 +7,14 @@ from typing import Any
 
 import pytest
 
-from hashslot.node.commands import streams_deleting
+from hashslot.node.commands.streams import deletion
 from hashslot.node.engine.gate import Deferred
 from hashslot.node.engine.resp import NULL_ARRAY
 from hashslot.node.types.stream import Stream
 from tests.commands.harness import Harness
-from tests.oracle.facts import declared, plain
+from tests.oracle.command_metadata import declared, plain
+from tests.oracle.replies import parse_whole
 from tests.oracle.streams import plain_stream
-from tests.oracle.wire import parse_whole
 
 
 @pytest.fixture
@@ -405,7 +405,7 @@ def test_nothing_is_told_of_what_changed_nothing(redis: Harness) -> None:
 
 def test_facts() -> None:
     """As Redis's pages have them."""
-    commands = {one.name: declared(one) for one in streams_deleting.group.commands}
+    commands = {one.name: declared(one) for one in deletion.group.commands}
     for name, arity, flags in (("xdelex", -5, ["RW", "delete"]), ("xackdel", -6, ["RW", "delete", "update"])):
         facts = commands[name]
         assert (facts["arity"], facts["since"], facts["group"]) == (arity, "8.2.0", "stream")

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
+from hashslot.node.settings.compound_types import BufferLimit
 from hashslot.node.settings.config import BY_NAME, SETTINGS, Config, ConfigError
 from hashslot.node.settings.document import PAGE, help_text, page
-from hashslot.node.settings.special import BufferLimit
 
 
 def test_attributes_are_typed_plain_values() -> None:

@@ -6,7 +6,7 @@ import pytest
 import redis
 
 from hashslot.node.settings.config import BY_NAME, SETTINGS, Config, ConfigError
-from hashslot.node.settings.kinds import Choice, Flags, Int, Memory, Text
+from hashslot.node.settings.setting_types import Choice, Flags, Int, Memory, Text
 from hashslot.node.text.numbers import INT_MAX, LLONG_MAX, UINT_MAX
 from tests.config.conftest import Client
 

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from hashslot.node.program.process import read_config
+from hashslot.node.runtime.process import read_config
 from hashslot.node.settings.config import idle_settings
 
 FIRST = """

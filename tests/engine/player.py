@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import sys
 
-from tests.engine.turned import CLOCK, START_MS
+from tests.engine.fake_time import CLOCK, START_MS
 
 if __name__ == "__main__":
     CLOCK.install()
@@ -31,11 +31,11 @@ from hashslot.node.commands.common import save_options
 from hashslot.node.engine import resp
 from hashslot.node.engine.native import core
 from hashslot.node.persistence import payload
-from hashslot.node.program.node import COMMANDS, Node
-from hashslot.node.types import encoding_of, fields
+from hashslot.node.runtime.node import COMMANDS, Node
+from hashslot.node.types import encoding_of, field_tables
 from hashslot.node.types.stream import Stream
-from tests.engine.drawn import Script
-from tests.engine.stage import Replica, Stage, Transport, two_nodes
+from tests.engine.random_scripts import Script
+from tests.engine.socketless import Replica, Stage, Transport, two_nodes
 from tests.oracle.oracle import plain
 
 _NOT_COMPARED = ("total_writes_processed", "turns", "turns_ns")
@@ -221,7 +221,7 @@ def main() -> None:
     errors = Errors()
     logging.getLogger("hashslot").addHandler(errors)
     logging.getLogger("hashslot").propagate = False
-    fields.use(core.Fields)
+    field_tables.use(core.Fields)
     gc.freeze()
     while True:
         try:

@@ -7,8 +7,8 @@ from random import Random
 import pytest
 
 from hashslot.node.text.numbers import LLONG_MAX
-from tests.engine.collections import Collections
-from tests.engine.twins import chance, drawn, one_of, some_of
+from tests.engine.handler_comparison import chance, drawn, one_of, some_of
+from tests.engine.value_comparison import Collections
 
 _KEYS = (b"a", b"b")
 _TEXTS = (

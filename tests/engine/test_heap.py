@@ -5,7 +5,7 @@ from __future__ import annotations
 import random
 
 from hashslot.node.engine.resp import request
-from tests.engine.wires import NativeWire, Served, core
+from tests.engine.connections import NativeWire, Served, core
 
 SIZES = (5, 40, 300, 1000, 1001, 5000, 60_000, 70_000)
 

@@ -9,8 +9,8 @@ import pytest
 
 from hashslot.cluster.slots import key_slot
 from hashslot.node.engine.choice import NATIVE
-from hashslot.node.engine.freeing import Remains
 from hashslot.node.engine.keyspace import Database
+from hashslot.node.engine.lazy_free import Remains
 from hashslot.node.persistence.options import SaveOptions
 from hashslot.node.persistence.rdb import RdbReader
 from hashslot.node.persistence.records import Key
@@ -22,7 +22,7 @@ from hashslot.node.types.list import List
 from hashslot.node.types.set import Set
 from hashslot.node.types.zset import ZSet
 from tests.commands.harness import Harness
-from tests.engine.twins import chance
+from tests.engine.handler_comparison import chance
 from tests.replication.test_snapshot import Writer
 from tests.seeds import FUZZ_SEED
 

@@ -7,8 +7,8 @@ from random import Random
 import pytest
 
 from hashslot.node.text.numbers import INT_MAX, INT_MIN
-from tests.engine.ordered import Ordered
-from tests.engine.twins import chance
+from tests.engine.handler_comparison import chance
+from tests.engine.ordered_comparison import Ordered
 
 _KEYS = (b"a", b"b", b"c")
 _ELEMENTS = (

@@ -6,7 +6,7 @@ import pytest
 
 from hashslot.node.engine import resp
 from hashslot.node.engine.choice import NATIVE
-from tests.engine.stage import Replica, Stage, Transport
+from tests.engine.socketless import Replica, Stage, Transport
 
 LONG = bytes(range(251)) * 10_000
 OTHER = LONG[::-1]

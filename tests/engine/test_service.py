@@ -16,9 +16,9 @@ from hashslot.node.engine.client import Unusual
 from hashslot.node.engine.gate import FOREVER_NS
 from hashslot.node.engine.resp import request
 from hashslot.node.net.connection import Connection
-from hashslot.node.replication.peer import Announced, Peer, Phase
-from hashslot.node.settings.special import BufferLimit
-from tests.engine.wires import NativeWire, PlainWire, Served, Wire, core
+from hashslot.node.replication.connected_replica import Announced, Peer, Phase
+from hashslot.node.settings.compound_types import BufferLimit
+from tests.engine.connections import NativeWire, PlainWire, Served, Wire, core
 from tests.protocol.test_connection import Lease
 
 

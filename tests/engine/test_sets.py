@@ -8,8 +8,8 @@ from random import Random
 import pytest
 
 from hashslot.node.engine import resp
-from tests.engine.collections import Collections
-from tests.engine.twins import chance, core, drawn, one_of
+from tests.engine.handler_comparison import chance, core, drawn, one_of
+from tests.engine.value_comparison import Collections
 
 _KEYS = (b"a", b"b")
 _NUMBERS = (

@@ -6,8 +6,8 @@ from random import Random
 
 import pytest
 
-from tests.engine.ordered import Ordered
-from tests.engine.twins import chance
+from tests.engine.handler_comparison import chance
+from tests.engine.ordered_comparison import Ordered
 
 _MEMBERS = {b"small": 20, b"odd": 140, b"big": 4000}
 """By key, how many different members it may have."""

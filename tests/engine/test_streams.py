@@ -8,8 +8,8 @@ import pytest
 
 from hashslot.node.text.numbers import LLONG_MAX
 from tests.commands.harness import START_MS
-from tests.engine.ordered import Ordered
-from tests.engine.twins import chance
+from tests.engine.handler_comparison import chance
+from tests.engine.ordered_comparison import Ordered
 
 _KEYS = (b"a", b"b", b"c")
 _VALUES = (

@@ -6,8 +6,8 @@ from random import Random
 
 import pytest
 
-from tests.engine.collections import Collections
-from tests.engine.twins import Twins, chance, drawn, one_of, some_of
+from tests.engine.handler_comparison import Twins, chance, drawn, one_of, some_of
+from tests.engine.value_comparison import Collections
 
 _KEYS = (b"a", b"b", b"a longer key", b"k" * 300, b"")
 _NUMBERS = (b"0", b"1", b"-1", b"10", b"-7", b"100", b"9223372036854775807", b"-9223372036854775808", b"9223372036854775808")

@@ -12,8 +12,8 @@ from pathlib import Path
 import pytest
 
 from hashslot.gossip.messages import SLOT_COUNT
-from hashslot.node.simulation.network import Faults
-from hashslot.node.simulation.world import BUS_PORT, PORT
+from hashslot.simulation.network import Faults
+from hashslot.simulation.world import BUS_PORT, PORT
 from tests.gossip.transcript import Transcript
 from tests.simulation.world import World
 

@@ -13,8 +13,8 @@ from hashslot.cluster.slots import bitmap_to_ranges, format_range
 from hashslot.gossip.ids import NodeId
 from hashslot.gossip.messages import Fail, LightPublish, Message, NodeFlag, Ping, Publish, Update
 from hashslot.gossip.outbox import type_of
-from hashslot.node.simulation.nodes import SimNode
-from hashslot.node.simulation.world import EPOCH_START_MS
+from hashslot.simulation.nodes import SimNode
+from hashslot.simulation.world import EPOCH_START_MS
 from tests.simulation.world import World
 
 

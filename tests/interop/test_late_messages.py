@@ -17,9 +17,9 @@ from msgspec.structs import replace
 from hashslot.cluster.events import Connect, Effect, LinkAccepted, LinkOpened, Received, Send, Tick
 from hashslot.cluster.machine import Cluster
 from hashslot.cluster.nodes_conf import format_nodes_conf
+from hashslot.cluster.saved_state import SavedNode, SavedState
 from hashslot.cluster.settings import ClusterSettings
 from hashslot.cluster.slots import ranges_to_bitmap
-from hashslot.cluster.state import SavedNode, SavedState
 from hashslot.gossip.codec import decode, encode, frame_length
 from hashslot.gossip.events import GossipEvent
 from hashslot.gossip.ids import Address, NodeId, ShardId

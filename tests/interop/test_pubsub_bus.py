@@ -14,7 +14,7 @@ from redis.crc import key_slot
 
 from tests.clients.up import until
 from tests.interop.test_mixed_cluster import FOLLOWS, KINDS, SLOTS, Mixed, cluster_info, owner_everywhere
-from tests.oracle.wire import Wire, parse
+from tests.oracle.replies import Wire, parse
 from tests.servers import ServerProcess
 
 pytestmark = pytest.mark.real

@@ -8,7 +8,7 @@ import pytest
 from click.testing import CliRunner
 from redis.cluster import RedisCluster
 
-from hashslot.node.program.cli import main
+from hashslot.cli.main import main
 from tests.interop.test_replication import content, fill
 from tests.servers import ServerProcess, start, start_all
 

@@ -16,9 +16,9 @@ from typing import Any
 import pytest
 import redis
 
-from hashslot.node.lab.web import Frames, Site
+from hashslot.lab.web import Frames, Site
 from tests.forked import fork
-from tests.lab.test_story import FIRST
+from tests.lab.test_timeline import FIRST
 from tests.servers import start
 
 pytestmark = [pytest.mark.real, pytest.mark.timeout(180)]
@@ -104,8 +104,8 @@ def test_ten_minutes_do_not_make_the_page_grow(browser: Any) -> None:
     """As many frames as ten minutes bring, with an event in each; and people who do not see it can use it."""
     from axe_playwright_python.sync_playwright import Axe
 
-    from hashslot.node.lab.figures import Figures
-    from hashslot.node.lab.story import Event
+    from hashslot.lab.metrics import Figures
+    from hashslot.lab.timeline import Event
 
     figures = Figures()
     client = {"p50": 1.0, "p99": 2.0, "requests": 50, "errors": 1}

@@ -10,8 +10,8 @@ from typing import Any
 import pytest
 
 from hashslot.cluster.slots import key_slot
-from hashslot.node.lab.load import BadLoad, Client, Drawer, Load, parse_load
-from hashslot.node.lab.wire import Address, Refused
+from hashslot.lab.connections import Address, Refused
+from hashslot.lab.load import BadLoad, Client, Drawer, Load, parse_load
 
 
 @pytest.mark.parametrize(

@@ -11,8 +11,8 @@ from typing import Any
 
 import pytest
 
-from hashslot.node.lab.web import Frames, Site
-from hashslot.node.program.process import FLOORS, own_command
+from hashslot.lab.web import Frames, Site
+from hashslot.node.runtime.process import FLOORS, own_command
 
 OURS = {"X-Lab-Token": "none", "Content-Type": "application/json"}
 

@@ -8,7 +8,7 @@ from contextlib import ExitStack
 import pytest
 
 from tests.oracle.oracle import SEED, Judge, start_real
-from tests.oracle.wire import Wire
+from tests.oracle.replies import Wire
 from tests.servers import ServerProcess
 
 

@@ -31,8 +31,8 @@ from hashslot.node.types.stream import Stream as StreamValue
 from hashslot.node.types.string import STRING_TYPES, text_of
 from hashslot.node.types.zset import ZSet
 from tests.commands.harness import Harness, encoded
+from tests.oracle.replies import Tree, Wire, parse_whole, unordered, unordered_pairs
 from tests.oracle.streams import plain_stream, same_bytes
-from tests.oracle.wire import Tree, Wire, parse_whole, unordered, unordered_pairs
 from tests.seeds import seed
 from tests.servers import ServerProcess, start
 

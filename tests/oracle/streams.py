@@ -7,7 +7,7 @@ from typing import Any
 from hashslot.node.persistence import payload
 from hashslot.node.persistence.options import SaveOptions
 from hashslot.node.types.stream import Stream
-from tests.oracle.wire import Tree
+from tests.oracle.replies import Tree
 
 _FOOTER = 10
 _NOW_MS = 10**12

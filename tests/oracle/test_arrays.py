@@ -6,18 +6,19 @@ import random
 
 import pytest
 
-from hashslot.node.commands import arrays, arrays_ranges
+from hashslot.node.commands.arrays import commands as arrays
+from hashslot.node.commands.arrays import ranges
 from hashslot.node.persistence.payload import restore
 from hashslot.node.types.array import Array
+from tests.oracle.command_metadata import arguments_declared, arguments_told, declared, told
 from tests.oracle.conftest import Servers
-from tests.oracle.facts import arguments_declared, arguments_told, declared, told
 from tests.oracle.oracle import EXAMPLES, SEED, Judge
+from tests.oracle.propagation import compare_told
 from tests.oracle.test_redis_8 import check, redis8
-from tests.oracle.told import compare_told
 
 __all__ = ["redis8"]
 
-COMMANDS = {one.name: one for group in (arrays.group, arrays_ranges.group) for one in group.commands}
+COMMANDS = {one.name: one for group in (arrays.group, ranges.group) for one in group.commands}
 
 
 @pytest.mark.parametrize("name", COMMANDS)

@@ -6,12 +6,13 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from hashslot.node.commands import bitfields, bitmaps
+from hashslot.node.commands.bitmaps import bitfields
+from hashslot.node.commands.bitmaps import commands as bitmaps
+from tests.oracle.command_metadata import declared, told
 from tests.oracle.conftest import Servers
-from tests.oracle.drawn import drawn
-from tests.oracle.facts import declared, told
+from tests.oracle.hypothesis_settings import drawn
 from tests.oracle.oracle import Judge, Unlike
-from tests.oracle.told import compare_told
+from tests.oracle.propagation import compare_told
 
 _ARGUMENTS_FIRST = "from 7.2 on arguments are looked at before the key"
 _VALKEY_END = "Valkey 8 made the end of BITCOUNT's range optional"

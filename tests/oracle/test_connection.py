@@ -12,7 +12,7 @@ from hashslot.node.engine.client import Unusual
 from hashslot.node.engine.errors import CommandError
 from tests.commands.harness import Harness
 from tests.oracle.oracle import Judge, Unlike, start_real
-from tests.oracle.wire import Wire, parse_whole
+from tests.oracle.replies import Wire, parse_whole
 from tests.servers import start
 
 TABLES = {

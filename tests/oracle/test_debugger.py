@@ -11,8 +11,8 @@ import pytest
 from tests.commands.harness import Harness
 from tests.oracle.conftest import Servers
 from tests.oracle.oracle import words
-from tests.oracle.wire import Tree, Wire, parse
-from tests.scripts.debugged import Debugged
+from tests.oracle.replies import Tree, Wire, parse
+from tests.scripts.debug_client import Debugged
 
 LOOP = r"""
     local a = 1

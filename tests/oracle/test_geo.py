@@ -6,9 +6,9 @@ import random
 
 import pytest
 
+from tests.oracle.doubles import check, check_all
 from tests.oracle.oracle import SEED, Judge, Unlike
-from tests.oracle.scores import check, check_all
-from tests.oracle.wire import Tree
+from tests.oracle.replies import Tree
 
 SICILY = "GEOADD g 13.361389 38.115556 Palermo 15.087269 37.502669 Catania 13.583333 37.316667 Agrigento"
 

@@ -6,7 +6,7 @@ import pytest
 
 from hashslot.node.types import encoding_of
 from tests.oracle.oracle import Judge, Unlike, unordered_pairs
-from tests.oracle.wire import Tree
+from tests.oracle.replies import Tree
 
 TABLES = {
     "set and get": """

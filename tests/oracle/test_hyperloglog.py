@@ -8,13 +8,13 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from hashslot.node.commands import hyperloglog
+from hashslot.node.commands.hyperloglog import commands as hyperloglog
 from hashslot.node.types import hyperloglog as hll
+from tests.oracle.command_metadata import declared, told
 from tests.oracle.conftest import Servers
-from tests.oracle.drawn import drawn
-from tests.oracle.facts import declared, told
+from tests.oracle.hypothesis_settings import drawn
 from tests.oracle.oracle import SEED, Judge
-from tests.oracle.told import compare_told
+from tests.oracle.propagation import compare_told
 
 TABLES = {
     "few elements": """

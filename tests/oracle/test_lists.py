@@ -6,12 +6,13 @@ import random
 
 import pytest
 
-from hashslot.node.commands import lists, lists_reading
+from hashslot.node.commands.lists import commands as lists
+from hashslot.node.commands.lists import reading
 from hashslot.node.engine.registry import Command
+from tests.oracle.command_metadata import arguments_declared, arguments_told, declared, told
 from tests.oracle.conftest import Servers
-from tests.oracle.facts import arguments_declared, arguments_told, declared, told
 from tests.oracle.oracle import EXAMPLES, SEED, Judge, Unlike
-from tests.oracle.told import compare_told
+from tests.oracle.propagation import compare_told
 
 TABLES = {
     "push and pop": """
@@ -459,7 +460,7 @@ def test_memory_of_a_small_list(judge: Judge, size: int) -> None:
     assert int(ours.value) < 2.0 * int(theirs.value)
 
 
-_GROUPS = (lists.group, lists_reading.group)
+_GROUPS = (lists.group, reading.group)
 
 
 @pytest.mark.parametrize("kind", ["redis", "valkey"])

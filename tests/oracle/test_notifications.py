@@ -17,7 +17,7 @@ from hashslot.node.persistence.options import EncodingLimits, SaveOptions
 from tests.commands.harness import Harness
 from tests.oracle.conftest import Servers
 from tests.oracle.oracle import EXAMPLES, SEED, words
-from tests.oracle.wire import Tree, Wire, parse
+from tests.oracle.replies import Tree, Wire, parse
 from tests.servers import ServerProcess
 
 Heard = list[tuple[bytes, bytes]]

@@ -12,13 +12,13 @@ from typing import Any
 
 import pytest
 
-from hashslot.node.commands import pubsub
+from hashslot.node.commands.pubsub import commands as pubsub
 from hashslot.node.engine import resp
 from hashslot.node.engine.registry import Command
+from tests.oracle.command_metadata import declared, told
 from tests.oracle.conftest import Servers
-from tests.oracle.facts import declared, told
 from tests.oracle.oracle import words
-from tests.oracle.wire import Tree, Wire
+from tests.oracle.replies import Tree, Wire
 from tests.servers import ServerProcess, start
 
 STORIES = {

@@ -7,21 +7,16 @@ from collections.abc import Callable, Iterator
 
 import pytest
 
-from hashslot.node.commands import (
-    cluster_trimming,
-    hashes_expiry,
-    streams_claims,
-    streams_deleting,
-    streams_producers,
-    strings_increx,
-    strings_newer,
-)
+from hashslot.node.commands.cluster import trimslots
+from hashslot.node.commands.hashes import field_expiry
+from hashslot.node.commands.streams import claims, deletion, idempotency
+from hashslot.node.commands.strings import conditional, increx
 from tests.commands.harness import Harness
+from tests.oracle.command_metadata import arguments_declared, arguments_told, declared, told
 from tests.oracle.conftest import Servers
-from tests.oracle.facts import arguments_declared, arguments_told, declared, told
 from tests.oracle.oracle import Judge, words
+from tests.oracle.replies import Tree
 from tests.oracle.streams import timeless
-from tests.oracle.wire import Tree
 
 
 @pytest.fixture(params=[2, 3], ids=["resp2", "resp3"])
@@ -38,8 +33,8 @@ def check(judge: Judge, table: str, order: Callable[[Tree], Tree] | None = None)
 
 
 GROUPS = (
-    strings_newer.group, strings_increx.group, hashes_expiry.group, streams_producers.group, streams_claims.group,
-    streams_deleting.group, cluster_trimming.group,
+    conditional.group, increx.group, field_expiry.group, idempotency.group, claims.group,
+    deletion.group, trimslots.group,
 )  # fmt: skip
 COMMANDS = {one.name: one for group in GROUPS for one in group.commands if one.since >= "7.4"}
 

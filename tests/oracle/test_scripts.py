@@ -11,7 +11,7 @@ import re
 import pytest
 
 from tests.oracle.oracle import EXAMPLES, SEED, Judge
-from tests.oracle.wire import Tree
+from tests.oracle.replies import Tree
 
 SCRIPTS = {
     "values": r"""

@@ -18,13 +18,13 @@ import pytest
 from hashslot.node.types.hash import Hash
 from hashslot.node.types.zset import ZSet
 from tests.commands.harness import encoded
+from tests.oracle.doubles import shortened
 from tests.oracle.oracle import EXAMPLES, SEED, Judge
-from tests.oracle.scores import shortened
-from tests.oracle.sequences import BLOCKING, Request, sequence
+from tests.oracle.random_requests import BLOCKING, Request, sequence
+from tests.oracle.replies import Tree, unordered, unordered_pairs
 from tests.oracle.streams import as_before_8_8, timeless
 from tests.oracle.test_redis_8 import redis8
 from tests.oracle.test_sets import ORDERS as SET_ORDERS
-from tests.oracle.wire import Tree, unordered, unordered_pairs
 
 __all__ = ["redis8"]
 

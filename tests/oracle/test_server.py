@@ -9,13 +9,13 @@ from typing import Any
 
 import pytest
 
-from hashslot.node.commands.debug import dataset_digest
-from hashslot.node.commands.introspection import described, documented
-from hashslot.node.program.node import COMMANDS
+from hashslot.node.commands.server.debug import dataset_digest
+from hashslot.node.commands.server.introspection import described, documented
+from hashslot.node.runtime.node import COMMANDS
 from hashslot.node.stats.info import info
 from tests.commands.harness import Harness
 from tests.oracle.oracle import SEED, Judge, Unlike
-from tests.oracle.wire import Tree, Wire
+from tests.oracle.replies import Tree, Wire
 from tests.servers import ServerProcess
 
 TABLES = {

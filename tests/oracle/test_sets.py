@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from tests.oracle.oracle import Judge, Unlike, unordered, words
-from tests.oracle.wire import Tree
+from tests.oracle.replies import Tree
 
 TABLES = {
     "add and remove": """

@@ -6,14 +6,14 @@ import random
 
 import pytest
 
-from hashslot.node.commands import sets
+from hashslot.node.commands.sets import commands as sets
 from hashslot.node.engine.registry import Command
 from tests.commands.harness import Harness
+from tests.oracle.command_metadata import arguments_declared, arguments_told, declared, told
 from tests.oracle.conftest import Servers
-from tests.oracle.facts import arguments_declared, arguments_told, declared, told
 from tests.oracle.oracle import EXAMPLES, SEED, Judge, Stream, Told
+from tests.oracle.propagation import compare_told
 from tests.oracle.test_sets import ORDERS
-from tests.oracle.told import compare_told
 
 
 def _request(rng: random.Random) -> list[object]:

@@ -6,12 +6,12 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from hashslot.node.commands import sorting
+from hashslot.node.commands.generic import sorting
+from tests.oracle.command_metadata import declared, told
 from tests.oracle.conftest import Servers
-from tests.oracle.drawn import drawn
-from tests.oracle.facts import declared, told
+from tests.oracle.hypothesis_settings import drawn
 from tests.oracle.oracle import Judge, Unlike, unordered
-from tests.oracle.told import compare_told
+from tests.oracle.propagation import compare_told
 
 DATA = """
     RPUSH l 3 1 2 10 -5 1.5 1e2

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
+from tests.oracle.doubles import check, check_all
 from tests.oracle.oracle import Judge, Unlike, unordered
-from tests.oracle.scores import check, check_all
-from tests.oracle.wire import Tree
+from tests.oracle.replies import Tree
 
 TABLES = {
     "zadd": """

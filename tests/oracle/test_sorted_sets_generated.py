@@ -7,9 +7,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from hashslot.node.types.zset import ZSet
-from tests.oracle.drawn import drawn
+from tests.oracle.doubles import check
+from tests.oracle.hypothesis_settings import drawn
 from tests.oracle.oracle import Judge
-from tests.oracle.scores import check
 
 STEPS_MAX = 60
 

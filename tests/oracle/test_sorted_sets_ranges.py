@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
+from tests.oracle.doubles import check_all
 from tests.oracle.oracle import Judge, Unlike
-from tests.oracle.scores import check_all
 
 TABLES = {
     "zrange": """

@@ -12,14 +12,14 @@ from hypothesis import strategies as st
 
 from hashslot.node.commands import GROUPS
 from tests.commands.harness import Harness
+from tests.oracle.command_metadata import declared, told
+from tests.oracle.command_metadata import plain as facts_in
 from tests.oracle.conftest import Servers
-from tests.oracle.drawn import drawn
-from tests.oracle.facts import declared, told
-from tests.oracle.facts import plain as facts_in
+from tests.oracle.hypothesis_settings import drawn
 from tests.oracle.oracle import EXAMPLES, SEED, Judge, Unlike, words
+from tests.oracle.propagation import compare_told
+from tests.oracle.replies import Tree, parse_whole
 from tests.oracle.streams import timeless
-from tests.oracle.told import compare_told
-from tests.oracle.wire import Tree, parse_whole
 
 TABLES = {
     "add": """

@@ -10,8 +10,8 @@ import pytest
 
 from tests.oracle.conftest import Servers
 from tests.oracle.oracle import EXAMPLES, SEED
+from tests.oracle.replies import Tree, Wire
 from tests.oracle.test_pubsub import Room, ours, tell
-from tests.oracle.wire import Tree, Wire
 from tests.servers import ServerProcess, start
 
 __all__ = ["ours"]

@@ -14,7 +14,7 @@ from hashslot.node.persistence import intset, listpack, lzf, ziplist
 from hashslot.node.persistence.crc64 import crc64
 from hashslot.node.persistence.errors import NeedMore, RdbError
 from hashslot.node.persistence.options import rdb_version_for_replica
-from hashslot.node.persistence.wire import Cursor, canonical_int, encode_int, encode_length, encode_string
+from hashslot.node.persistence.primitives import Cursor, canonical_int, encode_int, encode_length, encode_string
 from tests.persistence import samples
 
 

@@ -16,7 +16,7 @@ from hashslot.node.persistence.encodings import LOADERS
 from hashslot.node.persistence.encodings.json import TYPE_NAME, module_id, module_name
 from hashslot.node.persistence.errors import NeedMore, PayloadError
 from hashslot.node.persistence.payload import dump, restore
-from hashslot.node.persistence.wire import Cursor, encode_length, encode_string
+from hashslot.node.persistence.primitives import Cursor, encode_length, encode_string
 from hashslot.node.types.json import DOCUMENT_DEPTH_MAX, Json, same
 from tests.persistence.samples import seal
 from tests.servers import start

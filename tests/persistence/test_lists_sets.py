@@ -13,11 +13,11 @@ from hashslot.node.persistence import intset, listpack
 from hashslot.node.persistence.errors import PayloadError
 from hashslot.node.persistence.options import SaveOptions
 from hashslot.node.persistence.payload import BAD_DATA, dump, restore
+from hashslot.node.persistence.primitives import encode_length, encode_string
 from hashslot.node.persistence.rdb import RdbReader, RdbWriter, standard_aux
 from hashslot.node.persistence.records import Key
-from hashslot.node.persistence.wire import encode_length, encode_string
-from hashslot.node.types.blocks import PLAIN, Block
 from hashslot.node.types.list import List
+from hashslot.node.types.list_blocks import PLAIN, Block
 from hashslot.node.types.set import Set
 from tests.commands.harness import Harness
 from tests.persistence import samples

@@ -12,7 +12,7 @@ from hashslot.node.persistence.options import SaveOptions
 from hashslot.node.persistence.rdb import RdbReader
 from hashslot.node.persistence.records import Key
 from hashslot.node.persistence.snapshot import SnapshotWalk
-from tests.engine.stage import Stage, Transport
+from tests.engine.socketless import Stage, Transport
 
 if NATIVE:
     from hashslot.node.engine.native.core import heap

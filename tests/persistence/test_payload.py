@@ -11,7 +11,7 @@ from hashslot.node.persistence.crc64 import crc64
 from hashslot.node.persistence.errors import PayloadError
 from hashslot.node.persistence.options import EncodingLimits, SaveOptions
 from hashslot.node.persistence.payload import BAD_DATA, WRONG_FOOTER, dump, restore
-from hashslot.node.persistence.wire import encode_string
+from hashslot.node.persistence.primitives import encode_string
 from hashslot.node.types.hash import Hash
 from tests.persistence import samples
 

@@ -12,9 +12,9 @@ from hashslot.node.persistence import listpack
 from hashslot.node.persistence.crc64 import crc64
 from hashslot.node.persistence.errors import RdbError
 from hashslot.node.persistence.options import EncodingLimits, SaveOptions
+from hashslot.node.persistence.primitives import encode_length, encode_string
 from hashslot.node.persistence.rdb import KeyPieces, RdbReader, RdbWriter, encode_key, standard_aux
 from hashslot.node.persistence.records import Aux, End, Function, Header, Key, Record, Resize, SelectDb, SlotInfo
-from hashslot.node.persistence.wire import encode_length, encode_string
 from hashslot.node.types.hash import Hash
 from tests.persistence import samples
 from tests.seeds import FUZZ_SEED

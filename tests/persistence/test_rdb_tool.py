@@ -13,8 +13,8 @@ from typing import Any
 import pytest
 from click.testing import CliRunner, Result
 
+from hashslot.cli.main import main
 from hashslot.node.persistence.options import SaveOptions
-from hashslot.node.program.cli import main
 from tests.commands.harness import Harness
 from tests.persistence.conftest import start_real
 from tests.persistence.test_native_keys import filled, saved

@@ -13,9 +13,9 @@ from hashslot.node.persistence import lzf
 from hashslot.node.persistence.errors import PayloadError
 from hashslot.node.persistence.options import SaveOptions
 from hashslot.node.persistence.payload import dump, dump_pieces, restore
+from hashslot.node.persistence.primitives import encode_string
 from hashslot.node.persistence.rdb import RdbReader, RdbWriter, standard_aux
 from hashslot.node.persistence.records import Aux, End, Key, Record, Resize
-from hashslot.node.persistence.wire import encode_string
 from hashslot.node.types.hash import Hash
 from tests.persistence import samples
 from tests.persistence.conftest import start_real

@@ -21,7 +21,7 @@ import pytest
 
 from hashslot.node.engine import resp
 from tests.commands.harness import Harness
-from tests.oracle.wire import Wire
+from tests.oracle.replies import Wire
 from tests.persistence.payloads import payloads
 from tests.persistence.samples import seal
 from tests.servers import start

@@ -19,7 +19,7 @@ from hashslot.node.engine.protocol import (
     RequestParser,
 )
 from hashslot.node.engine.resp import request
-from hashslot.node.text.words import split_words
+from hashslot.node.text.quoting import split_words
 
 Outcome = tuple[list[list[bytes]], str]
 """The requests that were read, and the error after them ("" for none)."""

@@ -13,9 +13,9 @@ from pathlib import Path
 import pytest
 import redis
 
+from hashslot.cli import cluster_dir
 from hashslot.cluster.nodes_conf import format_nodes_conf, parse_nodes_conf
 from hashslot.node.engine.errors import CommandError
-from hashslot.node.program import kept
 from tests.clients.up import Up
 from tests.commands.harness import Harness
 from tests.released.contents import CLUSTER, QUESTIONS, STANDALONE
@@ -64,10 +64,10 @@ def test_nodes_conf(port: int) -> None:
 
 def test_cluster_json(tmp_path: Path) -> None:
     folder = Path(shutil.copytree(STORED / "cluster", tmp_path / "cluster"))
-    record = kept.read(folder)
+    record = cluster_dir.read(folder)
     assert record is not None
     assert (record.nodes, record.replicas, record.port, record.options) == (4, 1, 19307, ()), "options were not noted"
-    members = kept.members(folder, record)
+    members = cluster_dir.members(folder, record)
     assert members is not None and [one.address.port for one in members.here] == [19307, 19308, 19309, 19310]
     assert not members.lost and sum(one.slots for one in members.here) == 16384
 

@@ -14,10 +14,10 @@ import pytest
 from hashslot.node.net.replication_link import ReplicaLink
 from hashslot.node.net.server import new_event_loop
 from hashslot.node.net.tls import contexts
+from hashslot.node.net.transports import Wires
 from hashslot.node.net.unread import Unread
-from hashslot.node.net.wires import Wires
 from hashslot.node.settings.config import Config
-from tests.tls.papers import Papers, papers
+from tests.tls.certificates import Papers, papers
 
 RESET = struct.pack("ii", 1, 0)
 """SO_LINGER: close with a reset, as the kernel does for a process that was killed with something unread."""

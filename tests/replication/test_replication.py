@@ -10,8 +10,8 @@ from hypothesis import strategies as st
 
 from hashslot.node.engine import resp
 from hashslot.node.engine.executor import Postponed
-from hashslot.node.replication import fullsync
-from hashslot.node.replication.primary import PrimarySide
+from hashslot.node.replication import full_sync
+from hashslot.node.replication.primary_side import PrimarySide
 from hashslot.node.replication.spool import Spool
 from tests.replication.world import Member, Wire, World, follow, pair
 
@@ -73,7 +73,7 @@ def test_what_replicas_have_is_told_to_whoever_asks_them() -> None:
 
 def test_a_payload_of_known_length(monkeypatch: pytest.MonkeyPatch) -> None:
     """A replica that does not know `$EOF:`: the stream that came meanwhile follows the payload at once."""
-    monkeypatch.setattr(fullsync, "KEYS_PER_SLICE", 5)
+    monkeypatch.setattr(full_sync, "KEYS_PER_SLICE", 5)
     world = World()
     primary, _ = pair(world)
     client = primary.node.new_client()
@@ -100,7 +100,7 @@ def test_a_payload_of_known_length(monkeypatch: pytest.MonkeyPatch) -> None:
 def test_cut_at_every_byte(form: str, monkeypatch: pytest.MonkeyPatch) -> None:
     """The link is cut after n bytes, for every n: the replica ends equal, and syncs in full only where it must."""
     if form == "length":
-        monkeypatch.setattr("hashslot.node.replication.primary.PrimarySide.ask", _without_eof)
+        monkeypatch.setattr("hashslot.node.replication.primary_side.PrimarySide.ask", _without_eof)
     length = payload_end = 0
     at = 0
     while at == 0 or at <= length:
@@ -208,8 +208,8 @@ def test_writes_at_any_time_end_equal(
         first_wires.append(wire)
 
     world.on_connect = cut
-    slices = fullsync.KEYS_PER_SLICE
-    fullsync.KEYS_PER_SLICE = 3
+    slices = full_sync.KEYS_PER_SLICE
+    full_sync.KEYS_PER_SLICE = 3
     try:
         follow(replica, 7000)
         follow(third, 7000)
@@ -217,7 +217,7 @@ def test_writes_at_any_time_end_equal(
             write(world, primary, name, key, value)
         world.settle()
     finally:
-        fullsync.KEYS_PER_SLICE = slices
+        full_sync.KEYS_PER_SLICE = slices
     assert replica.content() == primary.content()
     assert third.content() == primary.content()
     assert replica.node.replication.offset == primary.node.replication.offset
@@ -249,13 +249,13 @@ def write(world: World, primary: Member, name: str, key: int, value: int) -> Non
 def walks(monkeypatch: pytest.MonkeyPatch) -> list[int]:
     """For how many replicas each full sync was begun, as they come."""
     walks: list[int] = []
-    began = fullsync.FullSync.__init__
+    began = full_sync.FullSync.__init__
 
-    def counted(self: fullsync.FullSync, walk: object, members: list[object], *rest: object, **more: object) -> None:
+    def counted(self: full_sync.FullSync, walk: object, members: list[object], *rest: object, **more: object) -> None:
         walks.append(len(members))
         began(self, walk, members, *rest, **more)  # type: ignore[arg-type]
 
-    monkeypatch.setattr(fullsync.FullSync, "__init__", counted)
+    monkeypatch.setattr(full_sync.FullSync, "__init__", counted)
     return walks
 
 

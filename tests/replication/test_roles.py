@@ -6,7 +6,7 @@ import pytest
 
 from hashslot.node.engine import resp
 from hashslot.node.engine.errors import MASTER_DOWN, NO_REPLICAS, READ_ONLY, CommandError
-from hashslot.node.replication import fullsync
+from hashslot.node.replication import full_sync
 from tests.replication.world import World, follow, pair
 
 
@@ -245,7 +245,7 @@ def test_the_walk_waits_for_a_slow_replica() -> None:
     for _ in range(3000):
         world.step()
         most = max([most, *(len(wire.down) for wire in world.wires)])
-    assert most < 4 * fullsync.BYTES_PER_SLICE
+    assert most < 4 * full_sync.BYTES_PER_SLICE
     world.chunk = 1 << 16
     world.settle()
     assert replica.content() == primary.content()

@@ -11,16 +11,16 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from hashslot.node.engine.choice import NATIVE
-from hashslot.node.engine.freeing import Remains
 from hashslot.node.engine.keyspace import Database
-from hashslot.node.persistence import cursors, snapshot
+from hashslot.node.engine.lazy_free import Remains
+from hashslot.node.persistence import snapshot, snapshot_cursors
 from hashslot.node.persistence.encodings import hashes, sets, strings, zsets
 from hashslot.node.persistence.options import SaveOptions
 from hashslot.node.persistence.rdb import RdbReader
 from hashslot.node.persistence.records import End, Key
 from hashslot.node.persistence.snapshot import SnapshotWalk
 from hashslot.node.settings.config import Config
-from hashslot.node.types import reading
+from hashslot.node.types import string_snapshot
 from hashslot.node.types.hash import FieldDeadlines, Hash
 from hashslot.node.types.list import List
 from hashslot.node.types.set import Set
@@ -91,7 +91,7 @@ class Writer:
         keys = database.keys_of(key)
         value = keys.get(key)
         if isinstance(value, bytearray):
-            reading.will_change(value, len(more) // 2, len(more))
+            string_snapshot.will_change(value, len(more) // 2, len(more))
             value[len(more) // 2 : len(more)] = more[len(more) // 2 :]
             value += more
         elif isinstance(value, Hash):
@@ -150,12 +150,12 @@ _OPERATIONS = st.one_of(
 @pytest.fixture(autouse=True)
 def small_units(monkeypatch: pytest.MonkeyPatch) -> None:
     """Few keys are many here, so that the ways of big slots are gone too."""
-    monkeypatch.setattr(cursors, "_UNIT_MAX", 4)
-    monkeypatch.setattr(cursors, "_LIST_SLICE", 3)
+    monkeypatch.setattr(snapshot_cursors, "_UNIT_MAX", 4)
+    monkeypatch.setattr(snapshot_cursors, "_LIST_SLICE", 3)
     monkeypatch.setattr(snapshot, "_BIG", 30)
     for module in (snapshot, strings):
         monkeypatch.setattr(module, "LONG", 5)
-    monkeypatch.setattr(reading, "PIECE", 2)
+    monkeypatch.setattr(string_snapshot, "PIECE", 2)
     monkeypatch.setattr(hashes, "_PIECE_BYTES", 300)
     monkeypatch.setattr(hashes, "_PIECE_FIELDS", 4)
     monkeypatch.setattr(sets, "_PIECE_MEMBERS", 10)

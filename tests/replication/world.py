@@ -21,12 +21,12 @@ from hashslot.node.engine.client import Client, Unusual
 from hashslot.node.engine.errors import CommandError
 from hashslot.node.engine.gate import Deferred
 from hashslot.node.engine.protocol import RequestParser
-from hashslot.node.migration.transit import Shipment
+from hashslot.node.migration.key_migration import Shipment
 from hashslot.node.persistence.encodings import MODULE_CLASSES
-from hashslot.node.persistence.loading import LoadError, Loading
 from hashslot.node.persistence.payload import dump
-from hashslot.node.program.node import Node
-from hashslot.node.replication.following import Following
+from hashslot.node.persistence.rdb_loader import LoadError, Loading
+from hashslot.node.replication.replica_side import Following
+from hashslot.node.runtime.node import Node
 from hashslot.node.settings.config import Config
 from hashslot.node.types.hash import Hash
 from hashslot.node.types.set import Set

@@ -16,9 +16,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.oracle.wire import Tree, Wire
+from tests.oracle.replies import Tree, Wire
 from tests.servers import ServerProcess, free_port, start
-from tests.tls.papers import papers
+from tests.tls.certificates import papers
 
 pytestmark = pytest.mark.skipif(not hasattr(os, "fork"), reason="scripts are debugged in a fork")
 

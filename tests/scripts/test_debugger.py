@@ -10,7 +10,7 @@ import pytest
 from hashslot.node.engine.client import Unusual
 from hashslot.node.scripts.debugger import HELP, UNREAD_MAX
 from tests.commands.harness import Harness
-from tests.scripts.debugged import Debugged
+from tests.scripts.debug_client import Debugged
 
 SCRIPT = "redis.call('set', 'k', 1)\nreturn redis.breakpoint()"
 

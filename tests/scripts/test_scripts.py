@@ -6,7 +6,7 @@ import pytest
 
 from hashslot.cluster.slots import key_slot
 from hashslot.node.engine.client import Unusual
-from hashslot.node.scripts.scripts import EVALUATED_MAX
+from hashslot.node.scripts.script_cache import EVALUATED_MAX
 from tests.commands.harness import Harness, RecordingObserver
 from tests.oracle.oracle import Told
 

@@ -21,9 +21,9 @@ from rich.console import Console
 from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn, TimeElapsedColumn, TimeRemainingColumn
 from rich.table import Table
 
-from tests.simulation import broken, compiled
-from tests.simulation.scenarios import SHAPES, Outcome
-from tests.simulation.storm_faults import KINDS, USUAL
+from tests.simulation import broken_rules, compiled
+from tests.simulation.fault_schedule import SHAPES, Outcome
+from tests.simulation.faults import KINDS, USUAL
 
 TABLE_WIDTH = 200
 """Columns, where the output is no terminal."""
@@ -82,7 +82,7 @@ def _storms(
     waiting = []
     ahead = 4 * (os.cpu_count() or 1)
     for seed in seeds:
-        waiting.append(pool.submit(broken.run, seed, shape, kinds, rule))
+        waiting.append(pool.submit(broken_rules.run, seed, shape, kinds, rule))
         if len(waiting) >= ahead:
             yield waiting.pop(0).result()
     for one in waiting:
@@ -113,7 +113,7 @@ def _table(sums: dict[str, Sums]) -> Table:
 @click.option("--faults", default="", help=f"Only these kinds, by commas; all are {', '.join(KINDS)}.")
 @click.option("--shape", type=click.Choice(list(SHAPES)), help="Primaries x copies; by default each seed has its own.")
 @click.option("--by-kind", is_flag=True, help="Each kind of fault by itself.")
-@click.option("--break", "rule", type=click.Choice(list(broken.RULES)), help="With this rule broken, which must fail.")
+@click.option("--break", "rule", type=click.Choice(list(broken_rules.RULES)), help="With this rule broken, which must fail.")
 @click.option("--minutes", type=float, help="Stop after so long.")
 @click.option("--jobs", type=click.IntRange(1), default=os.cpu_count(), show_default=True, help="Processes at a time.")
 @click.option("--compiled", "is_compiled", is_flag=True, help="Four times as fast, after some minutes of compiling.")
@@ -144,7 +144,7 @@ def main(
         for name, chosen in series.items():
             for outcome in _storms(pool, range(first, first + seeds), shape or "", chosen, rule):
                 is_compared = is_compiled and (outcome.seed - first) % COMPARED_EVERY == 0
-                if is_compared and outcome != broken.run(outcome.seed, outcome.shape, chosen, None):
+                if is_compared and outcome != broken_rules.run(outcome.seed, outcome.shape, chosen, None):
                     outcome.error = f"has another outcome when it is compiled. {outcome.error}"
                 sums[name].add(outcome)
                 if outcome.error:

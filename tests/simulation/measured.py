@@ -25,9 +25,9 @@ from rich.table import Table
 
 from hashslot.cluster.slots import key_slot
 from hashslot.node.persistence.files import write_atomically
-from hashslot.node.simulation.scenario import find
-from hashslot.node.simulation.sweep import runs
-from hashslot.node.simulation.values import value_of
+from hashslot.simulation.scenario import find
+from hashslot.simulation.sweep import runs
+from hashslot.simulation.values import value_of
 from tests.clients.up import Up
 
 NAMESPACE = "HASHSLOT_MEASURED_APART"

@@ -22,8 +22,8 @@ from rich.table import Table
 from hashslot.cluster import events
 from hashslot.gossip.codec import decode, encode
 from hashslot.gossip.messages import Message, Ping
-from hashslot.node.simulation.network import Faults
-from hashslot.node.simulation.nodes import TICK_MS, SimNode
+from hashslot.simulation.network import Faults
+from hashslot.simulation.nodes import TICK_MS, SimNode
 from tests.simulation.world import World
 
 SECOND_MS = 1000

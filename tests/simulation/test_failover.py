@@ -16,8 +16,8 @@ from hashslot.cluster.operations import SlotAction, SlotOrder
 from hashslot.cluster.replica_migration import DELAY_MS as MIGRATION_DELAY_MS
 from hashslot.cluster.restarts import longest_wait_ms
 from hashslot.cluster.voting import patience_ms
-from hashslot.node.simulation.network import Faults
-from hashslot.node.simulation.nodes import SimNode
+from hashslot.simulation.network import Faults
+from hashslot.simulation.nodes import SimNode
 from tests.simulation.world import World
 
 T = 2000

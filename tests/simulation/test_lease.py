@@ -9,11 +9,11 @@ from collections.abc import Sequence
 
 import pytest
 
-from hashslot.cluster import contact, events
+from hashslot.cluster import events, write_confirmation
 from hashslot.gossip.messages import MessageType
 from hashslot.node.engine.gate import Guard, Verdict
-from hashslot.node.simulation.network import Faults
-from hashslot.node.simulation.nodes import Replies, SimNode
+from hashslot.simulation.network import Faults
+from hashslot.simulation.nodes import Replies, SimNode
 from tests.simulation.test_failover import own_slot, replicas_of
 from tests.simulation.world import World
 
@@ -139,7 +139,7 @@ def test_a_primary_that_is_cut_off_loses_what_it_acknowledged_in_a_tenth_of_a_se
     done_ms = max(client.written.values()) - cut_ms
     print(f"last acknowledged {last_ms} ms after the cut, last done after {done_ms} ms, successor after {taken_ms} ms, "
           f"{len(lost(client, nodes))} acknowledged and lost")
-    assert last_ms <= contact.LEAST_MS and len(lost(client, nodes)) <= contact.LEAST_MS / 5
+    assert last_ms <= write_confirmation.LEAST_MS and len(lost(client, nodes)) <= write_confirmation.LEAST_MS / 5
     assert T / 2 <= done_ms <= T + BAR_MS and done_ms <= taken_ms, "never two that take writes"
     assert client.unknown and not client.replies.values, "who waits for a reply learns that there is none"
     assert client.refused and not client.held, "and who comes later that the cluster is down"
@@ -159,8 +159,8 @@ def test_nor_does_a_replica_that_is_cut_off_with_it_cover_anything() -> None:
     )
     cut_ms = world.now_ms
     world.run(3 * T)
-    assert max(at_ms for at_ms, _ in client.acked) - cut_ms <= contact.LEAST_MS
-    assert client.unknown and len(lost(client, nodes)) <= contact.LEAST_MS / 5
+    assert max(at_ms for at_ms, _ in client.acked) - cut_ms <= write_confirmation.LEAST_MS
+    assert client.unknown and len(lost(client, nodes)) <= write_confirmation.LEAST_MS / 5
 
 
 def test_a_partition_that_ends_early_costs_nothing_but_time() -> None:

@@ -8,12 +8,12 @@ import pytest
 from msgspec.structs import replace
 
 from hashslot.cluster.events import ClusterError
-from hashslot.gossip import handshake, watch
+from hashslot.gossip import cron, handshake
 from hashslot.gossip.ids import ClientAddress
 from hashslot.gossip.members import EXTENSIONS, LIGHT_HEADER, NOADDR
 from hashslot.gossip.messages import SLOT_COUNT
-from hashslot.node.simulation.network import Faults
-from hashslot.node.simulation.world import BUS_PORT, PORT
+from hashslot.simulation.network import Faults
+from hashslot.simulation.world import BUS_PORT, PORT
 from tests.simulation.world import World
 
 
@@ -52,7 +52,7 @@ def test_a_meet_that_nobody_answers_is_given_up() -> None:
 def test_a_node_that_answers_meet_late_is_met_all_the_same(whose: str, monkeypatch: pytest.MonkeyPatch) -> None:
     """It is busy for longer than the node timeout. Either side mends that alone, for the other may be a real server."""
     if whose == "who was told to meet":
-        monkeypatch.setattr(watch, "_meet_again", lambda *_: None)
+        monkeypatch.setattr(cron, "_meet_again", lambda *_: None)
     if whose == "who was met":
         monkeypatch.setattr(handshake, "shows_itself", lambda *_: None)
     world = World(5)

@@ -17,8 +17,8 @@ from hashslot.cluster import migration
 from hashslot.cluster.machine import Cluster
 from hashslot.cluster.migration import Do, Export, Import, Stage
 from hashslot.gossip.ids import random_id
-from hashslot.node.simulation.nodes import SimNode
-from tests.simulation.moving import Mover
+from hashslot.simulation.nodes import SimNode
+from tests.simulation.migration_hosts import Mover
 from tests.simulation.world import World
 
 SLOTS = (3, 4, 5, 6)

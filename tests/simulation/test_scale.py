@@ -7,11 +7,11 @@ from collections.abc import Sequence
 
 from hashslot.cluster import events
 from hashslot.gossip.codec import GOSSIP_ENTRY_BYTES, HEADER_BYTES
+from hashslot.gossip.cron import PING_MEMBERS, SPREAD_MAX
 from hashslot.gossip.members import PFAIL
 from hashslot.gossip.messages import MessageType, Ping
 from hashslot.gossip.pings import GOSSIP_MOST
-from hashslot.gossip.watch import PING_MEMBERS, SPREAD_MAX
-from hashslot.node.simulation.crowd import TICK_MS, Crowd
+from hashslot.simulation.scripted_cluster import TICK_MS, Crowd
 from tests.simulation.scale import measure
 
 T = 2000

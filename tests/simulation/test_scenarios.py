@@ -13,13 +13,13 @@ from xml.etree import ElementTree
 import pytest
 from click.testing import CliRunner, Result
 
-from hashslot.node.simulation.charts import Line, bar_chart, line_chart
-from hashslot.node.simulation.cli import simulate
-from hashslot.node.simulation.cluster import Cluster
-from hashslot.node.simulation.report import Report
-from hashslot.node.simulation.scenario import READY, Scenario, find
-from hashslot.node.simulation.sweep import runs
-from hashslot.node.simulation.values import ScenarioError, milliseconds, value_of
+from hashslot.simulation.charts import Line, bar_chart, line_chart
+from hashslot.simulation.cli import simulate
+from hashslot.simulation.cluster import Cluster
+from hashslot.simulation.report import Report
+from hashslot.simulation.scenario import READY, Scenario, find
+from hashslot.simulation.sweep import runs
+from hashslot.simulation.values import ScenarioError, milliseconds, value_of
 from tests.servers import ROOT
 
 TOML = """

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from typing import ClassVar
 
+from hashslot.cluster.saved_state import SavedState
 from hashslot.cluster.slotmap import slots_in
-from hashslot.cluster.state import SavedState
 from hashslot.gossip.ids import NodeId
 from hashslot.gossip.messages import FailoverAuthAck, LightPublish, Message
-from hashslot.node.simulation import world
-from hashslot.node.simulation.nodes import SimNode
+from hashslot.simulation import world
+from hashslot.simulation.nodes import SimNode
 
 
 class World(world.World):

@@ -10,8 +10,8 @@ from collections.abc import Iterator
 import pytest
 import redis
 
+from hashslot.cli import ports
 from hashslot.gossip.ids import Address
-from hashslot.node.program import ports
 from tests.clients.up import Up
 
 

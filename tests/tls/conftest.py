@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.tls.papers import Papers, papers
+from tests.tls.certificates import Papers, papers
 
 
 @pytest.fixture(scope="package")

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from hashslot.node.program.certificates import AUTHORITY, CERTIFICATE, provide
+from hashslot.cli.certificates import AUTHORITY, CERTIFICATE, provide
 
 
 def test_they_stay_until_they_are_for_other_hosts(tmp_path: Path) -> None:

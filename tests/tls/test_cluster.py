@@ -18,7 +18,7 @@ import redis
 
 from tests.clients.up import until
 from tests.servers import ROOT, ServerProcess, free_port, start
-from tests.tls.papers import Papers
+from tests.tls.certificates import Papers
 
 
 class Node:

@@ -18,11 +18,11 @@ from click.testing import CliRunner
 from redis.backoff import NoBackoff
 from redis.retry import Retry
 
+from hashslot.cli.main import main
 from hashslot.node.net import handshakes
 from hashslot.node.net.handshakes import Handshakes
-from hashslot.node.program.cli import main
 from tests.servers import ServerProcess, free_port, start
-from tests.tls.papers import Papers, papers
+from tests.tls.certificates import Papers, papers
 
 
 @pytest.fixture(scope="module")

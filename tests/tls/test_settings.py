@@ -11,7 +11,7 @@ import pytest
 from hashslot.node.net.bus_protection import obstacle, watch
 from hashslot.node.net.tls import Contexts, TlsError, contexts
 from hashslot.node.settings.config import Config, ConfigError
-from tests.tls.papers import Papers, papers
+from tests.tls.certificates import Papers, papers
 
 
 def configured(good: Papers, **changes: str) -> Config:

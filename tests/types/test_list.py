@@ -11,8 +11,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from hashslot.node.persistence import listpack
-from hashslot.node.types.blocks import LISTPACK_OVERHEAD, PLAIN, Block, entry_size, exceeds
 from hashslot.node.types.list import List
+from hashslot.node.types.list_blocks import LISTPACK_OVERHEAD, PLAIN, Block, entry_size, exceeds
 from tests.persistence.samples import EDGE_INTS, texts
 
 

@@ -11,7 +11,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from hashslot.node.types import fields
+from hashslot.node.types import field_tables
 from hashslot.node.types.set import Set, difference, intersection, union
 
 
@@ -185,7 +185,7 @@ def test_each_member_is_drawn_as_often(size: int) -> None:
 
 def test_taking_everything_from_a_big_set_lists_it_once_for_each_halving_at_most(monkeypatch: pytest.MonkeyPatch) -> None:
     """Counted in listings, not in seconds: each SPOP on a big set is O(1), also where it is a dict."""
-    monkeypatch.setattr(fields, "_kind", dict)
+    monkeypatch.setattr(field_tables, "_kind", dict)
     source = random.Random(5)
     value = made([b"m%d" % at for at in range(100_000)])
     first = value.take(source, DEFAULT)

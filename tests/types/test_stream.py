@@ -14,7 +14,7 @@ from hashslot.node.persistence.encodings import LOADERS
 from hashslot.node.persistence.encodings.streams import save_piecewise
 from hashslot.node.persistence.errors import NeedMore, PayloadError, RdbError
 from hashslot.node.persistence.options import SaveOptions
-from hashslot.node.persistence.wire import Cursor, encode_length, encode_string
+from hashslot.node.persistence.primitives import Cursor, encode_length, encode_string
 from hashslot.node.types.stream import Stream
 from hashslot.node.types.stream_groups import Consumer, ConsumerGroup, Delivery, Pending
 from hashslot.node.types.stream_id import ID_MAX, format_id, parse_bound, parse_id

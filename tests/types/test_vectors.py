@@ -10,9 +10,9 @@ from typing import Any
 import pytest
 
 from hashslot.node.engine.choice import NATIVE
-from hashslot.node.types import vector_graph, vectors
+from hashslot.node.types import vector_graph, vector_set
 from hashslot.node.types.vector_graph import BITS, BYTES, FLOATS, Graph
-from hashslot.node.types.vectors import VectorSet
+from hashslot.node.types.vector_set import VectorSet
 from tests.seeds import FUZZ_SEED
 
 if NATIVE:
@@ -51,7 +51,7 @@ def _recall(found: VectorSet, draw: random.Random) -> float:
 
 @pytest.mark.parametrize("kind", [BYTES, FLOATS])
 def test_searches_by_links_find_nearly_all(monkeypatch: pytest.MonkeyPatch, kind: int) -> None:
-    monkeypatch.setattr(vectors, "_COMPARED_BYTES", 10_000)
+    monkeypatch.setattr(vector_set, "_COMPARED_BYTES", 10_000)
     draw = random.Random(5)
     found = VectorSet(kind, _DIMENSIONS)
     for at in range(600):
@@ -77,7 +77,7 @@ def test_both_engines_compute_the_same(kind: int) -> None:
     draw = random.Random(6)
     found = VectorSet(kind, _DIMENSIONS)
     given = [_floats(draw) for _ in range(50)]
-    size = vectors.size_of(kind, _DIMENSIONS)
+    size = vector_set.size_of(kind, _DIMENSIONS)
     stored = [found.stored(one) for one in given]
     plain = [vector_graph.stored(kind, one, size) for one in given]
     assert [length for _, length in stored] == pytest.approx([length for _, length in plain])
@@ -87,8 +87,8 @@ def test_both_engines_compute_the_same(kind: int) -> None:
     assert graph.distances(stored[0][0], range(1, 51)) == pytest.approx(
         vector_graph.distances(kind, _DIMENSIONS, stored[0][0], [vector for vector, _ in plain]), abs=1e-2
     )
-    matrix = vectors.projection(3, _DIMENSIONS)
-    assert list(array("f", vectors._best[2](matrix, given[0]))) == pytest.approx(
+    matrix = vector_set.projection(3, _DIMENSIONS)
+    assert list(array("f", vector_set._best[2](matrix, given[0]))) == pytest.approx(
         list(array("f", vector_graph.projected(matrix, given[0]))), abs=1e-5
     )
 
@@ -98,7 +98,7 @@ def test_both_engines_compute_the_same(kind: int) -> None:
 def test_both_engines_make_the_same_graph(kind: int) -> None:
     """Down to the order of the links: what is computed with whole numbers comes out the same."""
     draw = random.Random(FUZZ_SEED)
-    size = vectors.size_of(kind, _DIMENSIONS)
+    size = vector_set.size_of(kind, _DIMENSIONS)
     graphs: list[Any] = [kind_of(kind, _DIMENSIONS, 4) for kind_of in (Graph, core.Graph)]
     there: list[int] = []
     for number in range(1, 500):

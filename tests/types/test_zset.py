@@ -10,8 +10,8 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from hashslot.node.types import order as order_module
-from hashslot.node.types.order import Descent, Order
+from hashslot.node.types import sorted_index as order_module
+from hashslot.node.types.sorted_index import Descent, Order
 from hashslot.node.types.zset import LexBound, LexRange, ScoreRange, ZSet
 
 

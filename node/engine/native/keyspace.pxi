@@ -229,7 +229,7 @@ cdef class Keyspace(Tables):
             self.set_time(before.slots.clock, before.slots.growth, before.slots.decay, before.slots.by_change)
         self.limits = limits
         if not packers:
-            from hashslot.node.types.entries import register as tell_how_to_pack
+            from hashslot.node.types.native_entries import register as tell_how_to_pack
             tell_how_to_pack()
 
     def __dealloc__(self):

@@ -10,7 +10,7 @@
 enum { PACKED, BLOCKS, COUNT, SIZE, FILL, LOADED, ENDS, STAMP };
 static Class LIST_CLASS = {"hashslot.node.types.list", "List", {"packed", "blocks", "count", "size", "fill", "loaded", "_ends", "_stamp"}, 0, {0}};
 enum { ITEMS, SEALED, SEALED_COUNT, BLOCK_SIZE, BACKWARDS };
-static Class BLOCK_CLASS = {"hashslot.node.types.blocks", "Block", {"items", "packed", "_count", "size", "backwards"}, 0, {0}};
+static Class BLOCK_CLASS = {"hashslot.node.types.list_blocks", "Block", {"items", "packed", "_count", "size", "backwards"}, 0, {0}};
 static const Form LIST_FORM = {LIST, &LIST_CLASS, PACKED, COUNT, LOADED, SIZE};
 
 #define PACKED_MAX 8192             /* bytes of List.packed; the same in node/types/blocks.py */

@@ -3,7 +3,7 @@
 #include "order.h"
 
 enum { SCORES, MEMBERS, LAST_SCORES, LAST_MEMBERS, TREE, SIZE };
-static Class ORDER_CLASS = {"hashslot.node.types.order", "Order", {"_scores", "_members", "_last_scores", "_last_members", "_tree", "size"}, 0, {0}};
+static Class ORDER_CLASS = {"hashslot.node.types.sorted_index", "Order", {"_scores", "_members", "_last_scores", "_last_members", "_tree", "size"}, 0, {0}};
 #define SPLIT_ABOVE 256
 #define JOIN_BELOW 64
 

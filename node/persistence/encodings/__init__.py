@@ -25,7 +25,7 @@ from hashslot.node.persistence.encodings import (
 from hashslot.node.persistence.encodings.base import Encoding, Loader, PiecewiseSaver, Saver
 from hashslot.node.persistence.encodings.modules import TAG_MODULE_2, encoding_of_modules, is_old
 from hashslot.node.persistence.options import RDB_VERSION_FIELD_DEADLINES, RDB_VERSION_VALKEY, SaveOptions
-from hashslot.node.persistence.wire import encode_length
+from hashslot.node.persistence.primitives import encode_length
 
 if NATIVE:
     from hashslot.node.engine.native import core

@@ -10,7 +10,7 @@ from struct import Struct
 from hashslot.node.persistence.encodings.base import Encoding, Pieces, Rest
 from hashslot.node.persistence.errors import EmptyValue, RdbError
 from hashslot.node.persistence.options import SaveOptions
-from hashslot.node.persistence.wire import Cursor, encode_length, encode_string
+from hashslot.node.persistence.primitives import Cursor, encode_length, encode_string
 from hashslot.node.text.numbers import format_double, parse_int
 from hashslot.node.types.array import PLACE_MAX, Array
 

@@ -10,7 +10,7 @@ from msgspec import Struct
 
 from hashslot.node.engine.choice import NATIVE
 from hashslot.node.persistence.options import SaveOptions
-from hashslot.node.persistence.wire import Cursor
+from hashslot.node.persistence.primitives import Cursor
 
 if NATIVE or TYPE_CHECKING:
     from hashslot.node.engine.native.core import Fields, FieldsWalk

@@ -12,7 +12,7 @@ from collections.abc import Callable
 from typing import Any
 
 from hashslot.node.persistence.errors import RdbError
-from hashslot.node.persistence.wire import Shared
+from hashslot.node.persistence.primitives import Shared
 from hashslot.node.types.json import DOCUMENT_DEPTH_MAX
 
 _DEFINED, _REFERRED = 6, 7

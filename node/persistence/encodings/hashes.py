@@ -15,8 +15,8 @@ from hashslot.node.persistence import listpack, ziplist
 from hashslot.node.persistence.encodings.base import Encoding, Loader, Pieces, Rest, walk_over
 from hashslot.node.persistence.errors import EmptyValue, RdbError
 from hashslot.node.persistence.options import RDB_VERSION_VALKEY, SaveOptions
-from hashslot.node.persistence.wire import INT64_MAX, Cursor, canonical_int, encode_length, encode_string
-from hashslot.node.types.fields import table_for
+from hashslot.node.persistence.primitives import INT64_MAX, Cursor, canonical_int, encode_length, encode_string
+from hashslot.node.types.field_tables import table_for
 from hashslot.node.types.hash import FieldDeadlines, Hash, fits_listpack
 
 TAG_HASH = 4

@@ -16,7 +16,7 @@ from hashslot.node.persistence.encodings import cbor
 from hashslot.node.persistence.encodings.base import Encoding, Pieces
 from hashslot.node.persistence.errors import RdbError
 from hashslot.node.persistence.options import SaveOptions
-from hashslot.node.persistence.wire import Cursor, encode_length, encode_string
+from hashslot.node.persistence.primitives import Cursor, encode_length, encode_string
 from hashslot.node.types.json import DOCUMENT_DEPTH_MAX, Json, JsonError, count_up_to, parse, text_pieces, to_text
 
 TAG_MODULE_2 = 7

@@ -11,9 +11,9 @@ from hashslot.node.persistence import listpack, ziplist
 from hashslot.node.persistence.encodings.base import Encoding, Loader, Pieces, Rest
 from hashslot.node.persistence.errors import EmptyValue, RdbError
 from hashslot.node.persistence.options import SaveOptions
-from hashslot.node.persistence.wire import Cursor, encode_length, encode_string
-from hashslot.node.types.blocks import LISTPACK_OVERHEAD, PLAIN, Block, entry_size
+from hashslot.node.persistence.primitives import Cursor, encode_length, encode_string
 from hashslot.node.types.list import OPEN, List
+from hashslot.node.types.list_blocks import LISTPACK_OVERHEAD, PLAIN, Block, entry_size
 
 TAG_LIST = 1
 TAG_LIST_ZIPLIST = 10

@@ -16,7 +16,7 @@ from typing import Any
 from hashslot.node.persistence.encodings.base import Encoding, Loader, Pieces
 from hashslot.node.persistence.errors import RdbError
 from hashslot.node.persistence.options import SaveOptions
-from hashslot.node.persistence.wire import Cursor, encode_length, encode_string
+from hashslot.node.persistence.primitives import Cursor, encode_length, encode_string
 
 TAG_MODULE_2 = 7
 

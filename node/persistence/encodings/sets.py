@@ -13,8 +13,8 @@ from hashslot.node.persistence import intset, listpack
 from hashslot.node.persistence.encodings.base import Encoding, Pieces, Rest, walk_over
 from hashslot.node.persistence.errors import EmptyValue, RdbError
 from hashslot.node.persistence.options import SaveOptions
-from hashslot.node.persistence.wire import Cursor, encode_length, encode_string
-from hashslot.node.types.fields import table_for
+from hashslot.node.persistence.primitives import Cursor, encode_length, encode_string
+from hashslot.node.types.field_tables import table_for
 from hashslot.node.types.set import Set
 
 TAG_SET = 2

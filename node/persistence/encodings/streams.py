@@ -17,7 +17,7 @@ from collections.abc import Callable, Iterator
 from hashslot.node.persistence.encodings.base import Encoding, Loader, Pieces, Rest
 from hashslot.node.persistence.errors import RdbError
 from hashslot.node.persistence.options import SaveOptions
-from hashslot.node.persistence.wire import Cursor, encode_length, encode_string
+from hashslot.node.persistence.primitives import Cursor, encode_length, encode_string
 from hashslot.node.types.stream import Stream
 from hashslot.node.types.stream_groups import UNKNOWN, Consumer, ConsumerGroup
 from hashslot.node.types.stream_id import MS_SHIFT, SEQUENCE_MASK

@@ -11,8 +11,8 @@ from collections.abc import Iterator
 from hashslot.node.persistence import lzf
 from hashslot.node.persistence.encodings.base import Encoding, Pieces
 from hashslot.node.persistence.options import SaveOptions
-from hashslot.node.persistence.wire import Cursor, encode_int, encode_length, encode_packed_lengths, encode_string
-from hashslot.node.types.reading import LONG, Reading
+from hashslot.node.persistence.primitives import Cursor, encode_int, encode_length, encode_packed_lengths, encode_string
+from hashslot.node.types.string_snapshot import LONG, Reading
 
 TAG_STRING = 0
 _PACKED_MAX = 1 << 25

@@ -14,7 +14,7 @@ from typing import Final
 from hashslot.node.persistence.encodings.modules import ModuleType, Part, PartReader, Parts
 from hashslot.node.persistence.errors import RdbError
 from hashslot.node.types.vector_graph import BITS, BYTES, Graph, largest, size_of
-from hashslot.node.types.vectors import DEFAULT_WIDTH, DIMENSIONS_MAX, WIDTH_MAX, Node, VectorSet
+from hashslot.node.types.vector_set import DEFAULT_WIDTH, DIMENSIONS_MAX, WIDTH_MAX, Node, VectorSet
 
 _HAS_MATRIX, _HAS_ATTRIBUTES = 1, 2
 _KIND_BITS = 8

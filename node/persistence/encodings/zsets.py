@@ -15,9 +15,9 @@ from hashslot.node.persistence import listpack, ziplist
 from hashslot.node.persistence.encodings.base import Encoding, Loader, Pieces
 from hashslot.node.persistence.errors import EmptyValue, RdbError
 from hashslot.node.persistence.options import SaveOptions
-from hashslot.node.persistence.wire import Cursor, encode_length, encode_string
+from hashslot.node.persistence.primitives import Cursor, encode_length, encode_string
 from hashslot.node.text.numbers import format_double, parse_double
-from hashslot.node.types.order import LOAD, Descent
+from hashslot.node.types.sorted_index import LOAD, Descent
 from hashslot.node.types.zset import ORDERED_ABOVE, ZSet
 
 TAG_ZSET = 3

@@ -1,0 +1,1 @@
+"""The `hashslot` command line, and the launcher behind `hashslot up`."""

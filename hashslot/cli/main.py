@@ -1,0 +1,183 @@
+"""The `hashslot` command. Heavy libraries are imported where they are used: a bare node needs none of them. I/O."""
+
+from __future__ import annotations
+
+import signal
+import sys
+from pathlib import Path
+from typing import Any
+
+import click
+
+from hashslot.node.runtime.version import HASHSLOT_VERSION, REDIS_VERSION
+
+_PASS_ON = {"ignore_unknown_options": True, "allow_extra_args": True}
+
+
+class _Lazy(click.Group):
+    """Knows the groups of commands without importing them: a node that starts has no use for them."""
+
+    def list_commands(self, ctx: click.Context) -> list[str]:
+        return [*super().list_commands(ctx), "aof", "cluster", "lab", "rdb", "simulate"]
+
+    def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
+        if cmd_name == "cluster":
+            from hashslot.admin.cli import cluster
+
+            return cluster
+        if cmd_name == "lab":
+            from hashslot.lab.cli import lab
+
+            return lab
+        if cmd_name == "aof":
+            from hashslot.cli.aof import aof
+
+            return aof
+        if cmd_name == "rdb":
+            from hashslot.cli.rdb import rdb
+
+            return rdb
+        if cmd_name == "simulate":
+            from hashslot.simulation.cli import simulate
+
+            return simulate
+        return super().get_command(ctx, cmd_name)
+
+    def resolve_command(self, ctx: click.Context, args: list[str]) -> Any:
+        """An unknown command that people expect is answered with what does it here."""
+        from hashslot.cli.suggestions import COMMANDS
+
+        if self.get_command(ctx, args[0]) is None and args[0] in COMMANDS:
+            ctx.fail(f"There is no command {args[0]!r}: {COMMANDS[args[0]]}.")
+        return super().resolve_command(ctx, args)
+
+
+def _versions() -> str:
+    """What `--version` tells: ours, the commands', and which engine runs."""
+    from hashslot.node.engine.choice import ENGINE
+
+    return f"v={HASHSLOT_VERSION} redis_version={REDIS_VERSION} engine={ENGINE}"
+
+
+def _tell_version(ctx: click.Context, _option: click.Parameter, asked: bool) -> None:
+    if asked and not ctx.resilient_parsing:
+        click.echo(f"hashslot {_versions()}")
+        ctx.exit()
+
+
+@click.group(cls=_Lazy, context_settings={"help_option_names": ["-h", "--help"]})
+@click.option(
+    "--version",
+    is_flag=True,
+    is_eager=True,
+    expose_value=False,
+    callback=_tell_version,
+    help="Show the version and the engine that runs, and exit.",
+)
+def main() -> None:
+    """A Redis-compatible cluster in Python.
+
+    \b
+      hashslot up                     six nodes on 127.0.0.1:7000-7005: three primaries, a replica each
+      hashslot up --nodes 1           a one-node cluster that serves all slots
+      hashslot node redis.conf        one server, configured as redis-server is
+      hashslot lab                    see a cluster at work in the browser, and disturb it
+      hashslot cluster --help         create, check, repair, grow and shrink running clusters
+      hashslot aof check PATH         is an append-only file whole?
+      hashslot rdb info dump.rdb      what is in a snapshot, those of Redis and Valkey too
+      hashslot simulate               what becomes of clusters, on a simulated network
+
+    Then point any Redis client at it: redis-cli -c -p 7000, or redis-py's RedisCluster(port=7000).
+    """
+
+
+@main.command(context_settings={**_PASS_ON, "help_option_names": ["-h", "--help"]})
+@click.option("--nodes", type=int, help="How many nodes, on consecutive ports.  [default: 6]")
+@click.option("--replicas", type=int, help="Replicas of each primary.  [default: 1 from six nodes on, else 0]")
+@click.option("--port", type=int, help="Port of the first node; the bus takes port + 10000. 0: free ports.  [default: 7000]")
+@click.option("--dir", "folder", type=click.Path(path_type=Path), help="Keep the cluster here for the next start.")
+@click.option("--bind", help="Address to listen on.  [default: 127.0.0.1]")
+@click.option("--tls/--no-tls", default=None, help="Let everybody talk TLS, with certificates that are made on the spot.")
+@click.option("--restart", is_flag=True, help="Start a node again when it dies.")
+@click.option("--with-parent", is_flag=True, help="End when the program that has started this one ends.")
+@click.argument("options", nargs=-1, type=click.UNPROCESSED, metavar="[--NODE-OPTION VALUE]...")
+@click.pass_context
+def up(ctx: click.Context, /, folder: Path | None, options: tuple[str, ...], **asked: Any) -> None:
+    """Start a cluster on this machine and keep it running until Ctrl-C.
+
+    Without --dir everything is gone when it ends. With it, the next start needs --dir alone: the cluster is as it was,
+    whatever became of it. More --nodes than before are added to it, and get their part of the slots.
+
+    Any option of a node may follow, for all of them:
+
+        hashslot up --cluster-node-timeout 2000 --requirepass secret
+    """
+    from hashslot.cli.launcher import Launcher, LaunchError, Plan, Stopped
+    from hashslot.cli.suggestions import wrong_word
+
+    names = [name.lstrip("-") for one in ctx.command.params if isinstance(one, click.Option) for name in one.opts]
+    if wrong := wrong_word(options, names):
+        click.echo(f"hashslot up: {wrong}", err=True)
+        sys.exit(2)
+    launcher = Launcher(Plan(**asked, folder=folder and folder.absolute(), options=list(options)))
+    for name in ("SIGINT", "SIGTERM", "SIGHUP"):
+        if hasattr(signal, name):
+            signal.signal(getattr(signal, name), launcher.ask_to_stop)
+    try:
+        for line in launcher.prepare():
+            click.echo(line)
+        launcher.start()
+        from hashslot.cli.output import connect_hints, nodes_table
+        from hashslot.cli.tls_setup import client_options
+
+        facts = launcher.wait_until_usable(click.echo)
+        if launcher.grows:
+            launcher.grow()
+            facts = launcher.wait_until_usable(click.echo)
+        nodes_table(launcher.children, facts)
+        files = client_options(launcher.settings)
+        connect_hints(launcher.children[0].address, launcher.folder if folder else None, files)
+    except LaunchError as error:
+        click.echo(f"hashslot up: {error}", err=True)
+        launcher.end()
+        sys.exit(2)
+    except Stopped:
+        pass
+    launcher.watch()
+
+
+@main.command(context_settings={**_PASS_ON, "help_option_names": []}, add_help_option=False)
+@click.argument("arguments", nargs=-1, type=click.UNPROCESSED, metavar="[FILE] [--option value]... [-]")
+def node(arguments: tuple[str, ...]) -> None:
+    """Run one server, used as redis-server is.
+
+    \b
+      hashslot node                                     standalone on 127.0.0.1:6379
+      hashslot node redis.conf --port 7000              a file, and options that win over it
+      hashslot node - < redis.conf                      from standard input
+      hashslot node --port 7000 --cluster-enabled yes   a cluster node that knows nobody yet
+
+    FILE has redis.conf syntax; every setting of Redis 7.2 and of Valkey 8 and 9 is known.
+    `hashslot node --help-settings` lists them, and says which have no effect here or are refused.
+    """
+    from hashslot.node.settings.config_file import ConfigFileError
+
+    if arguments in (("--version",), ("-v",)):
+        click.echo(f"hashslot server {_versions()}")
+        return
+    if arguments in (("--help",), ("-h",)):
+        click.echo(click.get_current_context().get_help())
+        return
+    if arguments == ("--help-settings",):
+        from hashslot.node.settings.document import help_text
+
+        click.echo(help_text())
+        return
+    from hashslot.node.runtime.process import read_config, run_node
+
+    try:
+        config = read_config(arguments)
+    except ConfigFileError as error:
+        click.echo(str(error), err=True)
+        sys.exit(1)
+    sys.exit(run_node(config, arguments))

@@ -1,0 +1,227 @@
+"""`hashslot rdb`: what is in an RDB file, and whether it is whole. I/O: reads the file, or standard input."""
+
+from __future__ import annotations
+
+import io
+import sys
+import time
+from collections.abc import Iterator, Sequence
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
+from typing import IO, Any
+
+import click
+
+from hashslot.cli.output import text_table
+from hashslot.cli.rdb_json import key_as_json
+from hashslot.cli.rdb_summary import Summary
+from hashslot.node.persistence.errors import RdbError
+from hashslot.node.persistence.rdb import RdbReader
+from hashslot.node.persistence.records import Key, Record
+
+_CHUNK_BYTES = 256 * 1024
+_KEY_SHOWN_MAX = 60
+_STANDARD_INPUT = "-"
+
+
+class Damaged(Exception):
+    """The file can not be read to its end; the text names it and the place."""
+
+
+# Reading --------------------------------------------------------------------------------------------------------------
+
+
+class _Counted(io.RawIOBase):
+    """A file that is read once, with how many bytes that were so far."""
+
+    def __init__(self, file: IO[bytes]) -> None:
+        self._file = file
+        self.taken = 0
+
+    def readable(self) -> bool:
+        return True
+
+    def readinto(self, buffer: Any) -> int:
+        data = self._file.read(len(buffer))
+        buffer[: len(data)] = data
+        self.taken += len(data)
+        return len(data)
+
+
+def _uncompressed(file: io.BufferedReader[_Counted]) -> tuple[io.BufferedIOBase, str]:
+    """What is in a file that may be compressed, and by what. Its first bytes tell, whatever it is called."""
+    head = file.peek(6)[:6]
+    if head.startswith(b"\x1f\x8b"):
+        import gzip
+
+        return gzip.GzipFile(fileobj=file), "gzip"
+    if head.startswith(b"BZh"):
+        import bz2
+
+        return bz2.BZ2File(file), "bzip2"
+    if head == b"\xfd7zXZ\0":
+        import lzma
+
+        return lzma.LZMAFile(file), "xz"
+    for program, magic in (("zstd", b"\x28\xb5\x2f\xfd"), ("lz4", b"\x04\x22\x4d\x18")):
+        if head.startswith(magic):
+            raise Damaged(f"it is compressed by {program}: `{program} -dc FILE | hashslot rdb check -` reads it")
+    return file, ""
+
+
+@contextmanager
+def _progress(name: str, size: int | None, source: _Counted) -> Iterator[Any]:
+    """A bar on stderr while a person looks at it, told how far we are whenever what this yields is called."""
+    if not sys.stderr.isatty():
+        yield lambda: None
+        return
+    from rich.console import Console
+    from rich.progress import BarColumn, DownloadColumn, Progress, TextColumn, TimeRemainingColumn
+
+    columns = TextColumn("{task.description}", markup=False), BarColumn(), DownloadColumn(), TimeRemainingColumn()
+    with Progress(*columns, console=Console(stderr=True), transient=True) as bar:
+        task = bar.add_task(name, total=size)
+        yield lambda: bar.update(task, completed=source.taken)
+
+
+def _shown(path: Path) -> str:
+    return "standard input" if str(path) == _STANDARD_INPUT else click.format_filename(path)
+
+
+def records_of(path: Path) -> Iterator[Record]:
+    """Everything in a file, in order, without keeping it. Damaged when it can not be read to its end."""
+    name, reader, by = _shown(path), RdbReader(), ""
+    stdin = str(path) == _STANDARD_INPUT
+    try:
+        with ExitStack() as held:
+            file = held.enter_context(io.BufferedReader(_Counted(sys.stdin.buffer if stdin else path.open("rb"))))
+            tell = held.enter_context(_progress(name, None if stdin else path.stat().st_size, file.raw))
+            data, by = _uncompressed(file)
+            while not reader.finished and (chunk := data.read(_CHUNK_BYTES)):
+                yield from reader.feed(chunk)
+                tell()
+        reader.close()
+    except RdbError as error:
+        place = f" at byte {error.offset}" if error.offset is not None else ""
+        raise Damaged(f"{name} is damaged{place}{f' of what {by} packed' if by else ''}: {error.reason}") from error
+    except Damaged as error:
+        raise Damaged(f"{name} can not be read: {error}") from error
+    except (OSError, EOFError, ValueError) as error:
+        raise _unreadable(name, by, reader, error) from error
+    except Exception as error:
+        if type(error).__module__ in ("zlib", "lzma", "_lzma"):
+            raise _unreadable(name, by, reader, error) from error
+        raise
+
+
+def _unreadable(name: str, by: str, reader: RdbReader, error: Exception) -> Damaged:
+    what = f"its compression ({by}) is damaged" if by else "it can not be read on"
+    reason = getattr(error, "strerror", None) or str(error)
+    return Damaged(f"{name}: {what} behind byte {reader.offset} of the RDB: {reason}")
+
+
+# The commands ---------------------------------------------------------------------------------------------------------
+
+
+_file = click.argument("file", type=click.Path(exists=True, dir_okay=False, allow_dash=True, path_type=Path))
+
+
+@click.group()
+def rdb() -> None:
+    """Look into RDB files, those of Redis and Valkey too.
+
+    FILE may be compressed by gzip, bzip2 or xz; - is standard input. Nothing is changed, and no more is held in memory than
+    the biggest key. The exit status is 1 when a file is damaged, and the message says at which byte.
+    """
+
+
+def _fail(error: Damaged) -> None:
+    click.echo(f"hashslot rdb: {error}", err=True)
+    sys.exit(1)
+
+
+def _summary(file: Path, biggest: int = 0) -> Summary:
+    """What is in it. Ends the program when it is damaged."""
+    summary = Summary(biggest)
+    try:
+        for record in records_of(file):
+            summary.add(record)
+    except Damaged as error:
+        click.echo(f"{summary.count:,} keys before that can be read.", err=True)
+        _fail(error)
+    return summary
+
+
+@rdb.command()
+@_file
+def check(file: Path) -> None:
+    """Read a file to its end, every value as a node that loads it."""
+    summary = _summary(file)
+    checksum = "its checksum is right" if summary.checked else "it has no checksum"
+    click.echo(f"{_shown(file)} is whole: {summary.count:,} keys, {checksum}.")
+
+
+@rdb.command()
+@click.option("--biggest", type=click.IntRange(0), default=10, show_default=True, help="How many keys to list.")
+@_file
+def info(file: Path, biggest: int) -> None:
+    """Tell what is in a file: databases, types, and the biggest keys."""
+    summary = _summary(file, biggest)
+    click.echo(f"{_shown(file)}: {summary.format}, {summary.count:,} keys, {summary.functions} libraries of functions")
+    for name, value in summary.facts.items():
+        if name == "ctime" and value.isdigit():
+            value = time.strftime("%Y-%m-%d %H:%M:%S UTC", time.gmtime(min(int(value), 1 << 36)))
+        click.echo(f"  {name}: {_printable(value)}")
+    databases = [(str(one), f"{keys:,}", f"{summary.expiring[one]:,}") for one, keys in sorted(summary.keys.items())]
+    _table(("database", "keys", "expire"), databases)
+    types = sorted(summary.types.items(), key=lambda item: -item[1].bytes)
+    _table(("type", "keys", "elements", "bytes"), [
+        (name, f"{one.keys:,}", f"{one.elements:,}", f"{one.bytes:,}") for name, one in types
+    ])
+    _table(("bytes", "elements", "type", "database", "biggest keys"), [
+        (f"{size:,}", f"{elements:,}", kind, str(database), _key(key))
+        for size, _, database, key, kind, elements in sorted(summary.biggest, reverse=True)
+    ])
+
+
+def _table(headings: tuple[str, ...], rows: Sequence[tuple[str, ...]]) -> None:
+    if rows:
+        click.echo("\n" + text_table([headings, *rows]))
+
+
+def _printable(text: str) -> str:
+    return "".join(letter if letter.isprintable() else ascii(letter)[1:-1] for letter in text)
+
+
+def _key(key: bytes) -> str:
+    shown = _printable(key[:_KEY_SHOWN_MAX].decode("utf-8", "backslashreplace"))
+    return f"{shown}..." if len(key) > _KEY_SHOWN_MAX else shown
+
+
+@rdb.command("json")
+@click.option("--lines", is_flag=True, help="One object a line and nothing around them (JSON Lines).")
+@_file
+def as_json(file: Path, lines: bool) -> None:
+    """Write all keys as one JSON array, an object a line.
+
+    Bytes that are no UTF-8 are {"base64": "..."}. Hashes and sorted sets are lists of pairs.
+    """
+    out, separator = sys.stdout.buffer, b"" if lines else b"[\n"
+    try:
+        for record in records_of(file):
+            if type(record) is Key:
+                out.write(separator + key_as_json(record))
+                separator = b"\n" if lines else b",\n"
+        _close(out, separator, lines)
+    except Damaged as error:
+        _close(out, separator, lines)
+        _fail(error)
+
+
+def _close(out: IO[bytes], separator: bytes, lines: bool) -> None:
+    """What is there is valid, even if it is not all."""
+    if lines:
+        out.write(separator)
+    else:
+        out.write(b"[]\n" if separator.startswith(b"[") else b"\n]\n")
+    out.flush()

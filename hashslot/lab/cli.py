@@ -1,0 +1,130 @@
+"""`hashslot lab`: what is typed. I/O.
+
+Everything heavy is imported inside the command: `hashslot --help` reads this module.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import signal
+import sys
+from collections.abc import Callable
+from contextlib import ExitStack, suppress
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from hashslot.admin.options import to_hosts, with_access
+
+if TYPE_CHECKING:
+    from hashslot.admin.connection import Access
+    from hashslot.cluster.admin.observed import Host
+    from hashslot.lab.metrics import Frame
+
+
+@click.command("lab", context_settings={"help_option_names": ["-h", "--help"]})
+@click.option("--nodes", type=click.IntRange(1), default=6, show_default=True, help="How many nodes to start.")
+@click.option("--replicas", type=click.IntRange(0), help="Replicas of each primary.  [default: 1 from six nodes on, else 0]")
+@click.option("--port", type=click.IntRange(0), default=0, help="Of the first node.  [default: free ones]")
+@click.option("--load", help="zipf:1.1,keys=10000,rate=500, or none.  [default: that; none for a cluster that ran before]")
+@click.option("--page", default="127.0.0.1:0", metavar="HOST:PORT", help="Where the page is.  [default: a free port]")
+@click.option("--no-open", is_flag=True, help="Do not open a browser.")
+@click.option("--watch", is_flag=True, help="Show it in this terminal, without a page.")
+@click.option("--json", "as_json", is_flag=True, help="Write what is measured as lines of JSON, without a page.")
+@click.option("--record", type=click.Path(dir_okay=False, path_type=Path), help="Write it to this file too.")
+@click.option("--replay", "recording", type=click.Path(exists=True, dir_okay=False, path_type=Path), help="Show that again.")
+@click.option("--speed", type=click.FloatRange(0.1, 1000), default=1.0, show_default=True, help="Of --replay.")
+@click.option("--allow-changes", is_flag=True, help="Let the page move slots of a cluster that ran before.")
+@click.option("--setting", "settings", multiple=True, metavar="NAME=VALUE", help="Of the nodes to start; repeatable.")
+@with_access
+@click.argument("entry", metavar="[CLUSTER]", required=False, callback=to_hosts)
+def lab(access: Access, entry: Host | None, recording: Path | None, **asked: Any) -> None:
+    """See a cluster at work, measure it, and let things happen to it.
+
+    Without CLUSTER, which is HOST:PORT of any node of a running one, one is started that ends with the lab.
+
+    \b
+      hashslot lab                                        six nodes and a load, in the browser
+      hashslot lab 127.0.0.1:7000                         a cluster that runs, also of Redis or Valkey: only to look at
+      hashslot lab --watch --load zipf:1.4,rate=2000      in the terminal
+      hashslot lab --json | jq .figures                   for plots
+      hashslot lab --record failover.jsonl                and later: hashslot lab --replay failover.jsonl
+    """
+    from hashslot.lab.load import BadLoad, Load, parse_load
+    from hashslot.lab.local_cluster import NotStarted
+    from hashslot.lab.monitor import NoCluster
+    from hashslot.lab.recording import NoRecording, read
+    from hashslot.lab.session import Plan, replay, run
+
+    page = _page(asked["page"], asked["watch"] or asked["as_json"])
+    opens = not asked["no_open"] and sys.stdout.isatty() and _has_screen()
+
+    def say(text: str) -> None:
+        click.echo(text, err=asked["as_json"])
+
+    try:
+        with ExitStack() as closing:
+            told = _listener(asked["watch"], asked["as_json"], closing)
+            if recording is not None:
+                signal.signal(signal.SIGTERM, signal.default_int_handler)
+                replay(read(recording), page, opens, say, told, asked["speed"])
+                return
+            usual = Load() if entry is None else parse_load("none")
+            plan = Plan(
+                entry=None if entry is None else (entry.name, entry.port), access=access, may_change=asked["allow_changes"],
+                nodes=asked["nodes"], replicas=asked["replicas"], port=asked["port"], settings=_settings(asked["settings"]),
+                load=usual if asked["load"] is None else parse_load(asked["load"]), page=page, opens=opens,
+                record=asked["record"],
+            )  # fmt: skip
+            asyncio.run(_until_stopped(run(plan, say, told)))
+    except (BadLoad, NoCluster, NotStarted, NoRecording, OSError) as error:
+        click.echo(f"hashslot lab: {error}", err=True)
+        sys.exit(2)
+    except KeyboardInterrupt:
+        pass
+
+
+def _has_screen() -> bool:
+    """Whether a browser has a window of its own: one for terminals would take this one."""
+    named = ("DISPLAY", "WAYLAND_DISPLAY", "BROWSER")
+    return sys.platform in ("win32", "darwin") or any(map(os.environ.get, named))
+
+
+def _settings(given: tuple[str, ...]) -> dict[str, str]:
+    pairs = [text.partition("=") for text in given]
+    if wrong := next((text for text, sign, _ in pairs if not sign), ""):
+        raise click.UsageError(f"--setting {wrong}: give NAME=VALUE, as cluster-node-timeout=5000")
+    return {name.strip().lower(): value.strip() for name, _, value in pairs}
+
+
+async def _until_stopped(running: Any) -> None:
+    """Ctrl-C and SIGTERM end it in order."""
+    task = asyncio.ensure_future(running)
+    for number in (signal.SIGINT, signal.SIGTERM):
+        with suppress(NotImplementedError):  # Windows
+            asyncio.get_running_loop().add_signal_handler(number, task.cancel)
+    with suppress(asyncio.CancelledError):
+        await task
+
+
+def _page(text: str, is_elsewhere: bool) -> tuple[str, int] | None:
+    if is_elsewhere:
+        return None
+    host, sign, port = text.rpartition(":")
+    if not sign or not port.isdecimal() or int(port) > 65_535:
+        raise click.UsageError(f"--page {text}: give HOST:PORT, as 127.0.0.1:8080")
+    return host.strip("[]") or "127.0.0.1", int(port)
+
+
+def _listener(watch: bool, as_json: bool, closing: ExitStack) -> Callable[[Frame], None] | None:
+    if watch:
+        from hashslot.lab.terminal import Screen
+
+        return closing.enter_context(Screen()).show
+    if as_json:
+        from hashslot.lab.recording import write
+
+        return lambda frame: write(frame, sys.stdout)
+    return None

@@ -1,0 +1,91 @@
+"""What happened in a simulated cluster, for people: a time line, and what each host was at every moment."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING
+
+from hashslot.cluster import events
+from hashslot.gossip.events import Level
+from hashslot.simulation.nodes import SimNode
+
+if TYPE_CHECKING:
+    from hashslot.simulation.cluster import Cluster
+
+_MEMBER = re.compile(r"\b([0-9a-f]{40})\b(?: \(\w*\))?")
+_TOLD = (Level.NOTICE, Level.WARNING)
+
+SERVES, STOPPED, EMPTY = "serves slots", "serves nobody", "no slots"
+REPLICA, PAUSED, DOWN = "replica", "stands still", "down"
+
+
+@dataclass(frozen=True, slots=True)
+class Moment:
+    """Something that happened. host: "" for the network."""
+
+    time_ms: int
+    host: str
+    text: str
+
+
+@dataclass(slots=True)
+class Tale:
+    """A story that is over, without the cluster that it is about. lanes: host -> since when it was what."""
+
+    moments: list[Moment] = field(default_factory=list)
+    lanes: dict[str, list[tuple[int, str]]] = field(default_factory=dict)
+    length_ms: int = 0
+
+
+class Story:
+    """Watches a cluster."""
+
+    def __init__(self, cluster: Cluster) -> None:
+        self._cluster = cluster
+        self.tale = Tale()
+        for host in cluster.hosts:
+            self.tale.lanes[host.name] = [(0, _state(host))]
+        cluster.watch = self._watch
+        cluster.after_step = self.note
+
+    def end(self) -> Tale:
+        """All of it."""
+        self.tale.length_ms = self._cluster.time_ms
+        return self.tale
+
+    def tell(self, name: str, text: str) -> None:
+        """Something happens to a host."""
+        self.tale.moments.append(Moment(self._cluster.time_ms, name, text))
+
+    def note(self, host: SimNode) -> None:
+        """A host may be something else than before."""
+        lane, state = self.tale.lanes[host.name], _state(host)
+        if lane[-1][1] != state:
+            lane.append((self._cluster.time_ms, state))
+
+    def _watch(self, node: SimNode, cause: events.Event | None, effects: Sequence[events.Effect]) -> None:
+        for effect in effects:
+            if isinstance(effect, events.Log) and effect.level in _TOLD:
+                self.tell(node.name, self._named(effect.text))
+
+    def _named(self, text: str) -> str:
+        names = {str(host.id): host.name for host in self._cluster.hosts}
+        return _MEMBER.sub(lambda found: names.get(str(found[1]), str(found[1])[:8]), text)
+
+
+def _state(host: SimNode) -> str:
+    cluster = host.cluster
+    if not host.running:
+        return DOWN
+    if host.paused_events is not None:
+        return PAUSED
+    if cluster.myself.is_replica:
+        return REPLICA
+    if not cluster.myself.slot_count:
+        return EMPTY
+    return SERVES if cluster.ok else STOPPED
+
+
+__all__ = ["DOWN", "EMPTY", "PAUSED", "REPLICA", "SERVES", "STOPPED", "Moment", "Story", "Tale"]

@@ -1,0 +1,15 @@
+"""What lies above the append-only file, as far as it is used here. For type checkers only: see `node/engine/above.py`."""
+
+from __future__ import annotations
+
+from typing import Protocol
+
+from hashslot.node.replication import interfaces
+from hashslot.node.replication.state import Replication
+
+
+class Node(interfaces.Node, Protocol):
+    """The node that appends what it writes."""
+
+    @property
+    def replication(self) -> Replication: ...

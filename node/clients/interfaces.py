@@ -1,0 +1,24 @@
+"""What lies above the clients' room, as far as it is used here. For type checkers only: see `node/engine/above.py`."""
+
+from __future__ import annotations
+
+from typing import Protocol
+
+from hashslot.node.clients.maint_notifications import Plans
+from hashslot.node.clients.pubsub import PubSub
+from hashslot.node.engine import interfaces
+from hashslot.node.engine.client import Client
+from hashslot.node.engine.executor import Executor
+
+
+class Node(interfaces.Node, Protocol):
+    """The node that clients are connected to."""
+
+    executor: Executor
+    pubsub: PubSub
+
+    @property
+    def plans(self) -> Plans: ...
+
+    def pause_but_for(self, client: Client | None) -> None: ...
+    def time_out_clients(self) -> None: ...

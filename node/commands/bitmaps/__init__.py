@@ -1,0 +1,1 @@
+"""Commands for bitmaps and bit fields."""

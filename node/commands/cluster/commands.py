@@ -1,0 +1,436 @@
+"""Commands: cluster (https://redis.io/docs/reference/cluster-spec/): who is in it, who we are, how clients see it.
+
+What a command decides is the cluster machine's (`cluster/`); this file reads arguments and writes replies. Whatever the
+machine wants done, nodes.conf on disk included, is done before the reply leaves. Slots are in `cluster_slots.py`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from typing import Any
+
+from hashslot.cluster import views
+from hashslot.cluster.events import ClusterError, Effect
+from hashslot.cluster.machine import Cluster
+from hashslot.cluster.manual_failover import Manner
+from hashslot.gossip.ids import BUS_PORT_OFFSET, NodeId
+from hashslot.node.commands.help import container_help
+from hashslot.node.engine import redirection
+from hashslot.node.engine.client import Unusual
+from hashslot.node.engine.context import Context
+from hashslot.node.engine.errors import NOT_AN_INTEGER, NOT_CLUSTERED, SYNTAX, CommandError
+from hashslot.node.engine.registry import Args, Flag, Group, Handler
+from hashslot.node.engine.resp import OK, Reply, Verbatim
+from hashslot.node.migration.setslot_batch import not_saved
+from hashslot.node.text.numbers import parse_int
+
+group = Group("cluster")
+
+ASKS = Flag.STALE
+TELLS = Flag.LOADING | Flag.STALE
+CHANGES = Flag.ADMIN | Flag.STALE | Flag.NO_ASYNC_LOADING
+VARIES = ("nondeterministic_output",)
+
+_MODE_FLAGS = Flag.LOADING | Flag.STALE | Flag.FAST
+
+group.container("CLUSTER", since="3.0.0", summary="Commands about the cluster and this node's place in it.")
+
+
+# What all CLUSTER commands share --------------------------------------------------------------------------------------
+
+
+def subcommand(syntax: str, **facts: Any) -> Callable[[Handler], Handler]:
+    """Declare `CLUSTER ...`; facts as for `Group.command`."""
+    return group.command(syntax, of="CLUSTER", **facts)
+
+
+def cluster_of(ctx: Context) -> Cluster:
+    """The cluster's machine. CommandError on a standalone server."""
+    cluster = ctx.node.cluster
+    if cluster is None:
+        raise CommandError(NOT_CLUSTERED)
+    return cluster
+
+
+def carry_out(ctx: Context, operation: Callable[[], Sequence[Effect]]) -> Reply:
+    """Do an operation of the machine, and all that follows from it, then answer OK. CommandError when it can't be."""
+    try:
+        save_and_tell(ctx, operation())
+    except ClusterError as error:
+        raise CommandError(str(error)) from None
+    return OK
+
+
+def save_and_tell(ctx: Context, effects: Sequence[Effect]) -> None:
+    """Carry out effects. CommandError when nodes.conf can't be written: then nobody was told what rests on it."""
+    try:
+        ctx.node.io.carry_out(effects)
+    except OSError as error:
+        raise CommandError(not_saved(error)) from error
+
+
+def integer(text: bytes) -> int:
+    """A 64-bit number. CommandError in Redis's words for anything else."""
+    number = parse_int(text)
+    if number is None:
+        raise CommandError(NOT_AN_INTEGER)
+    return number
+
+
+def node_id(text: bytes) -> NodeId:
+    """A node's id as a client wrote it; whether there is such a node is for the machine to say."""
+    return NodeId(text.decode("utf-8", "surrogateescape"))
+
+
+def has_keys(ctx: Context) -> bool:
+    """Whether this node holds any key."""
+    return any(len(database) for database in ctx.node.databases)
+
+
+def wrong_shape(args: Args) -> CommandError:
+    name = args[1][:128].decode("utf-8", "surrogateescape")
+    return CommandError(f"ERR unknown subcommand or wrong number of arguments for '{name}'. Try CLUSTER HELP.")
+
+
+# What the cluster looks like ------------------------------------------------------------------------------------------
+
+
+@subcommand(
+    "CLUSTER INFO",
+    arity=2,
+    flags=TELLS,
+    since="3.0.0",
+    summary="Reports whether the cluster is whole, and what goes over its bus.",
+    hints=VARIES,
+)
+def info(ctx: Context, args: Args) -> Reply:
+    cluster = cluster_of(ctx)
+    return Verbatim(views.info_text(cluster.view(), cluster.counters))
+
+
+@subcommand(
+    "CLUSTER NODES",
+    arity=2,
+    flags=TELLS,
+    since="3.0.0",
+    summary="Describes every node that this one knows, one a line.",
+    complexity="O(N) for N nodes.",
+    hints=VARIES,
+)
+def nodes(ctx: Context, args: Args) -> Reply:
+    view = cluster_of(ctx).view()
+    return Verbatim(views.nodes_text(view, redirection.viewer_of(ctx.node, ctx.client)))
+
+
+@subcommand(
+    "CLUSTER SLOTS",
+    arity=2,
+    flags=TELLS,
+    since="3.0.0",
+    summary="Lists ranges of slots, each with the nodes that serve it.",
+    complexity="O(N) for N nodes.",
+    hints=VARIES,
+    history=(("4.0.0", "Tells the IDs of nodes."), ("7.0.0", "Tells other addresses of nodes as well.")),
+    deprecated_since="7.0.0",
+    replaced_by="`CLUSTER SHARDS`",
+)
+def slots(ctx: Context, args: Args) -> Reply:
+    view = cluster_of(ctx).view()
+    return views.slots_list(view, redirection.viewer_of(ctx.node, ctx.client))
+
+
+@subcommand(
+    "CLUSTER SHARDS",
+    arity=2,
+    flags=TELLS,
+    since="7.0.0",
+    summary="Describes every shard: its slots, and its nodes with their state.",
+    complexity="O(N) for N nodes.",
+    hints=VARIES,
+)
+def shards(ctx: Context, args: Args) -> Reply:
+    view = cluster_of(ctx).view()
+    return views.shards_list(view, redirection.viewer_of(ctx.node, ctx.client))
+
+
+@subcommand(
+    "CLUSTER LINKS",
+    arity=2,
+    flags=ASKS,
+    since="7.0.0",
+    summary="Describes the bus connections from and to other nodes.",
+    complexity="O(N) for N nodes.",
+    hints=VARIES,
+)
+def links(ctx: Context, args: Args) -> Reply:
+    cluster_of(ctx)
+    return views.links_list(ctx.node.io.link_views())
+
+
+@subcommand(
+    "CLUSTER REPLICAS node-id",
+    arity=3,
+    flags=Flag.ADMIN | Flag.STALE,
+    since="5.0.0",
+    summary="Describes the replicas of a primary.",
+    complexity="O(N) for N replicas.",
+    hints=VARIES,
+)
+def replicas(ctx: Context, args: Args) -> Reply:
+    return _replicas(ctx, args)
+
+
+@subcommand(
+    "CLUSTER SLAVES node-id",
+    arity=3,
+    flags=Flag.ADMIN | Flag.STALE,
+    since="3.0.0",
+    summary="The old name of CLUSTER REPLICAS.",
+    complexity="O(N) for N replicas.",
+    hints=VARIES,
+    deprecated_since="5.0.0",
+    replaced_by="`CLUSTER REPLICAS`",
+)
+def slaves(ctx: Context, args: Args) -> Reply:
+    return _replicas(ctx, args)
+
+
+def _replicas(ctx: Context, args: Args) -> Reply:
+    cluster = cluster_of(ctx)
+    asked = node_id(args[2])
+    member = cluster.members.get(asked)
+    if member is None:
+        raise CommandError(f"ERR Unknown node {asked}")
+    if member.is_replica:
+        raise CommandError("ERR The specified node is not a master")
+    return views.replicas_lines(cluster.view(), redirection.viewer_of(ctx.node, ctx.client), asked)
+
+
+@subcommand("CLUSTER MYID", arity=2, flags=TELLS, since="3.0.0", summary="Tells this node's ID.")
+def myid(ctx: Context, args: Args) -> Reply:
+    return cluster_of(ctx).myself.id.encode()
+
+
+@subcommand(
+    "CLUSTER MYSHARDID",
+    arity=2,
+    flags=TELLS,
+    since="7.2.0",
+    summary="Tells the ID of this node's shard, which a primary shares with its replicas.",
+    hints=VARIES,
+)
+def myshardid(ctx: Context, args: Args) -> Reply:
+    return (cluster_of(ctx).myself.shard_id or "").encode()
+
+
+@subcommand(
+    "CLUSTER COUNT-FAILURE-REPORTS node-id",
+    arity=3,
+    flags=Flag.ADMIN | Flag.STALE,
+    since="3.0.0",
+    summary="Counts the nodes that say of another one that it does not answer.",
+    complexity="O(N) for N reports.",
+    hints=VARIES,
+)
+def count_failure_reports(ctx: Context, args: Args) -> Reply:
+    cluster = cluster_of(ctx)
+    asked = node_id(args[2])
+    if asked not in cluster.members:
+        raise CommandError(f"ERR Unknown node {asked}")
+    return cluster.failure_reports(asked, ctx.node.io.steady_ms())
+
+
+# Who is in it ---------------------------------------------------------------------------------------------------------
+
+
+@subcommand(
+    "CLUSTER MEET ip port [cluster-bus-port]",
+    arity=-4,
+    flags=CHANGES,
+    since="3.0.0",
+    summary="Introduces this node to another one, which joins the two clusters.",
+    history=(("4.0.0", "Takes `cluster_bus_port`."),),
+)
+def meet(ctx: Context, args: Args) -> Reply:
+    cluster = cluster_of(ctx)
+    if len(args) > 5:
+        raise wrong_shape(args)
+    port = parse_int(args[3])
+    if port is None:
+        raise CommandError(f"ERR Invalid TCP base port specified: {_shown(args[3])}")
+    bus_port: int | None = port + BUS_PORT_OFFSET
+    if len(args) == 5 and (bus_port := parse_int(args[4])) is None:
+        raise CommandError(f"ERR Invalid TCP bus port specified: {_shown(args[4])}")
+    assert bus_port is not None
+    at = bus_port
+    return carry_out(ctx, lambda: cluster.operations.meet(_shown(args[2]), port, at, ctx.node.io.steady_ms()))
+
+
+def _shown(text: bytes) -> str:
+    return text.decode("utf-8", "surrogateescape")
+
+
+@subcommand(
+    "CLUSTER FORGET node-id",
+    arity=3,
+    flags=CHANGES,
+    since="3.0.0",
+    summary="Makes this node drop another one from its list.",
+)
+def forget(ctx: Context, args: Args) -> Reply:
+    cluster = cluster_of(ctx)
+    return carry_out(ctx, lambda: cluster.operations.forget(node_id(args[2]), ctx.node.io.steady_ms()))
+
+
+@subcommand(
+    "CLUSTER REPLICATE node-id",
+    arity=3,
+    flags=CHANGES,
+    since="3.0.0",
+    summary="Makes this node a replica of a primary.",
+)
+def replicate(ctx: Context, args: Args) -> Reply:
+    cluster = cluster_of(ctx)
+    return carry_out(ctx, lambda: cluster.operations.replicate(node_id(args[2]), has_keys(ctx), ctx.node.io.steady_ms()))
+
+
+@subcommand(
+    "CLUSTER RESET [HARD | SOFT]",
+    arity=-2,
+    flags=Flag.ADMIN | Flag.STALE | Flag.NOSCRIPT,
+    since="3.0.0",
+    summary="Makes this node leave: it forgets all nodes and slots, and with HARD its own ID.",
+    complexity="O(N) for N nodes. A replica deletes its data too, as FLUSHALL would.",
+)
+def reset(ctx: Context, args: Args) -> Reply:
+    cluster = cluster_of(ctx)
+    if len(args) > 3:
+        raise wrong_shape(args)
+    how = args[2].lower() if len(args) == 3 else b"soft"
+    if how not in (b"hard", b"soft"):
+        raise CommandError(SYNTAX)
+    return carry_out(ctx, lambda: cluster.operations.reset(how == b"hard", has_keys(ctx), ctx.node.io.steady_ms()))
+
+
+@subcommand(
+    "CLUSTER FAILOVER [FORCE | TAKEOVER]",
+    arity=-2,
+    flags=CHANGES,
+    since="3.0.0",
+    summary="Makes this replica take over from its primary.",
+)
+def failover(ctx: Context, args: Args) -> Reply:
+    """OK says that it has begun; ROLE or INFO says how it ends."""
+    cluster = cluster_of(ctx)
+    if len(args) > 3:
+        raise wrong_shape(args)
+    try:
+        manner = Manner(args[2].decode("utf-8", "replace").lower()) if len(args) == 3 else Manner.AGREED
+    except ValueError:
+        raise CommandError(SYNTAX) from None
+    if len(args) == 3 and manner is Manner.AGREED:
+        raise CommandError(SYNTAX)
+    return carry_out(ctx, lambda: cluster.operations.failover(manner, ctx.node.io.steady_ms()))
+
+
+@subcommand(
+    "CLUSTER BUMPEPOCH",
+    arity=2,
+    flags=CHANGES,
+    since="3.0.0",
+    summary="Gives this node a configuration epoch above all others, unless it has the highest.",
+    hints=VARIES,
+)
+def bumpepoch(ctx: Context, args: Args) -> Reply:
+    bumped, epoch, effects = cluster_of(ctx).operations.bump_epoch(ctx.node.io.steady_ms())
+    save_and_tell(ctx, effects)
+    return f"{'BUMPED' if bumped else 'STILL'} {epoch}"
+
+
+@subcommand(
+    "CLUSTER SET-CONFIG-EPOCH config-epoch",
+    arity=3,
+    flags=CHANGES,
+    since="3.0.0",
+    summary="Gives a new node its first configuration epoch.",
+)
+def set_config_epoch(ctx: Context, args: Args) -> Reply:
+    cluster = cluster_of(ctx)
+    epoch = integer(args[2])
+    if epoch < 0:
+        raise CommandError(f"ERR Invalid config epoch specified: {epoch}")
+    return carry_out(ctx, lambda: cluster.operations.set_config_epoch(epoch, ctx.node.io.steady_ms()))
+
+
+@subcommand(
+    "CLUSTER SAVECONFIG",
+    arity=2,
+    flags=CHANGES,
+    since="3.0.0",
+    summary="Writes nodes.conf at once.",
+)
+def saveconfig(ctx: Context, args: Args) -> Reply:
+    cluster = cluster_of(ctx)
+    return carry_out(ctx, lambda: cluster.operations.save_config(ctx.node.io.steady_ms()))
+
+
+# How a connection is served -------------------------------------------------------------------------------------------
+
+
+@group.command(
+    "ASKING",
+    arity=1,
+    flags=Flag.FAST,
+    since="3.0.0",
+    summary="Lets the next request reach a slot that is being imported. Clients send it after an ASK.",
+    acl=("connection",),
+)
+def asking(ctx: Context, args: Args) -> Reply:
+    """The next request of this client may use a slot that is just being imported."""
+    cluster_of(ctx)
+    ctx.client.mark(Unusual.ASKING, True)
+    return OK
+
+
+@group.command(
+    "READONLY",
+    arity=1,
+    flags=_MODE_FLAGS,
+    since="3.0.0",
+    summary="Lets this connection read from a replica.",
+    acl=("connection",),
+)
+def readonly(ctx: Context, args: Args) -> Reply:
+    if not ctx.client.redirects:  # Who has said that it knows replicas without a cluster, too.
+        cluster_of(ctx)
+    ctx.client.mark(Unusual.READONLY, True)
+    return OK
+
+
+@group.command(
+    "READWRITE",
+    arity=1,
+    flags=_MODE_FLAGS,
+    since="3.0.0",
+    summary="Ends READONLY: a replica sends this client to its primary again.",
+    acl=("connection",),
+)
+def readwrite(ctx: Context, args: Args) -> Reply:
+    if not ctx.client.redirects:  # Who has said that it knows replicas without a cluster, too.
+        cluster_of(ctx)
+    ctx.client.mark(Unusual.READONLY, False)
+    return OK
+
+
+# Help -----------------------------------------------------------------------------------------------------------------
+
+@subcommand(
+    "CLUSTER HELP",
+    arity=2,
+    flags=Flag.LOADING | Flag.STALE,
+    since="5.0.0",
+    summary="Lists the subcommands, with a line on each.",
+)
+def help(ctx: Context, args: Args) -> Reply:
+    cluster_of(ctx)
+    return container_help(ctx, args)

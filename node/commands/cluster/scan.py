@@ -1,0 +1,111 @@
+"""CLUSTERSCAN: SCAN through all of a cluster, as Valkey has it: slot by slot, each at the node that owns it.
+
+A cursor is `layout-{tag}-place`. Clients find its node by the tag, as for a key. The place is good on the node with this
+layout only: another one, after a failover, begins the slot anew.
+"""
+
+from __future__ import annotations
+
+from functools import cache
+from typing import TYPE_CHECKING
+
+from hashslot.cluster.slots import key_slot
+from hashslot.gossip.messages import SLOT_COUNT
+from hashslot.node.commands.cluster.commands import cluster_of
+from hashslot.node.commands.generic.commands import chosen, scan_options
+from hashslot.node.engine.errors import CommandError
+from hashslot.node.engine.registry import Args, Flag, Group, KeySpec
+from hashslot.node.engine.resp import Reply
+from hashslot.node.text.numbers import parse_int
+
+if TYPE_CHECKING:
+    from hashslot.node.commands.context import Context
+
+group = Group("cluster")
+
+_LETTERS = 6
+_FIRST = 0x68
+"""The first of eight letters, h to o: with three bits each, six of them reach every slot."""
+_NO_LAYOUT = b"0"
+_SLOT_BITS = 14
+_SLOTS_A_CALL = 2048
+"""Through so many slots, empty ones too, one call goes."""
+
+
+def _letters(bits: int) -> bytes:
+    return bytes(_FIRST | bits >> 3 * at & 7 for at in range(_LETTERS))
+
+
+@cache
+def _turns() -> dict[int, tuple[int, int]]:
+    """A checksum is linear: to turn a bit of the text turns the same bits of the slot, whatever else is there. By the
+    highest bit that it turns in the slot: all of those, and what to turn in the text."""
+    begin, found = key_slot(_letters(0)), dict[int, tuple[int, int]]()
+    for at in range(3 * _LETTERS):
+        slot, text = key_slot(_letters(1 << at)) ^ begin, 1 << at
+        while slot and slot.bit_length() in found:
+            other = found[slot.bit_length()]
+            slot, text = slot ^ other[0], text ^ other[1]
+        if slot:
+            found[slot.bit_length()] = slot, text
+    return found
+
+
+def tag_of(slot: int) -> bytes:
+    """Six letters in this slot."""
+    missing, text = slot ^ key_slot(_letters(0)), 0
+    while missing:
+        turned = _turns()[missing.bit_length()]
+        missing, text = missing ^ turned[0], text ^ turned[1]
+    return _letters(text)
+
+
+def _cursor(layout: bytes, slot: int, place: int) -> bytes:
+    return b"%b-{%b}-%d" % (layout, tag_of(slot), place)
+
+
+@group.command(
+    "CLUSTERSCAN cursor [MATCH match-pattern] [COUNT count] [TYPE type] [SLOT slot]",
+    arity=-2,
+    flags=Flag.READONLY,
+    since="9.1.0",
+    summary="Walks through all keys of the cluster in small steps: each cursor leads to the node that is next.",
+    complexity="O(N) for N keys in the reply.",
+    keys=(KeySpec("not_key"),),
+    acl=("keyspace",),
+    hints=("nondeterministic_output", "request_policy:special", "response_policy:special"),
+)
+def clusterscan(ctx: Context, args: Args) -> Reply:
+    cluster_of(ctx)
+    options = scan_options(ctx, args, takes_slot=True)
+    only = options.slot
+    if args[1] == b"0":
+        return [_cursor(_NO_LAYOUT, only or 0, 0), []]
+    layout, slot, place = _read(args[1])
+    if only is not None and slot != only:
+        raise CommandError("ERR Cursor slot mismatch with SLOT argument")
+    own = ctx.node.identity.run_id[:8].encode()
+    place, found = place if layout == own else 0, list[bytes]()
+    database, last = ctx.database, slot + _SLOTS_A_CALL
+    while len(found) < options.count and slot < last:
+        if database.slots[slot]:
+            cursor, more = database.scan(place << _SLOT_BITS | slot, options.count - len(found), slot)
+            found += more
+            place = cursor >> _SLOT_BITS
+            if place:
+                break
+        slot, place = slot + 1, 0
+        if slot == SLOT_COUNT or only is not None:
+            return [b"0", chosen(ctx, found, options)]
+        if not ctx.node.executor.serves(slot):
+            return [_cursor(_NO_LAYOUT, slot, 0), chosen(ctx, found, options)]
+    return [_cursor(own, slot, place), chosen(ctx, found, options)]
+
+
+def _read(cursor: bytes) -> tuple[bytes, int, int]:
+    """Layout, slot and place."""
+    parts = cursor.split(b"-")
+    place = parse_int(parts[-1])
+    if len(parts) != 3 or place is None or place < 0:
+        raise CommandError("ERR Invalid cursor")
+    return parts[0], key_slot(parts[1]), place

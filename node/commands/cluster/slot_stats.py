@@ -1,0 +1,105 @@
+"""Commands: CLUSTER SLOT-STATS (https://valkey.io/commands/cluster-slot-stats/), in the group of `cluster_slots.py`."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable
+from operator import itemgetter
+
+from hashslot.cluster.machine import Cluster
+from hashslot.gossip.messages import SLOT_COUNT
+from hashslot.node.commands.cluster import slots as cluster_slots
+from hashslot.node.commands.cluster.commands import cluster_of, subcommand, wrong_shape
+from hashslot.node.commands.context import Context
+from hashslot.node.engine.errors import SYNTAX, CommandError
+from hashslot.node.engine.registry import Args, Flag
+from hashslot.node.engine.resp import ANY_INTEGER, Alike, Reply
+from hashslot.node.text.numbers import parse_int
+
+group = cluster_slots.group
+"""CLUSTER and its companions, with what is declared here."""
+
+_BAD_SLOT = "ERR Invalid or out of range slot"
+_BAD_LIMIT = f"ERR Limit has to lie in between 1 and {SLOT_COUNT} (maximum number of slots)."
+
+
+@subcommand(
+    "CLUSTER SLOT-STATS <SLOTSRANGE start-slot end-slot | ORDERBY metric [LIMIT limit] [ASC | DESC]>",
+    arity=-4,
+    flags=Flag.LOADING | Flag.STALE,
+    since="8.0.0",
+    summary="Reports the keys, the processor time and the traffic of this node's slots.",
+    complexity="O(N) for N slots, O(N*log(N)) if ORDERBY sorts them.",
+    hints=("nondeterministic_output", "request_policy:all_shards"),
+)
+def slot_stats(ctx: Context, args: Args) -> Reply:
+    cluster = cluster_of(ctx)
+    how = args[2].lower()
+    if how == b"slotsrange" and len(args) == 5:
+        return _of_range(ctx, cluster, args)
+    if how == b"orderby":
+        return _ordered(ctx, cluster, args)
+    raise wrong_shape(args)
+
+
+def _own(cluster: Cluster, first: int = 0, last: int = SLOT_COUNT - 1) -> list[int]:
+    """The slots of this node's shard, from one to another."""
+    ranges = cluster.slotmap.slots_of(cluster.shard_head(cluster.myself).id)
+    return [slot for begin, end in ranges for slot in range(max(begin, first), min(end, last) + 1)]
+
+
+def _told(metrics: Iterable[bytes], rows: Collection[tuple[int, ...]]) -> Reply:
+    """rows: of each slot its number, and the values of these metrics."""
+    return Alike([ANY_INTEGER, dict.fromkeys(metrics, ANY_INTEGER)], rows)
+
+
+def _of_range(ctx: Context, cluster: Cluster, args: Args) -> Reply:
+    first, last = _slot(args[3]), _slot(args[4])
+    if first > last:
+        raise CommandError(f"ERR Start slot number {first} is greater than end slot number {last}")
+    slots = _own(cluster, first, last)
+    found = ctx.node.slot_stats.of(slots)
+    return _told(found, list(zip(slots, *found.values(), strict=True)))
+
+
+def _slot(text: bytes) -> int:
+    slot = parse_int(text)
+    if slot is None or not 0 <= slot < SLOT_COUNT:
+        raise CommandError(_BAD_SLOT)
+    return slot
+
+
+def _ordered(ctx: Context, cluster: Cluster, args: Args) -> Reply:
+    slots = _own(cluster)
+    found = ctx.node.slot_stats.of(slots)
+    metric = args[3].lower()
+    if metric not in found:
+        raise CommandError("ERR Unrecognized sort metric for ORDERBY.")
+    limit, ascending = _options(args)
+    rows = list(zip(slots, *found.values(), strict=True))
+    # Sorting keeps the order of equals, which is that of the slots, in both directions.
+    rows.sort(key=itemgetter(1 + list(found).index(metric)), reverse=not ascending)
+    return _told(found, rows[:limit])
+
+
+def _options(args: Args) -> tuple[int, bool]:
+    """LIMIT, and whether the least comes first."""
+    limit: int | None = None
+    ascending: bool | None = None
+    at = 4
+    while at < len(args):
+        word = args[at].lower()
+        if word == b"limit" and at + 1 < len(args):
+            if limit is not None:
+                raise CommandError("ERR Multiple filters of the same type are disallowed.")
+            limit = parse_int(args[at + 1])
+            if limit is None or not 1 <= limit <= SLOT_COUNT:
+                raise CommandError(_BAD_LIMIT)
+            at += 2
+        elif word in (b"asc", b"desc"):
+            if ascending is not None:
+                raise CommandError("ERR Multiple filters of the same type are disallowed.")
+            ascending = word == b"asc"
+            at += 1
+        else:
+            raise CommandError(SYNTAX)
+    return limit or SLOT_COUNT, bool(ascending)

@@ -1,0 +1,313 @@
+"""Commands: cluster slots (https://redis.io/commands/?group=cluster): who owns them, how they change hands, their keys.
+
+CLUSTER's own subcommands like those of `cluster.py`, in whose group they are declared.
+"""
+
+from __future__ import annotations
+
+from itertools import islice
+
+from hashslot.cluster.events import ClusterError
+from hashslot.cluster.operations import SlotAction, SlotOrder
+from hashslot.cluster.slots import SlotError, key_slot, parse_slot, range_slots_to_assign, slots_to_assign
+from hashslot.gossip.messages import SLOT_COUNT
+from hashslot.node.commands.cluster import commands as cluster_commands
+from hashslot.node.commands.cluster.commands import (
+    ASKS,
+    CHANGES,
+    VARIES,
+    carry_out,
+    cluster_of,
+    has_keys,
+    integer,
+    node_id,
+    save_and_tell,
+    subcommand,
+    wrong_shape,
+)
+from hashslot.node.commands.cluster.slot_migration import refuse_moving
+from hashslot.node.commands.context import Context
+from hashslot.node.engine.errors import NO_REPLICAS, SYNTAX, CommandError, wrong_arity
+from hashslot.node.engine.gate import Deferred
+from hashslot.node.engine.registry import Args, Flag
+from hashslot.node.engine.resp import OK, Reply
+from hashslot.node.text.numbers import parse_int
+
+group = cluster_commands.group
+"""CLUSTER and its companions, with what is declared here."""
+
+_REPLICAS_TIMEOUT_MS = 2000
+"""How long SETSLOT waits for replicas unless told otherwise, as in Valkey."""
+_KEYS_TOLD = 1000
+"""So many keys are in one request to replicas."""
+_BAD_SETSLOT = "ERR Invalid CLUSTER SETSLOT action or number of arguments. Try CLUSTER HELP"
+
+
+# Assigning ------------------------------------------------------------------------------------------------------------
+
+
+@subcommand(
+    "CLUSTER ADDSLOTS slot [slot ...]",
+    arity=-3,
+    flags=CHANGES,
+    since="3.0.0",
+    summary="Makes this node the owner of slots that have none.",
+    complexity="O(N) for N slots.",
+)
+def addslots(ctx: Context, args: Args) -> Reply:
+    return _assign(ctx, args, adding=True)
+
+
+@subcommand(
+    "CLUSTER DELSLOTS slot [slot ...]",
+    arity=-3,
+    flags=CHANGES,
+    since="3.0.0",
+    summary="Makes this node forget who owns the slots.",
+    complexity="O(N) for N slots.",
+)
+def delslots(ctx: Context, args: Args) -> Reply:
+    return _assign(ctx, args, adding=False)
+
+
+@subcommand(
+    "CLUSTER ADDSLOTSRANGE start-slot end-slot [start-slot end-slot ...]",
+    arity=-4,
+    flags=CHANGES,
+    since="7.0.0",
+    summary="Makes this node the owner of ranges of slots that have none.",
+    complexity="O(N) for N slots in all ranges.",
+)
+def addslotsrange(ctx: Context, args: Args) -> Reply:
+    return _assign(ctx, args, adding=True, ranges=True)
+
+
+@subcommand(
+    "CLUSTER DELSLOTSRANGE start-slot end-slot [start-slot end-slot ...]",
+    arity=-4,
+    flags=CHANGES,
+    since="7.0.0",
+    summary="Makes this node forget who owns ranges of slots.",
+    complexity="O(N) for N slots in all ranges.",
+)
+def delslotsrange(ctx: Context, args: Args) -> Reply:
+    return _assign(ctx, args, adding=False, ranges=True)
+
+
+def _assign(ctx: Context, args: Args, *, adding: bool, ranges: bool = False) -> Reply:
+    cluster = cluster_of(ctx)
+    if ranges and len(args) % 2:
+        raise wrong_arity("cluster|" + args[1].lower().decode())
+    read = range_slots_to_assign if ranges else slots_to_assign
+    try:
+        slots = read(args[2:], lambda slot: cluster.slotmap.owner_of(slot) is not None, adding=adding)
+    except SlotError as error:
+        raise CommandError(f"ERR {error}") from None
+    operations = cluster.operations
+    change = operations.add_slots if adding else operations.del_slots
+    return carry_out(ctx, lambda: change(slots, ctx.node.io.steady_ms()))
+
+
+@subcommand(
+    "CLUSTER FLUSHSLOTS",
+    arity=2,
+    flags=CHANGES,
+    since="3.0.0",
+    summary="Makes this node give up all its slots.",
+)
+def flushslots(ctx: Context, args: Args) -> Reply:
+    cluster = cluster_of(ctx)
+    return carry_out(ctx, lambda: cluster.operations.flush_slots(has_keys(ctx), ctx.node.io.steady_ms()))
+
+
+# Moving ---------------------------------------------------------------------------------------------------------------
+
+
+@subcommand(
+    "CLUSTER SETSLOT slot <IMPORTING node-id | MIGRATING node-id | NODE node-id | STABLE> [TIMEOUT timeout]",
+    arity=-4,
+    flags=CHANGES,
+    since="3.0.0",
+    summary="Marks a slot as on the move, takes the mark away, or names the slot's owner.",
+    history=(("8.0.0", "Takes `TIMEOUT`."),),
+)
+def setslot(ctx: Context, args: Args) -> Reply:
+    """Redis's order: the role is looked at first, then the slot, then the rest. As in Valkey 8, our replicas note it
+    before we do: whoever takes over in the middle of a move goes on with it."""
+    cluster = cluster_of(ctx)
+    obeying = ctx.client.is_primary
+    operations = cluster.operations
+    try:
+        operations.check_setslot(obeying=obeying)
+        slot = parse_slot(args[2])
+        refuse_moving(ctx, slot)
+        order, at = _slot_order(slot, args)
+        operations.check_slot_order(order, _holds(ctx, slot), obeying=obeying)
+    except ClusterError as error:
+        raise CommandError(str(error)) from None
+    except SlotError as error:
+        raise CommandError(f"ERR {error}") from None
+    timeout_ms = _timeout(args, at)
+    if obeying:
+        return _in_row(ctx, order, obeying=True)
+    replicas = ctx.node.replication.primary.online
+    told = bool(replicas) and all(peer.announced.setslot for peer in replicas)
+    if told:
+        ctx.node.propagate(ctx.database, args[:at])
+    if not ctx.may_block:
+        return carry_out(ctx, lambda: operations.set_slot(order, _holds(ctx, slot), ctx.node.io.steady_ms()))
+    return _after_replicas(ctx, order, len(replicas), timeout_ms) if told else _in_row(ctx, order)
+
+
+def _in_row(ctx: Context, order: SlotOrder, *, obeying: bool = False) -> Deferred:
+    """Carry it out. It is saved, and answered, with those that come behind it in a pipeline."""
+    set_slot = cluster_of(ctx).operations.set_slot
+    try:
+        effects = set_slot(order, _holds(ctx, order.slot), ctx.node.io.steady_ms(), obeying=obeying, in_row=True)
+    except ClusterError as error:
+        raise CommandError(str(error)) from None
+    if effects:
+        save_and_tell(ctx, effects)
+    return ctx.node.slot_orders.answer()
+
+
+def _slot_order(slot: int, args: Args) -> tuple[SlotOrder, int]:
+    """What is ordered, and where the options behind it begin."""
+    try:
+        action = SlotAction(args[3].lower().decode("ascii", "replace"))
+    except ValueError:
+        raise CommandError(_BAD_SETSLOT) from None
+    if action is SlotAction.STABLE:
+        order, at = SlotOrder(slot, action), 4
+    elif len(args) >= 5:
+        order, at = SlotOrder(slot, action, node_id(args[4])), 5
+    else:
+        raise CommandError(_BAD_SETSLOT)
+    if (len(args) > at and args[at].lower() != b"timeout") or len(args) > at + 2:
+        raise CommandError(_BAD_SETSLOT)
+    return order, at
+
+
+def _timeout(args: Args, at: int) -> int:
+    """How long to wait for replicas, in ms; 0 for as long as it takes."""
+    if len(args) == at:
+        return _REPLICAS_TIMEOUT_MS
+    if len(args) == at + 1:
+        raise CommandError("ERR Missing timeout value")
+    timeout_ms = parse_int(args[at + 1])
+    if timeout_ms is None:
+        raise CommandError("ERR timeout is not an integer or out of range")
+    if timeout_ms < 0:
+        raise CommandError("ERR timeout is negative")
+    return timeout_ms
+
+
+def _holds(ctx: Context, slot: int) -> bool:
+    return bool(ctx.node.databases[0].slots[slot])
+
+
+def _after_replicas(ctx: Context, order: SlotOrder, replicas: int, timeout_ms: int) -> Deferred:
+    """Carry it out when all replicas have noted it, or refuse when they do not in time."""
+    node = ctx.node
+    offset = node.replication.offset
+    reply = Deferred(pauses=True)
+
+    def have_noted() -> Reply:
+        return node.gate.replicas_at(offset) >= min(replicas, len(node.replication.primary.online))
+
+    def go_on() -> None:
+        if not gated.value:
+            reply.resolve(CommandError(NO_REPLICAS))
+            return
+        try:
+            saved = _in_row(ctx, order)
+        except CommandError as error:
+            reply.resolve(error)
+        else:
+            saved.when_ready(lambda: reply.resolve(saved.value))
+
+    deadline_ms = node.io.steady_ms() + timeout_ms if timeout_ms else None
+    gated = node.gate.wait(offset, have_noted, replicas=replicas, deadline_ms=deadline_ms)
+    node.replication.request_acks()
+    # Carried out even when the client leaves meanwhile, since the replicas have noted it: so the gate must not know
+    # the client's own Deferred, which it would forget then.
+    gated.when_ready(go_on)
+    return reply
+
+
+# Keys -----------------------------------------------------------------------------------------------------------------
+
+
+@subcommand(
+    "CLUSTER KEYSLOT key",
+    arity=3,
+    flags=ASKS,
+    since="3.0.0",
+    summary="Computes to which slot a key belongs.",
+    complexity="O(N) for a key of N bytes.",
+)
+def keyslot(ctx: Context, args: Args) -> Reply:
+    cluster_of(ctx)
+    return key_slot(args[2])
+
+
+@subcommand(
+    "CLUSTER COUNTKEYSINSLOT slot",
+    arity=3,
+    flags=ASKS,
+    since="3.0.0",
+    summary="Counts the keys that this node has in a slot.",
+)
+def countkeysinslot(ctx: Context, args: Args) -> Reply:
+    cluster_of(ctx)
+    slot = integer(args[2])
+    if not 0 <= slot < SLOT_COUNT:
+        raise CommandError("ERR Invalid slot")
+    return len(ctx.node.databases[0].slots[slot])
+
+
+@subcommand(
+    "CLUSTER GETKEYSINSLOT slot count",
+    arity=4,
+    flags=ASKS,
+    since="3.0.0",
+    summary="Lists up to so many of the keys that this node has in a slot.",
+    complexity="O(N) for a count of N.",
+    hints=VARIES,
+)
+def getkeysinslot(ctx: Context, args: Args) -> Reply:
+    cluster_of(ctx)
+    slot, count = integer(args[2]), integer(args[3])
+    if not 0 <= slot < SLOT_COUNT or count < 0:
+        raise CommandError("ERR Invalid slot or number of keys")
+    return list(islice(ctx.node.databases[0].slots[slot], count))
+
+
+@subcommand(
+    "CLUSTER FLUSHSLOT slot [ASYNC|SYNC]",
+    arity=-3,
+    flags=Flag.WRITE | Flag.ADMIN | Flag.NO_ASYNC_LOADING,
+    acl=("keyspace",),
+    since="9.0.0",
+    summary="Deletes all keys that this node has in a slot.",
+    complexity="O(N) for N keys in the slot.",
+)
+def flushslot(ctx: Context, args: Args) -> Reply:
+    """Big values are freed little by little either way. Replicas that do not know this command are told the keys."""
+    cluster_of(ctx)
+    if len(args) > 4:
+        raise wrong_shape(args)
+    try:
+        slot = parse_slot(args[2])
+    except SlotError as error:
+        raise CommandError(f"ERR {error}") from None
+    if args[3:] and args[3].upper() not in (b"ASYNC", b"SYNC"):
+        raise CommandError(SYNTAX)
+    ctx.point_at(ctx.database, slot)
+    keys = list(ctx.keys)
+    for key in keys:
+        ctx.discard(key)
+        ctx.modified("del", key)
+    for at in range(0, len(keys), _KEYS_TOLD):
+        ctx.propagate(b"DEL", *keys[at : at + _KEYS_TOLD])
+    return OK

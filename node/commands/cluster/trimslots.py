@@ -1,0 +1,62 @@
+"""Commands: TRIMSLOTS of Redis 8.4, by which a primary tells its replicas that slots have left with all their keys."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from hashslot.cluster.slots import SlotError, parse_ranges
+from hashslot.node.commands.arguments import integer
+from hashslot.node.commands.cluster.commands import cluster_of
+from hashslot.node.engine.errors import CommandError
+from hashslot.node.engine.registry import Args, Flag, Group
+from hashslot.node.engine.resp import OK, Reply
+
+if TYPE_CHECKING:
+    from hashslot.node.commands.context import Context
+
+group = Group("server")
+
+
+@group.command(
+    "TRIMSLOTS RANGES <numranges startslot endslot [startslot endslot ...]>",
+    arity=-5,
+    flags=Flag.WRITE,
+    acl=("keyspace", "dangerous"),
+    since="8.4.0",
+    summary="Removes the keys of slots that another node serves.",
+    complexity="O(N) for N keys in these slots.",
+)
+def trimslots(ctx: Context, args: Args) -> Reply:
+    cluster = cluster_of(ctx)
+    if args[1].upper() != b"RANGES":
+        raise CommandError("ERR missing ranges argument")
+    count = integer(args[2])
+    if count < 1 or count * 2 != len(args) - 3:
+        raise CommandError("ERR invalid number of ranges")
+    try:
+        slots = [slot for start, end in parse_ranges(args[3:]) for slot in range(start, end + 1)]
+    except SlotError as error:
+        raise CommandError(f"ERR {error}") from None
+    if ctx.client.is_primary:
+        _remove(ctx, slots)
+        return OK
+    served = next((slot for slot in slots if cluster.slotmap.owner_of(slot) == cluster.myself.id), None)
+    if served is not None:
+        raise CommandError(f"ERR the slot {served} is served by this node")
+    ctx.node.migrations.cleaner.clean(slots)
+    ctx.propagate_nothing()
+    return OK
+
+
+def _remove(ctx: Context, slots: list[int]) -> None:
+    """What our primary says is done at once: what comes behind it in the stream rests on it."""
+    node, database = ctx.node, ctx.database
+    for slot in slots:
+        keys = list(database.slots[slot])
+        if keys:
+            ctx.point_at(database, slot)
+            for key in keys:
+                ctx.discard(key)
+            ctx.dirty += len(keys)
+            node.watches.touch(keys)
+            node.tracking.touch(keys)

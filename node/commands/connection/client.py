@@ -1,0 +1,396 @@
+"""CLIENT: clients as seen by themselves and by others."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from hashslot.node.clients.disconnect import hang_up
+from hashslot.node.clients.redirects import redirect
+from hashslot.node.commands.arguments import integer
+from hashslot.node.commands.connection.client_filters import FILTERS, chosen_clients, flags_of
+from hashslot.node.commands.connection.commands import checked_name
+from hashslot.node.commands.help import add_help
+from hashslot.node.engine import errors
+from hashslot.node.engine.client import Client, Kind, Subscriptions, Unusual
+from hashslot.node.engine.errors import CommandError
+from hashslot.node.engine.registry import Args, CommandTable, Flag, Group
+from hashslot.node.engine.resp import OK, SILENCE, Reply, Verbatim
+from hashslot.node.memory.clients import memory_of, queued_bytes
+from hashslot.node.text.numbers import parse_int
+
+if TYPE_CHECKING:
+    from hashslot.node.commands.context import Context
+
+group = Group("connection")
+
+_OUTPUT_BLOCK = 16 * 1024
+_NO_SUBSCRIPTIONS = Subscriptions()
+_UNBLOCKED = "UNBLOCKED client unblocked via CLIENT UNBLOCK"
+
+
+def describe(client: Client, now_ms: int, table: CommandTable) -> str:
+    """One line of CLIENT LIST, with the fields and the order of Redis 7.2."""
+    names = (client.subscriptions or _NO_SUBSCRIPTIONS).names
+    transaction, (received, sent, served) = client.transaction, client.totals()
+    parts = {
+        "id": client.id,
+        "addr": client.address,
+        "laddr": client.local_address,
+        "fd": client.fd,
+        "name": client.name.decode("latin-1"),
+        "age": (now_ms - client.created_ms) // 1000,
+        "idle": (now_ms - client.last_seen_ms) // 1000,
+        "flags": flags_of(client),
+        "capa": "r" if client.redirects else "",
+        "db": client.database.index,
+        "sub": len(names[Kind.CHANNEL]),
+        "psub": len(names[Kind.PATTERN]),
+        "ssub": len(names[Kind.SHARD]),
+        "multi": -1 if transaction is None or transaction.queued is None else len(transaction.queued),
+        "watch": 0 if transaction is None else len(transaction.watched),
+        "qbuf": client.query_bytes,
+        "qbuf-free": 0,
+        "argv-mem": client.arg_bytes,
+        "multi-mem": queued_bytes(client),
+        "rbs": 0,
+        "rbp": 0,
+        "obl": 0,
+        "oll": -(-client.output_bytes // _OUTPUT_BLOCK),  # As many as a real server would have.
+        "omem": client.output_bytes,
+        "tot-mem": memory_of(client),
+        "events": "r" if not client.output_bytes else "rw",
+        "cmd": _command_of(client, table),
+        "user": client.user,
+        "redir": -1 if client.caching is None else client.caching.redirect,
+        "resp": client.resp,
+        "lib-name": client.lib_name.decode("latin-1"),
+        "lib-ver": client.lib_version.decode("latin-1"),
+        "tot-net-in": received or client.received,
+        "tot-net-out": sent or client.sent,
+        "tot-cmds": client.commands + served,
+    }
+    return " ".join(f"{name}={value}" for name, value in parts.items())
+
+
+def _command_of(client: Client, table: CommandTable) -> str:
+    """The name of the client's last command, "NULL" when there was none."""
+    try:
+        return table.resolve(client.last_request).name if client.last_request else "NULL"
+    except CommandError:
+        return "NULL"
+
+
+def _switch(text: bytes, first: bytes = b"on", second: bytes = b"off") -> bool:
+    if text.lower() not in (first, second):
+        raise CommandError(errors.SYNTAX)
+    return text.lower() == first
+
+
+group.container("CLIENT", since="2.4.0", summary="Commands about the connections of clients.", acl=())
+
+# About the client itself ----------------------------------------------------------------------------------------------
+
+
+@group.command(
+    "CLIENT ID",
+    arity=2,
+    flags=Flag.NOSCRIPT | Flag.LOADING | Flag.STALE | Flag.ALLOW_BUSY,
+    since="5.0.0",
+    summary="Tells this connection's number, which no other gets.",
+    of="CLIENT",
+)
+def client_id(ctx: Context, args: Args) -> Reply:
+    return ctx.client.id
+
+
+@group.command(
+    "CLIENT GETNAME",
+    arity=2,
+    flags=Flag.NOSCRIPT | Flag.LOADING | Flag.STALE | Flag.ALLOW_BUSY,
+    since="2.6.9",
+    summary="Tells this connection's name.",
+    of="CLIENT",
+)
+def client_getname(ctx: Context, args: Args) -> Reply:
+    return ctx.client.name or None
+
+
+@group.command(
+    "CLIENT SETNAME connection-name",
+    arity=3,
+    flags=Flag.NOSCRIPT | Flag.LOADING | Flag.STALE | Flag.ALLOW_BUSY,
+    since="2.6.9",
+    summary="Gives this connection a name, for CLIENT LIST.",
+    hints=(
+        "request_policy:all_nodes",
+        "response_policy:all_succeeded",
+    ),
+    of="CLIENT",
+)
+def client_setname(ctx: Context, args: Args) -> Reply:
+    ctx.client.name = checked_name(args[2])
+    return OK
+
+
+@group.command(
+    "CLIENT SETINFO <LIB-NAME libname | LIB-VER libver>",
+    arity=4,
+    flags=Flag.NOSCRIPT | Flag.LOADING | Flag.STALE | Flag.ALLOW_BUSY,
+    since="7.2.0",
+    summary="Notes which client library this is, or its version.",
+    hints=(
+        "request_policy:all_nodes",
+        "response_policy:all_succeeded",
+    ),
+    of="CLIENT",
+)
+def client_setinfo(ctx: Context, args: Args) -> Reply:
+    option = args[2].lower()
+    if option not in (b"lib-name", b"lib-ver"):
+        shown = args[2].decode("utf-8", "surrogateescape")
+        raise CommandError(f"ERR Unrecognized option '{shown}'")
+    name = args[2].decode()
+    value = checked_name(args[3], f"ERR {name} cannot contain spaces, newlines or special characters.")
+    if option == b"lib-name":
+        ctx.client.lib_name = value
+    else:
+        ctx.client.lib_version = value
+    return OK
+
+
+@group.command(
+    "CLIENT CAPA capability [capability ...]",
+    arity=-3,
+    flags=Flag.NOSCRIPT | Flag.LOADING | Flag.STALE | Flag.ALLOW_BUSY,
+    since="8.0.0",
+    summary="Says what this client can do. REDIRECT: go from a replica to its primary, where there is no cluster.",
+    of="CLIENT",
+)
+def client_capa(ctx: Context, args: Args) -> Reply:
+    if any(word.lower() == b"redirect" for word in args[2:]):
+        ctx.client.redirects = True
+        redirect(ctx.node, ctx.client)
+    return OK
+
+
+@group.command(
+    "CLIENT INFO",
+    arity=2,
+    flags=Flag.NOSCRIPT | Flag.LOADING | Flag.STALE,
+    since="6.2.0",
+    summary="Describes this connection, in the form of CLIENT LIST.",
+    hints=("nondeterministic_output",),
+    of="CLIENT",
+)
+def client_info(ctx: Context, args: Args) -> Reply:
+    ctx.client.last_request = args[:2]
+    return Verbatim(_text([ctx.client], ctx))
+
+
+def _text(clients: list[Client], ctx: Context) -> bytes:
+    table = ctx.node.commands
+    return "".join(describe(client, ctx.now_ms, table) + "\n" for client in clients).encode("utf-8", "surrogateescape")
+
+
+@group.command(
+    "CLIENT NO-EVICT <ON | OFF>",
+    arity=3,
+    flags=Flag.ADMIN | Flag.NOSCRIPT | Flag.LOADING | Flag.STALE | Flag.ALLOW_BUSY,
+    since="7.0.0",
+    summary="Spares this connection when others are closed to save memory.",
+    of="CLIENT",
+)
+def client_no_evict(ctx: Context, args: Args) -> Reply:
+    ctx.client.no_evict = _switch(args[2])
+    return OK
+
+
+@group.command(
+    "CLIENT NO-TOUCH <ON | OFF>",
+    arity=3,
+    flags=Flag.NOSCRIPT | Flag.LOADING | Flag.STALE | Flag.ALLOW_BUSY,
+    since="7.2.0",
+    summary="Keys that this connection uses do not count as just used.",
+    of="CLIENT",
+)
+def client_no_touch(ctx: Context, args: Args) -> Reply:
+    ctx.client.no_touch = _switch(args[2])
+    ctx.client.mark(Unusual.NOTED, ctx.client.no_touch)  # Native handlers know of no such client.
+    return OK
+
+
+@group.command(
+    "CLIENT IMPORT-SOURCE <ON | OFF>",
+    arity=3,
+    flags=Flag.NOSCRIPT | Flag.LOADING | Flag.STALE,
+    since="8.1.0",
+    summary="Lets this connection see keys whose time is over, while `import-mode` is on.",
+    of="CLIENT",
+)
+def client_import_source(ctx: Context, args: Args) -> Reply:
+    if not ctx.node.config.import_mode and args[2].lower() != b"off":
+        raise CommandError("ERR Server is not in import mode")
+    ctx.client.is_import_source = _switch(args[2])
+    return OK
+
+
+@group.command(
+    "CLIENT REPLY <ON | OFF | SKIP>",
+    arity=3,
+    flags=Flag.NOSCRIPT | Flag.LOADING | Flag.STALE | Flag.ALLOW_BUSY,
+    since="3.2.0",
+    summary="Turns this connection's replies on or off, or leaves out the next one.",
+    of="CLIENT",
+)
+def client_reply(ctx: Context, args: Args) -> Reply:
+    mode = args[2].lower().decode("latin-1")
+    if mode not in ("on", "off", "skip"):
+        raise CommandError(errors.SYNTAX)
+    ctx.client.set_replies(mode)
+    return OK if mode == "on" else SILENCE
+
+
+# About others ---------------------------------------------------------------------------------------------------------
+
+
+@group.command(
+    f"CLIENT LIST {FILTERS}",
+    arity=-2,
+    flags=Flag.ADMIN | Flag.NOSCRIPT | Flag.LOADING | Flag.STALE,
+    since="2.4.0",
+    summary="Describes the open connections, one a line.",
+    complexity="O(N) for N connections.",
+    hints=("nondeterministic_output",),
+    history=(
+        ("2.8.12", "Tells `id`."),
+        ("5.0.0", "Takes `TYPE`."),
+        ("6.0.0", "Tells `user`."),
+        ("6.2.0", "Tells `argv-mem`, `tot-mem`, `laddr` and `redir`, and takes `ID`."),
+        ("7.0.0", "Tells `resp`, `multi-mem`, `rbs` and `rbp`."),
+        ("7.0.3", "Tells `ssub`."),
+    ),
+    of="CLIENT",
+)
+def client_list(ctx: Context, args: Args) -> Reply:
+    ctx.client.last_request = args[:2]
+    clients, numbers = ctx.node.clients, [parse_int(text) for text in args[3:]]
+    if numbers and args[2].lower() == b"id" and numbers[0] is None:
+        raise CommandError("ERR Invalid client ID")
+    if numbers and args[2].lower() == b"id" and None not in numbers:
+        chosen = [clients[number] for number in numbers if number in clients]  # In the order asked for.
+    else:
+        chosen = chosen_clients(ctx, args, spares_me=False)
+    return Verbatim(_text(chosen, ctx))
+
+
+@group.command(
+    f"CLIENT KILL <ip:port | {FILTERS}>",
+    arity=-3,
+    flags=Flag.ADMIN | Flag.NOSCRIPT | Flag.LOADING | Flag.STALE,
+    since="2.4.0",
+    summary="Closes connections: the one at an address, or all that pass the filters.",
+    complexity="O(N) for N connections.",
+    history=(
+        ("2.8.12", "Takes filters in place of an address."),
+        ("2.8.12", "Takes `ID`."),
+        ("3.2.0", "`TYPE` can be `master`."),
+        ("5.0.0", "`TYPE` can be `replica`, which is the new word for `slave`."),
+        ("6.2.0", "Takes `LADDR`."),
+        ("7.4.0", "Takes `MAXAGE`."),
+    ),
+    of="CLIENT",
+)
+def client_kill(ctx: Context, args: Args) -> Reply:
+    if len(args) == 3:
+        address = args[2].decode("utf-8", "surrogateescape")
+        victims = [client for client in ctx.node.clients.values() if client.address == address]
+        if not victims:
+            raise CommandError(errors.CLIENT_GONE)
+        _kill(ctx, victims)
+        return OK
+    victims = chosen_clients(ctx, args, spares_me=True)
+    _kill(ctx, victims)
+    return len(victims)
+
+
+def _kill(ctx: Context, victims: list[Client]) -> None:
+    """Close these connections; the caller's own only after its reply is out."""
+    for client in victims:
+        hang_up(ctx.node, client)
+
+
+# What stops and goes on -----------------------------------------------------------------------------------------------
+
+
+@group.command(
+    "CLIENT PAUSE timeout [WRITE | ALL]",
+    arity=-3,
+    flags=Flag.ADMIN | Flag.NOSCRIPT | Flag.LOADING | Flag.STALE,
+    since="3.0.0",
+    summary="Makes clients wait for so many milliseconds, all of them or only those that write.",
+    history=(("6.2.0", "Takes a `mode`: see `CLIENT PAUSE WRITE`."),),
+    of="CLIENT",
+)
+def client_pause(ctx: Context, args: Args) -> Reply:
+    only_writes = False
+    if len(args) > 3:
+        if args[3].lower() not in (b"write", b"all"):
+            raise CommandError("ERR CLIENT PAUSE mode must be WRITE or ALL")
+        only_writes = args[3].lower() == b"write"
+    timeout_ms = parse_int(args[2])
+    if timeout_ms is None:
+        raise CommandError("ERR timeout is not an integer or out of range")
+    if timeout_ms < 0:
+        raise CommandError("ERR timeout is negative")
+    ctx.node.pause_clients(ctx.now_ms + timeout_ms, only_writes)
+    return OK
+
+
+@group.command(
+    "CLIENT UNPAUSE",
+    arity=2,
+    flags=Flag.ADMIN | Flag.NOSCRIPT | Flag.LOADING | Flag.STALE,
+    since="6.2.0",
+    summary="Ends a CLIENT PAUSE before its time.",
+    complexity="O(N) for N clients that wait.",
+    of="CLIENT",
+)
+def client_unpause(ctx: Context, args: Args) -> Reply:
+    ctx.node.unpause_clients()
+    return OK
+
+
+@group.command(
+    "CLIENT UNBLOCK client-id [TIMEOUT | ERROR]",
+    arity=-3,
+    flags=Flag.ADMIN | Flag.NOSCRIPT | Flag.LOADING | Flag.STALE,
+    since="5.0.0",
+    summary="Ends another client's wait in a blocking command, as if its time were up or with an error.",
+    complexity="O(log N) for N connections.",
+    of="CLIENT",
+)
+def client_unblock(ctx: Context, args: Args) -> Reply:
+    with_error = False
+    if len(args) > 4:
+        raise CommandError("ERR unknown subcommand or wrong number of arguments for 'UNBLOCK'. Try CLIENT HELP.")
+    if len(args) == 4:
+        if args[3].lower() not in (b"timeout", b"error"):
+            raise CommandError("ERR CLIENT UNBLOCK reason should be TIMEOUT or ERROR")
+        with_error = args[3].lower() == b"error"
+    client = ctx.node.clients.get(integer(args[2]))
+    if client is None:
+        return 0
+    blocking = ctx.node.blocking
+    if blocking.unblock(client, CommandError(_UNBLOCKED)) if with_error else blocking.time_out(client):
+        return 1
+    waiting = client.waits_for
+    if waiting is None:
+        return 0
+    if with_error:
+        ctx.node.gate.abandon(waiting)
+        waiting.resolve(CommandError(_UNBLOCKED))
+        return 1
+    return int(ctx.node.gate.time_out(waiting))
+
+
+add_help(group, "CLIENT", since="5.0.0")

@@ -1,0 +1,177 @@
+"""CLIENT TRACKING and its kin, in the group of `client.py`: a client that caches says which changes it wants to hear of
+(`clients/tracking.py`)."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final
+
+from hashslot.node.clients.tracking_table import overlap
+from hashslot.node.commands.arguments import integer
+from hashslot.node.commands.connection.client import group as client_group
+from hashslot.node.engine import errors
+from hashslot.node.engine.client import Caching
+from hashslot.node.engine.errors import CommandError
+from hashslot.node.engine.registry import Args, Flag
+from hashslot.node.engine.resp import OK, OrderedSet, Reply
+
+if TYPE_CHECKING:
+    from hashslot.node.commands.context import Context
+
+group = client_group
+
+_OTHER_MODE: Final = "before disabling tracking for this client, and then re-enabling it with a different mode."
+
+
+@group.command(
+    "CLIENT GETREDIR",
+    arity=2,
+    flags=Flag.NOSCRIPT | Flag.LOADING | Flag.STALE | Flag.ALLOW_BUSY,
+    since="6.0.0",
+    summary="Tells which client hears of changes to the keys that this one caches.",
+    of="CLIENT",
+)
+def client_getredir(ctx: Context, args: Args) -> Reply:
+    caching = ctx.client.caching
+    return -1 if caching is None else caching.redirect
+
+
+@group.command(
+    "CLIENT TRACKINGINFO",
+    arity=2,
+    flags=Flag.NOSCRIPT | Flag.LOADING | Flag.STALE,
+    since="6.2.0",
+    summary="Tells whether the server keeps track of the keys that this client caches, and how.",
+    of="CLIENT",
+)
+def client_trackinginfo(ctx: Context, args: Args) -> Reply:
+    caching = ctx.client.caching
+    if caching is None:
+        return {b"flags": OrderedSet([b"off"]), b"redirect": -1, b"prefixes": []}
+    flags = {
+        b"on": True,
+        b"bcast": caching.prefixes is not None,
+        caching.choice.encode(): bool(caching.choice),
+        b"caching-yes": caching.chosen and caching.choice == "optin",
+        b"caching-no": caching.chosen and caching.choice == "optout",
+        b"noloop": caching.noloop,
+        b"broken_redirect": caching.broken,
+    }
+    return {
+        b"flags": OrderedSet(flag for flag, holds in flags.items() if holds),
+        b"redirect": caching.redirect,
+        b"prefixes": sorted(caching.prefixes or ()),
+    }
+
+
+@group.command(
+    "CLIENT CACHING <YES | NO>",
+    arity=3,
+    flags=Flag.NOSCRIPT | Flag.LOADING | Flag.STALE,
+    since="6.0.0",
+    summary="Says whether this client caches what the next request, or transaction, reads.",
+    of="CLIENT",
+)
+def client_caching(ctx: Context, args: Args) -> Reply:
+    caching = ctx.client.caching
+    if caching is None:
+        raise CommandError(
+            "ERR CLIENT CACHING can be called only when the client is in tracking mode with OPTIN or OPTOUT mode enabled"
+        )
+    word = args[2].lower()
+    if word not in (b"yes", b"no"):
+        raise CommandError(errors.SYNTAX)
+    choice = "optin" if word == b"yes" else "optout"
+    if caching.choice != choice:
+        raise CommandError(
+            f"ERR CLIENT CACHING {word.decode().upper()} is only valid when tracking is enabled in {choice.upper()} mode."
+        )
+    caching.chosen = True
+    return OK
+
+
+@group.command(
+    (
+        "CLIENT TRACKING <ON | OFF> [REDIRECT client-id] [PREFIX prefix [PREFIX prefix ...]] [BCAST] [OPTIN] [OPTOUT]"
+        " [NOLOOP]"
+    ),
+    arity=-3,
+    flags=Flag.NOSCRIPT | Flag.LOADING | Flag.STALE,
+    since="6.0.0",
+    summary="Lets the server tell this client which of the keys that it caches have changed, or ends that.",
+    complexity="O(N) for N prefixes.",
+    of="CLIENT",
+)
+def client_tracking(ctx: Context, args: Args) -> Reply:
+    node, client = ctx.node, ctx.client
+    redirect, prefixes, words = _options(ctx, args)
+    switch = args[2].lower()
+    if switch == b"off":
+        node.tracking.stop(client)
+        return OK
+    if switch != b"on":
+        raise CommandError(errors.SYNTAX)
+    before = client.caching
+    _check(before, prefixes, words)
+    node.tracking.start(
+        client,
+        Caching(
+            redirect,
+            frozenset(prefixes or (b"",)) if b"bcast" in words else None,
+            "optin" if b"optin" in words else "optout" if b"optout" in words else "",
+            noloop=b"noloop" in words,
+            chosen=before is not None and before.chosen,
+        ),
+    )
+    return OK
+
+
+def _options(ctx: Context, args: Args) -> tuple[int, list[bytes], set[bytes]]:
+    """The client to redirect to, prefixes, and the words that stand alone."""
+    redirect, prefixes, words = 0, [], set()
+    at = 3
+    while at < len(args):
+        word = args[at].lower()
+        more = at + 1 < len(args)
+        if word == b"redirect" and more:
+            if redirect:
+                raise CommandError("ERR A client can only redirect to a single other client")
+            redirect = integer(args[at + 1])
+            if redirect not in ctx.node.clients:
+                raise CommandError("ERR The client ID you want redirect to does not exist")
+            at += 1
+        elif word == b"prefix" and more:
+            prefixes.append(args[at + 1])
+            at += 1
+        elif word in (b"bcast", b"optin", b"optout", b"noloop"):
+            words.add(word)
+        else:
+            raise CommandError(errors.SYNTAX)
+        at += 1
+    return redirect, prefixes, words
+
+
+def _check(before: Caching | None, prefixes: list[bytes], words: set[bytes]) -> None:
+    """Whether these options go together, and with how the client is told now. CommandError when not."""
+    broadcast, choices = b"bcast" in words, words & {b"optin", b"optout"}
+    if prefixes and not broadcast:
+        raise CommandError("ERR PREFIX option requires BCAST mode to be enabled")
+    if before is not None and (before.prefixes is not None) is not broadcast:
+        raise CommandError(f"ERR You can't switch BCAST mode on/off {_OTHER_MODE}")
+    if broadcast and choices:
+        raise CommandError("ERR OPTIN and OPTOUT are not compatible with BCAST")
+    if len(choices) > 1:
+        raise CommandError("ERR You can't specify both OPTIN mode and OPTOUT mode")
+    if before is not None and before.choice and choices and before.choice.encode() not in choices:
+        raise CommandError(f"ERR You can't switch OPTIN/OPTOUT mode {_OTHER_MODE}")
+    rule = "Prefixes for a single client must not overlap."
+    if before is not None and (found := overlap(prefixes, sorted(before.prefixes or ()))):
+        raise CommandError(f"ERR Prefix '{_shown(found[0])}' overlaps with an existing prefix '{_shown(found[1])}'. {rule}")
+    for at, prefix in enumerate(prefixes):
+        if found := overlap([prefix], prefixes[at + 1 :]):
+            raise CommandError(
+                f"ERR Prefix '{_shown(found[0])}' overlaps with another provided prefix '{_shown(found[1])}'. {rule}"
+            )
+
+
+def _shown(prefix: bytes) -> str:
+    return prefix.decode("utf-8", "surrogateescape")

@@ -1,0 +1,47 @@
+"""CLIENT MAINT_NOTIFICATIONS, in the group of `client.py`: a client wants to hear what is about to move
+(`clients/notices.py`)."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from hashslot.node.clients.maint_notifications import ENDPOINT_TYPES, NO_ADDRESS
+from hashslot.node.commands.connection.client_tracking import group as client_group
+from hashslot.node.engine import errors
+from hashslot.node.engine.errors import CommandError
+from hashslot.node.engine.registry import Args, Flag
+from hashslot.node.engine.resp import OK, Reply
+
+if TYPE_CHECKING:
+    from hashslot.node.commands.context import Context
+
+group = client_group
+
+
+@group.command(
+    "CLIENT MAINT_NOTIFICATIONS <ON | OFF> [MOVING-ENDPOINT-TYPE type]",
+    arity=-3,
+    flags=Flag.NOSCRIPT | Flag.LOADING | Flag.STALE | Flag.ALLOW_BUSY | Flag.NO_AUTH,  # Libraries ask unbidden.
+    since="0.1.0",
+    summary="Lets the server tell this client what is about to move, or ends that.",
+    of="CLIENT",
+)
+def client_maint_notifications(ctx: Context, args: Args) -> Reply:
+    if not ctx.client.authenticated:
+        raise CommandError(errors.NO_AUTH)
+    switch, kind = args[2].lower(), NO_ADDRESS
+    if switch not in (b"on", b"off") or len(args) not in (3, 5):
+        raise CommandError(errors.SYNTAX)
+    if len(args) == 5:
+        kind = args[4].lower().decode("utf-8", "surrogateescape")
+        if args[3].lower() != b"moving-endpoint-type":
+            raise CommandError(errors.SYNTAX)
+        if kind not in ENDPOINT_TYPES:
+            raise CommandError(f"ERR moving-endpoint-type must be one of {', '.join(ENDPOINT_TYPES)}")
+    if switch == b"off":
+        ctx.node.notices.stop(ctx.client)
+        return OK
+    if ctx.client.protocol != 3:
+        raise CommandError("ERR Maintenance notifications are push messages, which need RESP3: send HELLO 3 first")
+    ctx.node.notices.start(ctx.client, kind)
+    return OK

@@ -1,0 +1,164 @@
+"""Commands: the k most frequent items (https://redis.io/docs/data-types/probabilistic/top-k/)."""
+
+from __future__ import annotations
+
+from hashslot.node.commands.probabilistic.common import changed, double_or, integer_or, to_change, to_read
+from hashslot.node.engine.context import Context
+from hashslot.node.engine.errors import CommandError, wrong_arity
+from hashslot.node.engine.registry import KEY_INSERT, KEY_READ, KEY_UPDATE, Args, Flag, Group
+from hashslot.node.engine.resp import OK, Reply
+from hashslot.node.types.top_k import (
+    DEFAULT_DECAY,
+    DEFAULT_DEPTH,
+    DEFAULT_WIDTH,
+    INCREMENT_MAX,
+    SketchTooLarge,
+    TopK,
+)
+
+group = Group("module")
+
+_ACL = ("topk",)
+_WRITE = Flag.WRITE | Flag.DENYOOM
+_READ = Flag.READONLY | Flag.FAST
+
+_MISSING = "TopK: key does not exist"
+_EXISTS = "TopK: key already exists"
+_TOO_LARGE = "TopK: could not create: k, width and depth ask for too much memory"
+_BAD_DECAY = "TopK: invalid decay value. must be '<= 1' & '> 0'"
+_BAD_INCREMENT = "TopK: increment must be an integer greater or equal to 0 and smaller or equal to 100,000"
+
+
+@group.command(
+    "TOPK.RESERVE key topk [width depth decay]",
+    arity=-3,
+    flags=_WRITE,
+    keys=KEY_INSERT,
+    acl=_ACL,
+    since="2.0.0",
+    summary="Makes an empty sketch that will know the k most frequent items.",
+)
+def topk_reserve(ctx: Context, args: Args) -> Reply:
+    if len(args) not in (3, 6):
+        raise wrong_arity("topk.reserve")
+    key = args[1]
+    if ctx.peek(key) is not None:
+        raise CommandError(_EXISTS)
+    k = integer_or(args[2], "TopK: invalid k", 1)
+    width, depth, decay = DEFAULT_WIDTH, DEFAULT_DEPTH, DEFAULT_DECAY
+    if len(args) == 6:
+        width = integer_or(args[3], "TopK: invalid width", 1)
+        depth = integer_or(args[4], "TopK: invalid depth", 1)
+        decay = double_or(args[5], _BAD_DECAY)
+        if not 0 < decay <= 1:
+            raise CommandError(_BAD_DECAY)
+    try:
+        ctx.set(key, TopK(k, width, depth, decay))
+    except SketchTooLarge:
+        raise CommandError(_TOO_LARGE) from None
+    changed(ctx, "topk.reserve", key)
+    return OK
+
+
+@group.command(
+    "TOPK.ADD key item [item ...]",
+    arity=-3,
+    flags=_WRITE,
+    keys=KEY_UPDATE,
+    acl=_ACL,
+    since="2.0.0",
+    summary="Counts items once each, and names those that they push out of the top k.",
+    complexity="O(n * k) for n items and a depth of k.",
+)
+def topk_add(ctx: Context, args: Args) -> Reply:
+    found = to_change(ctx, args[1], TopK, _MISSING)
+    expelled = [found.add(item) for item in args[2:]]
+    changed(ctx, "topk.add", args[1], len(expelled))
+    return expelled
+
+
+@group.command(
+    "TOPK.INCRBY key item increment [item increment ...]",
+    arity=-4,
+    flags=_WRITE,
+    keys=KEY_UPDATE,
+    acl=_ACL,
+    since="2.0.0",
+    summary="Adds to the counts of items, and names those that they push out of the top k.",
+    complexity="O(n * k * incr) for n items, a depth of k and increments of incr.",
+)
+def topk_incrby(ctx: Context, args: Args) -> Reply:
+    if len(args) % 2:
+        raise wrong_arity("topk.incrby")
+    found = to_change(ctx, args[1], TopK, _MISSING)
+    increments = [integer_or(text, _BAD_INCREMENT, 0, INCREMENT_MAX) for text in args[3::2]]
+    pairs = zip(args[2::2], increments, strict=True)
+    expelled = [found.add(item, count) if count else None for item, count in pairs]
+    changed(ctx, "topk.incrby", args[1], len(expelled))
+    return expelled
+
+
+@group.command(
+    "TOPK.QUERY key item [item ...]",
+    arity=-3,
+    flags=_READ,
+    keys=KEY_READ,
+    acl=_ACL,
+    since="2.0.0",
+    summary="Tells which of these items are in the top k.",
+    complexity="O(n) for n items.",
+)
+def topk_query(ctx: Context, args: Args) -> Reply:
+    found = to_read(ctx, args[1], TopK, _MISSING)
+    return [item in found.top for item in args[2:]]
+
+
+@group.command(
+    "TOPK.COUNT key item [item ...]",
+    arity=-3,
+    flags=_READ,
+    keys=KEY_READ,
+    acl=_ACL,
+    since="2.0.0",
+    summary="Estimates how often items were counted.",
+    complexity="O(n) for n items.",
+    deprecated_since="2.4.0",
+)
+def topk_count(ctx: Context, args: Args) -> Reply:
+    found = to_read(ctx, args[1], TopK, _MISSING)
+    return [found.query(item) for item in args[2:]]
+
+
+@group.command(
+    "TOPK.LIST key [WITHCOUNT]",
+    arity=-2,
+    flags=_READ,
+    keys=KEY_READ,
+    acl=_ACL,
+    since="2.0.0",
+    summary="Lists the top k, the most frequent item first.",
+    complexity="O(k*log(k)) for a top k.",
+)
+def topk_list(ctx: Context, args: Args) -> Reply:
+    if len(args) > 3:
+        raise wrong_arity("topk.list")
+    if len(args) == 3 and args[2].upper() != b"WITHCOUNT":
+        raise CommandError("WITHCOUNT keyword expected")
+    ranking = to_read(ctx, args[1], TopK, _MISSING).ranking()
+    if len(args) == 2:
+        return [item for item, _ in ranking]
+    return [part for pair in ranking for part in pair]
+
+
+@group.command(
+    "TOPK.INFO key",
+    arity=2,
+    flags=_READ,
+    keys=KEY_READ,
+    acl=_ACL,
+    since="2.0.0",
+    summary="Tells a Top-K sketch's k, width, depth and decay.",
+)
+def topk_info(ctx: Context, args: Args) -> Reply:
+    found = to_read(ctx, args[1], TopK, _MISSING)
+    return {"k": found.k, "width": found.width, "depth": found.depth, "decay": found.decay}

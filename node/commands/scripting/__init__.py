@@ -1,0 +1,1 @@
+"""Commands for Lua scripts and functions."""

@@ -1,0 +1,242 @@
+"""Commands: libraries of functions (https://redis.io/docs/interact/programmability/functions-intro/).
+
+`node/scripts/libraries.py` keeps and runs them. What changes them is told to replicas as it was sent.
+"""
+
+from __future__ import annotations
+
+from hashslot.node.commands.context import Context
+from hashslot.node.commands.help import container_help
+from hashslot.node.commands.scripting.scripts import ANY_USE, RUNS, script_keys
+from hashslot.node.engine.errors import CommandError
+from hashslot.node.engine.registry import Args, Flag, Group
+from hashslot.node.engine.resp import OK, OrderedSet, Reply
+from hashslot.node.persistence.errors import PayloadError
+from hashslot.node.persistence.options import SaveOptions
+from hashslot.node.persistence.payload import dump_functions, restore_functions
+from hashslot.node.scripts.busy import Kind
+from hashslot.node.scripts.libraries import Function, Library
+from hashslot.node.text.glob import compile_glob
+
+group = Group("scripting")
+
+_ACL = ("scripting",)
+_CHANGES = Flag.NOSCRIPT | Flag.WRITE
+_ON_ALL_SHARDS = ("request_policy:all_shards", "response_policy:all_succeeded")
+
+
+@group.command(
+    "FCALL function numkeys [key ...] [arg ...]",
+    arity=-3,
+    flags=RUNS | Flag.MAY_REPLICATE,
+    keys=script_keys("RW access update", ANY_USE),
+    acl=_ACL,
+    since="7.0.0",
+    summary="Calls a function of a library.",
+    complexity="Depends on the function.",
+)
+def fcall(ctx: Context, args: Args) -> Reply:
+    return ctx.node.libraries.run(ctx.client, args, only_reads=False)
+
+
+@group.command(
+    "FCALL_RO function numkeys [key ...] [arg ...]",
+    arity=-3,
+    flags=RUNS | Flag.READONLY,
+    keys=script_keys("RO access", ANY_USE),
+    acl=_ACL,
+    since="7.0.0",
+    summary="Calls a function that only reads.",
+    complexity="Depends on the function.",
+)
+def fcall_ro(ctx: Context, args: Args) -> Reply:
+    return ctx.node.libraries.run(ctx.client, args, only_reads=True)
+
+
+group.container("FUNCTION", since="7.0.0", summary="Commands for libraries of functions.", acl=())
+
+
+@group.command(
+    "FUNCTION LOAD [REPLACE] function-code",
+    of="FUNCTION",
+    arity=-3,
+    flags=_CHANGES | Flag.DENYOOM,
+    acl=_ACL,
+    hints=_ON_ALL_SHARDS,
+    since="7.0.0",
+    summary="Adds a library. Returns its name.",
+    complexity="O(1), not counting that it is compiled.",
+)
+def function_load(ctx: Context, args: Args) -> Reply:
+    words = args[2:-1] if args[-1].lower() != b"replace" or len(args) > 3 else args[2:]
+    unknown = next((word for word in words if word.lower() != b"replace"), None)
+    if unknown is not None:
+        raise CommandError(f"ERR Unknown option given: {unknown.decode('utf-8', 'surrogateescape')}")
+    name = ctx.node.libraries.load(args[-1], replace=bool(words))
+    ctx.dirty += 1
+    return name.encode()
+
+
+@group.command(
+    "FUNCTION DELETE library-name",
+    of="FUNCTION",
+    arity=3,
+    flags=_CHANGES,
+    acl=_ACL,
+    hints=_ON_ALL_SHARDS,
+    since="7.0.0",
+    summary="Removes a library.",
+)
+def function_delete(ctx: Context, args: Args) -> Reply:
+    ctx.node.libraries.delete(args[2].decode("utf-8", "surrogateescape"))
+    ctx.dirty += 1
+    return OK
+
+
+@group.command(
+    "FUNCTION FLUSH [ASYNC|SYNC]",
+    of="FUNCTION",
+    arity=-2,
+    flags=_CHANGES,
+    acl=_ACL,
+    hints=_ON_ALL_SHARDS,
+    since="7.0.0",
+    summary="Removes all libraries.",
+    complexity="O(N) for N functions.",
+)
+def function_flush(ctx: Context, args: Args) -> Reply:
+    if len(args) > 3:
+        raise CommandError("ERR unknown subcommand or wrong number of arguments for 'FLUSH'. Try FUNCTION HELP.")
+    if len(args) == 3 and args[2].lower() not in (b"async", b"sync"):
+        raise CommandError("ERR FUNCTION FLUSH only supports SYNC|ASYNC option")
+    ctx.node.libraries.clear()
+    ctx.dirty += 1
+    return OK
+
+
+def _function_told(function: Function) -> Reply:
+    return {b"name": function.name, b"description": function.description, b"flags": OrderedSet(function.flag_names)}
+
+
+def _library_told(library: Library, with_code: bool) -> Reply:
+    told: dict[bytes, Reply] = {
+        b"library_name": library.name.encode(),
+        b"engine": b"LUA",
+        b"functions": [_function_told(function) for function in library.functions],
+    }
+    return told | {b"library_code": library.code} if with_code else told
+
+
+@group.command(
+    "FUNCTION LIST [LIBRARYNAME library-name-pattern] [WITHCODE]",
+    of="FUNCTION",
+    arity=-2,
+    flags=Flag.NOSCRIPT,
+    acl=_ACL,
+    hints=("nondeterministic_output_order",),
+    since="7.0.0",
+    summary="Lists libraries and their functions.",
+    complexity="O(N) for N functions.",
+)
+def function_list(ctx: Context, args: Args) -> Reply:
+    pattern, with_code = None, False
+    words = iter(args[2:])
+    for word in words:
+        if word.lower() == b"withcode" and not with_code:
+            with_code = True
+        elif word.lower() == b"libraryname" and pattern is None:
+            pattern = next(words, None)
+            if pattern is None:
+                raise CommandError("ERR library name argument was not given")
+        else:
+            raise CommandError(f"ERR Unknown argument {word.decode('utf-8', 'surrogateescape')}")
+    matches = compile_glob(b"*" if pattern is None else pattern, nocase=True)
+    libraries = ctx.node.libraries.by_name.values()
+    return [_library_told(library, with_code) for library in libraries if matches(library.name.encode())]
+
+
+@group.command(
+    "FUNCTION STATS",
+    of="FUNCTION",
+    arity=2,
+    flags=Flag.NOSCRIPT | Flag.ALLOW_BUSY,
+    acl=_ACL,
+    hints=("nondeterministic_output", "request_policy:all_shards", "response_policy:special"),
+    since="7.0.0",
+    summary="Tells which function runs, and how many there are.",
+)
+def function_stats(ctx: Context, args: Args) -> Reply:
+    libraries, busy = ctx.node.libraries, ctx.node.runner.busy
+    if busy.aside and busy.kind is Kind.SCRIPT:
+        raise CommandError(busy.refusal)
+    counts = {b"libraries_count": len(libraries.by_name), b"functions_count": libraries.functions_count}
+    return {b"running_script": busy.told(), b"engines": {b"LUA": counts}}
+
+
+@group.command(
+    "FUNCTION DUMP",
+    of="FUNCTION",
+    arity=2,
+    flags=Flag.NOSCRIPT,
+    acl=_ACL,
+    since="7.0.0",
+    summary="Returns all libraries as a payload for FUNCTION RESTORE.",
+    complexity="O(N) for N functions.",
+)
+def function_dump(ctx: Context, args: Args) -> Reply:
+    options = SaveOptions(compress=ctx.node.config.rdbcompression)
+    return dump_functions(ctx.node.libraries.codes(), options)
+
+
+@group.command(
+    "FUNCTION RESTORE serialized-value [FLUSH|APPEND|REPLACE]",
+    of="FUNCTION",
+    arity=-3,
+    flags=_CHANGES | Flag.DENYOOM,
+    acl=_ACL,
+    hints=_ON_ALL_SHARDS,
+    since="7.0.0",
+    summary="Adds the libraries of a payload.",
+    complexity="O(N) for N functions in the payload.",
+)
+def function_restore(ctx: Context, args: Args) -> Reply:
+    if len(args) > 4:
+        raise CommandError("ERR unknown subcommand or wrong number of arguments for 'RESTORE'. Try FUNCTION HELP.")
+    policy = args[3].lower() if len(args) == 4 else b"append"
+    if policy not in (b"append", b"replace", b"flush"):
+        raise CommandError("ERR Wrong restore policy given, value should be either FLUSH, APPEND or REPLACE.")
+    try:
+        codes = restore_functions(args[2])
+    except PayloadError as error:
+        raise CommandError(f"ERR {error}") from None
+    ctx.node.libraries.restore(codes, policy)
+    ctx.dirty += 1
+    return OK
+
+
+@group.command(
+    "FUNCTION KILL",
+    of="FUNCTION",
+    arity=2,
+    flags=Flag.NOSCRIPT | Flag.ALLOW_BUSY,
+    acl=_ACL,
+    hints=("request_policy:all_shards", "response_policy:one_succeeded"),
+    since="7.0.0",
+    summary="Ends the function that runs, if it has written nothing.",
+)
+def function_kill(ctx: Context, args: Args) -> Reply:
+    ctx.node.runner.kill(Kind.FUNCTION)
+    return OK
+
+
+@group.command(
+    "FUNCTION HELP",
+    of="FUNCTION",
+    arity=2,
+    flags=Flag.LOADING | Flag.STALE,
+    acl=_ACL,
+    since="7.0.0",
+    summary="Shows the subcommands of FUNCTION.",
+)
+def function_help(ctx: Context, args: Args) -> Reply:
+    return container_help(ctx, args)

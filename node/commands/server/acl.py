@@ -1,0 +1,296 @@
+"""ACL: users and what they may do (https://redis.io/docs/latest/operate/oss_and_stack/management/security/acl/)."""
+
+from __future__ import annotations
+
+import logging
+from itertools import islice
+from typing import TYPE_CHECKING
+
+from hashslot.node.access.permissions import Place, denial
+from hashslot.node.access.selectors import Selector
+from hashslot.node.access.users import explained
+from hashslot.node.commands.arguments import integer
+from hashslot.node.commands.help import add_help
+from hashslot.node.engine.errors import CommandError
+from hashslot.node.engine.registry import Args, Flag, Group
+from hashslot.node.engine.resp import OK, OrderedSet, Reply
+from hashslot.node.settings.setting_types import to_text
+
+if TYPE_CHECKING:
+    from hashslot.node.commands.context import Context
+
+log = logging.getLogger("hashslot")
+
+group = Group("server")
+
+_ASKING = Flag.NOSCRIPT | Flag.LOADING | Flag.STALE
+_RULING = _ASKING | Flag.ADMIN
+
+_NO_FILE = (
+    "ERR This Redis instance is not configured to use an ACL file. You may want to specify users via the ACL SETUSER "
+    "command and then issue a CONFIG REWRITE (assuming you have a Redis configuration file set) in order to store users in "
+    "the Redis configuration."
+)
+_PASSWORD_BITS_MAX = 4096
+_ENTRIES = 10
+
+group.container("ACL", since="6.0.0", summary="Commands about users and what they may do.")
+
+
+# Users ----------------------------------------------------------------------------------------------------------------
+
+
+@group.command(
+    "ACL SETUSER username [rule [rule ...]]",
+    arity=-3,
+    flags=_RULING,
+    since="6.0.0",
+    summary="Makes a user, or changes one, by rules.",
+    complexity="O(N) for N rules.",
+    hints=("request_policy:all_nodes", "response_policy:all_succeeded"),
+    history=(
+        ("6.2.0", "Takes patterns of channels."),
+        ("7.0.0", "Takes selectors, and patterns of keys to read or to write."),
+    ),
+    of="ACL",
+)
+def acl_setuser(ctx: Context, args: Args) -> Reply:
+    ctx.node.users.change(args[2], args[3:])
+    return OK
+
+
+@group.command(
+    "ACL DELUSER username [username ...]",
+    arity=-3,
+    flags=_RULING,
+    since="6.0.0",
+    summary="Removes users, and disconnects their clients.",
+    complexity="O(1) for each user, and O(N) for N clients.",
+    hints=("request_policy:all_nodes", "response_policy:all_succeeded"),
+    of="ACL",
+)
+def acl_deluser(ctx: Context, args: Args) -> Reply:
+    if b"default" in args[2:]:
+        raise CommandError("ERR The 'default' user cannot be removed")
+    return ctx.node.users.delete(map(to_text, args[2:]))
+
+
+@group.command(
+    "ACL GETUSER username",
+    arity=3,
+    flags=_RULING,
+    since="6.0.0",
+    summary="Shows the rules of a user.",
+    complexity="O(N) for N rules.",
+    history=(
+        ("6.2.0", "Shows patterns of channels."),
+        ("7.0.0", "Shows selectors, and patterns as rules that can be set."),
+    ),
+    of="ACL",
+)
+def acl_getuser(ctx: Context, args: Args) -> Reply:
+    user = ctx.node.users.get(to_text(args[2]))
+    if user is None:
+        return None
+    first, *others = user.selectors
+    return {
+        b"flags": OrderedSet(user.flags),
+        b"passwords": list(user.passwords),
+        **_described(first),
+        b"selectors": [_described(one) for one in others],
+    }
+
+
+def _described(selector: Selector) -> dict[bytes, object]:
+    limits = {} if selector.databases is None else {b"databases": selector.written_databases}  # Only Valkey has these.
+    return {
+        b"commands": selector.written_commands,
+        b"keys": selector.written_keys,
+        b"channels": selector.written_channels,
+        **limits,
+    }
+
+
+@group.command(
+    "ACL LIST",
+    arity=2,
+    flags=_RULING,
+    since="6.0.0",
+    summary="Shows all users with their rules, as a file has them.",
+    complexity="O(N) for N users.",
+    of="ACL",
+)
+def acl_list(ctx: Context, args: Args) -> Reply:
+    return ctx.node.users.lines()
+
+
+@group.command(
+    "ACL USERS",
+    arity=2,
+    flags=_RULING,
+    since="6.0.0",
+    summary="Lists the names of all users.",
+    complexity="O(N) for N users.",
+    of="ACL",
+)
+def acl_users(ctx: Context, args: Args) -> Reply:
+    return [user.name.encode("utf-8", "surrogateescape") for user in ctx.node.users]
+
+
+@group.command(
+    "ACL WHOAMI",
+    arity=2,
+    flags=_ASKING,
+    since="6.0.0",
+    summary="Tells this connection's user.",
+    of="ACL",
+)
+def acl_whoami(ctx: Context, args: Args) -> Reply:
+    return ctx.client.user.encode("utf-8", "surrogateescape")
+
+
+# What may be done -----------------------------------------------------------------------------------------------------
+
+
+@group.command(
+    "ACL CAT [category]",
+    arity=-2,
+    flags=_ASKING,
+    since="6.0.0",
+    summary="Lists the categories of commands, or the commands in one.",
+    complexity="O(1), since categories and commands are a fixed number.",
+    of="ACL",
+)
+def acl_cat(ctx: Context, args: Args) -> Reply:
+    if len(args) > 3:
+        raise _wrong_number(args)
+    categories = ctx.node.users.catalogue.categories
+    if len(args) == 2:
+        return list(categories)
+    found = categories.get(args[2].lower())
+    if found is None:
+        raise CommandError(f"ERR Unknown category '{to_text(args[2][:128])}'")
+    return [command.name.encode() for command in found]
+
+
+@group.command(
+    "ACL DRYRUN username command [arg [arg ...]]",
+    arity=-4,
+    flags=_RULING,
+    since="7.0.0",
+    summary="Tells whether a user may make a request, without making it.",
+    of="ACL",
+)
+def acl_dryrun(ctx: Context, args: Args) -> Reply:
+    node, request = ctx.node, args[3:]
+    user = node.users.get(to_text(args[2]))
+    if user is None:
+        raise CommandError(f"ERR User '{to_text(args[2])}' not found")
+    try:
+        command = node.commands.resolve(request)
+    except CommandError:
+        raise CommandError(f"ERR Command '{to_text(request[0])}' not found") from None
+    command.check_arity(request)
+    place = Place(ctx.client.database.index, len(node.databases))
+    found = denial(node.users.rights_of(user), command, request, place)
+    return OK if found is None else explained(found, user.name, command, request).encode("utf-8", "surrogateescape")
+
+
+@group.command(
+    "ACL GENPASS [bits]",
+    arity=-2,
+    flags=_ASKING,
+    since="6.0.0",
+    summary="Draws a password that nobody guesses.",
+    of="ACL",
+)
+def acl_genpass(ctx: Context, args: Args) -> Reply:
+    if len(args) > 3:
+        raise _wrong_number(args)
+    bits = integer(args[2]) if len(args) == 3 else 256
+    if not 0 < bits <= _PASSWORD_BITS_MAX:
+        raise CommandError(
+            "ERR ACL GENPASS argument must be the number of bits for the output password, a positive number up to "
+            f"{_PASSWORD_BITS_MAX}"
+        )
+    digits = (bits + 3) // 4
+    return ctx.node.io.secret((digits + 1) // 2).hex()[:digits].encode()
+
+
+@group.command(
+    "ACL LOG [count | RESET]",
+    arity=-2,
+    flags=_RULING,
+    since="6.0.0",
+    summary="Shows what was refused to whom, the newest first, or forgets it.",
+    complexity="O(N) for N entries.",
+    history=(("7.2.0", "Numbers the entries, and tells when each was made and last changed."),),
+    of="ACL",
+)
+def acl_log(ctx: Context, args: Args) -> Reply:
+    if len(args) > 3:
+        raise _wrong_number(args)
+    entries = ctx.node.users.log.entries
+    if len(args) == 3 and args[2].lower() == b"reset":
+        entries.clear()
+        return OK
+    count = max(0, integer(args[2])) if len(args) == 3 else _ENTRIES
+    return [entry.described(ctx.now_ms) for entry in islice(entries, count)]
+
+
+def _wrong_number(args: Args) -> CommandError:
+    return CommandError(
+        f"ERR unknown subcommand or wrong number of arguments for '{to_text(args[1])}'. Try ACL HELP."
+    )
+
+
+# Files ----------------------------------------------------------------------------------------------------------------
+
+
+@group.command(
+    "ACL LOAD",
+    arity=2,
+    flags=_RULING,
+    since="6.0.0",
+    summary="Replaces all users by those of the file that `aclfile` names.",
+    complexity="O(N) for N users.",
+    of="ACL",
+)
+def acl_load(ctx: Context, args: Args) -> Reply:
+    from hashslot.node.access.file import FileError
+
+    if not ctx.node.config.aclfile:
+        raise CommandError(_NO_FILE)
+    try:
+        ctx.node.users.load()
+    except FileError as error:
+        raise CommandError(
+            f"ERR {error}WARNING: ACL errors detected, no change to the previously active ACL rules was performed"
+        ) from None
+    return OK
+
+
+@group.command(
+    "ACL SAVE",
+    arity=2,
+    flags=_RULING,
+    since="6.0.0",
+    summary="Writes all users into the file that `aclfile` names.",
+    complexity="O(N) for N users.",
+    hints=("request_policy:all_nodes", "response_policy:all_succeeded"),
+    of="ACL",
+)
+def acl_save(ctx: Context, args: Args) -> Reply:
+    if not ctx.node.config.aclfile:
+        raise CommandError(_NO_FILE)
+    try:
+        ctx.node.users.save()
+    except OSError as error:
+        log.warning("ACL SAVE to %s: %s", ctx.node.config.aclfile, error.strerror)
+        raise CommandError(
+            "ERR There was an error trying to save the ACLs. Please check the server logs for more information"
+        ) from None
+    return OK
+
+
+add_help(group, "ACL", since="6.0.0")

@@ -1,0 +1,246 @@
+"""Commands about the server as a whole: its data, its time, its end. INFO's sections are in `node.info`."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from hashslot.node.commands.arguments import integer
+from hashslot.node.commands.common import database_at
+from hashslot.node.commands.server.lolwut import schotter, slot_ring
+from hashslot.node.engine import errors
+from hashslot.node.engine.client import Unusual
+from hashslot.node.engine.errors import CommandError
+from hashslot.node.engine.registry import Args, Flag, Group
+from hashslot.node.engine.resp import OK, SILENCE, Reply, Verbatim
+from hashslot.node.runtime.version import HASHSLOT_VERSION, REDIS_VERSION
+from hashslot.node.stats.info import info
+from hashslot.node.text.numbers import INT_MAX, INT_MIN, parse_int
+
+if TYPE_CHECKING:
+    from hashslot.node.commands.context import Context
+
+group = Group("server")
+
+_SHUTDOWN_WORDS = frozenset(("nosave", "save", "now", "force", "safe", "failover", "abort"))
+
+# Data -----------------------------------------------------------------------------------------------------------------
+
+
+@group.command(
+    "DBSIZE",
+    arity=1,
+    flags=Flag.READONLY | Flag.FAST,
+    since="1.0.0",
+    summary="Counts the keys of this database.",
+    acl=("keyspace",),
+    hints=(
+        "request_policy:all_shards",
+        "response_policy:agg_sum",
+    ),
+)
+def dbsize(ctx: Context, args: Args) -> Reply:
+    return len(ctx.database)
+
+
+@group.command(
+    "FLUSHALL [ASYNC | SYNC]",
+    arity=-1,
+    flags=Flag.WRITE,
+    since="1.0.0",
+    summary="Empties every database.",
+    complexity="O(N) for N keys in all databases.",
+    acl=(
+        "dangerous",
+        "keyspace",
+    ),
+    hints=(
+        "request_policy:all_shards",
+        "response_policy:all_succeeded",
+    ),
+    history=(
+        ("4.0.0", "Takes `ASYNC`."),
+        ("6.2.0", "Takes `SYNC`."),
+    ),
+)
+def flushall(ctx: Context, args: Args) -> Reply:
+    _check_flush(args)
+    removed = ctx.node.flush(ctx.node.databases)
+    ctx.node.saving.emptied()
+    return _flushed(ctx, args, removed)
+
+
+@group.command(
+    "FLUSHDB [ASYNC | SYNC]",
+    arity=-1,
+    flags=Flag.WRITE,
+    since="1.0.0",
+    summary="Empties this database.",
+    complexity="O(N) for N keys in this database.",
+    acl=(
+        "dangerous",
+        "keyspace",
+    ),
+    hints=(
+        "request_policy:all_shards",
+        "response_policy:all_succeeded",
+    ),
+    history=(
+        ("4.0.0", "Takes `ASYNC`."),
+        ("6.2.0", "Takes `SYNC`."),
+    ),
+)
+def flushdb(ctx: Context, args: Args) -> Reply:
+    _check_flush(args)
+    return _flushed(ctx, args, ctx.node.flush([ctx.database]))
+
+
+def _check_flush(args: Args) -> None:
+    """ASYNC and SYNC are the same here: memory is always freed little by little, and counts as free at once."""
+    if len(args) > 2 or (len(args) == 2 and args[1].lower() not in (b"async", b"sync")):
+        raise CommandError(errors.SYNTAX)
+
+
+def _flushed(ctx: Context, args: Args, removed: int) -> Reply:
+    """Told to replicas even when there was nothing here: they may have more than we know."""
+    ctx.dirty += removed
+    ctx.propagate(*args)
+    return OK
+
+
+@group.command(
+    "SWAPDB index1 index2",
+    arity=3,
+    flags=Flag.WRITE | Flag.FAST,
+    since="4.0.0",
+    summary="Exchanges what two databases hold.",
+    complexity="O(N) for N clients that watch keys of the two, or wait for some.",
+    acl=(
+        "dangerous",
+        "keyspace",
+    ),
+)
+def swapdb(ctx: Context, args: Args) -> Reply:
+    node = ctx.node
+    if node.clustered:
+        raise CommandError("ERR SWAPDB is not allowed in cluster mode")
+    first, second = _index(args[1], "first"), _index(args[2], "second")
+    one, other = database_at(node, first), database_at(node, second)
+    if one is not other:
+        for observer in ctx.node.observers:
+            observer.replaced(one, other)
+            observer.replaced(other, one)
+        one.swap(other)
+        node.access.swap(one, other)
+    ctx.dirty += 1
+    return OK
+
+
+def _index(text: bytes, which: str) -> int:
+    index = parse_int(text)
+    if index is None or not INT_MIN <= index <= INT_MAX:
+        raise CommandError(f"ERR invalid {which} DB index")
+    return index
+
+
+# Telling --------------------------------------------------------------------------------------------------------------
+
+
+@group.command(
+    "INFO [section [section ...]]",
+    arity=-1,
+    flags=Flag.LOADING | Flag.STALE,
+    since="1.0.0",
+    summary="Reports how the server, its clients, its data and its replication are doing.",
+    acl=("dangerous",),
+    hints=(
+        "nondeterministic_output",
+        "request_policy:all_shards",
+        "response_policy:special",
+    ),
+    history=(("7.0.0", "Takes more than one section."),),
+)
+def info_command(ctx: Context, args: Args) -> Reply:
+    asked = [section.lower().decode("latin-1") for section in args[1:]]
+    return Verbatim(info(ctx.node, asked).encode("utf-8", "surrogateescape"))
+
+
+@group.command(
+    "TIME",
+    arity=1,
+    flags=Flag.LOADING | Flag.STALE | Flag.FAST,
+    since="2.6.0",
+    summary="Tells what the server's clock says: seconds, then microseconds.",
+    hints=("nondeterministic_output",),
+)
+def time_command(ctx: Context, args: Args) -> Reply:
+    seconds, ms = divmod(ctx.now_ms, 1000)
+    return [b"%d" % seconds, b"%d" % (ms * 1000)]
+
+
+@group.command(
+    "MONITOR",
+    arity=1,
+    flags=Flag.ADMIN | Flag.NOSCRIPT | Flag.LOADING | Flag.STALE,
+    since="1.0.0",
+    summary="Shows this client every request as it comes in.",
+)
+def monitor(ctx: Context, args: Args) -> Reply:
+    node, client = ctx.node, ctx.client
+    if client.is_replica:
+        return SILENCE
+    client.is_monitor = True
+    node.monitors[client.id] = client
+    node.mark(Unusual.MONITORED, True)
+    return OK
+
+
+@group.command(
+    "LOLWUT [VERSION version]",
+    arity=-1,
+    flags=Flag.READONLY | Flag.FAST,
+    since="5.0.0",
+    summary="Draws a picture and signs it with the server's version.",
+)
+def lolwut(ctx: Context, args: Args) -> Reply:
+    version, sizes = 0, args[1:]
+    if len(args) >= 3 and args[1].lower() == b"version":
+        version = integer(args[2])
+        sizes = args[3:]
+    numbers = [integer(size) for size in sizes[:3]]
+    signature = f"Redis ver. {REDIS_VERSION} (hashslot {HASHSLOT_VERSION})\n"
+    random = ctx.node.random
+    if version == 5:
+        columns, per_row, rows = (numbers + [66, 8, 12][len(numbers) :])[:3]
+        picture = schotter(_within(columns, 1000), _within(per_row, 200), _within(rows, 200), random)
+        return Verbatim(f"{picture}\nGeorg Nees - schotter, plotter on paper, 1968. {signature}".encode())
+    shards, radius = (numbers + [6, 30][len(numbers) :])[:2]
+    picture = slot_ring(_within(shards, 200), _within(radius, 500), random)
+    return Verbatim(f"{picture}\n16384 slots, {_within(shards, 200)} shards. {signature}".encode())
+
+
+def _within(number: int, most: int) -> int:
+    return min(max(1, number), most)
+
+
+# The end --------------------------------------------------------------------------------------------------------------
+
+
+@group.command(
+    "SHUTDOWN [[NOSAVE | SAVE] [NOW] [FORCE] [SAFE] [FAILOVER] | ABORT]",
+    arity=-1,
+    flags=Flag.ADMIN | Flag.NOSCRIPT | Flag.LOADING | Flag.STALE | Flag.NO_MULTI | Flag.ALLOW_BUSY,
+    since="1.0.0",
+    summary="Stops the server, and saves the data first if it is set to.",
+    complexity="O(N) to save N keys in all databases, O(1) if nothing is saved.",
+    history=(("7.0.0", "Takes `NOW`, `FORCE` and `ABORT`."), ("9.0.0", "Takes `SAFE` and `FAILOVER`.")),
+)
+def shutdown(ctx: Context, args: Args) -> Reply:
+    words = {word.lower().decode("latin-1") for word in args[1:]}
+    if words - _SHUTDOWN_WORDS or {"save", "nosave"} <= words or ("abort" in words and len(args) > 2):
+        raise CommandError(errors.SYNTAX)
+    if "abort" in words:
+        ctx.node.closing.abort()
+        return OK
+    if "failover" in words and not ctx.node.clustered:
+        raise CommandError("ERR SHUTDOWN FAILOVER is only supported in cluster mode.")
+    return ctx.node.closing.ask(words)

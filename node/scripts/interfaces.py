@@ -1,0 +1,26 @@
+"""What lies above the scripts, as far as they use it. For type checkers only: see `node/engine/above.py`."""
+
+from __future__ import annotations
+
+from typing import Protocol
+
+from hashslot.node.access.users import Users
+from hashslot.node.clients.pubsub import PubSub
+from hashslot.node.engine import interfaces
+from hashslot.node.engine.executor import Executor
+from hashslot.node.scripts.runner import Runner
+
+
+class Node(interfaces.Node, Protocol):
+    """The node that scripts run on."""
+
+    executor: Executor
+    pubsub: PubSub
+    silent: bool
+
+    @property
+    def runner(self) -> Runner: ...
+    @property
+    def migrations(self) -> interfaces.Holding: ...
+    @property
+    def users(self) -> Users: ...

@@ -1,0 +1,145 @@
+"""How small collections lie in the entries of the native table: each is one text there, and no Python object.
+
+`native/packed.h` says what the bytes are. For each type there is a function that makes them, or None while there is more to
+a value than that (fields that expire, readers' groups, a form for big ones), and one that makes the value of them. What was
+loaded from a file is first put in the form that the settings ask for.
+"""
+
+from __future__ import annotations
+
+from array import array
+from struct import Struct
+
+from hashslot.node.engine.native import core
+from hashslot.node.types import field_tables, murmur, vector_set
+from hashslot.node.types.hash import Hash, HashLimits
+from hashslot.node.types.list import List
+from hashslot.node.types.list_blocks import ListLimits
+from hashslot.node.types.set import Set, SetLimits
+from hashslot.node.types.stream import Stream, StreamLimits
+from hashslot.node.types.stream_id import MS_SHIFT, SEQUENCE_MASK
+from hashslot.node.types.stream_node import Node
+from hashslot.node.types.zset import ZSet, ZSetLimits
+
+_LIST_HEAD = Struct("=II")
+"""How many elements, and their size as a listpack."""
+_ZSET_HEAD = Struct("=I")
+"""How many members, with this bit set where each score has four bytes."""
+_NARROW = 1 << 31
+_SCORE = 8
+_STREAM_HEAD = Struct("=9Q6I")
+"""What `native/streams.c` calls Packed: four ids, numbers of entries, sizes."""
+_STREAM_MAX = 8192
+"""Bytes that a stream may take in an entry: adding to it copies them."""
+
+
+def pack_hash(value: Hash, limits: HashLimits) -> bytes | None:
+    """A small hash as the bytes of its entry."""
+    store = value.store
+    if type(store) is bytes and value.deadlines is None and not value.is_table(limits):
+        return store
+    return None
+
+
+def unpack_hash(data: bytes) -> Hash:
+    """The opposite."""
+    value = Hash({})
+    value.store = data
+    return value
+
+
+def pack_set(value: Set, limits: SetLimits) -> bytes | None:
+    """A small set as the bytes of its entry."""
+    if value.loaded:
+        value.settle(limits)
+    store = value.store
+    if type(store) is bytes:
+        return store
+    return store.typecode.encode() + store.tobytes() if isinstance(store, array) else None
+
+
+def unpack_set(data: bytes) -> Set:
+    """The opposite. A listpack begins with a zero byte, an intset with the code of its width."""
+    return Set(array(chr(data[0]), data[1:]) if data[0] else data)
+
+
+def pack_list(value: List, limits: ListLimits) -> bytes | None:
+    """A small list as the bytes of its entry."""
+    if value.loaded:
+        value.settle(limits)
+    if value.packed is None or value.fill is not None:
+        return None
+    return _LIST_HEAD.pack(value.count, value.size) + value.packed
+
+
+def unpack_list(data: bytes) -> List:
+    """The opposite."""
+    value = List()
+    value.count, value.size = _LIST_HEAD.unpack_from(data)
+    value.packed = data[_LIST_HEAD.size :]
+    return value
+
+
+def pack_zset(value: ZSet, limits: ZSetLimits) -> bytes | None:
+    """A small sorted set as the bytes of its entry."""
+    value.settle(limits)
+    packed = value.packed
+    if packed is None or value.skiplist:
+        return None
+    count = len(value)
+    scores = array("d", packed[: count * _SCORE])
+    narrow = array("f", scores)
+    if array("d", narrow) != scores:
+        return _ZSET_HEAD.pack(count) + packed
+    return _ZSET_HEAD.pack(count | _NARROW) + narrow.tobytes() + packed[count * _SCORE :]
+
+
+def unpack_zset(data: bytes) -> ZSet:
+    """The opposite."""
+    value = ZSet()
+    (count,) = _ZSET_HEAD.unpack_from(data)
+    packed = data[_ZSET_HEAD.size :]
+    if count & _NARROW:
+        count ^= _NARROW
+        scores = count * _SCORE // 2
+        packed = array("d", array("f", packed[:scores])).tobytes() + packed[scores:]
+    value.hold_packed(packed, count)
+    return value
+
+
+def pack_stream(value: Stream, limits: StreamLimits) -> bytes | None:
+    """A small stream as the bytes of its entry: one node, no groups, no producers to remember."""
+    if value.groups or value.producers is not None or value.node_count() != 1:
+        return None
+    node = value.nodes()[0]
+    ids = node.first, value.last_id, value.first_id, value.max_deleted_id
+    halves = [half for number in ids for half in (number & SEQUENCE_MASK, number >> MS_SHIFT)]
+    sizes = node.count, node.deleted, node.start, len(node), len(node.head), len(node.body)
+    data = b"".join((_STREAM_HEAD.pack(*halves, value.entries_added, *sizes), node.head, node.body, node.offsets.tobytes()))
+    return data if len(data) <= _STREAM_MAX else None
+
+
+def unpack_stream(data: bytes) -> Stream:
+    """The opposite."""
+    value = Stream()
+    *halves, value.entries_added, count, deleted, start, _, head, body = _STREAM_HEAD.unpack_from(data)
+    ids = [high << MS_SHIFT | low for low, high in zip(halves[::2], halves[1::2], strict=True)]
+    first, value.last_id, value.first_id, value.max_deleted_id = ids
+    at = _STREAM_HEAD.size + head
+    node = Node.from_parts(first, data[_STREAM_HEAD.size : at], data[at : at + body], data[at + body :])
+    node.count, node.deleted, node.start = count, deleted, start
+    value.load_node(node)
+    value.length = count
+    return value
+
+
+def register() -> None:
+    """Tell the native engine, hold big hashes and sets in its tables, and let it compute hashes."""
+    field_tables.use(core.Fields)
+    murmur.use(core.murmur64, core.murmur32)
+    vector_set.use(core.Graph, core.vector_stored, core.vector_projected)
+    core.register(core.KIND_HASH, Hash, pack_hash, unpack_hash)
+    core.register(core.KIND_SET, Set, pack_set, unpack_set)
+    core.register(core.KIND_LIST, List, pack_list, unpack_list)
+    core.register(core.KIND_ZSET, ZSet, pack_zset, unpack_zset)
+    core.register(core.KIND_STREAM, Stream, pack_stream, unpack_stream)

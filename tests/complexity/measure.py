@@ -1,0 +1,107 @@
+"""A process whose instructions are counted: python -m tests.growth.measured FOLDER SIZE ...
+
+For each size it makes a node with so many keys, and a value of each type with so many elements, and sends it the requests of
+`requests.py`. It prints what each has cost and was answered, in JSON.
+"""
+
+from __future__ import annotations
+
+import gc
+import json
+import sys
+from collections.abc import Iterator
+from itertools import islice
+from pathlib import Path
+
+from hashslot.node.engine import resp
+from tests.complexity.counting import Counter
+from tests.complexity.requests import requests
+from tests.engine.socketless import Stage, Transport
+
+_AT_A_TIME = 500
+
+
+def data(size: int) -> Iterator[list[bytes]]:
+    """The requests that make the data."""
+    numbers = [b"%d" % number for number in range(size)]
+    yield [b"SET", b"number", b"1"]
+    yield [b"SET", b"fresh", b"x"]
+    for name in b"string", b"bitmap":
+        yield [b"SETRANGE", name, b"%d" % (size - 1), b"x"]
+    yield [b"BF.RESERVE", b"bf", b"0.01", b"%d" % size]
+    yield [b"CF.RESERVE", b"cf", b"%d" % size]
+    yield [b"CMS.INITBYDIM", b"cms", b"%d" % size, b"5"]
+    yield [b"TOPK.RESERVE", b"topk", b"50", b"%d" % size, b"5", b"0.9"]
+    yield [b"TDIGEST.CREATE", b"tdigest"]
+    yield [b"JSON.SET", b"json", b"$", b'[0,1,2,{"a":1},"text",5%b]' % (b",7" * size)]
+    for number in numbers[:20]:  # More would take long to link, one by one.
+        yield [b"VADD", b"vectors", b"VALUES", b"2", number, b"50", b"m" + number]
+    for at in range(0, size, _AT_A_TIME):
+        some = numbers[at : at + _AT_A_TIME]
+        names = [b"m" + number for number in some]
+        yield from ([b"SET", b"key:" + number, b"value", b"EX", b"9999"] for number in some)
+        yield [b"RPUSH", b"list", *names]
+        yield [b"ARINSERT", b"array", *names]
+        for name in b"set", b"others":
+            yield [b"SADD", name, *names]
+        yield [b"ZADD", b"sorted-set", *(word for pair in zip(some, names, strict=True) for word in pair)]
+        yield [b"ZADD", b"flat", *(word for name in names for word in (b"0", name))]
+        yield [b"HSET", b"hash", *(word for pair in zip(names, some, strict=True) for word in pair)]
+        yield from ([b"XADD", b"stream", number + b"-1", b"f", b"v"] for number in some)
+    few = [b"m%d" % number for number in range(100)]
+    for command in b"PFADD hyperloglog", b"BF.MADD bf", b"TOPK.ADD topk", b"CF.INSERT cf ITEMS":
+        yield [*command.split(), *few]
+    yield [b"TDIGEST.ADD", b"tdigest", *numbers[:5000]]
+    yield [b"XINFO", b"STREAM", b"stream"]  # What it tells of the nodes is computed once.
+    yield [b"ZLEXCOUNT", b"flat", b"[m3", b"[m5"]  # So are an order of equal scores, and how many stand before each block.
+    yield [b"JSON.ARRAPPEND", b"json", b"$", b"7"]  # It makes room for more.
+    yield [b"RANDOMKEY"]  # In plain Python it lists the keys.
+    yield [b"XGROUP", b"CREATE", b"stream", b"g", b"0"]
+    yield [b"XREADGROUP", b"GROUP", b"g", b"c", b"COUNT", b"%d" % (size // 2), b"STREAMS", b"stream", b">"]
+
+
+class Asked:
+    """A node without sockets, with data of a size."""
+
+    def __init__(self, size: int) -> None:
+        self._stage = Stage(None, 1_000)
+        self._client = Transport(self._stage)
+        made = data(size)
+        while chunk := b"".join(map(resp.request, islice(made, 100))):
+            self.send(chunk)
+            reply = self.answered()
+            assert b"-ERR" not in reply, reply[:200]
+
+    def send(self, chunk: bytes) -> None:
+        """What is counted."""
+        self._client.protocol.data_received(chunk)
+
+    def answered(self) -> bytes:
+        """The reply; what is still to be done is done."""
+        self._stage.turns.turn()
+        return self._client.take()
+
+
+def main(folder: Path, sizes: list[int]) -> None:
+    asked = requests()
+    first = Asked(100)
+    for request in asked.values():  # What a command does once in a process shall not count.
+        first.send(resp.request(request))
+        first.answered()
+    nodes = [Asked(size) for size in sizes]
+    gc.collect()
+    gc.disable()
+    counter = Counter(folder)
+    found = {}
+    for name, request in asked.items():
+        chunk = resp.request(request)
+        costs, replies = [], []
+        for node in nodes:
+            costs.append(counter.count(lambda node=node, chunk=chunk: node.send(chunk)))  # type: ignore[misc]
+            replies.append(node.answered()[:200].decode("latin-1"))
+        found[name] = costs, replies
+    print(json.dumps(found))
+
+
+if __name__ == "__main__":
+    main(Path(sys.argv[1]), [int(size) for size in sys.argv[2:]])

@@ -1,0 +1,194 @@
+"""One request of each command on big data, made of what the command declares: its syntax, its group, its keys.
+
+The words that a syntax does not tell are in `_WORDS`, whole requests in `_WRITTEN`. What a request asks for and gets is
+small, however big the data is.
+"""
+
+from __future__ import annotations
+
+from hashslot.node.engine.registry import Command
+from hashslot.node.runtime.node import COMMANDS
+from hashslot.node.text.command_syntax import Argument, parse_syntax
+
+_WHOLE = frozenset(
+    """
+    GET GETDEL GETEX GETSET MGET LCS BITCOUNT BITPOS BITOP
+    LINDEX LINSERT LPOS LREM LSET SDIFF SDIFFSTORE SINTER SINTERCARD SINTERSTORE SMEMBERS SUNION SUNIONSTORE
+    HGETALL HKEYS HVALS ZDIFF ZDIFFSTORE ZINTER ZINTERCARD ZINTERSTORE ZUNION ZUNIONSTORE
+    GEORADIUS GEORADIUSBYMEMBER GEORADIUSBYMEMBER_RO GEORADIUS_RO GEOSEARCH GEOSEARCHSTORE
+    COPY DUMP KEYS SORT SORT_RO SAVE FLUSHALL FLUSHDB
+    BF.SCANDUMP BF.LOADCHUNK CF.SCANDUMP CF.LOADCHUNK CMS.MERGE TDIGEST.MERGE
+    JSON.ARRINDEX JSON.CLEAR JSON.DEBUG JSON.DEL JSON.FORGET JSON.GET JSON.MERGE JSON.MGET JSON.MSET JSON.OBJKEYS JSON.RESP
+    """.split()  # noqa: SIM905
+)
+"""Commands that go through all of a value, or of the data, or move what is behind an element: elsewhere too."""
+
+_LEFT_OUT = frozenset(
+    "DEL UNLINK RESTORE RESTORE-ASKING MIGRATE WAIT WAITAOF OBJECT|FREQ EVAL_RO EVAL EVALSHA EVALSHA_RO".split()  # noqa: SIM905
+)
+"""What has to do with another server, with settings, or has a place in `_LAST`."""
+
+_OTHERS = ("connection", "cluster", "pubsub", "transactions", "server", "scripting")
+"""Groups whose commands have nothing to do with how much data there is, but for those in `_WRITTEN`."""
+
+_KEYS = {"generic": "list", "module": "", "string": "number", "geo": "sorted-set"}
+"""Which key a command of a group uses, where it is not called as the group."""
+
+_WORDS = dict(
+    pair.split(":")
+    for pair in """
+    field:m7 member:m7 member1:m7 member2:m8 element:x item:m7 value:7 score:7 increment:1 decrement:1 count:1
+    cursor:0 index:3 offset:7 start:0 end:9 stop:9 min:7 max:9 bit:1 seconds:1000 milliseconds:1000000 ttl:0
+    timeout:1 unix-time-seconds:9999999999 unix-time-milliseconds:9999999999000 numkeys:1 numfields:1 numids:1
+    group:g consumer:c id:7-1 min-idle-time:0 last-id:999999999-1 pivot:m7 newkey:newkey destination:destination
+    destkey:destination dst:destination pattern:nothing* longitude:13.4 latitude:52.5 radius:1 path:$[3] quantile:0.5
+    rank:3 reverse_rank:3 low_cut_quantile:0.1 high_cut_quantile:0.9 threshold:1000000000 db:1
+    """.split()  # noqa: SIM905
+)
+
+_WRITTEN = """
+    SET fresh value
+    SETEX fresh 100 value
+    PSETEX fresh 100000 value
+    SETNX another value
+    MSET fresh value
+    MSETNX further value
+    MSETEX 1 fresh value
+    DELIFEQ fresh nothing
+    DELEX fresh IFEQ nothing
+    DIGEST fresh
+    APPEND string x
+    SETRANGE string 7 x
+    GETRANGE string 0 9
+    SUBSTR string 0 9
+    STRLEN string
+    SETBIT bitmap 7 1
+    BITFIELD bitmap INCRBY u8 100 1
+    BITFIELD_RO bitmap GET u8 100
+    LRANGE list 0 9
+    LTRIM list 1 -2
+    BLMOVE list destination LEFT LEFT 1
+    LMOVE list destination LEFT LEFT
+    BLMPOP 1 1 list LEFT
+    LMPOP 1 list LEFT
+    RPOPLPUSH list destination
+    BRPOPLPUSH list destination 1
+    SMOVE set others m9
+    BZMPOP 1 1 sorted-set MIN
+    ZMPOP 1 sorted-set MIN
+    ZRANGE sorted-set 0 9
+    ZRANGESTORE destination sorted-set 0 9
+    ZRANGEBYLEX flat [m7 (m70
+    ZREVRANGEBYLEX flat (m70 [m7 LIMIT 0 9
+    ZLEXCOUNT flat [m7 +
+    ZREMRANGEBYLEX flat [m7 [m7
+    ZREVRANGEBYSCORE sorted-set 9 7
+    ZCOUNT sorted-set 7 +inf
+    ZREMRANGEBYRANK sorted-set 3 4
+    HEXPIREAT hash 9999999999 FIELDS 1 m7
+    HPEXPIREAT hash 9999999999000 FIELDS 1 m8
+    HRANDFIELD hash 3
+    PFDEBUG ENCODING hyperloglog
+    PFMERGE destination-hll hyperloglog
+    XADD stream * field value
+    XRANGE stream - + COUNT 3
+    XREVRANGE stream + - COUNT 3
+    XREAD COUNT 3 STREAMS stream 0
+    XREADGROUP GROUP g c COUNT 3 STREAMS stream >
+    XAUTOCLAIM stream g d 0 0 COUNT 3
+    XPENDING stream g - + 3
+    XGROUP CREATE stream h 0
+    XGROUP DESTROY stream h
+    XGROUP SETID stream g 8-1
+    XGROUP DELCONSUMER stream g nobody
+    XTRIM stream MINID 3-0
+    XINFO STREAM stream
+    XCFGSET stream IDMP-DURATION 50
+    XIDMPRECORD stream p i 9-1
+    ARRING array 1000000000 x
+    VADD vectors VALUES 2 3 4 m7
+    VSIM vectors VALUES 2 3 4
+    VCARD vectors
+    VDIM vectors
+    VEMB vectors m7
+    VGETATTR vectors m7
+    VINFO vectors
+    VISMEMBER vectors m7
+    VLINKS vectors m7
+    VRANDMEMBER vectors
+    VRANGE vectors - + 5
+    VSETATTR vectors m7 {"a":1}
+    VREM vectors m7
+    XSETID stream 9999999999999999-1
+    RENAMENX newkey list
+    MOVE others 1
+    DBSIZE
+    SWAPDB 0 0
+    INFO
+    MEMORY USAGE list
+    MEMORY STATS
+    WATCH list
+    GEOADD geo 13.4 52.5 m7
+    ZADD sorted-set 7.5 m7
+    BF.RESERVE bf.new 0.01 100
+    CF.RESERVE cf.new 100
+    BF.INSERT bf ITEMS new
+    CF.INSERT cf ITEMS new
+    CF.INSERTNX cf ITEMS newer
+    CMS.INITBYDIM cms.new 10 5
+    CMS.INITBYPROB cms.newer 0.1 0.1
+    TOPK.RESERVE topk.new 5
+    TDIGEST.CREATE tdigest.new
+    TDIGEST.RESET tdigest.new
+    JSON.ARRTRIM json $ 0 -2
+    JSON.ARRAPPEND json $ 7
+    JSON.ARRINSERT json $ -1 7
+    JSON.ARRLEN json $
+    JSON.ARRPOP json $
+    JSON.OBJLEN json $[3]
+    JSON.STRAPPEND json $[4] "x"
+    JSON.STRLEN json $[4]
+    JSON.TYPE json $[3]
+"""
+
+_LAST = """
+    DEL sorted-set
+    UNLINK set
+    FLUSHALL ASYNC
+"""
+"""What becomes of big values that are dropped."""
+
+
+def requests() -> dict[str, list[bytes]]:
+    """A request for each command, by the command's name, and those of `_LAST`."""
+    written = {COMMANDS.resolve(line.encode().split()).name: line.split() for line in _WRITTEN.strip().splitlines()}
+    found: dict[str, list[str]] = {}
+    for parent in COMMANDS:
+        for command in parent.subcommands.values() or [parent]:
+            name = command.name.upper()
+            idle = command.group in _OTHERS or name in _WHOLE or name.endswith("|HELP")
+            if command.name in written:
+                found[name] = written[command.name]
+            elif not idle and name not in _LEFT_OUT:
+                found[name] = _made(command)
+    found |= {line.strip(): line.split() for line in _LAST.strip().splitlines()}
+    return {name: [word.encode() for word in words] for name, words in found.items()}
+
+
+def _made(command: Command) -> list[str]:
+    words = command.full_name.split()
+    key = _KEYS.get(command.group, command.group) or command.name.partition(".")[0]
+    return words + [word for one in parse_syntax(command.syntax, len(words)) for word in _words(one, key)]
+
+
+def _words(argument: Argument, key: str) -> list[str]:
+    if argument.optional:
+        return []
+    words = [argument.token] if argument.token else []
+    if argument.type == "oneof":
+        return words + _words(argument.arguments[0], key)
+    if argument.arguments:
+        return words + [word for one in argument.arguments for word in _words(one, key)]
+    if argument.type == "pure-token":
+        return words
+    return [*words, _WORDS.get(argument.name, key if argument.type == "key" else argument.name)]

@@ -1,0 +1,50 @@
+"""No command costs more because there is more data, unless it goes through all of it: counted in instructions."""
+
+from __future__ import annotations
+
+import json
+import os
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from tests.complexity.counting import command
+from tests.servers import ROOT
+
+SIZES = [int(size) for size in os.environ.get("HASHSLOT_GROWTH_SIZES", "5000 100000").split()]
+"""How many keys there are, and elements in a value of each type: a few, and many."""
+
+FACTOR, MORE = 2, 30_000
+"""A request may cost so many times as much, and so many instructions more: trees are deeper, memory is moved. Less than one
+instruction for each of many elements is not noticed."""
+
+
+KNOWN = {"native": set[str](), "python": {"HRANDFIELD", "SPOP"}}
+"""In plain Python these list a big hash or set anew after it was changed."""
+
+
+@pytest.mark.real
+@pytest.mark.timeout(1800)
+@pytest.mark.parametrize("engine", ["native", "python"])
+def test_nothing_grows_with_the_data(engine: str, tmp_path: Path) -> None:
+    if shutil.which("valgrind") is None:
+        text = "valgrind is missing: apt-get install valgrind"
+        pytest.fail(text) if os.environ.get("CI") else pytest.skip(text)
+    program = [sys.executable, "-m", "tests.complexity.measure", str(tmp_path), *map(str, SIZES)]
+    environment = {**os.environ, "HASHSLOT_NATIVE": str(int(engine == "native")), "PYTHONHASHSEED": "1"}
+    output = subprocess.run(
+        command(program, tmp_path), cwd=ROOT, env=environment, check=True, stdout=subprocess.PIPE, text=True
+    ).stdout
+    found: dict[str, tuple[list[int], list[str]]] = json.loads(output)
+    assert len(found) > 200
+    failed = {name: replies for name, (_, replies) in found.items() if replies[-1][:1] in ("", "-")}
+    assert not failed
+    grown = {
+        name: costs
+        for name, (costs, _) in found.items()
+        if costs[-1] > FACTOR * costs[0] + MORE and name not in KNOWN[engine]
+    }
+    assert not grown, f"instructions with {SIZES} elements: {grown}"

@@ -1,0 +1,82 @@
+"""On the pages for users code is code, commands can be typed, and links lead somewhere."""
+
+from __future__ import annotations
+
+import ast
+import re
+import shlex
+import tomllib
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from tests.conventions.sources import ROOT
+
+_PATHS = (*ROOT.glob("*.md"), *ROOT.glob("docs/*.md"), ROOT / "deploy" / "README.md")
+PAGES = {path.relative_to(ROOT).as_posix(): path for path in _PATHS}
+_BLOCK = re.compile(r"^```(\w*)\n(.*?)^```$", re.M | re.S)
+SHELL = ("sh", "bash", "shell", "console")
+
+every_page = pytest.mark.parametrize("page", PAGES)
+
+
+def text_of(page: str) -> str:
+    return PAGES[page].read_text(encoding="utf-8")
+
+
+def blocks(page: str, *languages: str) -> Iterator[str]:
+    return (found[2] for found in _BLOCK.finditer(text_of(page)) if found[1] in languages)
+
+
+def shell_lines(page: str) -> list[str]:
+    """Lines of shell blocks without prompts and comments, continued lines joined."""
+    joined = "\n".join(blocks(page, *SHELL)).replace("\\\n", " ")
+    lines = [line.strip().removeprefix("$ ") for line in joined.splitlines()]
+    return [line for line in lines if line and not line.startswith("#")]
+
+
+def places(page: Path) -> set[str]:
+    """What a link may name behind a #: the headings, as they are turned into names."""
+    headings = re.findall(r"^#+ (.*)$", page.read_text(encoding="utf-8"), re.M)
+    return {re.sub(r"[^\w\- ]", "", heading.lower()).replace(" ", "-") for heading in headings}
+
+
+@every_page
+def test_python_parses(page: str) -> None:
+    for code in blocks(page, "python", "py"):
+        ast.parse(code)
+
+
+@every_page
+def test_shell_parses(page: str) -> None:
+    for line in shell_lines(page):
+        assert shlex.split(line, comments=True)
+
+
+@every_page
+def test_links_lead_somewhere(page: str) -> None:
+    for target in re.findall(r"\]\(([^)\s]+)\)", text_of(page)):
+        if "://" in target:
+            continue
+        name, _, place = target.partition("#")
+        path = (PAGES[page].parent / name).resolve() if name else PAGES[page]
+        assert path.exists(), target
+        assert not place or place in places(path), target
+
+
+@every_page
+def test_extras_that_are_installed_exist(page: str) -> None:
+    project = tomllib.loads((ROOT / "pyproject.toml").read_text(encoding="utf-8"))["project"]
+    named = {name for group in re.findall(r"\.\[([\w,-]+)\]", text_of(page)) for name in group.split(",")}
+    assert named <= set(project["optional-dependencies"]), named
+
+
+def test_the_readme_shows_how_to_start_and_use_it() -> None:
+    assert list(blocks("README.md", "python"))
+    assert len(shell_lines("README.md")) >= 2
+
+
+def test_all_pages_are_in_the_readme() -> None:
+    missing = [page for page in PAGES if page.startswith("docs/") and f"({page}" not in text_of("README.md")]
+    assert not missing

@@ -1,0 +1,33 @@
+"""Each command of `hashslot` that a page names is there, with its options, and with its settings where it starts nodes."""
+
+from __future__ import annotations
+
+import re
+import shlex
+
+import click
+import pytest
+
+from hashslot.cli.main import main
+from hashslot.node.settings.config import BY_NAME
+from tests.conventions.test_docs import PAGES, shell_lines, text_of
+
+
+def commands(page: str) -> set[str]:
+    """Those in the text, and in shell blocks."""
+    inline = re.findall(r"`(?:[A-Z_]+=\S+ )?(hashslot [^`]*)`", text_of(page))
+    return {one for one in [*inline, *shell_lines(page)] if one.startswith("hashslot ")}
+
+
+@pytest.mark.parametrize("command", sorted(set[str]().union(*map(commands, PAGES))))
+def test_it_can_be_typed(command: str) -> None:
+    words = [word.strip("[]") for word in shlex.split(command, comments=True) if word != "..."]
+    context, found, *words = click.Context(main), main, *words[1:]
+    while isinstance(found, click.Group) and words and not words[0].startswith("-"):
+        _, inner, words = found.resolve_command(context, words)
+        assert inner is not None
+        found = inner
+    known = {name for param in found.get_params(context) for name in (*param.opts, *param.secondary_opts)}
+    if found.name in ("up", "node"):
+        known |= {f"--{name}" for name in (*BY_NAME, "user", "option")}
+    assert {word.partition("=")[0] for word in words if word.startswith("--")} <= known

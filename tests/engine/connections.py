@@ -1,0 +1,220 @@
+"""Clients of one node in this process: on sockets that the native engine has, on a transport that it stands in front of, or
+in plain Python.
+
+    native, plain = Served(native=True), Served(native=False)
+    native.connect().ask(b"PING\\r\\n")
+
+No loop runs: `Served.turn` is one turn of it, at a time of day that the test sets.
+"""
+
+from __future__ import annotations
+
+import socket
+import time
+from collections.abc import Callable
+from contextlib import AbstractContextManager, suppress
+from select import select
+from typing import Any, cast
+from unittest.mock import patch
+
+import pytest
+
+from hashslot.node.engine.choice import NATIVE
+from hashslot.node.engine.client import Client
+from hashslot.node.engine.errors import ProtocolError
+from hashslot.node.engine.gate import Guard
+from hashslot.node.engine.resp import request
+from hashslot.node.net.clock import CLOCK
+from hashslot.node.net.connection import Connection, leave_together
+from hashslot.node.settings.compound_types import BufferLimit
+from tests.commands.harness import START_MS, Harness
+from tests.protocol.test_connection import Transport
+
+core = pytest.importorskip("hashslot.node.engine.native.core", reason="the native engine is not compiled here")
+
+_SILENCE_S = 5.0
+
+
+class Loop:
+    """Calls what was put off when the test says so."""
+
+    def __init__(self) -> None:
+        self.soon: list[tuple[Callable[..., None], tuple[Any, ...]]] = []
+
+    def call_soon(self, action: Callable[..., None], *args: Any) -> None:
+        self.soon.append((action, args))
+
+    def take(self) -> list[tuple[Callable[..., None], tuple[Any, ...]]]:
+        soon, self.soon = self.soon, []
+        return soon
+
+
+class Served:
+    """A node, and what its clients' connections need of the server around it."""
+
+    def __init__(self, *, native: bool, front: bool = False, guard: Guard | None = None, **options: Any) -> None:
+        if (native or front) and not NATIVE:
+            pytest.skip("these tests run in plain Python")
+        self.harness = Harness(**options)
+        self.node = self.harness.node
+        self.now_ms = START_MS
+        self.loop = Loop()
+        self.guard = guard
+        self.connections: dict[int, Connection] = {}
+        self.limit = BufferLimit(0, 0, 0)
+        self.leaving: list[Connection] = []
+        self.before_stream: Callable[[], object] = lambda: None
+        """Called when replicas are about to be told what has been written."""
+        self.poller: Any = None
+        self.front = front
+        self.service: Any = None
+        if native or front:
+            cluster = self.node.cluster
+            tables = (bytearray(b"\x01"), bytearray(1)) if cluster is None else (cluster.served, cluster.readable)
+            clock = time.CLOCK_MONOTONIC if CLOCK is None else CLOCK
+            self.service = core.Service(self.node, cast(Any, self.loop), guard, self._send_stream, *tables, clock)
+        if native:
+            self.poller = core.Poller(self.service)
+
+    def _send_stream(self) -> None:
+        self.before_stream()
+        self.node.replication.flush()
+
+    def refusal(self, connection: Connection) -> str:
+        return ""
+
+    def note_bad_request(self, client: Client, error: ProtocolError) -> None:
+        self.node.stats.error("ERR")
+
+    def output_limit(self, client: Client) -> BufferLimit:
+        return self.limit
+
+    def leave_after_stream(self, connection: Connection) -> None:
+        self.leaving.append(connection)
+
+    def turn(self) -> None:
+        """Turns of the loop until there is nothing more to do."""
+        with self.time_stands():
+            self._turn()
+
+    def time_stands(self) -> AbstractContextManager[object]:
+        """Let connections read the test's time of day."""
+        if self.service is not None:
+            self.service.set_ms = self.now_ms
+        return patch("hashslot.node.net.connection.time_ns", lambda: self.now_ms * 1_000_000)
+
+    def _turn(self) -> None:
+        while self.poller is not None and select([self.poller], [], [], 0)[0]:
+            self.poller.turn()
+        while soon := self.loop.take():
+            for action, args in soon:
+                action(*args)
+        self.node.replication.flush()
+        leaving, self.leaving = self.leaving, []
+        leave_together(leaving, self.node.aof.tail)
+
+    def connect(self) -> Wire:
+        """One more client."""
+        return NativeWire(self) if self.poller is not None else PlainWire(self)
+
+    def protocol(self, connection: Connection) -> Any:
+        """Whom a transport calls."""
+        return core.Front(self.service, connection) if self.front else connection
+
+
+class Wire:
+    """A client: bytes that it sends, and what it is answered."""
+
+    def __init__(self, served: Served) -> None:
+        self.served = served
+        self.ended = False
+        """Whether the node has closed the connection."""
+        with served.time_stands():
+            self.connection = Connection(cast(Any, served))
+
+    def send(self, data: bytes) -> None:
+        """One chunk, which is served."""
+        raise NotImplementedError
+
+    def take(self) -> bytes:
+        """What came back since the last time."""
+        raise NotImplementedError
+
+    def close(self) -> None:
+        """Hang up."""
+
+    def ask(self, *requests: str | list[str]) -> bytes:
+        """Requests in one chunk, in words where one of them may be empty or have a space; all that is answered."""
+        words = [one.split() if isinstance(one, str) else one for one in requests]
+        self.send(b"".join(request([word.encode() for word in one]) for one in words))
+        return self.take()
+
+
+class PlainWire(Wire):
+    """Served on a transport."""
+
+    def __init__(self, served: Served) -> None:
+        super().__init__(served)
+        self.transport = Transport()
+        self.protocol = served.protocol(self.connection)
+        self.protocol.connection_made(self.transport)
+
+    def send(self, data: bytes) -> None:
+        if not self.transport.ended:
+            with self.served.time_stands():
+                self.protocol.data_received(data)
+            self.served.turn()
+
+    def take(self) -> bytes:
+        written = b"".join(self.transport.writes)
+        self.transport.writes.clear()
+        if self.transport.ended and not self.ended:
+            self.ended = True
+            self.protocol.connection_lost(None)
+        return written
+
+
+class NativeWire(Wire):
+    """Served on a socket of 127.0.0.1 by the native engine."""
+
+    def __init__(self, served: Served) -> None:
+        super().__init__(served)
+        with socket.create_server(("127.0.0.1", 0)) as listener:
+            self.socket = socket.create_connection(listener.getsockname())
+            other, _ = listener.accept()
+        self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        self.socket.setblocking(False)
+        other.setblocking(False)
+        served.poller.add(other, self.connection)
+
+    def send(self, data: bytes) -> None:
+        if not self.ended:
+            with suppress(ConnectionError):  # It was closed, which `take` will find.
+                self.socket.sendall(data)
+            self.served.turn()
+
+    def take(self) -> bytes:
+        found = bytearray()
+        while not self.ended:
+            try:
+                data = self.socket.recv(1 << 20)
+            except BlockingIOError:
+                break
+            except ConnectionError:
+                data = b""
+            self.ended = not data
+            found += data
+        return bytes(found)
+
+    def until(self, size: int) -> bytes:
+        """So many bytes at least, whatever number of turns they take."""
+        found, end = b"", time.monotonic() + _SILENCE_S
+        while len(found) < size and not self.ended:
+            assert time.monotonic() < end, f"{len(found)} bytes of {size}"
+            self.served.turn()
+            found += self.take()
+        return found
+
+    def close(self) -> None:
+        self.ended = True
+        self.socket.close()

@@ -1,0 +1,133 @@
+"""Two processes that play the same scripts (`player.py`), one in plain Python and one on the native engine."""
+
+from __future__ import annotations
+
+import os
+import pickle
+import subprocess
+import sys
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from typing import TypeVar
+
+from tests.engine.random_scripts import Script, Step
+
+ROOT = Path(__file__).resolve().parents[2]
+Came = tuple[list[str], list[str]]
+"""What came of each step, and the node's mistakes."""
+Part = TypeVar("Part")
+
+_AROUND = 300
+"""Characters that are shown on each side of the first one that differs."""
+
+
+class Player:
+    """A process that plays scripts on one of the engines. native: "0" or "1"."""
+
+    def __init__(self, native: str) -> None:
+        self._native = native
+        self._start()
+
+    def _start(self) -> None:
+        environment = {**os.environ, "HASHSLOT_NATIVE": self._native, "PYTHONHASHSEED": "0", "PYTHONPATH": str(ROOT)}
+        command = [sys.executable, "-m", "tests.engine.player"]
+        self._folder = TemporaryDirectory()  # A damaged LASTSAVE may be a SAVE.
+        self._process = subprocess.Popen(
+            command, cwd=self._folder.name, env=environment, stdin=subprocess.PIPE, stdout=subprocess.PIPE
+        )
+
+    def ask(self, script: Script, *, told: bool = False) -> None:
+        """Let it play. told: it shall say what came, and not only a digest of it."""
+        assert self._process.stdin is not None
+        self._process.stdin.write(pickle.dumps((script, told)))
+        self._process.stdin.flush()
+
+    def answer(self) -> Came:
+        """What came of it. A process that has ended is replaced."""
+        assert self._process.stdout is not None
+        try:
+            came: Came = pickle.load(self._process.stdout)
+            return came
+        except EOFError:
+            self.close()
+            ended = self._process.returncode
+            self._start()
+            return [], [f"the process ended with status {ended}"]
+
+    def close(self) -> None:
+        """End the process."""
+        assert self._process.stdin is not None and self._process.stdout is not None
+        self._process.stdin.close()
+        self._process.stdout.close()
+        self._process.wait(timeout=60)
+        self._folder.cleanup()
+
+
+class Pair:
+    """A player on each engine."""
+
+    def __init__(self) -> None:
+        self.players = Player("0"), Player("1")
+
+    def play(self, script: Script, *, told: bool = False) -> tuple[Came, Came]:
+        """What came of it in plain Python, and on the native engine."""
+        for player in self.players:
+            player.ask(script, told=told)
+        return self.players[0].answer(), self.players[1].answer()
+
+    def fails(self, script: Script) -> bool:
+        """Whether they differ after this script, or both have made a mistake."""
+        plain, native = self.play(script)
+        return plain != native or bool(plain[1])
+
+    def story(self, script: Script) -> str:
+        """The shortest script with which they still differ, and how they do."""
+        script = self._shortest(script)
+        plain, native = self.play(script, told=True)
+        lines = [f"  {name} {number} {b''.join(data)!r}" for name, number, data in script]
+        for one, other in zip(plain[0], native[0], strict=False):
+            if one != other:
+                at = next((at for at, (a, b) in enumerate(zip(one, other, strict=False)) if a != b), 0)
+                around = slice(max(0, at - _AROUND), at + _AROUND)
+                lines += [f"plain:  {one[around]}", f"native: {other[around]}"]
+                break
+        return "\n".join([*lines, *plain[1], *native[1]])
+
+    def _shortest(self, script: Script) -> Script:
+        start, *steps = script
+        script = [start, *self._needed(steps, lambda rest: [start, *rest])]
+        for at in range(1, len(script)):
+            script[at] = self._shorter_step(script, at)
+        return script
+
+    def _shorter_step(self, script: Script, at: int) -> Step:
+        name, number, data = script[at]
+        data = self._needed(data, lambda rest: [*script[:at], (name, number, rest), *script[at + 1 :]])
+        return name, number, data
+
+    def _needed(self, parts: list[Part], whole: Callable[[list[Part]], Script]) -> list[Part]:
+        """Leave out halves, quarters, and so on, as long as the whole still fails."""
+        size = len(parts)
+        while size:
+            at = 0
+            while at < len(parts):
+                rest = parts[:at] + parts[at + size :]
+                if self.fails(whole(rest)):
+                    parts = rest
+                else:
+                    at += size
+            size //= 2
+        return parts
+
+
+@contextmanager
+def pair() -> Iterator[Pair]:
+    """Both processes, until the block ends."""
+    both = Pair()
+    try:
+        yield both
+    finally:
+        for player in both.players:
+            player.close()

@@ -1,0 +1,67 @@
+"""Twins that look into lists, sorted sets and streams too, and have them packed as often as not."""
+
+from __future__ import annotations
+
+from random import Random
+from typing import Any
+
+from hashslot.node.types.list import List
+from hashslot.node.types.stream import Stream
+from hashslot.node.types.zset import ZSet
+from tests.engine.value_comparison import Collections
+from tests.types.test_list import check as check_list
+
+_PACKS = 0.7
+"""How often small collections are packed again before a request: looking at one makes it an object."""
+_NUMBERS_OF_STREAMS = ("length", "last_id", "first_id", "max_deleted_id", "entries_added")
+
+
+class Ordered(Collections):
+    """See above."""
+
+    def __init__(self, random: Random, limits: dict[str, int] | None = None) -> None:
+        super().__init__(limits)
+        self.random = random
+
+    def serve(self, *args: bytes, protocol: int = 2, look: bool = True) -> None:
+        if self.random.random() < _PACKS:
+            self.keyspace.pack_all()
+        super().serve(*args, protocol=protocol, look=look)
+
+    def of_python(self, key: bytes) -> Any:
+        """What Python's handlers left at a key."""
+        return self.plain.node.databases[0].slots[0].get(key)
+
+    def compare(self, key: bytes, story: object = None) -> None:
+        super().compare(key, story)
+        native = self.keyspace.by_slot[0].get(key)
+        if isinstance(native, List):
+            check_list(native)
+        elif isinstance(native, ZSet):
+            _check_zset(native)
+        elif isinstance(native, Stream):
+            _check_stream(native, self.of_python(key))
+
+
+def _check_zset(value: ZSet) -> None:
+    """What a sorted set knows of itself is so."""
+    members, scores = value.members(0, len(value)), value.lookup()
+    assert len(members) == len(scores) == len(value)
+    assert members == sorted(scores, key=lambda member: (scores[member], member))
+    assert [value.rank(member) for member in members[::37]] == list(range(0, len(members), 37))
+    order = value._order
+    if order is not None:
+        assert order.size == len(members)
+        assert [block[-1] for block in order._scores] == order._last_scores.tolist()
+        assert [block[-1] for block in order._members] == order._last_members
+        assert list(map(len, order._scores)) == list(map(len, order._members))
+
+
+def _check_stream(native: Stream, plain: Stream) -> None:
+    """What DUMP does not show is the same too."""
+    for name in _NUMBERS_OF_STREAMS:
+        assert getattr(native, name) == getattr(plain, name), name
+    assert list(native.entries()) == list(plain.entries())
+    for node, other in zip(native.nodes(), plain.nodes(), strict=True):
+        assert (node.offsets, node.count, node.start) == (other.offsets, other.count, other.start)
+        assert node.shown is None or len(node.shown) == len(node)

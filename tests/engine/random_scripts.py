@@ -1,0 +1,267 @@
+"""Requests drawn at random, as clients send them: mostly what the native engine serves itself, some of everything else.
+
+A template is a request in which {name} stands for what `_WORDS` draws: one word or several.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from random import Random
+
+from hashslot.node.engine import resp
+from tests.engine.fake_time import START_MS
+from tests.oracle.random_requests import DRAWN_AT_RANDOM, sequence
+
+Words = list[bytes]
+Draw = Callable[[Random], Words]
+Step = tuple[str, int, list[bytes]]
+"""What `player.py` does: the name of one of its methods, a number, and bytes."""
+Script = list[Step]
+
+_TAGS = (b"", b"{a}", b"{b}", b"{c}", b"{d}")
+"""Keys with the same one are in the same slot; without one each has its own."""
+_KINDS = b"shltzx"
+"""The first letter of a key says of what type it mostly is: string, hash, list, set, sorted set, stream."""
+
+_NATIVE = """
+GET {s}|GET {s}|SET {s} {text}|SET {s} {text}|SET {s} {int}|SET {s} {text} {setopt}|SET {s} {text} {setopt} {setopt}
+MGET {s} {s} {k}|MSET {s} {text} {s} {int}|MSET {s} {int}|STRLEN {s}|GETRANGE {s} {rank} {rank}|SETEX {s} {ttl} {text}
+PSETEX {s} {ttl_ms} {text}|SETNX {s} {text}|INCR {s}|INCR {s}|DECR {s}|INCRBY {s} {int}|DECRBY {s} {int}|APPEND {s} {text}
+EXISTS {k}|EXISTS {k} {k} {k}|TYPE {k}|TTL {k}|PTTL {k}|DEL {k}|DEL {k} {k}|UNLINK {k}|EXPIRE {k} {ttl}|PERSIST {k}
+EXPIRE {k} {ttl} {expopt}|PEXPIRE {k} {ttl_ms}|EXPIREAT {k} {at}|PEXPIREAT {k} {at_ms}|PING|PING {text}
+HGET {h} {member}|HGET {h} {member}|HSET {h} {member} {text}|HSET {h} {member} {text} {member} {int}|HSET {h} {member} {int}
+HMGET {h} {member} {member}|HEXISTS {h} {member}|HLEN {h}|HGETALL {h}|HKEYS {h}|HVALS {h}|HMSET {h} {member} {text}
+HSETNX {h} {member} {text}|HINCRBY {h} {member} {int}|HDEL {h} {member}|HDEL {h} {member} {member}|HINCRBY {h} n 1
+LPUSH {l} {text}|LPUSH {l} {text} {text}|RPUSH {l} {text}|RPUSH {l} {int} {text} {text}|LPUSHX {l} {text}|RPUSHX {l} {int}
+LPOP {l}|RPOP {l}|LPOP {l} {count}|RPOP {l} {count}|LLEN {l}|LINDEX {l} {rank}|LRANGE {l} {rank} {rank}|LRANGE {l} 0 -1
+SADD {t} {member}|SADD {t} {member} {int}|SADD {t} {small}|SADD {t} {int} {int} {int}|SREM {t} {member}|SREM {t} {small}
+SISMEMBER {t} {member}|SISMEMBER {t} {small}|SMISMEMBER {t} {member} {small}|SCARD {t}|SMEMBERS {t}|SPOP {t} 1000
+ZADD {z} {score} {member}|ZADD {z} {score} {member} {score} {member}|ZADD {z} {zaddopt} {score} {member}
+ZADD {z} {small} {small}|ZINCRBY {z} {score} {member}|ZREM {z} {member}|ZSCORE {z} {member}|ZCARD {z}|ZRANK {z} {member}
+ZREVRANK {z} {member}|ZRANGE {z} {rank} {rank}|ZRANGE {z} {rank} {rank} WITHSCORES|ZREVRANGE {z} {rank} {rank}
+ZRANGE {z} 0 -1|ZRANGE {z} 0 2 REV
+XADD {x} * {member} {text}|XADD {x} * a {int} b {text}|XADD {x} MAXLEN {approx} {small} * a {int}|XADD {x} {id} a 1|XLEN {x}
+"""
+
+_OTHER = """
+OBJECT ENCODING {k}|OBJECT ENCODING {k}|OBJECT REFCOUNT {k}|DUMP {k}|DBSIZE|RENAME {k} {k}
+COPY {k} {k} REPLACE|LSET {l} {rank} {text}|LTRIM {l} {rank} {rank}|LREM {l} 1 {text}|LINSERT {l} BEFORE {int} 1
+XRANGE {x} - +|XDEL {x} {id}|XTRIM {x} MAXLEN {small}|ZRANGEBYSCORE {z} -inf {score}|ZPOPMIN {z}|SINTER {t} {t}|GETDEL {s}
+SETRANGE {s} {small} {text}|SETBIT {s} {small} 1|GETEX {s} EX {ttl}|HINCRBYFLOAT {h} {member} 0.5|RPOPLPUSH {l} {l}
+HPEXPIRE {h} {ttl_ms} FIELDS 1 {member}|HTTL {h} FIELDS 1 {member}|SMOVE {t} {t} {member}|SORT {l} ALPHA|TOUCH {k}
+EXPIRETIME {k}|ECHO {text}|PUBLISH {channel} {text}|SPUBLISH {channel} {text}|TIME|LASTSAVE|COMMAND COUNT|WAIT 0 {small}
+"""
+
+_STATES = """
+MULTI|MULTI|EXEC|EXEC|EXEC|DISCARD|WATCH {k}|WATCH {k} {k}|UNWATCH|SELECT {db}|SELECT 0|HELLO {proto}|HELLO 3
+CLIENT REPLY {reply}|CLIENT REPLY ON|CLIENT REPLY ON|RESET|BLPOP {l} {l} {wait}|BRPOP {l} {wait}|BZPOPMIN {z} {wait}
+BLMOVE {l} {l} LEFT RIGHT {wait}|XREAD BLOCK {small} STREAMS {x} $|SUBSCRIBE {channel}|UNSUBSCRIBE|PSUBSCRIBE c*
+PUNSUBSCRIBE|RESET|ASKING|READONLY|READWRITE|CONFIG SET {limit} {small}|CONFIG SET {limit} 128
+CONFIG SET notify-keyspace-events {events}|CLIENT SETNAME {letter}|CLIENT GETNAME|CLIENT NO-TOUCH {onoff}|CLIENT ID
+FLUSHDB|SWAPDB 0 1|MOVE {k} {db}|OBJECT FREQ {k}|CONFIG SET slowlog-max-len {small}|QUIT|CLIENT PAUSE {small} WRITE
+CLIENT UNPAUSE
+"""
+
+_CLUSTER = """
+CLUSTER SETSLOT {slot} MIGRATING bbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbb|CLUSTER SETSLOT {slot} STABLE|CLUSTER KEYSLOT {k}
+CLUSTER SETSLOT {slot} IMPORTING bbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbb|CLUSTER COUNTKEYSINSLOT {slot}|ASKING|ASKING
+CLUSTER SETSLOT {slot} NODE aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa|CONFIG SET cluster-slot-stats-enabled {yesno}
+"""
+
+_TEXTS = (
+    b"", b"a", b"abc", b"12", b"-7", b"3.5", b"007", b"-0", b"+1", b"x" * 44, b"x" * 45, b"y" * 64, b"y" * 65, b"\0\xff\r\n",
+    b"a\r\nb", b"9223372036854775807", b"9223372036854775808", b"-9223372036854775808", b"z" * 300, b"0", b"1", b"value:10",
+)  # fmt: skip
+_LONG = b"0123456789abcdef" * 600
+_MEMBERS = tuple(b"m%d" % at for at in range(12)) + (b"", b"5", b"17", b"\0", b"w" * 64, b"w" * 65, b"-3")
+_LIMITS = (
+    b"hash-max-listpack-entries", b"hash-max-listpack-value", b"set-max-intset-entries", b"set-max-listpack-entries",
+    b"set-max-listpack-value", b"zset-max-listpack-entries", b"zset-max-listpack-value", b"list-max-listpack-size",
+    b"stream-node-max-entries",
+)  # fmt: skip
+_SPOILT = (
+    b"x", b"", b"-1", b"1.5", b"0", b"9223372036854775807", b"9223372036854775808", b"nan", b"(", b"3 ", b"NX", b"GET", b"*",
+)  # fmt: skip
+"""None makes a server allocate much: offsets and counts are refused or small."""
+_NOT_HERE = ("CARRY", "KEYS", "MULTI", "EXEC", "DISCARD")
+"""CARRY is no command; of KEYS the order means nothing; transactions are drawn here."""
+
+
+def _text(random: Random) -> Words:
+    return [_LONG[: random.randrange(len(_LONG))] if random.random() < 0.02 else random.choice(_TEXTS)]
+
+
+def _int(random: Random) -> Words:
+    return [b"%d" % random.choice((random.randrange(-9, 30), random.randrange(300), 40000, 1 << 40, -(1 << 62)))]
+
+
+def _one_of(text: str) -> Draw:
+    """Choices are separated by "/": each is some words, or none."""
+    choices = [one.encode().split() for one in text.split("/")]
+    return lambda random: random.choice(choices)
+
+
+_WORDS: dict[str, Draw] = {
+    "text": _text, "int": _int, "member": lambda random: [random.choice(_MEMBERS)],
+    "small": lambda random: [b"%d" % random.randrange(40)], "rank": lambda random: [b"%d" % random.randrange(-6, 9)],
+    "count": _one_of("0/1/2/3/100"), "ttl": _one_of("1/2/5/60/0/-1/9000"), "ttl_ms": _one_of("1/200/1500/5000/0/-1/90000"),
+    "at": lambda random: [b"%d" % (START_MS // 1000 + random.randrange(99))],
+    "at_ms": lambda random: [b"%d" % (START_MS + random.randrange(99_000))],
+    "score": _one_of("0/1/2/3/-1/2.5/0.1/1e20/inf/-inf/7/8/3.0/1e-7"), "zaddopt": _one_of("NX/XX/GT/LT/CH/INCR/XX CH"),
+    "setopt": _one_of("NX/XX/GET/KEEPTTL/EX 2/PX 1500/ex 60/EXAT 1700000009/PXAT 1700000009999/EX 0"),
+    "expopt": _one_of("NX/XX/GT/LT"), "id": lambda random: [b"%d-%d" % (random.randrange(9), random.randrange(3))],
+    "db": _one_of("0/1/2/16"), "proto": _one_of("2/3/4"), "reply": _one_of("OFF/SKIP"), "wait": _one_of("0/0.1/1/-1"),
+    "channel": _one_of("c1/c2/{a}c"), "events": _one_of("AKE/KE$lg/AKEnm/Ex/KEA"), "approx": _one_of("/=/~"),
+    "limit": lambda random: [random.choice(_LIMITS)], "letter": _one_of("n/m"), "onoff": _one_of("ON/OFF/OFF"),
+    "yesno": _one_of("yes/no/no"), "slot": _one_of("15495/3300/7365/11298"),
+}  # fmt: skip
+
+
+def _compiled(table: str) -> list[list[bytes | str]]:
+    """Templates as lists: text stands for what is drawn, bytes for themselves."""
+    return [
+        [word[1:-1] if word[0] == "{" else word.encode() for word in one.split()]
+        for line in table.strip().splitlines()
+        for one in line.split("|")
+    ]
+
+
+_USUAL = [_compiled(_NATIVE)] * 12 + [_compiled(_OTHER)]
+_ODD_STATES = [_compiled(_STATES)]
+_IN_CLUSTER = [*_ODD_STATES, _compiled(_CLUSTER)]
+_VERY_ODD = 0.05
+_NEW_LIMITS = _compiled("CONFIG SET {limit} {count}|CONFIG SET {limit} 128")
+
+
+class Requests:
+    """Draws requests. clustered: with those that only a cluster's node knows."""
+
+    def __init__(self, random: Random, *, clustered: bool) -> None:
+        self._random = random
+        self._states = _IN_CLUSTER if clustered else _ODD_STATES
+        self._oddity = random.choice((0.0, 0.004, 0.004, _VERY_ODD))
+        """How many requests leave the client, or the node, in another state."""
+        self._unrest = random.choice((0.0, 0.0, 0.0, 0.05))
+        """How many change the limits of small collections under those that are there."""
+        self._tags = random.choice((_TAGS[1:], _TAGS[1:2], _TAGS, _TAGS))
+        self._rare: list[Words] = []
+
+    def draw(self, count: int) -> list[Words]:
+        """Requests of one client. Where few are odd, what they have changed about it does not last."""
+        random, requests = self._random, []
+        odd_for = 0
+        for _ in range(count):
+            if random.random() < self._unrest:
+                requests.append(self._filled(_NEW_LIMITS))
+            if random.random() < self._oddity:
+                requests.append(self._filled(random.choice(self._states)))
+                odd_for = random.randrange(2, 12)
+                continue
+            requests.append(self._rarely() if random.random() < 0.02 else self._filled(random.choice(_USUAL)))
+            odd_for -= 1
+            if not odd_for and self._oddity < _VERY_ODD:
+                requests += self._usual_again()
+        return requests + self._usual_again() if odd_for > 0 and self._oddity < _VERY_ODD else requests
+
+    def _usual_again(self) -> list[Words]:
+        again = [[b"EXEC"], [b"RESET"], [b"HELLO", self._random.choice((b"2", b"3"))]]
+        return [*again, [b"CONFIG", b"SET", b"cluster-slot-stats-enabled", b"no"]]
+
+    def _filled(self, table: list[list[bytes | str]]) -> Words:
+        random, request = self._random, []
+        tag = random.choice(self._tags) if random.random() < 0.8 else None
+        for word in random.choice(table):
+            if isinstance(word, bytes):
+                request.append(word)
+            elif len(word) == 1:
+                request.append(self._key(word, random.choice(self._tags) if tag is None else tag))
+            else:
+                request += _WORDS[word](random)
+        return _spoilt(random, request) if random.random() < 0.03 else request
+
+    def _key(self, kind: str, tag: bytes) -> bytes:
+        """Mostly of the type that the command wants."""
+        random = self._random
+        letter = ord(kind) if kind != "k" and random.random() < 0.95 else random.choice(_KINDS)
+        return b"%c%d%b" % (letter, random.randrange(5), tag)
+
+    def _rarely(self) -> Words:
+        """Some of everything there is, as `tests/oracle` draws it."""
+        if not self._rare:
+            drawn = [words for words in sequence(self._random, 50, newer="valkey") if words[0] not in _NOT_HERE]
+            self._rare = [[one if isinstance(one, bytes) else str(one).encode() for one in words] for words in drawn]
+        return self._rare.pop()
+
+
+def _spoilt(random: Random, request: Words) -> Words:
+    """One argument doubled, left out or replaced, or the name in other letters."""
+    kind = random.randrange(4)
+    if kind == 0 or len(request) == 1:
+        return [random.choice((bytes.lower, bytes.title))(request[0]), *request[1:]]
+    if request[0].decode() in DRAWN_AT_RANDOM:  # With another count the reply would be chance.
+        return request
+    if kind == 1:
+        return [*request, random.choice(_SPOILT)]
+    at = random.randrange(1, len(request))
+    return request[:at] + ([random.choice(_SPOILT)] if kind == 2 else []) + request[at + 1 :]
+
+
+# As clients send them -------------------------------------------------------------------------------------------------
+
+_ODD = (
+    b"\r\n", b"*0\r\n", b"*-1\r\n", b"PING\r\n", b"get s1\r\n", b"SET s1 'a b'\r\n", b"*1\r\n$4\r\nPINGxy",
+    b"*1\rx$4\ryPING\r\n", b"*3\r\n$3\r\nSET\r\n$2\r\ns1\r\n$1\r\nvxy",
+)  # fmt: skip
+_BROKEN = (
+    b"*x\r\n", b"*1\r\n:1\r\n", b"*1\r\n$-1\r\n", b"ECHO 'a\r\n", b"*99999999999\r\n", b"*1\r\n$99999999999\r\n",
+    b"*2\r\n$3\r\nGET\r\n$x\r\n",
+)  # fmt: skip
+
+
+def _encoded(random: Random, request: Words) -> list[bytes]:
+    """A request as bytes: now and then behind something odd, or before something after which nobody listens any more."""
+    data = resp.request(request)
+    luck = random.random()
+    if luck < 0.002:
+        return [random.choice(_ODD), data]
+    return [data, random.choice(_BROKEN)] if luck < 0.0022 else [data]
+
+
+def _chunks(random: Random, draw: Callable[[int], list[Words]]) -> list[list[bytes]]:
+    """Some requests, cut at random places into what arrives together. Each chunk is a list of requests or parts of one."""
+    count = random.choice((1, 1, 5, 40, 200))
+    chunks: list[list[bytes]] = [[]]
+    cut = random.choice((0.0, 0.0, 1 / count, 0.1))
+    for request in draw(count):
+        for data in _encoded(random, request):
+            if random.random() < cut:
+                at = random.randrange(len(data))
+                chunks[-1].append(data[:at])
+                chunks.append([data[at:]])
+            else:
+                chunks[-1].append(data)
+    return chunks
+
+
+def script(seed: str) -> Script:
+    """What some clients do, one after the other."""
+    random = Random(seed)
+    clustered = random.random() < 0.3
+    clients = random.randint(1, 4)
+    requests = Requests(random, clustered=clustered)
+    left: list[list[list[bytes]]] = [[] for _ in range(clients)]
+    patience = 0 if clients == 1 and random.random() < 0.5 else 1 << 20
+    steps: list[Step] = [("cluster" if clustered else "alone", patience, [])]
+    if random.random() < 0.4:
+        steps.append(("replica", 0, []))
+    if random.random() < 0.2:
+        steps.append(("listener", 0, []))
+    for _ in range(random.choice((10, 30, 200))):
+        if random.random() < 0.1:
+            steps.append(("pass", random.choice((1, 10, 100, 700, 3000)), []))
+        if random.random() < 0.05:
+            steps.append(("look", 0, []))
+        client = random.randrange(clients)
+        left[client] = left[client] or _chunks(random, requests.draw)
+        steps.append(("send", client, left[client].pop(0)))
+    return [*steps, ("pass", 100, []), ("look", 0, []), ("end", 0, [])]

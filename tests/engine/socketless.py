@@ -1,0 +1,173 @@
+"""A node without sockets, and those who are connected to it: clients, and another node that follows it."""
+
+from __future__ import annotations
+
+import asyncio
+from random import Random
+from typing import Any, cast
+
+from hashslot.cluster.machine import Cluster
+from hashslot.cluster.slots import ranges_to_bitmap
+from hashslot.gossip.ids import NodeId
+from hashslot.gossip.messages import NodeFlag
+from hashslot.node.net.replication_link import ReplicaLink, _Protocol
+from hashslot.node.net.server import Server
+from hashslot.node.replication.state import _GETACK
+from hashslot.node.settings.config import Config
+from tests.commands.test_cluster import machine, node_of
+from tests.engine.fake_time import CLOCK, Loop
+
+ME, OTHER = NodeId("a" * 40), NodeId("b" * 40)
+
+
+def two_nodes() -> Cluster:
+    """The machine of a node that owns most slots, beside one that has the others."""
+    mine, theirs = ranges_to_bitmap([(0, 11_000), (15_001, 16_383)]), ranges_to_bitmap([(11_001, 15_000)])
+    return machine([
+        node_of(ME, 7000, NodeFlag.MYSELF | NodeFlag.PRIMARY, mine, epoch=1),
+        node_of(OTHER, 7001, NodeFlag.PRIMARY, theirs, epoch=2),
+    ])
+
+
+class Stage(Server):
+    """A node whose bus goes nowhere."""
+
+    def __init__(self, cluster: Cluster | None, patience: int, turns: Loop | None = None) -> None:
+        config = Config()
+        config.load("save", [""])
+        config.load("cluster-enabled", ["no" if cluster is None else "yes"])
+        self.turns = turns or Loop()
+        super().__init__(config, cast(asyncio.AbstractEventLoop, self.turns), Random(1), cluster=cluster)
+        self.bus = None
+        self.node.replication.acknowledged = lambda peer: None
+        self.node.replication.followed = lambda: None
+        self.node.replication.request_acks = self._ask_at_once  # type: ignore[method-assign]
+        if self._native is not None:
+            self._native._service.patience = patience
+        self.turn_clock(0)
+
+    def turn_clock(self, ms: int) -> None:
+        """So much time has passed."""
+        CLOCK.now_ms += ms
+        if self._native is not None:
+            self._native._service.set_ms = CLOCK.now_ms
+
+    def _ask_at_once(self) -> None:
+        """Replicas are asked once for all who want that in a turn of the loop. Turns end where each engine lets them, so
+        here everybody asks for himself."""
+        stream = self.node.replication
+        if stream.feeding and stream.primary.peers:
+            stream._append(_GETACK)
+
+    def settle(self) -> None:
+        """Memory need not return to the system after each FLUSHALL: that took a fifth of the time."""
+
+    def follow(self, host: str, port: int) -> None:
+        """`Replica` makes the connection."""
+
+
+class Transport(asyncio.Transport):
+    """Keeps what a client would get."""
+
+    def __init__(self, stage: Stage) -> None:
+        super().__init__()
+        self.got = bytearray()
+        self.ended = False
+        self._stage = stage
+        self.protocol: Any = stage._connected()
+        self.protocol.connection_made(self)
+
+    def write(self, data: Any) -> None:
+        self.got += data
+
+    def close(self) -> None:
+        if not self.ended:
+            self.ended = True
+            self._stage.turns.call_soon(self.protocol.connection_lost, None)
+
+    abort = close
+
+    def pause_reading(self) -> None:
+        return None
+
+    def resume_reading(self) -> None:
+        return None
+
+    def get_write_buffer_size(self) -> int:
+        return 0
+
+    def set_write_buffer_limits(self, high: int | None = None, low: int | None = None) -> None:
+        return None
+
+    def get_extra_info(self, name: str, default: Any = None) -> Any:
+        return {"peername": ("127.0.0.1", 5), "sockname": ("127.0.0.1", 6)}.get(name, default)
+
+    def take(self) -> bytes:
+        got = bytes(self.got)
+        self.got.clear()
+        return got
+
+
+class Replica(Transport):
+    """The connection to another node that follows this one. `got`: what that is told."""
+
+    def __init__(self, stage: Stage) -> None:
+        super().__init__(stage)
+        self.stage = Stage(None, 1, stage.turns)
+        self.stage.node.replication.follow("127.0.0.1", 1)
+        link = ReplicaLink(self.stage.node, self.stage.wires, "127.0.0.1", 1)
+        self.other = _Above(self, link)
+
+    def write(self, data: Any) -> None:
+        super().write(data)
+        self.other.arrived(bytes(data))
+
+    def close(self) -> None:
+        self.other.close()
+
+    abort = close
+
+
+class _Above(asyncio.Transport):
+    """The other end of it, as the following node has it."""
+
+    def __init__(self, below: Replica, link: ReplicaLink) -> None:
+        super().__init__()
+        self._below, self._turns = below, below.stage.turns
+        self._waiting: list[bytes] = []
+        self._reads, self._ended = True, False
+        link._connect = lambda: None  # type: ignore[method-assign]
+        self.protocol = _Protocol(link)
+        self.protocol.connection_made(self)
+
+    def arrived(self, data: bytes) -> None:
+        self._waiting.append(data)
+        self._turns.call_soon(self._deliver)
+
+    def _deliver(self) -> None:
+        while self._reads and self._waiting and not self._ended:
+            self.protocol.data_received(self._waiting.pop(0))
+
+    def write(self, data: Any) -> None:
+        self._turns.call_soon(self._below.protocol.data_received, bytes(data))
+
+    def pause_reading(self) -> None:
+        self._reads = False
+
+    def resume_reading(self) -> None:
+        self._reads = True
+        self._turns.call_soon(self._deliver)
+
+    def close(self) -> None:
+        if not self._ended:
+            self._ended = self._below.ended = True
+            self._turns.call_soon(self._below.protocol.connection_lost, None)
+            self._turns.call_soon(self.protocol.connection_lost, None)
+
+    abort = close
+
+    def is_closing(self) -> bool:
+        return self._ended
+
+    def get_extra_info(self, name: str, default: Any = None) -> Any:
+        return default

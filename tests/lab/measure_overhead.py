@@ -1,0 +1,127 @@
+"""What the lab costs, and whether its page grows: `python -m tests.lab.measured [--minutes 10]`, on a machine that is idle.
+
+First a lab watches a cluster with a load that is not its own (`hashslot lab HOST:PORT`) every other quarter of a minute: the
+processor time of the nodes with it and without it says what it costs them. Then Chromium has the page of a lab open, with a
+load, for so many minutes: what is in the page and in its memory is counted once a minute. It all takes a quarter of an hour.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import random
+import re
+import shutil
+import subprocess
+import sys
+import threading
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager
+from statistics import median
+
+import click
+import psutil
+
+from hashslot.admin.connection import Access
+from hashslot.lab.connections import Wires
+from hashslot.lab.load import WORKERS, Client, parse_load
+from tests.clients.up import Up
+from tests.servers import ROOT
+
+LAB = [sys.executable, "-m", "hashslot", "lab", "--no-open"]
+SETTLES_S = 3.0
+
+
+@contextmanager
+def loaded(port: int, load: str) -> Iterator[None]:
+    """A load from this process, while the context lasts."""
+    ends = threading.Event()
+
+    async def run() -> None:
+        wires = Wires(Access(), WORKERS)
+        client = Client(wires, parse_load(load), random.Random(1))
+        client.know({(0, 16_383): ("127.0.0.1", port)})
+        client.change(client.load)
+        while not ends.is_set():
+            await asyncio.sleep(0.1)
+            client.next_second()
+        await client.close()
+        wires.close()
+
+    thread = threading.Thread(target=asyncio.run, args=(run(),))
+    thread.start()
+    try:
+        yield
+    finally:
+        ends.set()
+        thread.join()
+
+
+def spent_s(pids: list[int]) -> float:
+    return sum(sum(psutil.Process(pid).cpu_times()[:2]) for pid in pids)
+
+
+def part(pids: list[int], seconds: float) -> float:
+    """Of a processor, that these processes take together."""
+    time.sleep(SETTLES_S)
+    before, began = spent_s(pids), time.monotonic()
+    time.sleep(seconds)
+    return (spent_s(pids) - before) / (time.monotonic() - began)
+
+
+def cost(rounds: int, seconds: float, load: str) -> None:
+    """Print what the nodes take with a lab and without one."""
+    alone, watched = [], []
+    with Up("--cluster-slot-stats-enabled", "yes") as cluster, loaded(cluster.port, load):
+        for _ in range(rounds):
+            alone.append(part(cluster.node_pids, seconds))
+            with subprocess.Popen([*LAB, "--json", f"127.0.0.1:{cluster.port}"], cwd=ROOT, stdout=subprocess.PIPE) as lab:
+                assert lab.stdout is not None
+                lab.stdout.readline()
+                reading = threading.Thread(target=lab.stdout.read)
+                reading.start()
+                watched.append(part(cluster.node_pids, seconds))
+                lab.terminate()
+                reading.join()
+    before, more = median(alone), median(watched) - median(alone)
+    click.echo(f"load {load}: six nodes take {before:.1%} of a processor, and {more:+.1%} of one while a lab watches them")
+    click.echo(f"the lab costs {more / before:.1%} of the cluster's CPU")
+
+
+def page(minutes: int) -> None:
+    """Print, once a minute, how much there is in the page."""
+    from playwright.sync_api import sync_playwright
+
+    with subprocess.Popen(LAB, cwd=ROOT, stdout=subprocess.PIPE, text=True) as lab, sync_playwright() as tool:
+        assert lab.stdout is not None
+        url = next(found[0] for line in lab.stdout if (found := re.search(r"http://\S+", line)))
+        browser = tool.chromium.launch(executable_path=shutil.which("chromium"), args=["--disable-gpu", "--no-sandbox"])
+        seen = browser.new_page()
+        seen.goto(url)
+        seen.locator("#nodes tr").first.wait_for()
+        tools = seen.context.new_cdp_session(seen)
+        tools.send("Performance.enable")
+        for minute in range(minutes + 1):
+            tools.send("HeapProfiler.collectGarbage")
+            told = {one["name"]: one["value"] for one in tools.send("Performance.getMetrics")["metrics"]}
+            click.echo(f"minute {minute}: {told['Nodes']:,.0f} parts of the page, {told['JSHeapUsedSize'] / 1e6:.2f} MB")
+            if minute < minutes:
+                seen.wait_for_timeout(60_000)
+        browser.close()
+        lab.terminate()
+
+
+@click.command(help=__doc__)
+@click.option("--minutes", default=10, show_default=True, help="For the page; 0 leaves it out.")
+@click.option("--rounds", default=6, show_default=True, help="With a lab and without; 0 leaves them out.")
+@click.option("--seconds", default=15.0, show_default=True, help="Of each half of a round.")
+@click.option("--load", default="zipf:1.1,rate=2000", show_default=True)
+def main(minutes: int, rounds: int, seconds: float, load: str) -> None:
+    if rounds:
+        cost(rounds, seconds, load)
+    if minutes:
+        page(minutes)
+
+
+if __name__ == "__main__":
+    main()

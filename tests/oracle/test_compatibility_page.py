@@ -1,0 +1,10 @@
+"""docs/compatibility.md says what real servers and our node answer today."""
+
+from __future__ import annotations
+
+from tests.oracle import compatibility_page
+
+
+def test_the_page_is_up_to_date() -> None:
+    _, made, _ = compatibility_page.parts()
+    assert made == compatibility_page.section(), f"run `{compatibility_page.COMMAND}`"

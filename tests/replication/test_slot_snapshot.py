@@ -1,0 +1,118 @@
+"""A slot that moves while its keys change: what is sent makes the same keys elsewhere, whatever comes between the slices."""
+
+from __future__ import annotations
+
+import random
+from contextlib import suppress
+from types import SimpleNamespace
+from typing import Any, cast
+
+import pytest
+
+from hashslot.cluster.migration import Export
+from hashslot.cluster.slots import key_slot
+from hashslot.node.engine.client import Unusual
+from hashslot.node.engine.errors import CommandError
+from hashslot.node.engine.lazy_free import Remains
+from hashslot.node.migration import sender
+from hashslot.node.migration.sender import Sender
+from hashslot.node.persistence import snapshot_cursors
+from hashslot.node.replication.stream_parser import StreamParser
+from tests.commands.harness import Harness
+from tests.seeds import FUZZ_SEED
+
+TAGS = [b"a", b"b", b"c", b"d"]
+WANTED = sorted(key_slot(tag) for tag in TAGS[:3])
+
+
+class Job:
+    """An export whose connection is there. ended: all keys were sent."""
+
+    slots = WANTED
+    ended = False
+
+    def step(self, event: object, now_ms: int) -> list[Any]:
+        self.ended = True
+        return []
+
+
+def key(source: random.Random, kind: str) -> bytes:
+    return b"{%b}%b%d" % (source.choice(TAGS), kind.encode(), source.randrange(40))
+
+
+def change(node: Harness, source: random.Random) -> None:
+    """Some request of those that tell apart what was sent too often, too early or not at all."""
+    one, other = key(source, "s"), key(source, "l")
+    near = one.partition(b"}")[0] + b"}"
+    requests: list[tuple[Any, ...]] = [
+        ("SET", near + b"k%d" % source.randrange(40), source.randrange(1000)),
+        ("INCR", near + b"k%d" % source.randrange(40)),
+        ("SADD", one, *(source.randrange(60) for _ in range(3))),
+        ("SINTERSTORE", near + b"s%d" % source.randrange(40), one, near + b"s%d" % source.randrange(40)),
+        ("SMOVE", one, near + b"s%d" % source.randrange(40), source.randrange(60)),
+        ("RPUSH", other, source.randrange(60)),
+        ("LPOP", other),
+        ("DEL", source.choice((one, other))),
+        ("RENAME", one, near + b"s%d" % source.randrange(40)),
+        ("PEXPIRE", one, 1_000_000),
+        ("COPY", one, near + b"s%d" % source.randrange(40), "REPLACE"),
+    ]
+    with suppress(CommandError):  # RENAME and COPY: the key is missing, or both are the same.
+        node.run(*source.choice(requests))
+
+
+def content(node: Harness) -> dict[bytes, Any]:
+    """What is in the slots that move."""
+    database = node.node.databases[0]
+    return {
+        name: (node.run("TYPE", name), sorted(node.run("SMEMBERS", name)), node.run("PEXPIRETIME", name))
+        if node.run("TYPE", name) == "set"
+        else (node.run("GET", name) if node.run("TYPE", name) == "string" else node.run("LRANGE", name, 0, -1))
+        for slot in WANTED
+        for name in list(database.slots[slot])
+    }
+
+
+@pytest.mark.parametrize("plain", [False, True])
+def test_what_is_sent_makes_the_same_keys(plain: bool, monkeypatch: pytest.MonkeyPatch) -> None:
+    source = random.Random(FUZZ_SEED)
+    print(f"HASHSLOT_FUZZ_SEED={FUZZ_SEED}")
+    monkeypatch.setattr(sender, "COST_PER_SLICE", 6)
+    monkeypatch.setattr(snapshot_cursors, "_UNIT_MAX", 8)
+    if plain and snapshot_cursors.NATIVE:
+        monkeypatch.setattr(snapshot_cursors, "Walk", SimpleNamespace(begin=lambda data: None))  # as when three others are under way
+    node, remains = Harness(clustered=True), Remains()
+    monkeypatch.setattr(node.io, "call_later", lambda delay_ms, action: node.io.soon.append(action))
+    monkeypatch.setattr(node.io, "free_later", remains.add)
+    for _ in range(40):
+        target, sent, job = Harness(clustered=True), bytearray(), Job()
+        for _ in range(100):
+            change(node, source)
+        migrations = node.node.migrations
+        one = Sender(node.node, migrations, cast(Export, job), sent.extend, lambda: 0, lambda: None)
+        migrations._senders[cast(Export, job)] = one
+        node.node.mark(Unusual.EXPORTING, True)
+        one.begin()
+        left = source.choice((8, 1 << 30))  # Some are given up: the next one must find all keys again.
+        while not job.ended and left:
+            left -= 1
+            later, node.io.soon = node.io.soon, []
+            for action in later:
+                action()
+            for _ in range(source.randrange(4)):
+                if not migrations.held:
+                    change(node, source)
+        for _ in range(source.randrange(20)):
+            change(node, source)
+        one.flush()
+        one.close()
+        del migrations._senders[cast(Export, job)]
+        while remains:
+            remains.free(50)
+        if not job.ended:
+            continue
+        parser = StreamParser()
+        parser.feed(bytes(sent))
+        while (found := parser.next()) is not None:
+            target.run(*found[0])
+        assert content(target) == content(node)

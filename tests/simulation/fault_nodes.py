@@ -1,0 +1,243 @@
+"""Nodes of a storm: they may die between any two effects of a step, their disks may be lost, their clients are served
+behind the guard that real connections ask (`node/engine/gate.py`).
+
+The replication log holds clients' values, each of which names its slot (`slot_of`), and marks below zero where all of a
+slot was dropped. A value is acknowledged as soon as it is in the primary's log.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass
+from random import Random
+from typing import TYPE_CHECKING
+
+from hashslot.cluster import events
+from hashslot.cluster.machine import Cluster
+from hashslot.cluster.nodes_conf import format_nodes_conf
+from hashslot.cluster.saved_state import SavedState
+from hashslot.cluster.settings import ClusterSettings
+from hashslot.gossip.ids import NodeId
+from hashslot.simulation.serving import Serving
+from tests.simulation.fault_migrations import SLOTS, StormMover
+from tests.simulation.socket_link import Stream
+
+if TYPE_CHECKING:
+    from tests.simulation.fault_run import Storm
+
+
+def slot_of(value: int) -> int:
+    """Where a client's value belongs."""
+    return SLOTS[value % len(SLOTS)]
+
+
+def drop_mark(slot: int) -> int:
+    """What stands in the log where everything of a slot was removed."""
+    return -1 - SLOTS.index(slot)
+
+
+def contents(log: Iterable[int]) -> dict[int, set[int]]:
+    """Slot -> the values that are there after this log."""
+    held: dict[int, set[int]] = {slot: set() for slot in SLOTS}
+    for value in log:
+        if value < 0:
+            held[SLOTS[-1 - value]].clear()
+        else:
+            held[slot_of(value)].add(value)
+    return held
+
+
+@dataclass(slots=True)
+class Doom:
+    """When a node dies: after so many further effects, of which, with in_write, the last is a write of nodes.conf."""
+
+    effects: int
+    in_write: bool = False
+
+
+class StormNode(Serving):
+    """rate: how many entries a replica applies a tick, None for all there are.
+
+    disk: files beside nodes.conf, which nobody may ever read. offsets: how much it had at recent ticks. data_of: the shard
+    whose data it has, "" for none. stream: its link, where that is a real one.
+    """
+
+    def __init__(self, world: Storm, name: str, ip: str, settings: ClusterSettings) -> None:
+        super().__init__(world, name, ip, settings)
+        self.storm = world
+        self.rate: int | None = None
+        self.doom: Doom | None = None
+        self.disk: dict[str, bytes] = {}
+        self.offsets: deque[tuple[int, int]] = deque()
+        self.replica_of: NodeId | None = None
+        self.born_ms = 0
+        self.data_of = ""
+        self.stream: Stream | None = None
+        self.mover = StormMover(world, self, world.movers)
+
+    # Life ---------------------------------------------------------------------------------------------------------
+
+    def start(self, saved: SavedState | None = None) -> None:
+        super().start(saved)
+        self.replica_of = None
+        self.data_of = self.file_shard if self.writes else ""
+        if self.saved is None:
+            self.storm.forget(self)
+        self.born_ms = self.storm.now_ms
+        self.mover.resume()
+        self.mover.drop_foreign()
+
+    def kill(self, *, silent: bool = False) -> None:
+        """silent: as when the power fails; nobody is told that connections are gone."""
+        self.doom = None
+        self.hang_up()
+        self.queued, self.held = [], []
+        self.replies.values.clear()
+        self.offsets.clear()
+        self.storm.forget_unsent(self)
+        self.mover.end()
+        if silent:
+            self.saved = self.synced
+            for _, end in self.ends.values():
+                end.open = False
+            self.ends.clear()
+        super().kill()
+
+    def lose_disk(self) -> None:
+        """All that this host remembers is gone; it will be another node."""
+        assert not self.running
+        self.saved = self.synced = None
+        self.writes = []
+        self.following = (None, "")
+        self.cluster = Cluster(self.settings, self.random, now_ms=self.now_ms)
+        self.storm.forget_host(self)
+
+    def resume(self) -> None:
+        waiting, self.paused_events = self.paused_events or [], None
+        queued, self.queued = self.queued, []
+        clients_first = self.storm.random.random() < 0.5
+        if clients_first:
+            self.serve(queued)
+        for event in waiting:
+            self.step(event)
+        if not clients_first:
+            self.serve(queued)
+
+    def carry_out(self, effects: Sequence[events.Effect], cause: events.Event | None = None) -> None:
+        life = self.life
+        for effect in effects:
+            if self.doom is not None and self.is_the_end(effect, self.doom):
+                return
+            self._carry_out(effect)
+            if not self.running or self.life != life:
+                return
+        self.storm.check(self)
+        self.refresh_guard()
+
+    def is_the_end(self, effect: object, doom: Doom) -> bool:
+        """Whether the host dies in place of carrying out this effect (or, if it is the file's, in the middle of that)."""
+        doom.effects -= 1
+        is_write = isinstance(effect, events.Persist)
+        if doom.effects > 0 or (doom.in_write and not is_write):
+            return False
+        random = self.storm.random
+        if is_write and random.random() < 0.5:
+            self._carry_out(events.Persist())  # The new file has its name, and nothing else has happened.
+        elif is_write:
+            text = format_nodes_conf(self.cluster.saved_state())
+            self.disk[f"nodes.conf.{len(self.disk)}.tmp"] = text[: random.randrange(len(text))]
+        self.kill(silent=random.random() < 0.5)
+        self.storm.crashed(self)
+        return True
+
+    def _persist(self, lasting: bool) -> None:
+        before = self.saved
+        super()._persist(lasting)
+        assert self.saved is not None
+        self.storm.check_disk(self, before, self.saved)
+
+    # Data ---------------------------------------------------------------------------------------------------------
+
+    def slot_of(self, value: int) -> int:
+        return slot_of(value)
+
+    def takes(self, slot: int) -> bool:
+        return not self.mover.held[slot]
+
+    def written(self, slot: int, value: int) -> None:
+        self.mover.feed(slot, [value])
+        self.storm.written(self)
+
+    def answer(self, value: int, kept: bool) -> None:
+        if kept:
+            self.storm.acknowledged(self, value)
+        else:
+            self.storm.counts.unanswered += 1
+
+    def replicate(self) -> bool:
+        node, ip = self.following
+        if self.stream is not None:
+            if self.stream.primary.id == node and self.stream.go_on():
+                return True
+            self.hang_up()
+        primary = self.storm.host_at(ip)
+        if primary is None or primary.id != node or not primary.running or primary.paused_events is not None:
+            return False
+        if not self.storm.network.connects(self.name, primary.name):
+            return False
+        have, theirs = len(self.writes), primary.writes
+        if theirs[:have] == self.writes:
+            until = len(theirs) if self.rate is None else min(len(theirs), have + self.rate)
+            if until > have:
+                self.writes = self.writes + theirs[have:until]
+            self.data_of = primary.cluster.shard
+            return True
+        if not super().replicate():
+            return False
+        self.data_of = primary.cluster.shard
+        return True
+
+    def hang_up(self) -> None:
+        """The link that is a real one ends, whatever of it was read."""
+        stream, self.stream = self.stream, None
+        if stream is not None:
+            stream.end(None)
+
+    def hear_stream(self) -> None:
+        """Its primary has written: without waiting for the next tick a replica takes it in."""
+        if self.running and self.paused_events is None and self.rate is None and self.link_heard_ms is not None:
+            self.replicate()
+
+    def drop_slots(self) -> None:
+        """Slots went to another node: their keys must go."""
+        lost, self.lost_slots = self.lost_slots, set()
+        self.writes = self.writes + [drop_mark(slot) for slot in SLOTS if slot in lost]
+
+    def values(self, slot: int) -> list[int]:
+        """What clients have written there, and is not dropped."""
+        return sorted(contents(self.writes)[slot])
+
+    def _tell_data(self) -> None:
+        now_ms = self.storm.now_ms
+        self.offsets.append((now_ms, len(self.writes)))
+        while now_ms - self.offsets[0][0] > 2 * self.storm.timeout_ms:
+            self.offsets.popleft()
+        if self.cluster.myself.is_primary:
+            self.hang_up()
+            self.data_of = self.cluster.shard
+        super()._tell_data()
+        if self.running and self.mover.jobs:
+            self.mover.tick()
+
+    def had_ms_ago(self, ago_ms: int) -> int:
+        """How much it had then, and has not dropped since; 0 when that is not known."""
+        then = self.storm.now_ms - ago_ms
+        if not self.offsets or self.offsets[0][0] > then:
+            return 0
+        return min(count for at_ms, count in self.offsets if at_ms >= then - 150)
+
+
+def new_random(seed: int, what: str) -> Random:
+    """Chance of its own, so that one more draw in one place changes nothing in another."""
+    return Random(f"{seed} {what}")

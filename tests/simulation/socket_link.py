@@ -1,0 +1,96 @@
+"""A replica that has no time to read: its primary's stream lies in its socket when the primary dies.
+
+The socket is a real one, and so is who reads it (`node/net/replication_link.py`): only what the bytes mean is the storm's.
+"""
+
+from __future__ import annotations
+
+import socket
+from collections.abc import Callable
+from contextlib import suppress
+from types import SimpleNamespace
+from typing import TYPE_CHECKING, Any
+
+from hashslot.node.net.replication_link import _Protocol
+
+if TYPE_CHECKING:
+    from tests.simulation.fault_nodes import StormNode
+
+WIDTH = 8
+"""Bytes of an entry of the log."""
+FULL = 8000
+"""So many entries at most lie in a socket."""
+
+
+class Stream:
+    """The link between two hosts that are in sync. For the protocol it is the transport, the link and who follows."""
+
+    retry_ms = 0
+    is_held = False
+
+    def __init__(self, replica: StormNode, primary: StormNode) -> None:
+        self.replica, self.primary, self.life = replica, primary, primary.life
+        self.reads = False
+        self.over = False
+        self.arrived = len(replica.writes)
+        """How much of the primary's log has reached the replica's host."""
+        self._near, self._far = socket.socketpair()
+        self._near.setblocking(False)
+        self._far.setblocking(False)
+        clock = replica.world.clock
+        link: Any = SimpleNamespace(
+            following=self, loop=SimpleNamespace(call_soon=lambda action: clock.after(0, action)), lost=self._lost,
+            node=SimpleNamespace(set_time=lambda now_ms: None, config=SimpleNamespace(tcp_keepalive=0)),
+        )
+        self._protocol = _Protocol(link)
+        self._protocol.connection_made(self)  # type: ignore[arg-type]
+
+    def go_on(self) -> bool:
+        """What the primary has written since arrives, and is read if there is time. Whether the link is up."""
+        if not self.primary.running or self.primary.life != self.life:
+            self.end(ConnectionResetError("an acknowledgement could not be sent"))
+            return False
+        new = self.primary.writes[self.arrived :]
+        if new and self.arrived - len(self.replica.writes) + len(new) < FULL:
+            data = b"".join(value.to_bytes(WIDTH, "little", signed=True) for value in new)
+            with suppress(BlockingIOError):  # It is full before, when they come one by one.
+                self.arrived += self._far.send(data) // WIDTH
+        if self.reads and self.arrived > len(self.replica.writes):
+            self._protocol.data_received(self._near.recv(FULL * WIDTH))
+        return True
+
+    def end(self, why: Exception | None) -> None:
+        """The event loop has closed the connection."""
+        if not self.over:
+            self._near.close()
+            self._protocol.connection_lost(why)
+            self._far.close()
+            had, replica = len(self.replica.writes), self.replica
+            assert had >= self.arrived, f"{replica.name} has {had} of {self.arrived} that had reached it, {replica.world}"
+
+    def _lost(self, reason: str = "") -> None:
+        self.over = True
+
+    # Who follows --------------------------------------------------------------------------------------------------
+
+    def connected_to(self, *_: Callable[..., object]) -> None:
+        pass
+
+    def received(self, data: bytes) -> bool:
+        entries = [int.from_bytes(data[at : at + WIDTH], "little", signed=True) for at in range(0, len(data), WIDTH)]
+        self.replica.writes = self.replica.writes + entries
+        return False
+
+    # The transport ------------------------------------------------------------------------------------------------
+
+    def get_extra_info(self, name: str) -> object:
+        if name != "socket":
+            return None
+        plain = self._near
+        return SimpleNamespace(fileno=plain.fileno, family=plain.family, type=plain.type, setsockopt=lambda *_: None)
+
+    def write(self, data: bytes) -> None:
+        pass
+
+    def is_closing(self) -> bool:
+        return self.over

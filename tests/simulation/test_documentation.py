@@ -1,0 +1,49 @@
+"""docs/simulation.md: its examples play, and its plots are what the commands beside them make.
+
+The quick ones are made anew each time, all with HASHSLOT_FIGURES=all.
+"""
+
+from __future__ import annotations
+
+import os
+import shlex
+from pathlib import Path
+
+import pytest
+from click.testing import CliRunner
+
+from hashslot.simulation.cli import simulate
+from hashslot.simulation.scenario import find
+from hashslot.simulation.sweep import runs
+from tests.conventions.test_docs import blocks, shell_lines
+from tests.servers import ROOT
+
+PAGE = "docs/simulation.md"
+COMMANDS = [line for line in shell_lines(PAGE) if " -o " in line]
+ALL = os.environ.get("HASHSLOT_FIGURES") == "all"
+
+
+@pytest.mark.timeout(600)
+@pytest.mark.parametrize("command", [one for one in COMMANDS if ALL or "--seeds" not in one])
+def test_a_plot_is_what_its_command_makes(command: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(ROOT)
+    *words, target = shlex.split(command)[2:]
+    made = tmp_path / Path(target).name
+    result = CliRunner().invoke(simulate, [*words, str(made)])
+    assert result.exit_code == 0, result.output
+    kept = ROOT / "docs" / "simulation" / made.name
+    assert made.read_bytes() == kept.read_bytes(), f"{kept} is not what this makes any more: run it again, and read the page"
+
+
+def test_every_plot_has_its_command() -> None:
+    plots = {path.name for path in (ROOT / "docs" / "simulation").glob("*.svg")}
+    assert plots == {Path(command.split()[-1]).name for command in COMMANDS}
+
+
+@pytest.mark.parametrize("language", ["toml", "python"])
+def test_the_examples_play(language: str, tmp_path: Path) -> None:
+    path = tmp_path / f"mine.{language.removesuffix('thon')}"
+    path.write_text(next(blocks(PAGE, language)))
+    scenario = find(path)
+    played = runs(scenario, {"node_timeout": "500ms"}, range(1, 2), 1)
+    assert scenario.question.endswith("?") and played[0].figures["without_owner_ms"] > 500
