@@ -8,7 +8,7 @@ from __future__ import annotations
 from msgspec import Struct
 
 from hashslot.gossip.events import (
-    Close,
+    CloseLink,
     Connect,
     GossipEffect,
     GossipEvent,
@@ -18,9 +18,9 @@ from hashslot.gossip.events import (
     LinkId,
     LinkOpened,
     Log,
+    MessageReceived,
     Persist,
-    Received,
-    Send,
+    SendMessage,
     Tick,
 )
 from hashslot.gossip.ids import Address, NodeId
@@ -56,7 +56,7 @@ class StateChanged(Struct, frozen=True):
     ok: bool
 
 
-class Deliver(Struct, frozen=True):
+class DeliverPublish(Struct, frozen=True):
     """A pub/sub message from a peer, for this node's subscribers. sharded: SPUBLISH."""
 
     channel: bytes
@@ -74,13 +74,13 @@ class ResumeWrites(Struct, frozen=True):
     """The manual failover is over, won or not: let writes in again."""
 
 
-class AskReplicas(Struct, frozen=True):
+class RequestReplicaAcks(Struct, frozen=True):
     """Ask all replicas how much of the stream they have (REPLCONF GETACK), then call `Cluster.replicas_asked`; tell
     `Cluster.acknowledged` what they say."""
 
 
 Effect = (
-    GossipEffect | RoleChanged | SlotsLost | DataDropped | StateChanged | Deliver | PauseWrites | ResumeWrites | AskReplicas
+    GossipEffect | RoleChanged | SlotsLost | DataDropped | StateChanged | DeliverPublish | PauseWrites | ResumeWrites | RequestReplicaAcks
 )
 
 
@@ -89,7 +89,7 @@ class ClusterError(Exception):
 
 
 __all__ = [
-    "AskReplicas", "Close", "ClusterError", "Connect", "DataDropped", "Deliver", "Effect", "Event", "GossipEffect",
+    "RequestReplicaAcks", "CloseLink", "ClusterError", "Connect", "DataDropped", "DeliverPublish", "Effect", "Event", "GossipEffect",
     "GossipEvent", "Level", "LinkAccepted", "LinkClosed", "LinkId", "LinkOpened", "Log", "PauseWrites", "Persist",
-    "Received", "ResumeWrites", "RoleChanged", "Send", "SlotsLost", "StateChanged", "Tick",
+    "MessageReceived", "ResumeWrites", "RoleChanged", "SendMessage", "SlotsLost", "StateChanged", "Tick",
 ]

@@ -15,7 +15,7 @@ from msgspec import Struct, field
 from hashslot.gossip.ids import NodeId
 
 
-class Obstacle(Enum):
+class FailoverObstacle(Enum):
     """Why a replica has not taken over yet, in the words of Redis's log where that has any."""
 
     DATA_AGE = (
@@ -28,7 +28,7 @@ class Obstacle(Enum):
     WAITING_VOTES = "Waiting for votes, but majority still not reached."
 
 
-class DataLink(Struct, frozen=True):
+class ReplicationLinkState(Struct, frozen=True):
     """A replica's connection to its primary's data, as the data's side sees it.
 
     connected: the replica follows the stream right now. heard_ms: unix ms of the stream's last byte, or of the end of the
@@ -36,10 +36,10 @@ class DataLink(Struct, frozen=True):
     """
 
     connected: bool
-    heard_ms: int | None
+    last_io_ms: int | None
 
 
-NO_LINK = DataLink(connected=False, heard_ms=None)
+NO_LINK = ReplicationLinkState(connected=False, last_io_ms=None)
 
 
 class Election(Struct):
@@ -57,12 +57,12 @@ class Election(Struct):
     rank: int = 0
     epoch: int = 0
     voters: set[NodeId] = field(default_factory=set)
-    tries: int = 0
+    attempts: int = 0
     retry_ms: int = 0
     expired: bool = False
-    agreed: bool = False
-    obstacle: Obstacle | None = None
-    told_ms: int = 0
+    is_manual: bool = False
+    obstacle: FailoverObstacle | None = None
+    obstacle_logged_ms: int = 0
 
 
 class ManualFailover(Struct):
@@ -73,15 +73,15 @@ class ManualFailover(Struct):
     write is let in; word_by_ms, 0 before the end, is until when that replica may still say whether it has won.
     """
 
-    end_ms: int = 0
+    deadline_ms: int = 0
     primary_offset: int | None = None
-    may_start: bool = False
+    can_start: bool = False
     replica: NodeId | None = None
     paused: bool = False
-    word_by_ms: int = 0
+    outcome_deadline_ms: int = 0
 
 
-class Comeback(Struct):
+class RestartRecovery(Struct):
     """A primary has restarted with less data than its replicas have. Times are unix ms.
 
     On the primary: since_ms is when it began to wait for a replica to take over; succeeded, another node has claimed its
@@ -92,15 +92,15 @@ class Comeback(Struct):
     at most.
     """
 
-    since_ms: int | None = None
-    succeeded: bool = False
-    over: bool = False
+    waiting_since_ms: int | None = None
+    successor_seen: bool = False
+    finished: bool = False
     synced_with: NodeId | None = None
-    loaded: bool = False
-    less_since_ms: int | None = None
-    asks_since_ms: int | None = None
-    former: NodeId | None = None
-    serves_ms: int = 0
+    loaded_from_file: bool = False
+    primary_behind_since_ms: int | None = None
+    failover_requested_ms: int | None = None
+    former_primary: NodeId | None = None
+    former_lease_end_ms: int = 0
 
 
 class Vote(Struct, frozen=True):
@@ -110,6 +110,6 @@ class Vote(Struct, frozen=True):
     """
 
     candidate: NodeId
-    at_ms: int
+    granted_ms: int
     epoch: int = 0
-    void_ms: int = 0
+    expires_ms: int = 0

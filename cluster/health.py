@@ -9,7 +9,7 @@ meanwhile, and the other nodes need time to say so.
 from __future__ import annotations
 
 from hashslot.cluster import lease, restarts
-from hashslot.cluster.core import Core
+from hashslot.cluster.core import ClusterCore
 from hashslot.cluster.events import Level, StateChanged
 from hashslot.gossip.detector import quorum
 from hashslot.gossip.members import FAIL, HANDSHAKE, MYSELF, NOADDR, PFAIL
@@ -25,7 +25,7 @@ def rejoin_delay_ms(timeout_ms: int) -> int:
     return min(max(timeout_ms, REJOIN_DELAY_MIN_MS), REJOIN_DELAY_MAX_MS)
 
 
-def _waits_after_boot(core: Core, now_ms: int) -> bool:
+def _is_in_boot_delay(core: ClusterCore, now_ms: int) -> bool:
     """Whether this primary still waits after its start: two seconds, as in Redis.
 
     A primary that has never known another node need not wait. Nor need one without replicas, as soon as all members have
@@ -36,19 +36,19 @@ def _waits_after_boot(core: Core, now_ms: int) -> bool:
         return False
     if now_ms - core.started_ms < BOOT_DELAY_MS:
         others = [one for one in core.gossip.members if not one.flags & (MYSELF | HANDSHAKE | NOADDR)]
-        if core.myself.replicas or not all(member.answered for member in others):
+        if core.myself.replicas or not all(member.has_answered for member in others):
             return True
     core.rejoining = False
     return False
 
 
-def reassess(core: Core, now_ms: int) -> None:
+def update_cluster_state(core: ClusterCore, now_ms: int) -> None:
     """Compute `cluster_state` anew, and report a change."""
     is_primary = core.myself.is_primary
-    if is_primary and not core.ok and (restarts.waits(core, now_ms) or _waits_after_boot(core, now_ms)):
+    if is_primary and not core.ok and (restarts.should_wait_for_replica(core, now_ms) or _is_in_boot_delay(core, now_ms)):
         return
     size = reachable = 0
-    covered = core.slotmap.assigned == SLOT_COUNT
+    covered = core.slotmap.assigned_count == SLOT_COUNT
     for node in core.slotmap.owners():
         flags = core.members[node].flags
         size += 1
@@ -60,18 +60,18 @@ def reassess(core: Core, now_ms: int) -> None:
     if reachable < quorum(size):
         ok = False
         if size:
-            core.minority_ms = now_ms
-    if is_primary and lease.has_lapsed(core, now_ms):
+            core.last_minority_ms = now_ms
+    if is_primary and lease.has_expired(core, now_ms):
         ok = False
-        if core.ok or core.minority_ms is not None:
-            core.minority_ms = now_ms
-    if is_primary and restarts.holds_back(core, now_ms):
+        if core.ok or core.last_minority_ms is not None:
+            core.last_minority_ms = now_ms
+    if is_primary and restarts.is_waiting_for_former_primary(core, now_ms):
         ok = False
     if ok == core.ok:
         return
-    waited = core.minority_ms is None or now_ms - core.minority_ms >= rejoin_delay_ms(core.settings.node_timeout_ms)
+    waited = core.last_minority_ms is None or now_ms - core.last_minority_ms >= rejoin_delay_ms(core.settings.node_timeout_ms)
     if ok and is_primary and not waited:
         return
     core.ok = ok
-    core.out.log(Level.NOTICE if ok else Level.WARNING, f"Cluster state changed: {'ok' if ok else 'fail'}")
-    core.out.put(StateChanged(ok))
+    core.outbox.log(Level.NOTICE if ok else Level.WARNING, f"Cluster state changed: {'ok' if ok else 'fail'}")
+    core.outbox.put(StateChanged(ok))

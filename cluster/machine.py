@@ -20,23 +20,23 @@ from hashslot.cluster import (
     voting,
     write_confirmation,
 )
-from hashslot.cluster.core import Core
-from hashslot.cluster.events import Deliver, Effect, Event, Tick
-from hashslot.cluster.failover_state import DataLink
-from hashslot.cluster.operations import Operations
+from hashslot.cluster.core import ClusterCore
+from hashslot.cluster.events import DeliverPublish, Effect, Event, Tick
+from hashslot.cluster.failover_state import ReplicationLinkState
+from hashslot.cluster.operations import ClusterOperations
 from hashslot.cluster.saved_state import SavedNode, SavedState
-from hashslot.cluster.settings import ClusterSettings
+from hashslot.cluster.settings import MachineSettings
 from hashslot.cluster.views import BusCounters, ClusterView, NodeView
 from hashslot.gossip.detector import count_reports
 from hashslot.gossip.events import LinkId
 from hashslot.gossip.ids import NodeId, RandomSource, ShardId, random_id
 from hashslot.gossip.machine import Gossip
-from hashslot.gossip.members import FAIL, HANDSHAKE, LIGHT_HEADER, MYSELF, PRIMARY, Link, Member
+from hashslot.gossip.members import FAIL, HANDSHAKE, LIGHT_HEADER, MYSELF, PRIMARY, BusLink, Member
 from hashslot.gossip.messages import (
     SLOT_BITMAP_BYTES,
+    BusHeader,
     FailoverAuthAck,
     FailoverAuthRequest,
-    Header,
     LightPublish,
     Message,
     MfStart,
@@ -47,7 +47,7 @@ from hashslot.gossip.messages import (
 )
 
 
-class Cluster(Core):
+class ClusterMachine(ClusterCore):
     """The machine. Times are unix ms of a clock that only goes forwards, whatever is done to the one on the wall
     (`gossip.wall_ahead_ms`, kept by the I/O); it may be a simulated one.
 
@@ -57,7 +57,7 @@ class Cluster(Core):
 
     def __init__(
         self,
-        settings: ClusterSettings,
+        settings: MachineSettings,
         random: RandomSource,
         *,
         now_ms: int,
@@ -76,23 +76,23 @@ class Cluster(Core):
             myself,
             random,
             self,
-            self.out,
+            self.outbox,
             timeout_ms=settings.node_timeout_ms,
             learns_own_ip=not settings.announce_ip,
         )
         self.members = self.gossip.members.by_id
         self.refresh_myself()
-        self.operations = Operations(self, self._finish)
+        self.operations = ClusterOperations(self, self._finish_step)
         self.links_limit_exceeded = 0
-        self._tells_role = False
+        self._must_announce_role = False
         self._had_data = False
         """This node was a replica with data when the offset was last set."""
-        self.out.changed(state=False)
+        self.outbox.mark_changed(update_state=False)
 
     @classmethod
     def from_saved(
-        cls, saved: SavedState, settings: ClusterSettings, random: RandomSource, *, now_ms: int
-    ) -> Cluster:
+        cls, saved: SavedState, settings: MachineSettings, random: RandomSource, *, now_ms: int
+    ) -> ClusterMachine:
         """Restore a node from its saved state. Exactly one of the saved nodes must be flagged MYSELF."""
         (own,) = [node for node in saved.nodes if node.flags & NodeFlag.MYSELF]
         cluster = cls(settings, random, now_ms=now_ms, node_id=own.id, shard_id=own.shard_id)
@@ -108,35 +108,35 @@ class Cluster(Core):
         for node in saved.nodes:
             if node.primary is not None and node.id in self.members:
                 self.gossip.members.set_primary(self.members[node.id], self.members.get(node.primary))
-        head = self.shard_head(self.myself)
+        head = self.shard_primary(self.myself)
         if own.shard_id is None and head.shard_id is not None:
             self.myself.shard_id = head.shard_id
         self.slotmap.migrating.update(saved.migrating)
         self.slotmap.importing.update(saved.importing)
-        for source, slots in saved.taken.items():
+        for source, slots in saved.recent_imports.items():
             bits = int.from_bytes(slots, "little") & self.slotmap.bits(head.id)
             if bits and source in self.members:
-                self.slotmap.take(bits, source, now_ms)
+                self.slotmap.record_import(bits, source, now_ms)
         self.slotmap.unclaimed = int.from_bytes(saved.unclaimed, "little")
         self.slotmap.grants.update((grant.job, grant) for grant in saved.grants)
-        for grant in saved.accepted:
+        for grant in saved.accepted_grants:
             # Nobody has written there, and the data may be gone with the process: who gave them may still have them.
-            self.slotmap.accepted[grant.job] = grant
-            giver = self.members.get(grant.other)
-            self.assign(grant.bits & self.slotmap.bits(own.id), None if giver is None else self.shard_head(giver))
+            self.slotmap.accepted_grants[grant.job] = grant
+            giver = self.members.get(grant.peer)
+            self.assign_slots(grant.bits & self.slotmap.bits(own.id), None if giver is None else self.shard_primary(giver))
         for primary, vote in saved.votes.items():
             if primary in self.members:
-                voting.restore(self, self.members[primary], vote, now_ms)
+                voting.restore_vote(self, self.members[primary], vote, now_ms)
         self.current_epoch = saved.current_epoch
-        self.current_epoch = epochs.greatest(self)
+        self.current_epoch = epochs.max_known_epoch(self)
         self.last_vote_epoch = saved.last_vote_epoch
         self.rejoining = self.gossip.had_contact = any(node.pong_received_ms for node in saved.nodes)
         if self.rejoining:
             self.lease.granted_ms = 0  # Others may have replaced this node: a majority must answer first.
-        self._tells_role = self.myself.is_replica
-        self.gossip.remembers_own_ip = True
-        self.out.persist = self.out.lasting = False
-        self.out.reassess = True
+        self._must_announce_role = self.myself.is_replica
+        self.gossip.own_ip_is_restored = True
+        self.outbox.needs_persist = self.outbox.needs_fsync = False
+        self.outbox.needs_state_update = True
 
     def _restore_node(self, node: SavedNode, now_ms: int) -> None:
         flags = int(node.flags)
@@ -153,56 +153,56 @@ class Cluster(Core):
                 shard_id=node.shard_id,
                 hostname=node.hostname,
                 human_nodename=node.human_nodename,
-                for_clients=node.for_clients,
+                client_address=node.client_address,
                 # Times of another run of the clock say only that there was something.
                 ping_sent_ms=now_ms if node.ping_sent_ms else 0,
                 pong_received_ms=now_ms if node.pong_received_ms else 0,
                 fail_since_ms=now_ms if flags & FAIL else 0,
-                leased_ms=now_ms,  # Perhaps this node has answered it just before it ended.
+                last_pong_sent_ms=now_ms,  # Perhaps this node has answered it just before it ended.
             )
             self.gossip.members.add(member)
         member.config_epoch = node.config_epoch
-        self.assign(int.from_bytes(node.slots, "little"), member)
+        self.assign_slots(int.from_bytes(node.slots, "little"), member)
 
     # Steps --------------------------------------------------------------------------------------------------------
 
     def step(self, event: Event, now_ms: int) -> list[Effect]:
         """Take in one event of the bus, and return the effects."""
         is_tick = isinstance(event, Tick)
-        if is_tick and self._tells_role:
-            self._tells_role = False
+        if is_tick and self._must_announce_role:
+            self._must_announce_role = False
             if self.myself.primary is not None:
-                self.follow(self.myself.primary)
+                self.start_replicating(self.myself.primary)
         self.gossip.step(event, now_ms)
         if is_tick:
             self._tick(now_ms)
-        return self._finish(now_ms)
+        return self._finish_step(now_ms)
 
     def _tick(self, now_ms: int) -> None:
         manual_failover.tick(self, now_ms)
         restarts.tick(self, now_ms)
         voting.tick(self, now_ms)
-        lease.look(self, now_ms)
-        write_confirmation.ask(self, now_ms)
-        claims.settle(self, now_ms)
-        unowned_slots.adopt(self, now_ms)
+        lease.check_and_renew(self, now_ms)
+        write_confirmation.request_confirmation(self, now_ms)
+        claims.expire_recent_imports(self, now_ms)
+        unowned_slots.claim_unowned_slots(self, now_ms)
         if self.myself.is_replica:
-            replica_migration.consider(self, now_ms)
+            replica_migration.migrate_if_needed(self, now_ms)
         if not self.ok:
-            self.out.reassess = True
+            self.outbox.needs_state_update = True
 
-    def _finish(self, now_ms: int) -> list[Effect]:
-        lease.progress(self, now_ms)
-        write_confirmation.progress(self, now_ms)
-        if self.out.reassess:
-            self.out.reassess = False
-            health.reassess(self, now_ms)
+    def _finish_step(self, now_ms: int) -> list[Effect]:
+        lease.after_event(self, now_ms)
+        write_confirmation.after_event(self, now_ms)
+        if self.outbox.needs_state_update:
+            self.outbox.needs_state_update = False
+            health.update_cluster_state(self, now_ms)
         if self.myself.is_replica:
             self.gossip.unmute(now_ms)
-            manual_failover.check_offset(self)
-            elections.consider(self, now_ms)
-        self.refresh_served()
-        return self.out.finish()
+            manual_failover.allow_start_if_caught_up(self)
+            elections.advance_election(self, now_ms)
+        self.refresh_slot_tables()
+        return self.outbox.finish()
 
     def check_lease(self, now_ms: int) -> list[Effect]:
         """Look at the lease and the cover of writes between two ticks, and return the effects.
@@ -210,70 +210,70 @@ class Cluster(Core):
         To be called when a request comes past `serves_until_ms` or before the last tick, or when replies still wait past
         `answers_until_ms`.
         """
-        lease.look(self, now_ms)
-        write_confirmation.ask(self, now_ms)
-        return self._finish(now_ms)
+        lease.check_and_renew(self, now_ms)
+        write_confirmation.request_confirmation(self, now_ms)
+        return self._finish_step(now_ms)
 
     @property
     def serves_until_ms(self) -> int | None:
         """Until when (unix ms) what clients send may be executed; None: without end, 0: not now."""
         return lease.serves_until_ms(self)
 
-    def wrote(self, now_ms: int) -> list[Effect]:
+    def on_writes(self, now_ms: int) -> list[Effect]:
         """Clients' writes were done, up to `stream_end`. To be called before their replies leave, from `asks_at_ms` on."""
-        write_confirmation.wrote(self, now_ms)
-        return self._finish(now_ms)
+        write_confirmation.on_writes(self, now_ms)
+        return self._finish_step(now_ms)
 
-    def replicas_asked(self) -> None:
+    def on_getack_sent(self) -> None:
         """AskReplicas is carried out: the stream ends at `stream_end`, with the question."""
-        self.contact.end = self.stream_end
+        self.confirmation.getack_end_offset = self.stream_end
 
     @property
-    def awaits_replicas(self) -> bool:
+    def is_awaiting_replica_acks(self) -> bool:
         """Whether this node wants to hear `acknowledged`."""
-        return self.contact.target is not None
+        return self.confirmation.required_offset is not None
 
-    def acknowledged(self, ip: str, port: int, offset: int, now_ms: int) -> list[Effect]:
+    def on_replica_ack(self, ip: str, port: int, offset: int, now_ms: int) -> list[Effect]:
         """The replica at this address has the stream up to an offset, bytes."""
-        write_confirmation.acknowledged(self, ip, port, offset, now_ms)
-        return self._finish(now_ms)
+        write_confirmation.on_replica_ack(self, ip, port, offset, now_ms)
+        return self._finish_step(now_ms)
 
     @property
-    def answers_until_ms(self) -> int | None:
+    def reply_deadline_ms(self) -> int | None:
         """Until when (unix ms) replies of writes may leave; None: as long as clients are served."""
-        return write_confirmation.answers_until_ms(self)
+        return write_confirmation.reply_deadline_ms(self)
 
     @property
-    def withholds(self) -> bool:
+    def are_writes_stalled(self) -> bool:
         """Whether replies have waited for so long that no more writes should be done meanwhile."""
-        return self.ok and self.contact.told
+        return self.ok and self.confirmation.stalled
 
     @property
-    def asks_at_ms(self) -> int | None:
+    def next_confirmation_request_ms(self) -> int | None:
         """From when on (unix ms) `wrote` must be called after writes; None: not at all, as things are."""
-        return write_confirmation.asks_at_ms(self)
+        return write_confirmation.next_request_ms(self)
 
-    def new_link(self) -> LinkId:
+    def new_link_id(self) -> LinkId:
         """The number for a connection that was accepted; LinkAccepted carries it."""
-        return self.gossip.new_link()
+        return self.gossip.new_link_id()
 
-    def reconfigure(self, settings: ClusterSettings, now_ms: int) -> list[Effect]:
+    def reconfigure(self, settings: MachineSettings, now_ms: int) -> list[Effect]:
         """Go on with other settings. What others know of this node is told to them at once when it has changed."""
         myself = self.myself
-        before = (myself.address, myself.hostname, myself.human_nodename, myself.for_clients)
+        before = (myself.address, myself.hostname, myself.human_nodename, myself.client_address)
         if self.settings.announce_ip and not settings.announce_ip:
             myself.address = type(myself.address)("", 0, 0)  # Peers will tell it by the address to which they connect.
         self.settings = settings
         self.gossip.timeout_ms = settings.node_timeout_ms
         self.gossip.learns_own_ip = not settings.announce_ip
         self.refresh_myself()
-        if before != (myself.address, myself.hostname, myself.human_nodename, myself.for_clients):
-            self.out.changed(state=False)
+        if before != (myself.address, myself.hostname, myself.human_nodename, myself.client_address):
+            self.outbox.mark_changed(update_state=False)
             self.gossip.broadcast_pong(now_ms)
-        self.out.reassess = True
-        return self._finish(now_ms)
+        self.outbox.needs_state_update = True
+        return self._finish_step(now_ms)
 
-    def set_offset(self, offset: int, now_ms: int, data_link: DataLink | None = None) -> list[Effect]:
+    def set_offset(self, offset: int, now_ms: int, data_link: ReplicationLinkState | None = None) -> list[Effect]:
         """The replication offset that messages carry from now on, bytes, and how a replica's link to the data is.
 
         Clients are not shown a replica at offset 0, which may have nothing yet: that it has data is told at once.
@@ -281,46 +281,46 @@ class Cluster(Core):
         self.offset = offset
         if data_link is not None:
             if data_link.connected:
-                restarts.linked(self)
-            self.data_link = data_link
-        had_data, self._had_data = self._had_data, self.myself.is_replica and self.told_offset > 0
+                restarts.on_stream_started(self)
+            self.replication_link = data_link
+        had_data, self._had_data = self._had_data, self.myself.is_replica and self.advertised_offset > 0
         if self._had_data and not had_data:
             self.gossip.broadcast_pong(now_ms)
-        return self._finish(now_ms)
+        return self._finish_step(now_ms)
 
-    def writes_paused(self, offset: int, now_ms: int) -> list[Effect]:
+    def on_writes_paused(self, offset: int, now_ms: int) -> list[Effect]:
         """PauseWrites is carried out: this node lets no more writes in, and its stream ends at this offset."""
         self.offset = offset
-        manual_failover.paused(self, now_ms)
-        return self._finish(now_ms)
+        manual_failover.on_writes_paused(self, now_ms)
+        return self._finish_step(now_ms)
 
-    def data_loaded(self, shard: str, offset: int) -> None:
+    def on_data_loaded(self, shard: str, offset: int) -> None:
         """The data that is being loaded is this shard's stream up to there, as its file says."""
         self.offset = offset
-        restarts.loaded(self, shard)
+        restarts.on_data_loaded(self, shard)
 
-    def data_followed(self, offset: int) -> None:
+    def on_stream_started(self, offset: int) -> None:
         """This replica has begun to follow its primary's stream there: from now on it has what the primary has."""
         self.offset = offset
-        restarts.linked(self)
+        restarts.on_stream_started(self)
 
-    def accepts_history(self, offset: int) -> bool:
+    def can_accept_full_sync(self, offset: int) -> bool:
         """Whether this replica may replace its data by another history of its primary's that ends at this offset."""
-        return restarts.accepts_history(self, offset)
+        return restarts.can_accept_full_sync(self, offset)
 
-    def primary_has_less(self, now_ms: int) -> list[Effect]:
+    def on_full_sync_refused(self, now_ms: int) -> list[Effect]:
         """This replica has refused its primary's history: it asks for the primary's place."""
-        restarts.refused(self, now_ms)
-        return self._finish(now_ms)
+        restarts.on_full_sync_refused(self, now_ms)
+        return self._finish_step(now_ms)
 
-    def defers_sync(self, offset: int) -> bool:
+    def should_defer_full_sync(self, offset: int) -> bool:
         """Whether a replica that has data up to this offset must not be given a full sync yet."""
-        return restarts.defers_sync(self, offset)
+        return restarts.should_defer_full_sync(self, offset)
 
     def publish(self, channel: bytes, message: bytes, sharded: bool) -> list[Effect]:
         """Tell the other nodes, or with `sharded` those of this shard, of a PUBLISH done here."""
-        head = self.shard_head(self.myself)
-        receivers = [head, *head.replicas] if sharded else self.gossip.members.everyone
+        head = self.shard_primary(self.myself)
+        receivers = [head, *head.replicas] if sharded else self.gossip.members.all_members
         full: Publish | None = None
         light = LightPublish(channel, message, sharded)
         for member in receivers:
@@ -328,63 +328,63 @@ class Cluster(Core):
                 continue
             # A light header names no sender: the link must have carried a full one before.
             if member.flags & LIGHT_HEADER and member.link.opened:
-                self.out.send(member.link.id, light)
+                self.outbox.send(member.link.id, light)
             else:
-                full = full or Publish(self.header(), channel, message, sharded)
-                self.out.send(member.link.id, full)
-        return self.out.finish()
+                full = full or Publish(self.build_header(), channel, message, sharded)
+                self.outbox.send(member.link.id, full)
+        return self.outbox.finish()
 
     # What gossip asks of the floor above ------------------------------------------------------------------------
 
-    def voters(self) -> int:
+    def voter_count(self) -> int:
         """How many primaries own slots."""
         return self.slotmap.owner_count
 
-    def heard_epochs(self, sender: Member, header: Header, now_ms: int) -> None:
+    def on_verified_header(self, sender: Member, header: BusHeader, now_ms: int) -> None:
         """Any message of a known node came."""
-        epochs.hear(self, sender, header, now_ms)
-        manual_failover.hear(self, sender, header)
-        restarts.hear(self, sender, header, now_ms)
+        epochs.update_epoch_and_offset(self, sender, header, now_ms)
+        manual_failover.record_paused_offset(self, sender, header)
+        restarts.check_primary_offset(self, sender, header, now_ms)
 
-    def heard_state(self, sender: Member, header: Header, link: Link, now_ms: int) -> None:
+    def on_verified_ping(self, sender: Member, header: BusHeader, link: BusLink, now_ms: int) -> None:
         """A ping, pong or meet of a known node came."""
-        epochs.hear_claim(self, sender, header)
-        roles.hear(self, sender, header)
-        claims.hear(self, sender, header)
+        epochs.update_config_epoch(self, sender, header)
+        roles.update_role(self, sender, header)
+        claims.on_verified_ping(self, sender, header)
         if self.votes:
-            voting.hear(self, sender, now_ms)
+            voting.resolve_votes(self, sender, now_ms)
 
-    def claimed(self, sender: Member, header: Header, link: Link, now_ms: int) -> None:
+    def on_unverified_ping(self, sender: Member, header: BusHeader, link: BusLink, now_ms: int) -> None:
         """A message in a member's name came over an accepted link."""
-        restarts.hear_claim(self, header, now_ms)
-        claims.correct(self, sender, header, link)
+        restarts.unmute_if_superseded(self, header, now_ms)
+        claims.correct_unverified_claim(self, sender, header, link)
 
-    def alleged(self, sender: Member, update: Update, now_ms: int) -> None:
+    def on_unverified_update(self, sender: Member, update: Update, now_ms: int) -> None:
         """A member says that another one owns slots, and gossip is asking that other one."""
-        lease.contested(self, update, now_ms)
+        lease.on_alleged_owner(self, update, now_ms)
 
-    def heard(self, sender: Member, message: Message, link: Link, now_ms: int) -> None:
+    def on_message(self, sender: Member, message: Message, link: BusLink, now_ms: int) -> None:
         """A message of another kind came. Those of modules change nothing."""
         if isinstance(message, Update):
-            claims.hear_update(self, message)
+            claims.on_update(self, message)
         elif isinstance(message, FailoverAuthRequest):
-            voting.requested(self, sender, message.header, link, now_ms)
+            voting.on_vote_request(self, sender, message.header, link, now_ms)
         elif isinstance(message, FailoverAuthAck):
-            elections.granted(self, sender, message.header, now_ms)
+            elections.on_vote(self, sender, message.header, now_ms)
         elif isinstance(message, MfStart):
-            manual_failover.requested(self, sender, now_ms)
+            manual_failover.on_mfstart(self, sender, now_ms)
         elif isinstance(message, Publish | LightPublish):
-            self.out.put(Deliver(message.channel, message.message, message.sharded))
+            self.outbox.put(DeliverPublish(message.channel, message.message, message.sharded))
 
-    def address_changed(self, member: Member) -> None:
+    def on_address_changed(self, member: Member) -> None:
         """A member has another address: if it is this replica's primary, replication follows it there."""
         if self.myself.primary is member:
-            self.follow(member)
+            self.start_replicating(member)
 
-    def removed(self, member: Member) -> None:
+    def on_member_removed(self, member: Member) -> None:
         """A member is removed: its slots have no owner, and none of this node's is on the move to or from it."""
-        self.assign(self.slotmap.bits(member.id), None)
-        self.slotmap.close_with(member.id)
+        self.assign_slots(self.slotmap.bits(member.id), None)
+        self.slotmap.close_slots_with(member.id)
         self.votes.pop(member.id, None)
 
     # Showing ------------------------------------------------------------------------------------------------------
@@ -397,7 +397,7 @@ class Cluster(Core):
     @property
     def counters(self) -> BusCounters:
         """Messages and their bytes by type."""
-        out = self.out
+        out = self.outbox
         return BusCounters(out.sent, out.received, self.links_limit_exceeded, out.bytes_sent, out.bytes_received)
 
     def member_of_link(self, link: LinkId) -> Member | None:
@@ -405,11 +405,11 @@ class Cluster(Core):
         found = self.gossip.links.get(link)
         return None if found is None else found.member
 
-    def failure_reports(self, node: NodeId, now_ms: int) -> int:
+    def count_failure_reports(self, node: NodeId, now_ms: int) -> int:
         """How many others call the member unreachable. KeyError when it is unknown."""
         return count_reports(self.members[node], now_ms, self.settings.node_timeout_ms)
 
-    def _time_of_day(self, noted_ms: int) -> int:
+    def _to_wall_clock_ms(self, noted_ms: int) -> int:
         return noted_ms + self.gossip.wall_ahead_ms if noted_ms else 0
 
     def node_view(self, member: Member) -> NodeView:
@@ -422,13 +422,13 @@ class Cluster(Core):
             primary=None if member.primary is None else member.primary.id,
             shard_id=member.shard_id,
             hostname=member.hostname,
-            for_clients=member.for_clients,
-            ping_sent_ms=self._time_of_day(member.ping_sent_ms),
-            pong_received_ms=self._time_of_day(member.pong_received_ms),
-            config_epoch=self.shard_head(member).config_epoch,
+            client_address=member.client_address,
+            ping_sent_ms=self._to_wall_clock_ms(member.ping_sent_ms),
+            pong_received_ms=self._to_wall_clock_ms(member.pong_received_ms),
+            config_epoch=self.shard_primary(member).config_epoch,
             connected=is_self or member.link is not None,
-            slots=tuple(self.slotmap.slots_of(member.id)),
-            offset=self.told_offset if is_self else member.offset,
+            slots=tuple(self.slotmap.ranges_of(member.id)),
+            offset=self.advertised_offset if is_self else member.offset,
         )
 
     def view(self) -> ClusterView:
@@ -445,21 +445,21 @@ class Cluster(Core):
     def saved_state(self) -> SavedState:
         """The content that nodes.conf must have as of now."""
         return SavedState(
-            nodes=tuple([self._saved_node(one) for one in self.members.values() if not one.flags & HANDSHAKE]),
+            nodes=tuple([self._build_saved_node(one) for one in self.members.values() if not one.flags & HANDSHAKE]),
             current_epoch=self.current_epoch,
             last_vote_epoch=self.last_vote_epoch,
             migrating=dict(self.slotmap.migrating),
             importing=dict(self.slotmap.importing),
-            taken={
-                source: one.bits.to_bytes(SLOT_BITMAP_BYTES, "little") for source, one in self.slotmap.taken.items()
+            recent_imports={
+                source: one.bits.to_bytes(SLOT_BITMAP_BYTES, "little") for source, one in self.slotmap.recent_imports.items()
             },
             grants=tuple(self.slotmap.grants.values()),
-            accepted=tuple(self.slotmap.accepted.values()),
+            accepted_grants=tuple(self.slotmap.accepted_grants.values()),
             unclaimed=self.slotmap.unclaimed.to_bytes(SLOT_BITMAP_BYTES, "little"),
-            votes=voting.to_save(self),
+            votes=voting.votes_to_save(self),
         )
 
-    def _saved_node(self, member: Member) -> SavedNode:
+    def _build_saved_node(self, member: Member) -> SavedNode:
         return SavedNode(
             id=member.id,
             address=member.address,
@@ -470,11 +470,11 @@ class Cluster(Core):
             slots=self.slotmap.bitmap(member.id),
             hostname=member.hostname,
             human_nodename=member.human_nodename,
-            for_clients=member.for_clients,
-            ping_sent_ms=self._time_of_day(member.ping_sent_ms),
-            pong_received_ms=self._time_of_day(member.pong_received_ms),
+            client_address=member.client_address,
+            ping_sent_ms=self._to_wall_clock_ms(member.ping_sent_ms),
+            pong_received_ms=self._to_wall_clock_ms(member.pong_received_ms),
             connected=member is self.myself or member.link is not None,
         )
 
 
-__all__ = ["Cluster", "ClusterSettings"]
+__all__ = ["ClusterMachine", "MachineSettings"]

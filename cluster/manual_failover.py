@@ -10,28 +10,28 @@ from __future__ import annotations
 from enum import Enum
 
 from hashslot.cluster import elections, epochs
-from hashslot.cluster.core import Core
+from hashslot.cluster.core import ClusterCore
 from hashslot.cluster.events import ClusterError, Level, PauseWrites
 from hashslot.cluster.failover_state import ManualFailover
 from hashslot.gossip import verification
 from hashslot.gossip.members import Member
-from hashslot.gossip.messages import Header, MessageFlag, MessageType, MfStart
+from hashslot.gossip.messages import BusHeader, MessageFlag, MessageType, MfStart
 
 PAUSE_FACTOR = 2
 """The pause lasts so many times the failover's timeout: a primary must not go on while its replica may still win."""
-WORD_MS = 1000
+OUTCOME_WAIT_MS = 1000
 """How long a primary waits, after the end or after it was stopped past it, for its replica to say whether it has won."""
 
 
-class Manner(Enum):
+class FailoverMode(Enum):
     """How much is asked before a replica takes over."""
 
-    AGREED = "agreed"
+    DEFAULT = "agreed"
     FORCE = "force"
     TAKEOVER = "takeover"
 
 
-def order(core: Core, manner: Manner, now_ms: int) -> None:
+def start_failover(core: ClusterCore, manner: FailoverMode, now_ms: int) -> None:
     """CLUSTER FAILOVER on a replica. Raises ClusterError with Redis's text when it can not be done."""
     primary = core.myself.primary
     if core.myself.is_primary:
@@ -39,106 +39,106 @@ def order(core: Core, manner: Manner, now_ms: int) -> None:
     if primary is None:
         raise ClusterError("ERR I'm a replica but my master is unknown to me")
     link = primary.link
-    if manner is Manner.AGREED and (primary.failed or link is None or not link.opened):
+    if manner is FailoverMode.DEFAULT and (primary.is_failed or link is None or not link.opened):
         raise ClusterError("ERR Master is down or failed, please use CLUSTER FAILOVER FORCE")
-    elections.reset(core)
-    core.manual = ManualFailover(end_ms=now_ms + core.settings.manual_failover_timeout_ms)
-    if manner is Manner.TAKEOVER:
-        core.out.log(Level.NOTICE, "Taking over the master (user request).")
+    elections.reset_election(core)
+    core.manual_failover = ManualFailover(deadline_ms=now_ms + core.settings.manual_failover_timeout_ms)
+    if manner is FailoverMode.TAKEOVER:
+        core.outbox.log(Level.NOTICE, "Taking over the master (user request).")
         # Also where its epoch is the greatest: that is its primary's, under which nobody would believe the successor.
-        epochs.outbid(core, "to take over without votes.")
-        core.election.agreed = True
-        elections.take_over(core, primary, now_ms)
-    elif manner is Manner.FORCE:
-        core.out.log(Level.NOTICE, "Forced failover user request accepted.")
-        core.manual.may_start = True
+        epochs.bump_config_epoch(core, "to take over without votes.")
+        core.election.is_manual = True
+        elections.promote(core, primary, now_ms)
+    elif manner is FailoverMode.FORCE:
+        core.outbox.log(Level.NOTICE, "Forced failover user request accepted.")
+        core.manual_failover.can_start = True
     else:
-        core.out.log(Level.NOTICE, "Manual failover user request accepted.")
+        core.outbox.log(Level.NOTICE, "Manual failover user request accepted.")
         assert link is not None
-        core.out.send(link.id, MfStart(core.header()))
-        if primary.inbound is not None:  # Over its own link the primary knows that it is no forgery.
-            core.out.send(primary.inbound.id, MfStart(core.header()))
+        core.outbox.send(link.id, MfStart(core.build_header()))
+        if primary.inbound_link is not None:  # Over its own link the primary knows that it is no forgery.
+            core.outbox.send(primary.inbound_link.id, MfStart(core.build_header()))
 
 
-def requested(core: Core, replica: Member, now_ms: int) -> None:
+def on_mfstart(core: ClusterCore, replica: Member, now_ms: int) -> None:
     """MFSTART came to a primary: let no more writes in. `paused` continues when that is done."""
     if replica.primary is not core.myself or core.myself.is_replica:
         return
     if core.slotmap.grants:  # A successor would know nothing of them, and claim what another is just taking.
-        core.out.log(Level.WARNING, f"Manual failover to {replica.called} refused: slots are being handed over.")
+        core.outbox.log(Level.WARNING, f"Manual failover to {replica.display_name} refused: slots are being handed over.")
         return
-    core.end_manual()
+    core.end_manual_failover()
     timeout_ms = core.settings.manual_failover_timeout_ms
-    core.manual = ManualFailover(end_ms=now_ms + timeout_ms, replica=replica.id)
-    core.out.put(PauseWrites(now_ms + PAUSE_FACTOR * timeout_ms))
-    core.out.log(Level.NOTICE, f"Manual failover requested by replica {replica.called}.")
+    core.manual_failover = ManualFailover(deadline_ms=now_ms + timeout_ms, replica=replica.id)
+    core.outbox.put(PauseWrites(now_ms + PAUSE_FACTOR * timeout_ms))
+    core.outbox.log(Level.NOTICE, f"Manual failover requested by replica {replica.display_name}.")
 
 
-def paused(core: Core, now_ms: int) -> None:
+def on_writes_paused(core: ClusterCore, now_ms: int) -> None:
     """The primary lets no more writes in, and its stream ends at `core.offset`: tell the replica."""
-    if core.manual.replica is not None:
-        core.manual.paused = True
-        core.out.changed(state=False)  # Should it restart now, it must not forget that it has agreed.
-        _tell_replica(core, now_ms)
+    if core.manual_failover.replica is not None:
+        core.manual_failover.paused = True
+        core.outbox.mark_changed(update_state=False)  # Should it restart now, it must not forget that it has agreed.
+        _send_offset_to_replica(core, now_ms)
 
 
-def _tell_replica(core: Core, now_ms: int) -> None:
-    replica = None if core.manual.replica is None else core.members.get(core.manual.replica)
+def _send_offset_to_replica(core: ClusterCore, now_ms: int) -> None:
+    replica = None if core.manual_failover.replica is None else core.members.get(core.manual_failover.replica)
     if replica is not None and replica.link is not None:
         core.gossip.send_ping(replica.link, MessageType.PONG, now_ms)
 
 
-def hear(core: Core, sender: Member, header: Header) -> None:
+def record_paused_offset(core: ClusterCore, sender: Member, header: BusHeader) -> None:
     """Any message came: a primary that has paused tells its replica where the stream ends."""
-    manual = core.manual
-    if not manual.end_ms or manual.primary_offset is not None or not header.message_flags & MessageFlag.PAUSED:
+    manual = core.manual_failover
+    if not manual.deadline_ms or manual.primary_offset is not None or not header.message_flags & MessageFlag.PAUSED:
         return
     if sender is core.myself.primary and core.myself.is_replica:
         manual.primary_offset = header.offset
-        core.out.log(
+        core.outbox.log(
             Level.NOTICE, f"Received replication offset for paused master manual failover: {header.offset}"
         )
 
 
-def tick(core: Core, now_ms: int) -> None:
+def tick(core: ClusterCore, now_ms: int) -> None:
     """Give up when the time is over. Until then the paused primary repeats where its stream ends."""
-    manual = core.manual
-    if not manual.end_ms:
+    manual = core.manual_failover
+    if not manual.deadline_ms:
         return
-    if now_ms > manual.end_ms:
-        if manual.paused and _awaits_word(core, now_ms):
+    if now_ms > manual.deadline_ms:
+        if manual.paused and _is_awaiting_outcome(core, now_ms):
             return
-        core.out.log(Level.WARNING, "Manual failover timed out.")
-        core.end_manual()
+        core.outbox.log(Level.WARNING, "Manual failover timed out.")
+        core.end_manual_failover()
     elif manual.paused:
-        _tell_replica(core, now_ms)
+        _send_offset_to_replica(core, now_ms)
 
 
-def _awaits_word(core: Core, now_ms: int) -> bool:
+def _is_awaiting_outcome(core: ClusterCore, now_ms: int) -> bool:
     """Whether the primary still waits, after the end, for the replica to say that it has not won.
 
     A primary that was stopped could not know it otherwise. The replica's own time ended first, so it can not win any more
     once it has answered.
     """
-    manual = core.manual
+    manual = core.manual_failover
     replica = None if manual.replica is None else core.members.get(manual.replica)
-    if replica is None or replica.failed or replica.link is None or replica.proof_ms > manual.end_ms:
+    if replica is None or replica.is_failed or replica.link is None or replica.acked_ping_ms > manual.deadline_ms:
         return False
-    if not manual.word_by_ms:
-        manual.word_by_ms = now_ms + WORD_MS
-        core.out.put(PauseWrites(now_ms + PAUSE_FACTOR * WORD_MS))
-    verification.ask(core.gossip, replica, now_ms)
-    return now_ms <= manual.word_by_ms
+    if not manual.outcome_deadline_ms:
+        manual.outcome_deadline_ms = now_ms + OUTCOME_WAIT_MS
+        core.outbox.put(PauseWrites(now_ms + PAUSE_FACTOR * OUTCOME_WAIT_MS))
+    verification.request_verification(core.gossip, replica, now_ms)
+    return now_ms <= manual.outcome_deadline_ms
 
 
-def check_offset(core: Core) -> None:
+def allow_start_if_caught_up(core: ClusterCore) -> None:
     """Let the replica start once it has exactly all of the paused primary's stream.
 
     It has to follow that stream: after a restart both may tell 0, and the primary alone have data.
     """
-    manual = core.manual
-    if not manual.end_ms or manual.may_start or not core.data_link.connected or not core.has_shard_data:
+    manual = core.manual_failover
+    if not manual.deadline_ms or manual.can_start or not core.replication_link.connected or not core.has_shard_data:
         return
-    if manual.primary_offset == core.told_offset:
-        manual.may_start = True
-        core.out.log(Level.NOTICE, "All master replication stream processed, manual failover can start.")
+    if manual.primary_offset == core.advertised_offset:
+        manual.can_start = True
+        core.outbox.log(Level.NOTICE, "All master replication stream processed, manual failover can start.")

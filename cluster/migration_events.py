@@ -9,7 +9,7 @@ from msgspec import Struct
 from hashslot.gossip.events import Level
 from hashslot.gossip.ids import NodeId
 
-CONFIRM_MS = 500
+REPLICA_SYNC_TIMEOUT_MS = 500
 """How long the target waits for its replicas to have everything, before it goes on without them."""
 
 
@@ -40,7 +40,7 @@ class Stage(StrEnum):
     FAILED = "failed"
 
 
-class Word(StrEnum):
+class SyncSlotsMessage(StrEnum):
     """The words that source and target say to each other: `CLUSTER SYNCSLOTS <word>`."""
 
     ACK = "ACK"
@@ -54,50 +54,50 @@ class Word(StrEnum):
 # Events ---------------------------------------------------------------------------------------------------------------
 
 
-class Reached(Struct, frozen=True):
+class StageReached(Struct, frozen=True):
     """Source: the connection to the target has come so far: a stage up to READING_ESTABLISH."""
 
     stage: Stage
 
 
-class Established(Struct, frozen=True):
+class ImportAccepted(Struct, frozen=True):
     """Source: the target has agreed."""
 
 
-class Broken(Struct, frozen=True):
+class JobFailure(Struct, frozen=True):
     """The job can not go on. lost: the connection is gone, and with it whatever the other side was about to say."""
 
     reason: str
-    lost: bool = False
+    connection_lost: bool = False
 
 
-class Heard(Struct, frozen=True):
+class PeerMessage(Struct, frozen=True):
     """The other side says a word."""
 
-    word: Word
+    message: SyncSlotsMessage
 
 
 class SnapshotSent(Struct, frozen=True):
     """Source: all keys have left."""
 
 
-class Drained(Struct, frozen=True):
+class BacklogDrained(Struct, frozen=True):
     """Source: hardly anything waits to be sent, so that a pause now would be short."""
 
 
-class Confirmed(Struct, frozen=True):
+class ReplicasSynced(Struct, frozen=True):
     """Target: its replicas have everything that had come when PAUSED came (or it has waited for them long enough)."""
 
 
-class Cleaned(Struct, frozen=True):
+class KeysRemoved(Struct, frozen=True):
     """Target: all keys that came are removed."""
 
 
-class Cancel(Struct, frozen=True):
+class CancelRequested(Struct, frozen=True):
     """An administrator cancels the job."""
 
 
-class Owners(Struct, frozen=True):
+class OwnershipStatus(Struct, frozen=True):
     """The owner of the slots, in this node's eyes, and how the other nodes are.
 
     owner: the node that owns all of the slots; None when no single node does. mine: that is this node. is_primary: this
@@ -109,37 +109,37 @@ class Owners(Struct, frozen=True):
     """
 
     owner: NodeId | None
-    mine: bool = False
+    owned_by_myself: bool = False
     is_primary: bool = True
-    other_failed: bool = False
-    other: bool = False
-    majority: bool = False
+    peer_failed: bool = False
+    peer_answered: bool = False
+    majority_answered: bool = False
     failing_over: bool = False
     epoch: int = 0
-    may_outbid: bool = True
+    can_bump_epoch: bool = True
     polled: bool = True
-    unheard: bool = False
+    holder_silent: bool = False
 
 
-class Answer(Struct, frozen=True):
+class TakeoverStatus(Struct, frozen=True):
     """Source: the target's answer to `Ask`: whether it has taken over; None when that is still open."""
 
-    taken: bool | None
+    taken_over: bool | None
 
 
-class Tick(Struct, frozen=True):
+class JobTick(Struct, frozen=True):
     """Time has passed."""
 
 
 Event = (
-    Reached | Established | Broken | Heard | SnapshotSent | Drained | Confirmed | Cleaned | Cancel | Owners | Answer | Tick
+    StageReached | ImportAccepted | JobFailure | PeerMessage | SnapshotSent | BacklogDrained | ReplicasSynced | KeysRemoved | CancelRequested | OwnershipStatus | TakeoverStatus | JobTick
 )
 
 
 # Effects --------------------------------------------------------------------------------------------------------------
 
 
-class Do(StrEnum):
+class JobAction(StrEnum):
     """The actions that the job asks for, to be done in the order given."""
 
     SNAPSHOT = "snapshot"
@@ -154,35 +154,35 @@ class Do(StrEnum):
     """Ask everybody: Owners tells who has answered."""
     RESUME = "resume"
     """Let writes in again, or send them to the new owner. Source: no claim is granted any more."""
-    ASK = "ask"
+    QUERY_TARGET = "ask"
     """Source: ask the target, on a new connection, whether it has taken over."""
     RECLAIM = "reclaim"
     """Source: take an epoch that beats any claim of the target. Makes answers old."""
-    CONFIRM = "confirm"
+    SYNC_REPLICAS = "confirm"
     """Target: say Confirmed when the replicas have everything, or after CONFIRM_MS."""
-    RESERVE = "reserve"
+    RESERVE_EPOCH = "reserve"
     """Target: choose the epoch of the claim, and see that others know of greater ones. Makes answers old."""
-    TAKE = "take"
+    TAKE_SLOTS = "take"
     """Target: show the keys and own the slots, on disk, then tell everybody. Makes answers old."""
-    CLEAN = "clean"
+    REMOVE_KEYS = "clean"
     """Target: remove what came, then say Cleaned."""
-    UNLINK = "unlink"
+    DISCONNECT = "unlink"
     """End the connection."""
     END = "end"
     """The job is over: its `stage` and `message` tell how."""
 
 
-class Say(Struct, frozen=True):
+class SendToPeer(Struct, frozen=True):
     """Tell the other side, behind everything that was sent before."""
 
-    word: Word
+    message: SyncSlotsMessage
 
 
-class Log(Struct, frozen=True):
+class JobLog(Struct, frozen=True):
     """A line for the log."""
 
     level: Level
     text: str
 
 
-Effect = Do | Say | Log
+Effect = JobAction | SendToPeer | JobLog

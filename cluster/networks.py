@@ -11,16 +11,16 @@ import ipaddress
 
 from msgspec import Struct
 
-Network = ipaddress.IPv4Network | ipaddress.IPv6Network
+IPNetwork = ipaddress.IPv4Network | ipaddress.IPv6Network
 
 
 class InternalNetworks(Struct, frozen=True):
     """Addresses in one of `inside` and none of `outside`."""
 
-    inside: tuple[Network, ...] = ()
-    outside: tuple[Network, ...] = ()
+    inside: tuple[IPNetwork, ...] = ()
+    outside: tuple[IPNetwork, ...] = ()
 
-    def holds(self, peer: str) -> bool:
+    def is_internal(self, peer: str) -> bool:
         """Whether a client that connects from `peer` is internal. Without an IP address (a Unix socket) it is not."""
         if not self.inside:
             return False
@@ -41,8 +41,8 @@ def parse_networks(text: str) -> InternalNetworks:
 
     Raises ValueError with the word that is neither, such as a network with bits beyond its prefix.
     """
-    inside: list[Network] = []
-    outside: list[Network] = []
+    inside: list[IPNetwork] = []
+    outside: list[IPNetwork] = []
     for word in text.split():
         try:
             (outside if word.startswith("!") else inside).append(ipaddress.ip_network(word.removeprefix("!")))

@@ -16,10 +16,10 @@ from functools import lru_cache
 from msgspec import Struct, field
 
 from hashslot.cluster.saved_state import SavedNode, SavedState, SavedVote
-from hashslot.cluster.slotmap import Grant, ranges_to_bits, slots_in
+from hashslot.cluster.slotmap import SlotGrant, bits_to_slots, ranges_to_bits
 from hashslot.cluster.slots import SlotRange, bitmap_to_ranges, format_range, ranges_to_bitmap
-from hashslot.cluster.views import FLAG_NAMES, flag_names, format_open_slots
-from hashslot.gossip.fields import is_hostname, is_human_nodename, is_ip, is_ip_of
+from hashslot.cluster.views import FLAG_NAMES, format_flags, format_open_slots
+from hashslot.gossip.fields import is_hostname, is_human_nodename, is_ip, is_ip_of_version
 from hashslot.gossip.ids import BUS_PORT_OFFSET, Address, ClientAddress, NodeId, ShardId, is_id
 from hashslot.gossip.messages import NO_SLOTS, SLOT_COUNT, NodeFlag
 
@@ -34,7 +34,7 @@ _UNCLAIMED = "unclaimed"
 _VOTES = "votes"
 _EPOCH_MAX = 2**64 - 1
 _TIME_MS_MAX = 2**63 - 1
-_LEAST_FIELDS = 8
+_MIN_FIELDS = 8
 
 
 class NodesConfError(ValueError):
@@ -46,7 +46,7 @@ class NodesConfError(ValueError):
         self.reason = reason
 
 
-class _Fault(ValueError):
+class _LineError(ValueError):
     """A line is wrong. It is not known yet which one it is."""
 
 
@@ -60,38 +60,38 @@ def format_nodes_conf(state: SavedState, *, tls_cluster: bool = False) -> bytes:
     """
     port_name = "tcp-port" if tls_cluster else "tls-port"
     lines = [_format_node(state, node, port_name) for node in state.nodes if not node.flags & NodeFlag.HANDSHAKE]
-    lines.append(f"vars currentEpoch {state.current_epoch} lastVoteEpoch {state.last_vote_epoch}{_own_vars(state)}\n")
+    lines.append(f"vars currentEpoch {state.current_epoch} lastVoteEpoch {state.last_vote_epoch}{_format_extra_vars(state)}\n")
     return "\n".join(lines).encode("ascii")
 
 
-def _own_vars(state: SavedState) -> str:
+def _format_extra_vars(state: SavedState) -> str:
     # Variables of our own: real servers skip those they do not know.
     unclaimed = bitmap_to_ranges(state.unclaimed)
     own = {
-        _GRANTS: map(_grant, state.grants),
-        _ACCEPTED: map(_grant, state.accepted),
-        _TAKEN: [f"{source}:{_ranges(bitmap_to_ranges(slots))}" for source, slots in state.taken.items()],
-        _UNCLAIMED: [_ranges(unclaimed)] if unclaimed else [],
+        _GRANTS: map(_format_grant, state.grants),
+        _ACCEPTED: map(_format_grant, state.accepted_grants),
+        _TAKEN: [f"{source}:{_format_ranges(bitmap_to_ranges(slots))}" for source, slots in state.recent_imports.items()],
+        _UNCLAIMED: [_format_ranges(unclaimed)] if unclaimed else [],
         _VOTES: [f"{primary}:{vote.candidate}:{vote.epoch}" for primary, vote in state.votes.items()],
     }
     return "".join(f" {name} {text}" for name, texts in own.items() if (text := ";".join(texts)))
 
 
-def _grant(grant: Grant) -> str:
-    return f"{grant.job}:{grant.other}:{_ranges(grant.ranges)}"
+def _format_grant(grant: SlotGrant) -> str:
+    return f"{grant.job}:{grant.peer}:{_format_ranges(grant.ranges)}"
 
 
-def _ranges(ranges: Iterable[SlotRange]) -> str:
+def _format_ranges(ranges: Iterable[SlotRange]) -> str:
     return ",".join(map(format_range, ranges))
 
 
 def _format_node(state: SavedState, node: SavedNode, port_name: str) -> str:
     fields = [
-        node.id, _format_long_address(node, port_name), flag_names(node.flags), node.primary or "-",
+        node.id, _format_long_address(node, port_name), format_flags(node.flags), node.primary or "-",
         str(node.ping_sent_ms), str(node.pong_received_ms), str(node.config_epoch),
         "connected" if node.connected else "disconnected",
     ]
-    if slots := _slots_text(node.slots):
+    if slots := _format_slot_bitmap(node.slots):
         fields.append(slots)
     if node.flags & NodeFlag.MYSELF:
         fields += format_open_slots(state.migrating, state.importing)
@@ -99,7 +99,7 @@ def _format_node(state: SavedState, node: SavedNode, port_name: str) -> str:
 
 
 @lru_cache(maxsize=1024)
-def _slots_text(slots: bytes) -> str:
+def _format_slot_bitmap(slots: bytes) -> str:
     """Cached: in a large cluster the file is mostly written because one member changed, and the others kept their slots."""
     return " ".join([format_range(one) for one in bitmap_to_ranges(slots)])
 
@@ -110,7 +110,7 @@ def _format_long_address(node: SavedNode, port_name: str) -> str:
     fields = [where, node.hostname or ""]
     # Only Valkey knows these, the addresses from 8.1 on and the ports from 9.0: others refuse the file, so they are
     # written where they are used.
-    for_clients = node.for_clients
+    for_clients = node.client_address
     told = {
         "client-tls-port": for_clients.tls_port, "client-tcp-port": for_clients.port, "client-ipv6": for_clients.ipv6,
         "client-ipv4": for_clients.ipv4,
@@ -127,7 +127,7 @@ def _format_long_address(node: SavedNode, port_name: str) -> str:
 # --- reading --------------------------------------------------------------------------------------
 
 
-class _Reading(Struct):
+class _ParsedNodesConf(Struct):
     """The parts of the file that were read so far, with their line numbers."""
 
     nodes: dict[NodeId, SavedNode] = field(default_factory=dict)
@@ -137,8 +137,8 @@ class _Reading(Struct):
     migrating: dict[int, NodeId] = field(default_factory=dict)
     importing: dict[int, NodeId] = field(default_factory=dict)
     vars: tuple[int, int] | None = None
-    grants: tuple[Grant, ...] = ()
-    accepted: tuple[Grant, ...] = ()
+    grants: tuple[SlotGrant, ...] = ()
+    accepted: tuple[SlotGrant, ...] = ()
     unclaimed: bytes = NO_SLOTS
     taken: dict[NodeId, bytes] = field(default_factory=dict)
     votes: dict[NodeId, SavedVote] = field(default_factory=dict)
@@ -152,9 +152,9 @@ def parse_nodes_conf(data: bytes) -> SavedState:
     or valkey-server write it, and for files that contradict themselves: two owners of a slot, two `myself`, a primary or
     a migration's other end that is no node of the file.
     """
-    reading = _Reading()
-    whole = is_whole(data)
-    for number, line in _lines(data):
+    reading = _ParsedNodesConf()
+    whole = is_complete(data)
+    for number, line in _iter_lines(data):
         if reading.vars is not None:
             raise NodesConfError(number, "the vars line must be the last")
         fields = line.split()
@@ -163,7 +163,7 @@ def parse_nodes_conf(data: bytes) -> SavedState:
                 _parse_vars(reading, fields[1:])
             else:
                 _parse_node(reading, number, fields)
-        except _Fault as fault:
+        except _LineError as fault:
             raise NodesConfError(number, str(fault)) from None
     if reading.myself is None:
         raise NodesConfError(0, "no node is marked myself")
@@ -174,16 +174,16 @@ def parse_nodes_conf(data: bytes) -> SavedState:
     return SavedState(
         nodes=tuple(reading.nodes.values()), current_epoch=current, last_vote_epoch=last_vote if whole else current,
         migrating=reading.migrating, importing=reading.importing, grants=reading.grants,
-        accepted=reading.accepted, unclaimed=reading.unclaimed, taken=reading.taken, votes=reading.votes,
+        accepted_grants=reading.accepted, unclaimed=reading.unclaimed, recent_imports=reading.taken, votes=reading.votes,
     )
 
 
-def is_whole(data: bytes) -> bool:
+def is_complete(data: bytes) -> bool:
     """Whether a file ends as servers write it: with the vars, and a line end. One that was cut may still look right."""
     return data.endswith(b"\n") and data.rstrip().rpartition(b"\n")[2].startswith(b"vars ")
 
 
-def _lines(data: bytes) -> Iterator[tuple[int, str]]:
+def _iter_lines(data: bytes) -> Iterator[tuple[int, str]]:
     """The numbered lines that are not blank."""
     lines = data.split(b"\n")
     for number, raw in enumerate(lines, 1):
@@ -195,16 +195,16 @@ def _lines(data: bytes) -> Iterator[tuple[int, str]]:
             yield number, text
 
 
-def _parse_vars(reading: _Reading, fields: list[str]) -> None:
+def _parse_vars(reading: _ParsedNodesConf, fields: list[str]) -> None:
     if len(fields) % 2:
-        raise _Fault("the vars line has a name without a value")
+        raise _LineError("the vars line has a name without a value")
     values = dict(zip(fields[::2], fields[1::2], strict=True))
     if 2 * len(values) != len(fields):
-        raise _Fault("the vars line has a name twice")
+        raise _LineError("the vars line has a name twice")
     epochs: list[int] = []
     for name in ("currentEpoch", "lastVoteEpoch"):
         if name not in values:
-            raise _Fault(f"the vars line lacks {name}")
+            raise _LineError(f"the vars line lacks {name}")
         epochs.append(_parse_number(values[name], name, _EPOCH_MAX))
     reading.vars = epochs[0], epochs[1]
     if _GRANTS in values:
@@ -220,54 +220,54 @@ def _parse_vars(reading: _Reading, fields: list[str]) -> None:
     for text in values[_VOTES].split(";") if _VOTES in values else ():
         parts = text.split(":")
         if len(parts) != 3:
-            raise _Fault(f"a vote is not primary:replica:epoch: {text!r}")
+            raise _LineError(f"a vote is not primary:replica:epoch: {text!r}")
         candidate = _parse_id(parts[1], "who has got a vote")
         primary = _parse_id(parts[0], "the primary that a vote is about")
         reading.votes[primary] = SavedVote(candidate, _parse_number(parts[2], "the epoch of a vote", _EPOCH_MAX))
 
 
-def _parse_grant(text: str) -> Grant:
+def _parse_grant(text: str) -> SlotGrant:
     parts = text.split(":")
     if len(parts) != 3:
-        raise _Fault(f"granted slots are not job:node:ranges: {text!r}")
+        raise _LineError(f"granted slots are not job:node:ranges: {text!r}")
     job = _parse_id(parts[0], "the job of granted slots")
-    return Grant(job, _parse_id(parts[1], "the other side of granted slots"), tuple(map(_parse_range, parts[2].split(","))))
+    return SlotGrant(job, _parse_id(parts[1], "the other side of granted slots"), tuple(map(_parse_range, parts[2].split(","))))
 
 
 def _parse_range(text: str) -> SlotRange:
     match = _SLOTS.fullmatch(text)
     if not match:
-        raise _Fault(f"{text!r} is neither a slot nor a range of slots")
+        raise _LineError(f"{text!r} is neither a slot nor a range of slots")
     start, end = int(match[1]), int(match[2] or match[1])
     if not 0 <= start <= end < SLOT_COUNT:
-        raise _Fault(f"{text!r} is not a range within 0-{SLOT_COUNT - 1}")
+        raise _LineError(f"{text!r} is not a range within 0-{SLOT_COUNT - 1}")
     return start, end
 
 
-def _parse_node(reading: _Reading, line: int, fields: list[str]) -> None:
-    if len(fields) < _LEAST_FIELDS:
-        raise _Fault(f"a node has at least {_LEAST_FIELDS} fields, here are {len(fields)}")
-    name, where, flag_text, primary_text, ping, pong, epoch, link = fields[:_LEAST_FIELDS]
+def _parse_node(reading: _ParsedNodesConf, line: int, fields: list[str]) -> None:
+    if len(fields) < _MIN_FIELDS:
+        raise _LineError(f"a node has at least {_MIN_FIELDS} fields, here are {len(fields)}")
+    name, where, flag_text, primary_text, ping, pong, epoch, link = fields[:_MIN_FIELDS]
     node = _parse_id(name, "the node's id")
     if node in reading.nodes:
-        raise _Fault(f"node {node} stands on line {reading.lines[node]} already")
+        raise _LineError(f"node {node} stands on line {reading.lines[node]} already")
     flags = _parse_flags(flag_text)
     if flags & NodeFlag.HANDSHAKE:
         return  # Its id is made up and dies with the process that drew it; servers do not write these lines.
     if flags & NodeFlag.MYSELF:
         if reading.myself is not None:
-            raise _Fault(f"a second node is marked myself, after line {reading.lines[reading.myself]}")
+            raise _LineError(f"a second node is marked myself, after line {reading.lines[reading.myself]}")
         reading.myself = node
     primary = None if primary_text == "-" else _parse_id(primary_text, "the primary's id")
     if primary is not None and not flags & NodeFlag.REPLICA:
-        raise _Fault("has a primary but is not marked slave")
+        raise _LineError("has a primary but is not marked slave")
     if primary == node:
-        raise _Fault("a node cannot be its own primary")
+        raise _LineError("a node cannot be its own primary")
     if link not in ("connected", "disconnected"):
-        raise _Fault(f"link state {link!r} is neither connected nor disconnected")
-    address, hostname, aux = _parse_where(where)
+        raise _LineError(f"link state {link!r} is neither connected nor disconnected")
+    address, hostname, aux = _parse_address_field(where)
     reading.lines[node] = line
-    slots = _parse_slots(reading, node, flags, fields[_LEAST_FIELDS:])
+    slots = _parse_slots(reading, node, flags, fields[_MIN_FIELDS:])
     reading.nodes[node] = SavedNode(
         id=node,
         address=address,
@@ -275,7 +275,7 @@ def _parse_node(reading: _Reading, line: int, fields: list[str]) -> None:
         hostname=hostname,
         human_nodename=aux.get("nodename") or None,
         shard_id=ShardId(_parse_id(aux["shard-id"], "the shard id")) if "shard-id" in aux else None,
-        for_clients=ClientAddress(
+        client_address=ClientAddress(
             _parse_client_ip(aux, "client-ipv4", 4), _parse_client_ip(aux, "client-ipv6", 6),
             _parse_number(aux.get("client-tcp-port", "0"), "the clients' port", 65535),
             _parse_number(aux.get("client-tls-port", "0"), "the clients' TLS port", 65535),
@@ -291,13 +291,13 @@ def _parse_node(reading: _Reading, line: int, fields: list[str]) -> None:
 
 def _parse_id(text: str, what: str) -> NodeId:
     if not is_id(text):
-        raise _Fault(f"{what} is not 40 hexadecimal characters: {text!r}")
+        raise _LineError(f"{what} is not 40 hexadecimal characters: {text!r}")
     return NodeId(text)
 
 
 def _parse_number(text: str, what: str, greatest: int) -> int:
     if not _NUMBER.fullmatch(text) or int(text) > greatest:
-        raise _Fault(f"{what} is not a number from 0 to {greatest}: {text!r}")
+        raise _LineError(f"{what} is not a number from 0 to {greatest}: {text!r}")
     return int(text)
 
 
@@ -305,35 +305,35 @@ def _parse_flags(text: str) -> NodeFlag:
     flags = NodeFlag.NONE
     for name in text.split(","):
         if name not in _FLAGS_BY_NAME:
-            raise _Fault(f"unknown flag {name!r}")
+            raise _LineError(f"unknown flag {name!r}")
         flags |= _FLAGS_BY_NAME[name]
     if flags & NodeFlag.PRIMARY and flags & NodeFlag.REPLICA:
-        raise _Fault("is marked master and slave")
+        raise _LineError("is marked master and slave")
     return flags
 
 
-def _parse_where(text: str) -> tuple[Address, str | None, dict[str, str]]:
+def _parse_address_field(text: str) -> tuple[Address, str | None, dict[str, str]]:
     """`ip:port@busport[,hostname[,name=value]...]`; before Redis 4 there was no `@busport`."""
     where, *names = text.split(",")
     client, at, bus_text = where.partition("@")
     ip, colon, port_text = client.rpartition(":")  # from the right: an IPv6 address has colons of its own
     if not colon or not is_ip(ip):
-        raise _Fault(f"address {where!r} is not ip:port@busport")
+        raise _LineError(f"address {where!r} is not ip:port@busport")
     port = _parse_number(port_text, "the port", 65535)
     bus_port = _parse_number(bus_text, "the bus port", 65535) if at else port + BUS_PORT_OFFSET
     hostname = names[0] if names else ""
     if not is_hostname(hostname):
-        raise _Fault(f"{hostname!r} is not a hostname")
+        raise _LineError(f"{hostname!r} is not a hostname")
     aux: dict[str, str] = {}
     for part in names[1:]:
         name, equals, value = part.partition("=")
         if not equals or not name:
-            raise _Fault(f"auxiliary field {part!r} is not name=value")
+            raise _LineError(f"auxiliary field {part!r} is not name=value")
         if name in aux:
-            raise _Fault(f"auxiliary field {name} stands twice")
+            raise _LineError(f"auxiliary field {name} stands twice")
         aux[name] = value
     if not is_human_nodename(aux.get("nodename", "")):
-        raise _Fault(f"{aux['nodename']!r} is not a node's name")
+        raise _LineError(f"{aux['nodename']!r} is not a node's name")
     # Which of the two is written depends on the writer's tls-cluster: it is the port that is not the first one.
     secondary = _parse_number(aux.get("tls-port", aux.get("tcp-port", "0")), "the secondary port", 65535)
     return Address(ip, port, bus_port, secondary), hostname or None, aux
@@ -341,12 +341,12 @@ def _parse_where(text: str) -> tuple[Address, str | None, dict[str, str]]:
 
 def _parse_client_ip(aux: Mapping[str, str], name: str, version: int) -> str | None:
     ip = aux.get(name)
-    if ip and not is_ip_of(ip, version):
-        raise _Fault(f"{name} is no IPv{version} address: {ip!r}")
+    if ip and not is_ip_of_version(ip, version):
+        raise _LineError(f"{name} is no IPv{version} address: {ip!r}")
     return ip or None
 
 
-def _parse_slots(reading: _Reading, node: NodeId, flags: NodeFlag, fields: Iterable[str]) -> list[SlotRange]:
+def _parse_slots(reading: _ParsedNodesConf, node: NodeId, flags: NodeFlag, fields: Iterable[str]) -> list[SlotRange]:
     ranges: list[SlotRange] = []
     for text in fields:
         if text.startswith("["):
@@ -354,29 +354,29 @@ def _parse_slots(reading: _Reading, node: NodeId, flags: NodeFlag, fields: Itera
             continue
         start, end = _parse_range(text)
         if flags & NodeFlag.REPLICA:
-            raise _Fault(f"a replica owns no slots, here {text}")
+            raise _LineError(f"a replica owns no slots, here {text}")
         wanted = ranges_to_bits([(start, end)])
-        if twice := [(slots_in(bits & wanted)[0], owner) for owner, bits in reading.owned.items() if bits & wanted]:
+        if twice := [(bits_to_slots(bits & wanted)[0], owner) for owner, bits in reading.owned.items() if bits & wanted]:
             slot, owner = min(twice)
-            raise _Fault(f"slot {slot} is owned twice, by {owner} on line {reading.lines[owner]} too")
+            raise _LineError(f"slot {slot} is owned twice, by {owner} on line {reading.lines[owner]} too")
         reading.owned[node] = reading.owned.get(node, 0) | wanted
         ranges.append((start, end))
     return ranges
 
 
-def _parse_open_slot(reading: _Reading, flags: NodeFlag, text: str) -> None:
+def _parse_open_slot(reading: _ParsedNodesConf, flags: NodeFlag, text: str) -> None:
     match = _OPEN_SLOT.fullmatch(text)
     if not match or int(match[1]) >= SLOT_COUNT:
-        raise _Fault(f"{text!r} is no migrating or importing slot")
+        raise _LineError(f"{text!r} is no migrating or importing slot")
     if not flags & NodeFlag.MYSELF:
-        raise _Fault(f"only the node itself knows of open slots, here {text}")
+        raise _LineError(f"only the node itself knows of open slots, here {text}")
     slot = int(match[1])
     if slot in reading.migrating or slot in reading.importing:
-        raise _Fault(f"slot {slot} is open twice")
+        raise _LineError(f"slot {slot} is open twice")
     (reading.migrating if match[2] == ">" else reading.importing)[slot] = NodeId(match[3])
 
 
-def _check_references(reading: _Reading) -> None:
+def _check_references(reading: _ParsedNodesConf) -> None:
     for node in reading.nodes.values():
         if node.primary is not None and node.primary not in reading.nodes:
             raise NodesConfError(reading.lines[node.id], f"primary {node.primary} is no node of this file")

@@ -30,21 +30,21 @@ cluster in which no replica can win does not stay down for ever. Replicas that m
 
 from __future__ import annotations
 
-from hashslot.cluster.core import Core
+from hashslot.cluster.core import ClusterCore
 from hashslot.cluster.events import Level
 from hashslot.gossip.members import FAIL, NOFAILOVER, PFAIL, Member
-from hashslot.gossip.messages import Header, MessageFlag
+from hashslot.gossip.messages import BusHeader, MessageFlag
 
 _DOWN = PFAIL | FAIL
 
 WAIT_TIMEOUTS = 4
 WAIT_EXTRA_MS = 5000
-SILENT_AFTER_MS = 1500
-LESS_CONFIRMED_MS = 300
+MUTE_AFTER_MS = 1500
+LOWER_OFFSET_CONFIRM_MS = 300
 """A primary's pings must tell a smaller offset for this long: older ones may be on their way when the link breaks."""
 
 
-def longest_wait_ms(timeout_ms: int) -> int:
+def max_wait_ms(timeout_ms: int) -> int:
     """After this long the primary serves what it has, and its replicas copy that."""
     return WAIT_TIMEOUTS * timeout_ms + WAIT_EXTRA_MS
 
@@ -52,191 +52,191 @@ def longest_wait_ms(timeout_ms: int) -> int:
 # The primary ----------------------------------------------------------------------------------------------------------
 
 
-def _able(core: Core) -> list[Member]:
+def _eligible_replicas(core: ClusterCore) -> list[Member]:
     """The replicas of this node that may take over."""
     return [one for one in core.myself.replicas if not one.flags & NOFAILOVER]
 
 
-def _ahead(core: Core) -> Member | None:
+def _find_replica_ahead(core: ClusterCore) -> Member | None:
     """A replica of this node that may take over and has told a greater offset since this node started."""
-    ahead = [one for one in _able(core) if one.offset > core.offset]
+    ahead = [one for one in _eligible_replicas(core) if one.offset > core.offset]
     return next((one for one in ahead if not one.flags & _DOWN), ahead[0] if ahead else None)
 
 
-def _loads(member: Member) -> bool:
+def _is_loading(member: Member) -> bool:
     """Whether this replica can be reached and says that it is still loading its file."""
-    return member.heard is not None and bool(member.heard.message_flags & MessageFlag.WAITS) and not member.flags & _DOWN
+    return member.verified_header is not None and bool(member.verified_header.message_flags & MessageFlag.RECOVERING) and not member.flags & _DOWN
 
 
-def waits(core: Core, now_ms: int) -> bool:
+def should_wait_for_replica(core: ClusterCore, now_ms: int) -> bool:
     """Whether this primary, which is not ok yet, waits for a replica with more data to take over."""
-    comeback, myself = core.comeback, core.myself
-    if comeback.over or not myself.slot_count or (comeback.since_ms is None and not core.rejoining):
+    comeback, myself = core.recovery, core.myself
+    if comeback.finished or not myself.slot_count or (comeback.waiting_since_ms is None and not core.rejoining):
         return False
     if core.loading:
         return True
-    ahead = _ahead(core) if core.comparable else None
+    ahead = _find_replica_ahead(core) if core.offset_is_comparable else None
     if ahead is None:
-        if comeback.since_ms is not None:
-            _go_on(core, now_ms)
-        return core.comparable and any(not one.answered and not one.flags & _DOWN for one in _able(core))
-    if comeback.since_ms is None:
-        comeback.since_ms = now_ms
-        core.out.log(
+        if comeback.waiting_since_ms is not None:
+            _stop_waiting(core, now_ms)
+        return core.offset_is_comparable and any(not one.has_answered and not one.flags & _DOWN for one in _eligible_replicas(core))
+    if comeback.waiting_since_ms is None:
+        comeback.waiting_since_ms = now_ms
+        core.outbox.log(
             Level.WARNING,
-            f"Replica {ahead.called} has more data than this node (offset {ahead.offset} > {core.offset}): "
+            f"Replica {ahead.display_name} has more data than this node (offset {ahead.offset} > {core.offset}): "
             "waiting for it to take over",
         )
-    elif _loads(ahead):
-        comeback.since_ms = now_ms
-    waited_ms = now_ms - comeback.since_ms
-    if waited_ms > longest_wait_ms(core.settings.node_timeout_ms):
-        core.out.log(Level.WARNING, "No replica with more data has taken over: going on with less")
-        _go_on(core, now_ms)
+    elif _is_loading(ahead):
+        comeback.waiting_since_ms = now_ms
+    waited_ms = now_ms - comeback.waiting_since_ms
+    if waited_ms > max_wait_ms(core.settings.node_timeout_ms):
+        core.outbox.log(Level.WARNING, "No replica with more data has taken over: going on with less")
+        _stop_waiting(core, now_ms)
         return False
-    core.gossip.mute = waited_ms > SILENT_AFTER_MS and not comeback.succeeded
+    core.gossip.muted = waited_ms > MUTE_AFTER_MS and not comeback.successor_seen
     return True
 
 
-def hear_claim(core: Core, header: Header, now_ms: int) -> None:
+def unmute_if_superseded(core: ClusterCore, header: BusHeader, now_ms: int) -> None:
     """Another node claims this primary's slots. Answer pings again: only the others' answers can show if that is true."""
     overtaken = header.config_epoch > core.myself.config_epoch
-    if core.gossip.mute and overtaken and int.from_bytes(header.slots, "little") & core.slotmap.bits(core.myself.id):
-        core.comeback.succeeded = True
+    if core.gossip.muted and overtaken and int.from_bytes(header.slots, "little") & core.slotmap.bits(core.myself.id):
+        core.recovery.successor_seen = True
         core.gossip.unmute(now_ms)
 
 
-def _go_on(core: Core, now_ms: int) -> None:
-    core.comeback.over = True
-    core.comeback.since_ms = None
+def _stop_waiting(core: ClusterCore, now_ms: int) -> None:
+    core.recovery.finished = True
+    core.recovery.waiting_since_ms = None
     core.gossip.unmute(now_ms)
 
 
-def defers_sync(core: Core, offset: int) -> bool:
+def should_defer_full_sync(core: ClusterCore, offset: int) -> bool:
     """Whether this primary refuses a full sync to a replica with data up to `offset`, because that one may take over."""
-    comeback, myself = core.comeback, core.myself
-    undecided = core.rejoining or comeback.since_ms is not None
+    comeback, myself = core.recovery, core.myself
+    undecided = core.rejoining or comeback.waiting_since_ms is not None
     serves = myself.is_primary and myself.slot_count > 0
-    less = core.loading or (core.comparable and offset > core.offset)
-    return serves and undecided and less and not comeback.over
+    less = core.loading or (core.offset_is_comparable and offset > core.offset)
+    return serves and undecided and less and not comeback.finished
 
 
 # The replica ----------------------------------------------------------------------------------------------------------
 
 
-def _may_ask(core: Core) -> bool:
+def _can_request_failover(core: ClusterCore) -> bool:
     """Whether this replica has data with which it may still ask for its primary's place."""
-    may = core.has_shard_data and not core.settings.replica_no_failover and not core.comeback.over
+    may = core.has_shard_data and not core.settings.replica_no_failover and not core.recovery.finished
     return may and core.offset > 0 and not core.loading
 
 
-def has_all_of(core: Core, primary: Member) -> bool:
+def can_replace_primary(core: ClusterCore, primary: Member) -> bool:
     """Whether this replica's data is that primary's stream, and it may still ask for that primary's place."""
-    return _may_ask(core) and core.comeback.synced_with == primary.id
+    return _can_request_failover(core) and core.recovery.synced_with == primary.id
 
 
-def loaded(core: Core, shard: str) -> None:
+def on_data_loaded(core: ClusterCore, shard: str) -> None:
     """This node's data comes from a file, which says to which shard it belongs."""
-    is_its_own = shard == core.shard
-    core.comeback.loaded = core.myself.is_replica and is_its_own
-    core.is_foreign = core.myself.is_replica and not is_its_own
-    core.followed_in = core.shard_head(core.myself).shard_id if is_its_own else None
+    is_its_own = shard == core.shard_name
+    core.recovery.loaded_from_file = core.myself.is_replica and is_its_own
+    core.has_foreign_data = core.myself.is_replica and not is_its_own
+    core.last_synced_shard = core.shard_primary(core.myself).shard_id if is_its_own else None
 
 
-def hear(core: Core, sender: Member, header: Header, now_ms: int) -> None:
+def check_primary_offset(core: ClusterCore, sender: Member, header: BusHeader, now_ms: int) -> None:
     """A message of this replica's primary came: does the primary have less data than before?"""
-    comeback = core.comeback
-    if sender is not core.myself.primary or core.data_link.connected:
+    comeback = core.recovery
+    if sender is not core.myself.primary or core.replication_link.connected:
         return
-    waits = bool(header.message_flags & MessageFlag.WAITS)
-    if comeback.loaded and comeback.asks_since_ms is not None and not waits and header.cluster_ok:
-        _give_up(core)  # It has gone on.
+    waits = bool(header.message_flags & MessageFlag.RECOVERING)
+    if comeback.loaded_from_file and comeback.failover_requested_ms is not None and not waits and header.cluster_ok:
+        _abandon_failover(core)  # It has gone on.
         return
     has_less = header.primary is None and header.offset < core.offset
-    if comeback.loaded and has_less and waits and _may_ask(core):
-        _ask(core, sender, now_ms)
+    if comeback.loaded_from_file and has_less and waits and _can_request_failover(core):
+        _request_failover(core, sender, now_ms)
         return
-    if not has_all_of(core, sender):
+    if not can_replace_primary(core, sender):
         return
     if not has_less:
-        comeback.less_since_ms = None
-    elif comeback.less_since_ms is None:
-        comeback.less_since_ms = now_ms
-    elif now_ms - comeback.less_since_ms >= LESS_CONFIRMED_MS:
-        _ask(core, sender, now_ms)
+        comeback.primary_behind_since_ms = None
+    elif comeback.primary_behind_since_ms is None:
+        comeback.primary_behind_since_ms = now_ms
+    elif now_ms - comeback.primary_behind_since_ms >= LOWER_OFFSET_CONFIRM_MS:
+        _request_failover(core, sender, now_ms)
 
 
-def accepts_history(core: Core, offset: int) -> bool:
+def can_accept_full_sync(core: ClusterCore, offset: int) -> bool:
     """Whether this replica may take a full sync of another history than its own that ends at `offset`."""
     primary = core.myself.primary
-    return primary is None or not has_all_of(core, primary) or offset >= core.offset
+    return primary is None or not can_replace_primary(core, primary) or offset >= core.offset
 
 
-def refused(core: Core, now_ms: int) -> None:
+def on_full_sync_refused(core: ClusterCore, now_ms: int) -> None:
     """This replica has refused its primary's history: it asks for the primary's place."""
     primary = core.myself.primary
-    if primary is not None and has_all_of(core, primary):
-        _ask(core, primary, now_ms)
+    if primary is not None and can_replace_primary(core, primary):
+        _request_failover(core, primary, now_ms)
 
 
-def _ask(core: Core, primary: Member, now_ms: int) -> None:
+def _request_failover(core: ClusterCore, primary: Member, now_ms: int) -> None:
     """The primary has lost data that this replica still has: ask for the primary's place."""
-    comeback = core.comeback
-    if comeback.asks_since_ms is not None:
+    comeback = core.recovery
+    if comeback.failover_requested_ms is not None:
         return
-    comeback.asks_since_ms = now_ms
-    core.out.log(
+    comeback.failover_requested_ms = now_ms
+    core.outbox.log(
         Level.WARNING,
-        f"Primary {primary.called} came back with less data than this replica has (offset {core.offset}): asking for "
+        f"Primary {primary.display_name} came back with less data than this replica has (offset {core.offset}): asking for "
         "its place",
     )
 
 
-def tick(core: Core, now_ms: int) -> None:
+def tick(core: ClusterCore, now_ms: int) -> None:
     """End the attempt to replace the primary when it has taken too long."""
-    comeback = core.comeback
-    if comeback.asks_since_ms is None:
+    comeback = core.recovery
+    if comeback.failover_requested_ms is None:
         return
-    if now_ms - comeback.asks_since_ms > longest_wait_ms(core.settings.node_timeout_ms):
-        _give_up(core)
+    if now_ms - comeback.failover_requested_ms > max_wait_ms(core.settings.node_timeout_ms):
+        _abandon_failover(core)
 
 
-def _give_up(core: Core) -> None:
-    core.out.log(Level.WARNING, "This replica could not take over: following its primary, which has less data")
-    core.comeback.over = True
-    core.comeback.asks_since_ms = core.comeback.less_since_ms = None
+def _abandon_failover(core: ClusterCore) -> None:
+    core.outbox.log(Level.WARNING, "This replica could not take over: following its primary, which has less data")
+    core.recovery.finished = True
+    core.recovery.failover_requested_ms = core.recovery.primary_behind_since_ms = None
 
 
-def won(core: Core, former: Member, now_ms: int) -> None:
+def on_election_won(core: ClusterCore, former: Member, now_ms: int) -> None:
     """This replica was elected in the place of a restarted primary, which may go on serving until it hears of that."""
-    core.comeback.former = former.id
-    core.comeback.serves_ms = now_ms + core.settings.node_timeout_ms
+    core.recovery.former_primary = former.id
+    core.recovery.former_lease_end_ms = now_ms + core.settings.node_timeout_ms
 
 
-def holds_back(core: Core, now_ms: int) -> bool:
+def is_waiting_for_former_primary(core: ClusterCore, now_ms: int) -> bool:
     """Whether this node has won but serves no client yet, because its predecessor may still acknowledge writes."""
-    comeback = core.comeback
-    if comeback.former is None:
+    comeback = core.recovery
+    if comeback.former_primary is None:
         return False
-    former = core.members.get(comeback.former)
-    if now_ms > comeback.serves_ms or (former is not None and _has_given_in(core, former)):
-        comeback.former = None
-    return comeback.former is not None
+    former = core.members.get(comeback.former_primary)
+    if now_ms > comeback.former_lease_end_ms or (former is not None and _has_stepped_down(core, former)):
+        comeback.former_primary = None
+    return comeback.former_primary is not None
 
 
-def _has_given_in(core: Core, former: Member) -> bool:
+def _has_stepped_down(core: ClusterCore, former: Member) -> bool:
     if former.is_replica:
         return True
     mine = core.slotmap.bits(core.myself.id)
-    return former.heard is not None and not int.from_bytes(former.heard.slots, "little") & mine
+    return former.verified_header is not None and not int.from_bytes(former.verified_header.slots, "little") & mine
 
 
-def linked(core: Core) -> None:
+def on_stream_started(core: ClusterCore) -> None:
     """This replica follows its primary's stream: from now on it has what the primary has."""
-    comeback, primary = core.comeback, core.myself.primary
+    comeback, primary = core.recovery, core.myself.primary
     if primary is not None:
-        core.is_foreign, core.shared_to, core.followed_in = False, None, primary.shard_id
+        core.has_foreign_data, core.shared_history_end, core.last_synced_shard = False, None, primary.shard_id
         comeback.synced_with = primary.id
-        comeback.loaded = False
-        comeback.less_since_ms = comeback.asks_since_ms = None
-        comeback.over = False
+        comeback.loaded_from_file = False
+        comeback.primary_behind_since_ms = comeback.failover_requested_ms = None
+        comeback.finished = False

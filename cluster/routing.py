@@ -11,12 +11,12 @@ from typing import NamedTuple
 
 from msgspec import Struct
 
-from hashslot.cluster.machine import Cluster
-from hashslot.cluster.views import ClusterView, Viewer, client_port, endpoint
+from hashslot.cluster.machine import ClusterMachine
+from hashslot.cluster.views import ClientProfile, ClusterView, client_endpoint, client_port
 from hashslot.gossip.members import Member
 
 
-class Kind(Enum):
+class RedirectKind(Enum):
     """Why a request is not served here; the first word of the reply."""
 
     MOVED = "MOVED"
@@ -28,30 +28,30 @@ class Kind(Enum):
 class Redirect(Struct, frozen=True):
     """The request is not served here. text: the whole error reply, without its leading `-`."""
 
-    kind: Kind
+    kind: RedirectKind
     text: str
 
 
-class Presence(NamedTuple):
+class KeyPresence(NamedTuple):
     """Which of a request's keys are here. several: it names more than one key, not just one repeatedly."""
 
     existing: int
     missing: int
-    several: bool
+    multiple_keys: bool
 
 
-UNBOUND = Redirect(Kind.CLUSTERDOWN, "CLUSTERDOWN Hash slot not served")
-DOWN = Redirect(Kind.CLUSTERDOWN, "CLUSTERDOWN The cluster is down")
-DOWN_FOR_WRITES = Redirect(Kind.CLUSTERDOWN, "CLUSTERDOWN The cluster is down and only accepts read commands")
-UNSTABLE = Redirect(Kind.TRYAGAIN, "TRYAGAIN Multiple keys request during rehashing of slot")
+UNBOUND = Redirect(RedirectKind.CLUSTERDOWN, "CLUSTERDOWN Hash slot not served")
+DOWN = Redirect(RedirectKind.CLUSTERDOWN, "CLUSTERDOWN The cluster is down")
+DOWN_FOR_WRITES = Redirect(RedirectKind.CLUSTERDOWN, "CLUSTERDOWN The cluster is down and only accepts read commands")
+UNSTABLE = Redirect(RedirectKind.TRYAGAIN, "TRYAGAIN Multiple keys request during rehashing of slot")
 CROSS_SLOT = "CROSSSLOT Keys in request don't hash to the same slot"
 
 
 def route(
-    cluster: Cluster,
+    cluster: ClusterMachine,
     slot: int,
-    presence: Callable[[], Presence],
-    viewer: Viewer,
+    presence: Callable[[], KeyPresence],
+    viewer: ClientProfile,
     *,
     writes: bool,
     readonly: bool = False,
@@ -65,7 +65,7 @@ def route(
     write. readonly: the client has said READONLY. asking: it has said ASKING, or the command does. sharded_pubsub:
     SSUBSCRIBE, SPUBLISH ... moves_keys: MIGRATE, which works on open slots in any case.
     """
-    owner = cluster.owner(slot)
+    owner = cluster.slot_owner(slot)
     if owner is None:
         return UNBOUND
     myself = cluster.myself
@@ -73,7 +73,7 @@ def route(
     serves = owner is myself or (reads_here and myself.is_replica and myself.primary is owner)
     migrating = serves and slot in cluster.slotmap.migrating
     importing = not migrating and myself.is_primary and slot in cluster.slotmap.importing
-    down = None if cluster.ok else _while_down(cluster, writes, sharded_pubsub)
+    down = None if cluster.ok else _error_while_down(cluster, writes, sharded_pubsub)
     if down is not None:
         return down
     if (migrating or importing) and moves_keys:
@@ -81,15 +81,15 @@ def route(
     if (migrating or importing) and not sharded_pubsub:
         keys = presence()
         if migrating and keys.missing:
-            return UNSTABLE if keys.existing else _to(cluster, Kind.ASK, slot, _target(cluster, slot), viewer)
+            return UNSTABLE if keys.existing else _build_redirect(cluster, RedirectKind.ASK, slot, _migration_target(cluster, slot), viewer)
         if importing and asking:
-            return UNSTABLE if keys.several and keys.missing else None
+            return UNSTABLE if keys.multiple_keys and keys.missing else None
     if serves:
         return None
-    return _to(cluster, Kind.MOVED, slot, owner, viewer)
+    return _build_redirect(cluster, RedirectKind.MOVED, slot, owner, viewer)
 
 
-def _while_down(cluster: Cluster, writes: bool, sharded_pubsub: bool) -> Redirect | None:
+def _error_while_down(cluster: ClusterMachine, writes: bool, sharded_pubsub: bool) -> Redirect | None:
     settings = cluster.settings
     if sharded_pubsub:
         return None if settings.allow_pubsubshard_when_down else DOWN
@@ -98,12 +98,12 @@ def _while_down(cluster: Cluster, writes: bool, sharded_pubsub: bool) -> Redirec
     return DOWN_FOR_WRITES if writes else None
 
 
-def _target(cluster: Cluster, slot: int) -> Member:
+def _migration_target(cluster: ClusterMachine, slot: int) -> Member:
     return cluster.members[cluster.slotmap.migrating[slot]]
 
 
-def _to(cluster: Cluster, kind: Kind, slot: int, member: Member, viewer: Viewer) -> Redirect:
+def _build_redirect(cluster: ClusterMachine, kind: RedirectKind, slot: int, member: Member, viewer: ClientProfile) -> Redirect:
     node = cluster.node_view(member)
-    host = (endpoint(node, viewer) or b"").decode()
+    host = (client_endpoint(node, viewer) or b"").decode()
     port = client_port(ClusterView((), tls_cluster=cluster.settings.tls_cluster), node, viewer)
     return Redirect(kind, f"{kind.value} {slot} {host}:{port}")

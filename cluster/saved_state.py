@@ -9,8 +9,8 @@ from collections.abc import Mapping
 
 from msgspec import Struct, field
 
-from hashslot.cluster.slotmap import Grant
-from hashslot.gossip.ids import AS_FOR_NODES, Address, ClientAddress, NodeId, ShardId
+from hashslot.cluster.slotmap import SlotGrant
+from hashslot.gossip.ids import NO_CLIENT_ADDRESS, Address, ClientAddress, NodeId, ShardId
 from hashslot.gossip.messages import NO_SLOTS, NodeFlag
 
 
@@ -31,7 +31,7 @@ class SavedNode(Struct, frozen=True):
     slots: bytes = NO_SLOTS
     hostname: str | None = None
     human_nodename: str | None = None
-    for_clients: ClientAddress = AS_FOR_NODES
+    client_address: ClientAddress = NO_CLIENT_ADDRESS
     ping_sent_ms: int = 0
     pong_received_ms: int = 0
     connected: bool = False
@@ -58,8 +58,8 @@ class SavedState(Struct, frozen=True):
     last_vote_epoch: int = 0
     migrating: Mapping[int, NodeId] = field(default_factory=dict)
     importing: Mapping[int, NodeId] = field(default_factory=dict)
-    grants: tuple[Grant, ...] = ()
-    accepted: tuple[Grant, ...] = ()
+    grants: tuple[SlotGrant, ...] = ()
+    accepted_grants: tuple[SlotGrant, ...] = ()
     unclaimed: bytes = NO_SLOTS
-    taken: Mapping[NodeId, bytes] = field(default_factory=dict)
+    recent_imports: Mapping[NodeId, bytes] = field(default_factory=dict)
     votes: Mapping[NodeId, SavedVote] = field(default_factory=dict)

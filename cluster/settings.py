@@ -8,7 +8,7 @@ from hashslot.cluster.views import EndpointType
 from hashslot.gossip.ids import ClientAddress
 
 
-class ClusterSettings(Struct, frozen=True):
+class MachineSettings(Struct, frozen=True):
     """Settings of one node; names as in the configuration without `cluster-`.
 
     port, tls_port: client ports that listen, 0 for none; bus_port: of the bus (never 0). announce_*: what is told to
@@ -45,21 +45,21 @@ class ClusterSettings(Struct, frozen=True):
     blacklist_ttl_s: int = 60
 
     @property
-    def main_port(self) -> int:
+    def advertised_port(self) -> int:
         """The port that goes first in addresses, announced or real."""
         if self.tls_cluster:
             return self.announce_tls_port or self.tls_port
         return self.announce_port or self.port
 
     @property
-    def second_port(self) -> int:
+    def advertised_secondary_port(self) -> int:
         """The other port, plain or TLS, announced or real; 0 for none."""
         if self.tls_cluster:
             return self.announce_port or self.port
         return self.announce_tls_port or self.tls_port
 
     @property
-    def for_clients(self) -> ClientAddress:
+    def client_address(self) -> ClientAddress:
         """What is announced for clients alone."""
         return ClientAddress(
             self.announce_client_ipv4 or None, self.announce_client_ipv6 or None, self.announce_client_port,
@@ -67,6 +67,6 @@ class ClusterSettings(Struct, frozen=True):
         )
 
     @property
-    def shown_bus_port(self) -> int:
+    def advertised_bus_port(self) -> int:
         """The bus port as told to others."""
         return self.announce_bus_port or self.bus_port

@@ -16,11 +16,11 @@ from hashslot.gossip.ids import NodeId
 from hashslot.gossip.messages import NO_SLOTS, SLOT_BITMAP_BYTES, SLOT_COUNT
 
 ALL_SLOTS = (1 << SLOT_COUNT) - 1
-FEW = 32
+SPARSE_BIT_LIMIT = 32
 """Up to so many bits are found faster one by one."""
 
 
-def bits_of(slots: Iterable[int]) -> int:
+def slots_to_bits(slots: Iterable[int]) -> int:
     """The integer in which exactly these slots' bits are set."""
     bits = 0
     for slot in slots:
@@ -36,9 +36,9 @@ def ranges_to_bits(ranges: Iterable[SlotRange]) -> int:
     return bits
 
 
-def slots_in(bits: int) -> list[int]:
+def bits_to_slots(bits: int) -> list[int]:
     """The slots whose bits are set, ascending."""
-    if bits.bit_count() > FEW:
+    if bits.bit_count() > SPARSE_BIT_LIMIT:
         return bitmap_to_slots(bits.to_bytes(SLOT_BITMAP_BYTES, "little"))
     slots = []
     while bits:
@@ -49,12 +49,12 @@ def slots_in(bits: int) -> list[int]:
     return slots
 
 
-class Grant(Struct, frozen=True):
+class SlotGrant(Struct, frozen=True):
     """The permission to take slots at the end of an atomic migration. job: the migration's name, 40 hex digits. other: who
     has got the permission, on the node that has given it; and the reverse."""
 
     job: str
-    other: NodeId
+    peer: NodeId
     ranges: tuple[SlotRange, ...]
 
     @property
@@ -63,22 +63,22 @@ class Grant(Struct, frozen=True):
         return ranges_to_bits(self.ranges)
 
 
-class Taken(Struct):
+class RecentImport(Struct):
     """Slots that this node got from another one by SETSLOT NODE, with their keys, as integers.
 
     open: those that the source has not been heard to give up yet. given: the others. since_ms: when the source gave up
     the last of those. noted_ms: when the last of all came.
     """
 
-    open: int = 0
-    given: int = 0
-    since_ms: int = 0
-    noted_ms: int = 0
+    unreleased: int = 0
+    released: int = 0
+    released_ms: int = 0
+    imported_ms: int = 0
 
     @property
     def bits(self) -> int:
         """All of them."""
-        return self.open | self.given
+        return self.unreleased | self.released
 
 
 class SlotMap:
@@ -106,12 +106,12 @@ class SlotMap:
         self._ranges: dict[NodeId, list[SlotRange]] = {}
         self.migrating: dict[int, NodeId] = {}
         self.importing: dict[int, NodeId] = {}
-        self.grants: dict[str, Grant] = {}
-        self.accepted: dict[str, Grant] = {}
-        self.taken: dict[NodeId, Taken] = {}
-        self.handed: dict[NodeId, int] = {}
+        self.grants: dict[str, SlotGrant] = {}
+        self.accepted_grants: dict[str, SlotGrant] = {}
+        self.recent_imports: dict[NodeId, RecentImport] = {}
+        self.recent_exports: dict[NodeId, int] = {}
         self.unclaimed = 0
-        self.assigned = 0
+        self.assigned_count = 0
         self.owner_count = 0
         self.version = 0
 
@@ -135,13 +135,13 @@ class SlotMap:
 
     def migrating_to(self, node: NodeId) -> int:
         """The slots that are on their way to the node, as an integer."""
-        return bits_of(slot for slot, to in self.migrating.items() if to == node)
+        return slots_to_bits(slot for slot, to in self.migrating.items() if to == node)
 
     def granted_to(self, node: NodeId) -> int:
         """The slots that the node may claim now, as an integer."""
         bits = 0
         for grant in self.grants.values():
-            if grant.other == node:
+            if grant.peer == node:
                 bits |= grant.bits
         return bits
 
@@ -155,22 +155,22 @@ class SlotMap:
             bitmap = self._bitmaps[node] = bits.to_bytes(SLOT_BITMAP_BYTES, "little")
         return bitmap
 
-    def claimed(self, node: NodeId) -> int:
+    def claimed_bits(self, node: NodeId) -> int:
         """The node's slots, without those that it has ceased to claim."""
         return self._bits.get(node, 0) & ~self.unclaimed
 
-    def is_free(self, slot: int) -> bool:
+    def is_unclaimed(self, slot: int) -> bool:
         """Whether nobody claims the slot, as far as is known: it has no owner, or that has given it away."""
         return self.owner_of(slot) is None or bool(self.unclaimed >> slot & 1)
 
-    def taken_bits(self) -> int:
+    def recent_import_bits(self) -> int:
         """All slots that came by SETSLOT NODE of late."""
         bits = 0
-        for one in self.taken.values():
+        for one in self.recent_imports.values():
             bits |= one.bits
         return bits
 
-    def slots_of(self, node: NodeId) -> list[SlotRange]:
+    def ranges_of(self, node: NodeId) -> list[SlotRange]:
         """The node's slots as the fewest ranges, ascending."""
         ranges = self._ranges.get(node)
         if ranges is None:
@@ -188,59 +188,59 @@ class SlotMap:
             owners[first : last + 1] = [node] * (last + 1 - first)
         touched = {owner for owner in before if owner is not None and owner != node}
         for owner in touched:
-            self.assigned -= (self._bits[owner] & bits).bit_count()
+            self.assigned_count -= (self._bits[owner] & bits).bit_count()
             self._set_bits(owner, self._bits[owner] & ~bits)
         if node is not None and bits:
             touched.add(node)
-            self.assigned += (bits & ~self._bits.get(node, 0)).bit_count()
+            self.assigned_count += (bits & ~self._bits.get(node, 0)).bit_count()
             self._set_bits(node, self._bits.get(node, 0) | bits)
         self.unclaimed &= ~bits
         self.version += 1
         return touched
 
-    def take(self, bits: int, source: NodeId, now_ms: int) -> None:
+    def record_import(self, bits: int, source: NodeId, now_ms: int) -> None:
         """These slots came by SETSLOT NODE."""
-        one = self.taken.setdefault(source, Taken())
-        one.open |= bits
-        one.noted_ms = now_ms
+        one = self.recent_imports.setdefault(source, RecentImport())
+        one.unreleased |= bits
+        one.imported_ms = now_ms
 
-    def hand(self, bits: int, target: NodeId) -> None:
+    def record_export(self, bits: int, target: NodeId) -> None:
         """These slots left by SETSLOT NODE."""
         if bits:
-            self.handed[target] = self.handed.get(target, 0) | bits
+            self.recent_exports[target] = self.recent_exports.get(target, 0) | bits
 
-    def untake(self, bits: int) -> None:
+    def forget_imports(self, bits: int) -> None:
         """These slots belong to another node, or surely to this one: forget from which node they came."""
-        for source, one in list(self.taken.items()):
-            one.open &= ~bits
-            one.given &= ~bits
+        for source, one in list(self.recent_imports.items()):
+            one.unreleased &= ~bits
+            one.released &= ~bits
             if not one.bits:
-                del self.taken[source]
+                del self.recent_imports[source]
 
-    def close(self, slot: int) -> None:
+    def close_slot(self, slot: int) -> None:
         """The slot is no longer on the move."""
         self.migrating.pop(slot, None)
         self.importing.pop(slot, None)
         self.version += 1
 
-    def close_all(self) -> None:
+    def close_all_slots(self) -> None:
         """No slot is on the move any longer."""
-        self.taken.clear()
-        self.handed.clear()
+        self.recent_imports.clear()
+        self.recent_exports.clear()
         self.migrating.clear()
         self.importing.clear()
         self.version += 1
 
-    def close_with(self, node: NodeId) -> None:
+    def close_slots_with(self, node: NodeId) -> None:
         """Slots on the move to or from this node are not any longer: it is gone."""
-        self.taken.pop(node, None)
-        self.handed.pop(node, None)
+        self.recent_imports.pop(node, None)
+        self.recent_exports.pop(node, None)
         for opened in (self.migrating, self.importing):
             for slot in [slot for slot, other in opened.items() if other == node]:
                 del opened[slot]
         self.version += 1
 
-    def retarget(self, former: NodeId, now: NodeId) -> None:
+    def retarget_open_slots(self, former: NodeId, now: NodeId) -> None:
         """A node at the other end of open slots was replaced by another one of its shard: that one is the other end now."""
         for opened in (self.migrating, self.importing):
             for slot in [slot for slot, other in opened.items() if other == former]:

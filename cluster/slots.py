@@ -76,26 +76,26 @@ def parse_ranges(arguments: Sequence[bytes]) -> Iterator[SlotRange]:
         yield start, end
 
 
-def slots_to_assign(arguments: Sequence[bytes], is_assigned: Callable[[int], bool], *, adding: bool) -> list[int]:
+def parse_slot_assignment(arguments: Sequence[bytes], is_assigned: Callable[[int], bool], *, adding: bool) -> list[int]:
     """The slots of ADDSLOTS (adding) or DELSLOTS, in the order given, each once.
 
     is_assigned: whether a slot has an owner in the receiver's eyes. Raises SlotError in Redis's words and order:
     every argument must be a slot before any is held against its present state.
     """
-    return _checked(parse_slots(arguments), is_assigned, adding)
+    return _validate_assignment(parse_slots(arguments), is_assigned, adding)
 
 
-def range_slots_to_assign(arguments: Sequence[bytes], is_assigned: Callable[[int], bool], *, adding: bool) -> list[int]:
+def parse_range_assignment(arguments: Sequence[bytes], is_assigned: Callable[[int], bool], *, adding: bool) -> list[int]:
     """The slots of ADDSLOTSRANGE (adding) or DELSLOTSRANGE, in the order given, each once.
 
     As `slots_to_assign`, but Redis checks each range against the present state before it reads the next.
     """
-    return _checked(
+    return _validate_assignment(
         (slot for start, end in parse_ranges(arguments) for slot in range(start, end + 1)), is_assigned, adding
     )
 
 
-def _checked(slots: Iterable[int], is_assigned: Callable[[int], bool], adding: bool) -> list[int]:
+def _validate_assignment(slots: Iterable[int], is_assigned: Callable[[int], bool], adding: bool) -> list[int]:
     seen: dict[int, None] = {}
     for slot in slots:
         if is_assigned(slot) is adding:
@@ -109,7 +109,7 @@ def _checked(slots: Iterable[int], is_assigned: Callable[[int], bool], adding: b
 # --- ranges ---------------------------------------------------------------------------------------
 
 
-def to_ranges(slots: Iterable[int]) -> list[SlotRange]:
+def slots_to_ranges(slots: Iterable[int]) -> list[SlotRange]:
     """The fewest ranges that hold exactly `slots`, ascending. Order and repetitions of the input do not matter."""
     ranges: list[SlotRange] = []
     start = last = -2

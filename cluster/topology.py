@@ -30,7 +30,7 @@ class PlannedNode(Struct, frozen=True):
     config_epoch: int
 
 
-def plan(addresses: Sequence[Address], replicas: int, random: RandomSource) -> list[PlannedNode]:
+def plan_topology(addresses: Sequence[Address], replicas: int, random: RandomSource) -> list[PlannedNode]:
     """Lay out a cluster on these addresses: the first ones primaries, slots spread evenly, then the replicas in turn.
 
     replicas: how many each primary gets; what remains of the nodes are further replicas. TopologyError when there are
@@ -65,14 +65,14 @@ def plan(addresses: Sequence[Address], replicas: int, random: RandomSource) -> l
     return planned
 
 
-def saved_state(planned: Sequence[PlannedNode], myself: NodeId) -> SavedState:
+def build_saved_state(planned: Sequence[PlannedNode], myself: NodeId) -> SavedState:
     """This layout as the nodes.conf of `myself` holds it."""
-    nodes = tuple(_saved_node(one, myself) for one in planned)
+    nodes = tuple(_build_saved_node(one, myself) for one in planned)
     epoch = max(one.config_epoch for one in planned)
     return SavedState(current_epoch=epoch, last_vote_epoch=0, nodes=nodes)
 
 
-def _saved_node(one: PlannedNode, myself: NodeId) -> SavedNode:
+def _build_saved_node(one: PlannedNode, myself: NodeId) -> SavedNode:
     flags = NodeFlag.PRIMARY if one.primary is None else NodeFlag.REPLICA
     if one.id == myself:
         flags |= NodeFlag.MYSELF

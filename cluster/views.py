@@ -15,7 +15,7 @@ from functools import lru_cache
 from msgspec import Struct, field
 
 from hashslot.cluster.slots import SlotRange, format_range
-from hashslot.gossip.ids import AS_FOR_NODES, Address, ClientAddress, NodeId, ShardId
+from hashslot.gossip.ids import NO_CLIENT_ADDRESS, Address, ClientAddress, NodeId, ShardId
 from hashslot.gossip.messages import MessageType, NodeFlag
 
 Endpoint = list[bytes | int | dict[bytes, bytes] | None]
@@ -56,7 +56,7 @@ class EndpointType(Enum):
     UNKNOWN = "unknown-endpoint"
 
 
-class Viewer(Struct, frozen=True):
+class ClientProfile(Struct, frozen=True):
     """The client that asks. tls, ipv6: how it reached this node, for it is given ports and addresses of the same kind.
 
     internal: it comes from the nodes' own network (`networks.py`) and is given the bus's addresses and ports, not
@@ -83,7 +83,7 @@ class NodeView(Struct, frozen=True):
     primary: NodeId | None = None
     shard_id: ShardId | None = None
     hostname: str | None = None
-    for_clients: ClientAddress = AS_FOR_NODES
+    client_address: ClientAddress = NO_CLIENT_ADDRESS
     ping_sent_ms: int = 0
     pong_received_ms: int = 0
     config_epoch: int = 0
@@ -134,7 +134,7 @@ class LinkView(Struct, frozen=True):
 
 
 @lru_cache(maxsize=1024)
-def flag_names(flags: NodeFlag) -> str:
+def format_flags(flags: NodeFlag) -> str:
     """`flags` as CLUSTER NODES and nodes.conf write them: names with commas between, `noflags` if none has a name."""
     return ",".join([name for flag, name in FLAG_NAMES if flag & flags]) or "noflags"
 
@@ -149,31 +149,31 @@ def format_open_slots(migrating: Mapping[int, NodeId], importing: Mapping[int, N
 # --- one node -------------------------------------------------------------------------------------
 
 
-def _for_clients(node: NodeView, viewer: Viewer) -> ClientAddress:
-    return AS_FOR_NODES if viewer.internal else node.for_clients
+def _announced_client_address(node: NodeView, viewer: ClientProfile) -> ClientAddress:
+    return NO_CLIENT_ADDRESS if viewer.internal else node.client_address
 
 
-def client_ip(node: NodeView, viewer: Viewer) -> str:
+def client_ip(node: NodeView, viewer: ClientProfile) -> str:
     """The address at which a client should find the node: announced for clients of its kind, else the bus's."""
-    announced = _for_clients(node, viewer)
+    announced = _announced_client_address(node, viewer)
     return (announced.ipv6 if viewer.ipv6 else announced.ipv4) or node.address.ip
 
 
-def client_port(cluster: ClusterView, node: NodeView, viewer: Viewer) -> int:
+def client_port(cluster: ClusterView, node: NodeView, viewer: ClientProfile) -> int:
     """The port at which a client of this kind should find the node; 0 when the node has none of that kind."""
-    return _ports(cluster, node, viewer)[viewer.tls]
+    return _client_ports(cluster, node, viewer)[viewer.tls]
 
 
-def _ports(cluster: ClusterView, node: NodeView, viewer: Viewer) -> tuple[int, int]:
+def _client_ports(cluster: ClusterView, node: NodeView, viewer: ClientProfile) -> tuple[int, int]:
     """The plain port and the TLS port that this client is told. One that the node does not have is not announced."""
     plain, tls = node.address.port, node.address.secondary_port
     if cluster.tls_cluster:
         plain, tls = tls, plain
-    announced = _for_clients(node, viewer)
+    announced = _announced_client_address(node, viewer)
     return plain and (announced.port or plain), tls and (announced.tls_port or tls)
 
 
-def endpoint(node: NodeView, viewer: Viewer) -> bytes | None:
+def client_endpoint(node: NodeView, viewer: ClientProfile) -> bytes | None:
     """The host that MOVED, ASK and SLOTS name: None for `the one you are talking to` (MOVED writes it as an empty
     string), `?` when a hostname is asked for and the node has none."""
     if viewer.endpoint is EndpointType.IP:
@@ -187,12 +187,12 @@ def _replica_can_serve(node: NodeView) -> bool:
     return not node.flags & NodeFlag.FAIL and node.offset != 0
 
 
-def _node_line(cluster: ClusterView, node: NodeView, viewer: Viewer) -> str:
+def _format_node_line(cluster: ClusterView, node: NodeView, viewer: ClientProfile) -> str:
     where = f"{client_ip(node, viewer)}:{client_port(cluster, node, viewer)}@{node.address.bus_port}"
     if node.hostname:
         where += f",{node.hostname}"
     fields = [
-        node.id, where, flag_names(node.flags), node.primary or "-", str(node.ping_sent_ms),
+        node.id, where, format_flags(node.flags), node.primary or "-", str(node.ping_sent_ms),
         str(node.pong_received_ms), str(node.config_epoch), "connected" if node.connected else "disconnected",
     ]
     fields += [format_range(slots) for slots in node.slots]
@@ -204,75 +204,75 @@ def _node_line(cluster: ClusterView, node: NodeView, viewer: Viewer) -> str:
 # --- the commands ---------------------------------------------------------------------------------
 
 
-def nodes_text(cluster: ClusterView, viewer: Viewer) -> bytes:
+def format_nodes_reply(cluster: ClusterView, viewer: ClientProfile) -> bytes:
     """CLUSTER NODES: a line a node, each with its newline (in RESP3 a verbatim string)."""
-    return "".join([_node_line(cluster, node, viewer) + "\n" for node in cluster.nodes]).encode()
+    return "".join([_format_node_line(cluster, node, viewer) + "\n" for node in cluster.nodes]).encode()
 
 
-def replicas_lines(cluster: ClusterView, viewer: Viewer, primary: NodeId) -> list[bytes]:
+def build_replicas_reply(cluster: ClusterView, viewer: ClientProfile, primary: NodeId) -> list[bytes]:
     """CLUSTER REPLICAS: the lines of CLUSTER NODES, without newline, of those that replicate `primary`."""
     replicas = sorted((node for node in cluster.nodes if node.primary == primary), key=lambda node: node.id)
-    return [_node_line(cluster, node, viewer).encode() for node in replicas]
+    return [_format_node_line(cluster, node, viewer).encode() for node in replicas]
 
 
-def _endpoint_entry(cluster: ClusterView, node: NodeView, viewer: Viewer) -> Endpoint:
+def _build_endpoint_entry(cluster: ClusterView, node: NodeView, viewer: ClientProfile) -> Endpoint:
     metadata: dict[bytes, bytes] = {}
     if viewer.endpoint is not EndpointType.IP:
         metadata[b"ip"] = client_ip(node, viewer).encode()
     if viewer.endpoint is not EndpointType.HOSTNAME and node.hostname:
         metadata[b"hostname"] = node.hostname.encode()
-    return [endpoint(node, viewer), client_port(cluster, node, viewer), node.id.encode(), metadata]
+    return [client_endpoint(node, viewer), client_port(cluster, node, viewer), node.id.encode(), metadata]
 
 
-def slots_list(cluster: ClusterView, viewer: Viewer) -> list[list[int | Endpoint]]:
+def build_slots_reply(cluster: ClusterView, viewer: ClientProfile) -> list[list[int | Endpoint]]:
     """CLUSTER SLOTS: [first slot, last slot, primary, replica ...] of every assigned range, ascending.
 
     Replicas that are failed or have received nothing yet are left out; a failed primary is not.
     """
     entries: dict[NodeId, list[Endpoint]] = {
-        node.id: [_endpoint_entry(cluster, node, viewer)] for node in cluster.nodes if node.slots
+        node.id: [_build_endpoint_entry(cluster, node, viewer)] for node in cluster.nodes if node.slots
     }
     for node in sorted(cluster.nodes, key=lambda node: node.id):  # Every node gives them in the same order.
         if node.primary in entries and _replica_can_serve(node):
-            entries[node.primary].append(_endpoint_entry(cluster, node, viewer))
+            entries[node.primary].append(_build_endpoint_entry(cluster, node, viewer))
     ranges = sorted((slots, node.id) for node in cluster.nodes for slots in node.slots)
     return [[start, end, *entries[owner]] for (start, end), owner in ranges]
 
 
-def shards_list(cluster: ClusterView, viewer: Viewer) -> list[dict[bytes, object]]:
+def build_shards_reply(cluster: ClusterView, viewer: ClientProfile) -> list[dict[bytes, object]]:
     """CLUSTER SHARDS: `slots` (first, last, first, last ...) and `nodes` of every shard, its primary first."""
     shards: dict[str, list[NodeView]] = {}
     by_id = {node.id: node for node in cluster.nodes}
     for node in cluster.nodes:
         if not node.flags & NodeFlag.HANDSHAKE:
-            shards.setdefault(_shard_of(node, by_id), []).append(node)
+            shards.setdefault(_shard_key(node, by_id), []).append(node)
     replies: list[dict[bytes, object]] = []
     for members in shards.values():
         members.sort(key=lambda node: (bool(node.flags & NodeFlag.REPLICA), node.id))
         ranges = sorted(slots for node in members for slots in node.slots)
         replies.append({
             b"slots": [slot for slots in ranges for slot in slots],
-            b"nodes": [_shard_node(cluster, node, viewer) for node in members],
+            b"nodes": [_build_shard_node(cluster, node, viewer) for node in members],
         })
     return replies
 
 
-def _shard_of(node: NodeView, by_id: Mapping[NodeId, NodeView]) -> str:
+def _shard_key(node: NodeView, by_id: Mapping[NodeId, NodeView]) -> str:
     """The name that a shard's nodes share: the primary's shard id, or its node id, for Redis 7.0 has no shard ids."""
     first = by_id.get(node.primary, node) if node.primary else node
     return first.shard_id or first.id
 
 
-def _shard_node(cluster: ClusterView, node: NodeView, viewer: Viewer) -> dict[bytes, object]:
+def _build_shard_node(cluster: ClusterView, node: NodeView, viewer: ClientProfile) -> dict[bytes, object]:
     replica = bool(node.flags & NodeFlag.REPLICA)
-    plain, tls = _ports(cluster, node, viewer)
+    plain, tls = _client_ports(cluster, node, viewer)
     shown: dict[bytes, object] = {b"id": node.id.encode()}
     if plain:
         shown[b"port"] = plain
     if tls:
         shown[b"tls-port"] = tls
     shown[b"ip"] = client_ip(node, viewer).encode()
-    shown[b"endpoint"] = endpoint(node, viewer) or b""
+    shown[b"endpoint"] = client_endpoint(node, viewer) or b""
     if node.hostname:
         shown[b"hostname"] = node.hostname.encode()
     shown[b"role"] = b"replica" if replica else b"master"
@@ -284,7 +284,7 @@ def _shard_node(cluster: ClusterView, node: NodeView, viewer: Viewer) -> dict[by
     return shown
 
 
-def info_text(cluster: ClusterView, counters: BusCounters) -> bytes:
+def format_info_reply(cluster: ClusterView, counters: BusCounters) -> bytes:
     """CLUSTER INFO: `name:value` lines that end in CR LF (in RESP3 a verbatim string), the fields of Redis 7.2 and
     the bytes that Valkey 9 counts.
 
@@ -308,22 +308,22 @@ def info_text(cluster: ClusterView, counters: BusCounters) -> bytes:
         f"cluster_size:{sum(1 for slots in assigned.values() if slots)}",
         f"cluster_current_epoch:{cluster.current_epoch}",
         f"cluster_my_epoch:{mine[0] if mine else 0}",
-        *_counter_lines("sent", counters.sent),
-        *_counter_lines("received", counters.received),
-        *_byte_lines(counters),
+        *_format_message_counters("sent", counters.sent),
+        *_format_message_counters("received", counters.received),
+        *_format_byte_counters(counters),
         f"total_cluster_links_buffer_limit_exceeded:{counters.links_limit_exceeded}",
     ]
     return "".join([line + "\r\n" for line in lines]).encode()
 
 
-def _counter_lines(direction: str, counts: Mapping[MessageType, int]) -> list[str]:
+def _format_message_counters(direction: str, counts: Mapping[MessageType, int]) -> list[str]:
     lines = [
         f"cluster_stats_messages_{name}_{direction}:{counts[kind]}" for kind, name in _MESSAGE_NAMES if counts.get(kind)
     ]
     return [*lines, f"cluster_stats_messages_{direction}:{sum(counts.values())}"]
 
 
-def _byte_lines(counters: BusCounters) -> list[str]:
+def _format_byte_counters(counters: BusCounters) -> list[str]:
     kinds: tuple[tuple[str, tuple[MessageType, ...]], ...] = (
         ("", tuple(MessageType)),
         ("pubsub_", (MessageType.PUBLISH, MessageType.PUBLISHSHARD)),
@@ -337,7 +337,7 @@ def _byte_lines(counters: BusCounters) -> list[str]:
     ]
 
 
-def links_list(links: Iterable[LinkView]) -> list[dict[bytes, bytes | int]]:
+def build_links_reply(links: Iterable[LinkView]) -> list[dict[bytes, bytes | int]]:
     """CLUSTER LINKS: a map a bus connection, of each known node the one to it and then the one from it."""
     return [
         {

@@ -44,27 +44,27 @@ from typing import TYPE_CHECKING
 from msgspec import Struct, field
 
 from hashslot.cluster import lease
-from hashslot.cluster.events import AskReplicas, Level
+from hashslot.cluster.events import Level, RequestReplicaAcks
 from hashslot.gossip import cron
 from hashslot.gossip.detector import quorum
 from hashslot.gossip.ids import NodeId
 from hashslot.gossip.members import HANDSHAKE, NOFAILOVER, Member
 
 if TYPE_CHECKING:
-    from hashslot.cluster.core import Core
+    from hashslot.cluster.core import ClusterCore
 
-LEAST_MS = 100
-TIMEOUT_SHARE = 20
-MOST_MS = 250
+MIN_WINDOW_MS = 100
+WINDOW_DIVISOR = 20
+MAX_BASE_WINDOW_MS = 250
 PER_VOTER_MS = 2
 ROUND_TRIPS = 3
-SILENCE_MS = 300
+SILENCE_MARGIN_MS = 300
 """When gossip's pings have found no answer for this much longer than their usual period, the majority counts as silent."""
-PATIENCE_SHARE = 8
+PING_WAIT_DIVISOR = 8
 """A primary that has not answered within an eighth of `bound_ms` is not waited for: another one is asked."""
 
 
-class Contact(Struct):
+class WriteConfirmation(Struct):
     """What a primary knows of how well its writes are covered. Times are unix ms, offsets bytes of the stream.
 
     looked_ms: when the last event was. since_ms: when the oldest uncovered write was acknowledged; None when all writes
@@ -74,155 +74,155 @@ class Contact(Struct):
     trip times. told: the log already says that replies wait.
     """
 
-    looked_ms: int = 0
-    since_ms: int | None = None
-    asked_ms: int = 0
-    target: int | None = None
-    end: int = 0
-    acked: set[NodeId] = field(default_factory=set)
-    voters_ms: int = 0
-    voters_end: int = 0
-    ways_ms: tuple[int, int, int] = (0, 0, 0)
-    told: bool = False
+    last_event_ms: int = 0
+    unconfirmed_since_ms: int | None = None
+    getack_sent_ms: int = 0
+    required_offset: int | None = None
+    getack_end_offset: int = 0
+    acked_replicas: set[NodeId] = field(default_factory=set)
+    voters_pinged_ms: int = 0
+    voters_pinged_offset: int = 0
+    round_trips_ms: tuple[int, int, int] = (0, 0, 0)
+    stalled: bool = False
 
 
-def heirs(core: Core, now_ms: int) -> list[Member]:
+def failover_candidates(core: ClusterCore, now_ms: int) -> list[Member]:
     """The replicas that could be elected in this node's place (`elections.is_recent` says which do not try)."""
     settings, out = core.settings, HANDSHAKE | NOFAILOVER
     young_ms = settings.node_timeout_ms * (settings.replica_validity_factor + 1) + settings.repl_ping_replica_period_s * 1000
     return [
         one for one in core.myself.replicas
         if not one.flags & out
-        and not (one.failed and settings.replica_validity_factor and now_ms - one.fail_since_ms > young_ms)
+        and not (one.is_failed and settings.replica_validity_factor and now_ms - one.fail_since_ms > young_ms)
     ]
 
 
-def is_needed(core: Core, now_ms: int) -> bool:
+def is_needed(core: ClusterCore, now_ms: int) -> bool:
     """Whether a replica could be elected in this primary's place while it is cut off."""
     if not core.myself.replicas or not lease.is_needed(core):
         return False
     owners = core.slotmap.owner_count
-    return owners > quorum(owners) and bool(heirs(core, now_ms))
+    return owners > quorum(owners) and bool(failover_candidates(core, now_ms))
 
 
-def bound_ms(core: Core) -> int:
+def window_ms(core: ClusterCore) -> int:
     """How old the oldest uncovered write may get before replies wait."""
-    return max(_least_ms(core), min(ROUND_TRIPS * min(core.contact.ways_ms), core.settings.node_timeout_ms // 2))
+    return max(_base_window_ms(core), min(ROUND_TRIPS * min(core.confirmation.round_trips_ms), core.settings.node_timeout_ms // 2))
 
 
-def _least_ms(core: Core) -> int:
-    wanted_ms = min(max(core.settings.node_timeout_ms // TIMEOUT_SHARE, LEAST_MS), MOST_MS)
+def _base_window_ms(core: ClusterCore) -> int:
+    wanted_ms = min(max(core.settings.node_timeout_ms // WINDOW_DIVISOR, MIN_WINDOW_MS), MAX_BASE_WINDOW_MS)
     return max(wanted_ms, PER_VOTER_MS * (quorum(core.slotmap.owner_count) - 1))
 
 
-def answers_until_ms(core: Core) -> int | None:
+def reply_deadline_ms(core: ClusterCore) -> int | None:
     """Until when replies of writes may leave; None: as long as the lease lasts."""
-    since_ms = core.contact.since_ms
-    return None if since_ms is None or not core.ok else since_ms + bound_ms(core)
+    since_ms = core.confirmation.unconfirmed_since_ms
+    return None if since_ms is None or not core.ok else since_ms + window_ms(core)
 
 
-def asks_at_ms(core: Core) -> int | None:
+def next_request_ms(core: ClusterCore) -> int | None:
     """When `wrote` must be called, if there are writes then; None: never, as things are."""
-    contact = core.contact
-    if contact.since_ms is None:
-        return 0 if core.ok and is_needed(core, contact.looked_ms) else None
-    voters_ms = max(contact.since_ms + _doubt_ms(core), contact.voters_ms + bound_ms(core) // PATIENCE_SHARE)
-    return voters_ms if contact.target is not None else min(voters_ms, contact.asked_ms + _least_ms(core) // 2)
+    contact = core.confirmation
+    if contact.unconfirmed_since_ms is None:
+        return 0 if core.ok and is_needed(core, contact.last_event_ms) else None
+    voters_ms = max(contact.unconfirmed_since_ms + _voter_fallback_ms(core), contact.voters_pinged_ms + window_ms(core) // PING_WAIT_DIVISOR)
+    return voters_ms if contact.required_offset is not None else min(voters_ms, contact.getack_sent_ms + _base_window_ms(core) // 2)
 
 
-def _doubt_ms(core: Core) -> int:
+def _voter_fallback_ms(core: ClusterCore) -> int:
     """At this age of the oldest uncovered write, other primaries are asked too."""
-    return bound_ms(core) * 7 // 10
+    return window_ms(core) * 7 // 10
 
 
 # Events ---------------------------------------------------------------------------------------------------------------
 
 
-def wrote(core: Core, now_ms: int) -> None:
+def on_writes(core: ClusterCore, now_ms: int) -> None:
     """This primary has executed writes, and their replies are about to leave."""
-    if core.contact.since_ms is None and is_needed(core, now_ms):
-        heard_ms = lease.end_ms(core) - core.settings.node_timeout_ms
-        is_silent = now_ms - heard_ms > cron.ping_period_ms(core.gossip) + SILENCE_MS
-        core.contact.since_ms = heard_ms if is_silent else now_ms
-    ask(core, now_ms)
+    if core.confirmation.unconfirmed_since_ms is None and is_needed(core, now_ms):
+        heard_ms = lease.expiry_ms(core) - core.settings.node_timeout_ms
+        is_silent = now_ms - heard_ms > cron.ping_period_ms(core.gossip) + SILENCE_MARGIN_MS
+        core.confirmation.unconfirmed_since_ms = heard_ms if is_silent else now_ms
+    request_confirmation(core, now_ms)
 
 
-def ask(core: Core, now_ms: int) -> None:
+def request_confirmation(core: ClusterCore, now_ms: int) -> None:
     """Ask replicas and other primaries when it is time. Called after writes, at every tick, and while replies wait."""
-    contact = core.contact
-    if contact.since_ms is None:
+    contact = core.confirmation
+    if contact.unconfirmed_since_ms is None:
         return
-    if contact.target is None and now_ms - contact.asked_ms >= _least_ms(core) // 2:
-        contact.target = contact.end = core.stream_end
-        contact.asked_ms = now_ms
-        contact.acked.clear()
-        core.out.put(AskReplicas())
-    _hear_majority(core, now_ms)
-    _ask_voters(core, now_ms)
+    if contact.required_offset is None and now_ms - contact.getack_sent_ms >= _base_window_ms(core) // 2:
+        contact.required_offset = contact.getack_end_offset = core.stream_end
+        contact.getack_sent_ms = now_ms
+        contact.acked_replicas.clear()
+        core.outbox.put(RequestReplicaAcks())
+    _check_majority(core, now_ms)
+    _ping_voters_if_late(core, now_ms)
 
 
-def _ask_voters(core: Core, now_ms: int) -> None:
+def _ping_voters_if_late(core: ClusterCore, now_ms: int) -> None:
     """Ask other primaries if writes are still uncovered and the replicas are late."""
-    contact = core.contact
-    if contact.since_ms is None:
+    contact = core.confirmation
+    if contact.unconfirmed_since_ms is None:
         return
-    age_ms = now_ms - contact.since_ms
-    if age_ms >= _doubt_ms(core):
-        everyone, patience_ms = age_ms >= bound_ms(core), bound_ms(core) // PATIENCE_SHARE
-        if lease.ask_voters(core, now_ms, proof_by_ms=now_ms + 1, patience_ms=patience_ms, everyone=everyone):
-            contact.voters_ms, contact.voters_end = now_ms, core.stream_end
-    if age_ms >= 2 * bound_ms(core) and core.ok and not contact.told:
-        contact.told = True
-        core.out.log(Level.WARNING, f"No word from replicas nor a majority for {age_ms} ms: replies to writes wait.")
+    age_ms = now_ms - contact.unconfirmed_since_ms
+    if age_ms >= _voter_fallback_ms(core):
+        everyone, patience_ms = age_ms >= window_ms(core), window_ms(core) // PING_WAIT_DIVISOR
+        if lease.ping_voters(core, now_ms, acked_since_ms=now_ms + 1, max_wait_ms=patience_ms, everyone=everyone):
+            contact.voters_pinged_ms, contact.voters_pinged_offset = now_ms, core.stream_end
+    if age_ms >= 2 * window_ms(core) and core.ok and not contact.stalled:
+        contact.stalled = True
+        core.outbox.log(Level.WARNING, f"No word from replicas nor a majority for {age_ms} ms: replies to writes wait.")
 
 
-def acknowledged(core: Core, ip: str, port: int, offset: int, now_ms: int) -> None:
+def on_replica_ack(core: ClusterCore, ip: str, port: int, offset: int, now_ms: int) -> None:
     """The replica at this address has received the stream up to this offset."""
-    contact = core.contact
-    if contact.target is None or offset < contact.target:
+    contact = core.confirmation
+    if contact.required_offset is None or offset < contact.required_offset:
         return
-    waited = heirs(core, now_ms)
+    waited = failover_candidates(core, now_ms)
     from_here = (one for one in waited if one.address.ip == ip and port in (one.address.port, one.address.secondary_port))
-    contact.acked.update(one.id for one in from_here)
-    if waited and all(one.id in contact.acked for one in waited):
-        contact.target = None
-        contact.ways_ms = (*contact.ways_ms[1:], now_ms - contact.asked_ms)
-        _covered(core, contact.asked_ms, now_ms, more=core.stream_end > contact.end)
+    contact.acked_replicas.update(one.id for one in from_here)
+    if waited and all(one.id in contact.acked_replicas for one in waited):
+        contact.required_offset = None
+        contact.round_trips_ms = (*contact.round_trips_ms[1:], now_ms - contact.getack_sent_ms)
+        _mark_confirmed(core, contact.getack_sent_ms, now_ms, newer_writes=core.stream_end > contact.getack_end_offset)
 
 
-def progress(core: Core, now_ms: int) -> None:
+def after_event(core: ClusterCore, now_ms: int) -> None:
     """After every event: has a majority answered, and could a replica still be elected?"""
-    contact = core.contact
-    contact.looked_ms = now_ms
-    if contact.since_ms is None and contact.target is None:
+    contact = core.confirmation
+    contact.last_event_ms = now_ms
+    if contact.unconfirmed_since_ms is None and contact.required_offset is None:
         return
     if is_needed(core, now_ms):
-        _hear_majority(core, now_ms)
+        _check_majority(core, now_ms)
     else:
-        contact.since_ms = contact.target = None
-        contact.told = False
+        contact.unconfirmed_since_ms = contact.required_offset = None
+        contact.stalled = False
 
 
-def _hear_majority(core: Core, now_ms: int) -> None:
+def _check_majority(core: ClusterCore, now_ms: int) -> None:
     """Note the cover that a majority's answers give. In a large cluster that is dear: only when replicas are late."""
-    contact = core.contact
-    if contact.since_ms is None or now_ms - contact.since_ms < _doubt_ms(core):
+    contact = core.confirmation
+    if contact.unconfirmed_since_ms is None or now_ms - contact.unconfirmed_since_ms < _voter_fallback_ms(core):
         return
-    proved_ms = lease.proved_ms(core)
-    if proved_ms <= contact.since_ms:
+    proved_ms = lease.majority_acked_ms(core)
+    if proved_ms <= contact.unconfirmed_since_ms:
         return
-    asked = proved_ms == contact.voters_ms
+    asked = proved_ms == contact.voters_pinged_ms
     if asked:
-        contact.ways_ms = (*contact.ways_ms[1:], now_ms - proved_ms)
-    _covered(core, proved_ms, now_ms, more=not asked or core.stream_end > contact.voters_end)
+        contact.round_trips_ms = (*contact.round_trips_ms[1:], now_ms - proved_ms)
+    _mark_confirmed(core, proved_ms, now_ms, newer_writes=not asked or core.stream_end > contact.voters_pinged_offset)
 
 
-def _covered(core: Core, until_ms: int, now_ms: int, *, more: bool) -> None:
+def _mark_confirmed(core: ClusterCore, until_ms: int, now_ms: int, *, newer_writes: bool) -> None:
     """Everything written before `until_ms` is covered. more: there may have been writes since."""
-    contact = core.contact
-    if contact.since_ms is None or until_ms < contact.since_ms:
+    contact = core.confirmation
+    if contact.unconfirmed_since_ms is None or until_ms < contact.unconfirmed_since_ms:
         return
-    if contact.told:
-        contact.told = False
-        core.out.log(Level.NOTICE, f"Writes are covered again after {now_ms - contact.since_ms} ms.")
-    contact.since_ms = until_ms if more else None
+    if contact.stalled:
+        contact.stalled = False
+        core.outbox.log(Level.NOTICE, f"Writes are covered again after {now_ms - contact.unconfirmed_since_ms} ms.")
+    contact.unconfirmed_since_ms = until_ms if newer_writes else None

@@ -33,7 +33,7 @@ ROOT = Path(__file__).resolve().parent.parent
 SOURCES = ROOT / "node" / "engine" / "native"
 OBJECTS = ROOT / "build" / "native"
 """What is compiled in place leaves its parts here, so that the next time only what changed is compiled."""
-INSTALLED = "hashslot/node/engine/native"
+WHEEL_DIRECTORY = "hashslot/node/engine/native"
 MODULE = f"core{sysconfig.get_config_var('EXT_SUFFIX')}"
 NOT_BUILT = "not_built.txt"
 """In the place of the module where there is none: the reason, which node/engine/choice.py tells."""
@@ -45,22 +45,22 @@ LINK = ("-bundle", "-undefined", "dynamic_lookup") if sys.platform == "darwin" e
 SANITIZE = ("-O1", "-g", "-UNDEBUG", "-fno-omit-frame-pointer", "-fsanitize=address,undefined", "-fno-sanitize-recover")
 
 
-class NotBuilt(Exception):
+class NativeBuildError(Exception):
     """There is no native engine; the text is the reason, as a node tells it later."""
 
 
-def compiler() -> list[str]:
+def find_compiler() -> list[str]:
     """The command of the C compiler: the environment's CC, Python's own, or a usual one. NotBuilt when there is none."""
     if sys.implementation.name != "cpython" or sys.platform == "win32":
-        raise NotBuilt("it is for CPython on Linux and macOS")
+        raise NativeBuildError("it is for CPython on Linux and macOS")
     for command in (os.environ.get("CC"), sysconfig.get_config_var("CC"), "cc", "gcc", "clang"):
         words = shlex.split(command or "")
         if words and shutil.which(words[0]):
             break
     else:
-        raise NotBuilt("no C compiler was found when it was installed")
+        raise NativeBuildError("no C compiler was found when it was installed")
     if not Path(sysconfig.get_path("include"), "Python.h").exists():
-        raise NotBuilt("Python's headers were missing when it was installed (Debian has them in python3-dev)")
+        raise NativeBuildError("Python's headers were missing when it was installed (Debian has them in python3-dev)")
     return words
 
 
@@ -69,57 +69,57 @@ def build(made: Path, objects: Path, extra: Sequence[str] = ()) -> int:
 
     objects: the folder for its parts. extra: more options for the compiler.
     """
-    command = [*compiler(), *FLAGS, *extra, "-I", sysconfig.get_path("include"), "-I", str(SOURCES)]
+    command = [*find_compiler(), *FLAGS, *extra, "-I", sysconfig.get_path("include"), "-I", str(SOURCES)]
     own = objects / hashlib.sha256("\0".join([MODULE, *command]).encode()).hexdigest()[:16]
     own.mkdir(parents=True, exist_ok=True)
-    headers = list(SOURCES.glob("*.h"))
+    headers = list(SOURCES.rglob("*.h"))
 
     def compiled(source: Path, warnings: Sequence[str] = WARNINGS) -> tuple[Path, bool]:
-        result = own / f"{source.stem}.o"
-        changed = is_older(result, [source, *headers])
+        result = own / f"{source.parent.name}-{source.stem}.o"
+        changed = needs_rebuild(result, [source, *headers])
         if changed:
             _run([*command, *warnings, "-c", str(source), "-o", str(result)])
         return result, changed
 
     def core() -> tuple[Path, bool]:
-        return compiled(translate(objects), ["-w"])  # What Cython writes is not for reading.
+        return compiled(cythonize(objects), ["-w"])  # What Cython writes is not for reading.
 
     with ThreadPoolExecutor(os.cpu_count()) as pool:
         parts = [pool.submit(core)]  # The longest first.
-        parts += [pool.submit(compiled, one) for one in sorted(SOURCES.glob("*.c")) if one.name != "core.c"]
+        parts += [pool.submit(compiled, one) for one in sorted(SOURCES.glob("*/*.c"))]
         results = [part.result() for part in parts]
     names = [str(path) for path, _ in results]
     linked = own / MODULE
-    if is_older(linked, [path for path, _ in results]):
-        _run([*compiler(), *extra, *LINK, *names, "-o", str(linked)])
+    if needs_rebuild(linked, [path for path, _ in results]):
+        _run([*find_compiler(), *extra, *LINK, *names, "-o", str(linked)])
     # Processes may run on the file that was there: it is replaced, not written to.
     shutil.copy(linked, made.with_suffix(".new"))
     made.with_suffix(".new").replace(made)
     return sum(changed for _, changed in results)
 
 
-def translate(objects: Path) -> Path:
+def cythonize(objects: Path) -> Path:
     """The C that Cython makes of core.pyx. An sdist brings it along, so that installing from one needs no Cython."""
     if (brought := SOURCES / "core.c").exists():
         return brought
     objects.mkdir(parents=True, exist_ok=True)
     result = objects / "core.c"
-    if is_older(result, [one for one in SOURCES.iterdir() if one.suffix in (".pyx", ".pxi", ".pxd")]):
+    if needs_rebuild(result, [one for one in SOURCES.rglob("*") if one.suffix in (".pyx", ".pxi", ".pxd")]):
         source = SOURCES.relative_to(ROOT) / "core.pyx"
-        options = ["-3", "--module-name", "hashslot.node.engine.native.core", "-I", str(source.parent)]
+        options = ["-3", "--module-name", "hashslot.node.engine.native.core", "-I", str(source.parent / "bridge")]
         _run([sys.executable, "-m", "cython", *options, "-o", str(result), str(source)])
     return result
 
 
-def is_older(result: Path, sources: Iterable[Path]) -> bool:
+def needs_rebuild(result: Path, sources: Iterable[Path]) -> bool:
     """Whether `result` has to be made (again) from `sources`."""
     return not result.exists() or any(one.stat().st_mtime_ns > result.stat().st_mtime_ns for one in sources)
 
 
 def is_outdated() -> bool:
     """Whether the checkout has a compiled engine that does not know the latest changes to its sources."""
-    written = [one for one in SOURCES.iterdir() if one.suffix in (".c", ".h", ".pyx", ".pxi", ".pxd")]
-    return (SOURCES / MODULE).exists() and is_older(SOURCES / MODULE, written)
+    written = [one for one in SOURCES.rglob("*") if one.suffix in (".c", ".h", ".pyx", ".pxi", ".pxd")]
+    return (SOURCES / MODULE).exists() and needs_rebuild(SOURCES / MODULE, written)
 
 
 def _run(command: Sequence[str]) -> None:
@@ -128,13 +128,13 @@ def _run(command: Sequence[str]) -> None:
     if done.returncode:
         lines = (done.stdout + done.stderr).strip().splitlines() or [f"exit status {done.returncode}"]
         error = next((line for line in lines if "error" in line.lower()), lines[-1])
-        raise NotBuilt(f"compiling it failed when it was installed: {error.strip()[:300]}")
+        raise NativeBuildError(f"compiling it failed when it was installed: {error.strip()[:300]}")
 
 
 # As a build hook ------------------------------------------------------------------------------------------------------
 
 
-class Hook(BuildHookInterface):  # type: ignore[misc]
+class NativeBuildHook(BuildHookInterface):  # type: ignore[misc]
     """Adds the engine to wheels, compiles it in place for editable installs, and translates it for an sdist."""
 
     def dependencies(self) -> list[str]:
@@ -143,46 +143,46 @@ class Hook(BuildHookInterface):  # type: ignore[misc]
             return []
         if self.target_name == "wheel":
             try:
-                _asked_for()
-                compiler()
-            except NotBuilt:
+                _check_not_disabled()
+                find_compiler()
+            except NativeBuildError:
                 return []
         return [CYTHON]
 
     def initialize(self, version: str, build_data: dict[str, Any]) -> None:
         """Before the archive is written. version: "standard" or "editable"."""
-        self._folder = TemporaryDirectory(prefix="hashslot-native-")
-        folder = Path(self._folder.name)
+        self._temp_dir = TemporaryDirectory(prefix="hashslot-native-")
+        folder = Path(self._temp_dir.name)
         if self.target_name == "sdist":
-            translated = translate(folder)
+            translated = cythonize(folder)
             build_data["force_include"][str(translated)] = "node/engine/native/core.c"
         elif version == "editable":
-            _build_or_say_why(SOURCES, OBJECTS)
+            _build_or_record_reason(SOURCES, OBJECTS)
         else:
-            made = _build_or_say_why(folder, folder / "objects")
-            build_data["force_include"][str(made)] = f"{INSTALLED}/{made.name}"
+            made = _build_or_record_reason(folder, folder / "objects")
+            build_data["force_include"][str(made)] = f"{WHEEL_DIRECTORY}/{made.name}"
             build_data["pure_python"] = made.name == NOT_BUILT
             build_data["infer_tag"] = made.name != NOT_BUILT
 
     def finalize(self, version: str, build_data: dict[str, Any], artifact_path: str) -> None:
         """After the archive is written."""
-        self._folder.cleanup()
+        self._temp_dir.cleanup()
 
 
-def _asked_for() -> None:
+def _check_not_disabled() -> None:
     if os.environ.get("HASHSLOT_NATIVE") == "0":
-        raise NotBuilt("HASHSLOT_NATIVE=0 was set when it was installed")
+        raise NativeBuildError("HASHSLOT_NATIVE=0 was set when it was installed")
 
 
-def _build_or_say_why(folder: Path, objects: Path) -> Path:
+def _build_or_record_reason(folder: Path, objects: Path) -> Path:
     """The compiled module in `folder`, or the file that says why there is none."""
     made, told = folder / MODULE, folder / NOT_BUILT
     try:
-        _asked_for()
+        _check_not_disabled()
         build(made, objects)
         told.unlink(missing_ok=True)
         return made
-    except NotBuilt as reason:
+    except NativeBuildError as reason:
         if os.environ.get("HASHSLOT_NATIVE") == "1":
             raise
         made.unlink(missing_ok=True)
@@ -214,7 +214,7 @@ def main() -> int:
             finally:
                 build(made, OBJECTS)
         count = build(made, OBJECTS)
-    except NotBuilt as reason:
+    except NativeBuildError as reason:
         print(f"There is no native engine: {reason}", file=sys.stderr)
         return 1
     (SOURCES / NOT_BUILT).unlink(missing_ok=True)
@@ -224,7 +224,7 @@ def main() -> int:
 
 def _run_sanitized(command: Sequence[str]) -> int:
     """Run it with the sanitizer's library loaded before Python, which is not sanitized, and all memory from malloc."""
-    asked = [*compiler(), "-print-file-name=libasan.so"]
+    asked = [*find_compiler(), "-print-file-name=libasan.so"]
     library = subprocess.run(asked, capture_output=True, text=True, check=True).stdout.strip()
     settings = {
         "HASHSLOT_NATIVE": "1",

@@ -15,7 +15,7 @@ from collections.abc import Mapping
 TIMEOUT_S = 2.0
 
 
-def own_port(environ: Mapping[str, str], hostname: str) -> int:
+def find_own_port(environ: Mapping[str, str], hostname: str) -> int:
     """This container's port: HASHSLOT_PORT, else its own entry in HASHSLOT_MEMBERS, else 7000."""
     if environ.get("HASHSLOT_PORT"):
         return int(environ["HASHSLOT_PORT"])
@@ -26,7 +26,7 @@ def own_port(environ: Mapping[str, str], hostname: str) -> int:
     return 7000
 
 
-def complaint(info: str) -> str:
+def find_problem(info: str) -> str:
     """Why the node is not usable, from the text of CLUSTER INFO and INFO replication; "" when it is."""
     fields = dict(line.split(":", 1) for line in info.splitlines() if ":" in line)
     if "role" not in fields:
@@ -52,7 +52,7 @@ def connect(port: int, tls: bool) -> socket.socket:
     return context.wrap_socket(plain)
 
 
-def ask(port: int, password: str, tls: bool) -> str:
+def fetch_status(port: int, password: str, tls: bool) -> str:
     """The text of CLUSTER INFO and INFO replication of the node on `port`, errors included. Raises OSError."""
     commands = [["CLUSTER", "INFO"], ["INFO", "replication"], ["QUIT"]]
     if password:
@@ -71,9 +71,9 @@ def ask(port: int, password: str, tls: bool) -> str:
 
 def main() -> None:
     """Exit 0 when usable, 1 with one line when not."""
-    port = own_port(os.environ, socket.gethostname())
+    port = find_own_port(os.environ, socket.gethostname())
     try:
-        problem = complaint(ask(port, os.environ.get("HASHSLOT_PASSWORD", ""), os.environ.get("HASHSLOT_TLS") == "yes"))
+        problem = find_problem(fetch_status(port, os.environ.get("HASHSLOT_PASSWORD", ""), os.environ.get("HASHSLOT_TLS") == "yes"))
     except OSError as error:
         problem = f"port {port}: {error}"
     if problem:

@@ -13,22 +13,22 @@ from struct import Struct
 from struct import error as StructError
 
 from hashslot.gossip.extensions import MAX_EXTENSIONS, decode_extensions, encode_extensions
-from hashslot.gossip.fields import CodecError, expect_length, id_from, id_to, ip_from, ip_to
+from hashslot.gossip.fields import CodecError, decode_id, decode_ip, encode_id, encode_ip, expect_length
 from hashslot.gossip.ids import ID_LENGTH
 from hashslot.gossip.messages import (
     NO_EXTENSIONS,
     SLOT_BITMAP_BYTES,
+    BusHeader,
     Fail,
     FailoverAuthAck,
     FailoverAuthRequest,
     GossipEntry,
-    Header,
     LightPublish,
     Message,
     MessageFlag,
     MessageType,
     MfStart,
-    Module,
+    ModuleMessage,
     Ping,
     Publish,
     Update,
@@ -38,7 +38,7 @@ from hashslot.gossip.messages import (
 
 SIGNATURE = b"RCmb"
 VERSION = 1
-LIGHT = 0x8000
+LIGHT_TYPE_FLAG = 0x8000
 """Set in the type field of messages with the 16-byte header."""
 
 HEADER_BYTES = 2256
@@ -60,7 +60,7 @@ _MODULE = Struct(">QIB")
 _NO_ID = bytes(ID_LENGTH)
 _PUBLISH_TYPES = (MessageType.PUBLISH, MessageType.PUBLISHSHARD)
 _BULK_TYPES = frozenset((*_PUBLISH_TYPES, MessageType.MODULE))
-_PINGS = {int(kind): kind for kind in (MessageType.PING, MessageType.PONG, MessageType.MEET)}
+_PING_TYPES = {int(kind): kind for kind in (MessageType.PING, MessageType.PONG, MessageType.MEET)}
 _HAS_EXTENSIONS = int(MessageFlag.EXTENSIONS)
 
 
@@ -85,9 +85,9 @@ def frame_length(buffer: bytes | bytearray | memoryview, limit: int = MAX_FRAME_
         raise CodecError(f"total length {length} is above the limit of {limit}")
     if have >= _TYPE.size:
         (kind,) = _TYPE.unpack_from(buffer)
-        if not kind & LIGHT and length < HEADER_BYTES:
+        if not kind & LIGHT_TYPE_FLAG and length < HEADER_BYTES:
             raise CodecError(f"total length {length} is shorter than the header")
-        if (kind & ~LIGHT) not in _BULK_TYPES and length > MAX_PING_BYTES:
+        if (kind & ~LIGHT_TYPE_FLAG) not in _BULK_TYPES and length > MAX_PING_BYTES:
             raise CodecError(f"total length {length} is too long for message type {kind}")
     return int(length)
 
@@ -108,87 +108,87 @@ def decode(frame: bytes) -> Message:
         raise CodecError(f"total length {length} in a frame of {have} bytes")
     if version != VERSION:
         raise CodecError(f"bus version {version} instead of {VERSION}")
-    if kind & LIGHT:
-        return _decode_light(frame, kind & ~LIGHT)
-    body = _BODIES.get(kind)
+    if kind & LIGHT_TYPE_FLAG:
+        return _decode_light(frame, kind & ~LIGHT_TYPE_FLAG)
+    body = _BODY_DECODERS.get(kind)
     if body is None:
         raise CodecError(f"unknown message type {kind}")
     if have < HEADER_BYTES:
         raise CodecError(f"{have} bytes are shorter than the header")
     (_, _, _, port, _, count, current_epoch, config_epoch, offset, sender, slots, primary, ip, extensions,
      secondary_port, bus_port, flags, state, told_flags) = _HEADER.unpack_from(frame)
-    header = Header(
-        id_from(sender), port, bus_port, node_flags(flags), current_epoch, config_epoch, offset, slots,
-        None if primary == _NO_ID else id_from(primary), ip_from(ip), secondary_port, state == 0,
+    header = BusHeader(
+        decode_id(sender), port, bus_port, node_flags(flags), current_epoch, config_epoch, offset, slots,
+        None if primary == _NO_ID else decode_id(primary), decode_ip(ip), secondary_port, state == 0,
         message_flags(told_flags),
     )
     return body(header, frame, kind, count, extensions)
 
 
-def _decode_ping(header: Header, frame: bytes, kind: int, count: int, extensions: int) -> Message:
+def _decode_ping(header: BusHeader, frame: bytes, kind: int, count: int, extensions: int) -> Message:
     gossip_end = HEADER_BYTES + count * GOSSIP_ENTRY_BYTES
     if gossip_end > len(frame):
         raise CodecError(f"{count} gossip entries do not fit into {len(frame)} bytes")
     gossip = tuple([
-        GossipEntry(id_from(node), ping_s, pong_s, ip_from(ip), port, bus_port, node_flags(flags), secondary)
+        GossipEntry(decode_id(node), ping_s, pong_s, decode_ip(ip), port, bus_port, node_flags(flags), secondary)
         for node, ping_s, pong_s, ip, port, bus_port, flags, secondary
         in _GOSSIP.iter_unpack(memoryview(frame)[HEADER_BYTES:gossip_end])
     ])
     # A peer that does not set the flag may have anything in the count: Redis does not look at it then either.
     if int(header.message_flags) & _HAS_EXTENSIONS and extensions:
-        return Ping(_PINGS[kind], header, gossip, decode_extensions(frame[gossip_end:], extensions))
+        return Ping(_PING_TYPES[kind], header, gossip, decode_extensions(frame[gossip_end:], extensions))
     expect_length(frame, gossip_end)
-    return Ping(_PINGS[kind], header, gossip)
+    return Ping(_PING_TYPES[kind], header, gossip)
 
 
-def _decode_fail(header: Header, frame: bytes, kind: int, count: int, extensions: int) -> Message:
+def _decode_fail(header: BusHeader, frame: bytes, kind: int, count: int, extensions: int) -> Message:
     expect_length(frame, HEADER_BYTES + ID_LENGTH)
-    return Fail(header, id_from(frame[HEADER_BYTES:]))
+    return Fail(header, decode_id(frame[HEADER_BYTES:]))
 
 
-def _decode_publish(header: Header, frame: bytes, kind: int, count: int, extensions: int) -> Message:
-    channel, message = _publish_from(frame, HEADER_BYTES)
+def _decode_publish(header: BusHeader, frame: bytes, kind: int, count: int, extensions: int) -> Message:
+    channel, message = _decode_publish_payload(frame, HEADER_BYTES)
     return Publish(header, channel, message, kind == MessageType.PUBLISHSHARD)
 
 
-def _decode_auth_request(header: Header, frame: bytes, kind: int, count: int, extensions: int) -> Message:
+def _decode_auth_request(header: BusHeader, frame: bytes, kind: int, count: int, extensions: int) -> Message:
     expect_length(frame, HEADER_BYTES)
     return FailoverAuthRequest(header)
 
 
-def _decode_auth_ack(header: Header, frame: bytes, kind: int, count: int, extensions: int) -> Message:
+def _decode_auth_ack(header: BusHeader, frame: bytes, kind: int, count: int, extensions: int) -> Message:
     expect_length(frame, HEADER_BYTES)
     return FailoverAuthAck(header)
 
 
-def _decode_mfstart(header: Header, frame: bytes, kind: int, count: int, extensions: int) -> Message:
+def _decode_mfstart(header: BusHeader, frame: bytes, kind: int, count: int, extensions: int) -> Message:
     expect_length(frame, HEADER_BYTES)
     return MfStart(header)
 
 
-def _decode_update(header: Header, frame: bytes, kind: int, count: int, extensions: int) -> Message:
+def _decode_update(header: BusHeader, frame: bytes, kind: int, count: int, extensions: int) -> Message:
     expect_length(frame, HEADER_BYTES + _UPDATE.size)
     config_epoch, node, slots = _UPDATE.unpack_from(frame, HEADER_BYTES)
-    return Update(header, config_epoch, id_from(node), slots)
+    return Update(header, config_epoch, decode_id(node), slots)
 
 
-def _decode_module(header: Header, frame: bytes, kind: int, count: int, extensions: int) -> Message:
+def _decode_module(header: BusHeader, frame: bytes, kind: int, count: int, extensions: int) -> Message:
     payload_at = HEADER_BYTES + _MODULE.size
     if len(frame) < payload_at:
         raise CodecError("a module message without its length")
     module_id, length, module_kind = _MODULE.unpack_from(frame, HEADER_BYTES)
     expect_length(frame, payload_at + length)
-    return Module(header, module_id, module_kind, frame[payload_at:])
+    return ModuleMessage(header, module_id, module_kind, frame[payload_at:])
 
 
 def _decode_light(frame: bytes, kind: int) -> Message:
     if kind not in _PUBLISH_TYPES:
         raise CodecError(f"message type {kind} with a light header")
-    channel, message = _publish_from(frame, LIGHT_HEADER_BYTES)
+    channel, message = _decode_publish_payload(frame, LIGHT_HEADER_BYTES)
     return LightPublish(channel, message, kind == MessageType.PUBLISHSHARD)
 
 
-def _publish_from(frame: bytes, at: int) -> tuple[bytes, bytes]:
+def _decode_publish_payload(frame: bytes, at: int) -> tuple[bytes, bytes]:
     bulk_at = at + _PUBLISH.size
     if len(frame) < bulk_at:
         raise CodecError("a published message without its lengths")
@@ -198,7 +198,7 @@ def _publish_from(frame: bytes, at: int) -> tuple[bytes, bytes]:
     return frame[bulk_at:message_at], frame[message_at:]
 
 
-_BODIES: dict[int, Callable[[Header, bytes, int, int, int], Message]] = {
+_BODY_DECODERS: dict[int, Callable[[BusHeader, bytes, int, int, int], Message]] = {
     MessageType.PING: _decode_ping,
     MessageType.PONG: _decode_ping,
     MessageType.MEET: _decode_ping,
@@ -223,7 +223,7 @@ def encode(message: Message) -> bytes:
     try:
         if isinstance(message, Ping):
             return _encode_ping(message)
-        return _encode_other(message)
+        return _encode_non_ping(message)
     except StructError as error:
         raise CodecError(f"a field does not fit: {error}") from None
 
@@ -234,60 +234,60 @@ def _encode_ping(message: Ping) -> bytes:
     pack = _GOSSIP.pack
     entries = [
         pack(
-            id_to(entry.node), entry.ping_sent_s, entry.pong_received_s, ip_to(entry.ip), entry.port, entry.bus_port,
+            encode_id(entry.node), entry.ping_sent_s, entry.pong_received_s, encode_ip(entry.ip), entry.port, entry.bus_port,
             entry.flags, entry.secondary_port,
         )
         for entry in message.gossip
     ]
     extensions, count = (b"", 0) if message.extensions is NO_EXTENSIONS else encode_extensions(message.extensions)
     entries.append(extensions)
-    return _encode_full(message.header, message.type, b"".join(entries), len(message.gossip), count)
+    return _encode_with_header(message.header, message.type, b"".join(entries), len(message.gossip), count)
 
 
-def _encode_other(message: Message) -> bytes:
+def _encode_non_ping(message: Message) -> bytes:
     if isinstance(message, LightPublish):
         return _encode_light(message)
     if isinstance(message, Publish):
         kind = MessageType.PUBLISHSHARD if message.sharded else MessageType.PUBLISH
         lengths = _PUBLISH.pack(len(message.channel), len(message.message))
-        return _encode_full(message.header, kind, lengths + message.channel + message.message)
+        return _encode_with_header(message.header, kind, lengths + message.channel + message.message)
     if isinstance(message, Fail):
-        return _encode_full(message.header, MessageType.FAIL, id_to(message.node))
+        return _encode_with_header(message.header, MessageType.FAIL, encode_id(message.node))
     if isinstance(message, FailoverAuthRequest):
-        return _encode_full(message.header, MessageType.FAILOVER_AUTH_REQUEST, b"")
+        return _encode_with_header(message.header, MessageType.FAILOVER_AUTH_REQUEST, b"")
     if isinstance(message, FailoverAuthAck):
-        return _encode_full(message.header, MessageType.FAILOVER_AUTH_ACK, b"")
+        return _encode_with_header(message.header, MessageType.FAILOVER_AUTH_ACK, b"")
     if isinstance(message, MfStart):
-        return _encode_full(message.header, MessageType.MFSTART, b"")
+        return _encode_with_header(message.header, MessageType.MFSTART, b"")
     if isinstance(message, Update):
-        _check_slots(message.slots)
-        body = _UPDATE.pack(message.config_epoch, id_to(message.node), message.slots)
-        return _encode_full(message.header, MessageType.UPDATE, body)
-    if isinstance(message, Module):
+        _check_slot_bitmap(message.slots)
+        body = _UPDATE.pack(message.config_epoch, encode_id(message.node), message.slots)
+        return _encode_with_header(message.header, MessageType.UPDATE, body)
+    if isinstance(message, ModuleMessage):
         body = _MODULE.pack(message.module_id, len(message.payload), message.kind) + message.payload
-        return _encode_full(message.header, MessageType.MODULE, body)
+        return _encode_with_header(message.header, MessageType.MODULE, body)
     raise CodecError(f"{type(message).__name__} is no bus message")
 
 
 def _encode_light(message: LightPublish) -> bytes:
     kind = MessageType.PUBLISHSHARD if message.sharded else MessageType.PUBLISH
     body = _PUBLISH.pack(len(message.channel), len(message.message)) + message.channel + message.message
-    return _LIGHT_HEADER.pack(SIGNATURE, LIGHT_HEADER_BYTES + len(body), VERSION, kind | LIGHT) + body
+    return _LIGHT_HEADER.pack(SIGNATURE, LIGHT_HEADER_BYTES + len(body), VERSION, kind | LIGHT_TYPE_FLAG) + body
 
 
-def _check_slots(slots: bytes) -> None:
+def _check_slot_bitmap(slots: bytes) -> None:
     if len(slots) != SLOT_BITMAP_BYTES:
         raise CodecError(f"a slot bitmap of {len(slots)} bytes")
 
 
-def _encode_full(header: Header, kind: MessageType, body: bytes, count: int = 0, extensions: int = 0) -> bytes:
-    _check_slots(header.slots)
+def _encode_with_header(header: BusHeader, kind: MessageType, body: bytes, count: int = 0, extensions: int = 0) -> bytes:
+    _check_slot_bitmap(header.slots)
     own_flags = int(header.message_flags)
     if extensions:
         own_flags |= _HAS_EXTENSIONS
     return _HEADER.pack(
         SIGNATURE, HEADER_BYTES + len(body), VERSION, header.port, kind, count, header.current_epoch,
-        header.config_epoch, header.offset, id_to(header.sender), header.slots,
-        _NO_ID if header.primary is None else id_to(header.primary), ip_to(header.ip), extensions,
+        header.config_epoch, header.offset, encode_id(header.sender), header.slots,
+        _NO_ID if header.primary is None else encode_id(header.primary), encode_ip(header.ip), extensions,
         header.secondary_port, header.bus_port, header.flags, 0 if header.cluster_ok else 1, own_flags,
     ) + body

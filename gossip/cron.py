@@ -10,24 +10,24 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from hashslot.gossip import handshake, verification
-from hashslot.gossip.detector import should_fail
+from hashslot.gossip.detector import should_mark_failed
 from hashslot.gossip.events import Level
 from hashslot.gossip.ids import NodeId
-from hashslot.gossip.members import FAIL, HANDSHAKE, MYSELF, NOADDR, PFAIL, Link, Member
+from hashslot.gossip.members import FAIL, HANDSHAKE, MYSELF, NOADDR, PFAIL, BusLink, Member
 from hashslot.gossip.messages import Fail, MessageType
 
 if TYPE_CHECKING:
     from hashslot.gossip.machine import Gossip
 
-PING_SHARE = 8
+PINGS_PER_TIMEOUT = 8
 """Pings to each member in a node timeout, in a small cluster: its silence is seen as soon as it counts."""
-PING_MEMBERS = 200
+PING_BUDGET = 200
 """How many members are pinged in a node timeout before the pings to each become fewer."""
-MANY = 100
+LARGE_CLUSTER_SIZE = 100
 """From this many members on, others tell so much of each that a node pings each no more than once a timeout."""
-GOSSIPED_MS = 2000
+GOSSIP_SPREAD_MS = 2000
 """After this time at the latest, in nearly all cases, a node has heard that a member has answered others."""
-SPREAD_MAX = 20
+MAX_VOTERS_NOTIFIED = 20
 """The number of voters that are told of a new suspicion at once."""
 TICK_MS = 100
 TICKS_PER_RANDOM_PING = 10
@@ -41,13 +41,13 @@ def tick(gossip: Gossip, now_ms: int) -> None:
     timeout_ms = gossip.timeout_ms
     half_ms = timeout_ms // 2
     if now_ms - gossip.ticked_ms > half_ms:
-        awake(gossip, now_ms)
+        adjust_after_suspend(gossip, now_ms)
     gossip.ticked_ms = gossip.caught_up_ms = now_ms
     idle_ms = ping_period_ms(gossip)
     suspects: dict[NodeId, Member] = {}
     new_suspects: list[Member] = []
     overdue: list[Member] = []
-    for member in gossip.members.everyone:
+    for member in gossip.members.all_members:
         flags = member.flags
         if flags & MYSELF:
             continue
@@ -56,54 +56,54 @@ def tick(gossip: Gossip, now_ms: int) -> None:
         if flags & NOADDR:
             # Another node answers where it was. Redis never fails such a member, and its replicas wait for ever.
             member.ping_sent_ms = member.ping_sent_ms or now_ms
-            if not flags & HANDSHAKE and _unanswered(gossip, member, now_ms):
+            if not flags & HANDSHAKE and _handle_overdue_ping(gossip, member, now_ms):
                 new_suspects.append(member)
             continue
         link = member.link
         if flags & HANDSHAKE:
-            if now_ms - member.created_ms > handshake.lifetime_ms(timeout_ms):
+            if now_ms - member.created_ms > handshake.handshake_timeout_ms(timeout_ms):
                 overdue.append(member)
             elif link is None:
                 gossip.connect(member, now_ms)
             continue
         if link is None:
             gossip.connect(member, now_ms)
-        elif member.met_ms:
-            _meet_again(gossip, member, link, now_ms)
+        elif member.meet_sent_ms:
+            _resend_meet_if_needed(gossip, member, link, now_ms)
         if not member.ping_sent_ms:
-            is_due = now_ms - member.pong_received_ms > idle_ms or now_ms - member.proof_ms > timeout_ms
+            is_due = now_ms - member.pong_received_ms > idle_ms or now_ms - member.acked_ping_ms > timeout_ms
             if is_due and member.link is not None:
                 gossip.send_ping(member.link, MessageType.PING, now_ms)
-            if link is not None and len(link.pings) > 1 and now_ms - link.pings[0] > half_ms:
+            if link is not None and len(link.pending_pings) > 1 and now_ms - link.pending_pings[0] > half_ms:
                 gossip.drop_link(link)  # Answers are missing: what is answered can not be told any more.
-        elif now_ms - member.ping_sent_ms + member.owed_ms > half_ms and _unanswered(gossip, member, now_ms):
+        elif now_ms - member.ping_sent_ms + member.prior_silence_ms > half_ms and _handle_overdue_ping(gossip, member, now_ms):
             new_suspects.append(member)
     suspects.update((member.id, member) for member in new_suspects)
     gossip.suspects = suspects
     if new_suspects:
         _spread_suspicion(gossip, new_suspects, now_ms)
     for member in overdue:
-        handshake.give_up(gossip, member, now_ms)
-    if gossip.alleged or gossip.moves:
+        handshake.abandon_handshake(gossip, member, now_ms)
+    if gossip.pending_fails or gossip.address_claims:
         verification.tick(gossip, now_ms)
-    if len(gossip.members) >= MANY:
-        _ping_in_turn(gossip, now_ms)
+    if len(gossip.members) >= LARGE_CLUSTER_SIZE:
+        _ping_round_robin(gossip, now_ms)
     if gossip.ticks % TICKS_PER_RANDOM_PING == 0:
-        _ping_someone(gossip, now_ms)
+        _ping_random_member(gossip, now_ms)
 
 
-def awake(gossip: Gossip, now_ms: int) -> None:
+def adjust_after_suspend(gossip: Gossip, now_ms: int) -> None:
     """This node was stopped since the last tick. Half a timeout of that counts as silence of those who owe an answer: on a
     machine that stops its nodes again and again the dead are found all the same."""
     stopped_ms, gossip.ticked_ms = gossip.ticked_ms, now_ms
     counted_ms = min(now_ms - stopped_ms, gossip.timeout_ms // 2) if stopped_ms else 0
-    for member in gossip.members.everyone:
+    for member in gossip.members.all_members:
         if member.ping_sent_ms:
-            member.owed_ms += max(0, stopped_ms - max(member.ping_sent_ms, member.data_received_ms)) + counted_ms
+            member.prior_silence_ms += max(0, stopped_ms - max(member.ping_sent_ms, member.data_received_ms)) + counted_ms
             member.ping_sent_ms = now_ms
-        member.proof_ms = min(member.proof_ms, now_ms - 1)
+        member.acked_ping_ms = min(member.acked_ping_ms, now_ms - 1)
         if member.link is not None:
-            member.link.pings = [min(sent_ms, now_ms - 1) for sent_ms in member.link.pings]
+            member.link.pending_pings = [min(sent_ms, now_ms - 1) for sent_ms in member.link.pending_pings]
 
 
 def ping_period_ms(gossip: Gossip) -> int:
@@ -114,9 +114,9 @@ def ping_period_ms(gossip: Gossip) -> int:
     quarters.
     """
     timeout_ms, count = gossip.timeout_ms, len(gossip.members)
-    if count >= MANY:
-        return max(timeout_ms // 2, min(timeout_ms * 3 // 4, GOSSIPED_MS))
-    return max(timeout_ms // PING_SHARE, timeout_ms * count // PING_MEMBERS)
+    if count >= LARGE_CLUSTER_SIZE:
+        return max(timeout_ms // 2, min(timeout_ms * 3 // 4, GOSSIP_SPREAD_MS))
+    return max(timeout_ms // PINGS_PER_TIMEOUT, timeout_ms * count // PING_BUDGET)
 
 
 def _spread_suspicion(gossip: Gossip, suspects: list[Member], now_ms: int) -> None:
@@ -125,8 +125,8 @@ def _spread_suspicion(gossip: Gossip, suspects: list[Member], now_ms: int) -> No
     They are told with a PING, whose answer says whether they suspect them too. In a large cluster only a few voters are
     told, which tell others when they agree. Each is told once, however many members have fallen silent together.
     """
-    told = [one for one in gossip.members if one.votes and not one.flags & (_DOWN | MYSELF) and one.link is not None]
-    while len(told) > SPREAD_MAX:
+    told = [one for one in gossip.members if one.is_voter and not one.flags & (_DOWN | MYSELF) and one.link is not None]
+    while len(told) > MAX_VOTERS_NOTIFIED:
         del told[int(gossip.random.random() * len(told))]
     replicas = [one for suspect in suspects for one in suspect.replicas if one is not gossip.myself]
     for member in dict.fromkeys(told + replicas):
@@ -135,7 +135,7 @@ def _spread_suspicion(gossip: Gossip, suspects: list[Member], now_ms: int) -> No
             gossip.send_ping(member.link, kind, now_ms)
 
 
-def _unanswered(gossip: Gossip, member: Member, now_ms: int) -> bool:
+def _handle_overdue_ping(gossip: Gossip, member: Member, now_ms: int) -> bool:
     """A ping has waited for half the timeout or longer. Returns whether the member has become PFAIL."""
     timeout_ms = gossip.timeout_ms
     link = member.link
@@ -144,57 +144,57 @@ def _unanswered(gossip: Gossip, member: Member, now_ms: int) -> bool:
     is_stuck = waited_ms > timeout_ms // 2 and (now_ms - member.data_received_ms > timeout_ms // 2 or waited_ms > timeout_ms)
     if link is not None and is_stuck and now_ms - link.created_ms > timeout_ms:
         gossip.drop_link(link)  # Perhaps it is the connection that is broken: the next tick makes another.
-    silent_ms = now_ms - max(member.ping_sent_ms, member.data_received_ms) + member.owed_ms
+    silent_ms = now_ms - max(member.ping_sent_ms, member.data_received_ms) + member.prior_silence_ms
     if silent_ms <= timeout_ms or member.flags & _DOWN:
         return False
     member.flags |= PFAIL
     gossip.suspects[member.id] = member
-    gossip.out.reassess = True
-    gossip.out.log(Level.DEBUG, f"*** NODE {member.called} possibly failing")
+    gossip.outbox.needs_state_update = True
+    gossip.outbox.log(Level.DEBUG, f"*** NODE {member.display_name} possibly failing")
     mark_failing_if_needed(gossip, member, now_ms)
     return True
 
 
-def _meet_again(gossip: Gossip, member: Member, link: Link, now_ms: int) -> None:
+def _resend_meet_if_needed(gossip: Gossip, member: Member, link: BusLink, now_ms: int) -> None:
     """Send MEET again to a member that has answered but does not connect to this node: it does not know this node.
 
     Without this (Redis has it not) such a node would be a member in the eyes of this one alone, for ever. A link from it
     that is older than a handshake can be proves that this node is its member.
     """
-    lifetime_ms = handshake.lifetime_ms(gossip.timeout_ms)
-    if member.inbound is not None:
-        if now_ms - member.inbound.created_ms > 2 * lifetime_ms:
-            member.met_ms = 0
-    elif link.opened and now_ms - member.met_ms > lifetime_ms:
-        member.met_ms = now_ms
+    lifetime_ms = handshake.handshake_timeout_ms(gossip.timeout_ms)
+    if member.inbound_link is not None:
+        if now_ms - member.inbound_link.created_ms > 2 * lifetime_ms:
+            member.meet_sent_ms = 0
+    elif link.opened and now_ms - member.meet_sent_ms > lifetime_ms:
+        member.meet_sent_ms = now_ms
         gossip.send_ping(link, MessageType.MEET, now_ms)
 
 
-def _ping_in_turn(gossip: Gossip, now_ms: int) -> None:
+def _ping_round_robin(gossip: Gossip, now_ms: int) -> None:
     """In a large cluster, ping a few members every tick, so that each has to answer once a timeout and not much more.
 
     Otherwise a thousand members that were connected at once would all be due at once for ever after. Each node begins
     with another member, so that every member is pinged by some node all the time, and the others hear of it.
     """
-    everyone, timeout_ms = gossip.members.everyone, gossip.timeout_ms
-    if gossip.turn < 0:
-        gossip.turn = gossip.members.draw(gossip.random).place
+    everyone, timeout_ms = gossip.members.all_members, gossip.timeout_ms
+    if gossip.round_robin_index < 0:
+        gossip.round_robin_index = gossip.members.pick_random(gossip.random).table_index
     due = [ticks * len(everyone) * TICK_MS // timeout_ms for ticks in (gossip.ticks - 1, gossip.ticks)]
     for _ in range(min(due[1] - due[0], len(everyone))):
-        gossip.turn = (gossip.turn + 1) % len(everyone)
-        member = everyone[gossip.turn]
+        gossip.round_robin_index = (gossip.round_robin_index + 1) % len(everyone)
+        member = everyone[gossip.round_robin_index]
         link = member.link
         if link is None or not link.opened or member.ping_sent_ms or member.flags & (MYSELF | HANDSHAKE | NOADDR):
             continue
-        if now_ms - member.proof_ms > timeout_ms // PING_SHARE:
+        if now_ms - member.acked_ping_ms > timeout_ms // PINGS_PER_TIMEOUT:
             gossip.send_ping(link, MessageType.PING, now_ms)
 
 
-def _ping_someone(gossip: Gossip, now_ms: int) -> None:
+def _ping_random_member(gossip: Gossip, now_ms: int) -> None:
     """Of a few random members, ping the one heard from longest ago."""
     oldest: Member | None = None
     for _ in range(RANDOM_PING_CANDIDATES):
-        member = gossip.members.draw(gossip.random)
+        member = gossip.members.pick_random(gossip.random)
         if member.link is None or member.ping_sent_ms or member.flags & (MYSELF | HANDSHAKE):
             continue
         if oldest is None or member.pong_received_ms < oldest.pong_received_ms:
@@ -205,8 +205,8 @@ def _ping_someone(gossip: Gossip, now_ms: int) -> None:
 
 def mark_failing_if_needed(gossip: Gossip, member: Member, now_ms: int) -> None:
     """Turn PFAIL into FAIL, and tell all members, when a majority agrees."""
-    if not should_fail(member, gossip.myself, gossip.above.voters(), now_ms, gossip.timeout_ms):
+    if not should_mark_failed(member, gossip.myself, gossip.cluster.voter_count(), now_ms, gossip.timeout_ms):
         return
-    gossip.out.log(Level.NOTICE, f"Marking node {member.called} as failing (quorum reached).")
+    gossip.outbox.log(Level.NOTICE, f"Marking node {member.display_name} as failing (quorum reached).")
     gossip.set_failed(member, now_ms)
-    gossip.broadcast(Fail(gossip.above.header(), member.id))
+    gossip.broadcast(Fail(gossip.cluster.build_header(), member.id))

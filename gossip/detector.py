@@ -18,19 +18,19 @@ FAIL_UNDO_TIMEOUTS = 2
 
 def add_report(member: Member, reporter: NodeId, now_ms: int) -> bool:
     """`reporter` calls the member unreachable. Returns whether it had not done so before."""
-    is_new = reporter not in member.reports
-    member.reports[reporter] = now_ms
+    is_new = reporter not in member.failure_reports
+    member.failure_reports[reporter] = now_ms
     return is_new
 
 
 def withdraw_report(member: Member, reporter: NodeId) -> bool:
     """`reporter` can reach the member. Returns whether it had said otherwise before."""
-    return member.reports.pop(reporter, None) is not None
+    return member.failure_reports.pop(reporter, None) is not None
 
 
 def count_reports(member: Member, now_ms: int, timeout_ms: int) -> int:
     """How many others call the member unreachable; reports too old are dropped."""
-    reports = member.reports
+    reports = member.failure_reports
     if reports:
         lifetime_ms = REPORT_LIFETIMES * timeout_ms
         for reporter in [one for one, at_ms in reports.items() if now_ms - at_ms > lifetime_ms]:
@@ -43,15 +43,15 @@ def quorum(voters: int) -> int:
     return voters // 2 + 1
 
 
-def should_fail(member: Member, myself: Member, voters: int, now_ms: int, timeout_ms: int) -> bool:
+def should_mark_failed(member: Member, myself: Member, voters: int, now_ms: int, timeout_ms: int) -> bool:
     """Whether PFAIL turns into FAIL: this node cannot reach it, and with the reports there is a majority of voters."""
     if member.flags & (PFAIL | FAIL) != PFAIL:
         return False
-    needed = quorum(voters) - myself.votes
-    return len(member.reports) >= needed and count_reports(member, now_ms, timeout_ms) >= needed
+    needed = quorum(voters) - myself.is_voter
+    return len(member.failure_reports) >= needed and count_reports(member, now_ms, timeout_ms) >= needed
 
 
-def may_clear_fail(member: Member, now_ms: int, timeout_ms: int) -> bool:
+def can_clear_fail(member: Member, now_ms: int, timeout_ms: int) -> bool:
     """Whether a FAIL node that answers again counts as well.
 
     A replica, or a primary without slots, does so at once. A primary that still owns slots does so when its replicas have

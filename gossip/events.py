@@ -43,14 +43,14 @@ class LinkClosed(Struct, frozen=True):
     link: LinkId
 
 
-class Received(Struct, frozen=True):
+class MessageReceived(Struct, frozen=True):
     """One whole message came in over `link`."""
 
     link: LinkId
     message: Message
 
 
-GossipEvent = Tick | LinkOpened | LinkAccepted | LinkClosed | Received
+GossipEvent = Tick | LinkOpened | LinkAccepted | LinkClosed | MessageReceived
 
 
 # --- effects --------------------------------------------------------------------------------------
@@ -73,14 +73,14 @@ class Connect(Struct, frozen=True):
     bus_port: int
 
 
-class Send(Struct, frozen=True):
+class SendMessage(Struct, frozen=True):
     """Send a message over a link. What is sent before LinkOpened waits for it. Unknown links are ignored."""
 
     link: LinkId
     message: Message
 
 
-class Close(Struct, frozen=True):
+class CloseLink(Struct, frozen=True):
     """Close a link, without LinkClosed. What was sent before may be lost."""
 
     link: LinkId
@@ -93,7 +93,7 @@ class Persist(Struct, frozen=True):
     however it ends; it becomes lasting soon after.
     """
 
-    lasting: bool = True
+    durable: bool = True
 
 
 class Log(Struct, frozen=True):
@@ -103,4 +103,4 @@ class Log(Struct, frozen=True):
     text: str
 
 
-GossipEffect = Connect | Send | Close | Persist | Log
+GossipEffect = Connect | SendMessage | CloseLink | Persist | Log

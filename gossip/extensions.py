@@ -9,13 +9,21 @@ from collections.abc import Callable, Iterator
 from functools import lru_cache
 from struct import Struct
 
-from hashslot.gossip.fields import CodecError, expect_length, id_from, id_to, is_hostname, is_human_nodename, is_ip_of
-from hashslot.gossip.ids import AS_FOR_NODES, ID_LENGTH, ClientAddress, NodeId, ShardId
+from hashslot.gossip.fields import (
+    CodecError,
+    decode_id,
+    encode_id,
+    expect_length,
+    is_hostname,
+    is_human_nodename,
+    is_ip_of_version,
+)
+from hashslot.gossip.ids import ID_LENGTH, NO_CLIENT_ADDRESS, ClientAddress, NodeId, ShardId
 from hashslot.gossip.messages import Extensions, ExtensionType
 
 MAX_EXTENSIONS = 4096
 """A node forgets nodes one at a time and for a minute each: more extensions than this in one ping is no honest peer."""
-_USUAL_BYTES = 1024
+_MAX_CACHED_BYTES = 1024
 """Extensions that are shorter than this, as those of every node are most of the time, are remembered."""
 
 _EXTENSION = Struct(">IH2x")
@@ -27,16 +35,16 @@ def decode_extensions(raw: bytes, count: int) -> Extensions:
     """The extensions that these bytes are, behind the gossip of a ping. Raises CodecError."""
     if count > MAX_EXTENSIONS:
         raise CodecError(f"{count} extensions in one message")
-    return _usual(raw, count) if len(raw) <= _USUAL_BYTES else _decode(raw, count)
+    return _decode_cached(raw, count) if len(raw) <= _MAX_CACHED_BYTES else _decode_uncached(raw, count)
 
 
 @lru_cache(maxsize=2048)
-def _usual(raw: bytes, count: int) -> Extensions:
+def _decode_cached(raw: bytes, count: int) -> Extensions:
     """Cached: the same node sends the same extensions with every ping."""
-    return _decode(raw, count)
+    return _decode_uncached(raw, count)
 
 
-def _decode(frame: bytes, count: int) -> Extensions:
+def _decode_uncached(frame: bytes, count: int) -> Extensions:
     at = 0
     hostname: str | None = None
     human_nodename: str | None = None
@@ -57,32 +65,32 @@ def _decode(frame: bytes, count: int) -> Extensions:
         data = frame[at + _EXTENSION.size : at + length]
         at += length
         if kind == ExtensionType.HOSTNAME:
-            hostname = _name_from(data, is_hostname)
+            hostname = _decode_name(data, is_hostname)
         elif kind == ExtensionType.HUMAN_NODENAME:
-            human_nodename = _name_from(data, is_human_nodename)
+            human_nodename = _decode_name(data, is_human_nodename)
         elif kind == ExtensionType.FORGOTTEN_NODE:
             if len(data) != _FORGOTTEN.size:
                 raise CodecError(f"a forgotten node takes {_FORGOTTEN.size} bytes, not {len(data)}")
             node, ttl_s = _FORGOTTEN.unpack(data)
-            forgotten.append((id_from(node), ttl_s))
+            forgotten.append((decode_id(node), ttl_s))
         elif kind == ExtensionType.SHARD_ID:
             if len(data) != ID_LENGTH:
                 raise CodecError(f"a shard id takes {ID_LENGTH} bytes, not {len(data)}")
-            shard_id = ShardId(id_from(data))
-        elif kind == ExtensionType.CLIENT_IPV4 and (ip := _client_ip_from(data, 4)):
+            shard_id = ShardId(decode_id(data))
+        elif kind == ExtensionType.CLIENT_IPV4 and (ip := _decode_client_ip(data, 4)):
             ipv4 = ip
-        elif kind == ExtensionType.CLIENT_IPV6 and (ip := _client_ip_from(data, 6)):
+        elif kind == ExtensionType.CLIENT_IPV6 and (ip := _decode_client_ip(data, 6)):
             ipv6 = ip
         elif kind in ports and len(data) == _PORT.size and not any(data[2:]):
             (ports[kind],) = _PORT.unpack(data)
         else:
             unknown.append((kind, data))
     expect_length(frame, at)
-    for_clients = ClientAddress(ipv4, ipv6, *ports.values()) if ipv4 or ipv6 or any(ports.values()) else AS_FOR_NODES
+    for_clients = ClientAddress(ipv4, ipv6, *ports.values()) if ipv4 or ipv6 or any(ports.values()) else NO_CLIENT_ADDRESS
     return Extensions(hostname, human_nodename, shard_id, tuple(forgotten), tuple(unknown), for_clients)
 
 
-def _name_from(data: bytes, allowed: Callable[[str], bool]) -> str | None:
+def _decode_name(data: bytes, allowed: Callable[[str], bool]) -> str | None:
     raw, end, _ = data.partition(b"\0")
     if not end:
         raise CodecError("a name extension is not terminated")
@@ -93,10 +101,10 @@ def _name_from(data: bytes, allowed: Callable[[str], bool]) -> str | None:
 
 
 @lru_cache(maxsize=1024)
-def _client_ip_from(data: bytes, version: int) -> str | None:
+def _decode_client_ip(data: bytes, version: int) -> str | None:
     """The address, or None when `data` is not exactly how one is written: then it is another server's extension."""
     text = data.rstrip(b"\0").decode("latin-1")
-    return text if is_ip_of(text, version) and _padded(text.encode("ascii") + b"\0") == data else None
+    return text if is_ip_of_version(text, version) and _pad_to_8_bytes(text.encode("ascii") + b"\0") == data else None
 
 
 @lru_cache(maxsize=16)
@@ -108,15 +116,15 @@ def encode_extensions(extensions: Extensions) -> tuple[bytes, int]:
         parts.append(_encode_name(ExtensionType.HOSTNAME, extensions.hostname, is_hostname))
     if extensions.human_nodename:
         parts.append(_encode_name(ExtensionType.HUMAN_NODENAME, extensions.human_nodename, is_human_nodename))
-    if extensions.for_clients != AS_FOR_NODES:
-        parts += _encode_for_clients(extensions.for_clients)
+    if extensions.client_address != NO_CLIENT_ADDRESS:
+        parts += _encode_client_address(extensions.client_address)
     parts += [_encode_extension(kind, data) for kind, data in extensions.unknown]
     parts += [
-        _encode_extension(ExtensionType.FORGOTTEN_NODE, _FORGOTTEN.pack(id_to(node), ttl_s))
+        _encode_extension(ExtensionType.FORGOTTEN_NODE, _FORGOTTEN.pack(encode_id(node), ttl_s))
         for node, ttl_s in extensions.forgotten
     ]
     if extensions.shard_id is not None:
-        parts.append(_encode_extension(ExtensionType.SHARD_ID, id_to(extensions.shard_id)))
+        parts.append(_encode_extension(ExtensionType.SHARD_ID, encode_id(extensions.shard_id)))
     if len(parts) > MAX_EXTENSIONS:
         raise CodecError(f"{len(parts)} extensions in one message")
     return b"".join(parts), len(parts)
@@ -128,7 +136,7 @@ def _encode_name(kind: ExtensionType, name: str, allowed: Callable[[str], bool])
     return _encode_extension(kind, name.encode("ascii") + b"\0")
 
 
-def _encode_for_clients(address: ClientAddress) -> Iterator[bytes]:
+def _encode_client_address(address: ClientAddress) -> Iterator[bytes]:
     if address.ipv4:
         yield _encode_client_ip(ExtensionType.CLIENT_IPV4, address.ipv4, 4)
     if address.ipv6:
@@ -140,15 +148,15 @@ def _encode_for_clients(address: ClientAddress) -> Iterator[bytes]:
 
 
 def _encode_client_ip(kind: ExtensionType, ip: str, version: int) -> bytes:
-    if not is_ip_of(ip, version):
+    if not is_ip_of_version(ip, version):
         raise CodecError(f"{ip!r} is no IPv{version} address")
     return _encode_extension(kind, ip.encode("ascii") + b"\0")
 
 
-def _padded(data: bytes) -> bytes:
+def _pad_to_8_bytes(data: bytes) -> bytes:
     return data + bytes(-len(data) % 8)
 
 
 def _encode_extension(kind: int, data: bytes) -> bytes:
-    data = _padded(data)
+    data = _pad_to_8_bytes(data)
     return _EXTENSION.pack(_EXTENSION.size + len(data), kind) + data

@@ -23,7 +23,7 @@ class CodecError(ValueError):
 
 
 @lru_cache(maxsize=4096)
-def id_from(raw: bytes) -> NodeId:
+def decode_id(raw: bytes) -> NodeId:
     """A node's or shard's id."""
     text = raw.decode("latin-1")
     if not is_id(text):
@@ -32,7 +32,7 @@ def id_from(raw: bytes) -> NodeId:
 
 
 @lru_cache(maxsize=4096)
-def id_to(text: str) -> bytes:
+def encode_id(text: str) -> bytes:
     """An id as it is sent."""
     if not is_id(text):
         raise CodecError(f"{text!r} is not a node id")
@@ -40,7 +40,7 @@ def id_to(text: str) -> bytes:
 
 
 @lru_cache(maxsize=4096)
-def ip_from(raw: bytes) -> str:
+def decode_ip(raw: bytes) -> str:
     """An address from its field, "" for none."""
     text, end, _ = raw.partition(b"\0")
     if not end:
@@ -52,7 +52,7 @@ def ip_from(raw: bytes) -> str:
 
 
 @lru_cache(maxsize=4096)
-def ip_to(ip: str) -> bytes:
+def encode_ip(ip: str) -> bytes:
     """An address as it is sent."""
     if not is_ip(ip):
         raise CodecError(f"{ip!r} cannot be sent as an address")
@@ -66,7 +66,7 @@ def is_ip(text: str) -> bool:
 
 
 @lru_cache(maxsize=1024)
-def is_ip_of(text: str, version: int) -> bool:
+def is_ip_of_version(text: str, version: int) -> bool:
     """Whether `text` is an IPv4 (version 4) or IPv6 (version 6, without a scope) address."""
     try:
         return ip_address(text).version == version and is_ip(text) and "%" not in text

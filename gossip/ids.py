@@ -62,4 +62,4 @@ class ClientAddress(Struct, frozen=True):
     tls_port: int = 0
 
 
-AS_FOR_NODES = ClientAddress()
+NO_CLIENT_ADDRESS = ClientAddress()

@@ -16,8 +16,8 @@ from collections.abc import Iterable, Iterator
 from msgspec import Struct, field
 
 from hashslot.gossip.events import LinkId
-from hashslot.gossip.ids import AS_FOR_NODES, Address, ClientAddress, NodeId, RandomSource, ShardId
-from hashslot.gossip.messages import GossipEntry, Header, Message, NodeFlag
+from hashslot.gossip.ids import NO_CLIENT_ADDRESS, Address, ClientAddress, NodeId, RandomSource, ShardId
+from hashslot.gossip.messages import BusHeader, GossipEntry, Message, NodeFlag
 
 PRIMARY = int(NodeFlag.PRIMARY)
 REPLICA = int(NodeFlag.REPLICA)
@@ -32,19 +32,19 @@ NOFAILOVER = int(NodeFlag.NOFAILOVER)
 EXTENSIONS = int(NodeFlag.EXTENSIONS)
 LIGHT_HEADER = int(NodeFlag.LIGHT_HEADER)
 
-ANNOUNCED = NOFAILOVER | LIGHT_HEADER
+SELF_REPORTED_FLAGS = NOFAILOVER | LIGHT_HEADER
 """Flags that a node sets for itself: they are as it last told them."""
 
 NO_ADDRESS = Address("", 0, 0)
 
 
-def told_flags(flags: int, mask: int) -> int:
+def sanitize_flags(flags: int, mask: int) -> int:
     """The flags of `mask` that one node told of another, without contradictions: of two the stronger one holds."""
     weaker = (PRIMARY if flags & REPLICA else 0) | (PFAIL if flags & FAIL else 0)
     return flags & mask & ~weaker
 
 
-class Link(Struct, eq=False):
+class BusLink(Struct, eq=False):
     """One bus connection. member: the node to which it leads; for an accepted link unknown until a known sender speaks.
 
     remote_ip, local_ip: its ends as the I/O told them, "" while unknown. heard_ms: when anything came over an accepted
@@ -56,20 +56,20 @@ class Link(Struct, eq=False):
     """
 
     id: LinkId
-    inbound: bool
+    is_inbound: bool
     created_ms: int
     member: Member | None = None
     remote_ip: str = ""
     local_ip: str = ""
     opened: bool = False
-    heard_ms: int = 0
-    pings: list[int] = field(default_factory=list)
-    probes: Member | None = None
-    owed: int = 0
-    extended: bool = False
+    last_received_ms: int = 0
+    pending_pings: list[int] = field(default_factory=list)
+    probed_member: Member | None = None
+    pongs_owed: int = 0
+    supports_extensions: bool = False
 
     def __repr__(self) -> str:
-        return f"Link({self.id}, inbound={self.inbound}, member={self.member})"
+        return f"Link({self.id}, inbound={self.is_inbound}, member={self.member})"
 
 
 class Member(Struct, eq=False):
@@ -103,38 +103,38 @@ class Member(Struct, eq=False):
     shard_id: ShardId | None = None
     hostname: str | None = None
     human_nodename: str | None = None
-    for_clients: ClientAddress = AS_FOR_NODES
-    link: Link | None = None
-    inbound: Link | None = None
+    client_address: ClientAddress = NO_CLIENT_ADDRESS
+    link: BusLink | None = None
+    inbound_link: BusLink | None = None
     ping_sent_ms: int = 0
-    owed_ms: int = 0
+    prior_silence_ms: int = 0
     pong_received_ms: int = 0
     data_received_ms: int = 0
     fail_since_ms: int = 0
-    reports: dict[NodeId, int] = field(default_factory=dict)
+    failure_reports: dict[NodeId, int] = field(default_factory=dict)
     slot_count: int = 0
     offset: int = 0
-    offset_ms: int = 0
+    offset_updated_ms: int = 0
     foreign_offset: int | None = None
-    answered: bool = False
-    promoted: bool = False
-    met_ms: int = 0
-    heard: Header | None = None
-    epoch_ms: int = 0
-    proof_ms: int = 0
-    asked_ms: int = 0
-    ask_again: bool = False
-    waiting: list[tuple[Message, Link, int]] = field(default_factory=list)
-    not_at: Address | None = None
-    leased_ms: int = 0
-    no_lease_until_ms: int = 0
-    place: int = -1
+    has_answered: bool = False
+    was_promoted: bool = False
+    meet_sent_ms: int = 0
+    verified_header: BusHeader | None = None
+    epoch_changed_ms: int = 0
+    acked_ping_ms: int = 0
+    verify_sent_ms: int = 0
+    verify_again: bool = False
+    unverified_messages: list[tuple[Message, BusLink, int]] = field(default_factory=list)
+    rejected_address: Address | None = None
+    last_pong_sent_ms: int = 0
+    lease_blocked_until_ms: int = 0
+    table_index: int = -1
     """Index in the table's list."""
-    entry: GossipEntry | None = None
+    cached_entry: GossipEntry | None = None
     """The last gossip entry about it: most of the time the same one can be sent again."""
 
     def __repr__(self) -> str:
-        return f"Member({self.called})"
+        return f"Member({self.display_name})"
 
     @property
     def is_primary(self) -> bool:
@@ -149,16 +149,16 @@ class Member(Struct, eq=False):
         return bool(self.flags & HANDSHAKE)
 
     @property
-    def failed(self) -> bool:
+    def is_failed(self) -> bool:
         return bool(self.flags & FAIL)
 
     @property
-    def votes(self) -> bool:
+    def is_voter(self) -> bool:
         """Whether it counts in quorums: a primary that owns slots."""
         return bool(self.flags & PRIMARY) and self.slot_count > 0
 
     @property
-    def called(self) -> str:
+    def display_name(self) -> str:
         """The name for log lines: id, and the human name in brackets."""
         return f"{self.id} ({self.human_nodename or ''})"
 
@@ -169,17 +169,17 @@ class MemberTable:
     def __init__(self, myself: Member) -> None:
         self.myself = myself
         self.by_id: dict[NodeId, Member] = {}
-        self.everyone: list[Member] = []
+        self.all_members: list[Member] = []
         """In no lasting order: made for drawing at random."""
         self.blacklist: dict[NodeId, int] = {}
         """Forgotten nodes -> unix ms at which gossip may bring them back."""
         self.add(myself)
 
     def __len__(self) -> int:
-        return len(self.everyone)
+        return len(self.all_members)
 
     def __iter__(self) -> Iterator[Member]:
-        return iter(self.everyone)
+        return iter(self.all_members)
 
     def get(self, node: NodeId) -> Member | None:
         """The member of this id, if it is known."""
@@ -187,28 +187,28 @@ class MemberTable:
 
     def others(self) -> Iterable[Member]:
         """Everyone but this node."""
-        return [member for member in self.everyone if member is not self.myself]
+        return [member for member in self.all_members if member is not self.myself]
 
     def add(self, member: Member) -> None:
         """Take in a member with an id that is not in the table yet."""
         assert member.id not in self.by_id
         self.by_id[member.id] = member
-        member.place = len(self.everyone)
-        self.everyone.append(member)
+        member.table_index = len(self.all_members)
+        self.all_members.append(member)
 
     def remove(self, member: Member) -> None:
         """Drop a member: its replicas have no known primary then, and what it reported of others is void."""
         del self.by_id[member.id]
-        last = self.everyone.pop()
+        last = self.all_members.pop()
         if last is not member:
-            self.everyone[member.place] = last
-            last.place = member.place
+            self.all_members[member.table_index] = last
+            last.table_index = member.table_index
         self.set_primary(member, None)
         for replica in member.replicas:
             replica.primary = None
         member.replicas.clear()
-        for other in self.everyone:
-            other.reports.pop(member.id, None)
+        for other in self.all_members:
+            other.failure_reports.pop(member.id, None)
 
     def rename(self, member: Member, node: NodeId) -> None:
         """Give a member its real id."""
@@ -216,9 +216,9 @@ class MemberTable:
         member.id = node
         self.by_id[node] = member
 
-    def draw(self, random: RandomSource) -> Member:
+    def pick_random(self, random: RandomSource) -> Member:
         """One member at random."""
-        return self.everyone[int(random.random() * len(self.everyone))]
+        return self.all_members[int(random.random() * len(self.all_members))]
 
     def set_primary(self, member: Member, primary: Member | None) -> None:
         """Note the primary whose replica `member` is; None: none is known. The caller sets the flags of the roles."""

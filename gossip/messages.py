@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 from msgspec import Struct
 
-from hashslot.gossip.ids import AS_FOR_NODES, ClientAddress, NodeId, ShardId
+from hashslot.gossip.ids import NO_CLIENT_ADDRESS, ClientAddress, NodeId, ShardId
 
 SLOT_COUNT = 16_384
 SLOT_BITMAP_BYTES = SLOT_COUNT // 8
@@ -65,7 +65,7 @@ class MessageFlag(IntFlag):
     PAUSED = 1
     FORCE_VOTE = 2
     EXTENSIONS = 4
-    WAITS = 128
+    RECOVERING = 128
 
 
 @lru_cache(maxsize=256)
@@ -87,7 +87,7 @@ class ExtensionType(IntEnum):
     CLIENT_TLS_PORT = 7
 
 
-class Header(Struct, frozen=True):
+class BusHeader(Struct, frozen=True):
     """The part of every full message that describes its sender.
 
     offset: replication offset in bytes. slots: 2048-byte bitmap, slot n is bit n % 8 of byte n // 8; a replica sends its
@@ -139,7 +139,7 @@ class Extensions(Struct, frozen=True):
     shard_id: ShardId | None = None
     forgotten: tuple[tuple[NodeId, int], ...] = ()
     unknown: tuple[tuple[int, bytes], ...] = ()
-    for_clients: ClientAddress = AS_FOR_NODES
+    client_address: ClientAddress = NO_CLIENT_ADDRESS
 
 
 NO_EXTENSIONS = Extensions()
@@ -149,7 +149,7 @@ class Ping(Struct, frozen=True):
     """PING, PONG or MEET, told apart by `type`: they differ in what the receiver does, not in what they say."""
 
     type: MessageType
-    header: Header
+    header: BusHeader
     gossip: tuple[GossipEntry, ...] = ()
     extensions: Extensions = NO_EXTENSIONS
 
@@ -157,14 +157,14 @@ class Ping(Struct, frozen=True):
 class Fail(Struct, frozen=True):
     """The sender has counted a majority of primaries that cannot reach `node`."""
 
-    header: Header
+    header: BusHeader
     node: NodeId
 
 
 class Publish(Struct, frozen=True):
     """A pub/sub message for the subscribers of every node, or with `sharded` for those of the slot's shard."""
 
-    header: Header
+    header: BusHeader
     channel: bytes
     message: bytes
     sharded: bool = False
@@ -181,19 +181,19 @@ class LightPublish(Struct, frozen=True):
 class FailoverAuthRequest(Struct, frozen=True):
     """A replica asks the primaries for their vote in `header.current_epoch`."""
 
-    header: Header
+    header: BusHeader
 
 
 class FailoverAuthAck(Struct, frozen=True):
     """A primary's vote in `header.current_epoch`."""
 
-    header: Header
+    header: BusHeader
 
 
 class Update(Struct, frozen=True):
     """The receiver's claim on slots is outdated: `node` owns `slots` with the greater `config_epoch`."""
 
-    header: Header
+    header: BusHeader
     config_epoch: int
     node: NodeId
     slots: bytes
@@ -202,18 +202,18 @@ class Update(Struct, frozen=True):
 class MfStart(Struct, frozen=True):
     """A replica asks its primary to pause writes for a manual failover."""
 
-    header: Header
+    header: BusHeader
 
 
-class Module(Struct, frozen=True):
+class ModuleMessage(Struct, frozen=True):
     """A module's message. hashslot has no modules; it is decoded so that the link survives it."""
 
-    header: Header
+    header: BusHeader
     module_id: int
     kind: int
     payload: bytes
 
 
 Message = (
-    Ping | Fail | Publish | LightPublish | FailoverAuthRequest | FailoverAuthAck | Update | MfStart | Module
+    Ping | Fail | Publish | LightPublish | FailoverAuthRequest | FailoverAuthAck | Update | MfStart | ModuleMessage
 )

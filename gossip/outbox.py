@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Generic, TypeVar
 
-from hashslot.gossip.events import Close, GossipEffect, Level, LinkId, Log, Persist, Send
+from hashslot.gossip.events import CloseLink, GossipEffect, Level, LinkId, Log, Persist, SendMessage
 from hashslot.gossip.messages import (
     Fail,
     FailoverAuthAck,
@@ -14,7 +14,7 @@ from hashslot.gossip.messages import (
     Message,
     MessageType,
     MfStart,
-    Module,
+    ModuleMessage,
     Ping,
     Publish,
     Update,
@@ -26,13 +26,13 @@ _TYPES: dict[type, MessageType] = {
     FailoverAuthAck: MessageType.FAILOVER_AUTH_ACK,
     Update: MessageType.UPDATE,
     MfStart: MessageType.MFSTART,
-    Module: MessageType.MODULE,
+    ModuleMessage: MessageType.MODULE,
 }
 
-MoreT = TypeVar("MoreT")
+ExtraEffectT = TypeVar("ExtraEffectT")
 
 
-def type_of(message: Message) -> MessageType:
+def message_type(message: Message) -> MessageType:
     """The type under which a message is counted."""
     if isinstance(message, Ping):
         return message.type
@@ -41,7 +41,7 @@ def type_of(message: Message) -> MessageType:
     return _TYPES[type(message)]
 
 
-class Outbox(Generic[MoreT]):
+class Outbox(Generic[ExtraEffectT]):
     """The effects of the step that is going on. MoreT: what the floor above adds to the kinds of effects.
 
     persist: something changed that nodes.conf holds. lasting: it must survive a loss of power. reassess: something changed
@@ -49,69 +49,69 @@ class Outbox(Generic[MoreT]):
     """
 
     def __init__(self) -> None:
-        self.effects: list[GossipEffect | MoreT] = []
-        self.persist = False
-        self.lasting = False
-        self.reassess = False
+        self.effects: list[GossipEffect | ExtraEffectT] = []
+        self.needs_persist = False
+        self.needs_fsync = False
+        self.needs_state_update = False
         self.sent: dict[MessageType, int] = {}
         self.received: dict[MessageType, int] = {}
         self.bytes_sent: dict[MessageType, int] = {}
         self.bytes_received: dict[MessageType, int] = {}
 
-    def put(self, effect: GossipEffect | MoreT) -> None:
+    def put(self, effect: GossipEffect | ExtraEffectT) -> None:
         """Add an effect."""
         self.effects.append(effect)
 
     def send(self, link: LinkId, message: Message) -> None:
         """Add a Send and count it."""
-        kind = type_of(message)
+        kind = message_type(message)
         self.sent[kind] = self.sent.get(kind, 0) + 1
-        self.effects.append(Send(link, message))
+        self.effects.append(SendMessage(link, message))
 
     def close(self, link: LinkId) -> None:
         """Add a Close."""
-        self.effects.append(Close(link))
+        self.effects.append(CloseLink(link))
 
     def log(self, level: Level, text: str) -> None:
         """Add a line for the log."""
         self.effects.append(Log(level, text))
 
-    def changed(self, *, state: bool = True, lasting: bool = True) -> None:
+    def mark_changed(self, *, update_state: bool = True, durable: bool = True) -> None:
         """Something changed that must be saved and, unless `state` is False, may change the cluster's state.
 
         lasting: it must be on disk at once, because other nodes may rely on it and the host may lose power.
         """
-        self.persist = True
-        self.lasting = self.lasting or lasting
-        if state:
-            self.reassess = True
+        self.needs_persist = True
+        self.needs_fsync = self.needs_fsync or durable
+        if update_state:
+            self.needs_state_update = True
 
     def count_received(self, message: Message) -> None:
         """Count a message that came in."""
-        kind = type_of(message)
+        kind = message_type(message)
         self.received[kind] = self.received.get(kind, 0) + 1
 
     def count_bytes(self, message: Message, size: int, *, received: bool = False) -> None:
         """Count what a message took on the wire."""
-        counts, kind = self.bytes_received if received else self.bytes_sent, type_of(message)
+        counts, kind = self.bytes_received if received else self.bytes_sent, message_type(message)
         counts[kind] = counts.get(kind, 0) + size
 
-    def keep(self, effects: list[GossipEffect | MoreT]) -> list[GossipEffect | MoreT]:
+    def defer(self, effects: list[GossipEffect | ExtraEffectT]) -> list[GossipEffect | ExtraEffectT]:
         """Put the effects of a finished step back, to come with those of the next one. Returns them if they can not wait:
         some are for more than the disk, other nodes and the log."""
-        if not all(isinstance(effect, Persist | Send | Log) for effect in effects):
+        if not all(isinstance(effect, Persist | SendMessage | Log) for effect in effects):
             return effects
         for effect in effects:
             if isinstance(effect, Persist):
-                self.persist, self.lasting = True, self.lasting or effect.lasting
+                self.needs_persist, self.needs_fsync = True, self.needs_fsync or effect.durable
             else:
                 self.effects.append(effect)
         return []
 
-    def finish(self) -> list[GossipEffect | MoreT]:
+    def finish(self) -> list[GossipEffect | ExtraEffectT]:
         """The step's effects. One Persist stands first, so that no message of the step leaves before it."""
-        effects: Sequence[GossipEffect | MoreT] = self.effects
-        result = [Persist(self.lasting), *effects] if self.persist else list(effects)
+        effects: Sequence[GossipEffect | ExtraEffectT] = self.effects
+        result = [Persist(self.needs_fsync), *effects] if self.needs_persist else list(effects)
         self.effects.clear()
-        self.persist = self.lasting = False
+        self.needs_persist = self.needs_fsync = False
         return result

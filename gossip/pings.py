@@ -13,21 +13,21 @@ from functools import lru_cache
 
 from msgspec.structs import replace
 
-from hashslot.gossip.ids import AS_FOR_NODES, ClientAddress, RandomSource, ShardId
+from hashslot.gossip.ids import NO_CLIENT_ADDRESS, ClientAddress, RandomSource, ShardId
 from hashslot.gossip.members import HANDSHAKE, LIGHT_HEADER, MYSELF, NOADDR, PFAIL, Member, MemberTable
 from hashslot.gossip.messages import Extensions, GossipEntry, node_flags
 
-GOSSIP_LEAST = 3
-GOSSIP_SHARE = 10
+MIN_GOSSIP_ENTRIES = 3
+GOSSIP_DIVISOR = 10
 """One in so many members goes into a ping."""
-GOSSIP_MOST = 10
+MAX_GOSSIP_ENTRIES = 10
 
-_UNSPOKEN = HANDSHAKE | NOADDR
+_NOT_GOSSIPED = HANDSHAKE | NOADDR
 
 
-def gossip_entry(member: Member, wall_ahead_ms: int) -> GossipEntry:
+def build_gossip_entry(member: Member, wall_ahead_ms: int) -> GossipEntry:
     """The entry that describes a third node, in the time of day."""
-    address, told = member.address, member.entry
+    address, told = member.address, member.cached_entry
     ping_ms, pong_ms = member.ping_sent_ms, member.pong_received_ms
     ping_s = (ping_ms + wall_ahead_ms) // 1000 if ping_ms else 0
     pong_s = (pong_ms + wall_ahead_ms) // 1000 if pong_ms else 0
@@ -43,7 +43,7 @@ def gossip_entry(member: Member, wall_ahead_ms: int) -> GossipEntry:
         and told.node == member.id
     ):
         return told
-    member.entry = entry = GossipEntry(
+    member.cached_entry = entry = GossipEntry(
         node=member.id,
         ping_sent_s=ping_s,
         pong_received_s=pong_s,
@@ -56,7 +56,7 @@ def gossip_entry(member: Member, wall_ahead_ms: int) -> GossipEntry:
     return entry
 
 
-def choose_gossip(
+def build_gossip_section(
     members: MemberTable,
     receiver: Member | None,
     random: RandomSource,
@@ -68,17 +68,17 @@ def choose_gossip(
     wall_ahead_ms: by how much the time of day is ahead of the members' times.
     """
     count = len(members)
-    wanted = min(max(count // GOSSIP_SHARE, GOSSIP_LEAST), GOSSIP_MOST, count - 2)
-    choose = _neighbours if count > GOSSIP_MOST * GOSSIP_SHARE else _drawn
+    wanted = min(max(count // GOSSIP_DIVISOR, MIN_GOSSIP_ENTRIES), MAX_GOSSIP_ENTRIES, count - 2)
+    choose = _sample_adjacent_members if count > MAX_GOSSIP_ENTRIES * GOSSIP_DIVISOR else _sample_members
     chosen = choose(members, receiver, random, wanted) if wanted > 0 else []
     if suspects:
         chosen += [one for one in suspects if one.flags & (PFAIL | HANDSHAKE) == PFAIL and one is not receiver]
-    return tuple([gossip_entry(member, wall_ahead_ms) for member in chosen])
+    return tuple([build_gossip_entry(member, wall_ahead_ms) for member in chosen])
 
 
-def _drawn(members: MemberTable, receiver: Member | None, random: RandomSource, wanted: int) -> list[Member]:
+def _sample_members(members: MemberTable, receiver: Member | None, random: RandomSource, wanted: int) -> list[Member]:
     """At most `wanted` members, each drawn by itself; `wanted` is 1 or more, and there are as many besides these two."""
-    everyone, draw, myself = members.everyone, random.random, members.myself
+    everyone, draw, myself = members.all_members, random.random, members.myself
     count = len(everyone)
     available = count - 2
     chosen: list[Member] = []
@@ -88,7 +88,7 @@ def _drawn(members: MemberTable, receiver: Member | None, random: RandomSource, 
         if flags & PFAIL or member is myself or member is receiver or member in chosen:
             continue
         available -= 1
-        if not flags & _UNSPOKEN and (member.link is not None or member.slot_count):
+        if not flags & _NOT_GOSSIPED and (member.link is not None or member.slot_count):
             chosen.append(member)
             wanted -= 1
         if not available or not wanted:
@@ -96,14 +96,14 @@ def _drawn(members: MemberTable, receiver: Member | None, random: RandomSource, 
     return chosen
 
 
-def _neighbours(members: MemberTable, receiver: Member | None, random: RandomSource, wanted: int) -> list[Member]:
+def _sample_adjacent_members(members: MemberTable, receiver: Member | None, random: RandomSource, wanted: int) -> list[Member]:
     """At most `wanted` members side by side in the table, whose order has no meaning: as random, and cheaper."""
-    everyone, width = members.everyone, wanted + 2
+    everyone, width = members.all_members, wanted + 2
     first = int(random.random() * len(everyone))
     some = everyone[first : first + width]
     if len(some) < width:
         some += everyone[: width - len(some)]
-    unfit = _UNSPOKEN | MYSELF | PFAIL
+    unfit = _NOT_GOSSIPED | MYSELF | PFAIL
     return [
         one
         for one in some
@@ -111,18 +111,18 @@ def _neighbours(members: MemberTable, receiver: Member | None, random: RandomSou
     ][:wanted]
 
 
-def own_extensions(members: MemberTable, receiver: Member | None, now_ms: int) -> Extensions:
+def build_own_extensions(members: MemberTable, receiver: Member | None, now_ms: int) -> Extensions:
     """The extensions in which this node describes itself, for a receiver that understands extensions.
 
     The address for clients goes only to nodes that also take light headers: extension 4 means another thing to Redis 8,
     which reads more bytes than an address has.
     """
     myself = members.myself
-    usual = _usual_extensions(
+    usual = _cached_extensions(
         myself.hostname,
         myself.human_nodename,
         myself.shard_id,
-        myself.for_clients if receiver is not None and receiver.flags & LIGHT_HEADER else AS_FOR_NODES,
+        myself.client_address if receiver is not None and receiver.flags & LIGHT_HEADER else NO_CLIENT_ADDRESS,
     )
     if members.blacklist:
         members.expire_bans(now_ms)
@@ -132,8 +132,8 @@ def own_extensions(members: MemberTable, receiver: Member | None, now_ms: int) -
 
 
 @lru_cache(maxsize=1024)
-def _usual_extensions(
+def _cached_extensions(
     hostname: str | None, human_nodename: str | None, shard_id: ShardId | None, for_clients: ClientAddress
 ) -> Extensions:
     """Cached: most pings have the same extensions, and the same object is also encoded only once."""
-    return Extensions(hostname, human_nodename, shard_id, for_clients=for_clients)
+    return Extensions(hostname, human_nodename, shard_id, client_address=for_clients)

@@ -10,12 +10,12 @@ Importing this package is cheap, because pytest does so in every project that ha
 
 TYPE_CHECKING = False  # Type checkers treat this as true. Importing `typing` would add memory to the supervisor.
 
-__all__ = ["Cluster", "Node", "NotStarted", "Server"]
+__all__ = ["Cluster", "NodeHandle", "NotStarted", "Server"]
 
 if TYPE_CHECKING:
     from hashslot.testing.cluster import Cluster
     from hashslot.testing.launcher_process import NotStarted
-    from hashslot.testing.servers import Node, Server
+    from hashslot.testing.servers import NodeHandle, Server
 else:
 
     def __getattr__(name: str) -> object:

@@ -20,20 +20,20 @@ from docker.errors import APIError, ImageNotFound
 from testcontainers.core.container import DockerContainer
 from testcontainers.core.network import Network
 
-from hashslot.testing.connections import Links
-from hashslot.testing.endpoints import ReachableCluster
+from hashslot.testing.connections import BlockingConnectionPool
+from hashslot.testing.endpoints import ClusterEndpoint
 from hashslot.testing.launcher_process import NotStarted
-from hashslot.testing.servers import as_settings, replicas_each
+from hashslot.testing.servers import format_settings, resolve_replica_count
 
 if TYPE_CHECKING:
     from typing import Self
 
 _FIRST_PORT = 7000
-_PATIENCE_S = 60.0
-_LAST_LINES = 5
+_START_TIMEOUT_S = 60.0
+_LOG_TAIL_LINES = 5
 
 
-class HashslotClusterContainer(ReachableCluster, DockerContainer):
+class HashslotClusterContainer(ClusterEndpoint, DockerContainer):
     """A cluster on a Docker engine, usable when `start` returns or a `with` statement begins.
 
     image: `docker build -t hashslot -f deploy/Dockerfile .` makes it in a checkout. nodes, replicas: as in
@@ -62,16 +62,16 @@ class HashslotClusterContainer(ReachableCluster, DockerContainer):
         """Host and port of each node, for clients."""
         self.containers: list[DockerContainer] = [self]
         """Those of all nodes, if they live apart; else the one that they share."""
-        self._made_network: Network | None = None
+        self._owned_network: Network | None = None
         self._ports = range(_FIRST_PORT, _FIRST_PORT + nodes)
-        each = replicas_each(nodes, replicas)
-        words = [word for name, value in as_settings(settings or {}).items() for word in (f"--{name}", value)]
+        each = resolve_replica_count(nodes, replicas)
+        words = [word for name, value in format_settings(settings or {}).items() for word in (f"--{name}", value)]
         self.with_env("HASHSLOT_PASSWORD", password)
         if not apart:
             self.with_exposed_ports(*self._ports).with_command(["--nodes", str(nodes), "--replicas", str(each), *words])
             return
         if network is None:
-            network = self._made_network = Network()
+            network = self._owned_network = Network()
         self.with_env("HASHSLOT_MEMBERS", " ".join(f"node-{port - _FIRST_PORT}:{port}" for port in self._ports))
         self.with_env("HASHSLOT_REPLICAS", str(each))
         more.pop("name", None)
@@ -82,8 +82,8 @@ class HashslotClusterContainer(ReachableCluster, DockerContainer):
 
     def start(self) -> Self:
         """Return when every node serves clients, and tells them where all others are."""
-        if self._made_network is not None:
-            self._made_network.create()
+        if self._owned_network is not None:
+            self._owned_network.create()
         try:
             super().start()
             for one in self.containers[1:]:
@@ -99,7 +99,7 @@ class HashslotClusterContainer(ReachableCluster, DockerContainer):
             (socket.gethostbyname(one.get_container_host_ip()), one.get_exposed_port(port))
             for one, port in zip(self.containers * (len(self._ports) // len(self.containers)), self._ports, strict=True)
         ]
-        self._announce()
+        self._announce_addresses()
         return self
 
     def stop(self, force: bool = True, delete_volume: bool = True) -> None:
@@ -107,8 +107,8 @@ class HashslotClusterContainer(ReachableCluster, DockerContainer):
         for one in self.containers[1:]:
             one.stop(force, delete_volume)
         super().stop(force, delete_volume)
-        if self._made_network is not None:
-            self._made_network.remove()
+        if self._owned_network is not None:
+            self._owned_network.remove()
 
     def _has_image(self) -> bool:
         try:
@@ -117,32 +117,32 @@ class HashslotClusterContainer(ReachableCluster, DockerContainer):
             return False
         return True
 
-    def _entry(self) -> tuple[str, int]:
+    def _get_entry_address(self) -> tuple[str, int]:
         if not self.addresses:
             raise NotStarted("it does not run: use it in a `with` statement, or call start()")
         return self.addresses[0]
 
-    def _announce(self) -> None:
+    def _announce_addresses(self) -> None:
         """Tell each node where clients find it, and wait until all nodes tell that of all."""
-        links = Links(self.password)
-        deadline = time.monotonic() + _PATIENCE_S
+        links = BlockingConnectionPool(self.password)
+        deadline = time.monotonic() + _START_TIMEOUT_S
         try:
-            while why := self._obstacle(links):
+            while why := self._announce_and_check(links):
                 if time.monotonic() > deadline or any(one.status == "exited" for one in self.containers):
-                    raise NotStarted(f"{why}\n{self._last_words()}")
+                    raise NotStarted(f"{why}\n{self._read_log_tails()}")
                 time.sleep(0.05)
                 for one in self.containers:
                     one.reload()
         finally:
             links.close()
 
-    def _obstacle(self, links: Links) -> str:
+    def _announce_and_check(self, links: BlockingConnectionPool) -> str:
         """Why clients can not use all nodes yet, "" when they can."""
         try:
             for host, port in self.addresses:
                 announced = ["cluster-announce-client-ipv4", host, "cluster-announce-client-port", port]
-                links.ask([(host, port)], ["CONFIG", "SET", *announced])
-            told = links.ask(self.addresses, ["CLUSTER", "SLOTS"], ["CLUSTER", "INFO"])
+                links.execute([(host, port)], ["CONFIG", "SET", *announced])
+            told = links.execute(self.addresses, ["CLUSTER", "SLOTS"], ["CLUSTER", "INFO"])
         except OSError as error:
             return f"a node does not answer yet ({error})"
         for slots, state in told:
@@ -153,7 +153,7 @@ class HashslotClusterContainer(ReachableCluster, DockerContainer):
                 return "a node takes the cluster for down"
         return ""
 
-    def _last_words(self) -> str:
+    def _read_log_tails(self) -> str:
         """How the containers' logs end."""
-        ends = [b"".join(one.get_logs()).decode(errors="replace").splitlines()[-_LAST_LINES:] for one in self.containers]
+        ends = [b"".join(one.get_logs()).decode(errors="replace").splitlines()[-_LOG_TAIL_LINES:] for one in self.containers]
         return "\n".join(line for end in ends for line in end)

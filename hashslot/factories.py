@@ -23,10 +23,10 @@ import pytest
 
 if TYPE_CHECKING:
     from hashslot.testing.cluster import Cluster
-    from hashslot.testing.external import RunningCluster
-    from hashslot.testing.servers import Fill, Server, Servers
+    from hashslot.testing.external import ExternalCluster
+    from hashslot.testing.servers import DataLoader, ManagedServers, Server
 
-ServersT = TypeVar("ServersT", bound="Servers")
+ServersT = TypeVar("ServersT", bound="ManagedServers")
 
 OPTIONS = {
     "redis_cluster": {
@@ -51,24 +51,24 @@ OPTIONS = {
 """By the fixture that they are for: `--redis-cluster-nodes 9` and `redis_cluster_nodes = 9`."""
 
 
-def _chosen(config: pytest.Config, fixture: str, **given: Any) -> dict[str, Any]:
+def _resolve_options(config: pytest.Config, fixture: str, **given: Any) -> dict[str, Any]:
     """Each option as it was given to the factory, on the command line or in the ini file; without those nobody names."""
     for name, value in given.items():
         for source in (config.getoption, config.getini):
             if value in (None, []):
                 value = source(f"{fixture}_{name}")
         try:
-            given[name] = _read(name, value)
+            given[name] = _parse_option(name, value)
         except ValueError as error:
             raise pytest.UsageError(f"{fixture}_{name}: {error}") from None
     settings = given.pop("settings", None) or {}
     return {name: value for name, value in given.items() if value not in (None, "")} | dict(settings)
 
 
-def _read(name: str, value: Any) -> Any:
+def _parse_option(name: str, value: Any) -> Any:
     """What a text means. ValueError says what is wrong with it."""
     if name == "settings" and isinstance(value, list):
-        return dict(_setting(line) for line in value)
+        return dict(_parse_setting(line) for line in value)
     text = value.strip() if isinstance(value, str) else ""
     if not text:
         return value
@@ -84,7 +84,7 @@ def _read(name: str, value: Any) -> Any:
     return value
 
 
-def _setting(line: str) -> tuple[str, str]:
+def _parse_setting(line: str) -> tuple[str, str]:
     """Name and value, written as in redis.conf or as in an ini file."""
     name, *rest = re.split(r"\s*=\s*|\s+", line.strip(), maxsplit=1)
     if not rest:
@@ -99,7 +99,7 @@ def redis_cluster_proc(
     nodes: int | None = None,
     replicas: int | None = None,
     port: int | None = None,
-    load: Fill | None = None,
+    load: DataLoader | None = None,
     settings: Mapping[str, object] | None = None,
 ) -> Any:
     """A fixture that is a running `hashslot.Cluster`, one for the whole session."""
@@ -109,27 +109,27 @@ def redis_cluster_proc(
         """A running cluster: its nodes, ports and URL, clients for it, and failures on request."""
         from hashslot.testing.cluster import Cluster
 
-        options = _chosen(
+        options = _resolve_options(
             request.config, "redis_cluster", nodes=nodes, replicas=replicas, port=port, load=load, settings=settings
         )
-        with _put_right_after_tests(Cluster(**options)) as cluster:
+        with _run_and_track(Cluster(**options)) as cluster:
             yield cluster
 
     return process
 
 
 def redis_cluster_noproc(
-    host: str | None = None, port: int | None = None, password: str | None = None, load: Fill | None = None
+    host: str | None = None, port: int | None = None, password: str | None = None, load: DataLoader | None = None
 ) -> Any:
     """A fixture for a cluster that runs already, for `redis_cluster` to be made of."""
 
     @pytest.fixture(scope="session")
-    def running(request: pytest.FixtureRequest) -> Iterator[RunningCluster]:
+    def running(request: pytest.FixtureRequest) -> Iterator[ExternalCluster]:
         """A cluster that runs already. Tests empty it."""
-        from hashslot.testing.external import RunningCluster
+        from hashslot.testing.external import ExternalCluster
 
-        options = _chosen(request.config, "redis_cluster_noproc", host=host, port=port, password=password, load=load)
-        cluster = RunningCluster(**options)
+        options = _resolve_options(request.config, "redis_cluster_noproc", host=host, port=port, password=password, load=load)
+        cluster = ExternalCluster(**options)
         yield cluster
         cluster.close()
 
@@ -137,7 +137,7 @@ def redis_cluster_noproc(
 
 
 def redis_node_proc(
-    port: int | None = None, load: Fill | None = None, settings: Mapping[str, object] | None = None
+    port: int | None = None, load: DataLoader | None = None, settings: Mapping[str, object] | None = None
 ) -> Any:
     """A fixture that is a running `hashslot.Server`, one for the whole session."""
 
@@ -146,8 +146,8 @@ def redis_node_proc(
         """A running standalone server."""
         from hashslot.testing.servers import Server
 
-        options = _chosen(request.config, "redis_node", port=port, load=load, settings=settings)
-        with _put_right_after_tests(Server(**options)) as server:
+        options = _resolve_options(request.config, "redis_node", port=port, load=load, settings=settings)
+        with _run_and_track(Server(**options)) as server:
             yield server
 
     return process
@@ -158,25 +158,25 @@ def redis_cluster(process: str = "redis_cluster_proc", **client: Any) -> Any:
 
     client: options of `redis.RedisCluster`, such as `decode_responses=True`.
     """
-    return _client(process, client, "A redis-py client of a cluster that is as new.")
+    return _make_client_fixture(process, client, "A redis-py client of a cluster that is as new.")
 
 
 def redis_cluster_async(process: str = "redis_cluster_proc", **client: Any) -> Any:
     """As `redis_cluster`, with a client for asyncio. It is closed at the end of the test, in the test's own event loop."""
-    return _async_client(process, client, "An asyncio client of redis-py for a cluster that is as new.")
+    return _make_async_client_fixture(process, client, "An asyncio client of redis-py for a cluster that is as new.")
 
 
 def redis_node(process: str = "redis_node_proc", **client: Any) -> Any:
     """As `redis_cluster`, for a standalone server."""
-    return _client(process, client, "A redis-py client of a standalone server that is as new.")
+    return _make_client_fixture(process, client, "A redis-py client of a standalone server that is as new.")
 
 
 def redis_node_async(process: str = "redis_node_proc", **client: Any) -> Any:
     """As `redis_cluster_async`, for a standalone server."""
-    return _async_client(process, client, "An asyncio client of redis-py for a standalone server that is as new.")
+    return _make_async_client_fixture(process, client, "An asyncio client of redis-py for a standalone server that is as new.")
 
 
-def _client(process: str, options: dict[str, Any], told: str) -> Any:
+def _make_client_fixture(process: str, options: dict[str, Any], told: str) -> Any:
     clients: WeakKeyDictionary[Any, tuple[int, Any]] = WeakKeyDictionary()
 
     def client(request: pytest.FixtureRequest) -> Any:
@@ -193,20 +193,20 @@ def _client(process: str, options: dict[str, Any], told: str) -> Any:
     return pytest.fixture(client)
 
 
-def _async_client(process: str, options: dict[str, Any], told: str) -> Any:
+def _make_async_client_fixture(process: str, options: dict[str, Any], told: str) -> Any:
     def client(request: pytest.FixtureRequest) -> Any:
         servers = request.getfixturevalue(process)
         servers.reset()
         made = servers.get_async_client(**options)
         if inspect.iscoroutinefunction(request.node.obj):
-            request.node.obj = _closing(request.node.obj, made)
+            request.node.obj = _close_client_after(request.node.obj, made)
         return made
 
     client.__doc__ = told
     return pytest.fixture(client)
 
 
-def _closing(test: Callable[..., Any], client: Any) -> Callable[..., Any]:
+def _close_client_after(test: Callable[..., Any], client: Any) -> Callable[..., Any]:
     """The test, which closes this client at its end: whatever runs the test, later there is no event loop to do so."""
 
     @functools.wraps(test)
@@ -221,11 +221,11 @@ def _closing(test: Callable[..., Any], client: Any) -> Callable[..., Any]:
 
 # After each test ------------------------------------------------------------------------------------------------------
 
-_RUNNING: list[Servers] = []
+_RUNNING: list[ManagedServers] = []
 
 
 @contextmanager
-def _put_right_after_tests(servers: ServersT) -> Iterator[ServersT]:
+def _run_and_track(servers: ServersT) -> Iterator[ServersT]:
     with servers:
         _RUNNING.append(servers)
         try:
@@ -234,7 +234,7 @@ def _put_right_after_tests(servers: ServersT) -> Iterator[ServersT]:
             _RUNNING.remove(servers)
 
 
-def put_right() -> None:
+def reset_disturbed_servers() -> None:
     """Mend what tests have broken."""
     for servers in _RUNNING:
         if servers.is_disturbed:

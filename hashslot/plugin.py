@@ -33,4 +33,4 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 def pytest_runtest_teardown(nextitem: pytest.Item | None) -> None:
     """When all fixtures of a test are done with, the next one finds a cluster that works."""
     if nextitem is not None:
-        factories.put_right()
+        factories.reset_disturbed_servers()

@@ -16,10 +16,10 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
-from hashslot.simulation.cluster import Cluster
+from hashslot.simulation.cluster import SimulatedCluster
 from hashslot.simulation.report import Report
-from hashslot.simulation.scenario import READY, find
-from hashslot.simulation.sweep import runs
+from hashslot.simulation.scenario import READY, load_scenario
+from hashslot.simulation.sweep import run_sweep
 from hashslot.simulation.values import ScenarioError
 
 
@@ -30,7 +30,7 @@ def run(
 
     seeds: so many runs of each, from `seed` on. jobs: processes at a time, 0 for one a processor. ScenarioError.
     """
-    return Report(found := find(scenario), runs(found, parameters, range(seed, seed + seeds), jobs))
+    return Report(found := load_scenario(scenario), run_sweep(found, parameters, range(seed, seed + seeds), jobs))
 
 
-__all__ = ["READY", "Cluster", "Report", "ScenarioError", "run"]
+__all__ = ["READY", "SimulatedCluster", "Report", "ScenarioError", "run"]

@@ -6,7 +6,7 @@ from abc import ABC, abstractmethod
 from typing import Self
 
 
-class Closing(ABC):
+class ClosedOnExit(ABC):
     """Something that runs until the block that it is used in ends, however that ends."""
 
     @abstractmethod

@@ -25,17 +25,17 @@ _ROOT = Path(__file__).parent.parent
 _POLL_S = 0.002
 
 
-class _Parent:
+class _ForkServer:
     """A process that forks when it is told to. It ends, and its children with it, when its input ends."""
 
     def __init__(self) -> None:
         command = [sys.executable, "-m", "tests.forked"]
         self._process = subprocess.Popen(command, cwd=_ROOT, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
-        self._turn = threading.Lock()
+        self._lock = threading.Lock()
         atexit.register(self._end)
 
-    def ask(self, **request: Any) -> Any:
-        with self._turn:
+    def request(self, **request: Any) -> Any:
+        with self._lock:
             assert self._process.stdin is not None and self._process.stdout is not None
             print(json.dumps(request), file=self._process.stdin, flush=True)
             return json.loads(self._process.stdout.readline())
@@ -44,21 +44,21 @@ class _Parent:
         self._process.communicate()
 
 
-class Forked:
+class ForkedProcess:
     """A process that runs or has ended: what tests need of `subprocess.Popen`."""
 
     def __init__(
-        self, parent: _Parent, command: Sequence[str], output: Path, directory: Path, environment: Mapping[str, str]
+        self, parent: _ForkServer, command: Sequence[str], output: Path, directory: Path, environment: Mapping[str, str]
     ) -> None:
         self._parent = parent
         request = {"command": list(command), "output": str(output), "directory": str(directory)}
-        self.pid: int = parent.ask(**request, environment=dict(environment))
+        self.pid: int = parent.request(**request, environment=dict(environment))
         self.returncode: int | None = None
 
     def poll(self) -> int | None:
         """The exit status, -N for signal N; None while it runs."""
         if self.returncode is None:
-            self.returncode = self._parent.ask(ended=self.pid)
+            self.returncode = self._parent.request(ended=self.pid)
         return self.returncode
 
     def wait(self, timeout: float | None = None) -> int:
@@ -84,12 +84,12 @@ class Forked:
         self.send_signal(signal.SIGKILL)
 
 
-_parents: list[_Parent] = []
+_parents: list[_ForkServer] = []
 _turns = itertools.cycle(range(2))
 _starting = threading.Lock()
 
 
-def fork(command: Sequence[str], output: Path, directory: Path = _ROOT, **environment: str) -> Forked:
+def fork(command: Sequence[str], output: Path, directory: Path = _ROOT, **environment: str) -> ForkedProcess:
     """Start `hashslot` with this command line, `["node", "--port", "7000"]`, as the leader of a process group.
 
     output: the file that takes what it prints. directory: where it starts. environment: variables that it has besides those
@@ -97,9 +97,9 @@ def fork(command: Sequence[str], output: Path, directory: Path = _ROOT, **enviro
     """
     with _starting:
         if not _parents:
-            _parents.extend((_Parent(), _Parent()))
+            _parents.extend((_ForkServer(), _ForkServer()))
         parent = _parents[next(_turns)]
-    return Forked(parent, command, output, directory, environment)
+    return ForkedProcess(parent, command, output, directory, environment)
 
 
 # In the parent --------------------------------------------------------------------------------------------------------
@@ -122,13 +122,13 @@ def _serve() -> None:
             with contextlib.suppress(OSError):  # the child has done so, or ended
                 os.setpgid(answer, answer)
         else:
-            _become(request, hashslot.cli.main.main)
+            _run_in_child(request, hashslot.cli.main.main)
         print(json.dumps(answer), flush=True)
     for pid in running:
         os.kill(pid, signal.SIGKILL)
 
 
-def _become(request: dict[str, Any], main: Any) -> None:
+def _run_in_child(request: dict[str, Any], main: Any) -> None:
     """Be the command from here on. Does not return."""
     status = 1
     try:

@@ -26,10 +26,10 @@ from redis.backoff import NoBackoff
 from redis.retry import Retry
 
 from tests import programs
-from tests.forked import Forked, fork
+from tests.forked import ForkedProcess, fork
 
 ROOT = Path(__file__).parent.parent
-OURS = [sys.executable, "-m", "hashslot", "node"]
+HASHSLOT_NODE_COMMAND = [sys.executable, "-m", "hashslot", "node"]
 START_TIMEOUT_S = 20.0
 
 
@@ -39,7 +39,7 @@ def program(kind: str) -> list[str]:
     What is missing fails the test in CI and skips it elsewhere, with a line that says what to install.
     """
     if kind == "hashslot":
-        return OURS
+        return HASHSLOT_NODE_COMMAND
     found = programs.find(kind)
     if found is not None:
         return [found]
@@ -74,7 +74,7 @@ class ServerProcess:
         self.directory = directory
         self.password = password or None
         self.log_path = directory / f"{kind}-{port}.log"
-        self.process: subprocess.Popen[bytes] | Forked
+        self.process: subprocess.Popen[bytes] | ForkedProcess
         if kind == "hashslot":
             self.process = fork(["node", *options], self.log_path)
         else:

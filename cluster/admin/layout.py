@@ -11,24 +11,24 @@ from collections.abc import Sequence
 
 from msgspec import Struct
 
-from hashslot.cluster.admin.observed import Host
+from hashslot.cluster.admin.observed import HostPort
 from hashslot.cluster.slots import SlotRange
 from hashslot.cluster.topology import TopologyError
 from hashslot.gossip.messages import SLOT_COUNT
 
-FEWEST_FOR_ELECTIONS = 3
+MIN_PRIMARIES_FOR_FAILOVER = 3
 """Primaries: with fewer there is no majority left when one dies, and no replica can be elected."""
 
 
-class Shard(Struct, frozen=True):
+class PlannedShard(Struct, frozen=True):
     """One primary of the layout, its slots (both inclusive) and its replicas."""
 
-    primary: Host
+    primary: HostPort
     slots: SlotRange
-    replicas: tuple[Host, ...]
+    replicas: tuple[HostPort, ...]
 
 
-def layout(nodes: Sequence[Host], replicas: int, *, allow_few: bool = False) -> list[Shard]:
+def plan_layout(nodes: Sequence[HostPort], replicas: int, *, allow_few: bool = False) -> list[PlannedShard]:
     """Shards over these nodes; what is left when the replicas are dealt out are further replicas.
 
     replicas: how many each primary gets. allow_few: less than three primaries will do. TopologyError when the nodes do
@@ -40,7 +40,7 @@ def layout(nodes: Sequence[Host], replicas: int, *, allow_few: bool = False) -> 
     if twice:
         raise TopologyError(f"{twice[0]} is named twice")
     primaries = len(nodes) // (replicas + 1)
-    fewest = 1 if allow_few else FEWEST_FOR_ELECTIONS
+    fewest = 1 if allow_few else MIN_PRIMARIES_FOR_FAILOVER
     if primaries < fewest:
         why = "" if allow_few else ", of which no majority is left to elect a successor when one dies"
         hint = "" if allow_few else ", or --allow-few if that will do"
@@ -48,42 +48,42 @@ def layout(nodes: Sequence[Host], replicas: int, *, allow_few: bool = False) -> 
             f"{len(nodes)} nodes with {replicas} replicas each make {primaries} primaries{why}: "
             f"give at least {fewest * (replicas + 1)} nodes{hint}"
         )
-    groups = _groups(nodes, primaries)
+    groups = _group_into_shards(nodes, primaries)
     chosen = _choose_primaries(groups)
     place = {node: number for number, node in enumerate(nodes)}
     shards = sorted(zip(chosen, groups, strict=True), key=lambda one: place[one[0]])
     return [
-        Shard(primary, _slots(number, primaries), tuple(node for node in group if node != primary))
+        PlannedShard(primary, _slot_range_for_shard(number, primaries), tuple(node for node in group if node != primary))
         for number, (primary, group) in enumerate(shards)
     ]
 
 
-def _slots(number: int, count: int) -> SlotRange:
+def _slot_range_for_shard(number: int, count: int) -> SlotRange:
     return round(number * SLOT_COUNT / count), round((number + 1) * SLOT_COUNT / count) - 1
 
 
-def _groups(nodes: Sequence[Host], count: int) -> list[list[Host]]:
+def _group_into_shards(nodes: Sequence[HostPort], count: int) -> list[list[HostPort]]:
     """The nodes of each shard. With the nodes of a host in a row, dealing them out in turn puts any `count` of them into
     different shards: nodes of one host meet in a shard only when the host has more nodes than there are shards."""
-    hosts: dict[str, list[Host]] = {}
+    hosts: dict[str, list[HostPort]] = {}
     for node in nodes:
         hosts.setdefault(node.name, []).append(node)
     in_a_row = [node for group in sorted(hosts.values(), key=len, reverse=True) for node in group]
     return [in_a_row[number::count] for number in range(count)]
 
 
-def _choose_primaries(groups: list[list[Host]]) -> list[Host]:
+def _choose_primaries(groups: list[list[HostPort]]) -> list[HostPort]:
     """One node of each group, so that the host with the most of them has as few as possible."""
     for most in range(1, len(groups) + 1):
-        if chosen := _matching(groups, most):
+        if chosen := _match_primaries_to_hosts(groups, most):
             return chosen
     raise AssertionError("one host may always have all primaries")
 
 
-def _matching(groups: list[list[Host]], most: int) -> list[Host] | None:
+def _match_primaries_to_hosts(groups: list[list[HostPort]], most: int) -> list[HostPort] | None:
     """A node for each group with at most `most` of one host, found by augmenting paths; None when there is none."""
     taken: dict[str, list[int]] = {}
-    chosen: dict[int, Host] = {}
+    chosen: dict[int, HostPort] = {}
 
     def place(number: int, visited: set[str]) -> bool:
         for node in groups[number]:

@@ -11,10 +11,10 @@ from fractions import Fraction
 
 from msgspec import Struct
 
-from hashslot.cluster.slots import SlotRange, to_ranges
+from hashslot.cluster.slots import SlotRange, slots_to_ranges
 from hashslot.gossip.ids import NodeId
 
-Slots = Mapping[NodeId, Sequence[int]]
+SlotsByNode = Mapping[NodeId, Sequence[int]]
 """The slots of each primary, ascending; every primary is in it, those without slots too."""
 
 
@@ -31,10 +31,10 @@ class Move(Struct, frozen=True):
 
     @property
     def ranges(self) -> list[SlotRange]:
-        return to_ranges(self.slots)
+        return slots_to_ranges(self.slots)
 
 
-def shares(total: int, weights: Mapping[NodeId, float], present: Mapping[NodeId, int]) -> dict[NodeId, int]:
+def apportion_slots(total: int, weights: Mapping[NodeId, float], present: Mapping[NodeId, int]) -> dict[NodeId, int]:
     """`total` divided in proportion to the weights, each node's part rounded down or up.
 
     The nodes whose parts are rounded up are chosen so that the fewest slots must move from `present`: first those that
@@ -54,12 +54,12 @@ def shares(total: int, weights: Mapping[NodeId, float], present: Mapping[NodeId,
     return parts
 
 
-def _take(slots: Sequence[int], count: int) -> list[int]:
+def _pick_slots_to_move(slots: Sequence[int], count: int) -> list[int]:
     """The slots that a node gives away: its last ones, so that what it keeps stays in few ranges."""
     return list(slots[len(slots) - count :])
 
 
-def _hand_out(surplus: Mapping[NodeId, list[int]], wanted: Mapping[NodeId, int]) -> list[Move]:
+def _distribute_surplus(surplus: Mapping[NodeId, list[int]], wanted: Mapping[NodeId, int]) -> list[Move]:
     """Give all surplus slots to the nodes that want some. Both sums must be equal. Greatest first: few pairs."""
     moves = []
     givers = ((list(slots), node) for node, slots in surplus.items() if slots)
@@ -76,7 +76,7 @@ def _hand_out(surplus: Mapping[NodeId, list[int]], wanted: Mapping[NodeId, int])
     return moves
 
 
-def to_counts(slots: Slots, counts: Mapping[NodeId, int]) -> list[Move]:
+def plan_moves_to_counts(slots: SlotsByNode, counts: Mapping[NodeId, int]) -> list[Move]:
     """The fewest moves of slots after which each node has `counts` of them (nodes not named there keep theirs).
 
     MoveError when the counts do not add up to the slots that these nodes have.
@@ -84,13 +84,13 @@ def to_counts(slots: Slots, counts: Mapping[NodeId, int]) -> list[Move]:
     have = sum(len(slots[node]) for node in counts)
     if sum(counts.values()) != have:
         raise MoveError(f"{have} slots can not become {sum(counts.values())}")
-    surplus = {node: _take(slots[node], max(0, len(slots[node]) - count)) for node, count in counts.items()}
+    surplus = {node: _pick_slots_to_move(slots[node], max(0, len(slots[node]) - count)) for node, count in counts.items()}
     wanted = {node: max(0, count - len(slots[node])) for node, count in counts.items()}
-    return _hand_out(surplus, wanted)
+    return _distribute_surplus(surplus, wanted)
 
 
-def rebalance(
-    slots: Slots, weights: Mapping[NodeId, float], *, threshold: float = 2.0, use_empty: bool = False
+def plan_rebalance(
+    slots: SlotsByNode, weights: Mapping[NodeId, float], *, threshold: float = 2.0, use_empty: bool = False
 ) -> list[Move]:
     """Give every primary its part of the slots, in proportion to its weight: 1 unless said otherwise, 0 empties it.
 
@@ -102,19 +102,19 @@ def rebalance(
     if not used:
         raise MoveError("no primary owns a slot: `fix` assigns slots that nobody owns")
     present = {node: len(slots[node]) for node in used}
-    counts = shares(sum(present.values()), used, present)
-    if not any(_is_off(present[node], counts[node], threshold) for node in used):
+    counts = apportion_slots(sum(present.values()), used, present)
+    if not any(_exceeds_threshold(present[node], counts[node], threshold) for node in used):
         return []
-    return to_counts(slots, counts)
+    return plan_moves_to_counts(slots, counts)
 
 
-def _is_off(present: int, wanted: int, threshold: float) -> bool:
+def _exceeds_threshold(present: int, wanted: int, threshold: float) -> bool:
     if not wanted or not present:
         return present != wanted
     return abs(present - wanted) * 100 > threshold * wanted
 
 
-def reshard(slots: Slots, sources: Sequence[NodeId], target: NodeId, count: int) -> list[Move]:
+def plan_reshard(slots: SlotsByNode, sources: Sequence[NodeId], target: NodeId, count: int) -> list[Move]:
     """Move `count` slots from the sources, from each in proportion to what it has, to the target.
 
     MoveError when they have fewer, or the target is one of them.
@@ -127,11 +127,11 @@ def reshard(slots: Slots, sources: Sequence[NodeId], target: NodeId, count: int)
         raise MoveError(f"these nodes have {have} slots: give a number of slots from 1 to {have}" if have else
                         "these nodes have no slots that could move")
     # Without `present`, which would spare the nodes that have most: here they are to give most.
-    parts = shares(count, {node: float(number) for node, number in givers.items()}, {})
-    return [Move(node, target, tuple(_take(slots[node], part))) for node, part in parts.items() if part]
+    parts = apportion_slots(count, {node: float(number) for node, number in givers.items()}, {})
+    return [Move(node, target, tuple(_pick_slots_to_move(slots[node], part))) for node, part in parts.items() if part]
 
 
-def reshard_exactly(slots: Slots, wanted: Iterable[int], target: NodeId) -> list[Move]:
+def plan_reshard_of_slots(slots: SlotsByNode, wanted: Iterable[int], target: NodeId) -> list[Move]:
     """Move exactly these slots to the target, from wherever they are; those that it has already stay.
 
     MoveError when nobody owns one of them.
@@ -148,7 +148,7 @@ def reshard_exactly(slots: Slots, wanted: Iterable[int], target: NodeId) -> list
     return moves
 
 
-def evacuate(slots: Slots, leaving: NodeId) -> list[Move]:
+def plan_evacuation(slots: SlotsByNode, leaving: NodeId) -> list[Move]:
     """Give all slots of a node away, so that the others that own slots (else all others) end up as equal as they can.
 
     MoveError when there is no other primary.
@@ -156,12 +156,12 @@ def evacuate(slots: Slots, leaving: NodeId) -> list[Move]:
     others = [node for node in slots if node != leaving and slots[node]] or [node for node in slots if node != leaving]
     if not others:
         raise MoveError("there is no other primary that could take its slots: add one first (`add-node`)")
-    counts = level({node: len(slots[node]) for node in others}, len(slots[leaving]))
+    counts = level_slot_counts({node: len(slots[node]) for node in others}, len(slots[leaving]))
     wanted = {node: counts[node] - len(slots[node]) for node in others}
-    return _hand_out({leaving: list(slots[leaving])}, wanted)
+    return _distribute_surplus({leaving: list(slots[leaving])}, wanted)
 
 
-def level(present: Mapping[NodeId, int], more: int) -> dict[NodeId, int]:
+def level_slot_counts(present: Mapping[NodeId, int], more: int) -> dict[NodeId, int]:
     """How many slots each node has after `more` were poured over them, the emptiest first, so that they differ least."""
     order = sorted(present, key=lambda node: (present[node], node))
     counts = dict(present)

@@ -13,25 +13,25 @@ from functools import cached_property
 
 from msgspec import Struct, field
 
-from hashslot.cluster.slots import SlotRange, expand_ranges, to_ranges
+from hashslot.cluster.slots import SlotRange, expand_ranges, slots_to_ranges
 from hashslot.gossip.ids import BUS_PORT_OFFSET, NodeId, is_id
 from hashslot.gossip.messages import SLOT_COUNT
 
 _OPEN_SLOT = re.compile(r"\[([0-9]{1,5})-([<>])-([0-9a-f]{40})\]", re.ASCII)
-_LEAST_FIELDS = 8
-_FEWEST_ID_CHARACTERS = 4
+_MIN_FIELDS = 8
+_MIN_ID_PREFIX_LENGTH = 4
 """Fewer characters of an id are taken for a mistake: a port or a name."""
 
 
-class PictureError(Exception):
+class NodesReplyError(Exception):
     """A node's reply is no description of a cluster; the text says what is wrong with it."""
 
 
-class UnknownName(Exception):
+class NodeLookupError(Exception):
     """No node, or more than one, goes by the name that was given; the text lists those there are."""
 
 
-class Seen(Struct, frozen=True):
+class NodeEntry(Struct, frozen=True):
     """One node as another (or itself) describes it: a line of CLUSTER NODES. flags: in Redis's words, "master", "fail?"."""
 
     id: NodeId
@@ -55,15 +55,15 @@ class Seen(Struct, frozen=True):
         return "handshake" not in self.flags
 
 
-class View(Struct, frozen=True):
+class NodesReply(Struct, frozen=True):
     """One node's description of the cluster. migrating, importing: its open slots and the nodes at their other ends."""
 
     myself: NodeId
-    nodes: Mapping[NodeId, Seen]
+    nodes: Mapping[NodeId, NodeEntry]
     migrating: Mapping[int, NodeId] = field(default_factory=dict)
     importing: Mapping[int, NodeId] = field(default_factory=dict)
 
-    def owners(self) -> list[NodeId | None]:
+    def slot_owners(self) -> list[NodeId | None]:
         """The owner of each slot in this node's eyes."""
         owners: list[NodeId | None] = [None] * SLOT_COUNT
         for node in self.nodes.values():
@@ -72,40 +72,40 @@ class View(Struct, frozen=True):
         return owners
 
 
-def parse_view(text: str) -> View:
+def parse_nodes_reply(text: str) -> NodesReply:
     """A CLUSTER NODES reply of Redis 4 or later, of Valkey or of ours. PictureError when it is none."""
-    nodes: dict[NodeId, Seen] = {}
+    nodes: dict[NodeId, NodeEntry] = {}
     opened: dict[str, dict[int, NodeId]] = {">": {}, "<": {}}
     myself: NodeId | None = None
     for line in text.splitlines():
         fields = line.split()
         if not fields:
             continue
-        if len(fields) < _LEAST_FIELDS or not is_id(fields[0]):
-            raise PictureError(f"{line[:80]!r} is no line of CLUSTER NODES")
-        seen = _parse_line(fields)
+        if len(fields) < _MIN_FIELDS or not is_id(fields[0]):
+            raise NodesReplyError(f"{line[:80]!r} is no line of CLUSTER NODES")
+        seen = _parse_node_entry(fields)
         nodes[seen.id] = seen
         if "myself" in seen.flags:
             myself = seen.id
-            for word in fields[_LEAST_FIELDS:]:
+            for word in fields[_MIN_FIELDS:]:
                 if match := _OPEN_SLOT.fullmatch(word):
                     opened[match[2]][int(match[1])] = NodeId(match[3])
     if myself is None:
-        raise PictureError("CLUSTER NODES names no node as myself")
-    return View(myself, nodes, migrating=opened[">"], importing=opened["<"])
+        raise NodesReplyError("CLUSTER NODES names no node as myself")
+    return NodesReply(myself, nodes, migrating=opened[">"], importing=opened["<"])
 
 
-def _parse_line(fields: list[str]) -> Seen:
+def _parse_node_entry(fields: list[str]) -> NodeEntry:
     where, *names = fields[1].split(",")
     client, _, bus = where.partition("@")
     host, _, port_text = client.rpartition(":")
     try:
         port = int(port_text)
-        ranges = [_parse_range(word) for word in fields[_LEAST_FIELDS:] if not word.startswith("[")]
+        ranges = [_parse_range(word) for word in fields[_MIN_FIELDS:] if not word.startswith("[")]
         bus_port, epoch = int(bus) if bus else port + BUS_PORT_OFFSET, int(fields[6])
     except ValueError:
-        raise PictureError(f"{' '.join(fields)[:80]!r} is no line of CLUSTER NODES") from None
-    return Seen(
+        raise NodesReplyError(f"{' '.join(fields)[:80]!r} is no line of CLUSTER NODES") from None
+    return NodeEntry(
         id=NodeId(fields[0]), host=host, port=port, bus_port=bus_port, flags=frozenset(fields[2].split(",")),
         primary=NodeId(fields[3]) if is_id(fields[3]) else None, config_epoch=epoch, connected=fields[7] == "connected",
         slots=tuple(ranges), hostname=names[0] if names and "=" not in names[0] else "",
@@ -120,7 +120,7 @@ def _parse_range(word: str) -> SlotRange:
     return start, end
 
 
-class Host(Struct, frozen=True):
+class HostPort(Struct, frozen=True):
     """Where clients reach a node."""
 
     name: str
@@ -130,7 +130,7 @@ class Host(Struct, frozen=True):
         return f"[{self.name}]:{self.port}" if ":" in self.name else f"{self.name}:{self.port}"
 
 
-class Member(Struct, frozen=True):
+class ObservedNode(Struct, frozen=True):
     """One node of the cluster and what it said when asked.
 
     view: None when it could not be asked, and `trouble` says why. seen: as it describes itself, else as others do.
@@ -138,28 +138,28 @@ class Member(Struct, frozen=True):
     offset in bytes. server: name and version, "valkey 9.1.2".
     """
 
-    seen: Seen
-    host: Host
-    view: View | None = None
-    trouble: str = ""
+    entry: NodeEntry
+    host: HostPort
+    view: NodesReply | None = None
+    error: str = ""
     state: str = ""
     current_epoch: int = 0
     keys: int | None = None
-    link: str = ""
+    link_status: str = ""
     offset: int = 0
     nodename: str = ""
     server: str = ""
 
     @property
     def id(self) -> NodeId:
-        return self.seen.id
+        return self.entry.id
 
     @property
     def is_primary(self) -> bool:
-        return self.seen.is_primary
+        return self.entry.is_primary
 
     @property
-    def reachable(self) -> bool:
+    def is_reachable(self) -> bool:
         return self.view is not None
 
     @property
@@ -168,12 +168,12 @@ class Member(Struct, frozen=True):
         return f"{self.nodename} ({self.host})" if self.nodename else str(self.host)
 
 
-class Picture(Struct, frozen=True, dict=True):
+class ObservedCluster(Struct, frozen=True, dict=True):
     """All nodes that anybody knows, by id; the one that was asked first comes first."""
 
-    members: Mapping[NodeId, Member]
+    members: Mapping[NodeId, ObservedNode]
 
-    def name(self, node: NodeId | None) -> str:
+    def display_name(self, node: NodeId | None) -> str:
         """How to call this node in a message."""
         if node is None:
             return "nobody"
@@ -181,26 +181,26 @@ class Picture(Struct, frozen=True, dict=True):
         return member.name if member else f"{node[:8]} (in nobody's list)"
 
     @cached_property
-    def reachable(self) -> list[Member]:
-        return [one for one in self.members.values() if one.reachable]
+    def reachable_nodes(self) -> list[ObservedNode]:
+        return [one for one in self.members.values() if one.is_reachable]
 
     @cached_property
-    def primaries(self) -> list[Member]:
+    def primaries(self) -> list[ObservedNode]:
         """All primaries that are not failed, with and without slots, by address."""
-        found = [one for one in self.members.values() if one.is_primary and "fail" not in self.flags(one.id)]
+        found = [one for one in self.members.values() if one.is_primary and "fail" not in self.reported_flags(one.id)]
         return sorted(found, key=lambda one: (one.host.name, one.host.port))
 
-    def flags(self, node: NodeId) -> set[str]:
+    def reported_flags(self, node: NodeId) -> set[str]:
         """The flags that other reachable nodes give this one."""
-        views = [one.view for one in self.reachable if one.view and one.id != node]
+        views = [one.view for one in self.reachable_nodes if one.view and one.id != node]
         return {flag for view in views if node in view.nodes for flag in view.nodes[node].flags}
 
-    def is_missed(self, node: NodeId) -> bool:
+    def is_reported_down(self, node: NodeId) -> bool:
         """Whether another node can not reach it either. Else it may well serve, and only this tool can not reach it."""
-        return not self.flags(node).isdisjoint({"fail", "fail?", "noaddr"})
+        return not self.reported_flags(node).isdisjoint({"fail", "fail?", "noaddr"})
 
-    def replicas(self, primary: NodeId) -> list[Member]:
-        return [one for one in self.members.values() if not one.is_primary and one.seen.primary == primary]
+    def replicas_of(self, primary: NodeId) -> list[ObservedNode]:
+        return [one for one in self.members.values() if not one.is_primary and one.entry.primary == primary]
 
     @cached_property
     def claims(self) -> list[list[NodeId]]:
@@ -208,18 +208,18 @@ class Picture(Struct, frozen=True, dict=True):
         claims: list[list[NodeId]] = [[] for _ in range(SLOT_COUNT)]
         for member in self.members.values():
             if member.is_primary:
-                for slot in expand_ranges(member.seen.slots):
+                for slot in expand_ranges(member.entry.slots):
                     claims[slot].append(member.id)
         return claims
 
     @cached_property
     def owners(self) -> list[NodeId | None]:
         """The owner of each slot: of those that claim it, the one with the greatest config epoch (then the least id)."""
-        return [min(claim, key=self._rank) if claim else None for claim in self.claims]
+        return [min(claim, key=self._claim_priority) if claim else None for claim in self.claims]
 
-    def _rank(self, node: NodeId) -> tuple[int, NodeId]:
+    def _claim_priority(self, node: NodeId) -> tuple[int, NodeId]:
         # In a collision of epochs the node with the lesser id takes a new, greater one.
-        return -self.members[node].seen.config_epoch, node
+        return -self.members[node].entry.config_epoch, node
 
     @cached_property
     def slots(self) -> dict[NodeId, list[int]]:
@@ -230,11 +230,11 @@ class Picture(Struct, frozen=True, dict=True):
                 slots.setdefault(owner, []).append(slot)
         return slots
 
-    def ranges(self, node: NodeId) -> list[SlotRange]:
+    def slot_ranges(self, node: NodeId) -> list[SlotRange]:
         """The slots of a node as the fewest ranges."""
-        return to_ranges(self.slots.get(node, []))
+        return slots_to_ranges(self.slots.get(node, []))
 
-    def find(self, name: str) -> Member:
+    def find_node(self, name: str) -> ObservedNode:
         """The node of this name: an id or a prefix that only one id has, HOST:PORT, a port that only one has, or a human
         nodename.
 
@@ -244,22 +244,22 @@ class Picture(Struct, frozen=True, dict=True):
         text = name.strip()
         exact = [
             one for one in everybody
-            if text in (one.id, str(one.host), one.nodename, f"{one.seen.host}:{one.seen.port}")
-            or (one.seen.hostname and text in (one.seen.hostname, f"{one.seen.hostname}:{one.seen.port}"))
+            if text in (one.id, str(one.host), one.nodename, f"{one.entry.host}:{one.entry.port}")
+            or (one.entry.hostname and text in (one.entry.hostname, f"{one.entry.hostname}:{one.entry.port}"))
             or (text.startswith("localhost:") and str(one.host) == text.replace("localhost", "127.0.0.1", 1))
         ]
         found = exact if text else []
         if not found and text.isdecimal():
             by_port = [one for one in everybody if str(one.host.port) == text]
             found = by_port if len(by_port) == 1 else []
-        if not found and len(text) >= _FEWEST_ID_CHARACTERS:
+        if not found and len(text) >= _MIN_ID_PREFIX_LENGTH:
             found = [one for one in everybody if one.id.startswith(text.lower())]
         if len(found) == 1:
             return found[0]
         if found:
-            raise UnknownName(f"{name!r} fits several nodes: {_list(found)}; give more of the id, or HOST:PORT")
-        raise UnknownName(f"no node is called {name!r}; there are: {_list(everybody)}")
+            raise NodeLookupError(f"{name!r} fits several nodes: {_format_node_list(found)}; give more of the id, or HOST:PORT")
+        raise NodeLookupError(f"no node is called {name!r}; there are: {_format_node_list(everybody)}")
 
 
-def _list(members: Iterable[Member]) -> str:
+def _format_node_list(members: Iterable[ObservedNode]) -> str:
     return ", ".join(f"{one.name} {one.id[:8]}" for one in members)

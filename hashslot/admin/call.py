@@ -8,28 +8,28 @@ from typing import Any
 import click
 
 from hashslot.admin import display
-from hashslot.admin.connection import Access, AdminError
-from hashslot.admin.remote_cluster import Cluster, text_of
-from hashslot.cluster.admin.observed import Host, Member
+from hashslot.admin.connection import AdminError, ConnectOptions
+from hashslot.admin.remote_cluster import RemoteCluster, reply_to_text
+from hashslot.cluster.admin.observed import HostPort, ObservedNode
 
 
-def call_all(entry: Host, access: Access, words: Sequence[str], only: str | None) -> bool:
+def call_all_nodes(entry: HostPort, access: ConnectOptions, words: Sequence[str], only: str | None) -> bool:
     """Send the command to all nodes (only: "primaries" or "replicas") and print each reply. Whether all took it."""
-    with Cluster(entry, access) as running:
-        asked = [one for one in running.picture.members.values() if only is None or one.is_primary == (only == "primaries")]
+    with RemoteCluster(entry, access) as running:
+        asked = [one for one in running.observed.members.values() if only is None or one.is_primary == (only == "primaries")]
         if not asked:
             raise AdminError(f"the cluster has no {only}")
-        replies = running.ask_each([one.id for one in asked], [words])
+        replies = running.execute_on_each([one.id for one in asked], [words])
         good = True
         for one in sorted(asked, key=lambda one: (one.host.name, one.host.port)):
             reply = replies[one.id][0]
             good = good and not isinstance(reply, AdminError)
-            _print(one, reply)
+            _print_reply(one, reply)
     return good
 
 
-def _print(member: Member, reply: Any) -> None:
-    lines = list(shown(reply))
+def _print_reply(member: ObservedNode, reply: Any) -> None:
+    lines = list(format_reply_lines(reply))
     if len(lines) == 1:
         click.echo(f"{member.name}: {lines[0]}")
         return
@@ -38,7 +38,7 @@ def _print(member: Member, reply: Any) -> None:
         click.echo(f"  {line}")
 
 
-def shown(reply: Any) -> Iterator[str]:
+def format_reply_lines(reply: Any) -> Iterator[str]:
     """The lines of a reply, nested arrays indented."""
     if isinstance(reply, AdminError):
         yield f"(error) {getattr(reply, 'text', '') or getattr(reply, 'reason', '') or reply}"
@@ -49,17 +49,17 @@ def shown(reply: Any) -> Iterator[str]:
             yield "(empty)"
         for number, item in enumerate(reply, 1):
             mark = f"{number}) "
-            for place, line in enumerate(shown(item)):
+            for place, line in enumerate(format_reply_lines(item)):
                 yield (mark if place == 0 else " " * len(mark)) + line
     else:
-        yield from text_of(reply).splitlines() or [""]
+        yield from reply_to_text(reply).splitlines() or [""]
 
 
-def set_node_timeout(entry: Host, access: Access, milliseconds: int) -> bool:
+def set_node_timeout(entry: HostPort, access: ConnectOptions, milliseconds: int) -> bool:
     """CONFIG SET cluster-node-timeout everywhere, and CONFIG REWRITE. Whether all took it."""
-    with Cluster(entry, access) as running:
-        members = list(running.picture.members.values())
-        replies = running.ask_each(
+    with RemoteCluster(entry, access) as running:
+        members = list(running.observed.members.values())
+        replies = running.execute_on_each(
             [one.id for one in members],
             [("CONFIG", "SET", "cluster-node-timeout", milliseconds), ("CONFIG", "REWRITE")],
         )
@@ -68,8 +68,8 @@ def set_node_timeout(entry: Host, access: Access, milliseconds: int) -> bool:
             done, kept = replies[one.id]
             if isinstance(done, AdminError):
                 good = False
-                display.say(f"{one.name}: {next(shown(done))}")
+                display.print_line(f"{one.name}: {next(format_reply_lines(done))}")
             else:
                 where = " (not in a file: it has none, so a restart forgets it)" if isinstance(kept, AdminError) else ""
-                display.say(f"{one.name}: {milliseconds} ms{where}")
+                display.print_line(f"{one.name}: {milliseconds} ms{where}")
     return good

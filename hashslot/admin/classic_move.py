@@ -13,37 +13,37 @@ from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor, wait
 from typing import Protocol
 
-from hashslot.admin.connection import AdminError, Link, Refusal, Word, raise_first
-from hashslot.admin.interrupt import Interrupt
-from hashslot.admin.key_mover import KeyMover, Transfer
-from hashslot.admin.remote_cluster import Cluster, text_of
-from hashslot.cluster.admin.checks import shown_slots
+from hashslot.admin.connection import AdminConnection, AdminError, CommandArg, ErrorReply, raise_first_error
+from hashslot.admin.interrupt import InterruptHandler
+from hashslot.admin.key_mover import KeyMover, MigrateOptions
+from hashslot.admin.remote_cluster import RemoteCluster, reply_to_text
+from hashslot.cluster.admin.checks import format_slots
 from hashslot.cluster.admin.moves import Move
-from hashslot.cluster.admin.observed import parse_view
+from hashslot.cluster.admin.observed import parse_nodes_reply
 from hashslot.gossip.ids import NodeId
 
-BATCH = 16
+BATCH_SLOTS = 16
 """Slots that are opened, emptied and handed over together."""
-LANES = 8
+MAX_WORKERS = 8
 """Batches under way at once."""
 
-_LOOK_S = 0.2
+_POLL_S = 0.2
 
 
-class Progress(Protocol):
+class ProgressReporter(Protocol):
     """Hears from a move how far it is."""
 
-    def moved(self, slots: int, keys: int) -> None:
+    def advance(self, slots: int, keys: int) -> None:
         """More slots, or more keys, have arrived."""
 
-    def say(self, text: str) -> None:
+    def print_line(self, text: str) -> None:
         """Something that the user should know."""
 
 
 class ClassicMove:
     """One move. Its lanes take batches until there are none left, one has failed, or the user has asked to stop."""
 
-    def __init__(self, cluster: Cluster, move: Move, transfer: Transfer, progress: Progress, interrupt: Interrupt) -> None:
+    def __init__(self, cluster: RemoteCluster, move: Move, transfer: MigrateOptions, progress: ProgressReporter, interrupt: InterruptHandler) -> None:
         self.cluster = cluster
         self.move = move
         self.transfer = transfer
@@ -52,131 +52,131 @@ class ClassicMove:
         self._interrupt = interrupt
         self._lock = threading.Lock()
         slots = move.slots
-        self._waiting = deque(slots[start : start + BATCH] for start in range(0, len(slots), BATCH))
+        self._pending_batches = deque(slots[start : start + BATCH_SLOTS] for start in range(0, len(slots), BATCH_SLOTS))
 
     def run(self) -> bool:
         """Whether all slots are where they should be; else the user has asked to stop, and none is open. AdminError."""
-        lanes = [_Lane(self) for _ in range(min(LANES, len(self._waiting)))]
+        lanes = [_BatchWorker(self) for _ in range(min(MAX_WORKERS, len(self._pending_batches)))]
         how = ""
-        with ThreadPoolExecutor(LANES) as pool:
+        with ThreadPoolExecutor(MAX_WORKERS) as pool:
             running = [pool.submit(lane.run) for lane in lanes]
             try:
-                while wait(running, _LOOK_S).not_done:
+                while wait(running, _POLL_S).not_done:
                     pass
             except KeyboardInterrupt:
                 how = "interrupted"
-                self._waiting.clear()
+                self._pending_batches.clear()
                 for lane in lanes:
-                    lane.cut()
+                    lane.abort()
         for one in running:
             one.result()  # An error of ours is not to be hidden.
         how = how or (str(self.errors[0]) if self.errors else "")
         if how:
-            self._give_up(how, sorted(slot for lane in lanes for slot in lane.batch))
-        if self._waiting:
+            self._abort(how, sorted(slot for lane in lanes for slot in lane.batch))
+        if self._pending_batches:
             return False
-        tell_owner(self.cluster, self.move.slots, self.move.target, {self.move.source, self.move.target})
+        announce_owner(self.cluster, self.move.slots, self.move.target, {self.move.source, self.move.target})
         return True
 
     def next_batch(self) -> Sequence[int]:
         """What a lane is to move next; nothing when it is to end."""
         with self._lock:
-            go_on = self._waiting and not self.errors and not self._interrupt.asked
-            return self._waiting.popleft() if go_on else ()
+            go_on = self._pending_batches and not self.errors and not self._interrupt.stop_requested
+            return self._pending_batches.popleft() if go_on else ()
 
-    def moved(self, slots: int, keys: int) -> None:
+    def report_progress(self, slots: int, keys: int) -> None:
         """A lane has got on."""
         with self._lock:
-            self._progress.moved(slots, keys)
+            self._progress.advance(slots, keys)
 
-    def _give_up(self, how: str, open_slots: Sequence[int]) -> None:
-        left = self._undo(open_slots)
+    def _abort(self, how: str, open_slots: Sequence[int]) -> None:
+        left = self._close_untouched_slots(open_slots)
         if not left:
             raise AdminError(f"{how}. No slot is left open") from None
-        next_step = f"`hashslot cluster fix {self.cluster.entry}` completes it"
-        raise AdminError(f"{how}. Left open, at most: {shown_slots(left)}; {next_step}") from None
+        next_step = f"`hashslot cluster fix {self.cluster.seed}` completes it"
+        raise AdminError(f"{how}. Left open, at most: {format_slots(left)}; {next_step}") from None
 
-    def _undo(self, slots: Sequence[int]) -> list[int]:
+    def _close_untouched_slots(self, slots: Sequence[int]) -> list[int]:
         """Close those slots again of which nothing has arrived at the target. Those that may still be open."""
-        source, target = (self.cluster.link(node) for node in (self.move.source, self.move.target))
+        source, target = (self.cluster.connection_to(node) for node in (self.move.source, self.move.target))
         counting = [("CLUSTER", "COUNTKEYSINSLOT", slot) for slot in slots]
         try:
-            empty = [slot for slot, count in zip(slots, target.ask_many(counting), strict=True) if count == 0]
-            set_slots(source, empty, "STABLE")
+            empty = [slot for slot, count in zip(slots, target.execute_many(counting), strict=True) if count == 0]
+            send_setslot(source, empty, "STABLE")
             # A client that the source sent to the target may have written there before that.
-            filled = [slot for slot, count in zip(slots, target.ask_many(counting), strict=True) if count != 0]
-            set_slots(source, [slot for slot in filled if slot in empty], "MIGRATING", self.move.target)
-            set_slots(target, [slot for slot in empty if slot not in filled], "STABLE")
+            filled = [slot for slot, count in zip(slots, target.execute_many(counting), strict=True) if count != 0]
+            send_setslot(source, [slot for slot in filled if slot in empty], "MIGRATING", self.move.target)
+            send_setslot(target, [slot for slot in empty if slot not in filled], "STABLE")
         except AdminError:
             return list(slots)
         return filled
 
 
-class _Lane:
+class _BatchWorker:
     """Moves one batch after the other. batch: the one under way, which may be open."""
 
     def __init__(self, whole: ClassicMove) -> None:
         self.batch: Sequence[int] = ()
-        self._whole = whole
-        self._keys = KeyMover(whole.cluster, whole.transfer, lambda count: whole.moved(0, count))
-        self._is_cut = False
+        self._parent = whole
+        self._key_mover = KeyMover(whole.cluster, whole.transfer, lambda count: whole.report_progress(0, count))
+        self._aborted = False
 
     def run(self) -> None:
         """Return when there is nothing more to do."""
-        move = self._whole.move
+        move = self._parent.move
         try:
-            while batch := self._whole.next_batch():
+            while batch := self._parent.next_batch():
                 self.batch = batch
-                self._open(move, batch)
-                self._keys.move(move.source, move.target, batch)
-                self._hand_over(move, batch)
+                self._open_slots(move, batch)
+                self._key_mover.move_keys(move.source, move.target, batch)
+                self._assign_to_target(move, batch)
                 self.batch = ()
-                self._whole.moved(len(batch), 0)
+                self._parent.report_progress(len(batch), 0)
         except AdminError as error:
-            self._whole.errors.append(error)
+            self._parent.errors.append(error)
         except Exception:
-            if not self._is_cut:
+            if not self._aborted:
                 raise
         finally:
-            self._keys.close()
+            self._key_mover.close()
 
-    def cut(self) -> None:
+    def abort(self) -> None:
         """End its connections: it is to wait for no answer any longer."""
-        self._is_cut = True
-        self._keys.close()
+        self._aborted = True
+        self._key_mover.close()
 
-    def _open(self, move: Move, slots: Sequence[int]) -> None:
+    def _open_slots(self, move: Move, slots: Sequence[int]) -> None:
         # The target first: a source that sends clients there with ASK must not send them to a node that refuses them.
-        self._set(move.target, slots, "IMPORTING", move.source)
-        self._set(move.source, slots, "MIGRATING", move.target)
+        self._setslot(move.target, slots, "IMPORTING", move.source)
+        self._setslot(move.source, slots, "MIGRATING", move.target)
 
-    def _hand_over(self, move: Move, slots: Sequence[int]) -> None:
+    def _assign_to_target(self, move: Move, slots: Sequence[int]) -> None:
         # The target first: from its new epoch on the slots are its own, whoever dies next.
-        self._set(move.target, slots, "NODE", move.target)
+        self._setslot(move.target, slots, "NODE", move.target)
         try:
-            self._set(move.source, slots, "NODE", move.target)
-        except Refusal as refusal:
+            self._setslot(move.source, slots, "NODE", move.target)
+        except ErrorReply as refusal:
             # Who gives its last slot away may become a replica of who got it, as soon as gossip tells.
             if "only with masters" not in refusal.text:
                 raise
 
-    def _set(self, node: NodeId, slots: Sequence[int], *words: Word) -> None:
-        set_slots(self._keys.link(node), slots, *words)
+    def _setslot(self, node: NodeId, slots: Sequence[int], *words: CommandArg) -> None:
+        send_setslot(self._key_mover.connection_to(node), slots, *words)
 
 
-def set_slots(link: Link, slots: Sequence[int], *words: Word) -> None:
+def send_setslot(link: AdminConnection, slots: Sequence[int], *words: CommandArg) -> None:
     """Give a node the same SETSLOT for each of these slots. Refusal when it refuses one."""
-    raise_first(link.ask_many(_orders(slots, *words)))
+    raise_first_error(link.execute_many(_build_setslot_commands(slots, *words)))
 
 
-def _orders(slots: Sequence[int], *words: Word) -> list[Sequence[Word]]:
+def _build_setslot_commands(slots: Sequence[int], *words: CommandArg) -> list[Sequence[CommandArg]]:
     return [("CLUSTER", "SETSLOT", slot, *words) for slot in slots]
 
 
-def tell_owner(cluster: Cluster, slots: Sequence[int], owner: NodeId, informed: set[NodeId]) -> None:
+def announce_owner(cluster: RemoteCluster, slots: Sequence[int], owner: NodeId, informed: set[NodeId]) -> None:
     """Tell those other primaries who owns these slots that have not heard of it by gossip. Who does not answer will."""
-    others = [one.id for one in cluster.picture.primaries if one.reachable and one.id not in informed]
-    for node, (reply,) in cluster.ask_each(others, [("CLUSTER", "NODES")]).items():
+    others = [one.id for one in cluster.observed.primaries if one.is_reachable and one.id not in informed]
+    for node, (reply,) in cluster.execute_on_each(others, [("CLUSTER", "NODES")]).items():
         if not isinstance(reply, AdminError):
-            owners = parse_view(text_of(reply)).owners()
-            cluster.ask_each([node], _orders([slot for slot in slots if owners[slot] != owner], "NODE", owner))
+            owners = parse_nodes_reply(reply_to_text(reply)).slot_owners()
+            cluster.execute_on_each([node], _build_setslot_commands([slot for slot in slots if owners[slot] != owner], "NODE", owner))

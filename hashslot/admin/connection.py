@@ -12,17 +12,17 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
-from hashslot.cluster.admin.observed import Host
+from hashslot.cluster.admin.observed import HostPort
 
 DEFAULT_PORT = 6379
 AUTH_HINT = "give the cluster's password with -a, or in HASHSLOT_AUTH or REDISCLI_AUTH"
-_AT_ONCE = 1024
+_MAX_PIPELINE = 1024
 """Requests on their way to one node: more would fill both sides' buffers."""
 _POLL_S = 0.05
 
 _HOST_AND_PORT = re.compile(r"(?:\[(?P<bracketed>[^\]]+)\]|(?P<name>[^\[\]]*?)):(?P<port>[0-9]{1,5})")
 
-Word = str | bytes | int
+CommandArg = str | bytes | int
 
 _TLS_HINTS = {
     "WRONG_VERSION_NUMBER": "this port does not talk it: leave out --tls, or name another port",
@@ -38,37 +38,37 @@ class AdminError(Exception):
     """Something can not be done. The text is one line: why, and what to do about it."""
 
 
-class Unreachable(AdminError):
+class NodeUnreachable(AdminError):
     """A node does not answer, or not as a node does. host: which."""
 
-    def __init__(self, host: Host, reason: str) -> None:
+    def __init__(self, host: HostPort, reason: str) -> None:
         super().__init__(f"{host}: {reason}")
         self.host = host
         self.reason = reason
 
 
-class Refusal(AdminError):
+class ErrorReply(AdminError):
     """A node answered with an error. text: its words, with Redis's code in front where it has one of its own."""
 
-    def __init__(self, host: Host, words: Sequence[Word], text: str) -> None:
-        shown = " ".join(_shown(word) for word in words[:6])
+    def __init__(self, host: HostPort, words: Sequence[CommandArg], text: str) -> None:
+        shown = " ".join(_format_argument(word) for word in words[:6])
         super().__init__(f"{host} refused {shown}: {text}")
         self.text = text
 
 
-def raise_first(replies: Iterable[object]) -> None:
+def raise_first_error(replies: Iterable[object]) -> None:
     """Raise the first refusal among these replies, if there is one."""
     for reply in replies:
-        if isinstance(reply, Refusal):
+        if isinstance(reply, ErrorReply):
             raise reply
 
 
-def _shown(word: Word) -> str:
+def _format_argument(word: CommandArg) -> str:
     text = word.decode("utf-8", "replace") if isinstance(word, bytes) else str(word)
     return text if text else '""'
 
 
-def parse_host(text: str) -> Host:
+def parse_host_port(text: str) -> HostPort:
     """HOST:PORT, [IPv6]:PORT, an IPv6 address and port without brackets, :PORT or PORT. ValueError for anything else."""
     whole = text.strip()
     if whole.isdecimal():
@@ -79,11 +79,11 @@ def parse_host(text: str) -> Host:
     port = int(match["port"])
     if not 0 < port < 65_536:
         raise ValueError(f"{port} is no port")
-    return Host(match["bracketed"] or match["name"] or "127.0.0.1", port)
+    return HostPort(match["bracketed"] or match["name"] or "127.0.0.1", port)
 
 
 @dataclass(frozen=True, slots=True)
-class Access:
+class ConnectOptions:
     """How to get in. timeout_s: for a connection and for a reply. tls: redis-py's ssl_... arguments, None for plain TCP."""
 
     user: str = ""
@@ -92,53 +92,53 @@ class Access:
     tls: dict[str, Any] | None = None
 
 
-class Link:
+class AdminConnection:
     """A connection to the node at `host`, made by the first request and again after it was lost."""
 
-    def __init__(self, host: Host, access: Access) -> None:
+    def __init__(self, host: HostPort, access: ConnectOptions) -> None:
         self.host = host
         self._access = access
         self._connection: Any = None
 
-    def ask(self, *words: Word) -> Any:
+    def execute(self, *words: CommandArg) -> Any:
         """One request's reply. Refusal when it is an error, Unreachable when there is none.
 
         A node that loads is asked again for as long as one waits for a reply: one that was emptied a moment ago may just
         have begun to follow who took its last slot.
         """
         deadline = time.monotonic() + self._access.timeout_s
-        while isinstance(reply := self.ask_many([words])[0], Refusal):
+        while isinstance(reply := self.execute_many([words])[0], ErrorReply):
             if not reply.text.startswith("LOADING") or time.monotonic() > deadline:
                 raise reply
             time.sleep(_POLL_S)
         return reply
 
-    def ask_many(self, requests: Iterable[Sequence[Word]]) -> list[Any]:
+    def execute_many(self, requests: Iterable[Sequence[CommandArg]]) -> list[Any]:
         """The replies to many requests, sent together; an error is a Refusal in its place. Unreachable when one is lost."""
         waiting = list(requests)
         replies: list[Any] = []
-        for start in range(0, len(waiting), _AT_ONCE):
-            replies += self._ask(waiting[start : start + _AT_ONCE])
+        for start in range(0, len(waiting), _MAX_PIPELINE):
+            replies += self._execute_pipeline(waiting[start : start + _MAX_PIPELINE])
         return replies
 
-    def _ask(self, requests: list[Sequence[Word]]) -> list[Any]:
+    def _execute_pipeline(self, requests: list[Sequence[CommandArg]]) -> list[Any]:
         import redis
 
         try:
-            connection = self._connected()
+            connection = self._ensure_connected()
             connection.send_packed_command(connection.pack_commands(requests))
-            return [self._reply(connection, words) for words in requests]
+            return [self._read_reply(connection, words) for words in requests]
         except redis.AuthenticationError as error:
             self.close()
-            raise Unreachable(self.host, _auth_reason(str(error))) from None
+            raise NodeUnreachable(self.host, _explain_auth_error(str(error))) from None
         except (redis.RedisError, OSError) as error:
             self.close()
-            raise Unreachable(self.host, self._reason(error)) from None
+            raise NodeUnreachable(self.host, self._explain_connection_error(error)) from None
         except BaseException:
             self.close()  # An interrupted request's reply would else be taken for the next one's.
             raise
 
-    def _reply(self, connection: Any, words: Sequence[Word]) -> Any:
+    def _read_reply(self, connection: Any, words: Sequence[CommandArg]) -> Any:
         import redis
 
         try:
@@ -146,11 +146,11 @@ class Link:
         except redis.AuthenticationError:
             raise
         except redis.exceptions.BusyLoadingError as error:  # To redis-py it is a matter of the connection.
-            return Refusal(self.host, words, f"LOADING {error}")
+            return ErrorReply(self.host, words, f"LOADING {error}")
         except redis.ResponseError as error:
-            return Refusal(self.host, words, _with_code(error))
+            return ErrorReply(self.host, words, _restore_error_code(error))
 
-    def _connected(self) -> Any:
+    def _ensure_connected(self) -> Any:
         if self._connection is None:
             from redis.backoff import NoBackoff
             from redis.connection import Connection, SSLConnection
@@ -167,7 +167,7 @@ class Link:
             self._connection.connect()
         return self._connection
 
-    def _reason(self, error: Exception) -> str:
+    def _explain_connection_error(self, error: Exception) -> str:
         import redis
 
         text = str(error)
@@ -184,12 +184,12 @@ class Link:
             return text
         return text.rstrip(".") or type(error).__name__
 
-    def ip(self) -> str:
+    def resolve_ip(self) -> str:
         """The IP address of the node, which CLUSTER MEET wants instead of a host's name. Unreachable."""
         try:
             found = socket.getaddrinfo(self.host.name, self.host.port, type=socket.SOCK_STREAM)
         except OSError as error:
-            raise Unreachable(self.host, f"its address is not known: {error.strerror or error}") from None
+            raise NodeUnreachable(self.host, f"its address is not known: {error.strerror or error}") from None
         # IPv4 first, as the nodes bind it by default.
         found.sort(key=lambda one: one[0] != socket.AF_INET)
         return str(found[0][4][0])
@@ -201,7 +201,7 @@ class Link:
             self._connection = None
 
 
-def _auth_reason(text: str) -> str:
+def _explain_auth_error(text: str) -> str:
     if "without any password" in text:
         return "it has no password set, but one was given (-a, HASHSLOT_AUTH or REDISCLI_AUTH): leave it out"
     if "required" in text.lower() or "NOAUTH" in text:
@@ -209,7 +209,7 @@ def _auth_reason(text: str) -> str:
     return f"it does not take this password: {AUTH_HINT}"
 
 
-def _with_code(error: Exception) -> str:
+def _restore_error_code(error: Exception) -> str:
     # redis-py takes the codes that it knows off the text, and makes classes of them instead.
     import redis
 

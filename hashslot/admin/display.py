@@ -12,36 +12,36 @@ from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn, T
 from rich.table import Table
 from rich.text import Text
 
-from hashslot.cluster.admin.checks import Keys, Problem, Severity, shown_slots
-from hashslot.cluster.admin.layout import Shard
+from hashslot.cluster.admin.checks import KeyCounts, Problem, Severity, format_slots
+from hashslot.cluster.admin.layout import PlannedShard
 from hashslot.cluster.admin.moves import Move
-from hashslot.cluster.admin.observed import Member, Picture
-from hashslot.cluster.admin.repairs import Repairs
-from hashslot.cluster.slots import format_range, to_ranges
+from hashslot.cluster.admin.observed import ObservedCluster, ObservedNode
+from hashslot.cluster.admin.repairs import RepairPlan
+from hashslot.cluster.slots import format_range, slots_to_ranges
 
-_WIDTH = 110
+_PIPE_WIDTH = 110
 """Where the output is no terminal."""
 
 
-def console(*, stderr: bool = False) -> Console:
+def make_console(*, stderr: bool = False) -> Console:
     """Where things are printed. A pipe gets lines that are long enough for a table."""
     out = Console(stderr=stderr, highlight=False)
-    return out if out.is_terminal else Console(stderr=stderr, highlight=False, width=_WIDTH)
+    return out if out.is_terminal else Console(stderr=stderr, highlight=False, width=_PIPE_WIDTH)
 
 
-def say(text: str) -> None:
+def print_line(text: str) -> None:
     """A line of plain text, never wrapped or marked up."""
-    console().print(text, markup=False, soft_wrap=True)
+    make_console().print(text, markup=False, soft_wrap=True)
 
 
-def _table(*columns: str, right: Sequence[str] = ()) -> Table:
+def _make_table(*columns: str, right: Sequence[str] = ()) -> Table:
     table = Table(header_style="bold")
     for column in columns:
         table.add_column(column, justify="right" if column in right else "left", overflow="fold")
     return table
 
 
-def _row(table: Table, *cells: str | Text) -> None:
+def _add_row(table: Table, *cells: str | Text) -> None:
     """Add a row. A plain text is no markup: [fd00::1] is an address."""
     table.add_row(*(Text(cell) if isinstance(cell, str) else cell for cell in cells))
 
@@ -49,60 +49,60 @@ def _row(table: Table, *cells: str | Text) -> None:
 # The cluster --------------------------------------------------------------------------------------------------------
 
 
-def _ordered(picture: Picture) -> list[Member]:
+def _order_by_shard(picture: ObservedCluster) -> list[ObservedNode]:
     """Primaries with their replicas below them."""
-    order: list[Member] = []
+    order: list[ObservedNode] = []
     for primary in picture.primaries:
-        replicas = sorted(picture.replicas(primary.id), key=lambda one: (one.host.name, one.host.port))
+        replicas = sorted(picture.replicas_of(primary.id), key=lambda one: (one.host.name, one.host.port))
         order += [primary, *replicas]
     seen = {one.id for one in order}
     return order + [one for one in picture.members.values() if one.id not in seen]
 
 
-def _state(picture: Picture, one: Member) -> str:
-    if not one.reachable:
+def _format_node_state(picture: ObservedCluster, one: ObservedNode) -> str:
+    if not one.is_reachable:
         return "[red]unreachable[/]"
-    flags = picture.flags(one.id) & {"fail", "fail?"}
+    flags = picture.reported_flags(one.id) & {"fail", "fail?"}
     if flags:
         return "[red]failed[/]" if "fail" in flags else "[yellow]fail?[/]"
-    if not one.is_primary and one.link != "up":
-        return f"[yellow]link {one.link or 'unknown'}[/]"
+    if not one.is_primary and one.link_status != "up":
+        return f"[yellow]link {one.link_status or 'unknown'}[/]"
     return one.state or "unknown"
 
 
-def nodes_table(picture: Picture) -> None:
+def print_nodes(picture: ObservedCluster) -> None:
     """One line a node, replicas below their primary."""
-    table = _table("node", "id", "role", "slots", "keys", "epoch", "server", "state", right=("slots", "keys", "epoch"))
-    for one in _ordered(picture):
+    table = _make_table("node", "id", "role", "slots", "keys", "epoch", "server", "state", right=("slots", "keys", "epoch"))
+    for one in _order_by_shard(picture):
         role = "primary" if one.is_primary else "replica"
         slots = f"{len(picture.slots.get(one.id, ())):,}" if one.is_primary else ""
         keys = "" if one.keys is None else f"{one.keys:,}"
         name = one.name if one.is_primary else f"└ {one.name}"
-        epoch = str(one.seen.config_epoch)
-        _row(table, name, one.id[:8], role, slots, keys, epoch, one.server, Text.from_markup(_state(picture, one)))
-    console().print(table)
+        epoch = str(one.entry.config_epoch)
+        _add_row(table, name, one.id[:8], role, slots, keys, epoch, one.server, Text.from_markup(_format_node_state(picture, one)))
+    make_console().print(table)
 
 
-def summary(picture: Picture) -> str:
+def format_summary(picture: ObservedCluster) -> str:
     """One line about the whole."""
     owning = [one for one in picture.primaries if picture.slots.get(one.id)]
     covered = sum(len(slots) for slots in picture.slots.values())
     keys = sum(one.keys or 0 for one in owning)
     replicas = sum(not one.is_primary for one in picture.members.values())
     return (
-        f"{_count(len(owning), 'primary owns', 'primaries own')} {covered:,} of 16,384 slots with "
-        f"{_count(keys, 'key', 'keys')}; {_count(replicas, 'replica', 'replicas')}, "
-        f"{_count(len(picture.members), 'node', 'nodes')} in all."
+        f"{_pluralize(len(owning), 'primary owns', 'primaries own')} {covered:,} of 16,384 slots with "
+        f"{_pluralize(keys, 'key', 'keys')}; {_pluralize(replicas, 'replica', 'replicas')}, "
+        f"{_pluralize(len(picture.members), 'node', 'nodes')} in all."
     )
 
 
-def _count(count: int, one: str, many: str) -> str:
+def _pluralize(count: int, one: str, many: str) -> str:
     return f"{count:,} {one if count == 1 else many}"
 
 
-def problems_list(problems: Sequence[Problem]) -> None:
+def print_problems(problems: Sequence[Problem]) -> None:
     """Each problem with what to do about it."""
-    out = console()
+    out = make_console()
     for one in problems:
         mark, colour = ("ERROR", "red") if one.severity is Severity.ERROR else ("warning", "yellow")
         out.print(f"[{colour}]{mark}[/]", end=" ")
@@ -111,12 +111,12 @@ def problems_list(problems: Sequence[Problem]) -> None:
             out.print(f"        {one.advice}", markup=False, soft_wrap=True, style="dim")
 
 
-def as_json(value: Any) -> None:
+def print_json(value: Any) -> None:
     """For programs."""
     print(json.dumps(value, indent=2))
 
 
-def picture_json(picture: Picture) -> dict[str, Any]:
+def cluster_to_json(picture: ObservedCluster) -> dict[str, Any]:
     """The nodes as `--json` shows them."""
     return {
         "slots_covered": sum(len(slots) for slots in picture.slots.values()),
@@ -127,26 +127,26 @@ def picture_json(picture: Picture) -> dict[str, Any]:
                 "port": one.host.port,
                 "nodename": one.nodename,
                 "role": "primary" if one.is_primary else "replica",
-                "primary": one.seen.primary,
-                "slots": [list(slots) for slots in picture.ranges(one.id)] if one.is_primary else [],
+                "primary": one.entry.primary,
+                "slots": [list(slots) for slots in picture.slot_ranges(one.id)] if one.is_primary else [],
                 "slot_count": len(picture.slots.get(one.id, ())) if one.is_primary else 0,
                 "keys": one.keys,
-                "config_epoch": one.seen.config_epoch,
+                "config_epoch": one.entry.config_epoch,
                 "current_epoch": one.current_epoch,
                 "server": one.server,
-                "reachable": one.reachable,
-                "trouble": one.trouble,
+                "reachable": one.is_reachable,
+                "trouble": one.error,
                 "cluster_state": one.state,
-                "link": one.link,
+                "link": one.link_status,
                 "offset": one.offset,
-                "flags": sorted((one.seen.flags | picture.flags(one.id)) - {"myself"}),
+                "flags": sorted((one.entry.flags | picture.reported_flags(one.id)) - {"myself"}),
             }
-            for one in _ordered(picture)
+            for one in _order_by_shard(picture)
         ],
     }
 
 
-def problem_json(one: Problem) -> dict[str, Any]:
+def problem_to_json(one: Problem) -> dict[str, Any]:
     """One problem as `--json` shows it."""
     return {
         "kind": one.kind, "severity": one.severity.value, "text": one.text, "advice": one.advice,
@@ -157,61 +157,61 @@ def problem_json(one: Problem) -> dict[str, Any]:
 # Plans --------------------------------------------------------------------------------------------------------------
 
 
-def layout_table(shards: Sequence[Shard]) -> None:
+def print_layout(shards: Sequence[PlannedShard]) -> None:
     """What `create` would make."""
-    table = _table("slots", "primary", "replicas")
+    table = _make_table("slots", "primary", "replicas")
     for shard in shards:
-        _row(table, format_range(shard.slots), str(shard.primary), ", ".join(map(str, shard.replicas)))
-    console().print(table)
+        _add_row(table, format_range(shard.slots), str(shard.primary), ", ".join(map(str, shard.replicas)))
+    make_console().print(table)
 
 
-def moves_table(picture: Picture, moves: Sequence[Move], ways: Sequence[str], keys: Keys) -> None:
+def print_moves(picture: ObservedCluster, moves: Sequence[Move], ways: Sequence[str], keys: KeyCounts) -> None:
     """What would move, with how many keys, and how."""
-    table = _table("from", "to", "slots", "which", "keys", "how", right=("slots", "keys"))
+    table = _make_table("from", "to", "slots", "which", "keys", "how", right=("slots", "keys"))
     for move, way in zip(moves, ways, strict=True):
         count = sum(keys.get(move.source, {}).get(slot, 0) for slot in move.slots)
-        _row(
-            table, picture.name(move.source), picture.name(move.target), f"{len(move.slots):,}",
-            ", ".join(format_range(one) for one in to_ranges(move.slots)[:6]) + (", ..." if len(move.ranges) > 6 else ""),
+        _add_row(
+            table, picture.display_name(move.source), picture.display_name(move.target), f"{len(move.slots):,}",
+            ", ".join(format_range(one) for one in slots_to_ranges(move.slots)[:6]) + (", ..." if len(move.ranges) > 6 else ""),
             f"{count:,}", way,
         )
-    console().print(table)
+    make_console().print(table)
 
 
-def counts_table(picture: Picture, moves: Sequence[Move]) -> None:
+def print_slot_counts(picture: ObservedCluster, moves: Sequence[Move]) -> None:
     """How many slots each primary has before and after."""
     after = {node: len(slots) for node, slots in picture.slots.items()}
     for move in moves:
         after[move.source] -= len(move.slots)
         after[move.target] += len(move.slots)
-    table = _table("primary", "slots now", "afterwards", right=("slots now", "afterwards"))
+    table = _make_table("primary", "slots now", "afterwards", right=("slots now", "afterwards"))
     for node, slots in picture.slots.items():
-        _row(table, picture.name(node), f"{len(slots):,}", f"{after[node]:,}")
-    console().print(table)
+        _add_row(table, picture.display_name(node), f"{len(slots):,}", f"{after[node]:,}")
+    make_console().print(table)
 
 
-def repairs_table(picture: Picture, plan: Repairs) -> None:
+def print_repairs(picture: ObservedCluster, plan: RepairPlan) -> None:
     """What `fix` would do."""
     for meeting in plan.meetings:
-        say(f"{picture.name(meeting.who)} meets {picture.name(meeting.whom)}.")
+        print_line(f"{picture.display_name(meeting.initiator)} meets {picture.display_name(meeting.target)}.")
     if plan.slots:
-        table = _table("what", "why", "owned by", "then by", "keys come from")
+        table = _make_table("what", "why", "owned by", "then by", "keys come from")
         for repair in plan.slots:
-            _row(
-                table, shown_slots(repair.slots), repair.why, picture.name(repair.owner), picture.name(repair.home),
-                ", ".join(picture.name(node) for node in repair.movers) or "-",
+            _add_row(
+                table, format_slots(repair.slots), repair.reason, picture.display_name(repair.current_owner), picture.display_name(repair.new_owner),
+                ", ".join(picture.display_name(node) for node in repair.key_sources) or "-",
             )
-        console().print(table)
+        make_console().print(table)
 
 
 # Progress -----------------------------------------------------------------------------------------------------------
 
 
-class Bars:
+class ProgressBars:
     """Progress bars for slots and keys; in a pipe, a line at the end instead. slots, keys: how many there are to move."""
 
     def __init__(self, slots: int, keys: int) -> None:
-        self._console = console()
+        self._console = make_console()
         self._bars = Progress(
             TextColumn("{task.description:5}"), BarColumn(), MofNCompleteColumn(), TimeRemainingColumn(),
             console=self._console, disable=not self._console.is_terminal,
@@ -221,7 +221,7 @@ class Bars:
         self.slots_moved = 0
         self.keys_moved = 0
 
-    def moved(self, slots: int, keys: int) -> None:
+    def advance(self, slots: int, keys: int) -> None:
         """More slots, or more keys, have arrived."""
         self.slots_moved += slots
         self.keys_moved += keys
@@ -229,7 +229,7 @@ class Bars:
         if self._keys is not None:
             self._bars.advance(self._keys, keys)
 
-    def say(self, text: str) -> None:
+    def print_line(self, text: str) -> None:
         """A line above the bars."""
         self._console.print(text, markup=False, soft_wrap=True)
 
@@ -241,4 +241,4 @@ class Bars:
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
         self._bars.stop()
-        self.say(f"{self.slots_moved:,} slots done.")
+        self.print_line(f"{self.slots_moved:,} slots done.")

@@ -5,11 +5,11 @@ from __future__ import annotations
 import time
 
 from hashslot.admin import display, resharding
-from hashslot.admin.connection import Access, AdminError
-from hashslot.admin.options import go_on
-from hashslot.admin.remote_cluster import Cluster, agreed
-from hashslot.cluster.admin.checks import shown_slots
-from hashslot.cluster.admin.observed import Host, Member, Picture
+from hashslot.admin.connection import AdminError, ConnectOptions
+from hashslot.admin.options import confirm_plan
+from hashslot.admin.remote_cluster import RemoteCluster, all_nodes_agree
+from hashslot.cluster.admin.checks import format_slots
+from hashslot.cluster.admin.observed import HostPort, ObservedCluster, ObservedNode
 from hashslot.gossip.ids import NodeId
 
 _ATTEMPT_S = 7.0
@@ -17,42 +17,42 @@ _ATTEMPT_S = 7.0
 _ATTEMPTS = 3
 
 
-def take_over(entry: Host, access: Access, node: str, *, yes: bool, dry_run: bool) -> None:
+def run_failover(entry: HostPort, access: ConnectOptions, node: str, *, yes: bool, dry_run: bool) -> None:
     """failover. AdminError when the node is no replica in sync, or does not succeed. A primary already is fine."""
-    with Cluster(entry, access) as running:
-        resharding.check_sound(running)
-        member = running.picture.find(node)
+    with RemoteCluster(entry, access) as running:
+        resharding.require_healthy(running)
+        member = running.observed.find_node(node)
         if member.is_primary:
-            display.say(f"{member.name} is a primary already.")
+            display.print_line(f"{member.name} is a primary already.")
             return
-        old = _primary_in_sync(running.picture, member)
-        siblings = {one.id for one in running.picture.replicas(old.id)} - {member.id}
-        display.say(f"{member.name} takes the place of {old.name}: {shown_slots(running.picture.slots.get(old.id, []))}.")
-        if not go_on(yes, dry_run):
+        old = _require_synced_primary(running.observed, member)
+        siblings = {one.id for one in running.observed.replicas_of(old.id)} - {member.id}
+        display.print_line(f"{member.name} takes the place of {old.name}: {format_slots(running.observed.slots.get(old.id, []))}.")
+        if not confirm_plan(yes, dry_run):
             return
         for _ in range(_ATTEMPTS):
-            running.ask(member.id, "CLUSTER", "FAILOVER")
-            if _has_become_primary(running, member.id):
+            running.execute(member.id, "CLUSTER", "FAILOVER")
+            if _wait_for_promotion(running, member.id):
                 break
         else:
             raise AdminError(f"{member.name} asked {_ATTEMPTS} times and was not elected: its log says why")
         others = {old.id, *siblings}
-        running.wait(lambda picture: _followed(picture, member.id, others), f"that all others follow {member.name}")
-        display.say(f"Done: {member.name} is the primary, and {old.name} its replica.")
+        running.wait_until(lambda picture: _is_failover_complete(picture, member.id, others), f"that all others follow {member.name}")
+        display.print_line(f"Done: {member.name} is the primary, and {old.name} its replica.")
 
 
-def _primary_in_sync(picture: Picture, replica: Member) -> Member:
-    primary = picture.members.get(replica.seen.primary) if replica.seen.primary else None
-    if not replica.reachable:
-        raise AdminError(f"{replica.name} does not answer ({replica.trouble})")
-    if primary is None or not primary.reachable:
+def _require_synced_primary(picture: ObservedCluster, replica: ObservedNode) -> ObservedNode:
+    primary = picture.members.get(replica.entry.primary) if replica.entry.primary else None
+    if not replica.is_reachable:
+        raise AdminError(f"{replica.name} does not answer ({replica.error})")
+    if primary is None or not primary.is_reachable:
         raise AdminError(f"the primary of {replica.name} does not answer: an election is up to the nodes themselves")
-    if replica.link != "up":
-        raise AdminError(f"{replica.name} is not in sync with {primary.name} ({replica.link or 'unknown'}): wait for it")
+    if replica.link_status != "up":
+        raise AdminError(f"{replica.name} is not in sync with {primary.name} ({replica.link_status or 'unknown'}): wait for it")
     return primary
 
 
-def _has_become_primary(cluster: Cluster, node: NodeId) -> bool:
+def _wait_for_promotion(cluster: RemoteCluster, node: NodeId) -> bool:
     deadline = time.monotonic() + _ATTEMPT_S
     while time.monotonic() < deadline:
         if cluster.refresh().members[node].is_primary:
@@ -61,7 +61,7 @@ def _has_become_primary(cluster: Cluster, node: NodeId) -> bool:
     return False
 
 
-def _followed(picture: Picture, node: NodeId, others: set[NodeId]) -> bool:
+def _is_failover_complete(picture: ObservedCluster, node: NodeId, others: set[NodeId]) -> bool:
     """Whether everyone knows the new owner, and the old one and its other replicas, where they answer, follow it."""
-    in_sync = {one.id for one in picture.replicas(node) if one.link == "up"}
-    return agreed(picture) and others & {one.id for one in picture.reachable} <= in_sync
+    in_sync = {one.id for one in picture.replicas_of(node) if one.link_status == "up"}
+    return all_nodes_agree(picture) and others & {one.id for one in picture.reachable_nodes} <= in_sync

@@ -5,72 +5,72 @@ from __future__ import annotations
 from typing import NoReturn
 
 from hashslot.admin import display
-from hashslot.admin.connection import Access, AdminError
-from hashslot.admin.interrupt import Interrupt
-from hashslot.admin.key_mover import OnConflict, Transfer
-from hashslot.admin.options import go_on
-from hashslot.admin.remote_cluster import Cluster
-from hashslot.admin.repairer import Repairer, introduce
-from hashslot.cluster.admin.checks import has_errors, problems
-from hashslot.cluster.admin.observed import Host, Picture
-from hashslot.cluster.admin.repairs import Repairs, meetings, repairs, suspects
+from hashslot.admin.connection import AdminError, ConnectOptions
+from hashslot.admin.interrupt import InterruptHandler
+from hashslot.admin.key_mover import MigrateOptions, OnConflict
+from hashslot.admin.options import confirm_plan
+from hashslot.admin.remote_cluster import RemoteCluster
+from hashslot.admin.repairer import Repairer, introduce_nodes
+from hashslot.cluster.admin.checks import find_problems, has_errors
+from hashslot.cluster.admin.observed import HostPort, ObservedCluster
+from hashslot.cluster.admin.repairs import RepairPlan, find_broken_slots, plan_meetings, plan_repairs
 from hashslot.gossip.messages import SLOT_COUNT
 
 _SETTLE_S = 15.0
 
 
 def fix_cluster(
-    entry: Host, access: Access, *, yes: bool, dry_run: bool, strays: bool, unreachable: bool, on_conflict: str,
+    entry: HostPort, access: ConnectOptions, *, yes: bool, dry_run: bool, strays: bool, unreachable: bool, on_conflict: str,
     pipeline: int, migrate_timeout: float,
 ) -> None:
     """Put right what is wrong with slots, and with nodes that do not know each other. AdminError when something remains."""
-    transfer = Transfer(pipeline, migrate_timeout, OnConflict(on_conflict))
-    with Cluster(entry, access) as running:
-        running.settle()  # What gossip is about to settle needs no repair.
-        plan = _plan(running, strays, unreachable)
-        for line in plan.refused:
-            display.say(line)
+    transfer = MigrateOptions(pipeline, migrate_timeout, OnConflict(on_conflict))
+    with RemoteCluster(entry, access) as running:
+        running.let_gossip_settle()  # What gossip is about to settle needs no repair.
+        plan = _build_plan(running, strays, unreachable)
+        for line in plan.skipped:
+            display.print_line(line)
         if not plan:
-            _nothing_to_do(running, plan)
+            _report_empty_plan(running, plan)
             return
-        display.repairs_table(running.picture, plan)
-        if not go_on(yes, dry_run, "Repair this?"):
+        display.print_repairs(running.observed, plan)
+        if not confirm_plan(yes, dry_run, "Repair this?"):
             return
         if plan.meetings:
-            introduce(running, plan.meetings)
-            running.settle(_SETTLE_S)
-            plan = _plan(running, strays, unreachable)  # Nodes that have met may agree by now.
+            introduce_nodes(running, plan.meetings)
+            running.let_gossip_settle(_SETTLE_S)
+            plan = _build_plan(running, strays, unreachable)  # Nodes that have met may agree by now.
         slots = sum(len(repair.slots) for repair in plan.slots)
-        with Interrupt(display.say) as interrupt, display.Bars(slots, 0) as bars:
+        with InterruptHandler(display.print_line) as interrupt, display.ProgressBars(slots, 0) as bars:
             Repairer(running, transfer, bars, interrupt).run(plan.slots)
         running.refresh()
-        running.settle(_SETTLE_S)
-        found = problems(running.picture, running.count_keys(range(SLOT_COUNT)) if strays else None)
+        running.let_gossip_settle(_SETTLE_S)
+        found = find_problems(running.observed, running.count_keys(range(SLOT_COUNT)) if strays else None)
         if has_errors(found):
-            display.problems_list(found)
+            display.print_problems(found)
             raise AdminError("done what could be done; the problems above remain")
-        display.say("Repaired: every slot has one owner, and all nodes agree." if _whole(running.picture) else "Repaired.")
+        display.print_line("Repaired: every slot has one owner, and all nodes agree." if _all_slots_covered(running.observed) else "Repaired.")
 
 
-def _plan(running: Cluster, strays: bool, unreachable: bool) -> Repairs:
-    slots = list(range(SLOT_COUNT)) if strays else suspects(running.picture)
+def _build_plan(running: RemoteCluster, strays: bool, unreachable: bool) -> RepairPlan:
+    slots = list(range(SLOT_COUNT)) if strays else find_broken_slots(running.observed)
     if not slots:
-        return Repairs(meetings(running.picture))
-    return repairs(running.picture, running.count_keys(slots), slots, unreachable_too=unreachable)
+        return RepairPlan(plan_meetings(running.observed))
+    return plan_repairs(running.observed, running.count_keys(slots), slots, reassign_unreachable=unreachable)
 
 
-def _whole(picture: Picture) -> bool:
+def _all_slots_covered(picture: ObservedCluster) -> bool:
     return all(picture.owners)
 
 
-def _nothing_to_do(running: Cluster, plan: Repairs) -> None:
-    found = problems(running.picture)
+def _report_empty_plan(running: RemoteCluster, plan: RepairPlan) -> None:
+    found = find_problems(running.observed)
     if has_errors(found):
-        display.problems_list(found)
-        _remains(plan)
-    display.say("Nothing to repair.")
+        display.print_problems(found)
+        _raise_unfixable(plan)
+    display.print_line("Nothing to repair.")
 
 
-def _remains(plan: Repairs) -> NoReturn:
-    why = "what is wrong is left alone, see above" if plan.refused else "what is wrong is nothing that `fix` can put right"
+def _raise_unfixable(plan: RepairPlan) -> NoReturn:
+    why = "what is wrong is left alone, see above" if plan.skipped else "what is wrong is nothing that `fix` can put right"
     raise AdminError(why)

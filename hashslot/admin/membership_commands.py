@@ -5,68 +5,68 @@ from __future__ import annotations
 from typing import Any
 
 from hashslot.admin import display, membership, resharding
-from hashslot.admin.connection import Access
-from hashslot.admin.options import go_on
-from hashslot.admin.remote_cluster import Cluster
-from hashslot.cluster.admin.moves import evacuate as evacuation
-from hashslot.cluster.admin.observed import Host
+from hashslot.admin.connection import ConnectOptions
+from hashslot.admin.options import confirm_plan
+from hashslot.admin.remote_cluster import RemoteCluster
+from hashslot.cluster.admin.moves import plan_evacuation as evacuation
+from hashslot.cluster.admin.observed import HostPort
 
 
-def join(
-    new: Host, entry: Host, access: Access, *, replica_of: str | None, replica: bool, yes: bool, dry_run: bool
+def run_add_node(
+    new: HostPort, entry: HostPort, access: ConnectOptions, *, replica_of: str | None, replica: bool, yes: bool, dry_run: bool
 ) -> None:
     """add-node. AdminError when the node is not free or the cluster is not sound."""
-    with Cluster(entry, access) as running:
-        resharding.check_sound(running)
+    with RemoteCluster(entry, access) as running:
+        resharding.require_healthy(running)
         primary = None
         if replica_of:
-            primary = resharding.primary_of(running.picture, replica_of)
+            primary = resharding.find_primary(running.observed, replica_of)
         elif replica:
-            primary = membership.choose_primary(running.picture)
-        member = membership.check_free(running, new)
+            primary = membership.choose_primary_for_replica(running.observed)
+        member = membership.require_empty_node(running, new)
         role = f"as a replica of {primary.name}" if primary else "as a primary without slots"
-        display.say(f"{new} ({member.server}) joins the cluster {role}.")
-        if not go_on(yes, dry_run):
+        display.print_line(f"{new} ({member.server}) joins the cluster {role}.")
+        if not confirm_plan(yes, dry_run):
             return
-        membership.add(running, member, primary)
-        display.say(f"Done: all {len(running.picture.reachable)} nodes know {new}.")
+        membership.add_member(running, member, primary)
+        display.print_line(f"Done: all {len(running.observed.reachable_nodes)} nodes know {new}.")
         if not primary:
-            display.say(f"To give it slots: hashslot cluster rebalance {entry} --use-empty-primaries")
+            display.print_line(f"To give it slots: hashslot cluster rebalance {entry} --use-empty-primaries")
 
 
-def leave(entry: Host, access: Access, node: str, *, evacuate: bool, yes: bool, dry_run: bool, **how: Any) -> None:
+def run_del_node(entry: HostPort, access: ConnectOptions, node: str, *, evacuate: bool, yes: bool, dry_run: bool, **how: Any) -> None:
     """del-node. AdminError when it owns slots and is not to be emptied, or can not be."""
-    with Cluster(entry, access) as running:
-        member = running.picture.find(node)
-        membership.check_leaving(running, member, evacuate=evacuate)
-        owned = member.is_primary and running.picture.slots.get(member.id)
+    with RemoteCluster(entry, access) as running:
+        member = running.observed.find_node(node)
+        membership.check_removable(running, member, evacuate=evacuate)
+        owned = member.is_primary and running.observed.slots.get(member.id)
         if owned:
-            resharding.check_sound(running)
-        for one in running.picture.replicas(member.id):
-            primary = membership.next_primary(running.picture, member)
-            display.say(f"{one.name}, its replica, follows {primary.name} then, unless that has more replicas by then.")
-        display.say(f"{member.name} {member.id[:8]} leaves the cluster and is reset.")
+            resharding.require_healthy(running)
+        for one in running.observed.replicas_of(member.id):
+            primary = membership.choose_replacement_primary(running.observed, member)
+            display.print_line(f"{one.name}, its replica, follows {primary.name} then, unless that has more replicas by then.")
+        display.print_line(f"{member.name} {member.id[:8]} leaves the cluster and is reset.")
         if owned:
-            moves = evacuation(running.picture.slots, member.id)
-            if not resharding.carry_out(running, moves, resharding.moving_of(
+            moves = evacuation(running.observed.slots, member.id)
+            if not resharding.confirm_and_move(running, moves, resharding.build_move_options(
                 how["method"], how["pipeline"], how["migrate_timeout"], how["replace"]
             ), yes=yes, dry_run=dry_run):
                 return
             # Real servers that are emptied may have become a replica of who took their last slot.
-            member = running.picture.members[member.id]
-        elif not go_on(yes, dry_run):
+            member = running.observed.members[member.id]
+        elif not confirm_plan(yes, dry_run):
             return
-        for line in membership.remove(running, member):
-            display.say(line)
+        for line in membership.remove_member(running, member):
+            display.print_line(line)
 
 
-def forget_node(entry: Host, access: Access, node: str, *, yes: bool, dry_run: bool) -> None:
+def run_forget(entry: HostPort, access: ConnectOptions, node: str, *, yes: bool, dry_run: bool) -> None:
     """forget. AdminError when it is not gone, or something hangs on it."""
-    with Cluster(entry, access) as running:
-        member = running.picture.find(node)
+    with RemoteCluster(entry, access) as running:
+        member = running.observed.find_node(node)
         membership.check_forgettable(running, member)
-        others = len(running.picture.reachable)
-        display.say(f"{member.name} {member.id[:8]} ({member.trouble}) is forgotten by {others} nodes.")
-        if go_on(yes, dry_run):
-            membership.forget(running, member.id)
-            display.say("Done. It stays out as long as it does not come back within a minute, or for good once reset.")
+        others = len(running.observed.reachable_nodes)
+        display.print_line(f"{member.name} {member.id[:8]} ({member.error}) is forgotten by {others} nodes.")
+        if confirm_plan(yes, dry_run):
+            membership.forget_everywhere(running, member.id)
+            display.print_line("Done. It stays out as long as it does not come back within a minute, or for good once reset.")

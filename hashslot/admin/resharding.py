@@ -7,60 +7,60 @@ from collections.abc import Sequence
 
 from hashslot.admin import display
 from hashslot.admin.connection import AdminError
-from hashslot.admin.interrupt import Interrupt
-from hashslot.admin.key_mover import OnConflict, Transfer
-from hashslot.admin.options import go_on
-from hashslot.admin.remote_cluster import Cluster
-from hashslot.admin.slot_mover import Mover, Moving, way_of
-from hashslot.cluster.admin.checks import in_the_way
+from hashslot.admin.interrupt import InterruptHandler
+from hashslot.admin.key_mover import MigrateOptions, OnConflict
+from hashslot.admin.options import confirm_plan
+from hashslot.admin.remote_cluster import RemoteCluster
+from hashslot.admin.slot_mover import MoveOptions, SlotMover, choose_protocol
+from hashslot.cluster.admin.checks import find_blocking_problems
 from hashslot.cluster.admin.moves import Move, MoveError
-from hashslot.cluster.admin.observed import Member, Picture
+from hashslot.cluster.admin.observed import ObservedCluster, ObservedNode
 from hashslot.cluster.slots import SlotError, parse_slot
 from hashslot.gossip.messages import SLOT_COUNT
 
 
-def moving_of(method: str, pipeline: int, migrate_timeout: float, replace: bool) -> Moving:
+def build_move_options(method: str, pipeline: int, migrate_timeout: float, replace: bool) -> MoveOptions:
     """How slots are moved, as it was asked for on the command line."""
     conflict = OnConflict.SOURCE if replace else OnConflict.STOP
-    return Moving(method, Transfer(pipeline, migrate_timeout, conflict))
+    return MoveOptions(method, MigrateOptions(pipeline, migrate_timeout, conflict))
 
 
-def check_sound(cluster: Cluster) -> None:
+def require_healthy(cluster: RemoteCluster) -> None:
     """AdminError unless slots may move: nothing must be wrong before. What gossip can settle gets a moment to."""
-    cluster.settle()
-    found = in_the_way(cluster.picture)
+    cluster.let_gossip_settle()
+    found = find_blocking_problems(cluster.observed)
     if found:
         more = f" (and {len(found) - 1} more)" if len(found) > 1 else ""
-        next_step = f"`hashslot cluster check {cluster.entry}` says what to do, `fix` does what can be done"
+        next_step = f"`hashslot cluster check {cluster.seed}` says what to do, `fix` does what can be done"
         raise AdminError(f"the cluster is not sound: {found[0].text}{more}. {next_step}")
 
 
-def primary_of(picture: Picture, name: str) -> Member:
+def find_primary(picture: ObservedCluster, name: str) -> ObservedNode:
     """The primary of this name. AdminError when it is a replica."""
-    member = picture.find(name)
+    member = picture.find_node(name)
     if not member.is_primary:
-        primary = picture.name(member.seen.primary)
+        primary = picture.display_name(member.entry.primary)
         raise AdminError(f"{member.name} is a replica and owns no slots; its primary is {primary}")
     return member
 
 
-def carry_out(cluster: Cluster, moves: Sequence[Move], moving: Moving, *, yes: bool, dry_run: bool) -> bool:
+def confirm_and_move(cluster: RemoteCluster, moves: Sequence[Move], moving: MoveOptions, *, yes: bool, dry_run: bool) -> bool:
     """Show the moves, ask, move, wait until all agree. Whether it was done. AdminError, Interrupted."""
     keys = cluster.count_keys([slot for move in moves for slot in move.slots])
     count = sum(keys.get(move.source, {}).get(slot, 0) for move in moves for slot in move.slots)
     slots = sum(len(move.slots) for move in moves)
-    ways = [way_of(cluster, move, moving.method) for move in moves]
-    display.moves_table(cluster.picture, moves, ways, keys)
-    display.counts_table(cluster.picture, moves)
-    if not go_on(yes, dry_run, f"Move {slots:,} slots with {count:,} keys?"):
+    ways = [choose_protocol(cluster, move, moving.method) for move in moves]
+    display.print_moves(cluster.observed, moves, ways, keys)
+    display.print_slot_counts(cluster.observed, moves)
+    if not confirm_plan(yes, dry_run, f"Move {slots:,} slots with {count:,} keys?"):
         return False
-    with Interrupt(display.say) as interrupt, display.Bars(slots, count) as bars:
-        Mover(cluster, moving, bars, interrupt).run(moves)
+    with InterruptHandler(display.print_line) as interrupt, display.ProgressBars(slots, count) as bars:
+        SlotMover(cluster, moving, bars, interrupt).run(moves)
     cluster.wait_until_agreed()
     return True
 
 
-def parse_slots(text: str) -> list[int]:
+def parse_slot_list(text: str) -> list[int]:
     """The slots of "0-99,200". MoveError when it is no such list."""
     slots: list[int] = []
     for part in text.split(","):

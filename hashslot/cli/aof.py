@@ -12,37 +12,37 @@ from typing import BinaryIO
 
 import click
 
-from hashslot.node.aof.file_format import Damaged
-from hashslot.node.aof.manifest import ManifestError, parse
+from hashslot.node.aof.file_format import CorruptAofError
+from hashslot.node.aof.manifest import ManifestError, parse_manifest
 from hashslot.node.engine.errors import ProtocolError
 from hashslot.node.persistence.errors import RdbError
-from hashslot.node.persistence.files import InUse, lock, lock_of
+from hashslot.node.persistence.files import LockHeldError, acquire_lock, lock_file_path
 from hashslot.node.persistence.rdb import RdbReader
 from hashslot.node.replication.stream_parser import StreamParser
 
-_BYTES = 1 << 20
+_READ_BYTES = 1 << 20
 
 
-_OF_NAME = re.compile(r"(.+?)(\.\d+\.(base|incr)\.\w+)?")
+_AOF_FILE_NAME = re.compile(r"(.+?)(\.\d+\.(base|incr)\.\w+)?")
 
 
-class _End(Damaged):
+class _TruncatedAofError(CorruptAofError):
     """The file ends in the middle of something."""
 
 
-def files_of(path: Path) -> list[Path]:
+def list_aof_files(path: Path) -> list[Path]:
     """The files of the append-only file that a path means: a manifest, the folder with one, or a file. Damaged, OSError."""
     if path.is_dir():
         found = sorted([*path.glob("*.manifest"), *path.glob("*/*.manifest")])
         if len(found) != 1:
-            raise Damaged(f"there {'are several manifests' if found else 'is no manifest'} in it")
+            raise CorruptAofError(f"there {'are several manifests' if found else 'is no manifest'} in it")
         path = found[0]
     if path.suffix != ".manifest":
         return [path]
     try:
-        return [path.parent / part.name for part in parse(path.read_bytes()).parts]
+        return [path.parent / part.name for part in parse_manifest(path.read_bytes()).data_files]
     except ManifestError as error:
-        raise Damaged(str(error)) from None
+        raise CorruptAofError(str(error)) from None
 
 
 def check_file(path: Path, tell: Callable[[int], None] = lambda read: None) -> int:
@@ -55,45 +55,45 @@ def check_file(path: Path, tell: Callable[[int], None] = lambda read: None) -> i
         parser = StreamParser()
         if file.read(5) in (b"REDIS", b"VALKE"):
             file.seek(0)
-            whole = _check_rdb(file, parser, tell)
+            whole = _check_rdb_preamble(file, parser, tell)
         else:
             file.seek(0)
         count = depth = 0
         at = whole
         try:
-            for args, raw in _requests(file, parser, tell):
+            for args, raw in _iter_requests(file, parser, tell):
                 if raw[:1] not in (b"*", b"#") or not args:
-                    raise Damaged("no request begins here", whole)
+                    raise CorruptAofError("no request begins here", whole)
                 at += len(raw)
                 count += raw[:1] == b"*"
                 depth += (args[0].lower() == b"multi") - (args[0].lower() == b"exec")
                 if not depth:
                     whole = at
         except ProtocolError as error:
-            raise Damaged(error.text, whole) from None
+            raise CorruptAofError(error.text, whole) from None
         if at < path.stat().st_size or depth:
-            raise _End("it ends in the middle of a " + ("transaction" if depth else "request"), whole)
+            raise _TruncatedAofError("it ends in the middle of a " + ("transaction" if depth else "request"), whole)
     return count
 
 
-def _check_rdb(file: BinaryIO, parser: StreamParser, tell: Callable[[int], None]) -> int:
+def _check_rdb_preamble(file: BinaryIO, parser: StreamParser, tell: Callable[[int], None]) -> int:
     reader = RdbReader()
     try:
-        while not reader.finished and (chunk := file.read(_BYTES)):
+        while not reader.finished and (chunk := file.read(_READ_BYTES)):
             reader.feed(chunk)
             tell(len(chunk))
         reader.close()
     except RdbError as error:
-        raise Damaged(f"its RDB part: {error}", 0) from None
+        raise CorruptAofError(f"its RDB part: {error}", 0) from None
     parser.feed(reader.leftover)
     return reader.offset
 
 
-def _requests(file: BinaryIO, parser: StreamParser, tell: Callable[[int], None]) -> Iterator[tuple[list[bytes], bytes]]:
+def _iter_requests(file: BinaryIO, parser: StreamParser, tell: Callable[[int], None]) -> Iterator[tuple[list[bytes], bytes]]:
     while True:
-        while (found := parser.next()) is not None:
+        while (found := parser.next_request()) is not None:
             yield found
-        if not (chunk := file.read(_BYTES)):
+        if not (chunk := file.read(_READ_BYTES)):
             return
         tell(len(chunk))
         parser.feed(chunk)
@@ -114,51 +114,51 @@ def check(path: Path, fix: bool) -> None:
     something is wrong, and left so.
     """
     try:
-        paths = files_of(path)
+        paths = list_aof_files(path)
         size = sum(one.stat().st_size for one in paths)
-    except (Damaged, OSError) as error:
-        _give_up(f"{path}: {error.strerror if isinstance(error, OSError) else error}")
+    except (CorruptAofError, OSError) as error:
+        _exit_with_error(f"{path}: {error.strerror if isinstance(error, OSError) else error}")
     with click.progressbar(length=size, label="Reading", file=sys.stderr) as shown:
         for one in paths:
             try:
                 count = check_file(one, shown.update)
             except OSError as error:
-                _give_up(f"{one}: {error.strerror}")
-            except Damaged as error:
+                _exit_with_error(f"{one}: {error.strerror}")
+            except CorruptAofError as error:
                 reason, whole = error.args
                 click.echo(f"\n{one}: damaged at offset {whole}: {reason}", err=True)
                 if one != paths[-1]:
-                    _give_up("Others follow it, and rest on it: only the last file can be cut off. Use a copy of the data.")
+                    _exit_with_error("Others follow it, and rest on it: only the last file can be cut off. Use a copy of the data.")
                 if not whole:
-                    _give_up("Nothing before that can be kept.")
+                    _exit_with_error("Nothing before that can be kept.")
                 if not fix:
-                    _give_up(f"--fix keeps the {whole} bytes before that, of {one.stat().st_size}.")
-                if _is_written(one):
-                    _give_up("A server writes it: end that first.")
-                kept = _cut(one, whole)
+                    _exit_with_error(f"--fix keeps the {whole} bytes before that, of {one.stat().st_size}.")
+                if _is_in_use(one):
+                    _exit_with_error("A server writes it: end that first.")
+                kept = _truncate_with_backup(one, whole)
                 click.echo(f"{one} has {whole} bytes now. What was behind them is in {kept}")
                 return
             click.echo(f"{one}: whole, {count} requests")
 
 
-def _give_up(text: str) -> None:
+def _exit_with_error(text: str) -> None:
     click.echo(f"hashslot aof check: {text}", err=True)
     sys.exit(1)
 
 
-def _is_written(path: Path) -> bool:
+def _is_in_use(path: Path) -> bool:
     """Whether a server of ours has this file: it holds a lock in its `dir`, where the file's folder is."""
-    found = _OF_NAME.fullmatch(path.name)
-    place = lock_of(path.absolute().parent.parent, found[1] if found else path.name)
+    found = _AOF_FILE_NAME.fullmatch(path.name)
+    place = lock_file_path(path.absolute().parent.parent, found[1] if found else path.name)
     try:
         if place.exists():
-            lock(place).close()
-    except InUse:
+            acquire_lock(place).close()
+    except LockHeldError:
         return True
     return False
 
 
-def _cut(path: Path, size: int) -> Path:
+def _truncate_with_backup(path: Path, size: int) -> Path:
     """Shorten a file. Returns where the rest is."""
     kept = path.with_name(f"{path.name}.from-{size}")
     with path.open("rb") as file, kept.open("wb") as rest:

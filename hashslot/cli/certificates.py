@@ -12,15 +12,15 @@ from collections.abc import Iterable
 from ipaddress import ip_address
 from pathlib import Path
 
-AUTHORITY, CERTIFICATE, KEY = "ca.crt", "node.crt", "node.key"
+CA_FILE, CERT_FILE, KEY_FILE = "ca.crt", "node.crt", "node.key"
 """Files that a node and its clients need. The authority's own key is `ca.key`."""
-_HOSTS = "node.hosts"
+_HOSTS_FILE = "node.hosts"
 """Those that the certificate is for."""
-_AUTHORITY_DAYS, _DAYS = 3650, 730
-_EARLY_S = 30 * 86_400
+_CA_VALID_DAYS, _CERT_VALID_DAYS = 3650, 730
+_RENEW_BEFORE_S = 30 * 86_400
 """So long before its end a certificate is replaced."""
 
-_EXTENSIONS = """\
+_OPENSSL_CONFIG = """\
 [req]
 distinguished_name = name
 prompt = no
@@ -44,59 +44,59 @@ class CertificateError(Exception):
     """Certificates can not be made; the text says why."""
 
 
-def provide(folder: Path, hosts: Iterable[str], name: str = "hashslot") -> None:
+def ensure_certificates(folder: Path, hosts: Iterable[str], name: str = "hashslot") -> None:
     """Have good certificates in this folder, for servers under these names and addresses. CertificateError.
 
     Those that are there stay, until they are about to expire or are for other hosts. name: the one in the certificate (CN).
     """
     try:
         folder.mkdir(parents=True, exist_ok=True)
-        if not _lasts(folder / AUTHORITY):
-            _sign_authority(folder)
-            (folder / CERTIFICATE).unlink(missing_ok=True)
-        wanted, signed = ", ".join(dict.fromkeys(map(_alternative, hosts))), folder / _HOSTS
-        if not _lasts(folder / CERTIFICATE) or not signed.exists() or signed.read_text() != wanted:
-            _sign_node(folder, wanted, name)
+        if not _is_fresh(folder / CA_FILE):
+            _create_ca(folder)
+            (folder / CERT_FILE).unlink(missing_ok=True)
+        wanted, signed = ", ".join(dict.fromkeys(map(_format_alt_name, hosts))), folder / _HOSTS_FILE
+        if not _is_fresh(folder / CERT_FILE) or not signed.exists() or signed.read_text() != wanted:
+            _create_node_certificate(folder, wanted, name)
             signed.write_text(wanted)
     except OSError as error:
         raise CertificateError(f"{folder}: {error.strerror}") from error
 
 
-def _lasts(certificate: Path) -> bool:
+def _is_fresh(certificate: Path) -> bool:
     """Whether it is there, and good for some time."""
-    return certificate.exists() and not _status("x509", "-checkend", str(_EARLY_S), "-noout", "-in", str(certificate))
+    return certificate.exists() and not _run_openssl("x509", "-checkend", str(_RENEW_BEFORE_S), "-noout", "-in", str(certificate))
 
 
-def _sign_authority(folder: Path) -> None:
-    settings = _settings(folder, "hashslot authority", "DNS:none")
-    _make_key(folder / "ca.key")
-    _run(
+def _create_ca(folder: Path) -> None:
+    settings = _write_openssl_config(folder, "hashslot authority", "DNS:none")
+    _generate_key(folder / "ca.key")
+    _run_openssl_checked(
         "req", "-new", "-x509", "-sha256", "-key", str(folder / "ca.key"), "-config", str(settings),
-        "-extensions", "authority", "-days", str(_AUTHORITY_DAYS), "-set_serial", _serial(), "-out", str(folder / AUTHORITY),
+        "-extensions", "authority", "-days", str(_CA_VALID_DAYS), "-set_serial", _generate_serial(), "-out", str(folder / CA_FILE),
     )  # fmt: skip
 
 
-def _sign_node(folder: Path, hosts: str, name: str) -> None:
-    settings = _settings(folder, name, hosts)
+def _create_node_certificate(folder: Path, hosts: str, name: str) -> None:
+    settings = _write_openssl_config(folder, name, hosts)
     request = folder / "node.csr"
-    _make_key(folder / KEY)
-    _run("req", "-new", "-sha256", "-key", str(folder / KEY), "-config", str(settings), "-out", str(request))
-    _run(
-        "x509", "-req", "-sha256", "-in", str(request), "-CA", str(folder / AUTHORITY), "-CAkey", str(folder / "ca.key"),
-        "-set_serial", _serial(), "-days", str(_DAYS), "-extfile", str(settings), "-extensions", "node",
-        "-out", str(folder / CERTIFICATE),
+    _generate_key(folder / KEY_FILE)
+    _run_openssl_checked("req", "-new", "-sha256", "-key", str(folder / KEY_FILE), "-config", str(settings), "-out", str(request))
+    _run_openssl_checked(
+        "x509", "-req", "-sha256", "-in", str(request), "-CA", str(folder / CA_FILE), "-CAkey", str(folder / "ca.key"),
+        "-set_serial", _generate_serial(), "-days", str(_CERT_VALID_DAYS), "-extfile", str(settings), "-extensions", "node",
+        "-out", str(folder / CERT_FILE),
     )  # fmt: skip
     request.unlink()
     settings.unlink()
 
 
-def _settings(folder: Path, name: str, hosts: str) -> Path:
+def _write_openssl_config(folder: Path, name: str, hosts: str) -> Path:
     path = folder / "openssl.cnf"
-    path.write_text(_EXTENSIONS.format(name=name, hosts=hosts))
+    path.write_text(_OPENSSL_CONFIG.format(name=name, hosts=hosts))
     return path
 
 
-def _alternative(host: str) -> str:
+def _format_alt_name(host: str) -> str:
     """A name or address as a certificate has it."""
     try:
         return f"IP:{ip_address(host)}"
@@ -104,22 +104,22 @@ def _alternative(host: str) -> str:
         return f"DNS:{host}"
 
 
-def _serial() -> str:
+def _generate_serial() -> str:
     return "0x" + os.urandom(16).hex()
 
 
-def _make_key(path: Path) -> None:
+def _generate_key(path: Path) -> None:
     """A private key that only this user reads."""
     path.unlink(missing_ok=True)
     os.close(os.open(path, os.O_CREAT | os.O_WRONLY, 0o600))
-    _run("ecparam", "-name", "prime256v1", "-genkey", "-noout", "-out", str(path))
+    _run_openssl_checked("ecparam", "-name", "prime256v1", "-genkey", "-noout", "-out", str(path))
 
 
-def _run(*words: str) -> None:
-    _status(*words, needed=True)
+def _run_openssl_checked(*words: str) -> None:
+    _run_openssl(*words, check=True)
 
 
-def _status(*words: str, needed: bool = False) -> int:
+def _run_openssl(*words: str, check: bool = False) -> int:
     """Run `openssl`. CertificateError when it is missing, and when it fails at what is needed."""
     try:
         done = subprocess.run(["openssl", *words], capture_output=True, text=True, check=False)
@@ -129,6 +129,6 @@ def _status(*words: str, needed: bool = False) -> int:
             "`brew install openssl`), or give certificates of your own with --tls-cert-file, --tls-key-file and "
             "--tls-ca-cert-file"
         ) from None
-    if needed and done.returncode:
+    if check and done.returncode:
         raise CertificateError(f"openssl {words[0]}: {done.stderr.strip().splitlines()[-1:] or done.returncode}")
     return done.returncode

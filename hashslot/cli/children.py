@@ -8,33 +8,33 @@ import subprocess
 from collections.abc import Sequence
 from pathlib import Path
 
-from hashslot.cli.readiness import shown
-from hashslot.cli.supervisor import Running
+from hashslot.cli.readiness import format_address
+from hashslot.cli.supervisor import SupervisedProcess
 from hashslot.gossip.ids import Address
 
-LOG = "node.log"
+LOG_FILE = "node.log"
 _PASSWORD_RULE = re.compile(r"(?<!\S)>\S+")
 """What gives a password to a user."""
 
 
-class Child(Running):
+class ChildNode(SupervisedProcess):
     """joins: it is new in a cluster that runs already."""
 
-    def __init__(self, address: Address, folder: Path, id: str = "", joins: bool = False) -> None:
-        super().__init__(shown(address), str(folder / LOG))
+    def __init__(self, address: Address, folder: Path, id: str = "", is_joining: bool = False) -> None:
+        super().__init__(format_address(address), str(folder / LOG_FILE))
         self.address = address
-        self.folder = folder
+        self.directory = folder
         self.id = id
-        self.joins = joins
+        self.is_joining = is_joining
         self.process: subprocess.Popen[bytes] | None = None
         """Where a system has no fork."""
         self.restart_at = 0.0
 
-    def exit_code(self) -> int | None:
-        return super().exit_code() if self.process is None else self.process.poll()
+    def poll(self) -> int | None:
+        return super().poll() if self.process is None else self.process.poll()
 
 
-def by_hand(arguments: Sequence[str]) -> str:
+def format_node_command(arguments: Sequence[str]) -> str:
     """The command that starts a node with these arguments. A password is not shown."""
     words = ["hashslot", "node", *arguments]
     for at, word in enumerate(words[:-1]):

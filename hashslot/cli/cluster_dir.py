@@ -20,17 +20,17 @@ from hashslot.cluster.slots import bitmap_to_ranges
 from hashslot.gossip.ids import Address, NodeId
 from hashslot.gossip.messages import NodeFlag
 from hashslot.node.persistence.files import write_atomically
-from hashslot.node.text.encodings import plain_text
+from hashslot.node.text.encodings import normalize_text
 
-FILE = "cluster.json"
+MANIFEST_FILE = "cluster.json"
 NODES_CONF = "nodes.conf"
 
 
-class Damaged(Exception):
+class CorruptManifestError(Exception):
     """cluster.json can not be read; the text is the reason."""
 
 
-class Record(Struct, frozen=True):
+class ClusterManifest(Struct, frozen=True):
     """What a cluster was asked for. options: of its nodes, as on a command line. members: the nodes of the first start.
     tls: whether all talk TLS."""
 
@@ -43,28 +43,28 @@ class Record(Struct, frozen=True):
     tls: bool = False
 
 
-class Member(Struct, frozen=True):
+class StoredMember(Struct, frozen=True):
     """A node of the cluster. folder: where it is kept; None for one that runs elsewhere. slots: how many it owns."""
 
     id: NodeId
     address: Address
-    folder: Path | None
-    slots: int = 0
+    directory: Path | None
+    slot_count: int = 0
 
 
-class Members(Struct, frozen=True):
+class StoredMembership(Struct, frozen=True):
     """The members of a cluster: nodes that are kept here, and others. left: folders of nodes that are in it no more.
     lost: folders of nodes that were gone."""
 
-    here: tuple[Member, ...]
-    elsewhere: tuple[Member, ...] = ()
-    left: tuple[Path, ...] = ()
-    lost: tuple[Path, ...] = ()
+    local: tuple[StoredMember, ...]
+    external: tuple[StoredMember, ...] = ()
+    departed_dirs: tuple[Path, ...] = ()
+    recreated_dirs: tuple[Path, ...] = ()
 
 
-def read(folder: Path) -> Record | None:
+def read_manifest(folder: Path) -> ClusterManifest | None:
     """What the cluster in this folder was asked for; None when there is none. Damaged, OSError."""
-    path = folder / FILE
+    path = folder / MANIFEST_FILE
     if not path.exists():
         return None
     try:
@@ -75,31 +75,31 @@ def read(folder: Path) -> Record | None:
         )
         options = tuple(map(str, known.get("options", ())))  # Releases before 0.1.0 did not note them.
         tls = bool(known.get("tls"))
-        return Record(known["nodes"], known["replicas"], known["port"], known["bind"], options, members, tls)
+        return ClusterManifest(known["nodes"], known["replicas"], known["port"], known["bind"], options, members, tls)
     except (ValueError, KeyError, TypeError) as error:
-        raise Damaged(str(error)) from error
+        raise CorruptManifestError(str(error)) from error
 
 
-def write(folder: Path, record: Record) -> None:
+def write_manifest(folder: Path, record: ClusterManifest) -> None:
     """Note what the cluster was asked for. Only the owner may read it: a password may be among the options. OSError."""
     known = {
         "nodes": record.nodes, "replicas": record.replicas, "port": record.port, "bind": record.bind,
         "options": record.options, "members": record.members, "tls": record.tls,
     }
-    write_atomically(folder / FILE, json.dumps(known, indent=2).encode() + b"\n", 0o600)
+    write_atomically(folder / MANIFEST_FILE, json.dumps(known, indent=2).encode() + b"\n", 0o600)
 
 
-def members(folder: Path, record: Record) -> Members | None:
+def load_membership(folder: Path, record: ClusterManifest) -> StoredMembership | None:
     """The members by now: what the nodes have agreed on since the first start counts, not what was planned. None when
     nothing is left of any node.
 
     A node whose folder is gone gets its nodes.conf anew, and starts as itself, without data.
     """
-    states = dict(_states(folder))
+    states = dict(_read_saved_states(folder))
     if not states:
         return None
     newest = max(states.values(), key=lambda state: (state.current_epoch, len(state.nodes)))
-    places = {_myself(state).id: place for place, state in states.items()}
+    places = {_find_myself(state).id: place for place, state in states.items()}
     lost: list[Path] = []
     for one in record.members:
         place = folder / str(one["port"])
@@ -108,19 +108,19 @@ def members(folder: Path, record: Record) -> Members | None:
         places[NodeId(one["id"])] = place
         if not (place / NODES_CONF).exists():  # One that can not be read is the node's to complain of.
             place.mkdir(exist_ok=True)
-            write_atomically(place / NODES_CONF, format_nodes_conf(_as_seen_by(newest, NodeId(one["id"]))))
+            write_atomically(place / NODES_CONF, format_nodes_conf(_rebuild_state_for(newest, NodeId(one["id"]))))
             lost.append(place)
-    all_members = [_member(node, places.get(node.id)) for node in newest.nodes]
+    all_members = [_make_member(node, places.get(node.id)) for node in newest.nodes]
     known = {one.id for one in all_members}
-    return Members(
-        here=tuple(sorted((one for one in all_members if one.folder), key=lambda one: one.address.port)),
-        elsewhere=tuple(one for one in all_members if not one.folder),
-        left=tuple(place for node, place in places.items() if node not in known),
-        lost=tuple(lost),
+    return StoredMembership(
+        local=tuple(sorted((one for one in all_members if one.directory), key=lambda one: one.address.port)),
+        external=tuple(one for one in all_members if not one.directory),
+        departed_dirs=tuple(place for node, place in places.items() if node not in known),
+        recreated_dirs=tuple(lost),
     )
 
 
-def _as_seen_by(state: SavedState, node: NodeId) -> SavedState:
+def _rebuild_state_for(state: SavedState, node: NodeId) -> SavedState:
     """What a member would know that has forgotten all that was its own."""
     nodes = tuple(
         replace(one, flags=one.flags | NodeFlag.MYSELF if one.id == node else one.flags & ~NodeFlag.MYSELF)
@@ -129,31 +129,31 @@ def _as_seen_by(state: SavedState, node: NodeId) -> SavedState:
     return SavedState(nodes=nodes, current_epoch=state.current_epoch, last_vote_epoch=state.current_epoch)
 
 
-def _states(folder: Path) -> Iterable[tuple[Path, SavedState]]:
+def _read_saved_states(folder: Path) -> Iterable[tuple[Path, SavedState]]:
     """What each node in the folder knows, by its own folder."""
     for path in sorted(folder.glob(f"*/{NODES_CONF}")):
         try:
-            yield path.parent, parse_nodes_conf(plain_text(path.read_bytes()))
+            yield path.parent, parse_nodes_conf(normalize_text(path.read_bytes()))
         except (OSError, NodesConfError):
             continue
 
 
-def _myself(state: SavedState) -> SavedNode:
+def _find_myself(state: SavedState) -> SavedNode:
     return next(node for node in state.nodes if node.flags & NodeFlag.MYSELF)
 
 
-def _member(node: SavedNode, folder: Path | None) -> Member:
+def _make_member(node: SavedNode, folder: Path | None) -> StoredMember:
     slots = sum(last - first + 1 for first, last in bitmap_to_ranges(node.slots))
-    return Member(node.id, node.address, folder, slots)
+    return StoredMember(node.id, node.address, folder, slots)
 
 
-def from_here(options: list[str]) -> list[str]:
+def make_aclfile_absolute(options: list[str]) -> list[str]:
     """The options, with the file of users by its whole path: each node has a folder of its own."""
     names = ["", *(word.lower() for word in options)]
     return [str(Path(word).absolute()) if name == "--aclfile" else word for name, word in zip(names, options, strict=False)]
 
 
-def without(options: Sequence[str], names: set[str]) -> list[str]:
+def remove_options(options: Sequence[str], names: set[str]) -> list[str]:
     """Node options without those of these names and their values."""
     kept: list[str] = []
     drops = False

@@ -25,16 +25,23 @@ from msgspec.structs import replace
 
 from hashslot.cli import cluster_dir, ports, tls_setup
 from hashslot.cli.certificates import CertificateError
-from hashslot.cli.children import LOG, Child, by_hand
-from hashslot.cli.cluster_dir import Member, Record
-from hashslot.cli.readiness import Facts, Readiness
-from hashslot.cli.supervisor import Running, Watcher
+from hashslot.cli.children import LOG_FILE, ChildNode, format_node_command
+from hashslot.cli.cluster_dir import ClusterManifest, StoredMember
+from hashslot.cli.readiness import ReadinessCheck, StatusFields
+from hashslot.cli.supervisor import NodeSupervisor, SupervisedProcess
 from hashslot.cluster.nodes_conf import format_nodes_conf
-from hashslot.cluster.topology import PlannedNode, TopologyError, plan, saved_state
+from hashslot.cluster.topology import PlannedNode, TopologyError, build_saved_state, plan_topology
 from hashslot.gossip.ids import BUS_PORT_OFFSET, Address, NodeId
 from hashslot.node.engine.choice import NATIVE
-from hashslot.node.persistence.files import InUse, lock, sync_folder, write_atomically
-from hashslot.node.runtime.process import FLOORS, WITH_INPUT, node_command, own_command, read_config, run_node
+from hashslot.node.persistence.files import LockHeldError, acquire_lock, fsync_directory, write_atomically
+from hashslot.node.runtime.process import (
+    EXIT_ON_STDIN_EOF_VARIABLE,
+    IMPORT_ROOT,
+    build_hashslot_command,
+    build_node_command,
+    read_config,
+    run_node,
+)
 from hashslot.node.settings.config import Config
 from hashslot.node.settings.config_file import ConfigFileError
 
@@ -42,17 +49,17 @@ if TYPE_CHECKING:
     import ssl
 
 READY_TIMEOUT_S = 30.0
-_TIMEOUTS_TO_FORGIVE = 3
+_EXTRA_NODE_TIMEOUTS = 3
 """A node that was taken for failed is trusted again after two node timeouts."""
-_SILENT_S = 2.0
+_REPORT_WAIT_AFTER_S = 2.0
 """For so long nobody wonders what it waits for."""
 _RESTART_PAUSE_S = 1.0
-_NOT_FOR_ALL = {"cluster-enabled", "cluster-config-file", "cluster-port", "daemonize", "pidfile", "unixsocket"}
-_NOT_FOR_ALL |= {"replicaof", "slaveof", "tls-port"}
+_PER_NODE_OPTIONS = {"cluster-enabled", "cluster-config-file", "cluster-port", "daemonize", "pidfile", "unixsocket"}
+_PER_NODE_OPTIONS |= {"replicaof", "slaveof", "tls-port"}
 """Node options that the launcher decides, or that no two nodes can share."""
 
 
-class Stopped(Exception):
+class StartInterrupted(Exception):
     """Somebody asked to stop while the cluster was starting."""
 
 
@@ -60,14 +67,14 @@ class LaunchError(Exception):
     """The cluster can not be started; the text is one line that tells what to do."""
 
 
-class Plan(Struct):
+class LaunchOptions(Struct):
     """What `hashslot up` was asked for; None where nothing was said. options: node options as on a node's command line."""
 
     nodes: int | None = None
     replicas: int | None = None
     port: int | None = None
     bind: str | None = None
-    folder: Path | None = None
+    directory: Path | None = None
     tls: bool | None = None
     """Everybody talks TLS, with certificates that are made here."""
     restart: bool = False
@@ -78,29 +85,29 @@ class Plan(Struct):
     options: list[str] = field(default_factory=list)
 
 
-class Launcher(Watcher):
+class Launcher(NodeSupervisor):
     """Starts, watches and ends the nodes of one cluster."""
 
-    def __init__(self, asked: Plan) -> None:
-        self._asked = replace(asked, options=cluster_dir.from_here(asked.options))
-        self._temporary = asked.folder is None
-        self.folder = asked.folder or Path(tempfile.mkdtemp(prefix="hashslot-"))
-        super().__init__((), str(self.folder) if self._temporary else "", os.getppid() if asked.with_parent else 0)
-        self.children: list[Child] = []
+    def __init__(self, asked: LaunchOptions) -> None:
+        self._requested = replace(asked, options=cluster_dir.make_aclfile_absolute(asked.options))
+        self._temporary = asked.directory is None
+        self.directory = asked.directory or Path(tempfile.mkdtemp(prefix="hashslot-"))
+        super().__init__((), str(self.directory) if self._temporary else "", os.getppid() if asked.with_parent else 0)
+        self.children: list[ChildNode] = []
         self._alive_reader, self._alive_writer = os.pipe()
         self._lock: IO[str] | None = None
-        self._record = Record(0, 0, 0, "")
+        self._manifest = ClusterManifest(0, 0, 0, "")
         """What the cluster was asked for, now and before."""
         self.settings = Config()
         """What the options say."""
-        self._context: ssl.SSLContext | None = None
-        self._elsewhere: tuple[Member, ...] = ()
+        self._tls_context: ssl.SSLContext | None = None
+        self._external_members: tuple[StoredMember, ...] = ()
         self._planned: list[PlannedNode] = []
         """The layout of a new cluster."""
-        self._free_ports: ports.FreePorts | None = None
+        self._free_ports: ports.PortReservation | None = None
 
     @property
-    def nodes(self) -> tuple[Running, ...]:
+    def nodes(self) -> tuple[SupervisedProcess, ...]:
         return tuple(self.children)
 
     # Preparing ----------------------------------------------------------------------------------------------------
@@ -110,94 +117,94 @@ class Launcher(Watcher):
 
         LaunchError when it can not be had; nothing is started then.
         """
-        asked = self._asked
+        asked = self._requested
         if asked.nodes is not None and asked.nodes < 1:
             raise LaunchError("a cluster has at least one node: --nodes 1")
-        known = self._open_folder()
+        known = self._open_directory()
         if known is None:
             nodes = 6 if asked.nodes is None else asked.nodes
             replicas = (1 if nodes >= 6 else 0) if asked.replicas is None else asked.replicas
             port = 7000 if asked.port is None else asked.port
             bind = asked.bind or "127.0.0.1"
-            self._record = Record(nodes, replicas, port, bind, tuple(asked.options), tls=bool(asked.tls))
+            self._manifest = ClusterManifest(nodes, replicas, port, bind, tuple(asked.options), tls=bool(asked.tls))
         else:
-            self._record = self._continued(known)
-        self.settings = self._check_options()
-        told = self._lay_out() if known is None else self._find_members()
+            self._manifest = self._merge_manifest(known)
+        self.settings = self._parse_node_options()
+        told = self._plan_new_cluster() if known is None else self._load_existing_cluster()
         self._check_ports()
         for child in self.children:
-            child.folder.mkdir(exist_ok=True)
-        self._encrypt()
+            child.directory.mkdir(exist_ok=True)
+        self._set_up_tls()
         if not self._temporary:
-            cluster_dir.write(self.folder, self._record)
+            cluster_dir.write_manifest(self.directory, self._manifest)
         return told
 
-    def _continued(self, known: Record) -> Record:
+    def _merge_manifest(self, known: ClusterManifest) -> ClusterManifest:
         """What the cluster in the folder was asked for holds until something else is said."""
-        asked = self._asked
+        asked = self._requested
         said = ((asked.replicas, known.replicas), (asked.port, known.port), (asked.bind, known.bind))
         differs = any(now is not None and now != before for now, before in said)
         if differs or (asked.nodes is not None and asked.nodes < known.nodes):
             how = f"--nodes {known.nodes} --replicas {known.replicas} --port {known.port} --bind {known.bind}"
             less = "" if differs else "; `hashslot cluster del-node` takes a node out"
-            raise LaunchError(f"{self.folder} holds another cluster: start it with {how}, or choose another --dir{less}")
+            raise LaunchError(f"{self.directory} holds another cluster: start it with {how}, or choose another --dir{less}")
         again = {word[2:].partition(" ")[0].lower() for word in asked.options if word.startswith("--")}
         tls = known.tls if asked.tls is None else asked.tls
-        return replace(known, options=(*cluster_dir.without(known.options, again), *asked.options), tls=tls)
+        return replace(known, options=(*cluster_dir.remove_options(known.options, again), *asked.options), tls=tls)
 
-    def _check_options(self) -> Config:
+    def _parse_node_options(self) -> Config:
         """Wrong node options are told before anything starts, in the words that a node would use."""
-        options = self._record.options
+        options = self._manifest.options
         names = {word.removeprefix("--").partition(" ")[0].lower() for word in options if word[:2] == "--"}
-        if taken := sorted(names & _NOT_FOR_ALL):
+        if taken := sorted(names & _PER_NODE_OPTIONS):
             raise LaunchError(f"--{taken[0]} can not be the same for all nodes of `hashslot up`: leave it out")
         try:
-            return read_config([*_words(self._tls_options()), *options])
+            return read_config([*_format_options(self._get_tls_options()), *options])
         except ConfigFileError as error:
             raise LaunchError(str(error).strip().splitlines()[-1] + f" (in {' '.join(options)})") from error
 
-    def _tls_options(self) -> dict[str, str]:
-        return tls_setup.options(self.folder) if self._record.tls else {}
+    def _get_tls_options(self) -> dict[str, str]:
+        return tls_setup.build_node_options(self.directory) if self._manifest.tls else {}
 
-    def _encrypt(self) -> None:
+    def _set_up_tls(self) -> None:
         """Have certificates, and see that the launcher can use them."""
         try:
-            if self._record.tls:
-                tls_setup.make_certificates(self.folder, self._record.bind, self.settings)
-            self._context = tls_setup.client_context(self.settings)
+            if self._manifest.tls:
+                tls_setup.ensure_cluster_certificates(self.directory, self._manifest.bind, self.settings)
+            self._tls_context = tls_setup.create_client_context(self.settings)
         except CertificateError as error:
             raise LaunchError(str(error)) from error
         except OSError as error:
             raise LaunchError(f"TLS: its files can not be used ({error}): name them with their whole path") from error
 
-    def _open_folder(self) -> Record | None:
+    def _open_directory(self) -> ClusterManifest | None:
         """Take the folder's lock and read what is kept in it, None when it is new."""
         try:
-            if not self.folder.is_dir():
-                self.folder.mkdir(parents=True, exist_ok=True)
+            if not self.directory.is_dir():
+                self.directory.mkdir(parents=True, exist_ok=True)
                 if not self._temporary:
-                    sync_folder(self.folder.parent)
-            self._lock = lock(self.folder / "cluster.lock")
-            known = cluster_dir.read(self.folder)
-            strangers = [one.name for one in self.folder.iterdir() if one.name != "cluster.lock"] if known is None else []
-        except InUse:
-            raise LaunchError(f"{self.folder}: another hashslot runs a cluster from this directory") from None
-        except cluster_dir.Damaged as error:
-            raise LaunchError(f"{self.folder / cluster_dir.FILE} is damaged ({error}): choose another --dir") from error
+                    fsync_directory(self.directory.parent)
+            self._lock = acquire_lock(self.directory / "cluster.lock")
+            known = cluster_dir.read_manifest(self.directory)
+            strangers = [one.name for one in self.directory.iterdir() if one.name != "cluster.lock"] if known is None else []
+        except LockHeldError:
+            raise LaunchError(f"{self.directory}: another hashslot runs a cluster from this directory") from None
+        except cluster_dir.CorruptManifestError as error:
+            raise LaunchError(f"{self.directory / cluster_dir.MANIFEST_FILE} is damaged ({error}): choose another --dir") from error
         except OSError as error:
-            raise LaunchError(f"{self.folder}: {error.strerror}") from error
+            raise LaunchError(f"{self.directory}: {error.strerror}") from error
         if strangers:
-            raise LaunchError(f"{self.folder} holds something else ({strangers[0]}): choose an empty directory")
+            raise LaunchError(f"{self.directory} holds something else ({strangers[0]}): choose an empty directory")
         return known
 
-    def _lay_out(self) -> list[str]:
+    def _plan_new_cluster(self) -> list[str]:
         """A new cluster: each node finds in its nodes.conf who the others are, and who owns what."""
-        record = self._record
+        record = self._manifest
         try:
-            planned = plan(self._addresses(record.port, record.nodes), record.replicas, random.SystemRandom())
+            planned = plan_topology(self._allocate_addresses(record.port, record.nodes), record.replicas, random.SystemRandom())
         except TopologyError as error:
             raise LaunchError(str(error)) from error
-        self.children = [Child(one.address, self.folder / str(one.address.port), one.id) for one in planned]
+        self.children = [ChildNode(one.address, self.directory / str(one.address.port), one.id) for one in planned]
         self._check_ports()
         self._planned = planned
         self._write_topology()
@@ -208,44 +215,44 @@ class Launcher(Watcher):
             }
             for one in planned
         )  # fmt: skip
-        self._record = replace(record, members=members)
+        self._manifest = replace(record, members=members)
         return []
 
     def _write_topology(self) -> None:
         for child in self.children:
-            child.folder.mkdir(exist_ok=True)
-            text = format_nodes_conf(saved_state(self._planned, NodeId(child.id)))
-            write_atomically(child.folder / cluster_dir.NODES_CONF, text, lasting=not self._temporary)
+            child.directory.mkdir(exist_ok=True)
+            text = format_nodes_conf(build_saved_state(self._planned, NodeId(child.id)))
+            write_atomically(child.directory / cluster_dir.NODES_CONF, text, fsync=not self._temporary)
 
-    def _find_members(self) -> list[str]:
+    def _load_existing_cluster(self) -> list[str]:
         """The cluster that is kept in the folder, as it is by now, and what is to be added to it."""
-        record = self._record
-        members = cluster_dir.members(self.folder, record)
+        record = self._manifest
+        members = cluster_dir.load_membership(self.directory, record)
         if members is None:
-            return self._lay_out()
-        self._elsewhere = members.elsewhere
-        for one in members.here:
-            assert one.folder is not None
-            self.children.append(Child(one.address, one.folder, one.id))
-        told = [f"{place} is of a node that has left the cluster: it is not started" for place in members.left]
-        told += [f"{place} was gone: its node starts without data" for place in members.lost]
-        more = max(0, (self._asked.nodes or 0) - max(record.nodes, len(self.children)))
+            return self._plan_new_cluster()
+        self._external_members = members.external
+        for one in members.local:
+            assert one.directory is not None
+            self.children.append(ChildNode(one.address, one.directory, one.id))
+        told = [f"{place} is of a node that has left the cluster: it is not started" for place in members.departed_dirs]
+        told += [f"{place} was gone: its node starts without data" for place in members.recreated_dirs]
+        more = max(0, (self._requested.nodes or 0) - max(record.nodes, len(self.children)))
         if more:
-            taken = {one.address.port for one in (*members.here, *members.elsewhere)}
+            taken = {one.address.port for one in (*members.local, *members.external)}
             first = max(taken, default=record.port - 1) + 1 if record.port else 0
             self.children += [
-                Child(address, self.folder / str(address.port), joins=True) for address in self._addresses(first, more)
+                ChildNode(address, self.directory / str(address.port), is_joining=True) for address in self._allocate_addresses(first, more)
             ]
         return told
 
-    def _addresses(self, first: int, count: int) -> list[Address]:
-        bind = self._record.bind
+    def _allocate_addresses(self, first: int, count: int) -> list[Address]:
+        bind = self._manifest.bind
         ip = "127.0.0.1" if bind in ("0.0.0.0", "*", "::") else bind
         try:
             if first:
-                return ports.consecutive(ip, first, count)
-            self._free_ports = self._free_ports or ports.FreePorts(ip)
-            return self._free_ports.take(count)
+                return ports.make_consecutive_addresses(ip, first, count)
+            self._free_ports = self._free_ports or ports.PortReservation(ip)
+            return self._free_ports.reserve(count)
         except ValueError as error:
             raise LaunchError(str(error)) from error
         except OSError as error:
@@ -253,7 +260,7 @@ class Launcher(Watcher):
 
     def _check_ports(self) -> None:
         for child in self.children:
-            if why := ports.obstacle(child.address):
+            if why := ports.find_bind_problem(child.address):
                 raise LaunchError(why)
 
     # Starting -----------------------------------------------------------------------------------------------------
@@ -269,56 +276,56 @@ class Launcher(Watcher):
         sys._clear_type_cache()
         gc.freeze()
         for child in self.children:
-            if self.stop_asked:
+            if self.stop_requested:
                 return
-            self._start(child)
+            self._spawn(child)
 
-    def signal(self, child: Child, number: signal.Signals) -> None:
+    def signal_node(self, child: ChildNode, number: signal.Signals) -> None:
         """Send a node a signal, if it runs."""
         if child.pid:  # 0 would be this process and all its kin.
-            child.signal(number)
+            child.send_signal(number)
 
-    def kill(self, child: Child) -> None:
+    def kill_node(self, child: ChildNode) -> None:
         """End a node on the spot, if it runs."""
         if child.pid:
-            child.signal(getattr(signal, "SIGKILL", signal.SIGTERM))
-            while child.exit_code() is None:
+            child.send_signal(getattr(signal, "SIGKILL", signal.SIGTERM))
+            while child.poll() is None:
                 time.sleep(0.001)
             child.pid = 0
 
-    def start_node(self, child: Child) -> None:
+    def start_node(self, child: ChildNode) -> None:
         """Start a node that does not run."""
         if not child.pid:
-            self._start(child)
+            self._spawn(child)
 
-    def add_node(self) -> Child:
+    def add_node(self) -> ChildNode:
         """Start one more node, which knows nobody yet. LaunchError."""
-        port = max(child.address.port for child in self.children) + 1 if self._record.port else 0
-        (address,) = self._addresses(port, 1)
-        if why := ports.obstacle(address):
+        port = max(child.address.port for child in self.children) + 1 if self._manifest.port else 0
+        (address,) = self._allocate_addresses(port, 1)
+        if why := ports.find_bind_problem(address):
             raise LaunchError(why)
-        child = Child(address, self.folder / str(address.port))
-        child.folder.mkdir(exist_ok=True)
+        child = ChildNode(address, self.directory / str(address.port))
+        child.directory.mkdir(exist_ok=True)
         self.children.append(child)
-        self._start(child)
+        self._spawn(child)
         return child
 
-    def start_anew(self) -> None:
+    def start_from_initial_topology(self) -> None:
         """Start the nodes of a new cluster, none of which runs, as they were laid out."""
         self._write_topology()
         for child in self.children:
-            self._start(child)
+            self._spawn(child)
 
-    def arguments(self, child: Child) -> list[str]:
+    def build_node_arguments(self, child: ChildNode) -> list[str]:
         """The command line of one node."""
         port = str(child.address.port)
         given = {
-            **({"port": port} if not self._record.tls else {**self._tls_options(), "tls-port": port}),
-            "bind": self._record.bind,
-            "dir": str(child.folder),
-            "logfile": LOG,
+            **({"port": port} if not self._manifest.tls else {**self._get_tls_options(), "tls-port": port}),
+            "bind": self._manifest.bind,
+            "dir": str(child.directory),
+            "logfile": LOG_FILE,
         }
-        if self._asked.clustered:
+        if self._requested.clustered:
             given |= {
                 "cluster-enabled": "yes",
                 "cluster-config-file": cluster_dir.NODES_CONF,
@@ -332,14 +339,14 @@ class Launcher(Watcher):
             given["save"] = ""  # The folder goes with the cluster: there is nothing to keep.
         else:
             given["appendonly"] = "yes"  # All nodes may be killed at once, and then no replica has what was acknowledged.
-        return _words(given) + list(self._record.options)
+        return _format_options(given) + list(self._manifest.options)
 
-    def _start(self, child: Child) -> None:
-        arguments = self.arguments(child)
-        child.command = by_hand(arguments)
+    def _spawn(self, child: ChildNode) -> None:
+        arguments = self.build_node_arguments(child)
+        child.command = format_node_command(arguments)
         if not hasattr(os, "fork"):
-            command, environment = node_command(arguments)
-            environment[WITH_INPUT] = "1"
+            command, environment = build_node_command(arguments)
+            environment[EXIT_ON_STDIN_EOF_VARIABLE] = "1"
             child.process = subprocess.Popen(
                 command, env=environment, stdin=subprocess.PIPE, stdout=subprocess.DEVNULL
             )
@@ -369,102 +376,102 @@ class Launcher(Watcher):
             sys.stdout.flush()
             os._exit(status)
 
-    def wait_until_usable(self, tell: Callable[[str], None]) -> dict[str, Facts]:
+    def wait_until_usable(self, tell: Callable[[str], None]) -> dict[str, StatusFields]:
         """Return when every node says `cluster_state:ok` and every replica is in sync; INFO fields by node name.
 
         tell: hears what it waits for when that takes long. LaunchError when a node ends, or when it takes too long; Stopped
         when it was asked to stop. Nobody else's node is waited for with a limit.
         """
         began = time.monotonic()
-        patience_s = READY_TIMEOUT_S + _TIMEOUTS_TO_FORGIVE * self.settings.cluster_node_timeout / 1000
-        members = [child.address for child in self.children if not child.joins]
-        readiness = Readiness(members, self._elsewhere, [word for word in self._login if word], self._context)
+        patience_s = READY_TIMEOUT_S + _EXTRA_NODE_TIMEOUTS * self.settings.cluster_node_timeout / 1000
+        members = [child.address for child in self.children if not child.is_joining]
+        readiness = ReadinessCheck(members, self._external_members, [word for word in self._credentials if word], self._tls_context)
         said = ""
-        while obstacle := readiness.obstacle():
-            if self.stops:
-                raise Stopped
-            if ended := next(filter(None, (child.look() for child in self.children)), ""):
+        while obstacle := readiness.find_blocker():
+            if self.should_stop:
+                raise StartInterrupted
+            if ended := next(filter(None, (child.check_exited() for child in self.children)), ""):
                 raise LaunchError(ended)
             waited_s = time.monotonic() - began
-            if readiness.needs_others:
-                began = time.monotonic() - min(waited_s, _SILENT_S)
+            if readiness.is_waiting_for_external_node:
+                began = time.monotonic() - min(waited_s, _REPORT_WAIT_AFTER_S)
             elif waited_s > patience_s:
-                self._folder = ""  # The logs tell why.
-                raise LaunchError(f"not usable after {waited_s:.0f} s: {obstacle}. The logs are {self.folder}/*/node.log")
-            if obstacle != said and waited_s >= _SILENT_S:
+                self._temporary_directory = ""  # The logs tell why.
+                raise LaunchError(f"not usable after {waited_s:.0f} s: {obstacle}. The logs are {self.directory}/*/node.log")
+            if obstacle != said and waited_s >= _REPORT_WAIT_AFTER_S:
                 said = obstacle
                 tell(f"Waiting: {obstacle}.")
             time.sleep(0.01)
-        return readiness.facts
+        return readiness.statuses
 
     @property
-    def grows(self) -> bool:
+    def has_joining_nodes(self) -> bool:
         """Whether nodes were started that are not in the cluster yet."""
-        return any(child.joins for child in self.children)
+        return any(child.is_joining for child in self.children)
 
-    def grow(self) -> None:
+    def join_new_nodes(self) -> None:
         """Let the new nodes join the cluster, which is usable: primaries that get their part of the slots, and replicas as
         there were before. LaunchError."""
-        new = [child for child in self.children if child.joins]
-        entry = next(child for child in self.children if not child.joins)
-        primaries = len(new) // (self._record.replicas + 1)
+        new = [child for child in self.children if child.is_joining]
+        entry = next(child for child in self.children if not child.is_joining)
+        primaries = len(new) // (self._manifest.replicas + 1)
         for place, child in enumerate(new):
-            self._administer("add-node", child.name, entry.name, *([] if place < primaries else ["--replica"]))
-            child.joins = False
+            self._run_admin_command("add-node", child.name, entry.name, *([] if place < primaries else ["--replica"]))
+            child.is_joining = False
             if place == primaries - 1:
-                self._administer("rebalance", entry.name, "--use-empty-primaries")
-        self._record = replace(self._record, nodes=len(self.children))
-        cluster_dir.write(self.folder, self._record)
+                self._run_admin_command("rebalance", entry.name, "--use-empty-primaries")
+        self._manifest = replace(self._manifest, nodes=len(self.children))
+        cluster_dir.write_manifest(self.directory, self._manifest)
 
     @property
-    def _login(self) -> tuple[str, str]:
+    def _credentials(self) -> tuple[str, str]:
         """As whom the nodes are asked and administered: user and password, "" for the default user and for none."""
         settings = self.settings
         return (settings.masteruser, settings.masterauth) if settings.masteruser else ("", settings.requirepass)
 
-    def _administer(self, *words: str) -> None:
+    def _run_admin_command(self, *words: str) -> None:
         """Run a command of `hashslot cluster`, which shows its progress. In a process of its own: what it imports would stay
         in the launcher's memory for as long as the cluster runs."""
-        user, password = self._login
-        files = tls_setup.client_options(self.settings)
-        more = [*(["--user", user] if user else []), *(["--tls", *_words(files)] if files else [])]
-        command, environment = own_command(["cluster", *words, "--yes", *more])
+        user, password = self._credentials
+        files = tls_setup.get_client_files(self.settings)
+        more = [*(["--user", user] if user else []), *(["--tls", *_format_options(files)] if files else [])]
+        command, environment = build_hashslot_command(["cluster", *words, "--yes", *more])
         environment["HASHSLOT_AUTH"] = password
         if subprocess.run(command, env=environment, check=False).returncode:
             raise LaunchError(f"the new nodes could not join: `hashslot cluster {' '.join(words)}` failed")
 
     # Watching -----------------------------------------------------------------------------------------------------
 
-    def watch(self) -> None:
-        if hasattr(os, "fork") and not self._asked.restart and self._lock is not None:
-            held = [] if self._free_ports is None else self._free_ports.files
-            self.hand_over(FLOORS, [self._alive_writer, self._lock.fileno(), *held])
-        super().watch()
+    def supervise(self) -> None:
+        if hasattr(os, "fork") and not self._requested.restart and self._lock is not None:
+            held = [] if self._free_ports is None else self._free_ports.file_descriptors
+            self.exec_minimal_supervisor(IMPORT_ROOT, [self._alive_writer, self._lock.fileno(), *held])
+        super().supervise()
 
-    def any_alive(self) -> bool:
-        return super().any_alive() or any(child.restart_at for child in self.children)
+    def has_live_nodes(self) -> bool:
+        return super().has_live_nodes() or any(child.restart_at for child in self.children)
 
-    def watch_once(self) -> list[str]:
+    def poll_nodes(self) -> list[str]:
         """One look at the nodes: lines to tell about those that ended or were started again."""
-        if not self._asked.restart:
-            return super().watch_once()
+        if not self._requested.restart:
+            return super().poll_nodes()
         told = []
         for child in self.children:
-            if line := child.look():
+            if line := child.check_exited():
                 told.append(line)
                 child.restart_at = time.monotonic() + _RESTART_PAUSE_S
-            if child.restart_at and time.monotonic() >= child.restart_at and not self.stop_asked:
+            if child.restart_at and time.monotonic() >= child.restart_at and not self.stop_requested:
                 child.restart_at = 0.0
-                self._start(child)
+                self._spawn(child)
                 told.append(f"node {child.name} started again (pid {child.pid})")
         return told
 
-    def end(self) -> None:
-        super().end()
+    def shut_down(self) -> None:
+        super().shut_down()
         if self._free_ports is not None:
             self._free_ports.close()
 
 
-def _words(options: dict[str, str]) -> list[str]:
+def _format_options(options: dict[str, str]) -> list[str]:
     """Options as on a command line."""
     return [word for name, value in options.items() for word in (f"--{name}", value)]

@@ -11,10 +11,10 @@ import click
 
 from hashslot.node.runtime.version import HASHSLOT_VERSION, REDIS_VERSION
 
-_PASS_ON = {"ignore_unknown_options": True, "allow_extra_args": True}
+_PASS_THROUGH_OPTIONS = {"ignore_unknown_options": True, "allow_extra_args": True}
 
 
-class _Lazy(click.Group):
+class _LazyGroup(click.Group):
     """Knows the groups of commands without importing them: a node that starts has no use for them."""
 
     def list_commands(self, ctx: click.Context) -> list[str]:
@@ -45,33 +45,33 @@ class _Lazy(click.Group):
 
     def resolve_command(self, ctx: click.Context, args: list[str]) -> Any:
         """An unknown command that people expect is answered with what does it here."""
-        from hashslot.cli.suggestions import COMMANDS
+        from hashslot.cli.suggestions import COMMAND_HINTS
 
-        if self.get_command(ctx, args[0]) is None and args[0] in COMMANDS:
-            ctx.fail(f"There is no command {args[0]!r}: {COMMANDS[args[0]]}.")
+        if self.get_command(ctx, args[0]) is None and args[0] in COMMAND_HINTS:
+            ctx.fail(f"There is no command {args[0]!r}: {COMMAND_HINTS[args[0]]}.")
         return super().resolve_command(ctx, args)
 
 
-def _versions() -> str:
+def _format_versions() -> str:
     """What `--version` tells: ours, the commands', and which engine runs."""
     from hashslot.node.engine.choice import ENGINE
 
     return f"v={HASHSLOT_VERSION} redis_version={REDIS_VERSION} engine={ENGINE}"
 
 
-def _tell_version(ctx: click.Context, _option: click.Parameter, asked: bool) -> None:
+def _print_version(ctx: click.Context, _option: click.Parameter, asked: bool) -> None:
     if asked and not ctx.resilient_parsing:
-        click.echo(f"hashslot {_versions()}")
+        click.echo(f"hashslot {_format_versions()}")
         ctx.exit()
 
 
-@click.group(cls=_Lazy, context_settings={"help_option_names": ["-h", "--help"]})
+@click.group(cls=_LazyGroup, context_settings={"help_option_names": ["-h", "--help"]})
 @click.option(
     "--version",
     is_flag=True,
     is_eager=True,
     expose_value=False,
-    callback=_tell_version,
+    callback=_print_version,
     help="Show the version and the engine that runs, and exit.",
 )
 def main() -> None:
@@ -91,7 +91,7 @@ def main() -> None:
     """
 
 
-@main.command(context_settings={**_PASS_ON, "help_option_names": ["-h", "--help"]})
+@main.command(context_settings={**_PASS_THROUGH_OPTIONS, "help_option_names": ["-h", "--help"]})
 @click.option("--nodes", type=int, help="How many nodes, on consecutive ports.  [default: 6]")
 @click.option("--replicas", type=int, help="Replicas of each primary.  [default: 1 from six nodes on, else 0]")
 @click.option("--port", type=int, help="Port of the first node; the bus takes port + 10000. 0: free ports.  [default: 7000]")
@@ -112,41 +112,41 @@ def up(ctx: click.Context, /, folder: Path | None, options: tuple[str, ...], **a
 
         hashslot up --cluster-node-timeout 2000 --requirepass secret
     """
-    from hashslot.cli.launcher import Launcher, LaunchError, Plan, Stopped
-    from hashslot.cli.suggestions import wrong_word
+    from hashslot.cli.launcher import Launcher, LaunchError, LaunchOptions, StartInterrupted
+    from hashslot.cli.suggestions import find_invalid_argument
 
     names = [name.lstrip("-") for one in ctx.command.params if isinstance(one, click.Option) for name in one.opts]
-    if wrong := wrong_word(options, names):
+    if wrong := find_invalid_argument(options, names):
         click.echo(f"hashslot up: {wrong}", err=True)
         sys.exit(2)
-    launcher = Launcher(Plan(**asked, folder=folder and folder.absolute(), options=list(options)))
+    launcher = Launcher(LaunchOptions(**asked, directory=folder and folder.absolute(), options=list(options)))
     for name in ("SIGINT", "SIGTERM", "SIGHUP"):
         if hasattr(signal, name):
-            signal.signal(getattr(signal, name), launcher.ask_to_stop)
+            signal.signal(getattr(signal, name), launcher.request_stop)
     try:
         for line in launcher.prepare():
             click.echo(line)
         launcher.start()
-        from hashslot.cli.output import connect_hints, nodes_table
-        from hashslot.cli.tls_setup import client_options
+        from hashslot.cli.output import print_connect_hints, print_nodes_table
+        from hashslot.cli.tls_setup import get_client_files
 
         facts = launcher.wait_until_usable(click.echo)
-        if launcher.grows:
-            launcher.grow()
+        if launcher.has_joining_nodes:
+            launcher.join_new_nodes()
             facts = launcher.wait_until_usable(click.echo)
-        nodes_table(launcher.children, facts)
-        files = client_options(launcher.settings)
-        connect_hints(launcher.children[0].address, launcher.folder if folder else None, files)
+        print_nodes_table(launcher.children, facts)
+        files = get_client_files(launcher.settings)
+        print_connect_hints(launcher.children[0].address, launcher.directory if folder else None, files)
     except LaunchError as error:
         click.echo(f"hashslot up: {error}", err=True)
-        launcher.end()
+        launcher.shut_down()
         sys.exit(2)
-    except Stopped:
+    except StartInterrupted:
         pass
-    launcher.watch()
+    launcher.supervise()
 
 
-@main.command(context_settings={**_PASS_ON, "help_option_names": []}, add_help_option=False)
+@main.command(context_settings={**_PASS_THROUGH_OPTIONS, "help_option_names": []}, add_help_option=False)
 @click.argument("arguments", nargs=-1, type=click.UNPROCESSED, metavar="[FILE] [--option value]... [-]")
 def node(arguments: tuple[str, ...]) -> None:
     """Run one server, used as redis-server is.
@@ -163,15 +163,15 @@ def node(arguments: tuple[str, ...]) -> None:
     from hashslot.node.settings.config_file import ConfigFileError
 
     if arguments in (("--version",), ("-v",)):
-        click.echo(f"hashslot server {_versions()}")
+        click.echo(f"hashslot server {_format_versions()}")
         return
     if arguments in (("--help",), ("-h",)):
         click.echo(click.get_current_context().get_help())
         return
     if arguments == ("--help-settings",):
-        from hashslot.node.settings.document import help_text
+        from hashslot.node.settings.document import render_help_text
 
-        click.echo(help_text())
+        click.echo(render_help_text())
         return
     from hashslot.node.runtime.process import read_config, run_node
 

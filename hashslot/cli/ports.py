@@ -12,7 +12,7 @@ _AIRPLAY = (5000, 7000)
 """Ports on which macOS listens itself, for others that want to show something on this screen."""
 
 
-def _bound(ip: str, port: int) -> socket.socket:
+def _bind_socket(ip: str, port: int) -> socket.socket:
     """A socket that has this port, 0 for any, and does not listen: a node can still have it. OSError."""
     plain = socket.socket(socket.AF_INET6 if ":" in ip else socket.AF_INET)
     if os.name == "posix":
@@ -25,11 +25,11 @@ def _bound(ip: str, port: int) -> socket.socket:
     return plain
 
 
-def obstacle(address: Address) -> str:
+def find_bind_problem(address: Address) -> str:
     """Why a node can not listen here, and the way round it; "" when it can."""
     for port in (address.port, address.bus_port):
         try:
-            _bound(address.ip, port).close()
+            _bind_socket(address.ip, port).close()
         except OSError as error:
             cause = ""
             if sys.platform == "darwin" and port in _AIRPLAY:
@@ -41,16 +41,16 @@ def obstacle(address: Address) -> str:
     return ""
 
 
-class FreePorts:
+class PortReservation:
     """Addresses on ports that nobody uses. On Linux nobody else gets them until `close`, even while no node runs there."""
 
     def __init__(self, ip: str) -> None:
         self._ip = ip
         self._held: list[socket.socket] = []
 
-    def take(self, count: int) -> list[Address]:
+    def reserve(self, count: int) -> list[Address]:
         """Addresses for so many nodes. OSError."""
-        chosen = [_bound(self._ip, 0) for _ in range(2 * count)]
+        chosen = [_bind_socket(self._ip, 0) for _ in range(2 * count)]
         ports = sorted(int(one.getsockname()[1]) for one in chosen)
         if sys.platform == "linux":
             self._held += chosen
@@ -60,7 +60,7 @@ class FreePorts:
         return [Address(self._ip, *pair) for pair in zip(ports[:count], ports[count:], strict=True)]
 
     @property
-    def files(self) -> list[int]:
+    def file_descriptors(self) -> list[int]:
         """The descriptors that hold them."""
         return [one.fileno() for one in self._held]
 
@@ -71,7 +71,7 @@ class FreePorts:
         self._held.clear()
 
 
-def consecutive(ip: str, first: int, count: int) -> list[Address]:
+def make_consecutive_addresses(ip: str, first: int, count: int) -> list[Address]:
     """Addresses from one port on. ValueError when there are not so many."""
     if first < 1 or first + count - 1 + BUS_PORT_OFFSET > 65_535:
         last = 65_535 - BUS_PORT_OFFSET

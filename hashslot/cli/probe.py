@@ -12,10 +12,10 @@ from hashslot.node.engine import resp
 if TYPE_CHECKING:
     import ssl
 
-_REFUSAL = re.compile(r"^-((?:NOAUTH|NOPERM) .*?)\s*$", re.MULTILINE)
+_AUTH_ERROR = re.compile(r"^-((?:NOAUTH|NOPERM) .*?)\s*$", re.MULTILINE)
 
 
-class Probe:
+class StatusProbe:
     """One connection to a node that may not listen yet."""
 
     def __init__(self, host: str, port: int, login: Sequence[str] = (), tls: ssl.SSLContext | None = None) -> None:
@@ -25,20 +25,20 @@ class Probe:
         self._login = [word.encode("utf-8", "surrogateescape") for word in login]
         self._socket: socket.socket | None = None
 
-    def facts(self) -> dict[str, str]:
+    def fetch_status(self) -> dict[str, str]:
         """The fields of CLUSTER INFO, INFO replication and INFO persistence, the node's `slots`, and all of CLUSTER NODES as
         `nodes`; {} when it does not answer (yet), `refusal` alone when it does not tell us."""
         try:
             if self._socket is None:
                 self._connect()
                 if self._login:
-                    self._ask([b"AUTH", *self._login])
-            text = self._ask([b"CLUSTER", b"INFO"]) + self._ask([b"INFO", b"replication", b"persistence"])
-            nodes = self._ask([b"CLUSTER", b"NODES"])
+                    self._execute([b"AUTH", *self._login])
+            text = self._execute([b"CLUSTER", b"INFO"]) + self._execute([b"INFO", b"replication", b"persistence"])
+            nodes = self._execute([b"CLUSTER", b"NODES"])
         except OSError:
             self.close()
             return {}
-        if refusal := _REFUSAL.search(text + nodes):
+        if refusal := _AUTH_ERROR.search(text + nodes):
             return {"refusal": refusal[1]}
         pairs = (line.partition(":") for line in text.splitlines() if ":" in line)
         facts = {name: value for name, _, value in pairs}
@@ -59,10 +59,10 @@ class Probe:
             self._socket.close()
             self._socket = None
 
-    def _ask(self, args: list[bytes]) -> str:
+    def _execute(self, args: list[bytes]) -> str:
         """One request; its reply must be a status, an error or a bulk string."""
         assert self._socket is not None
-        self._socket.sendall(resp.request(args))
+        self._socket.sendall(resp.encode_request(args))
         stream = self._socket.makefile("rb")
         first = stream.readline()
         if not first:

@@ -12,31 +12,31 @@ from typing import IO, Any
 
 import click
 
-from hashslot.cli.output import text_table
-from hashslot.cli.rdb_json import key_as_json
-from hashslot.cli.rdb_summary import Summary
+from hashslot.cli.output import format_table
+from hashslot.cli.rdb_json import key_to_json
+from hashslot.cli.rdb_summary import RdbSummary
 from hashslot.node.persistence.errors import RdbError
 from hashslot.node.persistence.rdb import RdbReader
-from hashslot.node.persistence.records import Key, Record
+from hashslot.node.persistence.records import KeyRecord, RdbRecord
 
 _CHUNK_BYTES = 256 * 1024
 _KEY_SHOWN_MAX = 60
 _STANDARD_INPUT = "-"
 
 
-class Damaged(Exception):
+class UnreadableRdbFileError(Exception):
     """The file can not be read to its end; the text names it and the place."""
 
 
 # Reading --------------------------------------------------------------------------------------------------------------
 
 
-class _Counted(io.RawIOBase):
+class _CountingReader(io.RawIOBase):
     """A file that is read once, with how many bytes that were so far."""
 
     def __init__(self, file: IO[bytes]) -> None:
         self._file = file
-        self.taken = 0
+        self.bytes_read = 0
 
     def readable(self) -> bool:
         return True
@@ -44,11 +44,11 @@ class _Counted(io.RawIOBase):
     def readinto(self, buffer: Any) -> int:
         data = self._file.read(len(buffer))
         buffer[: len(data)] = data
-        self.taken += len(data)
+        self.bytes_read += len(data)
         return len(data)
 
 
-def _uncompressed(file: io.BufferedReader[_Counted]) -> tuple[io.BufferedIOBase, str]:
+def _open_decompressed(file: io.BufferedReader[_CountingReader]) -> tuple[io.BufferedIOBase, str]:
     """What is in a file that may be compressed, and by what. Its first bytes tell, whatever it is called."""
     head = file.peek(6)[:6]
     if head.startswith(b"\x1f\x8b"):
@@ -65,12 +65,12 @@ def _uncompressed(file: io.BufferedReader[_Counted]) -> tuple[io.BufferedIOBase,
         return lzma.LZMAFile(file), "xz"
     for program, magic in (("zstd", b"\x28\xb5\x2f\xfd"), ("lz4", b"\x04\x22\x4d\x18")):
         if head.startswith(magic):
-            raise Damaged(f"it is compressed by {program}: `{program} -dc FILE | hashslot rdb check -` reads it")
+            raise UnreadableRdbFileError(f"it is compressed by {program}: `{program} -dc FILE | hashslot rdb check -` reads it")
     return file, ""
 
 
 @contextmanager
-def _progress(name: str, size: int | None, source: _Counted) -> Iterator[Any]:
+def _show_progress(name: str, size: int | None, source: _CountingReader) -> Iterator[Any]:
     """A bar on stderr while a person looks at it, told how far we are whenever what this yields is called."""
     if not sys.stderr.isatty():
         yield lambda: None
@@ -81,49 +81,49 @@ def _progress(name: str, size: int | None, source: _Counted) -> Iterator[Any]:
     columns = TextColumn("{task.description}", markup=False), BarColumn(), DownloadColumn(), TimeRemainingColumn()
     with Progress(*columns, console=Console(stderr=True), transient=True) as bar:
         task = bar.add_task(name, total=size)
-        yield lambda: bar.update(task, completed=source.taken)
+        yield lambda: bar.update(task, completed=source.bytes_read)
 
 
-def _shown(path: Path) -> str:
+def _format_path(path: Path) -> str:
     return "standard input" if str(path) == _STANDARD_INPUT else click.format_filename(path)
 
 
-def records_of(path: Path) -> Iterator[Record]:
+def read_records(path: Path) -> Iterator[RdbRecord]:
     """Everything in a file, in order, without keeping it. Damaged when it can not be read to its end."""
-    name, reader, by = _shown(path), RdbReader(), ""
+    name, reader, by = _format_path(path), RdbReader(), ""
     stdin = str(path) == _STANDARD_INPUT
     try:
         with ExitStack() as held:
-            file = held.enter_context(io.BufferedReader(_Counted(sys.stdin.buffer if stdin else path.open("rb"))))
-            tell = held.enter_context(_progress(name, None if stdin else path.stat().st_size, file.raw))
-            data, by = _uncompressed(file)
+            file = held.enter_context(io.BufferedReader(_CountingReader(sys.stdin.buffer if stdin else path.open("rb"))))
+            tell = held.enter_context(_show_progress(name, None if stdin else path.stat().st_size, file.raw))
+            data, by = _open_decompressed(file)
             while not reader.finished and (chunk := data.read(_CHUNK_BYTES)):
                 yield from reader.feed(chunk)
                 tell()
         reader.close()
     except RdbError as error:
         place = f" at byte {error.offset}" if error.offset is not None else ""
-        raise Damaged(f"{name} is damaged{place}{f' of what {by} packed' if by else ''}: {error.reason}") from error
-    except Damaged as error:
-        raise Damaged(f"{name} can not be read: {error}") from error
+        raise UnreadableRdbFileError(f"{name} is damaged{place}{f' of what {by} packed' if by else ''}: {error.reason}") from error
+    except UnreadableRdbFileError as error:
+        raise UnreadableRdbFileError(f"{name} can not be read: {error}") from error
     except (OSError, EOFError, ValueError) as error:
-        raise _unreadable(name, by, reader, error) from error
+        raise _make_read_error(name, by, reader, error) from error
     except Exception as error:
         if type(error).__module__ in ("zlib", "lzma", "_lzma"):
-            raise _unreadable(name, by, reader, error) from error
+            raise _make_read_error(name, by, reader, error) from error
         raise
 
 
-def _unreadable(name: str, by: str, reader: RdbReader, error: Exception) -> Damaged:
+def _make_read_error(name: str, by: str, reader: RdbReader, error: Exception) -> UnreadableRdbFileError:
     what = f"its compression ({by}) is damaged" if by else "it can not be read on"
     reason = getattr(error, "strerror", None) or str(error)
-    return Damaged(f"{name}: {what} behind byte {reader.offset} of the RDB: {reason}")
+    return UnreadableRdbFileError(f"{name}: {what} behind byte {reader.offset} of the RDB: {reason}")
 
 
 # The commands ---------------------------------------------------------------------------------------------------------
 
 
-_file = click.argument("file", type=click.Path(exists=True, dir_okay=False, allow_dash=True, path_type=Path))
+_file_argument = click.argument("file", type=click.Path(exists=True, dir_okay=False, allow_dash=True, path_type=Path))
 
 
 @click.group()
@@ -135,72 +135,72 @@ def rdb() -> None:
     """
 
 
-def _fail(error: Damaged) -> None:
+def _fail(error: UnreadableRdbFileError) -> None:
     click.echo(f"hashslot rdb: {error}", err=True)
     sys.exit(1)
 
 
-def _summary(file: Path, biggest: int = 0) -> Summary:
+def _summarize_file(file: Path, biggest: int = 0) -> RdbSummary:
     """What is in it. Ends the program when it is damaged."""
-    summary = Summary(biggest)
+    summary = RdbSummary(biggest)
     try:
-        for record in records_of(file):
+        for record in read_records(file):
             summary.add(record)
-    except Damaged as error:
+    except UnreadableRdbFileError as error:
         click.echo(f"{summary.count:,} keys before that can be read.", err=True)
         _fail(error)
     return summary
 
 
 @rdb.command()
-@_file
+@_file_argument
 def check(file: Path) -> None:
     """Read a file to its end, every value as a node that loads it."""
-    summary = _summary(file)
-    checksum = "its checksum is right" if summary.checked else "it has no checksum"
-    click.echo(f"{_shown(file)} is whole: {summary.count:,} keys, {checksum}.")
+    summary = _summarize_file(file)
+    checksum = "its checksum is right" if summary.checksum_verified else "it has no checksum"
+    click.echo(f"{_format_path(file)} is whole: {summary.count:,} keys, {checksum}.")
 
 
 @rdb.command()
 @click.option("--biggest", type=click.IntRange(0), default=10, show_default=True, help="How many keys to list.")
-@_file
+@_file_argument
 def info(file: Path, biggest: int) -> None:
     """Tell what is in a file: databases, types, and the biggest keys."""
-    summary = _summary(file, biggest)
-    click.echo(f"{_shown(file)}: {summary.format}, {summary.count:,} keys, {summary.functions} libraries of functions")
-    for name, value in summary.facts.items():
+    summary = _summarize_file(file, biggest)
+    click.echo(f"{_format_path(file)}: {summary.format}, {summary.count:,} keys, {summary.functions} libraries of functions")
+    for name, value in summary.aux_fields.items():
         if name == "ctime" and value.isdigit():
             value = time.strftime("%Y-%m-%d %H:%M:%S UTC", time.gmtime(min(int(value), 1 << 36)))
-        click.echo(f"  {name}: {_printable(value)}")
+        click.echo(f"  {name}: {_escape_unprintable(value)}")
     databases = [(str(one), f"{keys:,}", f"{summary.expiring[one]:,}") for one, keys in sorted(summary.keys.items())]
-    _table(("database", "keys", "expire"), databases)
+    _print_table(("database", "keys", "expire"), databases)
     types = sorted(summary.types.items(), key=lambda item: -item[1].bytes)
-    _table(("type", "keys", "elements", "bytes"), [
+    _print_table(("type", "keys", "elements", "bytes"), [
         (name, f"{one.keys:,}", f"{one.elements:,}", f"{one.bytes:,}") for name, one in types
     ])
-    _table(("bytes", "elements", "type", "database", "biggest keys"), [
-        (f"{size:,}", f"{elements:,}", kind, str(database), _key(key))
+    _print_table(("bytes", "elements", "type", "database", "biggest keys"), [
+        (f"{size:,}", f"{elements:,}", kind, str(database), _format_key(key))
         for size, _, database, key, kind, elements in sorted(summary.biggest, reverse=True)
     ])
 
 
-def _table(headings: tuple[str, ...], rows: Sequence[tuple[str, ...]]) -> None:
+def _print_table(headings: tuple[str, ...], rows: Sequence[tuple[str, ...]]) -> None:
     if rows:
-        click.echo("\n" + text_table([headings, *rows]))
+        click.echo("\n" + format_table([headings, *rows]))
 
 
-def _printable(text: str) -> str:
+def _escape_unprintable(text: str) -> str:
     return "".join(letter if letter.isprintable() else ascii(letter)[1:-1] for letter in text)
 
 
-def _key(key: bytes) -> str:
-    shown = _printable(key[:_KEY_SHOWN_MAX].decode("utf-8", "backslashreplace"))
+def _format_key(key: bytes) -> str:
+    shown = _escape_unprintable(key[:_KEY_SHOWN_MAX].decode("utf-8", "backslashreplace"))
     return f"{shown}..." if len(key) > _KEY_SHOWN_MAX else shown
 
 
 @rdb.command("json")
 @click.option("--lines", is_flag=True, help="One object a line and nothing around them (JSON Lines).")
-@_file
+@_file_argument
 def as_json(file: Path, lines: bool) -> None:
     """Write all keys as one JSON array, an object a line.
 
@@ -208,17 +208,17 @@ def as_json(file: Path, lines: bool) -> None:
     """
     out, separator = sys.stdout.buffer, b"" if lines else b"[\n"
     try:
-        for record in records_of(file):
-            if type(record) is Key:
-                out.write(separator + key_as_json(record))
+        for record in read_records(file):
+            if type(record) is KeyRecord:
+                out.write(separator + key_to_json(record))
                 separator = b"\n" if lines else b",\n"
-        _close(out, separator, lines)
-    except Damaged as error:
-        _close(out, separator, lines)
+        _finish_json_output(out, separator, lines)
+    except UnreadableRdbFileError as error:
+        _finish_json_output(out, separator, lines)
         _fail(error)
 
 
-def _close(out: IO[bytes], separator: bytes, lines: bool) -> None:
+def _finish_json_output(out: IO[bytes], separator: bytes, lines: bool) -> None:
     """What is there is valid, even if it is not all."""
     if lines:
         out.write(separator)

@@ -6,13 +6,13 @@ from collections import Counter
 from dataclasses import dataclass, field
 from heapq import heappush, heappushpop
 
-from hashslot.node.persistence.records import Aux, End, Function, Header, Key, Record
-from hashslot.node.types import type_name
+from hashslot.node.persistence.records import AuxField, EndOfFile, FunctionRecord, KeyRecord, RdbHeader, RdbRecord
+from hashslot.node.types import get_type_name
 from hashslot.node.types.string import STRING_TYPES
 
 
 @dataclass(slots=True)
-class OfType:
+class TypeTotals:
     """Keys of one type. elements: in all of them; bytes: that they take."""
 
     keys: int = 0
@@ -21,43 +21,43 @@ class OfType:
 
 
 @dataclass(slots=True)
-class Summary:
+class RdbSummary:
     """Give it all records. biggest: how many keys are listed as such, as (bytes, number, database, key, type, elements)."""
 
     biggest_max: int = 10
     format: str = ""
-    facts: dict[str, str] = field(default_factory=dict)
+    aux_fields: dict[str, str] = field(default_factory=dict)
     """What the writer says of itself (`redis-ver`, `ctime`, `repl-id`)."""
     functions: int = 0
     count: int = 0
     keys: Counter[int] = field(default_factory=Counter)
     """By database."""
     expiring: Counter[int] = field(default_factory=Counter)
-    types: dict[str, OfType] = field(default_factory=dict)
+    types: dict[str, TypeTotals] = field(default_factory=dict)
     biggest: list[tuple[int, int, int, bytes, str, int]] = field(default_factory=list)
-    checked: bool = False
+    checksum_verified: bool = False
     """Whether a checksum was there, and right."""
 
-    def add(self, record: Record) -> None:
+    def add(self, record: RdbRecord) -> None:
         """Take in the next record."""
-        if type(record) is Key:
+        if type(record) is KeyRecord:
             self._add_key(record)
-        elif type(record) is Header:
+        elif type(record) is RdbHeader:
             self.format = f"{record.magic} {record.version}"
-        elif type(record) is Aux:
-            self.facts[record.name.decode("utf-8", "backslashreplace")] = record.value.decode("utf-8", "backslashreplace")
-        elif type(record) is Function:
+        elif type(record) is AuxField:
+            self.aux_fields[record.name.decode("utf-8", "backslashreplace")] = record.value.decode("utf-8", "backslashreplace")
+        elif type(record) is FunctionRecord:
             self.functions += 1
-        elif type(record) is End:
-            self.checked = record.checked
+        elif type(record) is EndOfFile:
+            self.checksum_verified = record.checksum_verified
 
-    def _add_key(self, record: Key) -> None:
-        value, name = record.value, type_name(record.value)
+    def _add_key(self, record: KeyRecord) -> None:
+        value, name = record.value, get_type_name(record.value)
         elements = 1 if type(value) in STRING_TYPES or not hasattr(value, "__len__") else len(value)
         self.count += 1
         self.keys[record.db] += 1
         self.expiring[record.db] += record.expire_ms is not None
-        same = self.types.setdefault(name, OfType())
+        same = self.types.setdefault(name, TypeTotals())
         same.keys += 1
         same.elements += elements
         same.bytes += record.size

@@ -6,17 +6,17 @@ from collections.abc import Iterable, Sequence
 from difflib import get_close_matches
 
 from hashslot.node.settings.config import BY_NAME
-from hashslot.node.settings.config_file import RETIRED
+from hashslot.node.settings.config_file import OBSOLETE_SETTINGS
 
-_DIRECTIVES = frozenset(("include", "rename-command", "user", "loadmodule", *RETIRED))
-_MEANT = {
+_DIRECTIVES = frozenset(("include", "rename-command", "user", "loadmodule", *OBSOLETE_SETTINGS))
+_OPTION_ALIASES = {
     "n": "nodes", "r": "replicas", "p": "port", "d": "dir", "b": "bind", "a": "requirepass", "size": "nodes",
     "count": "nodes", "password": "requirepass", "pass": "requirepass", "auth": "requirepass", "host": "bind",
     "folder": "dir",
 }  # fmt: skip
 """Options of other programs, and what does the same here."""
 
-COMMANDS = {
+COMMAND_HINTS = {
     "start": "`hashslot up` starts a cluster, `hashslot node` one node",
     "run": "`hashslot up` starts a cluster, `hashslot node` one node",
     "server": "`hashslot node` starts one node, `hashslot up` a cluster",
@@ -30,7 +30,7 @@ COMMANDS = {
 """Commands that people expect, and what does it here."""
 
 
-def wrong_word(options: Sequence[str], own: Iterable[str]) -> str:
+def find_invalid_argument(options: Sequence[str], own: Iterable[str]) -> str:
     """The first word of `hashslot up`'s command line that means nothing, and what may be meant; "" when all do.
 
     options: what is left when the command's own options (own: their names) are taken out.
@@ -55,6 +55,6 @@ def wrong_word(options: Sequence[str], own: Iterable[str]) -> str:
         if word[1:2].isdigit() and at:
             continue  # A negative number.
         known = {*own, *BY_NAME}
-        close = [_MEANT[name]] if name in _MEANT else get_close_matches(name, sorted(known), 1)
+        close = [_OPTION_ALIASES[name]] if name in _OPTION_ALIASES else get_close_matches(name, sorted(known), 1)
         return f"there is no option {word.partition('=')[0]}" + (f": did you mean --{close[0]}?" if close else "")
     return ""

@@ -7,43 +7,43 @@ from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from hashslot.cli.certificates import AUTHORITY, CERTIFICATE, KEY, provide
+from hashslot.cli.certificates import CA_FILE, CERT_FILE, KEY_FILE, ensure_certificates
 from hashslot.node.settings.config import Config
 
 if TYPE_CHECKING:
     import ssl
 
-FOLDER = "tls"
+TLS_DIR = "tls"
 """In the cluster's folder: its certificates."""
-_EVERY_ADDRESS = ("0.0.0.0", "*", "::", "::*")
+_WILDCARD_ADDRESSES = ("0.0.0.0", "*", "::", "::*")
 
 
-def options(folder: Path) -> dict[str, str]:
+def build_node_options(folder: Path) -> dict[str, str]:
     """Of each node, but for its port. folder: of the cluster."""
-    place = folder / FOLDER
+    place = folder / TLS_DIR
     return {
         "port": "0",
         "tls-cluster": "yes",
         "tls-replication": "yes",
-        "tls-cert-file": str(place / CERTIFICATE),
-        "tls-key-file": str(place / KEY),
-        "tls-ca-cert-file": str(place / AUTHORITY),
+        "tls-cert-file": str(place / CERT_FILE),
+        "tls-key-file": str(place / KEY_FILE),
+        "tls-ca-cert-file": str(place / CA_FILE),
         "tls-auth-clients": "no",
     }
 
 
-def make_certificates(folder: Path, bind: str, config: Config) -> None:
+def ensure_cluster_certificates(folder: Path, bind: str, config: Config) -> None:
     """Have certificates for nodes that listen on this address. config: says what clients are told. CertificateError."""
     told = (config.cluster_announce_client_ipv4, config.cluster_announce_client_ipv6, config.cluster_announce_hostname)
     hosts = [*filter(None, told), "localhost", "127.0.0.1", "::1", bind]
-    if bind in _EVERY_ADDRESS:
+    if bind in _WILDCARD_ADDRESSES:
         hosts[-1] = socket.gethostname()
         with suppress(OSError):
             hosts += socket.gethostbyname_ex(hosts[-1])[2]
-    provide(folder / FOLDER, dict.fromkeys(hosts))
+    ensure_certificates(folder / TLS_DIR, dict.fromkeys(hosts))
 
 
-def client_options(config: Config) -> dict[str, str]:
+def get_client_files(config: Config) -> dict[str, str]:
     """Files that a client of nodes with these settings needs, by redis-cli's names for them; {} for a plain client."""
     if not config.tls_cluster:
         return {}
@@ -53,9 +53,9 @@ def client_options(config: Config) -> dict[str, str]:
     return needed
 
 
-def client_context(config: Config) -> ssl.SSLContext | None:
+def create_client_context(config: Config) -> ssl.SSLContext | None:
     """With what the launcher asks nodes with these settings; None where they talk no TLS. OSError."""
-    files = client_options(config)
+    files = get_client_files(config)
     if not files:
         return None
     import ssl

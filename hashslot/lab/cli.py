@@ -16,11 +16,11 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from hashslot.admin.options import to_hosts, with_access
+from hashslot.admin.options import parse_host_argument, with_connection_options
 
 if TYPE_CHECKING:
-    from hashslot.admin.connection import Access
-    from hashslot.cluster.admin.observed import Host
+    from hashslot.admin.connection import ConnectOptions
+    from hashslot.cluster.admin.observed import HostPort
     from hashslot.lab.metrics import Frame
 
 
@@ -38,9 +38,9 @@ if TYPE_CHECKING:
 @click.option("--speed", type=click.FloatRange(0.1, 1000), default=1.0, show_default=True, help="Of --replay.")
 @click.option("--allow-changes", is_flag=True, help="Let the page move slots of a cluster that ran before.")
 @click.option("--setting", "settings", multiple=True, metavar="NAME=VALUE", help="Of the nodes to start; repeatable.")
-@with_access
-@click.argument("entry", metavar="[CLUSTER]", required=False, callback=to_hosts)
-def lab(access: Access, entry: Host | None, recording: Path | None, **asked: Any) -> None:
+@with_connection_options
+@click.argument("entry", metavar="[CLUSTER]", required=False, callback=parse_host_argument)
+def lab(access: ConnectOptions, entry: HostPort | None, recording: Path | None, **asked: Any) -> None:
     """See a cluster at work, measure it, and let things happen to it.
 
     Without CLUSTER, which is HOST:PORT of any node of a running one, one is started that ends with the lab.
@@ -52,54 +52,54 @@ def lab(access: Access, entry: Host | None, recording: Path | None, **asked: Any
       hashslot lab --json | jq .figures                   for plots
       hashslot lab --record failover.jsonl                and later: hashslot lab --replay failover.jsonl
     """
-    from hashslot.lab.load import BadLoad, Load, parse_load
-    from hashslot.lab.local_cluster import NotStarted
-    from hashslot.lab.monitor import NoCluster
-    from hashslot.lab.recording import NoRecording, read
-    from hashslot.lab.session import Plan, replay, run
+    from hashslot.lab.load import InvalidLoadError, LoadSpec, parse_load
+    from hashslot.lab.local_cluster import LabStartError
+    from hashslot.lab.monitor import ClusterNotFoundError
+    from hashslot.lab.recording import InvalidRecordingError, read_frames
+    from hashslot.lab.session import LabOptions, replay, run_lab
 
-    page = _page(asked["page"], asked["watch"] or asked["as_json"])
-    opens = not asked["no_open"] and sys.stdout.isatty() and _has_screen()
+    page = _parse_page_address(asked["page"], asked["watch"] or asked["as_json"])
+    opens = not asked["no_open"] and sys.stdout.isatty() and _has_display()
 
     def say(text: str) -> None:
         click.echo(text, err=asked["as_json"])
 
     try:
         with ExitStack() as closing:
-            told = _listener(asked["watch"], asked["as_json"], closing)
+            told = _make_frame_listener(asked["watch"], asked["as_json"], closing)
             if recording is not None:
                 signal.signal(signal.SIGTERM, signal.default_int_handler)
-                replay(read(recording), page, opens, say, told, asked["speed"])
+                replay(read_frames(recording), page, opens, say, told, asked["speed"])
                 return
-            usual = Load() if entry is None else parse_load("none")
-            plan = Plan(
+            usual = LoadSpec() if entry is None else parse_load("none")
+            plan = LabOptions(
                 entry=None if entry is None else (entry.name, entry.port), access=access, may_change=asked["allow_changes"],
-                nodes=asked["nodes"], replicas=asked["replicas"], port=asked["port"], settings=_settings(asked["settings"]),
-                load=usual if asked["load"] is None else parse_load(asked["load"]), page=page, opens=opens,
+                nodes=asked["nodes"], replicas=asked["replicas"], port=asked["port"], settings=_parse_settings(asked["settings"]),
+                load=usual if asked["load"] is None else parse_load(asked["load"]), page=page, open_browser=opens,
                 record=asked["record"],
             )  # fmt: skip
-            asyncio.run(_until_stopped(run(plan, say, told)))
-    except (BadLoad, NoCluster, NotStarted, NoRecording, OSError) as error:
+            asyncio.run(_run_until_signal(run_lab(plan, say, told)))
+    except (InvalidLoadError, ClusterNotFoundError, LabStartError, InvalidRecordingError, OSError) as error:
         click.echo(f"hashslot lab: {error}", err=True)
         sys.exit(2)
     except KeyboardInterrupt:
         pass
 
 
-def _has_screen() -> bool:
+def _has_display() -> bool:
     """Whether a browser has a window of its own: one for terminals would take this one."""
     named = ("DISPLAY", "WAYLAND_DISPLAY", "BROWSER")
     return sys.platform in ("win32", "darwin") or any(map(os.environ.get, named))
 
 
-def _settings(given: tuple[str, ...]) -> dict[str, str]:
+def _parse_settings(given: tuple[str, ...]) -> dict[str, str]:
     pairs = [text.partition("=") for text in given]
     if wrong := next((text for text, sign, _ in pairs if not sign), ""):
         raise click.UsageError(f"--setting {wrong}: give NAME=VALUE, as cluster-node-timeout=5000")
     return {name.strip().lower(): value.strip() for name, _, value in pairs}
 
 
-async def _until_stopped(running: Any) -> None:
+async def _run_until_signal(running: Any) -> None:
     """Ctrl-C and SIGTERM end it in order."""
     task = asyncio.ensure_future(running)
     for number in (signal.SIGINT, signal.SIGTERM):
@@ -109,7 +109,7 @@ async def _until_stopped(running: Any) -> None:
         await task
 
 
-def _page(text: str, is_elsewhere: bool) -> tuple[str, int] | None:
+def _parse_page_address(text: str, is_elsewhere: bool) -> tuple[str, int] | None:
     if is_elsewhere:
         return None
     host, sign, port = text.rpartition(":")
@@ -118,13 +118,13 @@ def _page(text: str, is_elsewhere: bool) -> tuple[str, int] | None:
     return host.strip("[]") or "127.0.0.1", int(port)
 
 
-def _listener(watch: bool, as_json: bool, closing: ExitStack) -> Callable[[Frame], None] | None:
+def _make_frame_listener(watch: bool, as_json: bool, closing: ExitStack) -> Callable[[Frame], None] | None:
     if watch:
-        from hashslot.lab.terminal import Screen
+        from hashslot.lab.terminal import TerminalView
 
-        return closing.enter_context(Screen()).show
+        return closing.enter_context(TerminalView()).show
     if as_json:
-        from hashslot.lab.recording import write
+        from hashslot.lab.recording import write_frame
 
-        return lambda frame: write(frame, sys.stdout)
+        return lambda frame: write_frame(frame, sys.stdout)
     return None

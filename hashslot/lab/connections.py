@@ -9,45 +9,45 @@ from typing import Any
 
 import hiredis
 
-from hashslot.admin.connection import Access
+from hashslot.admin.connection import ConnectOptions
 
 Address = tuple[str, int]
-Words = Sequence[Any]
+RequestArgs = Sequence[Any]
 
 
-class Lost(Exception):
+class NoReplyError(Exception):
     """No reply came: the node is gone, or too slow."""
 
 
-class Refused(Exception):
+class NodeReplyError(Exception):
     """A reply that is an error; the text is the node's."""
 
 
-class Wire:
+class LabConnection:
     """A connection to one node, made when it is used, and again after it was lost. Whoever asks meanwhile waits."""
 
-    def __init__(self, address: Address, access: Access) -> None:
+    def __init__(self, address: Address, access: ConnectOptions) -> None:
         self.address = address
         self._access = access
         self._streams: tuple[asyncio.StreamReader, asyncio.StreamWriter] | None = None
         self._parser = hiredis.Reader()
-        self._turn = asyncio.Lock()
+        self._lock = asyncio.Lock()
 
     @property
     def is_busy(self) -> bool:
         """Whether who asks now has to wait for others."""
-        return self._turn.locked()
+        return self._lock.locked()
 
-    async def ask(self, requests: Sequence[Words], timeout_s: float) -> Any:
+    async def execute(self, requests: Sequence[RequestArgs], timeout_s: float) -> Any:
         """The reply to the last of these requests. Refused, Lost."""
-        reply = (await self.ask_all(requests, timeout_s))[-1]
-        if isinstance(reply, Refused):
+        reply = (await self.execute_all(requests, timeout_s))[-1]
+        if isinstance(reply, NodeReplyError):
             raise reply
         return reply
 
-    async def ask_all(self, requests: Sequence[Words], timeout_s: float) -> list[Any]:
+    async def execute_all(self, requests: Sequence[RequestArgs], timeout_s: float) -> list[Any]:
         """The replies to these requests, with a Refused in the place of an error. Lost."""
-        async with self._turn:
+        async with self._lock:
             try:
                 async with asyncio.timeout(timeout_s):
                     if self._streams is None:
@@ -55,7 +55,7 @@ class Wire:
                     return await self._exchange(requests)
             except (OSError, TimeoutError, hiredis.ProtocolError) as error:
                 self.close()
-                raise Lost(f"{self.address[0]}:{self.address[1]}: {error or 'no answer'}") from None
+                raise NoReplyError(f"{self.address[0]}:{self.address[1]}: {error or 'no answer'}") from None
             except BaseException:
                 self.close()  # What is still to come would be taken for the next one's.
                 raise
@@ -71,10 +71,10 @@ class Wire:
         if access.password:
             names = (access.user,) if access.user else ()
             (reply,) = await self._exchange([("AUTH", *names, access.password)])
-            if isinstance(reply, Refused):
+            if isinstance(reply, NodeReplyError):
                 raise OSError(str(reply))
 
-    async def _exchange(self, requests: Sequence[Words]) -> list[Any]:
+    async def _exchange(self, requests: Sequence[RequestArgs]) -> list[Any]:
         assert self._streams is not None
         reader, writer = self._streams
         writer.write(b"".join(hiredis.pack_command(tuple(words)) for words in requests))
@@ -82,7 +82,7 @@ class Wire:
         while len(replies) < len(requests):
             reply = self._parser.gets()
             if reply is not False:
-                replies.append(Refused(str(reply)) if isinstance(reply, hiredis.ReplyError) else reply)
+                replies.append(NodeReplyError(str(reply)) if isinstance(reply, hiredis.ReplyError) else reply)
                 continue
             data = await reader.read(65_536)
             if not data:
@@ -97,38 +97,38 @@ class Wire:
             streams[1].transport.abort()
 
 
-class Wires:
+class LabConnectionPool:
     """Connections to all nodes, by address. each: so many at most to one node, for those who do not want to wait for each
     other; there are as many as were needed at a time."""
 
-    def __init__(self, access: Access, each: int = 1) -> None:
+    def __init__(self, access: ConnectOptions, each: int = 1) -> None:
         self._access = access
-        self._each = each
-        self._wires: dict[Address, list[Wire]] = {}
+        self._connections_per_node = each
+        self._connections: dict[Address, list[LabConnection]] = {}
         self._next = 0
 
-    def to(self, address: Address) -> Wire:
+    def get_connection(self, address: Address) -> LabConnection:
         """One to this node."""
-        wires = self._wires.get(address)
+        wires = self._connections.get(address)
         if wires is None:
-            wires = self._wires[address] = [Wire(address, self._access) for _ in range(self._each)]
+            wires = self._connections[address] = [LabConnection(address, self._access) for _ in range(self._connections_per_node)]
         self._next += 1
-        return next((wire for wire in wires if not wire.is_busy), wires[self._next % self._each])
+        return next((wire for wire in wires if not wire.is_busy), wires[self._next % self._connections_per_node])
 
-    def keep(self, addresses: Collection[Address]) -> None:
+    def set_addresses(self, addresses: Collection[Address]) -> None:
         """Have connections to these nodes, and to no others."""
-        for address in [one for one in self._wires if one not in addresses]:
-            for wire in self._wires.pop(address):
+        for address in [one for one in self._connections if one not in addresses]:
+            for wire in self._connections.pop(address):
                 wire.close()
         for address in addresses:
-            self.to(address)
+            self.get_connection(address)
 
-    def any(self) -> Wire:
+    def get_random_connection(self) -> LabConnection:
         """One to any node."""
-        return random.choice(random.choice(list(self._wires.values())))
+        return random.choice(random.choice(list(self._connections.values())))
 
     def close(self) -> None:
         """Let go of all."""
-        for wires in self._wires.values():
+        for wires in self._connections.values():
             for wire in wires:
                 wire.close()

@@ -10,17 +10,17 @@ from typing import IO, Any
 from hashslot.lab.metrics import Frame
 
 
-class NoRecording(Exception):
+class InvalidRecordingError(Exception):
     """The file holds no frames; the text names the line."""
 
 
-def write(frame: Frame, file: IO[str]) -> None:
+def write_frame(frame: Frame, file: IO[str]) -> None:
     """One line, which is there for whoever reads along."""
     file.write(json.dumps(frame, separators=(",", ":"), ensure_ascii=False) + "\n")
     file.flush()
 
 
-def read(path: Path) -> Iterator[Frame]:
+def read_frames(path: Path) -> Iterator[Frame]:
     """All frames, in their order. NoRecording, OSError. A last line that is cut off, as a kill leaves it, is left out."""
     with path.open(encoding="utf-8-sig", errors="replace") as file:
         count, bad = 0, 0
@@ -41,4 +41,4 @@ def read(path: Path) -> Iterator[Frame]:
         else:
             if count:
                 return
-    raise NoRecording(f"{path}, line {bad or 1}: this is not what `hashslot lab --record` writes")
+    raise InvalidRecordingError(f"{path}, line {bad or 1}: this is not what `hashslot lab --record` writes")

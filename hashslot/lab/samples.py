@@ -10,28 +10,28 @@ from typing import Any
 from msgspec import Struct, field
 from msgspec.structs import replace
 
-from hashslot.admin.remote_cluster import map_of
-from hashslot.cluster.admin.observed import Seen, View
+from hashslot.admin.remote_cluster import reply_to_dict
+from hashslot.cluster.admin.observed import NodeEntry, NodesReply
 from hashslot.cluster.slots import expand_ranges
 from hashslot.gossip.messages import SLOT_COUNT
 
-TRANSIT_QUESTIONS = (("CLUSTER", "GETSLOTMIGRATIONS"), ("CLUSTER", "MIGRATION", "STATUS", "ALL"))
+MIGRATION_QUERIES = (("CLUSTER", "GETSLOTMIGRATIONS"), ("CLUSTER", "MIGRATION", "STATUS", "ALL"))
 """How a node is asked which slots move as a whole: Valkey 9 and hashslot know the first, Redis 8.4 the second."""
-_GIVES = ("EXPORT", "migrate")
-_ENDED = ("success", "completed", "failed", "cancelled", "canceled")
+_EXPORT_OPERATIONS = ("EXPORT", "migrate")
+_FINISHED_STATES = ("success", "completed", "failed", "cancelled", "canceled")
 
 
-class Standing(Struct, frozen=True):
+class ClusterInfoSample(Struct, frozen=True):
     """What CLUSTER INFO of one node says. Counted since its start: polls (votes asked for), votes (given), and bus_bytes
     (sent; None where they are not told)."""
 
     state: str = ""
-    polls: int = 0
+    vote_requests: int = 0
     votes: int = 0
     bus_bytes: int | None = None
 
 
-class Numbers(Struct, frozen=True):
+class NodeStats(Struct, frozen=True):
     """What INFO of one node says. requests and cpu_s are counted since its start. offset: in the stream. memory: bytes."""
 
     requests: int = 0
@@ -44,20 +44,20 @@ class Numbers(Struct, frozen=True):
     server: str = ""
 
 
-class NodeLook(Struct, frozen=True):
+class NodeSample(Struct, frozen=True):
     """One node. seen: as it describes itself, or as others do when it does not answer. flags: what others say of it.
     doubter: the id of one that suspects it, "" for none."""
 
-    seen: Seen
-    answers: bool
+    entry: NodeEntry
+    is_responding: bool
     flags: frozenset[str]
-    standing: Standing
-    doubter: str = ""
+    cluster_info: ClusterInfoSample
+    suspected_by: str = ""
 
     @property
     def name(self) -> str:
         """127.0.0.1:7000"""
-        return f"[{self.seen.host}]:{self.seen.port}" if ":" in self.seen.host else f"{self.seen.host}:{self.seen.port}"
+        return f"[{self.entry.host}]:{self.entry.port}" if ":" in self.entry.host else f"{self.entry.host}:{self.entry.port}"
 
     @property
     def state(self) -> str:
@@ -66,21 +66,21 @@ class NodeLook(Struct, frozen=True):
             return "failed"
         if "fail?" in self.flags:
             return "suspected"
-        return "up" if self.answers else "silent"
+        return "up" if self.is_responding else "silent"
 
 
-class Look(Struct, frozen=True, dict=True):
+class ClusterSample(Struct, frozen=True, dict=True):
     """All nodes by id. at_s: seconds since the lab began. moving: open slots, and from whom to whom they go."""
 
     at_s: float
-    nodes: Mapping[str, NodeLook] = field(default_factory=dict)
+    nodes: Mapping[str, NodeSample] = field(default_factory=dict)
     moving: Mapping[int, tuple[str, str]] = field(default_factory=dict)
 
     @cached_property
     def owners(self) -> list[str]:
         """The id of each slot's owner, "" for none. Of several that claim a slot the one with the greatest epoch has it."""
         owners = [""] * SLOT_COUNT
-        primaries = [one.seen for one in self.nodes.values() if one.seen.is_primary]
+        primaries = [one.entry for one in self.nodes.values() if one.entry.is_primary]
         for seen in sorted(primaries, key=lambda one: (one.config_epoch, one.id)):
             for start, end in seen.slots:
                 owners[start : end + 1] = [seen.id] * (end - start + 1)
@@ -97,7 +97,7 @@ class Look(Struct, frozen=True, dict=True):
         return found
 
     @cached_property
-    def shares(self) -> dict[str, int]:
+    def slot_counts(self) -> dict[str, int]:
         """How many slots each owner has."""
         shares: dict[str, int] = {}
         for start, end, owner in self.ranges:
@@ -105,26 +105,26 @@ class Look(Struct, frozen=True, dict=True):
                 shares[owner] = shares.get(owner, 0) + end - start + 1
         return shares
 
-    def serves(self, node: str) -> bool:
+    def is_serving(self, node: str) -> bool:
         """Whether a client that asks this owner gets an answer."""
         one = self.nodes.get(node)
-        return one is not None and one.answers and one.seen.is_primary and one.standing.state == "ok"
+        return one is not None and one.is_responding and one.entry.is_primary and one.cluster_info.state == "ok"
 
 
-def look_at(
-    at_s: float, answers: Sequence[tuple[View, Standing]], before: Look, transit: Mapping[int, tuple[str, str]] | None = None
-) -> Look:
+def build_sample(
+    at_s: float, answers: Sequence[tuple[NodesReply, ClusterInfoSample]], before: ClusterSample, transit: Mapping[int, tuple[str, str]] | None = None
+) -> ClusterSample:
     """What the nodes that answered say together. Without any of them all is as it was, as far as anybody can tell.
 
     transit: slots that move as a whole, which a node may have been asked for a moment earlier.
     """
     if not answers:
-        return Look(at_s, {node: replace(one, answers=False) for node, one in before.nodes.items()}, before.moving)
+        return ClusterSample(at_s, {node: replace(one, is_responding=False) for node, one in before.nodes.items()}, before.moving)
     if any(len(view.nodes) > 1 for view, _ in answers):
         answers = [one for one in answers if len(one[0].nodes) > 1]  # A node that was removed knows only itself.
-    standings: dict[str, Standing] = {view.myself: standing for view, standing in answers}
+    standings: dict[str, ClusterInfoSample] = {view.myself: standing for view, standing in answers}
     out = {seen.id for view, _ in answers for seen in view.nodes.values() if "fail" in seen.flags and seen.id != view.myself}
-    told: dict[str, Seen] = {}
+    told: dict[str, NodeEntry] = {}
     flags: dict[str, set[str]] = {}
     doubters: dict[str, str] = {}
     moving: dict[int, tuple[str, str]] = {}
@@ -145,65 +145,65 @@ def look_at(
         moving |= {slot: (view.myself, to) for slot, to in view.migrating.items()}
         moving |= {slot: (source, view.myself) for slot, source in view.importing.items() if slot not in moving}
     nodes = {
-        node: NodeLook(
-            seen, node in standings, frozenset(flags.get(node, ())), standings.get(node, Standing()), doubters.get(node, "")
+        node: NodeSample(
+            seen, node in standings, frozenset(flags.get(node, ())), standings.get(node, ClusterInfoSample()), doubters.get(node, "")
         )
         for node, seen in sorted(told.items(), key=lambda one: (one[1].host, one[1].port))
     }
-    look = Look(at_s, nodes, moving)
-    going = {slot: way for slot, way in (transit or {}).items() if look.owners[slot] == way[0] and nodes[way[0]].answers}
+    look = ClusterSample(at_s, nodes, moving)
+    going = {slot: way for slot, way in (transit or {}).items() if look.owners[slot] == way[0] and nodes[way[0]].is_responding}
     return replace(look, moving={**going, **moving}) if going else look
 
 
-def in_transit(reply: Any) -> dict[int, tuple[str, str]]:
+def parse_slot_migrations(reply: Any) -> dict[int, tuple[str, str]]:
     """From a node's answer to one of TRANSIT_QUESTIONS: its slots that are on their way, from whom and to whom."""
     moving: dict[int, tuple[str, str]] = {}
     for job in reply:
-        told = map_of(job)
-        if told.get("operation") in _GIVES and told.get("state") not in _ENDED:
+        told = reply_to_dict(job)
+        if told.get("operation") in _EXPORT_OPERATIONS and told.get("state") not in _FINISHED_STATES:
             ranges = [tuple(map(int, one.split("-"))) for one in (told.get("slot_ranges") or told.get("slots", "")).split()]
             way = told.get("source_node") or told.get("source", ""), told.get("target_node") or told.get("dest", "")
             moving |= dict.fromkeys(expand_ranges([(one[0], one[-1]) for one in ranges]), way)
     return moving
 
 
-def with_host(view: View, host: str) -> View:
+def fill_in_host(view: NodesReply, host: str) -> NodesReply:
     """The view of a node that was reached there: one that nobody has met yet does not know its own address."""
     me = view.nodes[view.myself]
     return view if me.host else replace(view, nodes={**view.nodes, me.id: replace(me, host=host)})
 
 
-def standing_of(fields: Mapping[str, str]) -> Standing:
+def parse_cluster_info(fields: Mapping[str, str]) -> ClusterInfoSample:
     """From the fields of CLUSTER INFO."""
     messages = "cluster_stats_messages_auth"
-    return Standing(
-        state=fields.get("cluster_state", ""), polls=_number(fields, f"{messages}-req_sent"),
-        votes=_number(fields, f"{messages}-ack_sent"),
-        bus_bytes=_number(fields, "cluster_stats_bytes_sent") if "cluster_stats_bytes_sent" in fields else None,
+    return ClusterInfoSample(
+        state=fields.get("cluster_state", ""), vote_requests=_get_int(fields, f"{messages}-req_sent"),
+        votes=_get_int(fields, f"{messages}-ack_sent"),
+        bus_bytes=_get_int(fields, "cluster_stats_bytes_sent") if "cluster_stats_bytes_sent" in fields else None,
     )
 
 
-def numbers_of(fields: Mapping[str, str], keys: int) -> Numbers:
+def parse_node_stats(fields: Mapping[str, str], keys: int) -> NodeStats:
     """From the fields of INFO."""
     kind = fields.get("server_name", "redis")
     version = fields.get(f"{kind}_version") or fields.get("redis_version", "")
     replica = fields.get("role") == "slave"
     link = fields.get("master_link_status", "") if replica else ""
-    return Numbers(
-        requests=_number(fields, "total_commands_processed"), memory=_number(fields, "used_memory"), keys=keys,
-        cpu_s=_seconds(fields, "used_cpu_user") + _seconds(fields, "used_cpu_sys"),
-        clients=_number(fields, "connected_clients"), server=f"{kind} {version}",
-        offset=_number(fields, "slave_repl_offset" if replica else "master_repl_offset"),
+    return NodeStats(
+        requests=_get_int(fields, "total_commands_processed"), memory=_get_int(fields, "used_memory"), keys=keys,
+        cpu_s=_get_float(fields, "used_cpu_user") + _get_float(fields, "used_cpu_sys"),
+        clients=_get_int(fields, "connected_clients"), server=f"{kind} {version}",
+        offset=_get_int(fields, "slave_repl_offset" if replica else "master_repl_offset"),
         link="syncing" if fields.get("master_sync_in_progress") == "1" else link,
     )
 
 
-def _number(fields: Mapping[str, str], name: str) -> int:
+def _get_int(fields: Mapping[str, str], name: str) -> int:
     text = fields.get(name, "")
     return int(text) if text.isdecimal() else 0
 
 
-def _seconds(fields: Mapping[str, str], name: str) -> float:
+def _get_float(fields: Mapping[str, str], name: str) -> float:
     try:
         return float(fields.get(name, ""))
     except ValueError:

@@ -17,23 +17,23 @@ from typing import Any
 
 from msgspec import Struct, field
 
-from hashslot.admin.connection import Access
-from hashslot.lab.actions import CanNot, Doing, explain_key
-from hashslot.lab.connections import Address, Wires
-from hashslot.lab.load import WORKERS, Client, Load
-from hashslot.lab.local_cluster import Nodes
+from hashslot.admin.connection import ConnectOptions
+from hashslot.lab.actions import ActionError, LabActions, explain_key
+from hashslot.lab.connections import Address, LabConnectionPool
+from hashslot.lab.load import WORKERS, LoadGenerator, LoadSpec
+from hashslot.lab.local_cluster import LabCluster
 from hashslot.lab.metrics import Frame
-from hashslot.lab.monitor import KEPT_EVENTS, Watcher
-from hashslot.lab.recording import write
-from hashslot.lab.web import Ask, Frames, Site
+from hashslot.lab.monitor import MAX_EVENTS, ClusterMonitor
+from hashslot.lab.recording import write_frame
+from hashslot.lab.web import FrameBroadcaster, LabHttpServer, PostHandler
 
 _LOOPBACK = ("127.0.0.1", "localhost", "::1")
-_ANSWER_S = 600.0
-_QUESTIONS = 3
+_ACTION_TIMEOUT_S = 600.0
+_MONITOR_CONNECTIONS = 3
 """So many at a time to one node: how it is, what its slots cost, and which of them move."""
 
 
-class Plan(Struct):
+class LabOptions(Struct):
     """What `hashslot lab` was asked for. entry: a node of a cluster that runs, None to start one."""
 
     entry: Address | None = None
@@ -41,85 +41,85 @@ class Plan(Struct):
     replicas: int | None = None
     port: int = 0
     settings: dict[str, str] = {}
-    load: Load = field(default_factory=Load)
-    access: Access = field(default_factory=Access)
+    load: LoadSpec = field(default_factory=LoadSpec)
+    access: ConnectOptions = field(default_factory=ConnectOptions)
     may_change: bool = False
     page: Address | None = ("127.0.0.1", 0)
     """Where the page is, None for none."""
-    opens: bool = True
+    open_browser: bool = True
     """Open it in a browser."""
     record: Path | None = None
 
 
-async def run(plan: Plan, say: Callable[[str], None], told: Callable[[Frame], None] | None) -> None:
+async def run_lab(plan: LabOptions, say: Callable[[str], None], told: Callable[[Frame], None] | None) -> None:
     """Until the task is cancelled. told: hears each frame too. NotStarted, NoCluster, OSError."""
     async with AsyncExitStack() as closing:
-        nodes: Nodes | None = None
+        nodes: LabCluster | None = None
         entry, access = plan.entry, plan.access
         if entry is None:
             access = replace(access, password=plan.settings.get("requirepass", access.password))
-            nodes = Nodes()
+            nodes = LabCluster()
             closing.push_async_callback(nodes.close)
             say(f"Starting {plan.nodes} nodes ...")
             entry = await nodes.start(plan.nodes, plan.replicas, plan.port, plan.settings)
             say(f"The cluster is ready: redis-cli -c -p {entry[1]}")
-        looking, loading = Wires(access, _QUESTIONS), Wires(access, WORKERS)
+        looking, loading = LabConnectionPool(access, _MONITOR_CONNECTIONS), LabConnectionPool(access, WORKERS)
         closing.callback(looking.close)
         closing.callback(loading.close)
-        client = Client(loading, plan.load, random.Random())
+        client = LoadGenerator(loading, plan.load, random.Random())
         closing.push_async_callback(client.close)
         listeners: list[Callable[[Frame], None]] = [] if told is None else [told]
-        watcher = Watcher(entry, looking, client, lambda frame: _tell(frame, listeners))
-        await watcher.begin()
-        doing = Doing(watcher, client, access, nodes, plan.may_change)
+        watcher = ClusterMonitor(entry, looking, client, lambda frame: _broadcast(frame, listeners))
+        await watcher.connect()
+        doing = LabActions(watcher, client, access, nodes, plan.may_change)
         closing.callback(doing.close)
         if plan.record is not None:
             file = closing.enter_context(plan.record.open("w", encoding="utf-8"))
-            write(watcher.whole(), file)
-            listeners.append(lambda frame: write(frame, file))
+            write_frame(watcher.build_full_frame(), file)
+            listeners.append(lambda frame: write_frame(frame, file))
         if plan.page is not None:
-            whole, ask = _from_threads(asyncio.get_running_loop(), watcher, doing, looking)
-            site = closing.enter_context(served(plan.page, whole, ask, plan.opens, say))
-            listeners.append(site.frames.tell)
-        client.change(plan.load)
+            whole, ask = _make_thread_safe_callbacks(asyncio.get_running_loop(), watcher, doing, looking)
+            site = closing.enter_context(serve_page(plan.page, whole, ask, plan.open_browser, say))
+            listeners.append(site.frames.publish)
+        client.set_load(plan.load)
         await watcher.run()
 
 
-def _tell(frame: Frame, listeners: Iterable[Callable[[Frame], None]]) -> None:
+def _broadcast(frame: Frame, listeners: Iterable[Callable[[Frame], None]]) -> None:
     for listener in listeners:
         listener(frame)
 
 
-def _from_threads(
-    loop: asyncio.AbstractEventLoop, watcher: Watcher, doing: Doing, wires: Wires
-) -> tuple[Callable[[], Frame], Ask]:
+def _make_thread_safe_callbacks(
+    loop: asyncio.AbstractEventLoop, watcher: ClusterMonitor, doing: LabActions, wires: LabConnectionPool
+) -> tuple[Callable[[], Frame], PostHandler]:
     """What the page's threads call: the event loop does it."""
 
     async def whole() -> Frame:
-        return watcher.whole() | {"whole": True, "actions": doing.names}
+        return watcher.build_full_frame() | {"whole": True, "actions": doing.available}
 
     async def ask(what: dict[str, Any]) -> dict[str, Any]:
         if "key" in what:
             return dict(await explain_key(str(what["key"]), watcher, wires))
         action = str(what.pop("action", ""))
         try:
-            return {"command": await doing.do(action, **{name: str(value) for name, value in what.items()})}
-        except CanNot as error:
+            return {"command": await doing.perform(action, **{name: str(value) for name, value in what.items()})}
+        except ActionError as error:
             return {"error": str(error)}
 
     def done(made: Coroutine[Any, Any, dict[str, Any]]) -> dict[str, Any]:
-        return asyncio.run_coroutine_threadsafe(made, loop).result(_ANSWER_S)
+        return asyncio.run_coroutine_threadsafe(made, loop).result(_ACTION_TIMEOUT_S)
 
     return lambda: done(whole()), lambda what: done(ask(what))
 
 
 @contextmanager
-def served(
-    address: Address, whole: Callable[[], Frame], ask: Ask, opens: bool, say: Callable[[str], None]
-) -> Iterator[Site]:
+def serve_page(
+    address: Address, whole: Callable[[], Frame], ask: PostHandler, opens: bool, say: Callable[[str], None]
+) -> Iterator[LabHttpServer]:
     """The page, for as long as the context lasts. opens: in a browser. OSError."""
     token = "" if address[0] in _LOOPBACK else secrets.token_urlsafe(18)
-    site = Site(address, token, Frames(), whole, ask)
+    site = LabHttpServer(address, token, FrameBroadcaster(), whole, ask)
     thread = threading.Thread(target=site.serve_forever, daemon=True)
     thread.start()
     host = "127.0.0.1" if address[0] in ("", "0.0.0.0", "::") else address[0]
@@ -144,7 +144,7 @@ def replay(
     """Show frames again, in the time that they took or faster. With a page it ends when the user ends it. NoRecording,
     OSError."""
     latest: Frame = {}
-    heard: deque[dict[str, Any]] = deque(maxlen=KEPT_EVENTS)
+    heard: deque[dict[str, Any]] = deque(maxlen=MAX_EVENTS)
     listeners: list[Callable[[Frame], None]] = [] if told is None else [told]
 
     def whole() -> Frame:
@@ -156,8 +156,8 @@ def replay(
 
     with ExitStack() as closing:
         if page is not None:
-            site = closing.enter_context(served(page, whole, refuse, opens, say))
-            listeners.append(site.frames.tell)
+            site = closing.enter_context(serve_page(page, whole, refuse, opens, say))
+            listeners.append(site.frames.publish)
         began: float | None = None
         for frame in frames:
             due_s = frame["t"] / speed
@@ -165,7 +165,7 @@ def replay(
             time.sleep(max(0.0, began + due_s - time.monotonic()))
             heard.extend(frame.get("events", ()))
             latest = {**latest, **frame, "replay": True}
-            _tell(latest, listeners)
+            _broadcast(latest, listeners)
         if page is not None:
             say("The replay has ended. Ctrl-C ends its page too.")
             threading.Event().wait()

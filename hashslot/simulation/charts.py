@@ -15,10 +15,10 @@ from itertools import pairwise
 
 WIDTH, LEFT, RIGHT, PLOT_HEIGHT = 760, 76, 24, 300
 COLOURS = ("#0072b2", "#d55e00", "#009e73", "#cc79a7", "#e69f00", "#56b4e9", "#8a6d3b", "#666699")
-MARKS = ("circle", "square", "diamond", "triangle")
-LETTER = 6.7
+MARKERS = ("circle", "square", "diamond", "triangle")
+CHARACTER_WIDTH = 6.7
 """Width of a letter at 12 pixels, on average."""
-LOG_FROM = 20
+LOG_SCALE_RATIO = 20
 """An axis whose greatest value is so many times its least is logarithmic."""
 
 _STYLE = (
@@ -29,7 +29,7 @@ _STYLE = (
 
 
 @dataclass(slots=True)
-class Line:
+class ChartLine:
     """points: x, and the least, middle and greatest y there."""
 
     name: str
@@ -41,15 +41,15 @@ class _Axis:
 
     def __init__(self, values: Sequence[float], first_px: float, last_px: float, *, from_zero: bool = False) -> None:
         least, most = min(values), max(values)
-        self.is_log = least > 0 and most / least >= LOG_FROM
+        self.is_log = least > 0 and most / least >= LOG_SCALE_RATIO
         if self.is_log:
-            self.ticks = _log_ticks(least, most)
+            self.ticks = _choose_log_ticks(least, most)
         else:
-            self.ticks = _ticks(0.0 if from_zero and least >= 0 else least, most)
+            self.ticks = _choose_linear_ticks(0.0 if from_zero and least >= 0 else least, most)
         self._low, self._high = min(self.ticks[0], least), max(self.ticks[-1], most)
         self._first_px, self._last_px = first_px, last_px
 
-    def at(self, value: float) -> float:
+    def to_pixel(self, value: float) -> float:
         low, high = self._low, self._high
         if self.is_log:
             low, high, value = math.log(low), math.log(high), math.log(max(value, low))
@@ -57,7 +57,7 @@ class _Axis:
         return round(self._first_px + part * (self._last_px - self._first_px), 1)
 
 
-def _ticks(low: float, high: float) -> list[float]:
+def _choose_linear_ticks(low: float, high: float) -> list[float]:
     """Round numbers, some five of them, from at most `low` to at least `high`."""
     span = high - low or abs(high) or 1.0
     step = 10 ** math.floor(math.log10(span / 5))
@@ -66,7 +66,7 @@ def _ticks(low: float, high: float) -> list[float]:
     return [round(at * step, 10) for at in range(first, max(last, first + 1) + 1)]
 
 
-def _log_ticks(low: float, high: float) -> list[float]:
+def _choose_log_ticks(low: float, high: float) -> list[float]:
     decades = range(math.floor(math.log10(low)), math.ceil(math.log10(high)) + 1)
     factors = (1, 2, 5) if len(decades) <= 4 else (1,)
     ticks = [round(factor * 10.0**decade, 10) for decade in decades for factor in factors]
@@ -75,24 +75,24 @@ def _log_ticks(low: float, high: float) -> list[float]:
     return ticks[first : last + 1]
 
 
-def number(value: float) -> str:
+def format_tick(value: float) -> str:
     """As it stands at an axis."""
     if abs(value) >= 10_000:
         return f"{value / 1000:,.0f}k" if abs(value) < 1e6 else f"{value / 1e6:g}M"
     return f"{value:g}"
 
 
-def _clean(text: str) -> str:
+def _escape_xml(text: str) -> str:
     """As it may stand in XML."""
     return escape("".join(letter if letter.isprintable() else "?" for letter in text))
 
 
-def _text(x: float, y: float, text: str, more: str = "") -> str:
-    return f'<text x="{x:g}" y="{y:g}"{more}>{_clean(text)}</text>'
+def _svg_text(x: float, y: float, text: str, more: str = "") -> str:
+    return f'<text x="{x:g}" y="{y:g}"{more}>{_escape_xml(text)}</text>'
 
 
-def _wrapped(text: str) -> list[str]:
-    lines, most = [""], int((WIDTH - 40) / LETTER / 1.2)
+def _wrap_title(text: str) -> list[str]:
+    lines, most = [""], int((WIDTH - 40) / CHARACTER_WIDTH / 1.2)
     for word in text.split():
         if lines[-1] and len(lines[-1]) + len(word) >= most:
             lines.append("")
@@ -100,7 +100,7 @@ def _wrapped(text: str) -> list[str]:
     return lines
 
 
-def _mark(kind: str, x: float, y: float, colour: str) -> str:
+def _svg_marker(kind: str, x: float, y: float, colour: str) -> str:
     shapes = {
         "circle": f'<circle cx="{x:g}" cy="{y:g}" r="4" fill="{colour}"/>',
         "square": f'<path d="M{x - 4:g} {y - 4:g}h8v8h-8z" fill="{colour}"/>',
@@ -110,94 +110,94 @@ def _mark(kind: str, x: float, y: float, colour: str) -> str:
     return shapes[kind]
 
 
-class _Sheet:
+class _ChartCanvas:
     """A drawing that grows downwards: title, legend, plot."""
 
     def __init__(self, title: str, names: Sequence[str], colours: Sequence[str] = COLOURS, *, marks: bool = False) -> None:
         self.parts: list[str] = []
         self.top = 8.0
         self._title = title
-        for line in _wrapped(title):
+        for line in _wrap_title(title):
             self.top += 18
-            self.parts.append(_text(20, self.top, line, ' class="h"'))
+            self.parts.append(_svg_text(20, self.top, line, ' class="h"'))
         x, self.top = 20.0, self.top + 22
         for at, name in enumerate(names):
-            width = 28 + len(name) * LETTER
+            width = 28 + len(name) * CHARACTER_WIDTH
             if x > 20 and x + width > WIDTH - 20:
                 x, self.top = 20.0, self.top + 18
             colour = colours[at % len(colours)]
-            self.parts.append(_mark(MARKS[at % len(MARKS)] if marks else "square", x + 5, self.top - 4, colour))
-            self.parts.append(_text(x + 16, self.top, name))
+            self.parts.append(_svg_marker(MARKERS[at % len(MARKERS)] if marks else "square", x + 5, self.top - 4, colour))
+            self.parts.append(_svg_text(x + 16, self.top, name))
             x += width
         self.top += 14 if names else -8
         self.bottom = self.top + PLOT_HEIGHT
 
-    def y_axis(self, axis: _Axis, label: str) -> None:
+    def draw_y_axis(self, axis: _Axis, label: str) -> None:
         """Lines across the plot, with their values, and what they are of."""
         for tick in axis.ticks:
-            y = axis.at(tick)
+            y = axis.to_pixel(tick)
             self.parts.append(f'<path class="g" d="M{LEFT} {y:g}H{WIDTH - RIGHT}"/>')
-            self.parts.append(_text(LEFT - 8, y + 4, number(tick), ' text-anchor="end"'))
+            self.parts.append(_svg_text(LEFT - 8, y + 4, format_tick(tick), ' text-anchor="end"'))
         middle = (self.top + self.bottom) / 2
-        self.parts.append(_text(18, middle, label, f' text-anchor="middle" transform="rotate(-90 18 {middle:g})"'))
+        self.parts.append(_svg_text(18, middle, label, f' text-anchor="middle" transform="rotate(-90 18 {middle:g})"'))
 
-    def x_label(self, label: str) -> None:
+    def draw_x_axis(self, label: str) -> None:
         self.parts.append(f'<path class="a" d="M{LEFT} {self.bottom:g}H{WIDTH - RIGHT}"/>')
-        self.parts.append(_text((LEFT + WIDTH - RIGHT) / 2, self.bottom + 40, label, ' text-anchor="middle"'))
+        self.parts.append(_svg_text((LEFT + WIDTH - RIGHT) / 2, self.bottom + 40, label, ' text-anchor="middle"'))
 
-    def svg(self) -> str:
+    def render_svg(self) -> str:
         height = round(self.bottom + 54)
         head = f'<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 {WIDTH} {height}" width="{WIDTH}" role="img">'
-        style = f"<title>{_clean(self._title)}</title><style>{_STYLE}</style>"
+        style = f"<title>{_escape_xml(self._title)}</title><style>{_STYLE}</style>"
         return "\n".join([head, style, *self.parts, "</svg>"]) + "\n"
 
 
-def line_chart(title: str, x_label: str, y_label: str, lines: Sequence[Line]) -> str:
+def draw_line_chart(title: str, x_label: str, y_label: str, lines: Sequence[ChartLine]) -> str:
     """Lines through the middle of several runs; thin strokes reach from the least to the greatest."""
-    sheet = _Sheet(title, [line.name for line in lines] if len(lines) > 1 else [], marks=True)
+    sheet = _ChartCanvas(title, [line.name for line in lines] if len(lines) > 1 else [], marks=True)
     x_axis = _Axis([point[0] for line in lines for point in line.points], LEFT + 14, WIDTH - RIGHT - 14)
     values = [value for line in lines for point in line.points for value in point[1:]]
     y_axis = _Axis(values, sheet.bottom, sheet.top, from_zero=True)
-    sheet.y_axis(y_axis, y_label)
+    sheet.draw_y_axis(y_axis, y_label)
     stand = sorted({point[0] for line in lines for point in line.points})
     for tick in stand if len(stand) <= 8 else x_axis.ticks:
-        sheet.parts.append(_text(x_axis.at(tick), sheet.bottom + 18, number(tick), ' text-anchor="middle"'))
+        sheet.parts.append(_svg_text(x_axis.to_pixel(tick), sheet.bottom + 18, format_tick(tick), ' text-anchor="middle"'))
     for at, line in enumerate(lines):
-        colour, mark = COLOURS[at % len(COLOURS)], MARKS[at % len(MARKS)]
-        places = [(x_axis.at(x), *map(y_axis.at, ys)) for x, *ys in line.points]
+        colour, mark = COLOURS[at % len(COLOURS)], MARKERS[at % len(MARKERS)]
+        places = [(x_axis.to_pixel(x), *map(y_axis.to_pixel, ys)) for x, *ys in line.points]
         path = "L".join(f"{x:g} {middle:g}" for x, _, middle, _ in places)
         sheet.parts.append(f'<path d="M{path}" fill="none" stroke="{colour}" stroke-width="2"/>')
         spread = "".join(f"M{x:g} {low:g}V{high:g}" for x, low, _, high in places if low != high)
         if spread:
             sheet.parts.append(f'<path d="{spread}" stroke="{colour}" opacity=".6"/>')
-        sheet.parts += [_mark(mark, x, middle, colour) for x, _, middle, _ in places]
-    sheet.x_label(x_label)
-    return sheet.svg()
+        sheet.parts += [_svg_marker(mark, x, middle, colour) for x, _, middle, _ in places]
+    sheet.draw_x_axis(x_label)
+    return sheet.render_svg()
 
 
-def bar_chart(title: str, x_label: str, y_label: str, groups: Sequence[str], bars: Mapping[str, Sequence[float]]) -> str:
+def draw_bar_chart(title: str, x_label: str, y_label: str, groups: Sequence[str], bars: Mapping[str, Sequence[float]]) -> str:
     """Bars side by side in groups, each with its value on top. bars: by name, one for each group."""
-    sheet = _Sheet(title, list(bars) if len(bars) > 1 else [])
+    sheet = _ChartCanvas(title, list(bars) if len(bars) > 1 else [])
     axis = _Axis([0.0, *(value for row in bars.values() for value in row)], sheet.bottom, sheet.top, from_zero=True)
-    sheet.y_axis(axis, y_label)
+    sheet.draw_y_axis(axis, y_label)
     room = (WIDTH - RIGHT - LEFT) / len(groups)
     width = min(60.0, room * 0.84 / len(bars))
     for at, group in enumerate(groups):
         middle = LEFT + room * (at + 0.5)
-        sheet.parts.append(_text(middle, sheet.bottom + 18, group, ' text-anchor="middle"'))
+        sheet.parts.append(_svg_text(middle, sheet.bottom + 18, group, ' text-anchor="middle"'))
         for number_, row in enumerate(bars.values()):
-            x, y = middle + (number_ - len(bars) / 2) * width, axis.at(row[at])
+            x, y = middle + (number_ - len(bars) / 2) * width, axis.to_pixel(row[at])
             colour = COLOURS[number_ % len(COLOURS)]
             outline = f"M{x + 1:.1f} {sheet.bottom:g}V{y:g}h{width - 2:.1f}V{sheet.bottom:g}z"
             sheet.parts.append(f'<path d="{outline}" fill="{colour}"/>')
             if width >= 22:
-                shown = f"{row[at]:.3g}" if row[at] < 1000 else number(round(row[at]))
-                sheet.parts.append(_text(round(x + width / 2, 1), y - 4, shown, ' class="v" text-anchor="middle"'))
-    sheet.x_label(x_label)
-    return sheet.svg()
+                shown = f"{row[at]:.3g}" if row[at] < 1000 else format_tick(round(row[at]))
+                sheet.parts.append(_svg_text(round(x + width / 2, 1), y - 4, shown, ' class="v" text-anchor="middle"'))
+    sheet.draw_x_axis(x_label)
+    return sheet.render_svg()
 
 
-def lanes_chart(
+def draw_timeline_chart(
     title: str, length_ms: int, lanes: Mapping[str, Sequence[tuple[int, str]]], colours: Mapping[str, str],
     marks: Sequence[tuple[int, str]],
 ) -> str:
@@ -207,27 +207,27 @@ def lanes_chart(
         if (until_ms - since_ms) * (WIDTH - RIGHT - LEFT) > length_ms
     }
     states = [state for state in colours if state in drawn]
-    sheet = _Sheet(title, states, [colours[state] for state in states])
+    sheet = _ChartCanvas(title, states, [colours[state] for state in states])
     sheet.top += 14 * len(marks)
     row = 26
     sheet.bottom = sheet.top + row * len(lanes) + 6
     axis = _Axis([0.0, length_ms / 1000], LEFT, WIDTH - RIGHT)
     for at, (name, lane) in enumerate(lanes.items()):
         y = sheet.top + at * row + 6
-        sheet.parts.append(_text(LEFT - 8, y + 14, name, ' text-anchor="end"'))
+        sheet.parts.append(_svg_text(LEFT - 8, y + 14, name, ' text-anchor="end"'))
         for (since_ms, state), (until_ms, _) in pairwise([*lane, (length_ms, "")]):
-            x, end = axis.at(since_ms / 1000), axis.at(until_ms / 1000)
+            x, end = axis.to_pixel(since_ms / 1000), axis.to_pixel(until_ms / 1000)
             if state in drawn and end > x:
                 colour = colours[state]
                 outline = f"M{x:g} {y:g}H{end:g}v{row - 6}H{x:g}z"
                 sheet.parts.append(f'<path d="{outline}" fill="{colour}"><title>{state}</title></path>')
     for at, (time_ms, name) in enumerate(marks):
-        x, y = axis.at(time_ms / 1000), sheet.top - 14 * (len(marks) - at) + 8
+        x, y = axis.to_pixel(time_ms / 1000), sheet.top - 14 * (len(marks) - at) + 8
         is_right = x > (LEFT + WIDTH) * 0.6
         anchor = ' text-anchor="end"' if is_right else ""
         sheet.parts.append(f'<path class="a" d="M{x:g} {y - 8:g}V{sheet.bottom:g}"/>')
-        sheet.parts.append(_text(x - 4 if is_right else x + 4, y, name, anchor))
+        sheet.parts.append(_svg_text(x - 4 if is_right else x + 4, y, name, anchor))
     for tick in axis.ticks:
-        sheet.parts.append(_text(axis.at(tick), sheet.bottom + 18, number(tick), ' text-anchor="middle"'))
-    sheet.x_label("time, s")
-    return sheet.svg()
+        sheet.parts.append(_svg_text(axis.to_pixel(tick), sheet.bottom + 18, format_tick(tick), ' text-anchor="middle"'))
+    sheet.draw_x_axis("time, s")
+    return sheet.render_svg()

@@ -14,9 +14,9 @@ if TYPE_CHECKING:
 
 _WIDTH = 120
 """Where the output is no terminal."""
-_MOMENTS = 40
-_LONGEST_LINE = 500
-_TOLD = 10
+_MAX_EVENTS = 40
+_MAX_LINE_LENGTH = 500
+_MAX_RUNS_WITH_TEXT = 10
 """So many runs at most say more than their figures."""
 
 
@@ -48,41 +48,41 @@ def simulate(
 
     try:
         if scenario is None:
-            _list()
+            _list_scenarios()
         elif show:
-            click.echo(_source(scenario), nl=False)
+            click.echo(_read_scenario_source(scenario), nl=False)
         else:
-            _play(scenario, settings, range(seed, seed + seeds), files, figure, jobs or 0)
+            _run_and_report(scenario, settings, range(seed, seed + seeds), files, figure, jobs or 0)
     except ScenarioError as error:
         click.echo(f"hashslot simulate: {error}", err=True)
         sys.exit(2)
 
 
-def _list() -> None:
-    from hashslot.simulation.scenario import READY, find
+def _list_scenarios() -> None:
+    from hashslot.simulation.scenario import READY, load_scenario
 
     for name in READY:
-        click.echo(f"{name:<12} {find(name).question}")
+        click.echo(f"{name:<12} {load_scenario(name).question}")
     click.echo("\nhashslot simulate NAME plays one, --show prints its file, and --help has the rest.")
 
 
-def _source(name: str) -> str:
+def _read_scenario_source(name: str) -> str:
     from inspect import getsourcefile
 
-    from hashslot.simulation.scenario import find
+    from hashslot.simulation.scenario import load_scenario
 
-    path = name if Path(name).is_file() else getsourcefile(find(name).function)
+    path = name if Path(name).is_file() else getsourcefile(load_scenario(name).function)
     assert path is not None
     return Path(path).read_text(encoding="utf-8")
 
 
-def _play(
+def _run_and_report(
     name: str, settings: tuple[str, ...], seeds: range, files: tuple[Path, ...], figure: str, jobs: int
 ) -> None:
     from hashslot.simulation.report import Report
-    from hashslot.simulation.scenario import find
-    from hashslot.simulation.sweep import runs
-    from hashslot.simulation.values import ScenarioError, split
+    from hashslot.simulation.scenario import load_scenario
+    from hashslot.simulation.sweep import run_sweep
+    from hashslot.simulation.values import ScenarioError, split_values
 
     for path in files:
         if path.suffix.lower() not in (".svg", ".csv", ".jsonl"):
@@ -92,11 +92,11 @@ def _play(
         word, equals, value = setting.partition("=")
         if not equals:
             raise ScenarioError(f"{setting!r} says nothing: write PARAMETER=VALUE")
-        given.setdefault(word, []).extend(split(value))
-    found = find(name)
-    with _progress() as tell:
-        report = Report(found, runs(found, given, seeds, jobs, tell))
-    _print(report)
+        given.setdefault(word, []).extend(split_values(value))
+    found = load_scenario(name)
+    with _create_progress_bar() as tell:
+        report = Report(found, run_sweep(found, given, seeds, jobs, tell))
+    _print_report(report)
     for path in files:
         kind = path.suffix.lower()
         text = report.svg(figure) if kind == ".svg" else report.csv() if kind == ".csv" else report.json_lines()
@@ -107,21 +107,21 @@ def _play(
         click.echo(f"{path} is written.")
 
 
-def _progress() -> Any:
+def _create_progress_bar() -> Any:
     """A bar on the terminal, for as long as there is more than one run to come."""
     if not sys.stderr.isatty():
         return nullcontext()
-    from hashslot.simulation.progress import Bar
+    from hashslot.simulation.progress import RunProgressBar
 
-    return Bar()
+    return RunProgressBar()
 
 
-def _print(report: Report) -> None:
+def _print_report(report: Report) -> None:
     from rich.console import Console
     from rich.table import Table
     from rich.text import Text
 
-    from hashslot.simulation.values import shown, shown_name
+    from hashslot.simulation.values import format_name, format_value
 
     console = Console(highlight=False, width=None if sys.stdout.isatty() else _WIDTH)
 
@@ -130,8 +130,8 @@ def _print(report: Report) -> None:
 
     say(report.scenario.question)
     fixed = [name for name in report.runs[0].parameters if name not in report.swept]
-    values = {name: shown(report.runs[0].parameters[name]) for name in fixed}
-    told = [f"{shown_name(name)}={value}" for name, value in values.items() if value]
+    values = {name: format_value(report.runs[0].parameters[name]) for name in fixed}
+    told = [f"{format_name(name)}={value}" for name, value in values.items() if value]
     say(" ".join([*told, report.seeds]))
     heads, rows = report.table()
     table = Table(header_style="bold")
@@ -140,12 +140,12 @@ def _print(report: Report) -> None:
     for row in rows:
         table.add_row(*map(Text, row))
     console.print(table)
-    moments = report.time_line()
-    for time, host, text in moments[:_MOMENTS]:
+    moments = report.timeline()
+    for time, host, text in moments[:_MAX_EVENTS]:
         say(f"{time:>10}  {host:<4} {text}")
-    if len(moments) > _MOMENTS:
-        say(f"... and {len(moments) - _MOMENTS} more: -o FILE.jsonl has all")
-    for run in report.runs[:_TOLD]:
+    if len(moments) > _MAX_EVENTS:
+        say(f"... and {len(moments) - _MAX_EVENTS} more: -o FILE.jsonl has all")
+    for run in report.runs[:_MAX_RUNS_WITH_TEXT]:
         for line in (line for text in run.figures.values() if isinstance(text, str) for line in text.splitlines()):
-            rest = len(line) - _LONGEST_LINE
-            say(line if rest <= 0 else f"{line[:_LONGEST_LINE]} ... {rest:,} letters more: -o FILE.jsonl has all")
+            rest = len(line) - _MAX_LINE_LENGTH
+            say(line if rest <= 0 else f"{line[:_MAX_LINE_LENGTH]} ... {rest:,} letters more: -o FILE.jsonl has all")

@@ -13,15 +13,15 @@ from random import Random
 from typing import TYPE_CHECKING
 
 from hashslot.cluster import events
-from hashslot.cluster.failover_state import DataLink
-from hashslot.cluster.machine import Cluster
+from hashslot.cluster.failover_state import ReplicationLinkState
+from hashslot.cluster.machine import ClusterMachine
 from hashslot.cluster.nodes_conf import format_nodes_conf, parse_nodes_conf
 from hashslot.cluster.saved_state import SavedState
-from hashslot.cluster.settings import ClusterSettings
+from hashslot.cluster.settings import MachineSettings
 from hashslot.gossip.codec import decode, encode
 from hashslot.gossip.ids import NodeId
 from hashslot.gossip.messages import LightPublish, Message, Ping
-from hashslot.simulation.network import Connection, End
+from hashslot.simulation.network import ConnectionEnd, SimConnection
 
 if TYPE_CHECKING:
     from hashslot.simulation.world import World
@@ -29,14 +29,14 @@ if TYPE_CHECKING:
 TICK_MS = 100
 
 
-class Replies:
+class HeldWriteReplies:
     """Those that wait behind their writes until it is known that their node is not cut off (`gate.Held`)."""
 
     def __init__(self, answer: Callable[[int, bool], None]) -> None:
         self.values: list[int] = []
         self._answer = answer
 
-    def released(self, kept: bool) -> None:
+    def on_released(self, kept: bool) -> None:
         values, self.values = self.values, []
         for value in values:
             self._answer(value, kept)
@@ -51,7 +51,7 @@ class SimNode:
     data; until then it keeps what it had.
     """
 
-    def __init__(self, world: World, name: str, ip: str, settings: ClusterSettings) -> None:
+    def __init__(self, world: World, name: str, ip: str, settings: MachineSettings) -> None:
         self.world = world
         self.name = name
         self.ip = ip
@@ -62,8 +62,8 @@ class SimNode:
         """What is left of that when the power fails."""
         self.running = False
         self.paused_events: list[events.Event] | None = None
-        self.ends: dict[int, tuple[Connection, End]] = {}
-        self.life = 0
+        self.ends: dict[int, tuple[SimConnection, ConnectionEnd]] = {}
+        self.incarnation = 0
         """Counts starts, so that what was meant for an earlier life is not done in this one."""
         self.lost_slots: set[int] = set()
         self.following: tuple[NodeId | None, str] = (None, "")
@@ -76,10 +76,10 @@ class SimNode:
         self.load_ms = 0
         self.loaded_ms = 0
         self.lag = 0
-        self.plain = False
-        self.unwilling = False
-        self.sync_ms = 0
-        self.sync: tuple[NodeId | None, int] = (None, 0)
+        self.behaves_like_redis = False
+        self.reports_stale_data = False
+        self.full_sync_ms = 0
+        self.current_full_sync: tuple[NodeId | None, int] = (None, 0)
         """From whom it is being given all data, and since when."""
         self.link_heard_ms: int | None = None
         self.paused_writes = False
@@ -88,7 +88,7 @@ class SimNode:
         self.clock_offset_ms = 0
         self.clock_ppm = 0
         """By so many millionths the host's clocks go too fast."""
-        self.cluster = Cluster(settings, self.random, now_ms=world.now_ms)
+        self.cluster = ClusterMachine(settings, self.random, now_ms=world.now_ms)
 
     @property
     def id(self) -> NodeId:
@@ -109,29 +109,29 @@ class SimNode:
         if saved is None and self.saved is not None:
             saved = parse_nodes_conf(format_nodes_conf(self.saved))
         if saved is not None:
-            self.cluster = Cluster.from_saved(saved, self.settings, self.random, now_ms=now_ms)
+            self.cluster = ClusterMachine.from_saved(saved, self.settings, self.random, now_ms=now_ms)
             self.saved = self.synced = saved
         self.running = True
         self.following = (None, "")
         self.loaded_ms = now_ms
         self.link_heard_ms = None
         if self.durable and self.writes:
-            self._load(now_ms)
+            self._load_data_file(now_ms)
         else:
             self.writes = []
         self.paused_writes = False
-        self.life += 1
-        self.world.clock.after(self.random.randrange(TICK_MS), self._ticking(self.life))
+        self.incarnation += 1
+        self.world.clock.call_later(self.random.randrange(TICK_MS), self._make_tick_callback(self.incarnation))
 
-    def _load(self, now_ms: int) -> None:
+    def _load_data_file(self, now_ms: int) -> None:
         self.loaded_ms = now_ms + self.load_ms
         self.cluster.loading = self.load_ms > 0
-        self.cluster.data_loaded(self.file_shard, len(self.writes))
+        self.cluster.on_data_loaded(self.file_shard, len(self.writes))
         self.link_heard_ms = now_ms - (self.world.now_ms - self.file_ms)
 
     def kill(self) -> None:
         """End at once: peers see their connections close."""
-        self.file_shard, self.file_ms = self.cluster.shard, self.world.now_ms
+        self.file_shard, self.file_ms = self.cluster.shard_name, self.world.now_ms
         self.running = False
         self.paused_events = None
         self.world.forget_unsent(self)
@@ -149,13 +149,13 @@ class SimNode:
         for event in waiting:
             self.step(event)
 
-    def _ticking(self, life: int) -> Callable[[], None]:
+    def _make_tick_callback(self, life: int) -> Callable[[], None]:
         def tick() -> None:
-            if self.running and self.life == life:
+            if self.running and self.incarnation == life:
                 if self.paused_events is None:
-                    self._tell_data()
+                    self._report_replication_state()
                     self.step(events.Tick())
-                self.world.clock.after(TICK_MS, tick)
+                self.world.clock.call_later(TICK_MS, tick)
 
         return tick
 
@@ -163,41 +163,41 @@ class SimNode:
 
     def write(self, slot: int, value: int) -> bool:
         """A client's write; whether it was taken."""
-        if not self.running or self.paused_events is not None or self.paused_writes or not self.cluster.served[slot]:
+        if not self.running or self.paused_events is not None or self.paused_writes or not self.cluster.served_slots[slot]:
             return False
         self.writes.append(value)
         return True
 
-    def wrote(self) -> None:
+    def notify_writes(self) -> None:
         """Writes were done whose replies are about to leave: the machine is told."""
         self.cluster.stream_end = len(self.writes)
-        self.carry_out(self.cluster.wrote(self.now_ms))
+        self.apply_effects(self.cluster.on_writes(self.now_ms))
 
     def check_lease(self) -> None:
         """Somebody stands before the guard."""
         self.cluster.stream_end = len(self.writes)
-        self.carry_out(self.cluster.check_lease(self.now_ms))
+        self.apply_effects(self.cluster.check_lease(self.now_ms))
 
-    def _ask_replicas(self) -> None:
+    def _request_replica_acks(self) -> None:
         """REPLCONF GETACK, in the stream: it comes behind all that was written, and the answers come as they can."""
         self.cluster.stream_end = len(self.writes)
-        self.cluster.replicas_asked()
+        self.cluster.on_getack_sent()
         for node in self.world.nodes:
             if node.following == (self.id, self.ip):
-                self.world.clock.after(self.world.network.delay_ms(), self._question_to(node, node.life, self.life))
+                self.world.clock.call_later(self.world.network.draw_delay_ms(), self._make_getack_callback(node, node.incarnation, self.incarnation))
 
-    def _question_to(self, replica: SimNode, its_life: int, life: int) -> Callable[[], None]:
-        connects = self.world.network.connects
+    def _make_getack_callback(self, replica: SimNode, its_life: int, life: int) -> Callable[[], None]:
+        connects = self.world.network.can_connect
 
         def answer() -> None:
-            if self.running and self.life == life and self.paused_events is None and connects(self.name, replica.name):
+            if self.running and self.incarnation == life and self.paused_events is None and connects(self.name, replica.name):
                 self.cluster.stream_end = len(self.writes)
-                effects = self.cluster.acknowledged(replica.ip, self.settings.port, len(replica.writes), self.now_ms)
-                self.carry_out(effects)
+                effects = self.cluster.on_replica_ack(replica.ip, self.settings.port, len(replica.writes), self.now_ms)
+                self.apply_effects(effects)
 
         def arrive() -> None:
-            if replica.running and replica.life == its_life and replica.paused_events is None and replica.replicate():
-                self.world.clock.after(self.world.network.delay_ms(), answer)
+            if replica.running and replica.incarnation == its_life and replica.paused_events is None and replica.replicate():
+                self.world.clock.call_later(self.world.network.draw_delay_ms(), answer)
 
         return arrive
 
@@ -206,52 +206,52 @@ class SimNode:
         if self.cluster.loading:
             return False
         node, ip = self.following
-        primary = self.world.host_at(ip)
+        primary = self.world.find_host(ip)
         if primary is None or primary.id != node or not primary.running or primary.paused_events is not None:
             return False
-        if not self.world.network.connects(self.name, primary.name):
+        if not self.world.network.can_connect(self.name, primary.name):
             return False
         theirs = primary.writes
         if theirs[: len(self.writes)] == self.writes:
             self.writes = theirs[: max(len(self.writes), len(theirs) - self.lag)]
             return True
-        if primary.cluster.defers_sync(len(self.writes)):
+        if primary.cluster.should_defer_full_sync(len(self.writes)):
             return False
-        if not self.plain and not self.cluster.accepts_history(len(theirs)):
-            self.carry_out(self.cluster.primary_has_less(self.now_ms))
+        if not self.behaves_like_redis and not self.cluster.can_accept_full_sync(len(theirs)):
+            self.apply_effects(self.cluster.on_full_sync_refused(self.now_ms))
             return False
-        if self.sync[0] != node:
-            self.sync = (node, self.world.now_ms)
-        if self.world.now_ms - self.sync[1] < self.sync_ms:
+        if self.current_full_sync[0] != node:
+            self.current_full_sync = (node, self.world.now_ms)
+        if self.world.now_ms - self.current_full_sync[1] < self.full_sync_ms:
             return False
-        self.sync = (None, 0)
+        self.current_full_sync = (None, 0)
         self.writes = list(theirs)
         return True
 
-    def _tell_data(self) -> None:
+    def _report_replication_state(self) -> None:
         """What the bus tells the machine ten times a second."""
         self.cluster.loading = self.now_ms < self.loaded_ms
         self.cluster.gossip.wall_ahead_ms = self.wall_offset_ms - self.clock_offset_ms
-        if self.plain:
-            self.cluster.comeback.over = True
+        if self.behaves_like_redis:
+            self.cluster.recovery.finished = True
         data_link = None
         if self.following[0] is not None:
             connected = self.replicate()
             if connected:
                 self.link_heard_ms = self.now_ms
-            data_link = DataLink(connected, None if self.unwilling else self.link_heard_ms)
+            data_link = ReplicationLinkState(connected, None if self.reports_stale_data else self.link_heard_ms)
         if self.running:
-            self.carry_out(self.cluster.set_offset(len(self.writes), self.now_ms, data_link))
+            self.apply_effects(self.cluster.set_offset(len(self.writes), self.now_ms, data_link))
 
     def _pause_writes(self) -> None:
         self.paused_writes = True
-        life = self.life
+        life = self.incarnation
 
         def tell() -> None:
-            if self.life == life and self.running:
-                self.carry_out(self.cluster.writes_paused(len(self.writes), self.now_ms))
+            if self.incarnation == life and self.running:
+                self.apply_effects(self.cluster.on_writes_paused(len(self.writes), self.now_ms))
 
-        self.world.clock.after(0, tell)
+        self.world.clock.call_later(0, tell)
 
     # Steps --------------------------------------------------------------------------------------------------------
 
@@ -263,47 +263,47 @@ class SimNode:
             self.paused_events.append(event)
             return
         self.cluster.stream_end = len(self.writes)
-        self.carry_out(self.cluster.step(event, self.now_ms), event)
+        self.apply_effects(self.cluster.step(event, self.now_ms), event)
 
-    def carry_out(self, effects: Sequence[events.Effect], cause: events.Event | None = None) -> None:
+    def apply_effects(self, effects: Sequence[events.Effect], cause: events.Event | None = None) -> None:
         """Do what the core decided, in order. cause: None for an order."""
         if self.world.watch is not None:
             self.world.watch(self, cause, effects)
         for effect in effects:
-            self._carry_out(effect)
+            self._apply_effect(effect)
         if self.world.after_step is not None:
             self.world.after_step(self)
 
-    def disconnected(self, end: End) -> None:
+    def on_disconnected(self, end: ConnectionEnd) -> None:
         """One of this host's connections is gone."""
         found = self.ends.get(end.link)
         if found is not None and found[1] is end:
             del self.ends[end.link]
             self.step(events.LinkClosed(end.link))
 
-    def _carry_out(self, effect: events.Effect) -> None:
+    def _apply_effect(self, effect: events.Effect) -> None:
         match effect:
-            case events.Send():
+            case events.SendMessage():
                 self._send(effect.link, effect.message)
             case events.Connect():
                 self.world.connect(self, effect)
-            case events.Close():
+            case events.CloseLink():
                 found = self.ends.pop(effect.link, None)
                 if found is not None:
                     self.world.close(*found)
             case events.Persist():
-                self._persist(effect.lasting)
+                self._persist(effect.durable)
             case events.RoleChanged():
                 self.following = (effect.primary, effect.address.ip if effect.address else "")
             case events.PauseWrites():
                 self._pause_writes()
-            case events.AskReplicas():
-                self._ask_replicas()
+            case events.RequestReplicaAcks():
+                self._request_replica_acks()
             case events.ResumeWrites():
                 self.paused_writes = False
             case events.SlotsLost():
                 self.lost_slots.update(effect.slots)
-            case events.Deliver():
+            case events.DeliverPublish():
                 self.delivered.append(effect.message)
             case events.Log():
                 self.logs.append(effect.text)
@@ -317,14 +317,14 @@ class SimNode:
             self.world.before_send(self, link, message)
         found = self.ends.get(link)
         if found is None:
-            self.world.waiting.setdefault((self.name, link), []).append(message)
+            self.world.unsent_messages.setdefault((self.name, link), []).append(message)
             return
         connection, end = found
         if self.world.on_the_wire and not isinstance(message, LightPublish):
             message = decode(encode(message))
-        self.world.network.carry(
+        self.world.network.transmit(
             connection,
             end,
-            lambda target: target.host.step(events.Received(target.link, message)),
+            lambda target: target.host.step(events.MessageReceived(target.link, message)),
             may_repeat=not isinstance(message, Ping),
         )

@@ -21,19 +21,19 @@ VIRTUAL_NODES = 160
 _MASK = (1 << 64) - 1
 
 
-def hash_of(data: bytes) -> int:
+def hash64(data: bytes) -> int:
     """64 bits that depend on every byte."""
     return int.from_bytes(blake2b(data, digest_size=8).digest(), "little")
 
 
-def mixed(value: int) -> int:
+def mix64(value: int) -> int:
     """Other 64 bits for every 64 bits (the finalizer of splitmix64)."""
     value = (value ^ value >> 30) * 0xBF58476D1CE4E5B9 & _MASK
     value = (value ^ value >> 27) * 0x94D049BB133111EB & _MASK
     return value ^ value >> 31
 
 
-class Keys:
+class HashedKeys:
     """Some keys, each hashed once for all schemes."""
 
     def __init__(self, names: Sequence[bytes]) -> None:
@@ -45,17 +45,17 @@ class Keys:
 
     @cached_property
     def hashes(self) -> list[int]:
-        return [hash_of(hash_tag(name)) for name in self.names]
+        return [hash64(hash_tag(name)) for name in self.names]
 
 
-class Scheme(ABC):
+class PlacementScheme(ABC):
     """Says where keys are, while nodes come and go."""
 
     def __init__(self, nodes: Sequence[str]) -> None:
         self.nodes = list(nodes)
 
     @abstractmethod
-    def place(self, keys: Keys) -> list[str]:
+    def place(self, keys: HashedKeys) -> list[str]:
         """The node of each key."""
 
     def add(self, node: str) -> None:
@@ -70,61 +70,61 @@ class Scheme(ABC):
             self.nodes[at] = last
 
 
-class Slots(Scheme):
+class HashSlotScheme(PlacementScheme):
     """16,384 slots, each on a node: who has which is written down, and changes by as few as can be."""
 
     def __init__(self, nodes: Sequence[str]) -> None:
         super().__init__(nodes)
         self._owner = [nodes[slot * len(nodes) // SLOT_COUNT] for slot in range(SLOT_COUNT)]
 
-    def place(self, keys: Keys) -> list[str]:
+    def place(self, keys: HashedKeys) -> list[str]:
         return [self._owner[slot] for slot in keys.slots]
 
     def add(self, node: str) -> None:
         super().add(node)
-        self._move(moves.rebalance(self._slots(), {}, use_empty=True))
+        self._apply_moves(moves.plan_rebalance(self._group_slots_by_node(), {}, use_empty=True))
 
     def remove(self, node: str) -> None:
-        self._move(moves.evacuate(self._slots(), NodeId(node)))
+        self._apply_moves(moves.plan_evacuation(self._group_slots_by_node(), NodeId(node)))
         super().remove(node)
 
-    def _slots(self) -> dict[NodeId, list[int]]:
+    def _group_slots_by_node(self) -> dict[NodeId, list[int]]:
         slots: dict[NodeId, list[int]] = {NodeId(node): [] for node in self.nodes}
         for slot, node in enumerate(self._owner):
             slots[NodeId(node)].append(slot)
         return slots
 
-    def _move(self, planned: Sequence[moves.Move]) -> None:
+    def _apply_moves(self, planned: Sequence[moves.Move]) -> None:
         for move in planned:
             for slot in move.slots:
                 self._owner[slot] = move.target
 
 
-class Ring(Scheme):
+class RingScheme(PlacementScheme):
     """Consistent hashing: nodes stand on a ring at many places each, and a key belongs to the next one."""
 
-    def place(self, keys: Keys) -> list[str]:
-        points = sorted((hash_of(f"{node}-{at}".encode()), node) for node in self.nodes for at in range(VIRTUAL_NODES))
+    def place(self, keys: HashedKeys) -> list[str]:
+        points = sorted((hash64(f"{node}-{at}".encode()), node) for node in self.nodes for at in range(VIRTUAL_NODES))
         hashes = [point for point, _ in points]
         return [points[bisect(hashes, own) % len(points)][1] for own in keys.hashes]
 
 
-class Rendezvous(Scheme):
+class RendezvousScheme(PlacementScheme):
     """Highest random weight: every node draws a number for the key, and the greatest has it."""
 
-    def place(self, keys: Keys) -> list[str]:
-        seeds = [(hash_of(node.encode()), node) for node in self.nodes]
-        return [max([(mixed(own ^ seed), node) for seed, node in seeds])[1] for own in keys.hashes]
+    def place(self, keys: HashedKeys) -> list[str]:
+        seeds = [(hash64(node.encode()), node) for node in self.nodes]
+        return [max([(mix64(own ^ seed), node) for seed, node in seeds])[1] for own in keys.hashes]
 
 
-class Jump(Scheme):
+class JumpHashScheme(PlacementScheme):
     """Jump consistent hash (Lamping and Veach): nodes are numbers, and keys jump ahead only to new ones."""
 
-    def place(self, keys: Keys) -> list[str]:
-        return [self.nodes[jump(own, len(self.nodes))] for own in keys.hashes]
+    def place(self, keys: HashedKeys) -> list[str]:
+        return [self.nodes[jump_hash(own, len(self.nodes))] for own in keys.hashes]
 
 
-def jump(key: int, count: int) -> int:
+def jump_hash(key: int, count: int) -> int:
     """The number of the key's node."""
     at, ahead = -1, 0
     while ahead < count:
@@ -134,24 +134,24 @@ def jump(key: int, count: int) -> int:
     return at
 
 
-class Modulo(Scheme):
+class ModuloScheme(PlacementScheme):
     """The hash modulo the number of nodes."""
 
-    def place(self, keys: Keys) -> list[str]:
+    def place(self, keys: HashedKeys) -> list[str]:
         return [self.nodes[own % len(self.nodes)] for own in keys.hashes]
 
 
-class Own(Scheme):
+class CustomScheme(PlacementScheme):
     """A function of the user's: it is given the key and the names of all nodes, and returns one of them."""
 
     def __init__(self, nodes: Sequence[str], function: Callable[[bytes, list[str]], str]) -> None:
         super().__init__(nodes)
         self._function = function
 
-    def place(self, keys: Keys) -> list[str]:
+    def place(self, keys: HashedKeys) -> list[str]:
         return [self._function(key, self.nodes) for key in keys.names]
 
 
-SCHEMES: dict[str, type[Scheme]] = {
-    "slots": Slots, "ring": Ring, "rendezvous": Rendezvous, "jump": Jump, "modulo": Modulo,
+SCHEMES: dict[str, type[PlacementScheme]] = {
+    "slots": HashSlotScheme, "ring": RingScheme, "rendezvous": RendezvousScheme, "jump": JumpHashScheme, "modulo": ModuloScheme,
 }

@@ -8,7 +8,7 @@ from rich.console import Console
 from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn, TimeRemainingColumn
 
 
-class Bar:
+class RunProgressBar:
     """Is told how many of how many runs are done. Of a single one nobody knows how long it takes: the bar only moves."""
 
     def __init__(self) -> None:
@@ -20,7 +20,7 @@ class Bar:
         self._progress.start()
         self._progress.update(self._task, completed=done, total=total if total > 1 else None)
 
-    def __enter__(self) -> Bar:
+    def __enter__(self) -> RunProgressBar:
         return self
 
     def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None) -> None:

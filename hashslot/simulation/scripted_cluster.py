@@ -11,20 +11,20 @@ from collections.abc import Sequence
 from random import Random
 
 from hashslot.cluster import events
-from hashslot.cluster.machine import Cluster
-from hashslot.cluster.settings import ClusterSettings
-from hashslot.cluster.topology import plan, saved_state
+from hashslot.cluster.machine import ClusterMachine
+from hashslot.cluster.settings import MachineSettings
+from hashslot.cluster.topology import build_saved_state, plan_topology
 from hashslot.gossip.codec import encode
 from hashslot.gossip.ids import Address, NodeId
-from hashslot.gossip.messages import GossipEntry, Header, MessageFlag, MessageType, NodeFlag, Ping
-from hashslot.gossip.pings import GOSSIP_LEAST, GOSSIP_MOST, GOSSIP_SHARE, gossip_entry
+from hashslot.gossip.messages import BusHeader, GossipEntry, MessageFlag, MessageType, NodeFlag, Ping
+from hashslot.gossip.pings import GOSSIP_DIVISOR, MAX_GOSSIP_ENTRIES, MIN_GOSSIP_ENTRIES, build_gossip_entry
 
 TICK_MS = 100
 PORT, BUS_PORT = 7000, 17_000
 _NOW_MS = 1_700_000_000_000
 
 
-class Crowd:
+class ScriptedCluster:
     """A planned cluster of `count` nodes, of which the first is real. messages, size: sent by it since `reset`.
 
     silent: members that say nothing any more.
@@ -32,27 +32,27 @@ class Crowd:
 
     def __init__(self, count: int, *, replicas: int = 1, timeout_ms: int = 2000, seed: int = 1) -> None:
         random = self._random = Random(f"{seed} crowd")
-        layout = plan([Address(f"10.0.{at // 250}.{at % 250 + 1}", PORT, BUS_PORT) for at in range(count)], replicas, random)
-        saved = saved_state(layout, layout[0].id)
-        settings = ClusterSettings(port=PORT, bus_port=BUS_PORT, node_timeout_ms=timeout_ms)
+        layout = plan_topology([Address(f"10.0.{at // 250}.{at % 250 + 1}", PORT, BUS_PORT) for at in range(count)], replicas, random)
+        saved = build_saved_state(layout, layout[0].id)
+        settings = MachineSettings(port=PORT, bus_port=BUS_PORT, node_timeout_ms=timeout_ms)
         self.now_ms = _NOW_MS
-        self.cluster = Cluster.from_saved(saved, settings, random, now_ms=self.now_ms)
+        self.cluster = ClusterMachine.from_saved(saved, settings, random, now_ms=self.now_ms)
         self.messages = self.size = 0
         self.silent: set[NodeId] = set()
         bitmap = self.cluster.slotmap.bitmap
         self._headers = {
-            node.id: Header(
+            node.id: BusHeader(
                 node.id, PORT, BUS_PORT, node.flags & ~NodeFlag.MYSELF, saved.current_epoch, node.config_epoch, 0,
                 bitmap(node.primary or node.id), node.primary, message_flags=MessageFlag.EXTENSIONS,
             )
             for node in saved.nodes if node.id != layout[0].id
         }
-        self._told = min(max(count // GOSSIP_SHARE, GOSSIP_LEAST), GOSSIP_MOST, count - 2)
-        self._accepted: dict[NodeId, int] = {}
+        self._gossip_count = min(max(count // GOSSIP_DIVISOR, MIN_GOSSIP_ENTRIES), MAX_GOSSIP_ENTRIES, count - 2)
+        self._inbound_links: dict[NodeId, int] = {}
         for node in layout[1:]:
-            link = self._accepted[node.id] = self.cluster.new_link()
+            link = self._inbound_links[node.id] = self.cluster.new_link_id()
             self._step(events.LinkAccepted(link, node.address.ip, layout[0].address.ip))
-        self._turns: deque[NodeId] = deque()
+        self._ping_order: deque[NodeId] = deque()
 
     def reset(self) -> None:
         """Count from here."""
@@ -65,38 +65,38 @@ class Crowd:
             self._step(events.Tick())
 
     def _step(self, event: events.Event) -> None:
-        self._carry_out(self.cluster.step(event, self.now_ms))
+        self._apply_effects(self.cluster.step(event, self.now_ms))
 
-    def _carry_out(self, effects: Sequence[events.Effect]) -> None:
+    def _apply_effects(self, effects: Sequence[events.Effect]) -> None:
         for effect in effects:
             if isinstance(effect, events.Connect):
                 self._step(events.LinkOpened(effect.link))
-            elif isinstance(effect, events.Send):
+            elif isinstance(effect, events.SendMessage):
                 self.messages += 1
                 self.size += len(encode(effect.message))
                 if isinstance(effect.message, Ping) and effect.message.type is MessageType.PING:
-                    self._pinged(effect.link)
+                    self._on_ping_sent(effect.link)
 
-    def _pinged(self, link: int) -> None:
+    def _on_ping_sent(self, link: int) -> None:
         """The member answers, and another one pings."""
         member = self.cluster.member_of_link(link)
         if member is None or member.id in self.silent:
             return
-        self._step(events.Received(link, Ping(MessageType.PONG, self._headers[member.id], self._gossip())))
-        if not self._turns:
-            self._turns.extend(self._random.sample(list(self._headers), len(self._headers)))
-        other = self._turns.popleft()
+        self._step(events.MessageReceived(link, Ping(MessageType.PONG, self._headers[member.id], self._build_gossip_section())))
+        if not self._ping_order:
+            self._ping_order.extend(self._random.sample(list(self._headers), len(self._headers)))
+        other = self._ping_order.popleft()
         if other not in self.silent:
-            self._step(events.Received(self._accepted[other], Ping(MessageType.PING, self._headers[other], self._gossip())))
+            self._step(events.MessageReceived(self._inbound_links[other], Ping(MessageType.PING, self._headers[other], self._build_gossip_section())))
 
-    def _gossip(self) -> tuple[GossipEntry, ...]:
+    def _build_gossip_section(self) -> tuple[GossipEntry, ...]:
         """Of a few members, each with the age of what this node knows of another."""
-        everyone = self.cluster.gossip.members.everyone
+        everyone = self.cluster.gossip.members.all_members
         entries = []
-        for member in self._random.sample(everyone, self._told):
+        for member in self._random.sample(everyone, self._gossip_count):
             if member.id in self.silent:
                 continue
             other = everyone[int(self._random.random() * len(everyone))]
             known_s = max(other.pong_received_ms, self.now_ms - self.cluster.gossip.timeout_ms) // 1000
-            entries.append(gossip_entry(member, 0)._replace(ping_sent_s=0, pong_received_s=known_s))
+            entries.append(build_gossip_entry(member, 0)._replace(ping_sent_s=0, pong_received_s=known_s))
         return tuple(entries)

@@ -16,56 +16,56 @@ from concurrent.futures import ThreadPoolExecutor
 from queue import SimpleQueue
 from typing import Any
 
-from hashslot.simulation.scenario import Run, Scenario, find
+from hashslot.simulation.scenario import Scenario, ScenarioRun, load_scenario
 from hashslot.simulation.values import ScenarioError
 
-_FEW = 3
+_MAX_IN_PROCESS_RUNS = 3
 """So many runs are done before other processes would have started."""
 
 
-def runs(
-    scenario: Scenario, given: Mapping[str, Any], seeds: range, jobs: int = 0, tell: Callable[[int, int], None] | None = None
-) -> list[Run]:
+def run_sweep(
+    scenario: Scenario, given: Mapping[str, Any], seeds: range, jobs: int = 0, on_progress: Callable[[int, int], None] | None = None
+) -> list[ScenarioRun]:
     """All of them. jobs: processes at a time, 0 for one a processor. tell: hears how many of how many are done.
 
     A single run keeps its time line. ScenarioError.
     """
-    choices = scenario.choices(given)
+    choices = scenario.resolve_parameters(given)
     names = list(choices)
     cells = [dict(zip(names, values, strict=True)) for values in itertools.product(*choices.values())]
     planned = [(cell, seed) for cell in cells for seed in seeds]
     jobs = min(jobs or os.cpu_count() or 1, len(planned))
-    played = list[Run]()
-    if tell is not None:
-        tell(0, len(planned))
-    for run in _apart(scenario, planned, jobs) if _is_worth_it(scenario, planned, jobs) else _here(scenario, planned):
+    played = list[ScenarioRun]()
+    if on_progress is not None:
+        on_progress(0, len(planned))
+    for run in _run_in_workers(scenario, planned, jobs) if _should_use_workers(scenario, planned, jobs) else _run_in_process(scenario, planned):
         played.append(run)
-        if tell is not None:
-            tell(len(played), len(planned))
+        if on_progress is not None:
+            on_progress(len(played), len(planned))
     return played
 
 
-def _is_worth_it(scenario: Scenario, planned: list[tuple[dict[str, Any], int]], jobs: int) -> bool:
-    if scenario.here or not scenario.source or jobs < 2 or len(planned) <= _FEW:
+def _should_use_workers(scenario: Scenario, planned: list[tuple[dict[str, Any], int]], jobs: int) -> bool:
+    if scenario.in_process or not scenario.source or jobs < 2 or len(planned) <= _MAX_IN_PROCESS_RUNS:
         return False
     return not any(callable(value) for parameters, _ in planned for value in parameters.values())
 
 
-def _here(scenario: Scenario, planned: list[tuple[dict[str, Any], int]]) -> Iterator[Run]:
+def _run_in_process(scenario: Scenario, planned: list[tuple[dict[str, Any], int]]) -> Iterator[ScenarioRun]:
     for parameters, seed in planned:
-        yield scenario.play(parameters, seed, tells=len(planned) == 1)
+        yield scenario.run_once(parameters, seed, record_timeline=len(planned) == 1)
 
 
-def _apart(scenario: Scenario, planned: list[tuple[dict[str, Any], int]], jobs: int) -> Iterator[Run]:
-    workers = [Worker() for _ in range(jobs)]
-    idle = SimpleQueue[Worker]()
+def _run_in_workers(scenario: Scenario, planned: list[tuple[dict[str, Any], int]], jobs: int) -> Iterator[ScenarioRun]:
+    workers = [SweepWorker() for _ in range(jobs)]
+    idle = SimpleQueue[SweepWorker]()
     for worker in workers:
         idle.put(worker)
 
-    def play(one: tuple[dict[str, Any], int]) -> Run:
+    def play(one: tuple[dict[str, Any], int]) -> ScenarioRun:
         worker = idle.get()
         try:
-            return worker.play(scenario.source, *one)
+            return worker.run_once(scenario.source, *one)
         finally:
             idle.put(worker)
 
@@ -75,23 +75,23 @@ def _apart(scenario: Scenario, planned: list[tuple[dict[str, Any], int]], jobs: 
         finally:
             pool.shutdown(wait=False, cancel_futures=True)
             for worker in workers:
-                worker.end()
+                worker.terminate()
 
 
-class Worker:
+class SweepWorker:
     """A process that plays runs, one after the other.
 
     multiprocessing would import the user's program into it, which may be a notebook, or begin runs itself.
     """
 
     def __init__(self) -> None:
-        from hashslot.node.runtime.process import own_command
+        from hashslot.node.runtime.process import build_hashslot_command
 
-        _, environment = own_command([])
-        command = [sys.executable, "-c", "from hashslot.simulation.sweep import serve; serve()"]
+        _, environment = build_hashslot_command([])
+        command = [sys.executable, "-c", "from hashslot.simulation.sweep import serve_requests; serve_requests()"]
         self._process = subprocess.Popen(command, env=environment, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
 
-    def play(self, source: str, parameters: dict[str, Any], seed: int) -> Run:
+    def run_once(self, source: str, parameters: dict[str, Any], seed: int) -> ScenarioRun:
         """One run. What the scenario raises is raised here."""
         requests, answers = self._process.stdin, self._process.stdout
         assert requests is not None and answers is not None
@@ -103,16 +103,16 @@ class Worker:
             raise ScenarioError("a process has ended in the middle of a run: is there enough memory? Try --jobs 1") from None
         if isinstance(answer, BaseException):
             raise answer
-        assert isinstance(answer, Run)
+        assert isinstance(answer, ScenarioRun)
         return answer
 
-    def end(self) -> None:
+    def terminate(self) -> None:
         """End it, whatever it does."""
         self._process.kill()
         self._process.communicate()
 
 
-def serve() -> None:
+def serve_requests() -> None:
     """The other side of `Worker`, until nobody asks any more."""
     gc.set_threshold(200_000, 20, 100)  # Little of a run is garbage before its end, and to look for it takes time.
     requests, answers = sys.stdin.buffer, sys.stdout.buffer
@@ -124,8 +124,8 @@ def serve() -> None:
         except (EOFError, KeyboardInterrupt):
             return
         try:
-            scenario = known_ones.get(source) or known_ones.setdefault(source, find(source))
-            answer: Run | BaseException = scenario.play(parameters, seed)
+            scenario = known_ones.get(source) or known_ones.setdefault(source, load_scenario(source))
+            answer: ScenarioRun | BaseException = scenario.run_once(parameters, seed)
         except (Exception, KeyboardInterrupt) as error:
             answer = error if isinstance(error, ScenarioError) else ScenarioError(f"{source}, seed {seed}: {error!r}")
         pickle.dump(answer, answers)

@@ -12,17 +12,17 @@ from hashslot.gossip.events import Level
 from hashslot.simulation.nodes import SimNode
 
 if TYPE_CHECKING:
-    from hashslot.simulation.cluster import Cluster
+    from hashslot.simulation.cluster import SimulatedCluster
 
-_MEMBER = re.compile(r"\b([0-9a-f]{40})\b(?: \(\w*\))?")
-_TOLD = (Level.NOTICE, Level.WARNING)
+_NODE_ID = re.compile(r"\b([0-9a-f]{40})\b(?: \(\w*\))?")
+_RECORDED_LEVELS = (Level.NOTICE, Level.WARNING)
 
 SERVES, STOPPED, EMPTY = "serves slots", "serves nobody", "no slots"
 REPLICA, PAUSED, DOWN = "replica", "stands still", "down"
 
 
 @dataclass(frozen=True, slots=True)
-class Moment:
+class TimelineEvent:
     """Something that happened. host: "" for the network."""
 
     time_ms: int
@@ -31,51 +31,51 @@ class Moment:
 
 
 @dataclass(slots=True)
-class Tale:
+class Timeline:
     """A story that is over, without the cluster that it is about. lanes: host -> since when it was what."""
 
-    moments: list[Moment] = field(default_factory=list)
+    events: list[TimelineEvent] = field(default_factory=list)
     lanes: dict[str, list[tuple[int, str]]] = field(default_factory=dict)
     length_ms: int = 0
 
 
-class Story:
+class TimelineRecorder:
     """Watches a cluster."""
 
-    def __init__(self, cluster: Cluster) -> None:
+    def __init__(self, cluster: SimulatedCluster) -> None:
         self._cluster = cluster
-        self.tale = Tale()
+        self.timeline = Timeline()
         for host in cluster.hosts:
-            self.tale.lanes[host.name] = [(0, _state(host))]
-        cluster.watch = self._watch
-        cluster.after_step = self.note
+            self.timeline.lanes[host.name] = [(0, _classify_host(host))]
+        cluster.watch = self._record_log_lines
+        cluster.after_step = self.record_state
 
-    def end(self) -> Tale:
+    def finish(self) -> Timeline:
         """All of it."""
-        self.tale.length_ms = self._cluster.time_ms
-        return self.tale
+        self.timeline.length_ms = self._cluster.time_ms
+        return self.timeline
 
-    def tell(self, name: str, text: str) -> None:
+    def record_event(self, name: str, text: str) -> None:
         """Something happens to a host."""
-        self.tale.moments.append(Moment(self._cluster.time_ms, name, text))
+        self.timeline.events.append(TimelineEvent(self._cluster.time_ms, name, text))
 
-    def note(self, host: SimNode) -> None:
+    def record_state(self, host: SimNode) -> None:
         """A host may be something else than before."""
-        lane, state = self.tale.lanes[host.name], _state(host)
+        lane, state = self.timeline.lanes[host.name], _classify_host(host)
         if lane[-1][1] != state:
             lane.append((self._cluster.time_ms, state))
 
-    def _watch(self, node: SimNode, cause: events.Event | None, effects: Sequence[events.Effect]) -> None:
+    def _record_log_lines(self, node: SimNode, cause: events.Event | None, effects: Sequence[events.Effect]) -> None:
         for effect in effects:
-            if isinstance(effect, events.Log) and effect.level in _TOLD:
-                self.tell(node.name, self._named(effect.text))
+            if isinstance(effect, events.Log) and effect.level in _RECORDED_LEVELS:
+                self.record_event(node.name, self._replace_node_ids(effect.text))
 
-    def _named(self, text: str) -> str:
+    def _replace_node_ids(self, text: str) -> str:
         names = {str(host.id): host.name for host in self._cluster.hosts}
-        return _MEMBER.sub(lambda found: names.get(str(found[1]), str(found[1])[:8]), text)
+        return _NODE_ID.sub(lambda found: names.get(str(found[1]), str(found[1])[:8]), text)
 
 
-def _state(host: SimNode) -> str:
+def _classify_host(host: SimNode) -> str:
     cluster = host.cluster
     if not host.running:
         return DOWN
@@ -88,4 +88,4 @@ def _state(host: SimNode) -> str:
     return SERVES if cluster.ok else STOPPED
 
 
-__all__ = ["DOWN", "EMPTY", "PAUSED", "REPLICA", "SERVES", "STOPPED", "Moment", "Story", "Tale"]
+__all__ = ["DOWN", "EMPTY", "PAUSED", "REPLICA", "SERVES", "STOPPED", "TimelineEvent", "TimelineRecorder", "Timeline"]

@@ -8,12 +8,12 @@ from random import Random
 from msgspec.structs import replace
 
 from hashslot.cluster import events
-from hashslot.cluster.settings import ClusterSettings
-from hashslot.cluster.topology import plan, saved_state
+from hashslot.cluster.settings import MachineSettings
+from hashslot.cluster.topology import build_saved_state, plan_topology
 from hashslot.gossip.ids import Address, NodeId
 from hashslot.gossip.members import FAIL, HANDSHAKE, PFAIL
 from hashslot.gossip.messages import SLOT_COUNT, Message
-from hashslot.simulation.network import Clock, Connection, End, Faults, Network
+from hashslot.simulation.network import ConnectionEnd, NetworkFaults, SimClock, SimConnection, SimNetwork
 from hashslot.simulation.nodes import SimNode
 
 EPOCH_START_MS = 1_700_000_000_000
@@ -29,12 +29,12 @@ class World:
         self.timeout_ms = timeout_ms
         self.on_the_wire = on_the_wire
         self.random = Random(seed)
-        self.clock = Clock(EPOCH_START_MS)
-        self.network = Network(self.clock, self.random)
+        self.clock = SimClock(EPOCH_START_MS)
+        self.network = SimNetwork(self.clock, self.random)
         self.nodes: list[SimNode] = []
-        self._found: dict[str, SimNode] = {}
+        self._hosts_by_ip: dict[str, SimNode] = {}
         """Address -> the host that was last found there."""
-        self.waiting: dict[tuple[str, int], list[Message]] = {}
+        self.unsent_messages: dict[tuple[str, int], list[Message]] = {}
         self.settings: dict[str, object] = {}
         """What every host's settings differ in, in those added from now on."""
         self.watch: Callable[[SimNode, events.Event | None, Sequence[events.Effect]], None] | None = None
@@ -58,59 +58,59 @@ class World:
 
     # Hosts --------------------------------------------------------------------------------------------------------
 
-    def add(self, **settings: object) -> SimNode:
+    def add_node(self, **settings: object) -> SimNode:
         """A new host, not yet running."""
         index = len(self.nodes)
-        given = ClusterSettings(port=PORT, bus_port=BUS_PORT, node_timeout_ms=self.timeout_ms)
+        given = MachineSettings(port=PORT, bus_port=BUS_PORT, node_timeout_ms=self.timeout_ms)
         chosen = replace(given, **{**self.settings, **settings})
         node = self.new_host(f"n{index}", f"10.0.{index // 250}.{index % 250 + 1}", chosen)
         self.nodes.append(node)
         return node
 
-    def new_host(self, name: str, ip: str, settings: ClusterSettings) -> SimNode:
+    def new_host(self, name: str, ip: str, settings: MachineSettings) -> SimNode:
         """A host of the kind that this world has."""
         return SimNode(self, name, ip, settings)
 
-    def new_nodes(self, count: int) -> list[SimNode]:
+    def start_new_nodes(self, count: int) -> list[SimNode]:
         """So many new hosts, running, that do not know each other."""
-        nodes = [self.add() for _ in range(count)]
+        nodes = [self.add_node() for _ in range(count)]
         for node in nodes:
             node.start()
         return nodes
 
-    def planned(self, count: int, replicas: int) -> list[SimNode]:
+    def start_planned_cluster(self, count: int, replicas: int) -> list[SimNode]:
         """A cluster that starts from its layout."""
-        nodes = [self.add() for _ in range(count)]
-        layout = plan([Address(node.ip, PORT, BUS_PORT) for node in nodes], replicas, self.random)
+        nodes = [self.add_node() for _ in range(count)]
+        layout = plan_topology([Address(node.ip, PORT, BUS_PORT) for node in nodes], replicas, self.random)
         for node, planned in zip(nodes, layout, strict=True):
-            node.start(saved_state(layout, planned.id))
+            node.start(build_saved_state(layout, planned.id))
         return nodes
 
-    def created(self, primaries: int) -> list[SimNode]:
+    def create_cluster_by_meet(self, primaries: int) -> list[SimNode]:
         """A cluster of primaries as redis-cli creates it: slots, epochs, then one MEET each."""
-        nodes = self.new_nodes(primaries)
+        nodes = self.start_new_nodes(primaries)
         for index, node in enumerate(nodes):
             first, end = (round(at * SLOT_COUNT / primaries) for at in (index, index + 1))
-            node.carry_out(node.cluster.operations.add_slots(range(first, end), self.now_ms))
-            node.carry_out(node.cluster.operations.set_config_epoch(index + 1, self.now_ms))
+            node.apply_effects(node.cluster.operations.add_slots(range(first, end), self.now_ms))
+            node.apply_effects(node.cluster.operations.set_config_epoch(index + 1, self.now_ms))
         self.meet(nodes)
         return nodes
 
     def meet(self, nodes: Sequence[SimNode]) -> None:
         """Everyone meets the first."""
         for node in nodes[1:]:
-            node.carry_out(node.cluster.operations.meet(nodes[0].ip, PORT, BUS_PORT, self.now_ms))
+            node.apply_effects(node.cluster.operations.meet(nodes[0].ip, PORT, BUS_PORT, self.now_ms))
 
-    def running(self) -> list[SimNode]:
+    def list_running_nodes(self) -> list[SimNode]:
         """Hosts that are up and not paused."""
         return [node for node in self.nodes if node.running and node.paused_events is None]
 
     def forget_unsent(self, host: SimNode) -> None:
         """What was to be sent over connections that are not made yet never will be."""
-        for key in [key for key in self.waiting if key[0] == host.name]:
-            del self.waiting[key]
+        for key in [key for key in self.unsent_messages if key[0] == host.name]:
+            del self.unsent_messages[key]
 
-    def bring_back(self, nodes: Iterable[SimNode], chance: float = 1.0) -> None:
+    def revive_nodes(self, nodes: Iterable[SimNode], chance: float = 1.0) -> None:
         """Start who is down and let go on who is paused, each with that probability."""
         for node in nodes:
             if node.running and node.paused_events is None:
@@ -138,73 +138,73 @@ class World:
 
     # The network --------------------------------------------------------------------------------------------------
 
-    def host_at(self, ip: str) -> SimNode | None:
+    def find_host(self, ip: str) -> SimNode | None:
         """The host that has this address now."""
-        found = self._found.get(ip)
+        found = self._hosts_by_ip.get(ip)
         if found is None or found.ip != ip:
             found = next((one for one in self.nodes if one.ip == ip), None)
             if found is not None:
-                self._found[ip] = found
+                self._hosts_by_ip[ip] = found
         return found
 
     def connect(self, source: SimNode, effect: events.Connect) -> None:
         """Try to make a connection; it is refused where nobody listens and gets no answer across a partition."""
-        life = source.life
+        life = source.incarnation
 
         def arrive() -> None:
-            target = self.host_at(effect.ip) if effect.bus_port == BUS_PORT else None
-            if not source.running or source.life != life or effect.link not in source.cluster.gossip.links:
+            target = self.find_host(effect.ip) if effect.bus_port == BUS_PORT else None
+            if not source.running or source.incarnation != life or effect.link not in source.cluster.gossip.links:
                 return
-            if target is None or not self.network.connects(source.name, target.name):
-                self.clock.after(CONNECT_TIMEOUT_MS, refuse)
+            if target is None or not self.network.can_connect(source.name, target.name):
+                self.clock.call_later(CONNECT_TIMEOUT_MS, refuse)
             elif not target.running:
                 refuse()
             else:
-                self._established(source, effect.link, target)
+                self._establish_connection(source, effect.link, target)
 
         def refuse() -> None:
-            if source.life == life:
+            if source.incarnation == life:
                 source.step(events.LinkClosed(effect.link))
 
-        self.clock.after(self.network.delay_ms() + self.network.resent_ms(CONNECT_TIMEOUT_MS), arrive)
+        self.clock.call_later(self.network.draw_delay_ms() + self.network.draw_retransmit_delay_ms(CONNECT_TIMEOUT_MS), arrive)
 
-    def _established(self, source: SimNode, link: int, target: SimNode) -> None:
-        accepted = End(target, target.cluster.new_link(), life=target.life)
-        connection = Connection(End(source, link, life=source.life), accepted)
+    def _establish_connection(self, source: SimNode, link: int, target: SimNode) -> None:
+        accepted = ConnectionEnd(target, target.cluster.new_link_id(), incarnation=target.incarnation)
+        connection = SimConnection(ConnectionEnd(source, link, incarnation=source.incarnation), accepted)
         source.ends[link] = (connection, connection.a)
         target.ends[connection.b.link] = (connection, connection.b)
         target.step(events.LinkAccepted(connection.b.link, source.ip, target.ip))
         source.step(events.LinkOpened(link, source.ip))
-        for message in self.waiting.pop((source.name, link), []):
+        for message in self.unsent_messages.pop((source.name, link), []):
             source._send(link, message)
 
-    def close(self, connection: Connection, end: End) -> None:
+    def close(self, connection: SimConnection, end: ConnectionEnd) -> None:
         """One end is closed: the other is told, unless they are cut off."""
-        other = connection.other(end)
+        other = connection.other_end(end)
         other_host: SimNode = other.host
         if self.network.tcp:
             if end.open:
-                self.network.queue(connection, end, lambda target: target.host.disconnected(target))
+                self.network.transmit_reliably(connection, end, lambda target: target.host.on_disconnected(target))
                 end.open = False
             return
         connection.closed = True
-        if not self.network.reaches(end.host.name, other_host.name):
+        if not self.network.can_reach(end.host.name, other_host.name):
             return
-        life = other_host.life
+        life = other_host.incarnation
 
         def tell() -> None:
-            if other_host.life == life and other_host.ends.pop(other.link, None) is not None:
+            if other_host.incarnation == life and other_host.ends.pop(other.link, None) is not None:
                 other_host.step(events.LinkClosed(other.link))
 
-        self.clock.after(self.network.delay_ms(), tell)
+        self.clock.call_later(self.network.draw_delay_ms(), tell)
 
-    def disturb(self, faults: Faults) -> None:
+    def set_network_faults(self, faults: NetworkFaults) -> None:
         """From now on messages fare like this."""
         self.network.faults = faults
 
     # Asking -------------------------------------------------------------------------------------------------------
 
-    def all_know(self, nodes: Iterable[SimNode]) -> bool:
+    def are_fully_meshed(self, nodes: Iterable[SimNode]) -> bool:
         """Whether these nodes know exactly each other, by their real ids, with links both ways."""
         nodes = list(nodes)
         ids = {node.id for node in nodes}
@@ -214,33 +214,33 @@ class World:
             for node in nodes
         )
 
-    def owners_seen(self, node: SimNode) -> tuple[tuple[NodeId, bytes], ...]:
+    def get_slot_owners(self, node: SimNode) -> tuple[tuple[NodeId, bytes], ...]:
         """Who owns what, as a node sees it."""
         slotmap = node.cluster.slotmap
         return tuple(sorted((owner, slotmap.bitmap(owner)) for owner in slotmap.owners()))
 
-    def agreed(self, nodes: Iterable[SimNode] | None = None) -> bool:
+    def has_converged(self, nodes: Iterable[SimNode] | None = None) -> bool:
         """Whether running nodes see the same owners, roles and epochs, and the cluster as ok."""
         views = {
             (
-                self.owners_seen(node),
+                self.get_slot_owners(node),
                 tuple(sorted(
-                    (member.id, member.is_primary, node.cluster.shard_head(member).id, member.config_epoch)
+                    (member.id, member.is_primary, node.cluster.shard_primary(member).id, member.config_epoch)
                     for member in node.cluster.members.values() if member.is_primary
                 )),
                 node.cluster.ok,
             )
-            for node in (self.running() if nodes is None else nodes)
+            for node in (self.list_running_nodes() if nodes is None else nodes)
         }
         return len(views) == 1 and next(iter(views))[2]
 
-    def see(self, node: SimNode, of: SimNode) -> str:
+    def get_perceived_state(self, node: SimNode, of: SimNode) -> str:
         """How a node sees another: `ok`, `pfail`, `fail` or `unknown`."""
         member = node.cluster.members.get(of.id)
         if member is None:
             return "unknown"
         return "fail" if member.flags & FAIL else "pfail" if member.flags & PFAIL else "ok"
 
-    def all_see(self, of: SimNode, as_what: str) -> bool:
+    def is_seen_by_all_as(self, of: SimNode, as_what: str) -> bool:
         """Whether every running node but itself sees it so."""
-        return all(self.see(node, of) == as_what for node in self.running() if node is not of)
+        return all(self.get_perceived_state(node, of) == as_what for node in self.list_running_nodes() if node is not of)

@@ -10,14 +10,14 @@ import hiredis
 
 Request = Sequence[Any]
 
-_PATIENCE_S = 30.0
+_SOCKET_TIMEOUT_S = 30.0
 
 
-class Link:
+class BlockingConnection:
     """A connection to one node."""
 
     def __init__(self, host: str, port: int, password: str = "") -> None:
-        self._socket = socket.create_connection((host, port), _PATIENCE_S)
+        self._socket = socket.create_connection((host, port), _SOCKET_TIMEOUT_S)
         self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         self._reader = hiredis.Reader()
         if password:
@@ -49,23 +49,23 @@ class Link:
         self._socket.close()
 
 
-class Links:
+class BlockingConnectionPool:
     """Connections to nodes by address, made when they are used."""
 
     def __init__(self, password: str) -> None:
         self._password = password
-        self._links: dict[tuple[str, int], Link] = {}
+        self._connections: dict[tuple[str, int], BlockingConnection] = {}
 
-    def ask(self, addresses: Iterable[tuple[str, int]], *requests: Request) -> list[list[Any]]:
+    def execute(self, addresses: Iterable[tuple[str, int]], *requests: Request) -> list[list[Any]]:
         """The replies of each of these nodes, which work at the same time. OSError, and a new connection next time."""
         asked = list(addresses)
         for one in asked:
-            if one not in self._links:
-                self._links[one] = Link(*one, self._password)
+            if one not in self._connections:
+                self._connections[one] = BlockingConnection(*one, self._password)
         try:
             for one in asked:
-                self._links[one].send(requests)
-            return [self._links[one].receive(len(requests)) for one in asked]
+                self._connections[one].send(requests)
+            return [self._connections[one].receive(len(requests)) for one in asked]
         except OSError:
             self.drop(asked)
             raise
@@ -73,9 +73,9 @@ class Links:
     def drop(self, addresses: Iterable[tuple[str, int]]) -> None:
         """Let go of the connections to these nodes."""
         for one in addresses:
-            if link := self._links.pop(one, None):
+            if link := self._connections.pop(one, None):
                 link.close()
 
     def close(self) -> None:
         """Let go of all."""
-        self.drop(list(self._links))
+        self.drop(list(self._connections))

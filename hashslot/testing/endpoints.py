@@ -9,24 +9,24 @@ from urllib.parse import quote
 ClientT = TypeVar("ClientT")
 
 
-class Reachable:
+class ClientEndpoint:
     """Something with an address for clients."""
 
     password = ""
     """`requirepass` of the nodes, "" for none."""
 
-    def _entry(self) -> tuple[str, int]:
+    def _get_entry_address(self) -> tuple[str, int]:
         raise NotImplementedError
 
     @property
     def host(self) -> str:
         """Of the first node that can be reached."""
-        return self._entry()[0]
+        return self._get_entry_address()[0]
 
     @property
     def port(self) -> int:
         """Of the first node that can be reached."""
-        return self._entry()[1]
+        return self._get_entry_address()[1]
 
     @property
     def url(self) -> str:
@@ -41,7 +41,7 @@ class Reachable:
         return client(host=self.host, port=self.port, **options)
 
 
-class ReachableCluster(Reachable):
+class ClusterEndpoint(ClientEndpoint):
     """The same for a cluster."""
 
     def get_client(self, **options: Any) -> Any:

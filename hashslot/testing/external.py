@@ -5,19 +5,19 @@ from __future__ import annotations
 from contextlib import ExitStack
 from typing import TYPE_CHECKING
 
-from hashslot.testing.endpoints import ReachableCluster
+from hashslot.testing.endpoints import ClusterEndpoint
 
 if TYPE_CHECKING:
-    from hashslot.testing.servers import Fill
+    from hashslot.testing.servers import DataLoader
 
 
-class RunningCluster(ReachableCluster):
+class ExternalCluster(ClusterEndpoint):
     """The cluster of which a node listens at this address. Tests empty it: name none that has data of yours.
 
     load: a function that puts data in before each test, by the client that it is given.
     """
 
-    def __init__(self, host: str = "127.0.0.1", port: int = 7000, password: str = "", load: Fill | None = None) -> None:
+    def __init__(self, host: str = "127.0.0.1", port: int = 7000, password: str = "", load: DataLoader | None = None) -> None:
         self._address = host, port
         self.password = password
         self._load = load
@@ -25,7 +25,7 @@ class RunningCluster(ReachableCluster):
         self.closing = ExitStack()
         self._client = self.get_client()
 
-    def _entry(self) -> tuple[str, int]:
+    def _get_entry_address(self) -> tuple[str, int]:
         return self._address
 
     @property

@@ -17,23 +17,23 @@ class NotStarted(Exception):
     """The servers could not be started; the text says why, and what to do."""
 
 
-class Process:
+class LauncherProcess:
     """A process of its own: yours is not forked, and gets no event loop."""
 
     def __init__(self, **plan: Any) -> None:
         self._plan = plan
-        self._running = subprocess.Popen(COMMAND, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
+        self._process = subprocess.Popen(COMMAND, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
 
-    def nodes(self) -> list[dict[str, Any]]:
+    def start_nodes(self) -> list[dict[str, Any]]:
         """The nodes, as soon as they are usable. NotStarted."""
-        return self._ask(self._plan)
+        return self._request(self._plan)
 
-    def order(self, do: str, node: int = 0) -> list[dict[str, Any]]:
+    def send_command(self, do: str, node: int = 0) -> list[dict[str, Any]]:
         """Have something done to a node, or to all; the nodes as they are then. NotStarted."""
-        return self._ask({"do": do, "node": node})
+        return self._request({"do": do, "node": node})
 
-    def _ask(self, what: dict[str, Any]) -> list[dict[str, Any]]:
-        orders, replies = _open(self._running.stdin), _open(self._running.stdout)
+    def _request(self, what: dict[str, Any]) -> list[dict[str, Any]]:
+        orders, replies = _require_pipe(self._process.stdin), _require_pipe(self._process.stdout)
         try:
             orders.write(json.dumps(what).encode() + b"\n")
             orders.flush()
@@ -41,7 +41,7 @@ class Process:
             pass  # It has ended, and perhaps said why.
         line = replies.readline()
         if not line:
-            raise NotStarted(f"the process that runs the nodes has ended (exit status {self._running.wait()})")
+            raise NotStarted(f"the process that runs the nodes has ended (exit status {self._process.wait()})")
         reply = json.loads(line)
         if "error" in reply:
             raise NotStarted(reply["error"])
@@ -50,11 +50,11 @@ class Process:
 
     def close(self) -> None:
         """End all nodes. Nothing is left of them."""
-        _open(self._running.stdin).close()
-        self._running.wait()
-        _open(self._running.stdout).close()
+        _require_pipe(self._process.stdin).close()
+        self._process.wait()
+        _require_pipe(self._process.stdout).close()
 
 
-def _open(pipe: IO[bytes] | None) -> IO[bytes]:
+def _require_pipe(pipe: IO[bytes] | None) -> IO[bytes]:
     assert pipe is not None
     return pipe

@@ -9,30 +9,30 @@ from dataclasses import dataclass
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Literal
 
-from hashslot.testing.connections import Links, Request
-from hashslot.testing.endpoints import Reachable
-from hashslot.testing.launcher_process import NotStarted, Process
+from hashslot.testing.connections import BlockingConnectionPool, Request
+from hashslot.testing.endpoints import ClientEndpoint
+from hashslot.testing.launcher_process import LauncherProcess, NotStarted
 
 if TYPE_CHECKING:
     from typing import Self
 
-Fill = Callable[[Any], object]
+DataLoader = Callable[[Any], object]
 """Puts data in, by the client that it is given."""
 
 Key = str | bytes
-Answer = Literal["MOVED", "ASK", "TRYAGAIN", "CLUSTERDOWN", "LOADING", "READONLY", "CLOSED", "LOST"]
+InjectedFault = Literal["MOVED", "ASK", "TRYAGAIN", "CLUSTERDOWN", "LOADING", "READONLY", "CLOSED", "LOST"]
 
-_ERRORS = {
+_ERROR_REPLIES = {
     "TRYAGAIN": "TRYAGAIN Multiple keys request during rehashing of slot",
     "CLUSTERDOWN": "CLUSTERDOWN The cluster is down",
     "LOADING": "LOADING Redis is loading the dataset in memory",
     "READONLY": "READONLY You can't write against a read only replica.",
 }
-_ENDINGS = {"CLOSED": "CLOSE", "LOST": "LOSE"}
+_DISCONNECT_FAULTS = {"CLOSED": "CLOSE", "LOST": "LOSE"}
 
 
 @dataclass(frozen=True, slots=True)
-class Node:
+class NodeHandle:
     """One node. number: its place in `nodes`. id: as the cluster knows it."""
 
     number: int
@@ -47,27 +47,27 @@ class Node:
         return self.host, self.port
 
 
-class Servers(Reachable):
+class ManagedServers(ClientEndpoint):
     """What a `Cluster` and a `Server` have in common. Ports are free ones unless `port` names the first."""
 
     _clustered = True
 
     def __init__(
-        self, *, nodes: int, replicas: int | None, port: int, load: Fill | None, settings: Mapping[str, object]
+        self, *, nodes: int, replicas: int | None, port: int, load: DataLoader | None, settings: Mapping[str, object]
     ) -> None:
-        self._settings = as_settings(settings)
+        self._settings = format_settings(settings)
         self._plan = {"nodes": nodes, "replicas": replicas, "port": port, "clustered": self._clustered}
         self._load = load
-        self._process: Process | None = None
+        self._process: LauncherProcess | None = None
         self.password = self._settings.get("requirepass", "")
-        self._links = Links(self.password)
-        self._state: list[Any] = []
+        self._connections = BlockingConnectionPool(self.password)
+        self._baseline: list[Any] = []
         """What the first RESET has told of the cluster."""
         self.is_disturbed = False
         """A failure was asked for, and is not over."""
         self.starts = 0
         """How often all nodes were started."""
-        self.nodes: list[Node] = []
+        self.nodes: list[NodeHandle] = []
         self.closing = ExitStack()
         """What is to be done before the nodes end."""
 
@@ -77,13 +77,13 @@ class Servers(Reachable):
         """Return when it is usable. NotStarted, which says why."""
         if self._process is None:
             options = [word for name, value in self._settings.items() for word in (f"--{name}", value)]
-            self._process = Process(**self._plan, options=["--enable-rehearse-command", "yes", *options])
+            self._process = LauncherProcess(**self._plan, options=["--enable-rehearse-command", "yes", *options])
             import redis  # noqa: F401  While the nodes start: it takes half as long as they do.
 
             try:
-                self._know(self._process.nodes())
+                self._update_nodes(self._process.start_nodes())
                 self.starts += 1
-                self._state = self._reset()
+                self._baseline = self._restore_data()
                 if self._load is not None:
                     self.load(self._load)
             except BaseException:
@@ -94,7 +94,7 @@ class Servers(Reachable):
     def close(self) -> None:
         """End all nodes. Nothing is left of them."""
         self.closing.close()
-        self._links.close()
+        self._connections.close()
         process, self._process = self._process, None
         if process is not None:
             process.close()
@@ -113,26 +113,26 @@ class Servers(Reachable):
     ) -> None:
         await asyncio.to_thread(self.close)
 
-    def _know(self, nodes: list[dict[str, Any]]) -> None:
-        self.nodes = [Node(number, **one) for number, one in enumerate(nodes)]
+    def _update_nodes(self, nodes: list[dict[str, Any]]) -> None:
+        self.nodes = [NodeHandle(number, **one) for number, one in enumerate(nodes)]
 
-    def _launcher(self) -> Process:
+    def _require_launcher(self) -> LauncherProcess:
         """The process that runs the nodes. NotStarted."""
         if self._process is None:
             raise NotStarted("it does not run: use it in a `with` statement, or call start()")
         return self._process
 
-    def _order(self, do: str, node: int = 0) -> None:
-        self._know(self._launcher().order(do, node))
+    def _send_launcher_command(self, do: str, node: int = 0) -> None:
+        self._update_nodes(self._require_launcher().send_command(do, node))
 
     # Using it -----------------------------------------------------------------------------------------------------
 
-    def _entry(self) -> tuple[str, int]:
-        self._launcher()
-        return (self._reachable or self.nodes)[0].address
+    def _get_entry_address(self) -> tuple[str, int]:
+        self._require_launcher()
+        return (self._reachable_nodes or self.nodes)[0].address
 
     @property
-    def _reachable(self) -> list[Node]:
+    def _reachable_nodes(self) -> list[NodeHandle]:
         """Those that can be asked."""
         return self.nodes
 
@@ -151,7 +151,7 @@ class Servers(Reachable):
         """Make everything as it was after the start, or the last `load`: data, settings, and who owns what."""
         if not self.is_disturbed:
             try:
-                if self._reset() == self._state:
+                if self._restore_data() == self._baseline:
                     return
             except OSError:
                 pass  # A node is gone, or does not know its role any more.
@@ -159,14 +159,14 @@ class Servers(Reachable):
 
     def renew(self) -> None:
         """Start all nodes anew, at the same addresses, with the data of the last `load`."""
-        self._links.close()
-        self._order("renew")
+        self._connections.close()
+        self._send_launcher_command("renew")
         self.starts += 1
         self.is_disturbed = False
-        self._ask(self._first(), ["REHEARSE", "KEEP"])
-        self._state = self._reset()
+        self._execute(self._get_initial_primaries(), ["REHEARSE", "KEEP"])
+        self._baseline = self._restore_data()
 
-    def load(self, fill: Fill) -> None:
+    def load(self, fill: DataLoader) -> None:
         """Put data in that `reset` brings back from now on. fill: is given a client."""
         self.reset()
         client = self.get_client()
@@ -174,53 +174,53 @@ class Servers(Reachable):
             fill(client)
         finally:
             client.close()
-        self._ask(self._first(), ["REHEARSE", "KEEP"], ["SAVE"])
-        self._order("keep")
+        self._execute(self._get_initial_primaries(), ["REHEARSE", "KEEP"], ["SAVE"])
+        self._send_launcher_command("keep")
 
-    def _first(self) -> list[Node]:
+    def _get_initial_primaries(self) -> list[NodeHandle]:
         """Those that had the data at the start."""
         return self.nodes[:1]
 
-    def _reset(self) -> list[Any]:
+    def _restore_data(self) -> list[Any]:
         """Bring the data back, on replicas too. What the nodes tell of the cluster."""
-        return self._ask(self._first(), ["REHEARSE", "RESET"])
+        return self._execute(self._get_initial_primaries(), ["REHEARSE", "RESET"])
 
-    def _ask(self, nodes: Iterable[Node], *requests: Request) -> list[list[Any]]:
-        self._launcher()
-        return self._links.ask([one.address for one in nodes], *requests)
+    def _execute(self, nodes: Iterable[NodeHandle], *requests: Request) -> list[list[Any]]:
+        self._require_launcher()
+        return self._connections.execute([one.address for one in nodes], *requests)
 
     # Failures -----------------------------------------------------------------------------------------------------
 
-    def node(self, which: Node | Key) -> Node:
+    def node(self, which: NodeHandle | Key) -> NodeHandle:
         """A node as it is now: one of `nodes`, or the one that serves a key."""
-        return self.nodes[which.number if isinstance(which, Node) else 0]
+        return self.nodes[which.number if isinstance(which, NodeHandle) else 0]
 
-    def answer(self, key: Key, what: Answer | str, *, times: int = 1, to: Node | None = None) -> None:
+    def answer(self, key: Key, what: InjectedFault | str, *, times: int = 1, to: NodeHandle | None = None) -> None:
         """Let the next requests for a key fail, so many of them, with one of these answers or any other error text.
 
         MOVED and ASK name the node `to`; without it the one that is asked, which then serves the request. CLOSED: the
         connection ends before the request is run. LOST: it ends after that, without the reply.
         """
         node = self.node(key)
-        if what in _ENDINGS:
-            self._rehearse(node, key, times, _ENDINGS[what])
+        if what in _DISCONNECT_FAULTS:
+            self._inject_fault(node, key, times, _DISCONNECT_FAULTS[what])
             return
-        text = _ERRORS.get(what, what)
+        text = _ERROR_REPLIES.get(what, what)
         if what in ("MOVED", "ASK"):
             target = to or node
-            slot = self._ask([node], ["CLUSTER", "KEYSLOT", key])[0][0]
+            slot = self._execute([node], ["CLUSTER", "KEYSLOT", key])[0][0]
             text = f"{what} {slot} {target.host}:{target.port}"
-        self._rehearse(node, key, times, "ERROR", text)
+        self._inject_fault(node, key, times, "ERROR", text)
 
     def delay(self, key: Key, seconds: float, *, times: int = 1) -> None:
         """Let the next requests for a key wait before they are run."""
-        self._rehearse(self.node(key), key, times, "DELAY", max(1, round(seconds * 1000)))
+        self._inject_fault(self.node(key), key, times, "DELAY", max(1, round(seconds * 1000)))
 
-    def _rehearse(self, node: Node, key: Key, times: int, *what: str | int) -> None:
-        self._ask([node], ["REHEARSE", "ANSWER", key, times, *what])
+    def _inject_fault(self, node: NodeHandle, key: Key, times: int, *what: str | int) -> None:
+        self._execute([node], ["REHEARSE", "ANSWER", key, times, *what])
 
 
-class Server(Servers):
+class Server(ManagedServers):
     """One standalone server with 16 databases.
 
     load: a function that puts data in, by the client that it is given. settings: of the node, as `maxclients=100`.
@@ -228,7 +228,7 @@ class Server(Servers):
 
     _clustered = False
 
-    def __init__(self, *, port: int = 0, load: Fill | None = None, **settings: object) -> None:
+    def __init__(self, *, port: int = 0, load: DataLoader | None = None, **settings: object) -> None:
         super().__init__(nodes=1, replicas=0, port=port, load=load, settings=settings)
 
     def get_client(self, **options: Any) -> Any:
@@ -244,7 +244,7 @@ class Server(Servers):
         return self.connect(Redis, **options)
 
 
-def as_settings(given: Mapping[str, object]) -> dict[str, str]:
+def format_settings(given: Mapping[str, object]) -> dict[str, str]:
     """Settings of nodes as redis.conf has them: `appendonly=True` is `appendonly yes`."""
     words = {True: "yes", False: "no"}
     return {
@@ -252,6 +252,6 @@ def as_settings(given: Mapping[str, object]) -> dict[str, str]:
     }
 
 
-def replicas_each(nodes: int, replicas: int | None) -> int:
+def resolve_replica_count(nodes: int, replicas: int | None) -> int:
     """Of each primary, where nobody has said how many."""
     return int(nodes >= 6) if replicas is None else replicas

@@ -14,15 +14,15 @@ CATEGORIES = (
 """Those of every server, in the order of ACL CAT; behind them stand those of commands that only some have."""
 
 
-class Catalogue:
+class CommandCatalog:
     """What a table declares, whatever clients call it (`rename-command`). Nothing is looked up before a rule asks for it."""
 
     def __init__(self, table: CommandTable) -> None:
         self._declared = table.declared
-        self._sets: WeakValueDictionary[int, frozenset[Command]] = WeakValueDictionary()
+        self._interned_sets: WeakValueDictionary[int, frozenset[Command]] = WeakValueDictionary()
 
     @cached_property
-    def everything(self) -> frozenset[Command]:
+    def all_commands(self) -> frozenset[Command]:
         """All commands, and all their subcommands."""
         return frozenset(one for parent in self._declared.values() for one in (parent, *parent.subcommands.values()))
 
@@ -32,20 +32,20 @@ class Catalogue:
         found: dict[bytes, list[Command]] = {name.encode(): [] for name in CATEGORIES}
         for parent in self._declared.values():
             for command in (parent, *parent.subcommands.values()):
-                for name in command.categories():
+                for name in command.get_categories():
                     found.setdefault(name[1:].encode(), []).append(command)
         return found
 
-    def shared(self, commands: frozenset[Command]) -> frozenset[Command]:
+    def intern_commands(self, commands: frozenset[Command]) -> frozenset[Command]:
         """An equal set that is there already, if there is one: many users who may do the same take the memory of one."""
         number = hash(commands)
-        found = self._sets.get(number)
+        found = self._interned_sets.get(number)
         if found == commands:
             return found
-        self._sets[number] = commands
+        self._interned_sets[number] = commands
         return commands
 
-    def named(self, name: bytes) -> Command | None:
+    def find_command(self, name: bytes) -> Command | None:
         """The command of this name, "config|get" for a subcommand, in any case."""
         parent, bar, child = name.lower().partition(b"|")
         command = self._declared.get(parent)

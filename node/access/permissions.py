@@ -8,13 +8,13 @@ from functools import lru_cache
 from typing import NamedTuple
 
 from hashslot.node.access.selectors import READ, WRITE, Selector
-from hashslot.node.engine.key_flags import key_uses
+from hashslot.node.engine.key_flags import find_keys_and_flags
 from hashslot.node.engine.registry import Args, Command, Flag
 from hashslot.node.text.glob import Matcher, compile_glob
 from hashslot.node.text.numbers import parse_int
 
 
-class Reason(IntEnum):
+class DenialReason(IntEnum):
     """Why a request is refused. Where each selector has another reason, the greatest is told."""
 
     DATABASE = 1
@@ -29,18 +29,18 @@ class Reason(IntEnum):
 class Denial(NamedTuple):
     """at: which word of the request is in the way, 0 for the command itself."""
 
-    reason: Reason
-    at: int = 0
+    reason: DenialReason
+    arg_index: int = 0
 
 
-class Place(NamedTuple):
+class DatabaseScope(NamedTuple):
     """Where a request would run: the number of its database, and how many there are."""
 
-    database: int
-    databases: int
+    selected: int
+    database_count: int
 
 
-CHANNELS_AT = {
+CHANNEL_ARGS = {
     "publish": slice(1, 2),
     "spublish": slice(1, 2),
     "subscribe": slice(1, None),
@@ -48,13 +48,13 @@ CHANNELS_AT = {
     "psubscribe": slice(1, None),
 }
 """Where the channels stand that a request speaks to, or listens to."""
-_IN_ALL_DATABASES = frozenset(("flushall", "cluster|flushslot", "cluster|migrateslots", "cluster|cancelslotmigrations"))
-_OF_DATA = frozenset(("@keyspace", "@read", "@write"))
-_OF_SHARD_CHANNELS = frozenset(("spublish", "ssubscribe", "sunsubscribe"))
+_ALL_DATABASE_COMMANDS = frozenset(("flushall", "cluster|flushslot", "cluster|migrateslots", "cluster|cancelslotmigrations"))
+_DATA_CATEGORIES = frozenset(("@keyspace", "@read", "@write"))
+_SHARD_CHANNEL_COMMANDS = frozenset(("spublish", "ssubscribe", "sunsubscribe"))
 """Channels stand there where other commands have keys; they belong to no database."""
 
 
-class Rights:
+class SelectorPermissions:
     """What one selector allows."""
 
     def __init__(self, selector: Selector) -> None:
@@ -64,29 +64,29 @@ class Rights:
         if selector.keys is not None:
             self._keys = [(access, compile_glob(pattern)) for pattern, access in selector.keys.items()]
 
-    def denial(self, command: Command, args: Args, place: Place) -> Denial | None:
+    def find_denial(self, command: Command, args: Args, place: DatabaseScope) -> Denial | None:
         """What is in the way of a request; None when nothing is."""
         databases = self._selector.databases
         if databases is not None:
-            for number, at in _databases_of(command, args, place):
+            for number, at in _find_accessed_databases(command, args, place):
                 if number not in databases:
-                    return Denial(Reason.DATABASE, at)
+                    return Denial(DenialReason.DATABASE, at)
         commands = self._commands
-        if commands is not None and command not in commands and not self._allows_so(command, args):
-            return Denial(Reason.COMMAND)
-        if self._keys is not None and command.key_at and len(args) >= command.min_args:
-            for at, flags in key_uses(command, args):
-                if not self.allows_key(args[at], access_of(flags)):
-                    return Denial(Reason.KEY, at)
-        if self._channels is not None and command.name in CHANNELS_AT:
-            for at in range(len(args))[CHANNELS_AT[command.name]]:
+        if commands is not None and command not in commands and not self._is_exempt(command, args):
+            return Denial(DenialReason.COMMAND)
+        if self._keys is not None and command.key_index and len(args) >= command.min_args:
+            for at, flags in find_keys_and_flags(command, args):
+                if not self.allows_key(args[at], parse_access_flags(flags)):
+                    return Denial(DenialReason.KEY, at)
+        if self._channels is not None and command.name in CHANNEL_ARGS:
+            for at in range(len(args))[CHANNEL_ARGS[command.name]]:
                 if not self.allows_channel(args[at], is_pattern=command.name == "psubscribe"):
-                    return Denial(Reason.CHANNEL, at)
+                    return Denial(DenialReason.CHANNEL, at)
         return None
 
-    def _allows_so(self, command: Command, args: Args) -> bool:
+    def _is_exempt(self, command: Command, args: Args) -> bool:
         """Whether a command that is not allowed as such may be run like this."""
-        words = self._selector.first_words.get(command, ())
+        words = self._selector.allowed_first_args.get(command, ())
         return bool(command.flags & Flag.NO_AUTH) or (len(args) > 1 and args[1].lower() in words)
 
     def allows_key(self, key: bytes, access: int) -> bool:
@@ -94,7 +94,7 @@ class Rights:
         return self._keys is None or any(access & given == access and matches(key) for given, matches in self._keys)
 
     @property
-    def reads_every_key(self) -> bool:
+    def can_read_all_keys(self) -> bool:
         """Whether there is no key that may not be read."""
         keys = self._selector.keys
         return keys is None or bool(keys.get(b"*", 0) & READ)
@@ -111,11 +111,11 @@ def allows_channel(patterns: dict[bytes, None] | None, channel: bytes, *, is_pat
     return channel in patterns if is_pattern else any(compile_glob(pattern)(channel) for pattern in patterns)
 
 
-def denial(rights: Sequence[Rights], command: Command, args: Args, place: Place) -> Denial | None:
+def find_denial(rights: Sequence[SelectorPermissions], command: Command, args: Args, place: DatabaseScope) -> Denial | None:
     """What is in the way of a request; None when one of the selectors allows all of it."""
-    worst = Denial(Reason.DATABASE)
+    worst = Denial(DenialReason.DATABASE)
     for one in rights:
-        found = one.denial(command, args, place)
+        found = one.find_denial(command, args, place)
         if found is None:
             return None
         worst = max(worst, found)
@@ -123,7 +123,7 @@ def denial(rights: Sequence[Rights], command: Command, args: Args, place: Place)
 
 
 @lru_cache(maxsize=64)
-def access_of(flags: str) -> int:
+def parse_access_flags(flags: str) -> int:
     """The access that a key spec's flags ask for."""
     words = flags.split()
     return (READ if "access" in words else 0) | (WRITE if {"insert", "delete", "update"} & set(words) else 0)
@@ -132,22 +132,22 @@ def access_of(flags: str) -> int:
 # Databases ------------------------------------------------------------------------------------------------------------
 
 
-def _databases_of(command: Command, args: Args, place: Place) -> list[tuple[int, int]]:
+def _find_accessed_databases(command: Command, args: Args, place: DatabaseScope) -> list[tuple[int, int]]:
     """The numbers of the databases that a request touches, each with where it stands in the request."""
-    if command.name in _OF_SHARD_CHANNELS:
+    if command.name in _SHARD_CHANNEL_COMMANDS:
         return []
-    here, named = (place.database, 0), _numbers_at(command.name, args)
-    found = [(number, at) for at in named if (number := _database(args[at], place)) >= 0]
+    here, named = (place.selected, 0), _find_database_args(command.name, args)
+    found = [(number, at) for at in named if (number := _parse_database_index(args[at], place)) >= 0]
     if command.name in ("move", "copy"):
         return [*found, here]
     if named:
         return found if len(found) == len(named) else []  # It can only fail.
-    if command.name in _IN_ALL_DATABASES:
-        return [(number, 0) for number in range(place.databases)]
-    return [here] if command.key_at or not _OF_DATA.isdisjoint(command.categories()) else []
+    if command.name in _ALL_DATABASE_COMMANDS:
+        return [(number, 0) for number in range(place.database_count)]
+    return [here] if command.key_index or not _DATA_CATEGORIES.isdisjoint(command.get_categories()) else []
 
 
-def _numbers_at(name: str, args: Args) -> Sequence[int]:
+def _find_database_args(name: str, args: Args) -> Sequence[int]:
     """Where a request names databases."""
     if name == "select":
         return (1,)
@@ -158,7 +158,7 @@ def _numbers_at(name: str, args: Args) -> Sequence[int]:
     return [at + 1 for at in range(3, len(args) - 1) if args[at].upper() == b"DB"] if name == "copy" else ()
 
 
-def _database(text: bytes, place: Place) -> int:
+def _parse_database_index(text: bytes, place: DatabaseScope) -> int:
     """The number that a request says; -1 when there is no such database, which is what it will be told."""
     number = parse_int(text)
-    return number if number is not None and 0 <= number < place.databases else -1
+    return number if number is not None and 0 <= number < place.database_count else -1

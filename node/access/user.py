@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from hashslot.node.access.catalog import Catalogue
-from hashslot.node.access.selectors import RuleError, Selector
-from hashslot.node.text.quoting import split_words
+from hashslot.node.access.catalog import CommandCatalog
+from hashslot.node.access.selectors import AclRuleError, Selector
+from hashslot.node.text.quoting import split_arguments
 
-DEFAULT = "default"
+DEFAULT_USER = "default"
 """Whose rights clients have that have not logged in, as long as this user needs no password."""
 
 _HASH_SIZE = 64
@@ -18,7 +18,7 @@ _NO_SUCH_PASSWORD = "The password you are trying to remove from the user does no
 _UNMATCHED = "Unmatched parenthesis in acl selector starting at '{}'."
 
 
-def password_hash(password: bytes) -> bytes:
+def hash_password(password: bytes) -> bytes:
     """What is kept of a password."""
     from hashlib import sha256
 
@@ -28,7 +28,7 @@ def password_hash(password: bytes) -> bytes:
 class User:
     """selectors: the user's own, and those in parentheses behind it."""
 
-    __slots__ = ("enabled", "name", "needs_no_password", "passwords", "payloads", "selectors")
+    __slots__ = ("enabled", "name", "needs_no_password", "passwords", "sanitize_rule", "selectors")
 
     def __init__(self, name: str, *, all_channels: bool = False) -> None:
         self.name = name
@@ -36,7 +36,7 @@ class User:
         self.needs_no_password = False
         self.passwords: dict[bytes, None] = {}
         """Their hashes."""
-        self.payloads = b"sanitize-payload"
+        self.sanitize_rule = b"sanitize-payload"
         """The rule on what RESTORE takes. It is kept for other servers: here payloads are always checked in full."""
         self.selectors = [Selector(all_channels=all_channels)]
 
@@ -44,7 +44,7 @@ class User:
         """One that can be changed without this one."""
         other = User(self.name)
         other.enabled, other.needs_no_password = self.enabled, self.needs_no_password
-        other.passwords, other.payloads = dict(self.passwords), self.payloads
+        other.passwords, other.sanitize_rule = dict(self.passwords), self.sanitize_rule
         other.selectors = [one.copy() for one in self.selectors]
         return other
 
@@ -58,7 +58,7 @@ class User:
         """Whether there is nothing to ask about a request."""
         return any(one.allows_everything for one in self.selectors)
 
-    def accepts(self, password: bytes) -> bool:
+    def accepts_password(self, password: bytes) -> bool:
         """Whether this password is one of the user's. It takes as long for each that is wrong."""
         if not self.enabled:
             return False
@@ -66,14 +66,14 @@ class User:
             return True
         from hmac import compare_digest
 
-        given, found = password_hash(password), False
+        given, found = hash_password(password), False
         for known in self.passwords:
             found |= compare_digest(given, known)
         return found
 
     # Rules --------------------------------------------------------------------------------------------------------
 
-    def apply(self, rule: bytes, catalogue: Catalogue, *, all_channels: bool = False) -> None:
+    def apply(self, rule: bytes, catalogue: CommandCatalog, *, all_channels: bool = False) -> None:
         """Change what the rule says. RuleError when it is none. all_channels: `acl-pubsub-default`, for what begins anew."""
         word = rule.lower()
         if not rule:
@@ -81,20 +81,20 @@ class User:
         if word in (b"on", b"off"):
             self.enabled = word == b"on"
         elif word in (b"sanitize-payload", b"skip-sanitize-payload"):
-            self.payloads = word
+            self.sanitize_rule = word
         elif word in (b"nopass", b"resetpass"):
             self.needs_no_password = word == b"nopass"
             self.passwords.clear()
         elif rule[:1] in (b">", b"#"):
-            self.passwords[_hash_in(rule)] = None
+            self.passwords[_parse_password_rule(rule)] = None
             self.needs_no_password = False
         elif rule[:1] in (b"<", b"!"):
-            if (known := _hash_in(rule)) not in self.passwords:
-                raise RuleError(_NO_SUCH_PASSWORD)
+            if (known := _parse_password_rule(rule)) not in self.passwords:
+                raise AclRuleError(_NO_SUCH_PASSWORD)
             del self.passwords[known]
         elif rule[:1] == b"(" and rule[-1:] == b")":
             selector = Selector(all_channels=all_channels)
-            for part in split_words(rule[1:-1]) or ():
+            for part in split_arguments(rule[1:-1]) or ():
                 selector.apply(part, catalogue)
             self.selectors.append(selector)
         elif word == b"clearselectors":
@@ -117,7 +117,7 @@ class User:
         words = [b"on" if self.enabled else b"off"]
         if self.needs_no_password:
             words.append(b"nopass")
-        return [*words, self.payloads]
+        return [*words, self.sanitize_rule]
 
     def __bytes__(self) -> bytes:
         """All rules in one line, as a file has them."""
@@ -126,16 +126,16 @@ class User:
         return b" ".join([*self.flags, *passwords, first, *(b"(" + one + b")" for one in others)])
 
 
-def _hash_in(rule: bytes) -> bytes:
+def _parse_password_rule(rule: bytes) -> bytes:
     """The hash that a rule about a password means."""
     if rule[:1] in (b">", b"<"):
-        return password_hash(rule[1:])
+        return hash_password(rule[1:])
     if len(rule) != _HASH_SIZE + 1 or not _HASH_LETTERS.issuperset(rule[1:]):
-        raise RuleError(_BAD_HASH)
+        raise AclRuleError(_BAD_HASH)
     return rule[1:]
 
 
-def joined(rules: Sequence[bytes]) -> list[bytes]:
+def merge_selector_args(rules: Sequence[bytes]) -> list[bytes]:
     """The rules with each selector as one, also where its words came apart. RuleError when one has no end."""
     found: list[bytes] = []
     opened: list[bytes] = []
@@ -148,5 +148,5 @@ def joined(rules: Sequence[bytes]) -> list[bytes]:
         else:
             found.append(rule)
     if opened:
-        raise RuleError(_UNMATCHED.format(opened[0].decode("utf-8", "surrogateescape")))
+        raise AclRuleError(_UNMATCHED.format(opened[0].decode("utf-8", "surrogateescape")))
     return found

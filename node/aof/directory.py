@@ -19,10 +19,10 @@ from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from hashslot.node.aof.manifest import BASE, INCREMENT, Manifest, ManifestError, Part, parse
-from hashslot.node.aof.writer import Increment
-from hashslot.node.persistence.files import sync_folder, write_atomically
-from hashslot.node.persistence.snapshot_file import remove_leftovers
+from hashslot.node.aof.manifest import BASE, INCREMENT, Manifest, ManifestEntry, ManifestError, parse_manifest
+from hashslot.node.aof.writer import IncrementFile
+from hashslot.node.persistence.files import fsync_directory, write_atomically
+from hashslot.node.persistence.snapshot_file import remove_stale_temp_files
 
 if TYPE_CHECKING:
     from hashslot.node.settings.config import Config
@@ -31,25 +31,25 @@ if TYPE_CHECKING:
 log = logging.getLogger("hashslot")
 
 
-class Folder:
+class AofDirectory:
     """Where one node has its append-only file. Every method that touches the disk: OSError."""
 
     def __init__(self, config: Config) -> None:
         self._config = config
-        self._number = 0
-        self._is_known = False
+        self._last_sequence = 0
+        self._manifest_was_read = False
         """Whether `manifest` is what was there, or has been written since."""
-        self._lasts = False
+        self._is_durable = False
         """Whether the disk has the folder's name."""
         self._lock = threading.Lock()
-        self._written: Manifest | None = None
+        self._last_written: Manifest | None = None
         self.manifest = Manifest()
         """What the disk has, as far as this process knows."""
-        self.unused: set[Part] = set()
+        self.unused: set[ManifestEntry] = set()
         """Files of attempts that came to nothing. The disk may have a manifest that names them."""
 
     @property
-    def _name(self) -> str:
+    def _base_name(self) -> str:
         return self._config.appendfilename
 
     @property
@@ -60,127 +60,127 @@ class Folder:
     @property
     def manifest_path(self) -> Path:
         """The file that names the others."""
-        return self.path / f"{self._name}.manifest"
+        return self.path / f"{self._base_name}.manifest"
 
-    def path_of(self, part: Part) -> Path:
+    def file_path(self, part: ManifestEntry) -> Path:
         """Where a file is."""
         return self.path / part.name
 
-    def read(self) -> Manifest | None:
+    def open_for_loading(self) -> Manifest | None:
         """What is there, to load it; None without an append-only file. ManifestError."""
-        self._take_over_old_file()
+        self._upgrade_legacy_file()
         if self.path.is_dir():
-            remove_leftovers(self.path)
+            remove_stale_temp_files(self.path)
             for path in self.path.glob("*.manifest.*.tmp"):
                 path.unlink(missing_ok=True)
-        return self._read()
+        return self._read_manifest()
 
-    def _read(self) -> Manifest | None:
-        self._is_known = True
+    def _read_manifest(self) -> Manifest | None:
+        self._manifest_was_read = True
         try:
             data = self.manifest_path.read_bytes()
         except FileNotFoundError:
-            self._pass_over_strays()
+            self._skip_orphaned_files()
             return None
-        self.manifest = parse(data)
-        self._number = self.manifest.highest
+        self.manifest = parse_manifest(data)
+        self._last_sequence = self.manifest.highest_sequence
         return self.manifest
 
-    def look(self) -> None:
+    def ensure_manifest_read(self) -> None:
         """Before something is written where nothing was loaded: what is there stays whole until it has been replaced."""
-        if not self._is_known:
+        if not self._manifest_was_read:
             try:
-                self._read()
+                self._read_manifest()
             except (ManifestError, OSError):
-                self._pass_over_strays()
+                self._skip_orphaned_files()
 
-    def _pass_over_strays(self) -> None:
+    def _skip_orphaned_files(self) -> None:
         """Without a manifest nobody knows which files are the data: all stay, and no new one takes the name of one."""
-        pattern = re.compile(re.escape(self._name) + r"\.(\d+)\.(base|incr)\.(rdb|aof)")
+        pattern = re.compile(re.escape(self._base_name) + r"\.(\d+)\.(base|incr)\.(rdb|aof)")
         names = os.listdir(self.path) if self.path.is_dir() else ()
         numbers = [int(found[1]) for found in map(pattern.fullmatch, names) if found]
         if numbers:
-            self._number = max(numbers)
+            self._last_sequence = max(numbers)
             text = "%s has no manifest that says what the %d files of an append-only file in it are: they are left there"
             log.warning(text, self.path, len(numbers))
 
-    def _take_over_old_file(self) -> None:
+    def _upgrade_legacy_file(self) -> None:
         """Servers before Redis 7 had one file in `dir`: it becomes the base, as it does there."""
-        old = Path(self._config.dir) / self._name
+        old = Path(self._config.dir) / self._base_name
         if not old.is_file():
             return
-        base = Part(self._name, 1, BASE)
+        base = ManifestEntry(self._base_name, 1, BASE)
         if self.manifest_path.exists():
-            begun = not self.path_of(base).exists() and parse(self.manifest_path.read_bytes()) == Manifest(base)
+            begun = not self.file_path(base).exists() and parse_manifest(self.manifest_path.read_bytes()) == Manifest(base)
             if not begun:
                 return  # It is none of ours: the folder has data of its own.
-        self.write(Manifest(base))
-        os.replace(old, self.path_of(base))
-        sync_folder(self.path)
-        sync_folder(old.parent)
+        self.write_manifest(Manifest(base))
+        os.replace(old, self.file_path(base))
+        fsync_directory(self.path)
+        fsync_directory(old.parent)
 
-    def write(self, manifest: Manifest, wanted: Callable[[], bool] = lambda: True) -> None:
+    def write_manifest(self, manifest: Manifest, wanted: Callable[[], bool] = lambda: True) -> None:
         """Make this what the folder holds, for good when it returns. wanted: asked at the last moment."""
         with self._lock:
             if wanted():
-                self.make()
-                write_atomically(self.manifest_path, manifest.text())
-                self._written = manifest
+                self.ensure_exists()
+                write_atomically(self.manifest_path, manifest.serialize())
+                self._last_written = manifest
 
-    def make(self) -> None:
+    def ensure_exists(self) -> None:
         """The folder itself. That it is there does not say that it lasts: whoever made it may not have forced its name."""
-        if not self._lasts or not self.path.is_dir():
+        if not self._is_durable or not self.path.is_dir():
             self.path.mkdir(exist_ok=True)
-            sync_folder(self.path.parent)
-            self._lasts = True
+            fsync_directory(self.path.parent)
+            self._is_durable = True
 
-    def new_base(self) -> Part:
+    def allocate_base(self) -> ManifestEntry:
         """The name of a base that nobody has had."""
-        self._number += 1
-        return Part(f"{self._name}.{self._number}.base.rdb", self._number, BASE)
+        self._last_sequence += 1
+        return ManifestEntry(f"{self._base_name}.{self._last_sequence}.base.rdb", self._last_sequence, BASE)
 
-    def new_increment(self) -> Part:
+    def allocate_increment(self) -> ManifestEntry:
         """The name of an increment that nobody has had."""
-        self._number += 1
-        return Part(f"{self._name}.{self._number}.incr.aof", self._number, INCREMENT)
+        self._last_sequence += 1
+        return ManifestEntry(f"{self._base_name}.{self._last_sequence}.incr.aof", self._last_sequence, INCREMENT)
 
-    def create(self, part: Part) -> Increment:
+    def create_increment(self, part: ManifestEntry) -> IncrementFile:
         """A new, empty increment."""
-        self.make()
-        path = self.path_of(part)
+        self.ensure_exists()
+        path = self.file_path(part)
         path.unlink(missing_ok=True)  # Left by a process that ended before it was of any use.
-        increment = Increment(path)
-        sync_folder(self.path)
+        increment = IncrementFile(path)
+        fsync_directory(self.path)
         return increment
 
-    def size(self) -> int:
+    def total_size(self) -> int:
         """Bytes of all files that are the data."""
         total = 0
-        for part in self.manifest.parts:
+        for part in self.manifest.data_files:
             with suppress(OSError):
-                total += self.path_of(part).stat().st_size
+                total += self.file_path(part).stat().st_size
         return total
 
-    def begin_with(self, base: Part) -> None:
+    def replace_with_base(self, base: ManifestEntry) -> None:
         """Let this base, which is there, be all data."""
-        after = self.manifest.begun_anew(base, ()).with_unused(self.unused)
-        self.write(after)
+        after = self.manifest.with_new_base(base, ()).with_unused(self.unused)
+        self.write_manifest(after)
         self.unused.clear()
         self.manifest = after
 
-    def add_increment(self) -> Increment:
+    def add_increment(self) -> IncrementFile:
         """An increment behind all that there is, to append to."""
-        part = self.new_increment()
-        increment = self.create(part)
-        self.write(self.manifest.followed_by(part))
-        self.manifest = self.manifest.followed_by(part)
+        part = self.allocate_increment()
+        increment = self.create_increment(part)
+        self.write_manifest(self.manifest.with_increment(part))
+        self.manifest = self.manifest.with_increment(part)
         return increment
 
     def remove_history(self, manifest: Manifest) -> None:
         """Remove what this manifest, which the disk has, says that nobody needs."""
         for part in manifest.history:
             with suppress(OSError):
-                self.path_of(part).unlink(missing_ok=True)
+                self.file_path(part).unlink(missing_ok=True)
         if manifest.history:
             with suppress(OSError):
-                self.write(manifest.without_history(), lambda: self._written in (None, manifest))
+                self.write_manifest(manifest.without_history(), lambda: self._last_written in (None, manifest))

@@ -27,22 +27,22 @@ if TYPE_CHECKING:
 
 log = logging.getLogger("hashslot")
 
-_EVERY_MS = 1000
+_FSYNC_INTERVAL_MS = 1000
 """With `everysec`: how often the file is synced."""
-_PATIENCE_MS = 800
+_FSYNC_GRACE_MS = 800
 """How long that may take before replies wait for it. With a tenth of a second for each look: two seconds in all."""
 _RETRY_MS = 1000
 
 
-class Increment:
+class IncrementFile:
     """A file that is appended to. Its end may be cut off, so that it has whole requests alone."""
 
     def __init__(self, path: Path) -> None:
         """OSError when it can not be opened."""
         self.path = path
-        self.users = 0
+        self.active_jobs = 0
         """How many threads work on it."""
-        self._ends = False
+        self._closing = False
         self._size = path.stat().st_size if path.exists() else 0
         self._fd = os.open(path, os.O_WRONLY | os.O_APPEND | os.O_CREAT | getattr(os, "O_CLOEXEC", 0), 0o644)
 
@@ -70,320 +70,320 @@ class Increment:
 
     def close(self) -> None:
         """Nothing more will come. What was written stays. While a thread uses it, `left` closes it."""
-        self._ends = True
-        if not self.users:
+        self._closing = True
+        if not self.active_jobs:
             os.close(self._fd)
 
-    def left(self) -> None:
+    def on_job_done(self) -> None:
         """A thread has ended its work on it."""
-        self.users -= 1
-        if self._ends and not self.users:
+        self.active_jobs -= 1
+        if self._closing and not self.active_jobs:
             os.close(self._fd)
 
 
-class _Work:
+class _DiskJob:
     """Something that a thread does for the file. `error` when it has ended."""
 
-    def __init__(self, file: Increment, data: bytes | None) -> None:
+    def __init__(self, file: IncrementFile, data: bytes | None) -> None:
         """data: to write; None to sync."""
         self.file = file
         self.data = data
-        self.done = 0
+        self.bytes_written = 0
         self.error: OSError | None = None
         self.ended = Event()
-        self.taken_in = False
+        self.handled = False
 
     def __call__(self) -> None:
         try:
             if self.data is None:
                 self.file.sync()
             else:
-                self.done, self.error = self.file.write(self.data)
+                self.bytes_written, self.error = self.file.write(self.data)
         except OSError as error:
             self.error = error
         finally:
             self.ended.set()
 
 
-def _nobody(_what: str, _ms: int) -> None:
+def _ignore_latency(_what: str, _ms: int) -> None:
     return None
 
 
-class Tail:
+class AofWriter:
     """Appends to one increment after the other. Positions count all bytes that were ever handed over.
 
     changed: called when the disk has more, or `error` is another. took: told of what everybody has waited for, and how many
     milliseconds.
     """
 
-    def __init__(self, io: NodeIO, changed: Callable[[], None], took: Callable[[str, int], None] = _nobody) -> None:
-        self._took = took
+    def __init__(self, io: NodeIO, changed: Callable[[], None], took: Callable[[str, int], None] = _ignore_latency) -> None:
+        self._record_latency = took
         self.policy = "everysec"
         """As `appendfsync` says, or "no" while nothing is synced."""
-        self.gates = False
+        self.gates_replies = False
         """Whether replies wait."""
-        self.given = self.written = self.synced = 0
+        self.appended = self.written = self.synced = 0
         self.synced_offset = 0
         """Up to which byte of the replication stream the disk has everything."""
         self.error = ""
         """Why nothing can be written; "" when all is well."""
-        self.broken = False
+        self.needs_new_base = False
         """A sync has failed. What the system had taken may be gone, and it will not say what: only a new base helps."""
-        self.delayed = 0
+        self.delayed_fsyncs = 0
         """How often a sync has taken too long."""
         self._io = io
-        self._changed = changed
-        self._file: Increment | None = None
-        self._queue: deque[bytes | tuple[Increment | None, int]] = deque()
+        self._on_change = changed
+        self._file: IncrementFile | None = None
+        self._queue: deque[bytes | tuple[IncrementFile | None, int]] = deque()
         """What is to be written. A file: what follows goes there; what is before ends at that byte of the stream."""
-        self._offset = self._taken_offset = self._written_offset = 0
-        self._writing: _Work | None = None
-        self._syncing: _Work | None = None
-        self._sync_from = (0, 0)
+        self._appended_offset = self._dequeued_offset = self._written_offset = 0
+        self._write_job: _DiskJob | None = None
+        self._sync_job: _DiskJob | None = None
+        self._sync_target = (0, 0)
         """What the sync under way will have kept: position, and byte of the stream."""
-        self._began_ms = 0
-        self._late = False
+        self._sync_started_ms = 0
+        self._sync_is_late = False
         """A sync has taken too long. Replies wait for the disk, until that has all that was handed over by then."""
         self._late_until = self._late_offset = 0
-        self._tried_ms = 0
-        self._asked = 0
+        self._last_retry_ms = 0
+        self._sync_requested_until = 0
         """Up to where somebody wants it to be synced."""
-        self._ends = False
+        self._shutting_down = False
         self._base_is_missing = False
-        self._kept_before = 0, 0
-        self._waiting: deque[tuple[int, Callable[[], None]]] = deque()
+        self._safe_before_reset = 0, 0
+        self._waiters: deque[tuple[int, Callable[[], None]]] = deque()
 
     # What is kept -------------------------------------------------------------------------------------------------
 
-    def _kept(self) -> tuple[int, int]:
+    def _safe_point(self) -> tuple[int, int]:
         """Up to where everything may be acknowledged, and up to which byte of the stream writes are or may be."""
         if self._base_is_missing:
-            return self._kept_before
+            return self._safe_before_reset
         if self.policy == "always":
             return self.synced, self.synced_offset
-        if self._late:
+        if self._sync_is_late:
             return self.synced, max(self.synced_offset, self._late_offset)
         return self.written, self._written_offset
 
     @property
-    def kept(self) -> int:
+    def safe_position(self) -> int:
         """Up to where everything may be acknowledged."""
-        return self._kept()[0]
+        return self._safe_point()[0]
 
-    def holds(self) -> bool:
+    def is_holding_replies(self) -> bool:
         """Whether replies have to wait, of clients that this `concerns`."""
-        return self.gates and self.kept < self.given
+        return self.gates_replies and self.safe_position < self.appended
 
-    def concerns(self, client: Client) -> bool:
+    def must_hold_client(self, client: Client) -> bool:
         """Whether a client waits while others do. All do, so that nobody sees what may be gone. But while nothing can be
         written that may take long, and no write is let in: then only those wait who have written what is not kept."""
-        return not self.error or client.write_offset > self._kept()[1]
+        return not self.error or client.write_offset > self._safe_point()[1]
 
-    def when_kept(self, action: Callable[[], None]) -> None:
+    def call_when_safe(self, action: Callable[[], None]) -> None:
         """Call `action` when all that was handed over so far may be acknowledged."""
-        self._waiting.append((self.given, action))
+        self._waiters.append((self.appended, action))
 
-    def settle(self) -> None:
+    def release_waiters(self) -> None:
         """Let those go whose time has come."""
-        while self._waiting and (not self.gates or self._waiting[0][0] <= self.kept):
-            self._waiting.popleft()[1]()
+        while self._waiters and (not self.gates_replies or self._waiters[0][0] <= self.safe_position):
+            self._waiters.popleft()[1]()
 
     @property
     def queued(self) -> int:
         """Bytes that are not in the file."""
-        return self.given - self.written
+        return self.appended - self.written
 
     @property
-    def syncs(self) -> bool:
+    def is_syncing(self) -> bool:
         """Whether a sync is under way."""
-        return self._syncing is not None
+        return self._sync_job is not None
 
     # Files --------------------------------------------------------------------------------------------------------
 
-    def begin(self, file: Increment, offset: int) -> None:
+    def start(self, file: IncrementFile, offset: int) -> None:
         """Append to this file. The disk has all that there is, up to this byte of the replication stream."""
         self._file = file
-        self.written = self.synced = self.given
-        self._offset = self._written_offset = self.synced_offset = offset
-        self._late = False
+        self.written = self.synced = self.appended
+        self._appended_offset = self._written_offset = self.synced_offset = offset
+        self._sync_is_late = False
 
-    def go_on_in(self, file: Increment | None) -> None:
+    def switch_file(self, file: IncrementFile | None) -> None:
         """What is handed over from now on goes into this file (None: nowhere), when the disk has all of the one before."""
-        self._queue.append((file, self._offset))
-        self.push()
+        self._queue.append((file, self._appended_offset))
+        self.flush()
 
-    def begin_anew(self, file: Increment, offset: int) -> None:
+    def start_without_base(self, file: IncrementFile, offset: int) -> None:
         """Append to this file. All that was before will be in a base that is still to be written (`complete`)."""
-        kept = self._kept()
-        self._let_go_of_files()
-        self._kept_before, self._base_is_missing = kept, True
-        self.begin(file, offset)
+        kept = self._safe_point()
+        self._close_files()
+        self._safe_before_reset, self._base_is_missing = kept, True
+        self.start(file, offset)
 
-    def complete(self) -> None:
+    def on_base_written(self) -> None:
         """The base is there: with it the files have everything."""
-        self._base_is_missing = self.broken = False
-        self._recovered()
-        self.push()
-        self.settle()
+        self._base_is_missing = self.needs_new_base = False
+        self._clear_error()
+        self.flush()
+        self.release_waiters()
 
-    def drop(self) -> None:
+    def discard(self) -> None:
         """The data has changed by other ways than this file's: what is handed over concerns nobody until `begin_anew`."""
-        self._kept_before = self._kept()
-        self._let_go_of_files()
+        self._safe_before_reset = self._safe_point()
+        self._close_files()
         self._base_is_missing = True
 
-    def give_up(self) -> None:
+    def discard_and_require_base(self) -> None:
         """Too much waits for the disk. What waits is dropped, and the file needs a new base."""
-        self.drop()
-        self.broken = True
+        self.discard()
+        self.needs_new_base = True
 
-    def _let_go_of_files(self) -> None:
+    def _close_files(self) -> None:
         """Of all that are open, and of what threads still do with them."""
         files = [self._file, *(one[0] for one in self._queue if isinstance(one, tuple))]
-        for work in (self._writing, self._syncing):
+        for work in (self._write_job, self._sync_job):
             if work is not None:
-                work.taken_in = True
-        self._writing = self._syncing = self._file = None
+                work.handled = True
+        self._write_job = self._sync_job = self._file = None
         self._queue.clear()
         for file in files:
             if file is not None:
                 file.close()
-        self.written = self.synced = self.given
+        self.written = self.synced = self.appended
 
     # Appending ----------------------------------------------------------------------------------------------------
 
     def append(self, data: bytes, offset: int) -> None:
         """Hand over whole requests, which end at this byte of the replication stream."""
-        self.given += len(data)
+        self.appended += len(data)
         self._queue.append(data)
-        self._offset = offset
+        self._appended_offset = offset
 
-    def push(self) -> None:
+    def flush(self) -> None:
         """Write what was handed over, and sync it if that is wanted at once."""
-        if self._ends:
+        if self._shutting_down:
             return
-        while self._queue and self._writing is None and not self.error and self._file is not None:
+        while self._queue and self._write_job is None and not self.error and self._file is not None:
             if isinstance(self._queue[0], tuple):
-                self.sync()  # Its end goes on with the next file.
+                self.start_sync()  # Its end goes on with the next file.
                 return
-            if self._syncing is not None:
+            if self._sync_job is not None:
                 if self.policy != "always":  # Else one sync is for all that comes meanwhile.
-                    self._writing = self._in_thread(self._take(), self._wrote)
+                    self._write_job = self._start_job(self._dequeue_data(), self._on_write_done)
                 return
-            data, began_ms = self._take(), self._io.steady_ms()
-            self._note_written(data, *self._file.write(data))
-            self._took("aof-write", self._io.steady_ms() - began_ms)
-        if (self.policy == "always" or self.synced < self._asked) and self.synced < self.written and not self.error:
-            self.sync()
+            data, began_ms = self._dequeue_data(), self._io.monotonic_ms()
+            self._record_write(data, *self._file.write(data))
+            self._record_latency("aof-write", self._io.monotonic_ms() - began_ms)
+        if (self.policy == "always" or self.synced < self._sync_requested_until) and self.synced < self.written and not self.error:
+            self.start_sync()
 
-    def _take(self) -> bytes:
+    def _dequeue_data(self) -> bytes:
         """All that is for the file of now."""
         parts: list[bytes] = []
         while self._queue and isinstance(data := self._queue[0], bytes):
             parts.append(data)
             self._queue.popleft()
         following = self._queue[0] if self._queue else None
-        self._taken_offset = following[1] if isinstance(following, tuple) else self._offset
+        self._dequeued_offset = following[1] if isinstance(following, tuple) else self._appended_offset
         return parts[0] if len(parts) == 1 else b"".join(parts)
 
-    def _in_thread(self, data: bytes | None, then: Callable[[_Work], None]) -> _Work:
+    def _start_job(self, data: bytes | None, then: Callable[[_DiskJob], None]) -> _DiskJob:
         assert self._file is not None
-        work = _Work(self._file, data)
-        work.file.users += 1
+        work = _DiskJob(self._file, data)
+        work.file.active_jobs += 1
 
         def ended() -> None:
-            work.file.left()
-            if not work.taken_in:
+            work.file.on_job_done()
+            if not work.handled:
                 then(work)
 
-        self._io.in_thread(work, ended)
+        self._io.run_in_thread(work, ended)
         return work
 
-    def _wrote(self, work: _Work) -> None:
-        work.taken_in = True
-        self._writing = None
-        self._note_written(work.data or b"", work.done, work.error)
-        self.push()
-        self.settle()
+    def _on_write_done(self, work: _DiskJob) -> None:
+        work.handled = True
+        self._write_job = None
+        self._record_write(work.data or b"", work.bytes_written, work.error)
+        self.flush()
+        self.release_waiters()
 
-    def _note_written(self, data: bytes, done: int, error: OSError | None) -> None:
+    def _record_write(self, data: bytes, done: int, error: OSError | None) -> None:
         self.written += done
         if error is not None:
             self._queue.appendleft(data[done:])
-            self._fail(error, "written")
+            self._record_error(error, "written")
             return
-        self._written_offset = self._taken_offset
+        self._written_offset = self._dequeued_offset
         if self.error and not self._base_is_missing:
-            self._recovered()
+            self._clear_error()
 
     # Syncing ------------------------------------------------------------------------------------------------------
 
-    def sync_all(self) -> None:
+    def request_sync(self) -> None:
         """Sync all that was handed over so far, whatever the policy."""
-        self._asked = self.given
-        self.push()
+        self._sync_requested_until = self.appended
+        self.flush()
 
-    def sync(self) -> None:
+    def start_sync(self) -> None:
         """Begin to sync what the file has, unless that goes on already."""
-        if self._syncing is None and self._file is not None and not self.broken:
-            self._began_ms = self._io.steady_ms()
-            self._sync_from = self.written, self._written_offset
-            self._syncing = self._in_thread(None, self._synced)
+        if self._sync_job is None and self._file is not None and not self.needs_new_base:
+            self._sync_started_ms = self._io.monotonic_ms()
+            self._sync_target = self.written, self._written_offset
+            self._sync_job = self._start_job(None, self._on_sync_done)
 
-    def _synced(self, work: _Work) -> None:
-        work.taken_in = True
-        self._syncing = None
+    def _on_sync_done(self, work: _DiskJob) -> None:
+        work.handled = True
+        self._sync_job = None
         if self.policy == "always":
-            self._took("aof-fsync-always", self._io.steady_ms() - self._began_ms)
+            self._record_latency("aof-fsync-always", self._io.monotonic_ms() - self._sync_started_ms)
         if work.error is not None:
-            self.broken = True
-            self._fail(work.error, "synced")
+            self.needs_new_base = True
+            self._record_error(work.error, "synced")
             return
-        self.synced, self.synced_offset = self._sync_from
-        self._late = self._late and self.synced < self._late_until
-        if self._writing is None and self.synced == self.written and self._queue and isinstance(self._queue[0], tuple):
+        self.synced, self.synced_offset = self._sync_target
+        self._sync_is_late = self._sync_is_late and self.synced < self._late_until
+        if self._write_job is None and self.synced == self.written and self._queue and isinstance(self._queue[0], tuple):
             work.file.close()
             self._file = self._queue[0][0]
             self._queue.popleft()
-        self.push()
-        if self._late:
-            self.sync()
+        self.flush()
+        if self._sync_is_late:
+            self.start_sync()
         if not self._base_is_missing:
-            self._changed()
-        self.settle()
+            self._on_change()
+        self.release_waiters()
 
     def tick(self, now_ms: int) -> None:
         """Ten times a second: sync what is due, and try again what has failed."""
-        if self.error and not self.broken and not self._base_is_missing and now_ms - self._tried_ms >= _RETRY_MS:
-            self._tried_ms = now_ms
-            self._try_again()
-        if self._syncing is None:
-            if self.synced < self.written and self.policy == "everysec" and now_ms - self._began_ms >= _EVERY_MS:
-                self.sync()
-        elif not self._late and self.policy == "everysec" and now_ms - self._began_ms > _PATIENCE_MS:
-            self._late, self._late_until, self._late_offset = True, self.given, self._written_offset
-            self.delayed += 1
+        if self.error and not self.needs_new_base and not self._base_is_missing and now_ms - self._last_retry_ms >= _RETRY_MS:
+            self._last_retry_ms = now_ms
+            self._retry_write()
+        if self._sync_job is None:
+            if self.synced < self.written and self.policy == "everysec" and now_ms - self._sync_started_ms >= _FSYNC_INTERVAL_MS:
+                self.start_sync()
+        elif not self._sync_is_late and self.policy == "everysec" and now_ms - self._sync_started_ms > _FSYNC_GRACE_MS:
+            self._sync_is_late, self._late_until, self._late_offset = True, self.appended, self._written_offset
+            self.delayed_fsyncs += 1
             log.log(NOTICE, "Syncing the append-only file takes too long (is the disk busy?): replies of writes wait.")
-        self.settle()
+        self.release_waiters()
 
-    def finish(self) -> None:
+    def flush_blocking(self) -> None:
         """Write and sync all there is while everybody waits, since the node ends. OSError."""
-        self._ends = True
+        self._shutting_down = True
         try:
-            self._finish()
+            self._write_and_sync_all()
         finally:
-            self._ends = False
-        self.settle()
+            self._shutting_down = False
+        self.release_waiters()
 
-    def _finish(self) -> None:
-        for work, then in ((self._writing, self._wrote), (self._syncing, self._synced)):
+    def _write_and_sync_all(self) -> None:
+        for work, then in ((self._write_job, self._on_write_done), (self._sync_job, self._on_sync_done)):
             if work is not None:
                 work.ended.wait()
                 then(work)
         while self._file is not None:
-            data = self._take()
+            data = self._dequeue_data()
             done, error = self._file.write(data)
-            self._note_written(data, done, error)
+            self._record_write(data, done, error)
             if error is not None:
                 raise error
             self._file.sync()
@@ -397,21 +397,21 @@ class Tail:
 
     # Errors -------------------------------------------------------------------------------------------------------
 
-    def _fail(self, error: OSError, what: str) -> None:
+    def _record_error(self, error: OSError, what: str) -> None:
         """Nothing that comes is acknowledged until it is kept, and no write is let in."""
         if not self.error:
             log.critical("The append-only file can't be %s: %s. Writes are refused until it can.", what, error.strerror)
         self.error = error.strerror or str(error)
-        self._changed()
+        self._on_change()
 
-    def _try_again(self) -> None:
-        if self._writing is None and self._syncing is None and self._file is not None and self._queue:
-            data = self._take()
-            self._note_written(data, *self._file.write(data))
-            self.push()
+    def _retry_write(self) -> None:
+        if self._write_job is None and self._sync_job is None and self._file is not None and self._queue:
+            data = self._dequeue_data()
+            self._record_write(data, *self._file.write(data))
+            self.flush()
 
-    def _recovered(self) -> None:
+    def _clear_error(self) -> None:
         if self.error:
             log.warning("The append-only file can be written again: writes are let in.")
         self.error = ""
-        self._changed()
+        self._on_change()

@@ -10,11 +10,11 @@ if TYPE_CHECKING:
     from hashslot.node.clients.interfaces import Node
 
 
-def hang_up(node: Node, client: Client) -> None:
+def disconnect_client(node: Node, client: Client) -> None:
     """Close this connection. The one whose request is being served is closed once its reply is out."""
     if client is node.context.client:
         client.closing = True
     else:
         node.clients.pop(client.id, None)
-        node.pubsub.forget(client)
+        node.pubsub.remove_client(client)
         client.close()

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 
 from msgspec import Struct, field
 
-from hashslot.node.engine.client import Client, Unusual
+from hashslot.node.engine.client import Client, SlowPathFlags
 from hashslot.node.engine.errors import CommandError
 from hashslot.node.engine.executor import Postponed
 from hashslot.node.engine.keyspace import Value
@@ -21,67 +21,67 @@ if TYPE_CHECKING:
     from hashslot.node.clients.interfaces import Node
 
 
-class Answer(Struct):
+class InjectedFault(Struct):
     """What the next requests for a key get. left: how many of them.
 
     error: the reply, "" for none. delay_ms: they are run later. closes: the client's connection ends; without an error the
     request is run all the same, and only its reply is lost.
     """
 
-    left: int
+    remaining: int
     error: str = ""
     delay_ms: int = 0
     closes: bool = False
 
 
-KeptKey = tuple[int, Value, int | None]
+BaselineKey = tuple[int, Value, int | None]
 """Slot, value, and the ms that are left to it; None for ever."""
 
 
-class Kept(Struct, frozen=True):
+class BaselineData(Struct, frozen=True):
     """Data to go back to. keys: by number of the database and name. functions: the code of the libraries."""
 
-    keys: dict[int, dict[bytes, KeptKey]] = field(default_factory=dict)
+    keys: dict[int, dict[bytes, BaselineKey]] = field(default_factory=dict)
     functions: tuple[bytes, ...] = ()
 
     @property
-    def expires(self) -> bool:
+    def has_expiring_keys(self) -> bool:
         """Whether any of it goes by itself."""
         return any(left_ms is not None for keys in self.keys.values() for _, _, left_ms in keys.values())
 
 
-class Rehearsal:
+class FaultInjector:
     """The answers by key, in the order in which they were asked for, the cut, and what the next test begins with."""
 
     def __init__(self, node: Node) -> None:
         self._node = node
-        self._answers: dict[bytes, list[Answer]] = {}
+        self._faults: dict[bytes, list[InjectedFault]] = {}
         self._delayed: dict[int, bool] = {}
         """Clients whose request waits, by id, and whether it has waited long enough."""
-        self.cut_off: frozenset[NodeId] = frozenset()
+        self.unreachable: frozenset[NodeId] = frozenset()
         """Members that are out of reach."""
-        self.kept = Kept()
-        self.clean: tuple[int, ...] = ()
+        self.baseline = BaselineData()
+        self.clean_counters: tuple[int, ...] = ()
         """How far the data had changed when it was last brought back: as long as that is so, it need not be."""
         self.settings: dict[str, Any] = {}
         """All settings as they were before the first test, by attribute."""
         self.users: Mapping[str, Any] = {}
         """All users as they were then."""
 
-    def order(self, key: bytes, answer: Answer) -> None:
+    def add_fault(self, key: bytes, answer: InjectedFault) -> None:
         """Give this answer to requests for a key, behind those that were ordered before."""
-        self._answers.setdefault(key, []).append(answer)
-        self._mark()
+        self._faults.setdefault(key, []).append(answer)
+        self._update_slow_path_flag()
 
-    def forget(self) -> None:
+    def clear_faults(self) -> None:
         """No request gets an answer of ours any more. One that waits still waits."""
-        self._answers.clear()
-        self._mark()
+        self._faults.clear()
+        self._update_slow_path_flag()
 
-    def _mark(self) -> None:
-        self._node.mark(Unusual.REHEARSED, bool(self._answers or self._delayed))
+    def _update_slow_path_flag(self) -> None:
+        self._node.set_slow_path_flag(SlowPathFlags.FAULT_INJECTION, bool(self._faults or self._delayed))
 
-    def answer(self, client: Client, command: Command, args: Args) -> None:
+    def inject_fault(self, client: Client, command: Command, args: Args) -> None:
         """Return when the request is to be run; CommandError or Postponed otherwise."""
         if client.is_primary or client.is_replica:
             return
@@ -89,55 +89,55 @@ class Rehearsal:
             if not self._delayed[client.id]:
                 raise Postponed(args)
             del self._delayed[client.id]
-            self._mark()
+            self._update_slow_path_flag()
             return
-        keys = command.keys_of(args) if command.key_at else ()
-        found = next((key for key in keys if key in self._answers), None)
+        keys = command.get_keys(args) if command.key_index else ()
+        found = next((key for key in keys if key in self._faults), None)
         if found is not None:
-            self._give(self._next(found), client, args)
+            self._apply_fault(self._consume_fault(found), client, args)
 
-    def _next(self, key: bytes) -> Answer:
-        answers = self._answers[key]
+    def _consume_fault(self, key: bytes) -> InjectedFault:
+        answers = self._faults[key]
         first = answers[0]
-        first.left -= 1
-        if not first.left:
+        first.remaining -= 1
+        if not first.remaining:
             del answers[0]
         if not answers:
-            del self._answers[key]
-            self._mark()
+            del self._faults[key]
+            self._update_slow_path_flag()
         return first
 
-    def _give(self, answer: Answer, client: Client, args: Args) -> None:
+    def _apply_fault(self, answer: InjectedFault, client: Client, args: Args) -> None:
         if answer.closes:
             client.close()
         if answer.error:
             raise CommandError(answer.error)
         if answer.delay_ms:
             self._delayed[client.id] = False
-            self._mark()
-            self._node.io.call_later(answer.delay_ms, lambda: self._waited(client))
+            self._update_slow_path_flag()
+            self._node.io.call_later(answer.delay_ms, lambda: self._on_delay_elapsed(client))
             raise Postponed(args)
 
-    def _waited(self, client: Client) -> None:
+    def _on_delay_elapsed(self, client: Client) -> None:
         if client.id in self._node.clients:
             self._delayed[client.id] = True
         else:
             self._delayed.pop(client.id, None)
-            self._mark()
+            self._update_slow_path_flag()
         self._node.io.resume_clients()
 
     # The cut ------------------------------------------------------------------------------------------------------
 
-    def cut(self, members: frozenset[NodeId], admitted: Client | None) -> None:
+    def set_partition(self, members: frozenset[NodeId], admitted: Client | None) -> None:
         """Be out of reach for these members from now on. admitted: the only client that is served; None: everybody is."""
-        self.cut_off = members
-        self._node.pause_but_for(admitted)
-        self._node.io.cut_off()
+        self.unreachable = members
+        self._node.pause_all_except(admitted)
+        self._node.io.apply_partition()
 
-    def is_cut_off_from(self, ip: str, port: int) -> bool:
+    def is_partitioned_from(self, ip: str, port: int) -> bool:
         """Whether a member with this address, of clients or of the bus, is out of reach."""
         cluster = self._node.cluster
-        if cluster is None or not self.cut_off:
+        if cluster is None or not self.unreachable:
             return False
-        addresses = [cluster.members[one].address for one in self.cut_off if one in cluster.members]
+        addresses = [cluster.members[one].address for one in self.unreachable if one in cluster.members]
         return any(one.ip == ip and port in (one.port, one.bus_port) for one in addresses)

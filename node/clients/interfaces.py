@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Protocol
 
-from hashslot.node.clients.maint_notifications import Plans
+from hashslot.node.clients.maint_notifications import MaintenanceState
 from hashslot.node.clients.pubsub import PubSub
 from hashslot.node.engine import interfaces
 from hashslot.node.engine.client import Client
@@ -18,7 +18,7 @@ class Node(interfaces.Node, Protocol):
     pubsub: PubSub
 
     @property
-    def plans(self) -> Plans: ...
+    def planned_maintenance(self) -> MaintenanceState: ...
 
-    def pause_but_for(self, client: Client | None) -> None: ...
-    def time_out_clients(self) -> None: ...
+    def pause_all_except(self, client: Client | None) -> None: ...
+    def time_out_blocked_clients(self) -> None: ...

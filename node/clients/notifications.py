@@ -15,12 +15,12 @@ from typing import TYPE_CHECKING, Final
 
 from hashslot.node.engine.keyspace import Database, Value
 from hashslot.node.settings.compound_types import KEYSPACE_CLASSES
-from hashslot.node.types import type_name
+from hashslot.node.types import get_type_name
 
 if TYPE_CHECKING:
     from hashslot.node.clients.interfaces import Node
 
-_EVENTS: Final = {
+_EVENTS_BY_CLASS: Final = {
     "g": "del rename_from rename_to move_from move_to copy_to restore expire persist",
     "$": "set setrange setbit append incrby incrbyfloat pfadd",
     "l": "lpush rpush lpop rpop linsert lset lrem ltrim sortstore",
@@ -42,34 +42,34 @@ _EVENTS: Final = {
     "": "vadd vrem vsetattr",
     "m": "keymiss",
 }
-CLASS_OF: Final = {event: letter for letter, events in _EVENTS.items() for event in events.split()}
+EVENT_CLASSES: Final = {event: letter for letter, events in _EVENTS_BY_CLASS.items() for event in events.split()}
 """The letter of the setting by which each event is asked for, "" for those that Redis tells nobody. All others are of
 modules' types ("json.set")."""
 
-_MODULES: Final = "d"
+_MODULE_CLASS: Final = "d"
 _FIELD_FORMS: Final = frozenset("STIV")
 
 
-class Notifications:
+class KeyspaceNotifier:
     """Tells this node's subscribers what happens to its keys."""
 
     def __init__(self, node: Node) -> None:
         self._node = node
         self._classes: frozenset[str] = frozenset()
-        self._by_key = self._by_event = False
+        self._publishes_keyspace = self._publishes_keyevent = False
         self._field_forms: frozenset[str] = frozenset()
         node.config.on_change("notify-keyspace-events", self._configure)
         self._configure(node.config.notify_keyspace_events)
 
     def _configure(self, value: str) -> None:
         node = self._node
-        self._by_key, self._by_event = "K" in value, "E" in value
+        self._publishes_keyspace, self._publishes_keyevent = "K" in value, "E" in value
         self._field_forms = _FIELD_FORMS & set(value)
         letters = set(value.replace("A", KEYSPACE_CLASSES + "a")) - {"K", "E"} - _FIELD_FORMS
-        self._classes = frozenset(letters if self._by_key or self._by_event or self._field_forms else ())
-        node.context.tells_stored = not self._classes.isdisjoint("noc")
-        node.context.tells_fields = "h" in self._classes and bool(self._field_forms)
-        node.context.tells_misses = "m" in self._classes
+        self._classes = frozenset(letters if self._publishes_keyspace or self._publishes_keyevent or self._field_forms else ())
+        node.context.notifies_stores = not self._classes.isdisjoint("noc")
+        node.context.notifies_fields = "h" in self._classes and bool(self._field_forms)
+        node.context.notifies_misses = "m" in self._classes
         if self in node.observers:
             node.observers.remove(self)
         if self._classes:
@@ -78,36 +78,36 @@ class Notifications:
     # Observer -----------------------------------------------------------------------------------------------------
 
     @property
-    def awaited(self) -> dict[tuple[int, bytes], None] | None:
+    def observed_keys(self) -> dict[tuple[int, bytes], None] | None:
         """No key while nobody listens to any channel; else it may be any."""
         return None if self._node.pubsub.channels or self._node.pubsub.patterns else {}
 
-    def changed(self, database: Database, event: str, key: bytes) -> None:
+    def on_key_changed(self, database: Database, event: str, key: bytes) -> None:
         """Something happened to a key."""
         pubsub = self._node.pubsub
-        if CLASS_OF.get(event, _MODULES) not in self._classes or not (pubsub.channels or pubsub.patterns):
+        if EVENT_CLASSES.get(event, _MODULE_CLASS) not in self._classes or not (pubsub.channels or pubsub.patterns):
             return
         name = event.encode()
-        if self._by_key:
+        if self._publishes_keyspace:
             pubsub.publish(b"__keyspace@%d__:%b" % (database.index, key), name)
-        if self._by_event:
+        if self._publishes_keyevent:
             pubsub.publish(b"__keyevent@%d__:%b" % (database.index, name), key)
 
-    def stored(self, database: Database, key: bytes, value: Value, replaces: bool) -> None:
+    def notify_store(self, database: Database, key: bytes, value: Value, replaces: bool) -> None:
         """A value is about to be put at a key. replaces: whether as a whole, not as what became of the one there."""
-        before = database.slots[database.slot_of(key)].get(key)
+        before = database.slots[database.get_slot(key)].get(key)
         if before is None:
-            self.changed(database, "new", key)
+            self.on_key_changed(database, "new", key)
         elif replaces:
-            self.overwritten(database, key, before, value)
+            self.notify_overwrite(database, key, before, value)
 
-    def overwritten(self, database: Database, key: bytes, before: Value, value: Value) -> None:
+    def notify_overwrite(self, database: Database, key: bytes, before: Value, value: Value) -> None:
         """A value takes the place of another."""
-        self.changed(database, "overwritten", key)
-        if type_name(before) != type_name(value):
-            self.changed(database, "type_changed", key)
+        self.on_key_changed(database, "overwritten", key)
+        if get_type_name(before) != get_type_name(value):
+            self.on_key_changed(database, "type_changed", key)
 
-    def fields_changed(self, database: Database, event: str, key: bytes, fields: Sequence[bytes]) -> None:
+    def notify_fields_changed(self, database: Database, event: str, key: bytes, fields: Sequence[bytes]) -> None:
         """What `changed` was told concerns these fields of a hash."""
         pubsub = self._node.pubsub
         if not (pubsub.channels or pubsub.patterns):
@@ -124,6 +124,6 @@ class Notifications:
         if "V" in self._field_forms:
             pubsub.publish(b"__subkeyspaceevent@%d__:%b|%b" % (number, name, key), sized)
 
-    def replaced(self, database: Database, by: Database | None) -> None:
+    def on_database_replaced(self, database: Database, by: Database | None) -> None:
         """FLUSHDB and SWAPDB are no events of keys. (What became of the keys is told nobody, as in Redis.)"""
         return

@@ -13,8 +13,8 @@ from contextlib import contextmanager
 from typing import TYPE_CHECKING
 
 from hashslot.cluster.slots import key_slot
-from hashslot.node.engine.client import Client, Kind, Subscriptions, Unusual
-from hashslot.node.engine.resp import Encoded, Push, Several, encode2, encode3
+from hashslot.node.engine.client import Client, SlowPathFlags, SubscriptionKind, Subscriptions
+from hashslot.node.engine.resp import EncodedReply, MultiReply, Push, encode2, encode3
 from hashslot.node.text.glob import Matcher, compile_glob
 
 if TYPE_CHECKING:
@@ -33,102 +33,102 @@ class PubSub:
         self.patterns: dict[bytes, Subscribers] = {}
         self.shard_channels: dict[bytes, Subscribers] = {}
         self._by_kind = {
-            Kind.CHANNEL: self.channels,
-            Kind.PATTERN: self.patterns,
-            Kind.SHARD: self.shard_channels,
+            SubscriptionKind.CHANNEL: self.channels,
+            SubscriptionKind.PATTERN: self.patterns,
+            SubscriptionKind.SHARD: self.shard_channels,
         }
         self._matchers: dict[bytes, Matcher] = {}
         """For each pattern of `patterns`, whether a channel matches it."""
-        self._slots: dict[int, dict[bytes, None]] = {}
+        self._shard_channels_by_slot: dict[int, dict[bytes, None]] = {}
         """Shard channels that somebody listens to, by slot; only in a cluster."""
-        self.held_for: Client | None = None
+        self.buffering_client: Client | None = None
         """The client whose request runs, if it gets messages."""
-        self._held: list[Encoded] = []
+        self._buffered: list[EncodedReply] = []
 
     # What clients do ----------------------------------------------------------------------------------------------
 
-    def subscribe(self, client: Client, kind: Kind, names: Iterable[bytes]) -> Several:
+    def subscribe(self, client: Client, kind: SubscriptionKind, names: Iterable[bytes]) -> MultiReply:
         """Let a client listen. One push message for each name."""
         if client.subscriptions is None:
             client.subscriptions = Subscriptions()
         subscriptions = client.subscriptions
         word = kind.value + b"subscribe"
-        replies = Several()
+        replies = MultiReply()
         for name in names:
             if name not in subscriptions.names[kind]:
                 subscriptions.names[kind][name] = None
-                self._add(kind, name)[client] = None
+                self._get_or_create_subscribers(kind, name)[client] = None
             replies.append(Push([word, name, subscriptions.count(kind)]))
-        client.mark(Unusual.SUBSCRIBED, True)
+        client.set_slow_path_flag(SlowPathFlags.SUBSCRIBED, True)
         return replies
 
-    def unsubscribe(self, client: Client, kind: Kind, names: Iterable[bytes] = ()) -> Several:
+    def unsubscribe(self, client: Client, kind: SubscriptionKind, names: Iterable[bytes] = ()) -> MultiReply:
         """Let a client listen no more to these names, or to none of this kind at all. One push message for each.
 
         Names that it does not listen to are answered too; with nothing to name, there is one message without a name.
         """
         subscriptions = client.subscriptions or Subscriptions()
         word = kind.value + b"unsubscribe"
-        replies = Several()
+        replies = MultiReply()
         for name in list(names or subscriptions.names[kind]):
             if name in subscriptions.names[kind]:
                 del subscriptions.names[kind][name]
-                self._remove(kind, name, client)
+                self._remove_subscriber(kind, name, client)
             replies.append(Push([word, name, subscriptions.count(kind)]))
         if not replies:
             replies.append(Push([word, None, subscriptions.count(kind)]))
         if not subscriptions:
-            self._leave(client)
+            self._exit_subscribed_mode(client)
         return replies
 
-    def forget(self, client: Client) -> None:
+    def remove_client(self, client: Client) -> None:
         """End all subscriptions of a client without a word (RESET, or it is gone)."""
         if client.subscriptions is None:
             return
         for kind, names in client.subscriptions.names.items():
             for name in names:
-                self._remove(kind, name, client)
-        self._leave(client)
+                self._remove_subscriber(kind, name, client)
+        self._exit_subscribed_mode(client)
 
-    def _leave(self, client: Client) -> None:
+    def _exit_subscribed_mode(self, client: Client) -> None:
         client.subscriptions = None
-        client.mark(Unusual.SUBSCRIBED, False)
+        client.set_slow_path_flag(SlowPathFlags.SUBSCRIBED, False)
 
-    def _add(self, kind: Kind, name: bytes) -> Subscribers:
+    def _get_or_create_subscribers(self, kind: SubscriptionKind, name: bytes) -> Subscribers:
         """The subscribers of a name, of which there may be none yet."""
         known = self._by_kind[kind]
         subscribers = known.get(name)
         if subscribers is None:
             subscribers = known[name] = {}
-            if kind is Kind.PATTERN:
+            if kind is SubscriptionKind.PATTERN:
                 self._matchers[name] = compile_glob(name)
-            elif kind is Kind.SHARD and self._node.clustered:
-                self._slots.setdefault(key_slot(name), {})[name] = None
+            elif kind is SubscriptionKind.SHARD and self._node.clustered:
+                self._shard_channels_by_slot.setdefault(key_slot(name), {})[name] = None
         return subscribers
 
-    def _remove(self, kind: Kind, name: bytes, client: Client) -> None:
+    def _remove_subscriber(self, kind: SubscriptionKind, name: bytes, client: Client) -> None:
         known = self._by_kind[kind]
         subscribers = known[name]
         del subscribers[client]
         if subscribers:
             return
         del known[name]
-        if kind is Kind.PATTERN:
+        if kind is SubscriptionKind.PATTERN:
             del self._matchers[name]
-        elif kind is Kind.SHARD and self._node.clustered:
+        elif kind is SubscriptionKind.SHARD and self._node.clustered:
             slot = key_slot(name)
-            del self._slots[slot][name]
-            if not self._slots[slot]:
-                del self._slots[slot]
+            del self._shard_channels_by_slot[slot][name]
+            if not self._shard_channels_by_slot[slot]:
+                del self._shard_channels_by_slot[slot]
 
     # Slots --------------------------------------------------------------------------------------------------------
 
-    def keep_slots(self, is_ours: Callable[[int], bool]) -> None:
+    def on_slots_lost(self, is_ours: Callable[[int], bool]) -> None:
         """End the subscriptions to shard channels of all slots that are not this shard's any more, and say so."""
-        for slot in [slot for slot in self._slots if not is_ours(slot)]:
-            for name in list(self._slots[slot]):
+        for slot in [slot for slot in self._shard_channels_by_slot if not is_ours(slot)]:
+            for name in list(self._shard_channels_by_slot[slot]):
                 for client in list(self.shard_channels[name]):
-                    for message in self.unsubscribe(client, Kind.SHARD, [name]):
+                    for message in self.unsubscribe(client, SubscriptionKind.SHARD, [name]):
                         self.send([client], message)
 
     # Messages -----------------------------------------------------------------------------------------------------
@@ -138,8 +138,8 @@ class PubSub:
         if sharded:
             subscribers = self.shard_channels.get(channel)
             push = Push([b"smessage", channel, message])
-            if subscribers and self._node.unusual & Unusual.MEASURED:
-                self._node.slot_stats.pass_on(key_slot(channel), len(encode2(push)) * len(subscribers))
+            if subscribers and self._node.slow_path_flags & SlowPathFlags.MEASURED:
+                self._node.slot_stats.add_traffic(key_slot(channel), len(encode2(push)) * len(subscribers))
             return self.send(subscribers, push) if subscribers else 0
         count = 0
         subscribers = self.channels.get(channel)
@@ -162,22 +162,22 @@ class PubSub:
                 data = in3 = in3 or encode3(message)
             else:
                 data = in2 = in2 or encode2(message)
-            if client is self.held_for:
-                self._held.append(Encoded(data))
+            if client is self.buffering_client:
+                self._buffered.append(EncodedReply(data))
             else:
                 client.send(data)
         return count
 
     @contextmanager
-    def holding(self, client: Client) -> Iterator[list[Encoded]]:
+    def buffer_own_messages(self, client: Client) -> Iterator[list[EncodedReply]]:
         """While a client's own request runs, collect its messages: they stand behind the reply, and not before the
         replies to what it asked earlier. Within another such block of the same client the outer one collects."""
-        if self.held_for is client:
+        if self.buffering_client is client:
             yield []
             return
-        before = self.held_for, self._held
-        self.held_for, self._held = client, []
+        before = self.buffering_client, self._buffered
+        self.buffering_client, self._buffered = client, []
         try:
-            yield self._held
+            yield self._buffered
         finally:
-            self.held_for, self._held = before
+            self.buffering_client, self._buffered = before

@@ -4,20 +4,20 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from hashslot.node.engine.client import Client, Unusual
+from hashslot.node.engine.client import Client, SlowPathFlags
 
 if TYPE_CHECKING:
     from hashslot.node.clients.interfaces import Node
 
 
-def redirect(node: Node, client: Client) -> None:
+def update_redirect_flag(node: Node, client: Client) -> None:
     """Look at this client as the node's role and its own words ask for."""
-    client.mark(Unusual.REDIRECTED, client.redirects and not node.clustered and bool(node.unusual & Unusual.REPLICA))
-    client.reconsider()
+    client.set_slow_path_flag(SlowPathFlags.REDIRECTED, client.supports_redirect and not node.clustered and bool(node.slow_path_flags & SlowPathFlags.REPLICA))
+    client.recheck_fast_path()
 
 
-def redirect_all(node: Node) -> None:
+def update_all_redirect_flags(node: Node) -> None:
     """The node's role has changed."""
     for client in list(node.clients.values()):
-        if client.redirects:
-            redirect(node, client)
+        if client.supports_redirect:
+            update_redirect_flag(node, client)

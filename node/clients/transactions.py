@@ -8,19 +8,19 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import TYPE_CHECKING
 
-from hashslot.node.engine.client import Client, Transaction, Unusual, WatchedKey
+from hashslot.node.engine.client import Client, SlowPathFlags, Transaction, WatchedKey
 from hashslot.node.engine.keyspace import Database
 
 if TYPE_CHECKING:
     from hashslot.node.clients.interfaces import Node
 
 
-class Watches:
+class TransactionManager:
     """Clients that watch keys. An `Observer` of the node only while somebody does, so that nobody else pays for it."""
 
     def __init__(self, node: Node) -> None:
         self._node = node
-        self.awaited: dict[WatchedKey, set[Client]] = {}
+        self.observed_keys: dict[WatchedKey, set[Client]] = {}
         """The clients that watch each key."""
 
     # What clients do ----------------------------------------------------------------------------------------------
@@ -33,7 +33,7 @@ class Watches:
             if watched in transaction.watched:
                 continue
             transaction.watched[watched] = self._is_expired(client.database, key)
-            self.awaited.setdefault(watched, set()).add(client)
+            self.observed_keys.setdefault(watched, set()).add(client)
         if self not in self._node.observers:
             self._node.observers.append(self)
 
@@ -43,28 +43,28 @@ class Watches:
         if transaction is None:
             return
         for watched in transaction.watched:
-            clients = self.awaited[watched]
+            clients = self.observed_keys[watched]
             clients.discard(client)
             if not clients:
-                del self.awaited[watched]
+                del self.observed_keys[watched]
         transaction.watched.clear()
         transaction.touched = False
-        if not self.awaited and self in self._node.observers:
+        if not self.observed_keys and self in self._node.observers:
             self._node.observers.remove(self)
 
     def begin(self, client: Client) -> None:
         """MULTI."""
         transaction = client.transaction = client.transaction or Transaction()
         transaction.queued = []
-        client.mark(Unusual.QUEUEING, True)
+        client.set_slow_path_flag(SlowPathFlags.QUEUEING, True)
 
     def end(self, client: Client) -> None:
         """The transaction is over, in whatever way: the client is as it was before MULTI and WATCH."""
         self.unwatch(client)
         client.transaction = None
-        client.mark(Unusual.QUEUEING, False)
+        client.set_slow_path_flag(SlowPathFlags.QUEUEING, False)
 
-    def has_changed(self, client: Client) -> bool:
+    def has_watched_key_changed(self, client: Client) -> bool:
         """Whether a key that the client watches is not what it was: changed, or expired since."""
         transaction = client.transaction
         if transaction is None:
@@ -77,35 +77,35 @@ class Watches:
     def _is_expired(self, database: Database, key: bytes) -> bool:
         return database.expires.get(key, self._node.now_ms + 1) <= self._node.now_ms
 
-    def touch(self, keys: Iterable[bytes]) -> None:
+    def touch_migrated_keys(self, keys: Iterable[bytes]) -> None:
         """These keys of database 0 have left this node: who watches one of them may have missed what came of it."""
-        if self.awaited:
+        if self.observed_keys:
             for key in keys:
-                for client in self.awaited.get((0, key), ()):
+                for client in self.observed_keys.get((0, key), ()):
                     if client.transaction is not None:
                         client.transaction.touched = True
 
     # Observer -----------------------------------------------------------------------------------------------------
 
-    def changed(self, database: Database, event: str, key: bytes) -> None:
+    def on_key_changed(self, database: Database, event: str, key: bytes) -> None:
         """A key was changed. One that had expired when it was watched and is now removed did not change."""
-        for client in self.awaited.get((database.index, key), ()):
+        for client in self.observed_keys.get((database.index, key), ()):
             transaction = client.transaction
             if transaction is None:
                 continue
-            if transaction.watched[database.index, key] and key not in database.keys_of(key):
+            if transaction.watched[database.index, key] and key not in database.get_mapping(key):
                 transaction.watched[database.index, key] = False
             else:
                 transaction.touched = True
 
-    def replaced(self, database: Database, by: Database | None) -> None:
+    def on_database_replaced(self, database: Database, by: Database | None) -> None:
         """All keys of a database give way to those of another, or to none."""
-        for watched, clients in self.awaited.items():
+        for watched, clients in self.observed_keys.items():
             index, key = watched
             if index != database.index:
                 continue
-            was_there = key in database.keys_of(key)
-            comes = by is not None and key in by.keys_of(key)
+            was_there = key in database.get_mapping(key)
+            comes = by is not None and key in by.get_mapping(key)
             comes_expired = comes and by is not None and self._is_expired(by, key)
             for client in clients:
                 transaction = client.transaction

@@ -120,5 +120,5 @@ GROUPS = [
     scan.group,
 ]
 
-FOR_TESTS = [rehearse.group]
+TEST_ONLY_GROUPS = [rehearse.group]
 """There only with `enable-rehearse-command`."""

@@ -30,7 +30,7 @@ EXPIRY_UNITS = frozenset(_MS_PER_UNIT)
 """The options that say when a key expires: EX and PX from now on, EXAT and PXAT in unix time, in seconds or ms."""
 
 
-def integer(text: bytes) -> int:
+def parse_integer(text: bytes) -> int:
     """A signed 64-bit integer. CommandError when `text` is not one."""
     number = parse_int(text)
     if number is None:
@@ -38,23 +38,23 @@ def integer(text: bytes) -> int:
     return number
 
 
-def integer_between(text: bytes, low: int, high: int) -> int:
+def parse_integer_between(text: bytes, low: int, high: int) -> int:
     """An integer from `low` to `high`, both included; CommandError otherwise."""
-    number = integer(text)
+    number = parse_integer(text)
     if not low <= number <= high:
         raise CommandError(f"ERR value is out of range, value must between {low} and {high}")
     return number
 
 
-def small_integer(text: bytes) -> int:
+def parse_int32(text: bytes) -> int:
     """An integer that has to fit a C int; CommandError otherwise."""
-    number = integer(text)
+    number = parse_integer(text)
     if not INT_MIN <= number <= INT_MAX:
         raise CommandError(NOT_AN_INTEGER)
     return number
 
 
-def positive_integer(text: bytes) -> int:
+def parse_non_negative_integer(text: bytes) -> int:
     """An integer that is not negative; CommandError otherwise."""
     number = parse_int(text)
     if number is None or number < 0:
@@ -62,7 +62,7 @@ def positive_integer(text: bytes) -> int:
     return number
 
 
-def long_double(text: bytes) -> LongDouble:
+def parse_long_double(text: bytes) -> LongDouble:
     """A floating point number as INCRBYFLOAT calculates with. CommandError when `text` is not one."""
     number = parse_float(text)
     if number is None:
@@ -70,12 +70,12 @@ def long_double(text: bytes) -> LongDouble:
     return number
 
 
-def expiry_ms(unit: bytes, amount: bytes, now_ms: int, command: str) -> int:
+def parse_expiry_ms(unit: bytes, amount: bytes, now_ms: int, command: str) -> int:
     """The unix time in ms that an option like EX 10 names. `command` is the lower-case name that the error tells.
 
     CommandError when the amount is no integer, not positive, or beyond what 64 bits of ms hold.
     """
-    number = integer(amount)
+    number = parse_integer(amount)
     scale = _MS_PER_UNIT[unit]
     base_ms = now_ms if len(unit) == 2 else 0
     if number <= 0 or number * scale > LLONG_MAX - base_ms:
@@ -83,7 +83,7 @@ def expiry_ms(unit: bytes, amount: bytes, now_ms: int, command: str) -> int:
     return number * scale + base_ms
 
 
-def timeout_ms(text: bytes, now_ms: int) -> int:
+def parse_timeout_ms(text: bytes, now_ms: int) -> int:
     """How long a blocking command may wait: seconds with a fraction, 0 for as long as it takes. CommandError otherwise."""
     seconds = parse_double(text)
     if seconds is None or math.isnan(seconds):
@@ -95,7 +95,7 @@ def timeout_ms(text: bytes, now_ms: int) -> int:
     return math.ceil(seconds * 1000)
 
 
-class Options:
+class OptionReader:
     """The options behind a command's fixed arguments, one after the other.
 
     options = Options(args, 3)
@@ -106,40 +106,40 @@ class Options:
             raise CommandError(SYNTAX)
     """
 
-    __slots__ = ("_args", "_at")
+    __slots__ = ("_args", "_index")
 
     def __init__(self, args: list[bytes], first: int) -> None:
         self._args = args
-        self._at = first
+        self._index = first
 
     def __iter__(self) -> Iterator[bytes]:
         return self
 
     def __next__(self) -> bytes:
-        at = self._at
+        at = self._index
         if at >= len(self._args):
             raise StopIteration
-        self._at = at + 1
+        self._index = at + 1
         return self._args[at].upper()
 
-    def value(self) -> bytes:
+    def next_value(self) -> bytes:
         """The argument behind the option just read. CommandError (syntax error) when there is none."""
-        at = self._at
+        at = self._index
         if at >= len(self._args):
             raise CommandError(SYNTAX)
-        self._at = at + 1
+        self._index = at + 1
         return self._args[at]
 
-    def left(self) -> int:
+    def count_remaining(self) -> int:
         """How many arguments come behind the option just read."""
-        return len(self._args) - self._at
+        return len(self._args) - self._index
 
-    def integer(self) -> int:
+    def next_integer(self) -> int:
         """Like `value`, and an integer."""
-        return integer(self.value())
+        return parse_integer(self.next_value())
 
 
-def unsigned(text: bytes) -> int | None:
+def parse_unsigned(text: bytes) -> int | None:
     """What C's `strtoul` reads as a whole, up to a zero byte; None when it does not."""
     text = text.partition(b"\0")[0]
     if not text:
@@ -153,22 +153,22 @@ def unsigned(text: bytes) -> int | None:
     return -number & ULLONG_MAX if text[0] == 45 else number
 
 
-def scan_cursor(text: bytes) -> int:
+def parse_scan_cursor(text: bytes) -> int:
     """The cursor of SCAN and its kin. CommandError when it is none."""
-    number = unsigned(text)
+    number = parse_unsigned(text)
     if number is None:
         raise CommandError("ERR invalid cursor")
     return number
 
 
-def scan_count(text: bytes) -> int:
+def parse_scan_count(text: bytes) -> int:
     """The amount behind COUNT. CommandError when it is no integer or less than 1."""
-    count = integer(text)
+    count = parse_integer(text)
     if not 1 <= count <= LONG_MAX:
         raise CommandError(SYNTAX)
     return count
 
 
-def scan_pattern(text: bytes) -> Matcher | None:
+def parse_scan_pattern(text: bytes) -> Matcher | None:
     """The pattern behind MATCH; None for "*", which takes everything, the empty text included."""
     return None if text == b"*" else compile_glob(text)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from textwrap import wrap
 from typing import TYPE_CHECKING
 
-from hashslot.node.engine.registry import Args, Command, Flag, Group
+from hashslot.node.engine.registry import Args, Command, CommandGroup, Flag
 from hashslot.node.engine.resp import Reply
 
 if TYPE_CHECKING:
@@ -14,7 +14,7 @@ if TYPE_CHECKING:
 _WIDTH = 74
 
 
-def help_lines(command: Command) -> list[str]:
+def format_help_lines(command: Command) -> list[str]:
     """What HELP of a container shows, framed by the first and the last two lines that every Redis HELP has."""
     name = command.name.upper()
     lines = [f"{name} <subcommand> [<arg> [value] [opt] ...]. Subcommands are:"]
@@ -25,7 +25,7 @@ def help_lines(command: Command) -> list[str]:
     return [*lines, "HELP", "    Shows these lines."]
 
 
-def add_help(group: Group, container: str, *, since: str, acl: tuple[str, ...] | None = None) -> None:
+def add_help(group: CommandGroup, container: str, *, since: str, acl: tuple[str, ...] | None = None) -> None:
     """Declare HELP of a container of this group, behind its other subcommands."""
     group.command(
         f"{container} HELP",
@@ -42,4 +42,4 @@ def container_help(ctx: Context, args: Args) -> Reply:
     """The handler of "X HELP" for any container X."""
     command = ctx.node.commands.find(args[0])
     assert command is not None
-    return help_lines(command)
+    return format_help_lines(command)

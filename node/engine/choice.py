@@ -13,12 +13,12 @@ from importlib import import_module
 from pathlib import Path
 
 _MODULE = "hashslot.node.engine.native.core"
-_FOLDER = Path(__file__).with_name("native")
+_NATIVE_DIRECTORY = Path(__file__).with_name("native")
 NOT_BUILT = "not_built.txt"
 """The file in the native engine's folder in which an installation without it says why."""
 
 
-def why_python(environ: Mapping[str, str], folder: Path = _FOLDER, module: str = _MODULE) -> str:
+def find_fallback_reason(environ: Mapping[str, str], directory: Path = _NATIVE_DIRECTORY, module: str = _MODULE) -> str:
     """The reason why plain Python runs; "" when the native engine does. ImportError when it was asked for and is not there.
 
     environ: where HASHSLOT_NATIVE may be. folder: where the engine would lie. module: its name.
@@ -30,7 +30,7 @@ def why_python(environ: Mapping[str, str], folder: Path = _FOLDER, module: str =
         import_module(module)
         return ""
     except ImportError as error:
-        reason = _why_missing(folder, error)
+        reason = _explain_import_failure(directory, error)
     if asked == "1":
         raise ImportError(
             f"HASHSLOT_NATIVE=1 is set, but there is no native engine: {reason}. Install again with HASHSLOT_NATIVE=1, "
@@ -40,7 +40,7 @@ def why_python(environ: Mapping[str, str], folder: Path = _FOLDER, module: str =
     return reason
 
 
-def _why_missing(folder: Path, error: ImportError) -> str:
+def _explain_import_failure(folder: Path, error: ImportError) -> str:
     if not isinstance(error, ModuleNotFoundError):
         return f"it can not be loaded: {error}"
     if (told := folder / NOT_BUILT).exists():
@@ -50,11 +50,11 @@ def _why_missing(folder: Path, error: ImportError) -> str:
     return "it has not been built: CONTRIBUTING.md has the command"
 
 
-REASON = why_python(os.environ)
+FALLBACK_REASON = find_fallback_reason(os.environ)
 """Why plain Python runs; "" when the native engine does."""
 
-NATIVE = not REASON
+NATIVE = not FALLBACK_REASON
 """Whether the native engine runs."""
 
-ENGINE = "native" if NATIVE else f"python ({REASON})"
+ENGINE = "native" if NATIVE else f"python ({FALLBACK_REASON})"
 """What runs, for people: `native`, or `python` with the reason."""

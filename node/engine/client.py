@@ -18,7 +18,7 @@ if TYPE_CHECKING:
     from hashslot.node.engine.keyspace import Database
 
 
-class Unusual(IntFlag):
+class SlowPathFlags(IntFlag):
     """Why a request of this client, or of any client of this node, must take the slow way through the executor.
 
     The sum over client and node is recomputed when a state changes, not per request; zero is the usual case.
@@ -40,24 +40,24 @@ class Unusual(IntFlag):
     TRACKED = 4096
     OUT_OF_MEMORY = 8192
     TOO_FEW_REPLICAS = 16384
-    NOTED = 32768
-    IN_TRANSIT = 65536
+    RECORDING_ACCESS = 32768
+    MIGRATING_KEYS = 65536
     SAVE_FAILED = 131072
     MEASURED = 262144
     EXPORTING = 524288
     BUSY = 1048576
-    REHEARSED = 2097152
-    LOG_FAILED = 4194304
+    FAULT_INJECTION = 2097152
+    AOF_FAILED = 4194304
     RESTRICTED = 8388608
     REDIRECTED = 16777216
     DEBUGGED = 33554432
 
 
-_READONLY = int(Unusual.READONLY)
+_READONLY = int(SlowPathFlags.READONLY)
 _WRITES = int(Flag.WRITE | Flag.MAY_REPLICATE | Flag.DENYOOM)
 _NEEDS_NO_DATA = int(Flag.STALE | Flag.LOADING)
 
-RUN_AT_ONCE = frozenset(("exec", "discard", "multi", "watch", "quit", "reset"))
+NOT_QUEUED_IN_MULTI = frozenset(("exec", "discard", "multi", "watch", "quit", "reset"))
 """What a client in MULTI does not queue. (MULTI and WATCH answer with an error then.)"""
 
 WatchedKey = tuple[int, bytes]
@@ -100,7 +100,7 @@ class Transaction:
         return (some & _WRITES) | every
 
 
-class Kind(Enum):
+class SubscriptionKind(Enum):
     """What is subscribed to. The value begins the words of the protocol: psubscribe, punsubscribe, pmessage."""
 
     CHANNEL = b""
@@ -114,21 +114,21 @@ class Subscriptions:
     __slots__ = ("names",)
 
     def __init__(self) -> None:
-        self.names: dict[Kind, dict[bytes, None]] = {kind: {} for kind in Kind}
+        self.names: dict[SubscriptionKind, dict[bytes, None]] = {kind: {} for kind in SubscriptionKind}
 
-    def count(self, kind: Kind) -> int:
+    def count(self, kind: SubscriptionKind) -> int:
         """The number that replies tell: channels and patterns are counted together, shard channels apart."""
         names = self.names
-        if kind is Kind.SHARD:
-            return len(names[Kind.SHARD])
-        return len(names[Kind.CHANNEL]) + len(names[Kind.PATTERN])
+        if kind is SubscriptionKind.SHARD:
+            return len(names[SubscriptionKind.SHARD])
+        return len(names[SubscriptionKind.CHANNEL]) + len(names[SubscriptionKind.PATTERN])
 
     def __bool__(self) -> bool:
         return any(self.names.values())
 
 
 @dataclass(slots=True, eq=False)
-class Caching:
+class TrackingOptions:
     """How a client that caches values wants to hear that they are out of date (CLIENT TRACKING).
 
     redirect: the id of the client that is told in its place, 0 for none. prefixes: it hears of all keys that begin so; None
@@ -138,10 +138,10 @@ class Caching:
 
     redirect: int = 0
     prefixes: frozenset[bytes] | None = None
-    choice: str = ""
+    opt_mode: str = ""
     noloop: bool = False
-    chosen: bool = False
-    broken: bool = False
+    caching_requested: bool = False
+    redirect_broken: bool = False
 
 
 class Client:
@@ -152,18 +152,18 @@ class Client:
         "address",
         "arg_bytes",
         "authenticated",
-        "awaits",
-        "caching",
+        "blocked_key_count",
+        "tracking",
         "close",
         "closing",
         "commands",
         "created_ms",
         "database",
-        "debugs_here",
+        "debugs_synchronously",
         "encode",
         "fd",
         "grant",
-        "harmless",
+        "native_safe_flags",
         "id",
         "ip",
         "is_import_source",
@@ -184,22 +184,22 @@ class Client:
         "protocol",
         "query_bytes",
         "received",
-        "reconsider",
-        "redirects",
+        "recheck_fast_path",
+        "supports_redirect",
         "reply_skip",
         "resp",
         "send",
-        "send_at_once",
+        "disable_write_buffering",
         "sent",
         "spent_ns",
         "subscriptions",
         "tls",
-        "totals",
+        "get_native_totals",
         "transaction",
         "unix",
-        "unusual",
+        "slow_path_flags",
         "user",
-        "waits_for",
+        "blocked_on",
         "write_offset",
     )
 
@@ -224,22 +224,22 @@ class Client:
         self.resp = 2
         """What commands see of that: a script may have turned it."""
         self.encode = resp.encode2
-        self.unusual: int = 0
+        self.slow_path_flags: int = 0
         """Sum of `Unusual`: an int, since IntFlag arithmetic is slow and this is tested per request."""
-        self.harmless: int = _READONLY
+        self.native_safe_flags: int = _READONLY
         """What of it the native engine can deal with."""
         self.grant: object = None
         """What the native engine may do for its user, if that is not everything."""
         self.reply_skip = 0
         """CLIENT REPLY SKIP: how many replies are still to be left out, the one to SKIP itself included."""
         self.no_evict = self.no_touch = self.is_import_source = False
-        self.redirects = False
+        self.supports_redirect = False
         """It follows -REDIRECT to the primary (CLIENT CAPA)."""
         self.is_primary = False
         """The link from our primary, whose commands are obeyed without question."""
         self.is_replica = False
         self.is_monitor = False
-        self.waits_for: Deferred | None = None
+        self.blocked_on: Deferred | None = None
         """The reply without which no further request of this client is run (blocking commands)."""
         self.postponed = False
         """Its next request waits until a pause is over (CLIENT PAUSE)."""
@@ -247,9 +247,9 @@ class Client:
         """Since MULTI or WATCH."""
         self.subscriptions: Subscriptions | None = None
         """While it listens to channels: `Unusual.SUBSCRIBED` then."""
-        self.caching: Caching | None = None
+        self.tracking: TrackingOptions | None = None
         """While it is told which keys have changed: `Unusual.TRACKED` then."""
-        self.debugs_here = False
+        self.debugs_synchronously = False
         """While it debugs a script (`Unusual.DEBUGGED`) everybody waits, and what the script writes stays."""
         self.closing = False
         """Close once what has been written is out."""
@@ -259,19 +259,19 @@ class Client:
         """What the request for which this client waits has taken so far."""
         self.commands = self.received = self.sent = 0
         """Requests that were run, bytes received and sent: beside `totals`."""
-        self.awaits = self.query_bytes = self.arg_bytes = self.output_bytes = 0
+        self.blocked_key_count = self.query_bytes = self.arg_bytes = self.output_bytes = 0
         self.output_limit_since_ms = 0
         self.write_offset = 0
         """Where the replication stream stood after this client's last write: what WAIT waits for."""
-        self.send: Callable[[bytes], None] = _nowhere
+        self.send: Callable[[bytes], None] = _discard_output
         """Hand encoded bytes to whoever owns the connection, outside of a reply (push messages, streams)."""
-        self.send_at_once: Callable[[], object] = _nothing
+        self.disable_write_buffering: Callable[[], object] = _do_nothing
         """Let nothing that is handed to `send` from now on wait for the end of the turn (streams). Returns its transport."""
-        self.totals: Callable[[], tuple[int, int, int]] = _no_traffic
+        self.get_native_totals: Callable[[], tuple[int, int, int]] = _get_zero_totals
         """Bytes received and sent, and requests served, as far as the native engine knows of them."""
-        self.close: Callable[[], None] = _nothing
+        self.close: Callable[[], None] = _do_nothing
         """End the connection at once."""
-        self.reconsider: Callable[[], None] = _nothing
+        self.recheck_fast_path: Callable[[], None] = _do_nothing
         """To be called when it has become unusual by what others did: its connection may rely on what it was."""
 
     @property
@@ -284,56 +284,56 @@ class Client:
         self.protocol = self.resp = version
         self._choose_encoder()
 
-    def set_replies(self, mode: str) -> None:
+    def set_reply_mode(self, mode: str) -> None:
         """CLIENT REPLY: "on", "off", or "skip" for leaving out the next reply (and the one to SKIP itself)."""
-        self.mark(Unusual.REPLY_OFF, mode == "off" or (mode == "skip" and bool(self.unusual & Unusual.REPLY_OFF)))
-        self.reply_skip = 2 if mode == "skip" and not self.unusual & Unusual.REPLY_OFF else 0
+        self.set_slow_path_flag(SlowPathFlags.REPLY_OFF, mode == "off" or (mode == "skip" and bool(self.slow_path_flags & SlowPathFlags.REPLY_OFF)))
+        self.reply_skip = 2 if mode == "skip" and not self.slow_path_flags & SlowPathFlags.REPLY_OFF else 0
         self._choose_encoder()
 
     def _choose_encoder(self) -> None:
         plain = resp.encode3 if self.resp == 3 else resp.encode2
-        self.encode = self._encode_nothing if self.reply_skip else plain
+        self.encode = self._encode_skipped if self.reply_skip else plain
 
-    def encoded(self, value: resp.Reply) -> resp.Encoded:
+    def encode_reply(self, value: resp.Reply) -> resp.EncodedReply:
         """A reply as the bytes that this client gets."""
-        return resp.Encoded((resp.encode3 if self.resp == 3 else resp.encode2)(value))
+        return resp.EncodedReply((resp.encode3 if self.resp == 3 else resp.encode2)(value))
 
-    def encode_late(self, value: resp.Reply) -> bytes:
+    def encode_deferred(self, value: resp.Reply) -> bytes:
         """The reply to a request that had to wait, perhaps after CLIENT REPLY OFF."""
-        return self.encode(resp.only_messages(value) if self.unusual & Unusual.REPLY_OFF else value)
+        return self.encode(resp.keep_only_messages(value) if self.slow_path_flags & SlowPathFlags.REPLY_OFF else value)
 
-    def _encode_nothing(self, value: resp.Reply) -> bytes:
+    def _encode_skipped(self, value: resp.Reply) -> bytes:
         """Stands in for the encoder while replies are left out: that costs nothing when none are."""
         if not self.reply_skip:
             return self.encode(value)  # Whoever runs several requests in a row may still have this one.
         self.reply_skip -= 1
         if not self.reply_skip:
             self._choose_encoder()
-        messages = resp.only_messages(value)
+        messages = resp.keep_only_messages(value)
         return resp.encode3(messages) if self.resp == 3 else resp.encode2(messages)
 
-    def obey(self) -> None:
+    def mark_as_primary(self) -> None:
         """From now on it speaks for our primary, or for another whose word is done whatever a user may do."""
         self.is_primary = self.authenticated = True
-        self.mark(Unusual.UNAUTHENTICATED | Unusual.RESTRICTED, False)
-        self.mark(Unusual.FROM_PRIMARY, True)
+        self.set_slow_path_flag(SlowPathFlags.UNAUTHENTICATED | SlowPathFlags.RESTRICTED, False)
+        self.set_slow_path_flag(SlowPathFlags.FROM_PRIMARY, True)
 
-    def mark(self, why: Unusual, holds: bool) -> None:
+    def set_slow_path_flag(self, why: SlowPathFlags, holds: bool) -> None:
         """Set or clear one reason for the slow way."""
-        self.unusual = self.unusual | int(why) if holds else self.unusual & ~int(why)
+        self.slow_path_flags = self.slow_path_flags | int(why) if holds else self.slow_path_flags & ~int(why)
 
     def push(self, message: resp.Push) -> None:
         """Send an out-of-band message."""
         self.send(resp.encode3(message) if self.protocol == 3 else resp.encode2(message))
 
 
-def _nowhere(data: bytes) -> None:
+def _discard_output(data: bytes) -> None:
     return None
 
 
-def _no_traffic() -> tuple[int, int, int]:
+def _get_zero_totals() -> tuple[int, int, int]:
     return 0, 0, 0
 
 
-def _nothing() -> None:
+def _do_nothing() -> None:
     return None

@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Final, Protocol, TypeVar
 
 from hashslot.node.engine.errors import WRONG_TYPE, CommandError
 from hashslot.node.engine.keyspace import Database, Keys, Value
-from hashslot.node.engine.lazy_free import takes_long
+from hashslot.node.engine.lazy_free import is_slow_to_free
 from hashslot.node.engine.registry import Args
 from hashslot.node.engine.resp import Reply
 
@@ -26,21 +26,21 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 
-NOT_YET: Final = object()
+STILL_BLOCKED: Final = object()
 """What `ctx.block` gives to a command that was run again and still found nothing."""
 
 
-class Observer(Protocol):
+class KeyspaceObserver(Protocol):
     """Hears of changes, for WATCH and keyspace notifications.
 
     One that has an attribute `awaited`, a dict of (number of a database, key), wants to hear of those keys alone: all others
     may be changed by the native engine, which tells nobody.
     """
 
-    def changed(self, database: Database, event: str, key: bytes) -> None:
+    def on_key_changed(self, database: Database, event: str, key: bytes) -> None:
         """A key was changed; `event` is the name of its keyspace notification."""
 
-    def replaced(self, database: Database, by: Database | None) -> None:
+    def on_database_replaced(self, database: Database, by: Database | None) -> None:
         """All keys of a database are about to give way to those of another, or to none."""
 
 
@@ -49,7 +49,7 @@ class Context:
 
     __slots__ = (
         "client", "database", "dirty", "effects", "expires", "keys", "may_block", "node", "now_ms", "observers",
-        "retries", "slot", "stats", "tells_fields", "tells_misses", "tells_stored",
+        "is_retry", "slot", "stats", "notifies_fields", "notifies_misses", "notifies_stores",
     )  # fmt: skip
 
     def __init__(self, node: Node, client: Client, database: Database) -> None:
@@ -69,12 +69,12 @@ class Context:
         self.stats = node.stats
         self.may_block = True
         """Whether the client may wait: not inside MULTI."""
-        self.retries = False
+        self.is_retry = False
         """Whether the request is that of a client that waits, run again."""
-        self.tells_stored = self.tells_misses = self.tells_fields = False
+        self.notifies_stores = self.notifies_misses = self.notifies_fields = False
         """Whether keyspace notifications ask for new keys or replaced values, for keys that were not found, for fields."""
 
-    def point_at(self, database: Database, slot: int) -> None:
+    def select_slot(self, database: Database, slot: int) -> None:
         """Serve from this database and slot from here on."""
         self.database = database
         self.expires = database.expires
@@ -86,34 +86,34 @@ class Context:
     def read(self, key: bytes) -> Value | None:
         """The value at `key` for a command that reads, counted as a hit or miss; None when there is none."""
         value = self.keys.get(key)
-        if value is not None and not (key in self.expires and self._expired(key)):
+        if value is not None and not (key in self.expires and self._expire_if_needed(key)):
             self.stats.keyspace_hits += 1
             return value
         self.stats.keyspace_misses += 1
-        if self.tells_misses:
-            self.node.notifications.changed(self.database, "keymiss", key)
+        if self.notifies_misses:
+            self.node.notifications.on_key_changed(self.database, "keymiss", key)
         return None
 
     def inspect(self, key: bytes) -> Value | None:
         """`read` for who wants to know about the value (OBJECT): a miss is counted, but is no event."""
-        tells, self.tells_misses = self.tells_misses, False
+        tells, self.notifies_misses = self.notifies_misses, False
         value = self.read(key)
-        self.tells_misses = tells
+        self.notifies_misses = tells
         return value
 
     def peek(self, key: bytes) -> Value | None:
         """The value at `key` without counting a hit or miss: for writes that need to know what is there."""
         value = self.keys.get(key)
-        if value is not None and key in self.expires and self._expired(key):
+        if value is not None and key in self.expires and self._expire_if_needed(key):
             return None
         return value
 
     def write(self, key: bytes) -> Value | None:
         """The value at `key`, about to be changed in place; None when there is none."""
         if self.database.walkers:
-            self._before_change(key)
+            self._notify_snapshots(key)
         value = self.keys.get(key)
-        if value is not None and key in self.expires and self._expired(key, writes=True):
+        if value is not None and key in self.expires and self._expire_if_needed(key, writes=True):
             return None
         return value
 
@@ -138,11 +138,11 @@ class Context:
             return value
         raise CommandError(WRONG_TYPE)
 
-    def deadline_ms(self, key: bytes) -> int | None:
+    def get_expiry_ms(self, key: bytes) -> int | None:
         """Unix time in ms at which `key` expires; None when it does not."""
         return self.expires.get(key)
 
-    def _expired(self, key: bytes, *, writes: bool = False) -> bool:
+    def _expire_if_needed(self, key: bytes, *, writes: bool = False) -> bool:
         """Whether the deadline of `key` has passed. It is removed then, where that is ours to decide.
 
         On a replica expiry is the primary's: the key is hidden from readers, but stays until the primary says DEL, and
@@ -151,14 +151,14 @@ class Context:
         """
         if self.expires[key] > self.now_ms:
             return False
-        if self.sees_expired:
+        if self.sees_expired_keys:
             return False
-        if self.node.may_expire() or (writes and self.node.config.import_mode):
+        if self.node.can_expire_keys() or (writes and self.node.config.import_mode):
             self.expire(key)
         return True
 
     @property
-    def sees_expired(self) -> bool:
+    def sees_expired_keys(self) -> bool:
         """Whether the client tells itself what has expired: it is our primary, or copies another server's data."""
         return self.client.is_primary or (self.client.is_import_source and self.node.config.import_mode)
 
@@ -167,20 +167,20 @@ class Context:
     def set(self, key: bytes, value: Value) -> None:
         """Store a value; an expiry that the key had is gone. If it had passed, that is told first, as Redis does."""
         if self.database.walkers:
-            self._before_change(key)
+            self._notify_snapshots(key)
         if key in self.expires:
-            self._expired(key, writes=True)
+            self._expire_if_needed(key, writes=True)
             self.expires.pop(key, None)
-        if self.tells_stored:
-            self.node.notifications.stored(self.database, key, value, replaces=True)
+        if self.notifies_stores:
+            self.node.notifications.notify_store(self.database, key, value, replaces=True)
         self.keys[key] = value
 
     def put(self, key: bytes, value: Value, *, replaces: bool = False) -> None:
         """Store a value; the key keeps its expiry. replaces: it is no changed form of the value that was there."""
         if self.database.walkers:
-            self._before_change(key)
-        if self.tells_stored:
-            self.node.notifications.stored(self.database, key, value, replaces)
+            self._notify_snapshots(key)
+        if self.notifies_stores:
+            self.node.notifications.notify_store(self.database, key, value, replaces)
         self.keys[key] = value
 
     def delete(self, key: bytes) -> bool:
@@ -193,17 +193,17 @@ class Context:
     def discard(self, key: bytes) -> None:
         """Remove a key that is there, expired or not, without telling anybody. A big value is freed in pieces."""
         if self.database.walkers:
-            self._before_change(key)
+            self._notify_snapshots(key)
         value = self.keys.pop(key)
-        if type(value) is not bytes and takes_long(value):
+        if type(value) is not bytes and is_slow_to_free(value):
             self.node.io.free_later([value])
-            self.node.stats.freed_later += 1
+            self.node.stats.lazyfreed_objects += 1
         self.expires.pop(key, None)
 
-    def set_deadline(self, key: bytes, deadline_ms: int | None) -> None:
+    def set_expiry(self, key: bytes, deadline_ms: int | None) -> None:
         """Let an existing key expire at this unix time in ms, or with None never."""
         if self.database.walkers:
-            self._before_change(key)
+            self._notify_snapshots(key)
         if deadline_ms is None:
             self.expires.pop(key, None)
         else:
@@ -216,9 +216,9 @@ class Context:
         node.stats.expired_keys += 1
         removal = b"UNLINK" if node.config.lazyfree_lazy_expire else b"DEL"
         node.propagate(self.database, [removal, key])
-        node.observe(self.database, "expired", key)
+        node.notify_observers(self.database, "expired", key)
 
-    def _before_change(self, key: bytes) -> None:
+    def _notify_snapshots(self, key: bytes) -> None:
         for walker in self.database.walkers:
             walker.before_change(self.database, self.slot, key)
 
@@ -232,12 +232,12 @@ class Context:
 
         args: the request to run again then. timeout_ms: 0 for as long as it takes. Return what this returns.
         """
-        if self.retries:
-            return NOT_YET
+        if self.is_retry:
+            return STILL_BLOCKED
         if not self.may_block:
             return at_timeout
         command = self.node.commands.resolve(args)
-        return self.node.blocking.wait(self.client, (command, args), keys, kind, timeout_ms, at_timeout)
+        return self.node.blocking.block(self.client, (command, args), keys, kind, timeout_ms, at_timeout)
 
     # Telling ------------------------------------------------------------------------------------------------------
 
@@ -245,17 +245,17 @@ class Context:
         """Say that `key` was changed. `event` is the name of its keyspace notification."""
         self.dirty += 1
         if self.observers:
-            self.node.observe(self.database, event, key)
+            self.node.notify_observers(self.database, event, key)
 
-    def tell_overwritten(self, key: bytes, before: Value | None, value: Value) -> None:
+    def notify_overwritten(self, key: bytes, before: Value | None, value: Value) -> None:
         """Say that a value took the place of another, if there was one, where that is told after the request's event."""
-        if self.tells_stored and before is not None:
-            self.node.notifications.overwritten(self.database, key, before, value)
+        if self.notifies_stores and before is not None:
+            self.node.notifications.notify_overwrite(self.database, key, before, value)
 
-    def tell_fields(self, event: str, key: bytes, fields: Sequence[bytes]) -> None:
+    def notify_fields(self, event: str, key: bytes, fields: Sequence[bytes]) -> None:
         """Say which fields of a hash `modified` was about."""
-        if self.tells_fields:
-            self.node.notifications.fields_changed(self.database, event, key, fields)
+        if self.notifies_fields:
+            self.node.notifications.notify_fields_changed(self.database, event, key, fields)
 
     def propagate(self, *args: bytes) -> None:
         """Tell replicas and files this in place of the request as it was sent. Several calls add up, in order."""
@@ -263,7 +263,7 @@ class Context:
             self.effects = []
         self.effects.append(list(args))
 
-    def abandon(self) -> None:
+    def discard_effects(self) -> None:
         """The request broke off: what it noted so far concerns nobody."""
         self.dirty = 0
         self.effects = None

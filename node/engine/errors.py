@@ -57,13 +57,13 @@ class ProtocolError(Exception):
         self.text = "ERR Protocol error: " + text
 
 
-class EncryptedRequest(ProtocolError):
+class UnexpectedTlsError(ProtocolError):
     """The beginning of a TLS handshake."""
 
     def __init__(self) -> None:
         super().__init__("it talks TLS to a port that does not: tls-port does, if it is set")
 
 
-def wrong_arity(name: str) -> CommandError:
+def arity_error(name: str) -> CommandError:
     """`name` is the full name in lower case, subcommands with a bar: "client|kill"."""
     return CommandError(f"ERR wrong number of arguments for '{name}' command")

@@ -19,16 +19,16 @@ from typing import TYPE_CHECKING, Protocol
 from hashslot.node.engine.resp import Reply
 
 if TYPE_CHECKING:
-    from hashslot.cluster.machine import Cluster
+    from hashslot.cluster.machine import ClusterMachine
 
 
 class Deferred:
     """A reply that comes later. `pauses`: the client's further requests wait for it too (blocking commands)."""
 
-    __slots__ = ("_listener", "pauses", "ready", "value")
+    __slots__ = ("_listener", "blocks_client", "ready", "value")
 
-    def __init__(self, pauses: bool = False) -> None:
-        self.pauses = pauses
+    def __init__(self, blocks_client: bool = False) -> None:
+        self.blocks_client = blocks_client
         self.ready = False
         self.value: Reply = None
         self._listener: Callable[[], None] | None = None
@@ -50,7 +50,7 @@ class Deferred:
 
 
 @dataclass(slots=True, eq=False)
-class _Waiting:
+class _OffsetWaiter:
     deferred: Deferred
     offset: int
     replicas: int
@@ -72,9 +72,9 @@ class ReplyGate:
         self.on_disk: dict[int, int] = {}
         """The same of what the replica has on its disk (WAITAOF)."""
         self.fsynced_offset = 0
-        self._waiting: list[_Waiting] = []
+        self._waiting: list[_OffsetWaiter] = []
 
-    def replicas_at(self, offset: int, *, on_disk: bool = False) -> int:
+    def count_replicas_at(self, offset: int, *, on_disk: bool = False) -> int:
         """How many replicas have confirmed `offset`, or that their disk has it."""
         return sum(reached >= offset for reached in (self.on_disk if on_disk else self.acknowledged).values())
 
@@ -90,8 +90,8 @@ class ReplyGate:
     ) -> Deferred:
         """A Deferred that becomes `reply()` once `replicas` have `offset` (on_disk: their disks) and it is fsynced here, or
         at the deadline."""
-        waiting = _Waiting(Deferred(pauses=True), offset, replicas, fsynced, on_disk, deadline_ms, reply)
-        if self._reached(waiting):
+        waiting = _OffsetWaiter(Deferred(blocks_client=True), offset, replicas, fsynced, on_disk, deadline_ms, reply)
+        if self._is_satisfied(waiting):
             waiting.deferred.resolve(reply())
         else:
             self._waiting.append(waiting)
@@ -102,42 +102,42 @@ class ReplyGate:
         self.acknowledged[replica] = offset
         if on_disk is not None:
             self.on_disk[replica] = on_disk
-        self._release()
+        self._resolve_satisfied()
 
-    def replica_gone(self, replica: int) -> None:
+    def remove_replica(self, replica: int) -> None:
         """The link to this replica is down: what it confirmed does not count any more."""
         self.acknowledged.pop(replica, None)
         self.on_disk.pop(replica, None)
 
-    def fsynced(self, offset: int) -> None:
+    def on_fsync(self, offset: int) -> None:
         """Everything up to `offset` is on disk."""
         self.fsynced_offset = offset
-        self._release()
+        self._resolve_satisfied()
 
     def time_out(self, deferred: Deferred) -> bool:
         """Answer as if the deadline had passed now (CLIENT UNBLOCK). False when nobody waits for it here."""
         found = [waiting for waiting in self._waiting if waiting.deferred is deferred]
-        self._answer(found)
+        self._resolve(found)
         return bool(found)
 
-    def abandon(self, deferred: Deferred) -> None:
+    def cancel(self, deferred: Deferred) -> None:
         """The client is gone."""
         self._waiting = [waiting for waiting in self._waiting if waiting.deferred is not deferred]
 
     def tick(self, now_ms: int) -> None:
         """Answer those whose deadline has passed."""
         late = [one for one in self._waiting if one.deadline_ms is not None and one.deadline_ms <= now_ms]
-        self._answer(late)
+        self._resolve(late)
 
-    def _reached(self, waiting: _Waiting) -> bool:
+    def _is_satisfied(self, waiting: _OffsetWaiter) -> bool:
         on_disk = not waiting.fsynced or self.fsynced_offset >= waiting.offset
-        return on_disk and self.replicas_at(waiting.offset, on_disk=waiting.on_disk) >= waiting.replicas
+        return on_disk and self.count_replicas_at(waiting.offset, on_disk=waiting.on_disk) >= waiting.replicas
 
-    def _release(self) -> None:
+    def _resolve_satisfied(self) -> None:
         if self._waiting:
-            self._answer([waiting for waiting in self._waiting if self._reached(waiting)])
+            self._resolve([waiting for waiting in self._waiting if self._is_satisfied(waiting)])
 
-    def _answer(self, answered: list[_Waiting]) -> None:
+    def _resolve(self, answered: list[_OffsetWaiter]) -> None:
         if not answered:
             return
         gone = set(map(id, answered))
@@ -149,27 +149,27 @@ class ReplyGate:
 # The lease ------------------------------------------------------------------------------------------------------------
 
 FOREVER_NS = 1 << 63
-LOOK_AGAIN_S = 0.005
-BEHIND_MOST_NS = 500_000_000
+RECHECK_INTERVAL_S = 0.005
+UNSENT_STREAM_WAIT_MAX_NS = 500_000_000
 """For so long replies wait at most for a replica that does not read its stream."""
 
 
-class Verdict(Enum):
+class GuardVerdict(Enum):
     """What to do with what comes outside of the guard's window."""
 
-    GO_ON = "go on"
+    PROCEED = "go on"
     WAIT = "wait"
     DROP = "drop"
 
 
-class Held(Protocol):
+class HeldConnection(Protocol):
     """A client's connection that waits."""
 
-    def released(self, kept: bool) -> None:
+    def on_released(self, kept: bool) -> None:
         """Go on. kept: this node owns all that it owned when the wait began; else replies that wait must not leave."""
 
 
-class Guard:
+class LeaseGuard:
     """Whether this node may serve now: until the end of the lease, in ns of a clock that only goes forwards.
 
     A request compares the time of its loop turn with `until_ns`, and the time when it is done before the replies leave.
@@ -183,121 +183,121 @@ class Guard:
     """
 
     __slots__ = (
-        "_behind_ns", "_check", "_clock_ns", "_cluster", "_epoch_ns", "_held", "_later", "_looks", "_owned", "_uncovered",
-        "answers_ns", "asks_ns", "until_ns",
+        "_unsent_since_ns", "_check_lease", "_clock_ns", "_cluster", "_epoch_ns", "_waiting_for_lease", "_call_later", "_recheck_scheduled", "_slots_at_wait_start", "_waiting_for_confirmation",
+        "reply_until_ns", "report_writes_at_ns", "lease_end_ns",
     )  # fmt: skip
 
     def __init__(
         self,
-        cluster: Cluster,
+        cluster: ClusterMachine,
         clock_ns: Callable[[], int],
         check: Callable[[], None],
         later: Callable[[float, Callable[[], None]], object],
         epoch_ns: int = 0,
     ) -> None:
-        self.until_ns = FOREVER_NS
-        self.answers_ns = FOREVER_NS
-        self.asks_ns = FOREVER_NS
+        self.lease_end_ns = FOREVER_NS
+        self.reply_until_ns = FOREVER_NS
+        self.report_writes_at_ns = FOREVER_NS
         self._cluster = cluster
         self._clock_ns = clock_ns
-        self._check = check
-        self._later = later
+        self._check_lease = check
+        self._call_later = later
         self._epoch_ns = epoch_ns
-        self._held: dict[Held, None] = {}
+        self._waiting_for_lease: dict[HeldConnection, None] = {}
         """Connections that wait for the lease."""
-        self._uncovered: dict[Held, None] = {}
+        self._waiting_for_confirmation: dict[HeldConnection, None] = {}
         """Connections that wait until their writes are covered."""
-        self._owned = 0
-        self._looks = False
-        self._behind_ns = 0
+        self._slots_at_wait_start = 0
+        self._recheck_scheduled = False
+        self._unsent_since_ns = 0
         """Since when the stream has not left, 0 when it has."""
 
     @property
-    def is_awaited(self) -> bool:
+    def has_waiters(self) -> bool:
         """Whether anybody waits for `released`."""
-        return bool(self._held or self._uncovered)
+        return bool(self._waiting_for_lease or self._waiting_for_confirmation)
 
     def refresh(self) -> None:
         """After every step of the cluster's machine."""
-        self.until_ns = self._ns(self._cluster.serves_until_ms)
-        self.answers_ns = min(self.until_ns, self._ns(self._cluster.answers_until_ms))
-        if self._behind_ns and self._clock_ns() - self._behind_ns < BEHIND_MOST_NS:
-            self.answers_ns = 0
-        self.asks_ns = self._ns(self._cluster.asks_at_ms)
-        if self._held and self._clock_ns() < self.until_ns:
-            held, self._held = self._held, {}
-            self._release(held, self._kept())
-        if self._uncovered and self._clock_ns() < self.answers_ns:
-            held, self._uncovered = self._uncovered, {}
-            self._release(held, self._in_office())
+        self.lease_end_ns = self._to_clock_ns(self._cluster.serves_until_ms)
+        self.reply_until_ns = min(self.lease_end_ns, self._to_clock_ns(self._cluster.reply_deadline_ms))
+        if self._unsent_since_ns and self._clock_ns() - self._unsent_since_ns < UNSENT_STREAM_WAIT_MAX_NS:
+            self.reply_until_ns = 0
+        self.report_writes_at_ns = self._to_clock_ns(self._cluster.next_confirmation_request_ms)
+        if self._waiting_for_lease and self._clock_ns() < self.lease_end_ns:
+            held, self._waiting_for_lease = self._waiting_for_lease, {}
+            self._release(held, self._has_kept_slots())
+        if self._waiting_for_confirmation and self._clock_ns() < self.reply_until_ns:
+            held, self._waiting_for_confirmation = self._waiting_for_confirmation, {}
+            self._release(held, self._is_serving_primary())
 
-    def note_stream(self, *, left: bool) -> None:
+    def set_stream_sent(self, *, sent: bool) -> None:
         """Whether replicas' sockets have taken all of the stream. If not, replies wait for that, though not for long: what a
         killed process has not sent is lost, but a replica that stands still must not stop its primary."""
-        if left and self._behind_ns:
-            self._behind_ns = 0
+        if sent and self._unsent_since_ns:
+            self._unsent_since_ns = 0
             self.refresh()
-        elif not left and not self._behind_ns:
-            self._behind_ns = self._clock_ns()
+        elif not sent and not self._unsent_since_ns:
+            self._unsent_since_ns = self._clock_ns()
             self.refresh()
 
-    def _ns(self, time_ms: int | None) -> int:
+    def _to_clock_ns(self, time_ms: int | None) -> int:
         return FOREVER_NS if time_ms is None else time_ms * 1_000_000 - self._epoch_ns
 
-    def ask(self, held: Held, *, done: bool) -> Verdict:
+    def decide(self, held: HeldConnection, *, executed: bool) -> GuardVerdict:
         """The time is past `until_ns`, or `answers_ns`. done: the requests have been run already, replies are to leave.
 
         WAIT is followed by `released`, some time.
         """
-        if done and self._clock_ns() < self.until_ns:
-            return self._ask_for_cover(held)
-        if not self._held:
-            self._owned = self._own_bits()
-            self._check()
-            if self._clock_ns() < self.until_ns:
+        if executed and self._clock_ns() < self.lease_end_ns:
+            return self._decide_unconfirmed_write(held)
+        if not self._waiting_for_lease:
+            self._slots_at_wait_start = self._get_own_slots()
+            self._check_lease()
+            if self._clock_ns() < self.lease_end_ns:
                 # Down for want of a majority: what comes is told so, but what was run past the lease may be lost.
-                return Verdict.DROP if done and not self._kept() else Verdict.GO_ON
-        self._held[held] = None
-        self._look_later()
-        return Verdict.WAIT
+                return GuardVerdict.DROP if executed and not self._has_kept_slots() else GuardVerdict.PROCEED
+        self._waiting_for_lease[held] = None
+        self._schedule_recheck()
+        return GuardVerdict.WAIT
 
-    def _ask_for_cover(self, held: Held) -> Verdict:
+    def _decide_unconfirmed_write(self, held: HeldConnection) -> GuardVerdict:
         """The lease lasts, but replies of writes may not leave."""
-        if not self._uncovered:
-            self._check()
-            if self._clock_ns() < self.answers_ns:
-                return Verdict.GO_ON if self._in_office() else Verdict.DROP
-        self._uncovered[held] = None
-        self._look_later()
-        return Verdict.WAIT
+        if not self._waiting_for_confirmation:
+            self._check_lease()
+            if self._clock_ns() < self.reply_until_ns:
+                return GuardVerdict.PROCEED if self._is_serving_primary() else GuardVerdict.DROP
+        self._waiting_for_confirmation[held] = None
+        self._schedule_recheck()
+        return GuardVerdict.WAIT
 
-    def forget(self, held: Held) -> None:
+    def remove_waiter(self, held: HeldConnection) -> None:
         """The connection is gone."""
-        self._held.pop(held, None)
-        self._uncovered.pop(held, None)
+        self._waiting_for_lease.pop(held, None)
+        self._waiting_for_confirmation.pop(held, None)
 
-    def _look_later(self) -> None:
-        if not self._looks:
-            self._looks = True
-            self._later(LOOK_AGAIN_S, self._look_again)
+    def _schedule_recheck(self) -> None:
+        if not self._recheck_scheduled:
+            self._recheck_scheduled = True
+            self._call_later(RECHECK_INTERVAL_S, self._recheck)
 
-    def _look_again(self) -> None:
-        self._looks = False
-        if self._held or self._uncovered:
-            self._check()
-        if self._held or self._uncovered:
-            self._look_later()
+    def _recheck(self) -> None:
+        self._recheck_scheduled = False
+        if self._waiting_for_lease or self._waiting_for_confirmation:
+            self._check_lease()
+        if self._waiting_for_lease or self._waiting_for_confirmation:
+            self._schedule_recheck()
 
-    def _own_bits(self) -> int:
+    def _get_own_slots(self) -> int:
         return self._cluster.slotmap.bits(self._cluster.myself.id)
 
-    def _in_office(self) -> bool:
+    def _is_serving_primary(self) -> bool:
         return self._cluster.ok and self._cluster.myself.is_primary
 
-    def _kept(self) -> bool:
-        return self._in_office() and not self._owned & ~self._own_bits()
+    def _has_kept_slots(self) -> bool:
+        return self._is_serving_primary() and not self._slots_at_wait_start & ~self._get_own_slots()
 
-    def _release(self, held: dict[Held, None], kept: bool) -> None:
+    def _release(self, held: dict[HeldConnection, None], kept: bool) -> None:
         for one in held:
-            self.forget(one)
-            one.released(kept)
+            self.remove_waiter(one)
+            one.on_released(kept)

@@ -14,31 +14,31 @@ _STEP_BITS = 5
 _FINE_BITS = _STEP_BITS + 1
 _LONGEST_BITS = 36
 """What takes longer than a minute counts as a minute. These three numbers are in `count_span` of native/requests.c too."""
-_COUNT = (_LONGEST_BITS - _FINE_BITS + 2) << _STEP_BITS
+_BUCKET_COUNT = (_LONGEST_BITS - _FINE_BITS + 2) << _STEP_BITS
 
 _FIRST_LEVEL_NS = 1024
 _NS_PER_USEC = 1000
 
 
-def _place(ns: int) -> int:
+def _get_bucket_index(ns: int) -> int:
     """Which count is that of this time."""
     shift = ns.bit_length() - _FINE_BITS
     return ns if shift <= 0 else (shift << _STEP_BITS) + (ns >> shift)
 
 
-def _longest(place: int) -> int:
+def _get_bucket_max_ns(place: int) -> int:
     """The longest time that is counted there."""
     shift = (place >> _STEP_BITS) - 1
     return place if shift <= 0 else ((place - (shift << _STEP_BITS) + 1) << shift) - 1
 
 
-class Spans:
+class LatencyHistogram:
     """The times of one command. `counts` keeps its place in memory: it is emptied, never replaced."""
 
     __slots__ = ("counts",)
 
     def __init__(self) -> None:
-        self.counts = array("Q", bytes(8 * _COUNT))
+        self.counts = array("Q", bytes(8 * _BUCKET_COUNT))
 
     def add(self, ns: int, calls: int = 1) -> None:
         """So many calls took so long, each."""
@@ -50,25 +50,25 @@ class Spans:
 
     def clear(self) -> None:
         """Forget all of it."""
-        self.counts[:] = array("Q", bytes(8 * _COUNT))
+        self.counts[:] = array("Q", bytes(8 * _BUCKET_COUNT))
 
     @property
     def total(self) -> int:
         return sum(self.counts)
 
-    def percentiles(self, wanted: Sequence[float]) -> list[int]:
+    def compute_percentiles(self, wanted: Sequence[float]) -> list[int]:
         """For each percentage, in ns, the time within which so many of the calls were done. Empty when there were none."""
         sums = list(accumulate(self.counts))
         ranks = [max(1, int(percent / 100 * sums[-1] + 0.5)) for percent in wanted]
-        return [_longest(bisect_left(sums, rank)) for rank in ranks] if sums[-1] else []
+        return [_get_bucket_max_ns(bisect_left(sums, rank)) for rank in ranks] if sums[-1] else []
 
-    def by_level(self) -> dict[int, int]:
+    def compute_cumulative_counts(self) -> dict[int, int]:
         """How many calls were done within 1, 2, 4 ... microseconds: those levels at which there are more than before."""
         sums = list(accumulate(self.counts))
         found: dict[int, int] = {}
         level, before = _FIRST_LEVEL_NS, 0
         while before < sums[-1]:
-            done = sums[_place(level) - 1] if level < 1 << _LONGEST_BITS else sums[-1]
+            done = sums[_get_bucket_index(level) - 1] if level < 1 << _LONGEST_BITS else sums[-1]
             if done > before:
                 found[(level + (level >> 7) - 1) // _NS_PER_USEC] = before = done  # Named as real servers name them.
             level <<= 1

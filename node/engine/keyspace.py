@@ -17,16 +17,16 @@ from hashslot.cluster.slots import key_slot
 from hashslot.gossip.ids import RandomSource
 from hashslot.gossip.messages import SLOT_COUNT
 from hashslot.node.engine.choice import NATIVE
-from hashslot.node.engine.dict_keyspace import Dicts
-from hashslot.node.engine.scan import Listings
-from hashslot.node.types import Limits
-from hashslot.node.types.field_tables import Table
+from hashslot.node.engine.dict_keyspace import DictKeyspace
+from hashslot.node.engine.scan import DictScanner
+from hashslot.node.types import EncodingSettings
+from hashslot.node.types.field_tables import AnyFieldTable
 from hashslot.node.types.hash import Hash
 
 if NATIVE and not TYPE_CHECKING:
     from hashslot.node.engine.native.core import Keyspace
 else:
-    Keyspace = Dicts
+    Keyspace = DictKeyspace
 """What holds the keys. Its mappings behave as dicts."""
 
 Value = Any
@@ -56,46 +56,46 @@ class Database:
     """
 
     __slots__ = (
-        "_due_fields", "_due_hidden", "_limits", "_listings", "clustered", "data", "expires", "hidden", "index", "slots",
+        "_field_expiry_heap", "_due_hidden_hashes", "_limits", "_listings", "clustered", "data", "expires", "hidden", "index", "slots",
         "walkers",
     )  # fmt: skip
 
-    def __init__(self, index: int, clustered: bool, limits: Limits | None = None, before: Database | None = None) -> None:
+    def __init__(self, index: int, clustered: bool, limits: EncodingSettings | None = None, before: Database | None = None) -> None:
         """before: one whose place this may take."""
         self.index = index
         self.clustered = clustered
         self._limits = limits
-        self._renew(None if before is None else before.data)
+        self._reset_keyspace(None if before is None else before.data)
         self.walkers: list[Walker] = []
         self.hidden: set[int] = set()
         """Slots whose keys nobody may see or count: they are just arriving from another node, or have left for one."""
-        self._listings = Listings()
-        self._due_fields: list[tuple[int, bytes]] = []
+        self._listings = DictScanner()
+        self._field_expiry_heap: list[tuple[int, bytes]] = []
         """A heap of (unix time in ms, key): when to look for expired fields in which hash."""
-        self._due_hidden: list[bytes] = []
+        self._due_hidden_hashes: list[bytes] = []
         """Hashes of hidden slots that were due: nobody expires anything there."""
 
-    def _renew(self, before: Keyspace | None) -> None:
+    def _reset_keyspace(self, before: Keyspace | None) -> None:
         """Begin without a key, where there were others."""
         self.data = Keyspace(SLOT_COUNT if self.clustered else 1, self._limits, before)
         self.slots: Sequence[Keys] = self.data.by_slot
-        self.expires = self.data.deadlines
+        self.expires = self.data.expiry_times
 
     def __len__(self) -> int:
         """Number of keys, those that have expired and were not looked at since included."""
         return len(self.data) - sum([len(self.slots[slot]) for slot in self.hidden])
 
-    def shown(self, slot: int) -> Keys:
+    def get_visible_keys(self, slot: int) -> Keys:
         """The keys of a slot, as far as they may be seen."""
         return {} if slot in self.hidden else self.slots[slot]
 
-    def slot_of(self, key: bytes) -> int:
+    def get_slot(self, key: bytes) -> int:
         """The index into `slots` where `key` lives."""
         return key_slot(key) if self.clustered else 0
 
-    def keys_of(self, key: bytes) -> Keys:
+    def get_mapping(self, key: bytes) -> Keys:
         """The dict in which `key` lives."""
-        return self.slots[self.slot_of(key)]
+        return self.slots[self.get_slot(key)]
 
     def keys(self) -> Iterator[bytes]:
         """All keys. The database must not change meanwhile."""
@@ -103,47 +103,47 @@ class Database:
 
     def store(self, key: bytes, value: Value, expire_at_ms: int | None) -> None:
         """Put a key as it is: for loading, where nobody watches and nothing is propagated."""
-        self.data.store(key, self.slot_of(key), value, expire_at_ms)
-        if type(value) is Hash and value.deadlines is not None:
-            self.track_fields(key, value)
+        self.data.store(key, self.get_slot(key), value, expire_at_ms)
+        if type(value) is Hash and value.expiries is not None:
+            self.schedule_field_expiry(key, value)
 
-    def show(self, slots: Iterable[int]) -> None:
+    def unhide_slots(self, slots: Iterable[int]) -> None:
         """The keys of these slots may be seen from now on."""
         self.hidden.difference_update(slots)
-        due, self._due_hidden = self._due_hidden, []
+        due, self._due_hidden_hashes = self._due_hidden_hashes, []
         for key in due:
-            value = self.keys_of(key).get(key)
+            value = self.get_mapping(key).get(key)
             if type(value) is Hash:
-                self.track_fields(key, value)
+                self.schedule_field_expiry(key, value)
 
     # Fields of hashes that expire -----------------------------------------------------------------------------------
 
-    def track_fields(self, key: bytes, value: Hash) -> int | None:
+    def schedule_field_expiry(self, key: bytes, value: Hash) -> int | None:
         """Remember when the next field of the hash at `key` expires. Returns that time (unix ms), None for never."""
-        deadlines = value.deadlines
-        next_ms = None if deadlines is None else deadlines.next_ms()
+        deadlines = value.expiries
+        next_ms = None if deadlines is None else deadlines.find_next_expiry_ms()
         if deadlines is None or next_ms is None:
             return None
-        if deadlines.announced_ms is None or next_ms < deadlines.announced_ms:
-            deadlines.announced_ms = next_ms
-            heappush(self._due_fields, (next_ms, key))
+        if deadlines.scheduled_ms is None or next_ms < deadlines.scheduled_ms:
+            deadlines.scheduled_ms = next_ms
+            heappush(self._field_expiry_heap, (next_ms, key))
         return next_ms
 
     @property
-    def fields_due_ms(self) -> int | None:
+    def next_field_expiry_ms(self) -> int | None:
         """When there may next be an expired field, in unix ms; None for never."""
-        return self._due_fields[0][0] if self._due_fields else None
+        return self._field_expiry_heap[0][0] if self._field_expiry_heap else None
 
-    def next_expiring(self, now_ms: int) -> tuple[bytes, Hash] | None:
+    def pop_due_hash(self, now_ms: int) -> tuple[bytes, Hash] | None:
         """A hash that is said to have an expired field by now; each is said once, until it is tracked again."""
-        queue = self._due_fields
+        queue = self._field_expiry_heap
         while queue and queue[0][0] <= now_ms:
             when_ms, key = heappop(queue)
-            value = self.keys_of(key).get(key)
-            if type(value) is Hash and value.deadlines is not None and value.deadlines.announced_ms == when_ms:
-                value.deadlines.announced_ms = None
-                if self.hidden and self.slot_of(key) in self.hidden:
-                    self._due_hidden.append(key)
+            value = self.get_mapping(key).get(key)
+            if type(value) is Hash and value.expiries is not None and value.expiries.scheduled_ms == when_ms:
+                value.expiries.scheduled_ms = None
+                if self.hidden and self.get_slot(key) in self.hidden:
+                    self._due_hidden_hashes.append(key)
                     continue
                 return key, value
         return None
@@ -153,9 +153,9 @@ class Database:
         for walker in self.walkers:
             walker.before_flush(self)
         dropped = [self.data, *self._listings.clear()]
-        self._renew(self.data)
-        self._due_fields = []
-        self._due_hidden = []
+        self._reset_keyspace(self.data)
+        self._field_expiry_heap = []
+        self._due_hidden_hashes = []
         return dropped
 
     def swap(self, other: Database) -> None:
@@ -165,7 +165,7 @@ class Database:
         self.data, other.data = other.data, self.data
         self.slots, other.slots = other.slots, self.slots
         self.expires, other.expires = other.expires, self.expires
-        self._due_fields, other._due_fields = other._due_fields, self._due_fields
+        self._field_expiry_heap, other._field_expiry_heap = other._field_expiry_heap, self._field_expiry_heap
         self.hidden, other.hidden = other.hidden, self.hidden
         self._listings.clear()
         other._listings.clear()
@@ -175,7 +175,7 @@ class Database:
         total = len(self)
         if not total:
             return None
-        return self.data.key_at(random.randrange(total), self.hidden)
+        return self.data.get_key_at(random.randrange(total), self.hidden)
 
     def scan(self, cursor: int, count: int, only_slot: int | None = None) -> tuple[int, list[bytes]]:
         """About `count` keys from `cursor` on and the next cursor, 0 at the end.
@@ -184,8 +184,8 @@ class Database:
         """
         return self.data.scan(cursor, count, only_slot, self.hidden)
 
-    def scan_value(self, key: bytes, entries: Table, position: int, count: int) -> tuple[int, list[bytes]]:
+    def scan_value(self, key: bytes, entries: AnyFieldTable, position: int, count: int) -> tuple[int, list[bytes]]:
         """The next `count` names in the value at `key` and the next position, 0 at the end (HSCAN and its kin)."""
         if not isinstance(entries, dict):
             return entries.scan(position, count)
-        return self._listings.page(key, entries, position, count)
+        return self._listings.get_page(key, entries, position, count)

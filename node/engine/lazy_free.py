@@ -15,68 +15,68 @@ from sys import getrefcount
 from typing import Any
 
 from hashslot.node.engine.choice import NATIVE
-from hashslot.node.types import elements_of
+from hashslot.node.types import count_elements
 from hashslot.node.types.json import Json
 
 if NATIVE:
-    from hashslot.node.engine.native.core import Fields, Graph, Keyspace, Walk
+    from hashslot.node.engine.native.core import FieldTable, Keyspace, KeyspaceSnapshot, NativeVectorGraph
 
-LONG = 1000
+LAZY_FREE_THRESHOLD = 1000
 """Values of more elements than these are worth freeing piece by piece."""
 
-_ATOMS = frozenset((bytes, int, float, str, bool, type(None), bytearray, array, type))
-_EXCLUSIVE = 2
+_LEAF_TYPES = frozenset((bytes, int, float, str, bool, type(None), bytearray, array, type))
+_SOLE_OWNER_REFCOUNT = 2
 """The count of references to what only the one variable here refers to: that, and the argument of `getrefcount`."""
 
 
-def takes_long(value: Any) -> bool:
+def is_slow_to_free(value: Any) -> bool:
     """Whether freeing the value of a key takes long enough to do it piece by piece. O(1)."""
     kind = type(value)
-    return kind not in _ATOMS and (kind is Json or elements_of(value) > LONG)
+    return kind not in _LEAF_TYPES and (kind is Json or count_elements(value) > LAZY_FREE_THRESHOLD)
 
 
-class Remains:
+class LazyFreeQueue:
     """What was dropped and is not freed yet. Nobody may use any more what is added."""
 
-    __slots__ = ("_left",)
+    __slots__ = ("_pending",)
 
     def __init__(self) -> None:
-        self._left: list[Any] = []
+        self._pending: list[Any] = []
 
     def __bool__(self) -> bool:
-        return bool(self._left)
+        return bool(self._pending)
 
     def add(self, dropped: Iterable[Any]) -> None:
         """Take these over."""
-        self._left.extend(dropped)
+        self._pending.extend(dropped)
 
     def free(self, pieces: int) -> None:
         """Free about so many elements."""
-        left = self._left
+        left = self._pending
         while left and pieces > 0:
             value = left.pop()
             pieces -= 1
-            if NATIVE and isinstance(value, (Keyspace, Walk)):
+            if NATIVE and isinstance(value, (Keyspace, KeyspaceSnapshot)):
                 found = value.free(pieces)
                 if found is not None:
                     left.append(value)
                     left += found
                     break
-            elif getrefcount(value) > _EXCLUSIVE:
+            elif getrefcount(value) > _SOLE_OWNER_REFCOUNT:
                 continue
-            elif NATIVE and isinstance(value, (Fields, Graph)):
+            elif NATIVE and isinstance(value, (FieldTable, NativeVectorGraph)):
                 if value.free(pieces) is not None:
                     left.append(value)
                     break
             elif isinstance(value, (dict, list, deque)):
                 if value:
                     left.append(value)  # once more, when what comes behind it here is done
-                    pieces -= _take_some(value, left, pieces)
+                    pieces -= _pop_elements(value, left, pieces)
             else:
-                left += [held for held in gc.get_referents(value) if type(held) not in _ATOMS]
+                left += [held for held in gc.get_referents(value) if type(held) not in _LEAF_TYPES]
 
 
-def _take_some(value: dict[Any, Any] | list[Any] | deque[Any], left: list[Any], pieces: int) -> int:
+def _pop_elements(value: dict[Any, Any] | list[Any] | deque[Any], left: list[Any], pieces: int) -> int:
     """Take about so many elements out of a container, those that hold others to `left`. Returns how many."""
     count = min(len(value), max(pieces, 1))
     if isinstance(value, list):
@@ -86,5 +86,5 @@ def _take_some(value: dict[Any, Any] | list[Any] | deque[Any], left: list[Any], 
         taken = [value.popitem()[1] for _ in range(count)]
     else:
         taken = [value.pop() for _ in range(count)]
-    left += [held for held in taken if type(held) not in _ATOMS]
+    left += [held for held in taken if type(held) not in _LEAF_TYPES]
     return count

@@ -8,8 +8,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
-from hashslot.node.engine.client import Client, Unusual
-from hashslot.node.engine.context import NOT_YET
+from hashslot.node.engine.client import Client, SlowPathFlags
+from hashslot.node.engine.context import STILL_BLOCKED
 from hashslot.node.engine.errors import CommandError
 from hashslot.node.engine.gate import Deferred
 from hashslot.node.engine.registry import Args, Command
@@ -18,12 +18,12 @@ from hashslot.node.engine.resp import Reply
 if TYPE_CHECKING:
     from hashslot.node.engine.interfaces import Node
 
-_QUIET = int(Unusual.FROM_PRIMARY | Unusual.REPLY_OFF)
-_AROUND_UNIT = len(b"*1\r\n$5\r\nMULTI\r\n*1\r\n$4\r\nEXEC\r\n"), len(b"+OK\r\n")
+_NO_REPLIES = int(SlowPathFlags.FROM_PRIMARY | SlowPathFlags.REPLY_OFF)
+_TRANSACTION_OVERHEAD_BYTES = len(b"*1\r\n$5\r\nMULTI\r\n*1\r\n$4\r\nEXEC\r\n"), len(b"+OK\r\n")
 _QUEUED_BYTES = len(b"+QUEUED\r\n")
 
 
-class Measuring:
+class RequestMetering:
     """run: runs a command on the context as it stands."""
 
     def __init__(self, node: Node, run: Callable[[Command, Args], Reply]) -> None:
@@ -31,30 +31,30 @@ class Measuring:
 
     def call(self, client: Client, command: Command, args: Args) -> Reply:
         """Run a request, and tell the meters what it took when it has its answer."""
-        if not command.key_at:
+        if not command.key_index:
             return self._run(command, args)
         node, slot, stream = self._node, self._node.context.slot, self._node.replication
         began_ns, began_at, sent = command.nsec, stream.offset, 0
         try:
             reply = self._run(command, args)
-            if reply is NOT_YET or (isinstance(reply, Deferred) and node.blocking.waits(client)):
+            if reply is STILL_BLOCKED or (isinstance(reply, Deferred) and node.blocking.is_blocked(client)):
                 return reply
-            if not isinstance(reply, Deferred) and not client.unusual & _QUIET:
-                reply = client.encoded(reply)
+            if not isinstance(reply, Deferred) and not client.slow_path_flags & _NO_REPLIES:
+                reply = client.encode_reply(reply)
                 sent = len(reply)
         except CommandError as error:
-            self._tell(command, args, slot, began_ns, len(client.encoded(error)))
+            self._report_to_meters(command, args, slot, began_ns, len(client.encode_reply(error)))
             raise
-        node.slot_stats.pass_on(slot, (stream.offset - began_at) * stream.copies)
-        self._tell(command, args, slot, began_ns, sent)
+        node.slot_stats.add_traffic(slot, (stream.offset - began_at) * stream.replica_count)
+        self._report_to_meters(command, args, slot, began_ns, sent)
         return reply
 
-    def _tell(self, command: Command, args: Args, slot: int, began_ns: int, sent: int) -> None:
+    def _report_to_meters(self, command: Command, args: Args, slot: int, began_ns: int, sent: int) -> None:
         for meter in self._node.meters:
-            meter.add(command, args, slot, command.nsec - began_ns, sent)
+            meter.record_request(command, args, slot, command.nsec - began_ns, sent)
 
-    def unit(self, count: int, copied: int) -> None:
+    def record_transaction(self, count: int, copied: int) -> None:
         """An EXEC of so many requests is done. What stands around them, and what replicas got, counts for their slot."""
-        received, answered = _AROUND_UNIT
+        received, answered = _TRANSACTION_OVERHEAD_BYTES
         sent = answered + count * _QUEUED_BYTES + len(b"*%d\r\n" % count)
-        self._node.slot_stats.pass_on(self._node.context.slot, sent + copied * self._node.replication.copies, received)
+        self._node.slot_stats.add_traffic(self._node.context.slot, sent + copied * self._node.replication.replica_count, received)

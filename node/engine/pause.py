@@ -9,7 +9,7 @@ from hashslot.node.engine.client import Client
 from hashslot.node.engine.registry import Command, Flag
 
 
-class Pause(Struct):
+class PauseState(Struct):
     """CLIENT PAUSE: until when, and whether only writes wait; a manual failover's own pause of writes; and whether they wait
     since those before are not covered (`cluster/contact.py`). admitted: the id of the only client that is served while a
     test has cut this node off.
@@ -20,16 +20,16 @@ class Pause(Struct):
     until_ms: int = 0
     only_writes: bool = False
     failover_until_ms: int = 0
-    uncovered: bool = False
-    admitted: int = 0
+    writes_unconfirmed: bool = False
+    admitted_client_id: int = 0
 
     @property
-    def is_on(self) -> bool:
+    def is_active(self) -> bool:
         """Whether anything waits."""
-        return self.until_ms > 0 or self.failover_until_ms > 0 or self.uncovered or self.admitted > 0
+        return self.until_ms > 0 or self.failover_until_ms > 0 or self.writes_unconfirmed or self.admitted_client_id > 0
 
     @property
-    def holds_stream(self) -> bool:
+    def pauses_replication(self) -> bool:
         """Whether a replica must not apply what its primary sends: CLIENT PAUSE, of either kind, holds writes of anybody."""
         return self.until_ms > 0
 
@@ -42,13 +42,13 @@ class Pause(Struct):
             self.failover_until_ms, over = 0, True
         return over
 
-    def postpones(self, client: Client, command: Command, flags: int) -> bool:
+    def should_postpone(self, client: Client, command: Command, flags: int) -> bool:
         """Whether this request has to wait. flags: the command's, EXEC's by what it runs. Replicas are never held up; the
         primary's stream waits by `holds_stream`."""
         if client.is_primary or client.is_replica:
             return False
-        if self.admitted:
-            return client.id != self.admitted
+        if self.admitted_client_id:
+            return client.id != self.admitted_client_id
         if command.name in ("client|pause", "client|unpause", "replconf", "psync"):
             return False
         return (self.until_ms > 0 and not self.only_writes) or bool(flags & (Flag.WRITE | Flag.MAY_REPLICATE))

@@ -7,9 +7,9 @@ from functools import lru_cache
 from typing import TYPE_CHECKING
 
 from hashslot.cluster.networks import parse_networks
-from hashslot.cluster.routing import Presence, route
-from hashslot.cluster.views import EndpointType, Viewer
-from hashslot.node.engine.client import Client, Unusual
+from hashslot.cluster.routing import KeyPresence, route
+from hashslot.cluster.views import ClientProfile, EndpointType
+from hashslot.node.engine.client import Client, SlowPathFlags
 from hashslot.node.engine.errors import CommandError
 from hashslot.node.engine.registry import Flag
 
@@ -17,44 +17,44 @@ if TYPE_CHECKING:
     from hashslot.node.engine.interfaces import Node
     from hashslot.node.engine.registry import Command
 
-_networks = lru_cache(maxsize=8)(parse_networks)
+_parse_networks_cached = lru_cache(maxsize=8)(parse_networks)
 
 
-def viewer_of(node: Node, client: Client) -> Viewer:
+def get_viewer(node: Node, client: Client) -> ClientProfile:
     """Which ports and addresses this client is to be given when it looks at the cluster."""
     config = node.config
-    return _viewer(config.cluster_preferred_endpoint_type, config.cluster_internal_networks, client.tls, client.ip)
+    return _build_viewer(config.cluster_preferred_endpoint_type, config.cluster_internal_networks, client.tls, client.ip)
 
 
 @lru_cache(maxsize=256)
-def _viewer(endpoint: str, internal_networks: str, tls: bool, ip: str) -> Viewer:
+def _build_viewer(endpoint: str, internal_networks: str, tls: bool, ip: str) -> ClientProfile:
     """Cached: while slots are on the move this is asked for every request for their keys."""
-    return Viewer(
+    return ClientProfile(
         endpoint=EndpointType(endpoint),
         tls=tls,
         ipv6=":" in ip and not ip.startswith("::ffff:"),
-        internal=_networks(internal_networks).holds(ip),
+        internal=_parse_networks_cached(internal_networks).is_internal(ip),
     )
 
 
-def presence(node: Node, slot: int, keys: Sequence[bytes]) -> Presence:
+def count_present_keys(node: Node, slot: int, keys: Sequence[bytes]) -> KeyPresence:
     """Which of these keys are here; one whose time has come is not, whoever removes it."""
     database = node.databases[0]
     held, deadlines, now_ms = database.slots[slot], database.expires, node.now_ms
     existing = sum(1 for key in keys if key in held and deadlines.get(key, now_ms + 1) > now_ms)
-    return Presence(existing, len(keys) - existing, any(key != keys[0] for key in keys))
+    return KeyPresence(existing, len(keys) - existing, any(key != keys[0] for key in keys))
 
 
-def check(node: Node, client: Client, command: Command, keys: Sequence[bytes], slot: int, *, asking: bool) -> None:
+def check_routing(node: Node, client: Client, command: Command, keys: Sequence[bytes], slot: int, *, asking: bool) -> None:
     """Return when this request may be served here; otherwise CommandError with MOVED, ASK, TRYAGAIN or CLUSTERDOWN."""
     assert node.cluster is not None
     redirect = route(
         node.cluster,
         slot,
-        lambda: presence(node, slot, keys),
-        viewer_of(node, client),
+        lambda: count_present_keys(node, slot, keys),
+        get_viewer(node, client),
         writes=bool(command.flags & Flag.WRITE),
-        readonly=bool(client.unusual & Unusual.READONLY),
+        readonly=bool(client.slow_path_flags & SlowPathFlags.READONLY),
         asking=asking,
         sharded_pubsub=bool(command.flags & Flag.PUBSUB),
         moves_keys=command.name == "migrate",

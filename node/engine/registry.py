@@ -21,8 +21,8 @@ from typing import Any
 
 from msgspec import Struct
 
-from hashslot.node.engine.errors import CommandError, wrong_arity
-from hashslot.node.engine.histogram import Spans
+from hashslot.node.engine.errors import CommandError, arity_error
+from hashslot.node.engine.histogram import LatencyHistogram
 from hashslot.node.engine.resp import Reply
 
 _CALLS = attrgetter("calls")
@@ -85,13 +85,13 @@ class KeySpec(Struct, frozen=True):
     unknown: bool = False
     """Where the keys are can not be told from the request's shape; the command's `find_keys` may know."""
 
-    def positions(self, args: Args) -> list[int]:
+    def find_positions(self, args: Args) -> list[int]:
         """Indices of the keys in `args`; [] where this spec finds none. CommandError when a key count is nonsense."""
-        begin = self._begin(args)
+        begin = self._find_start(args)
         if self.unknown or begin is None or begin >= len(args):
             return []
         if self.count_at is not None:
-            return self._counted(args, begin)
+            return self._find_counted_positions(args, begin)
         if self.last >= 0:
             last = begin + self.last
         elif self.limit > 1:
@@ -100,14 +100,14 @@ class KeySpec(Struct, frozen=True):
             last = len(args) + self.last
         return [at for at in range(begin, last + 1, self.step) if at < len(args)]
 
-    def _begin(self, args: Args) -> int | None:
+    def _find_start(self, args: Args) -> int | None:
         if not self.keyword:
             return self.begin
         word = self.keyword.encode()
         places = range(self.begin, len(args)) if self.begin > 0 else range(len(args) + self.begin, 0, -1)
         return next((at + 1 for at in places if args[at].upper() == word), None)
 
-    def _counted(self, args: Args, begin: int) -> list[int]:
+    def _find_counted_positions(self, args: Args, begin: int) -> list[int]:
         assert self.count_at is not None
         at = begin + self.count_at
         if at >= len(args) or not args[at].isdigit():
@@ -119,7 +119,7 @@ class KeySpec(Struct, frozen=True):
 
 KEY_READ = (KeySpec("RO access"),)
 """One key, first argument, whose value is returned or looked into."""
-KEY_LOOK = (KeySpec("RO"),)
+KEY_METADATA = (KeySpec("RO"),)
 """One key, first argument, of which only metadata is told."""
 KEY_UPDATE = (KeySpec("RW update"),)
 KEY_ACCESS_UPDATE = (KeySpec("RW access update"),)
@@ -157,34 +157,34 @@ class Command:
 
     min_args: int = 0
     max_args: int = 0
-    key_at: int = 0
+    key_index: int = 0
     """Where the only key stands; 0 for no key at all; -1 when `key_positions` must be asked."""
     key_slice: slice | None = None
     """The keys as a slice of the request, when one plain range says it all."""
 
-    is_quick: bool = False
+    is_constant_time: bool = False
     """It does little, however much there is: several in a row may be timed together."""
 
     calls: int = 0
     nsec: int = 0
     rejected: int = 0
     failed: int = 0
-    spans: Spans | None = None
+    histogram: LatencyHistogram | None = None
     """How long the calls took, once there was one."""
 
     def __post_init__(self) -> None:
-        self.is_quick = bool(self.flags & Flag.FAST) or self.name == "set"
+        self.is_constant_time = bool(self.flags & Flag.FAST) or self.name == "set"
         self.min_args = abs(self.arity)
         self.max_args = self.arity if self.arity > 0 else 1 << 62
         if not self.keys and self.find_keys is None:
             return
-        self.key_at = -1
+        self.key_index = -1
         if self.find_keys is None and len(self.keys) == 1:
             spec = self.keys[0]
             if spec.keyword or spec.count_at is not None or spec.incomplete or spec.limit > 1:
                 return
             if spec.last == 0:
-                self.key_at = spec.begin
+                self.key_index = spec.begin
             else:
                 end = spec.begin + spec.last + 1 if spec.last > 0 else spec.last + 1
                 self.key_slice = slice(spec.begin, end or None, spec.step)
@@ -194,32 +194,32 @@ class Command:
         """The name as people write it: "CLIENT KILL"."""
         return self.name.replace("|", " ").upper()
 
-    def made_spans(self) -> Spans:
+    def get_or_create_histogram(self) -> LatencyHistogram:
         """`spans`, made if there are none yet."""
-        if self.spans is None:
-            self.spans = Spans()
-        return self.spans
+        if self.histogram is None:
+            self.histogram = LatencyHistogram()
+        return self.histogram
 
     def check_arity(self, args: Args) -> None:
         """CommandError when `args` are too few or too many."""
         if not self.min_args <= len(args) <= self.max_args:
-            raise wrong_arity(self.name)
+            raise arity_error(self.name)
 
-    def key_positions(self, args: Args) -> list[int]:
+    def find_key_positions(self, args: Args) -> list[int]:
         """Indices of all keys in a request, in order of the specs."""
         if self.find_keys is not None:
             return self.find_keys(args)
-        return [at for spec in self.keys for at in spec.positions(args)]
+        return [at for spec in self.keys for at in spec.find_positions(args)]
 
-    def keys_of(self, args: Args) -> list[bytes]:
+    def get_keys(self, args: Args) -> list[bytes]:
         """All keys of a request."""
-        if self.key_at > 0:
-            return [args[self.key_at]]
+        if self.key_index > 0:
+            return [args[self.key_index]]
         if self.key_slice is not None:
             return args[self.key_slice]
-        return [args[at] for at in self.key_positions(args)]
+        return [args[at] for at in self.find_key_positions(args)]
 
-    def categories(self) -> list[str]:
+    def get_categories(self) -> list[str]:
         """ACL categories with their "@", as COMMAND INFO prints them: the declared ones and those the flags imply."""
         names = list(self.acl)
         implied = (
@@ -244,7 +244,7 @@ _GROUP_CATEGORIES = {"generic": ("keyspace",)} | {
 } | {"sorted-set": ("sortedset",)}
 
 
-class Group:
+class CommandGroup:
     """The commands of one file. `name` is Redis's group: string, hash, generic, connection, server, cluster ..."""
 
     def __init__(self, name: str) -> None:
@@ -310,7 +310,7 @@ class Group:
         """Declare a command that only has subcommands (CLIENT, CONFIG, ...): called bare it is an arity error."""
 
         def unreachable(ctx: object, args: Args) -> Reply:
-            raise wrong_arity(name.lower())
+            raise arity_error(name.lower())
 
         declare = self.command(
             name, arity=-2, since=since, summary=summary, complexity="Depends on the subcommand.", acl=acl
@@ -323,7 +323,7 @@ class CommandTable:
 
     _SPELLINGS_MAX = 4096
 
-    def __init__(self, groups: Iterable[Group]) -> None:
+    def __init__(self, groups: Iterable[CommandGroup]) -> None:
         self.by_name: dict[bytes, Command] = {}
         for group in groups:
             for command in group.commands:
@@ -333,21 +333,21 @@ class CommandTable:
                 self.by_name[name] = command
         self.declared = self.by_name
         """By the names that they are declared with."""
-        self.other_names: dict[bytes, bytes] = {}
+        self.original_names: dict[bytes, bytes] = {}
         """What `rename-command` has made of names: the new one, and the one that the command is declared with."""
-        self._all = tuple(self.every())
-        self.spellings = self._usual_spellings()
+        self._all = tuple(self.iter_with_subcommands())
+        self.spellings = self._build_spellings()
         """What the executor looks into first. Containers are not in here: their subcommand has to be resolved."""
 
-    def _usual_spellings(self) -> dict[bytes, Command]:
+    def _build_spellings(self) -> dict[bytes, Command]:
         return {
             name: command
             for key, command in self.by_name.items()
-            if not command.subcommands and key not in self.other_names
+            if not command.subcommands and key not in self.original_names
             for name in (key, key.upper())
         }
 
-    def renamed(self, names: Sequence[tuple[str, str]]) -> CommandTable:
+    def with_renames(self, names: Sequence[tuple[str, str]]) -> CommandTable:
         """This table as clients see it when these commands have other names, one after the other; "" for none."""
         if not names:
             return self
@@ -357,47 +357,47 @@ class CommandTable:
             command = table.by_name.pop(old.lower().encode("utf-8", "surrogateescape"))
             if new:
                 table.by_name[new.lower().encode("utf-8", "surrogateescape")] = command
-        table.other_names = {name: one.name.encode() for name, one in table.by_name.items() if name != one.name.encode()}
-        table._all = tuple(table.every())
-        table.spellings = table._usual_spellings()
+        table.original_names = {name: one.name.encode() for name, one in table.by_name.items() if name != one.name.encode()}
+        table._all = tuple(table.iter_with_subcommands())
+        table.spellings = table._build_spellings()
         return table
 
     @property
-    def has_other_names(self) -> bool:
+    def has_renames(self) -> bool:
         """Whether clients have to be understood by `as_declared` first."""
         return self.by_name is not self.declared
 
-    def as_declared(self, args: Args) -> Args:
+    def restore_original_name(self, args: Args) -> Args:
         """A client's request with the name that its command is declared with, by which replicas know it. CommandError when
         clients know none of the name that it says."""
         name = args[0].lower()
         if name not in self.by_name:
-            raise unknown_command(args)
-        return [self.other_names[name], *args[1:]] if name in self.other_names else args
+            raise unknown_command_error(args)
+        return [self.original_names[name], *args[1:]] if name in self.original_names else args
 
     def __iter__(self) -> Iterator[Command]:
         return iter(self.by_name.values())
 
-    def every(self) -> Iterator[Command]:
+    def iter_with_subcommands(self) -> Iterator[Command]:
         """All commands, each with its subcommands behind it."""
         for command in self:
             yield command
             yield from command.subcommands.values()
 
-    def calls(self) -> int:
+    def count_calls(self) -> int:
         """How many commands were called since the start or the last CONFIG RESETSTAT."""
         return sum(map(_CALLS, self._all))
 
-    def nsec(self) -> int:
+    def sum_duration_ns(self) -> int:
         """What those calls took together."""
         return sum(map(_NSEC, self._all))
 
-    def forget_calls(self) -> None:
+    def reset_stats(self) -> None:
         """Set all counters of all commands back to 0."""
-        for command in self.every():
+        for command in self.iter_with_subcommands():
             command.calls = command.nsec = command.rejected = command.failed = 0
-            if command.spans is not None:
-                command.spans.clear()
+            if command.histogram is not None:
+                command.histogram.clear()
 
     def find(self, name: bytes) -> Command | None:
         """The command of that name in any case, without looking at subcommands."""
@@ -412,37 +412,37 @@ class CommandTable:
         """The command or subcommand that a request names. CommandError with Redis's words when there is none."""
         command = self.find(args[0])
         if command is None:
-            raise unknown_command(args)
+            raise unknown_command_error(args)
         if not command.subcommands or len(args) < 2:
             return command
         subcommand = command.subcommands.get(args[1].lower())
         if subcommand is None:
-            raise unknown_subcommand(args)
+            raise unknown_subcommand_error(args)
         return subcommand
 
-    def named(self, name: bytes) -> Command | None:
+    def find_by_full_name(self, name: bytes) -> Command | None:
         """By full name, "config|get" as COMMAND INFO takes it."""
         parent, _, child = name.lower().partition(b"|")
         command = self.by_name.get(parent)
         return command.subcommands.get(child) if command is not None and child else command
 
 
-def _shown(text: bytes, limit: int) -> str:
+def _format_c_string(text: bytes, limit: int) -> str:
     """As C prints a string: up to its first zero byte."""
     return text[:limit].partition(b"\0")[0].decode("utf-8", "surrogateescape")
 
 
-def unknown_command(args: Args) -> CommandError:
+def unknown_command_error(args: Args) -> CommandError:
     """Redis's words, with the name cut at 128 bytes and as many arguments as fit into 128 more."""
     shown = ""
     for arg in args[1:]:
         if len(shown) >= 128:
             break
-        shown += f"'{_shown(arg, 128 - len(shown))}' "
-    return CommandError(f"ERR unknown command '{_shown(args[0], 128)}', with args beginning with: {shown}")
+        shown += f"'{_format_c_string(arg, 128 - len(shown))}' "
+    return CommandError(f"ERR unknown command '{_format_c_string(args[0], 128)}', with args beginning with: {shown}")
 
 
-def unknown_subcommand(args: Args) -> CommandError:
+def unknown_subcommand_error(args: Args) -> CommandError:
     """Redis's words for a container's unknown subcommand."""
     name = args[0].upper().decode("utf-8", "surrogateescape")
-    return CommandError(f"ERR unknown subcommand '{_shown(args[1], 128)}'. Try {name} HELP.")
+    return CommandError(f"ERR unknown subcommand '{_format_c_string(args[1], 128)}'. Try {name} HELP.")

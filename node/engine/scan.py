@@ -15,11 +15,11 @@ from __future__ import annotations
 from itertools import islice
 from typing import Any
 
-_LISTED_ABOVE = 1024
+_LISTING_THRESHOLD = 1024
 _LISTINGS_MAX = 4
 
 
-class Listings:
+class DictScanner:
     """The listings of the dicts that are being scanned, each under a name of the owner's choice."""
 
     __slots__ = ("_listings",)
@@ -32,7 +32,7 @@ class Listings:
         listings, self._listings = self._listings, {}
         return list(listings.values())
 
-    def page(self, name: object, entries: dict[bytes, Any], position: int, count: int) -> tuple[int, list[bytes]]:
+    def get_page(self, name: object, entries: dict[bytes, Any], position: int, count: int) -> tuple[int, list[bytes]]:
         """The next `count` keys of `entries`, and the position to go on from: 0 when all were returned.
 
         position: what the last call returned, 0 to begin. Fewer keys may come, since some may be gone by now.
@@ -40,19 +40,19 @@ class Listings:
         size = len(entries)
         end = min(position or size, size)
         first = max(0, end - count)
-        if size - first <= _LISTED_ABOVE:
+        if size - first <= _LISTING_THRESHOLD:
             self._listings.pop(name, None)
             return first, list(islice(reversed(entries), size - end, size - first))
         listing = self._listings.get(name)
         if not position or listing is None:
-            listing = self._list(name, entries)
+            listing = self._create_listing(name, entries)
         end = min(position or len(listing), len(listing))
         first = max(0, end - count)
         if first == 0:
             self._listings.pop(name, None)
         return first, [key for key in reversed(listing[first:end]) if key in entries]
 
-    def _list(self, name: object, entries: dict[bytes, Any]) -> list[bytes]:
+    def _create_listing(self, name: object, entries: dict[bytes, Any]) -> list[bytes]:
         self._listings.pop(name, None)
         if len(self._listings) >= _LISTINGS_MAX:
             self._listings.pop(next(iter(self._listings)))

@@ -8,7 +8,7 @@ from dataclasses import dataclass, field, fields
 _SAMPLES = 16
 
 
-class Rate:
+class RateSampler:
     """An instantaneous per-second rate: the mean over the last 16 samples, as in Redis."""
 
     def __init__(self) -> None:
@@ -52,7 +52,7 @@ class Stats:
     evicted_keys: int = 0
     evicted_clients: int = 0
     evicted_scripts: int = 0
-    freed_later: int = 0
+    lazyfreed_objects: int = 0
     """Values that were dropped, and freed little by little."""
     keyspace_hits: int = 0
     keyspace_misses: int = 0
@@ -65,28 +65,28 @@ class Stats:
     active_expire_cycle_usec: int = 0
     total_forks: int = 0
     latest_fork_usec: int = 0
-    turns: int = 0
-    turns_ns: int = 0
+    event_loop_cycles: int = 0
+    event_loop_ns: int = 0
     """Loop turns in which clients were served natively, and how long they were."""
     errors: dict[str, int] = field(default_factory=dict)
     """Error replies by their code."""
     denied: dict[str, int] = field(default_factory=dict)
     """What users may not do, by what was missing: "auth", "command", "key", "channel", "database"."""
-    ops: Rate = field(default_factory=Rate)
-    input_rate: Rate = field(default_factory=Rate)
-    output_rate: Rate = field(default_factory=Rate)
-    repl_input_rate: Rate = field(default_factory=Rate)
-    repl_output_rate: Rate = field(default_factory=Rate)
-    turns_rate: Rate = field(default_factory=Rate)
-    turns_ns_rate: Rate = field(default_factory=Rate)
+    ops: RateSampler = field(default_factory=RateSampler)
+    input_rate: RateSampler = field(default_factory=RateSampler)
+    output_rate: RateSampler = field(default_factory=RateSampler)
+    repl_input_rate: RateSampler = field(default_factory=RateSampler)
+    repl_output_rate: RateSampler = field(default_factory=RateSampler)
+    event_loop_cycle_rate: RateSampler = field(default_factory=RateSampler)
+    event_loop_ns_rate: RateSampler = field(default_factory=RateSampler)
 
-    def error(self, code: str) -> None:
+    def record_error(self, code: str) -> None:
         """Count an error reply. Codes are few, but a client could invent them: the dict is bounded."""
         self.total_error_replies += 1
         if code in self.errors or len(self.errors) < 128:
             self.errors[code] = self.errors.get(code, 0) + 1
 
-    def forget_error(self, code: str) -> None:
+    def undo_error(self, code: str) -> None:
         """One that was counted will be counted again."""
         self.total_error_replies -= 1
         if (count := self.errors.pop(code, 0)) > 1:
@@ -99,8 +99,8 @@ class Stats:
         self.output_rate.sample(self.net_output_bytes, now_ms)
         self.repl_input_rate.sample(self.net_repl_input_bytes, now_ms)
         self.repl_output_rate.sample(self.net_repl_output_bytes, now_ms)
-        self.turns_rate.sample(self.turns, now_ms)
-        self.turns_ns_rate.sample(self.turns_ns, now_ms)
+        self.event_loop_cycle_rate.sample(self.event_loop_cycles, now_ms)
+        self.event_loop_ns_rate.sample(self.event_loop_ns, now_ms)
 
     def reset(self) -> None:
         """CONFIG RESETSTAT."""

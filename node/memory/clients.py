@@ -21,41 +21,41 @@ CLIENT_BYTES = 4096
 """Of a client that has sent nothing: its connection, and what is known of it."""
 _NAME_BYTES = 450
 """Of a key that it waits for or watches, or a channel or pattern that it listens to: its places in the tables of these."""
-_LIMIT_LEAST = 128 * 1024
+_LIMIT_MIN = 128 * 1024
 """With less nobody could talk to this node, not even to set another limit."""
 
 
-def memory_of(client: Client) -> int:
+def estimate_client_memory(client: Client) -> int:
     """Bytes that a client takes: what it has sent and what waits for it, the requests of its transaction included, and the
     names under which it is to hear of something."""
-    names = client.awaits
+    names = client.blocked_key_count
     if client.transaction is not None:
         names += len(client.transaction.watched)
     if client.subscriptions is not None:
         names += sum(map(len, client.subscriptions.names.values()))
-    sizes = client.query_bytes + client.arg_bytes + client.output_bytes + queued_bytes(client)
+    sizes = client.query_bytes + client.arg_bytes + client.output_bytes + get_queued_bytes(client)
     return CLIENT_BYTES + sizes + _NAME_BYTES * names
 
 
-def queued_bytes(client: Client) -> int:
+def get_queued_bytes(client: Client) -> int:
     """Bytes of the requests that wait for EXEC."""
     return 0 if client.transaction is None else client.transaction.queued_bytes
 
 
-def clients_limit(node: Node) -> int:
+def get_client_memory_limit(node: Node) -> int:
     """What clients may take together; 0 for no limit. A share of `maxmemory` is one only while that is set."""
     config = node.config
     asked = config.maxmemory_clients
     limit = config.maxmemory * -asked // 100 if asked < 0 else asked
-    return max(limit, _LIMIT_LEAST) if limit else 0
+    return max(limit, _LIMIT_MIN) if limit else 0
 
 
 def evict_clients(node: Node) -> None:
     """Close the largest clients until the others take less than they may."""
-    limit = clients_limit(node)
+    limit = get_client_memory_limit(node)
     if not limit:
         return
-    sizes = {client: memory_of(client) for client in node.clients.values() if not (client.is_replica or client.is_primary)}
+    sizes = {client: estimate_client_memory(client) for client in node.clients.values() if not (client.is_replica or client.is_primary)}
     total = sum(sizes.values())
     if total < limit:
         return

@@ -5,39 +5,39 @@ from __future__ import annotations
 from typing import Protocol
 
 from hashslot.node.aof.append_only_file import AppendOnlyFile
-from hashslot.node.engine.interfaces import Room
-from hashslot.node.memory.key_access import AccessNotes
+from hashslot.node.engine.interfaces import MemoryHooks
+from hashslot.node.memory.key_access import KeyAccessTracker
 from hashslot.node.migration import interfaces
-from hashslot.node.migration.jobs import Migrations
+from hashslot.node.migration.jobs import SlotMigrations
 from hashslot.node.replication.state import Replication
 from hashslot.node.scripts.libraries import Libraries
-from hashslot.node.scripts.runner import Runner
-from hashslot.node.scripts.script_cache import Scripts
+from hashslot.node.scripts.runner import ScriptRunner
+from hashslot.node.scripts.script_cache import ScriptCache
 
 
 class Node(interfaces.Node, Protocol):
     """The node whose memory has an end."""
 
-    access: AccessNotes
+    key_access: KeyAccessTracker
     aof: AppendOnlyFile
     libraries: Libraries
-    migrations: Migrations
+    migrations: SlotMigrations
     replication: Replication
-    runner: Runner
-    scripts: Scripts
+    script_runner: ScriptRunner
+    scripts: ScriptCache
 
     @property
-    def memory(self) -> Limit: ...
+    def memory(self) -> MemoryAccounting: ...
 
 
-class Limit(Room, Protocol):
+class MemoryAccounting(MemoryHooks, Protocol):
     """`limit.py`, as its reports see it."""
 
-    idle: int
-    uncounted: int
+    reusable_bytes: int
+    uncounted_bytes: int
 
     @property
     def peak(self) -> int: ...
 
     def measure(self) -> None: ...
-    def resident(self) -> int: ...
+    def read_resident_bytes(self) -> int: ...

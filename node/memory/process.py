@@ -16,18 +16,18 @@ except ImportError:  # Windows
 _library = ctypes.CDLL(None) if os.name == "posix" else None
 
 
-def resident_bytes() -> int:
+def read_resident_bytes() -> int:
     """Memory that this process has in RAM; its peak where the system does not tell."""
     if sys.platform == "darwin":
-        return _resident_on_macos() or peak_bytes()
+        return _read_resident_bytes_on_macos() or read_peak_resident_bytes()
     try:
         with open("/proc/self/statm", "rb", buffering=0) as file:
             return int(file.read().split()[1]) * os.sysconf("SC_PAGE_SIZE")
     except (OSError, ValueError, IndexError, AttributeError):
-        return peak_bytes()
+        return read_peak_resident_bytes()
 
 
-def _resident_on_macos() -> int:
+def _read_resident_bytes_on_macos() -> int:
     """The second number of `struct proc_taskinfo` in sys/proc_info.h; 0 when it can not be had."""
     facts = (ctypes.c_uint64 * 12)()
     try:
@@ -37,7 +37,7 @@ def _resident_on_macos() -> int:
     return int(facts[1]) if size == ctypes.sizeof(facts) else 0
 
 
-def peak_bytes() -> int:
+def read_peak_resident_bytes() -> int:
     """The most memory this process ever had in RAM; 0 where the system does not tell."""
     if resource is None:
         return 0
@@ -45,7 +45,7 @@ def peak_bytes() -> int:
     return int(peak if sys.platform == "darwin" else peak * 1024)
 
 
-def total_memory_bytes() -> int:
+def read_total_memory_bytes() -> int:
     """The machine's memory; 0 where the system does not tell."""
     try:
         return os.sysconf("SC_PAGE_SIZE") * os.sysconf("SC_PHYS_PAGES")
@@ -53,11 +53,11 @@ def total_memory_bytes() -> int:
         return 0
 
 
-def give_back() -> None:
+def trim_heap() -> None:
     """Let the C library return to the system what lies free in its heap. Only glibc can be asked to."""
     with suppress(OSError, AttributeError, TypeError):
         _library.malloc_trim(0)  # type: ignore[union-attr]
 
 
-STARTUP_BYTES = resident_bytes()
+STARTUP_BYTES = read_resident_bytes()
 """What the process had in RAM before it held any data."""

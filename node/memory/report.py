@@ -8,17 +8,17 @@ from typing import TYPE_CHECKING
 from msgspec import Struct
 
 from hashslot.node.engine.choice import NATIVE
-from hashslot.node.memory.clients import memory_of
-from hashslot.node.memory.process import STARTUP_BYTES, peak_bytes
+from hashslot.node.memory.clients import estimate_client_memory
+from hashslot.node.memory.process import STARTUP_BYTES, read_peak_resident_bytes
 
 if NATIVE:
-    from hashslot.node.engine.native.core import heap
+    from hashslot.node.engine.native.core import heap_usage
 
 if TYPE_CHECKING:
     from hashslot.node.memory.interfaces import Node
 
 
-class Report(Struct, frozen=True):
+class MemoryReport(Struct, frozen=True):
     """All in bytes. tables: of each database with keys, what finds them. idle: what lies free in the process for what comes
     next. uncounted: what `maxmemory` does not limit."""
 
@@ -55,23 +55,23 @@ class Report(Struct, frozen=True):
         return 100 * self.used / max(1, self.peak)
 
 
-def report(node: Node) -> Report:
+def build_memory_report(node: Node) -> MemoryReport:
     """As it is now."""
     memory, clients = node.memory, list(node.clients.values())
     memory.measure()
-    live, held = heap() if NATIVE else (0, 0)
-    used, resident = memory.used, memory.resident()
-    return Report(
+    live, held = heap_usage() if NATIVE else (0, 0)
+    used, resident = memory.used, memory.read_resident_bytes()
+    return MemoryReport(
         used=used,
         peak=memory.peak,
         resident=resident,
-        resident_peak=max(resident, peak_bytes()),
+        resident_peak=max(resident, read_peak_resident_bytes()),
         startup=min(used, STARTUP_BYTES),
-        idle=held - live + memory.idle,
+        idle=held - live + memory.reusable_bytes,
         backlog=0 if node.replication.backlog is None else node.replication.backlog.length,
-        replicas=sum(memory_of(client) for client in clients if client.is_replica),
-        clients=sum(memory_of(client) for client in clients if not client.is_replica),
-        scripts=sum(len(script.text) for script in node.scripts.by_name.values()) + sum(map(len, node.libraries.codes())),
+        replicas=sum(estimate_client_memory(client) for client in clients if client.is_replica),
+        clients=sum(estimate_client_memory(client) for client in clients if not client.is_replica),
+        scripts=sum(len(script.text) for script in node.scripts.by_name.values()) + sum(map(len, node.libraries.list_sources())),
         tables={database.index: sys.getsizeof(database.data) for database in node.databases if len(database)},
-        uncounted=memory.uncounted,
+        uncounted=memory.uncounted_bytes,
     )

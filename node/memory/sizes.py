@@ -10,37 +10,37 @@ from hashslot.node.engine.choice import NATIVE
 from hashslot.node.engine.keyspace import Database
 
 if NATIVE:
-    from hashslot.node.engine.native.core import Fields
+    from hashslot.node.engine.native.core import FieldTable
 
 if TYPE_CHECKING:
     from hashslot.node.engine.native.core import Keyspace
 
 SAMPLES = 5
-_PLACE_BYTES = 104
+_DICT_ENTRY_BYTES = 104
 """What a key costs in a dict of many: its share of the table, and the objects that hold hash and index."""
 
 
-def tables_of(database: Database) -> Keyspace:
+def get_native_keyspace(database: Database) -> Keyspace:
     """The keys as the native engine has them, where that runs."""
     return cast("Keyspace", database.data)
 
 
-def size_in(database: Database, key: bytes, samples: int = SAMPLES) -> int:
+def estimate_key_size(database: Database, key: bytes, samples: int = SAMPLES) -> int:
     """Bytes of a key that is there, of its place and its value; 0 of another. samples: how many elements of each collection
     are looked at, 0 for all."""
     if NATIVE:
-        size, value = tables_of(database).size_of(key)
-        return int(size + _size(value, samples or sys.maxsize, set()))
-    value = database.keys_of(key).get(key)
-    return 0 if value is None else sys.getsizeof(key) + _PLACE_BYTES + _size(value, samples or sys.maxsize, set())
+        size, value = get_native_keyspace(database).measure_key(key)
+        return int(size + _estimate_object_size(value, samples or sys.maxsize, set()))
+    value = database.get_mapping(key).get(key)
+    return 0 if value is None else sys.getsizeof(key) + _DICT_ENTRY_BYTES + _estimate_object_size(value, samples or sys.maxsize, set())
 
 
-def is_in_tables(value: object) -> bool:
+def is_stored_natively(value: object) -> bool:
     """Whether the elements of this value lie in tables of the native engine, which counts them itself."""
-    return NATIVE and isinstance(getattr(value, "store", None), Fields)
+    return NATIVE and isinstance(getattr(value, "store", None), FieldTable)
 
 
-def _size(value: object, samples: int, met: set[int]) -> int:
+def _estimate_object_size(value: object, samples: int, met: set[int]) -> int:
     """Bytes of an object and of what it holds, from the first `samples` elements of each of its collections.
 
     met: ids of objects already counted; a delivery of a stream and its consumer, for one, hold each other.
@@ -61,5 +61,5 @@ def _size(value: object, samples: int, met: set[int]) -> int:
             return 0
         met.add(id(value))
         names = [name for kind in type(value).__mro__ for name in getattr(kind, "__slots__", ())]
-        return size + sum(_size(getattr(value, name, None), samples, met) for name in names)
-    return size + (sum(_size(part, samples, met) for part in parts) * count // seen if seen else 0)
+        return size + sum(_estimate_object_size(getattr(value, name, None), samples, met) for name in names)
+    return size + (sum(_estimate_object_size(part, samples, met) for part in parts) * count // seen if seen else 0)

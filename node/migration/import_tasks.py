@@ -12,14 +12,14 @@ from typing import TYPE_CHECKING
 from msgspec import Struct
 
 from hashslot.cluster import migration
-from hashslot.cluster.migration import ENDED, Export, Import, Job, Stage
+from hashslot.cluster.migration import FINAL_STAGES, ExportJob, ImportJob, MigrationJob, Stage
 from hashslot.cluster.slots import SlotRange, format_range
 from hashslot.gossip.ids import NodeId, random_id
 from hashslot.node.engine.resp import Reply
 
 if TYPE_CHECKING:
     from hashslot.node.migration.interfaces import Node
-    from hashslot.node.migration.jobs import Migrations
+    from hashslot.node.migration.jobs import SlotMigrations
 
 _STATES = {
     Stage.CONNECTING: "connecting",
@@ -43,7 +43,7 @@ _STATES = {
 }
 
 
-class Task(Struct, eq=False):
+class ImportTask(Struct, eq=False):
     """What a caller of IMPORT was promised. Times are those of the jobs' clock; state: until there is a job."""
 
     id: str
@@ -53,52 +53,52 @@ class Task(Struct, eq=False):
     state: str = "connecting"
     error: str = ""
     ended_ms: int = 0
-    job: Import | None = None
+    job: ImportJob | None = None
 
 
-class Tasks:
+class ImportTasks:
     """The tasks that were asked for here, the newest first."""
 
-    def __init__(self, node: Node, migrations: Migrations) -> None:
+    def __init__(self, node: Node, migrations: SlotMigrations) -> None:
         self._node = node
         self._migrations = migrations
-        self._tasks: list[Task] = []
+        self._tasks: list[ImportTask] = []
 
     def create(self, source: NodeId, ranges: Sequence[SlotRange]) -> str:
         """Have these slots of another node brought here. Returns the task's id."""
         migrations = self._migrations
-        task = Task(random_id(self._node.random), source, tuple(ranges), migrations.clock_ms())
+        task = ImportTask(random_id(self._node.random), source, tuple(ranges), migrations.clock_ms())
         self._tasks.insert(0, task)
         del self._tasks[self._node.config.cluster_slot_migration_log_max_len + 1 :]
 
         def done(error: str) -> None:
             if error and task.job is None and task.state == "connecting":
-                self._end(task, "failed", error)
+                self._finish_task(task, "failed", error)
 
         if migrations.network is None:
             done("this node has no network")
         else:
-            migrations.network.order(source, ranges, done)
+            migrations.network.request_export(source, ranges, done)
         return task.id
 
-    def begun(self, job: Import) -> None:
+    def on_job_started(self, job: ImportJob) -> None:
         """The source has begun: whose task is that?"""
         for task in self._tasks:
             if task.state == "connecting" and task.source == job.source and task.ranges == job.ranges:
                 task.job, task.state = job, "running"
                 return
 
-    def ended(self, job: Job) -> None:
+    def on_job_ended(self, job: MigrationJob) -> None:
         """A job is over."""
         for task in self._tasks:
             if task.job is job:
-                self._end(task, _STATES[job.stage], job.message)
+                self._finish_task(task, _STATES[job.stage], job.message)
 
-    def _end(self, task: Task, state: str, error: str) -> None:
+    def _finish_task(self, task: ImportTask, state: str, error: str) -> None:
         task.state, task.error, task.ended_ms = state, error, self._migrations.clock_ms()
 
     @property
-    def is_waiting(self) -> bool:
+    def has_unstarted_task(self) -> bool:
         """Whether a task has not even begun."""
         return any(task.state == "connecting" for task in self._tasks)
 
@@ -108,27 +108,27 @@ class Tasks:
         ours = {id(task.job): task.id for task in self._tasks if task.job is not None}
         for task in self._tasks:
             if task.state == "connecting" and wanted in (None, task.id):
-                self._end(task, "canceled", "user request")
+                self._finish_task(task, "canceled", "user request")
                 count += 1
         for job in list(migrations.jobs):
             if job.in_progress and wanted in (None, job.name, ours.get(id(job))):
-                migrations.step(job, migration.Cancel())
-                count += job.stage in ENDED or job.stage is Stage.CLEANING_UP
+                migrations.step(job, migration.CancelRequested())
+                count += job.stage in FINAL_STAGES or job.stage is Stage.CLEANING_UP
         return count
 
     def status(self, wanted: str | None) -> list[Reply]:
         """STATUS ID, or ALL (None)."""
         ours = {id(task.job): task for task in self._tasks if task.job is not None}
         found: list[Reply] = [
-            self._shown(task, None) for task in self._tasks if task.job is None and wanted in (None, task.id)
+            self._format_status(task, None) for task in self._tasks if task.job is None and wanted in (None, task.id)
         ]
         for job in self._migrations.jobs:
             task = ours.get(id(job))
             if wanted in (None, job.name, None if task is None else task.id) and not getattr(job, "tracking", False):
-                found.append(self._shown(task, job))
+                found.append(self._format_status(task, job))
         return found
 
-    def _shown(self, task: Task | None, job: Job | None) -> dict[bytes, Reply]:
+    def _format_status(self, task: ImportTask | None, job: MigrationJob | None) -> dict[bytes, Reply]:
         migrations, cluster = self._migrations, self._node.cluster
         assert cluster is not None and (task is not None or job is not None)
         if job is None:
@@ -139,21 +139,21 @@ class Tasks:
         else:
             source, dest, ranges, error = job.source, job.target, job.ranges, job.message
             created_ms = job.created_ms if task is None else task.created_ms
-            ended_ms = job.updated_ms if job.stage in ENDED else 0
-            taken = "takeover" if isinstance(job, Import) else "stream-eof"
+            ended_ms = job.updated_ms if job.stage in FINAL_STAGES else 0
+            taken = "takeover" if isinstance(job, ImportJob) else "stream-eof"
             state = _STATES.get(job.stage, taken)
-            pause_ms = job.paused_ms if isinstance(job, Export) and job.stage is Stage.SUCCESS else 0
+            pause_ms = job.paused_ms if isinstance(job, ExportJob) and job.stage is Stage.SUCCESS else 0
         return {
             b"id": (task.id if task is not None else job.name if job is not None else "").encode(),
             b"slots": " ".join(map(format_range, ranges)).encode(),
             b"source": source.encode(),
             b"dest": dest.encode(),
-            b"operation": b"migrate" if isinstance(job, Export) else b"import",
+            b"operation": b"migrate" if isinstance(job, ExportJob) else b"import",
             b"state": state.encode(),
             b"last_error": error.encode(),
             b"retries": 0,
-            b"create_time": migrations.shown_ms(created_ms),
-            b"start_time": migrations.shown_ms(created_ms if job is None else job.created_ms),
-            b"end_time": migrations.shown_ms(ended_ms) if ended_ms else 0,
+            b"create_time": migrations.to_unix_ms(created_ms),
+            b"start_time": migrations.to_unix_ms(created_ms if job is None else job.created_ms),
+            b"end_time": migrations.to_unix_ms(ended_ms) if ended_ms else 0,
             b"write_pause_ms": pause_ms,
         }

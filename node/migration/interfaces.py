@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Protocol
 
-from hashslot.node.clients.transactions import Watches
+from hashslot.node.clients.transactions import TransactionManager
 from hashslot.node.replication import interfaces
 from hashslot.node.replication.state import Replication
 
@@ -13,4 +13,4 @@ class Node(interfaces.Node, Protocol):
     """The node that slots leave, or come to."""
 
     replication: Replication
-    watches: Watches
+    watches: TransactionManager

@@ -6,30 +6,30 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING
 
 from hashslot.cluster import migration
-from hashslot.cluster.migration import Export
+from hashslot.cluster.migration import ExportJob
 from hashslot.node.engine import resp
 from hashslot.node.engine.registry import Args
-from hashslot.node.migration.slot_snapshot import SlotWalk
+from hashslot.node.migration.slot_snapshot import SlotSnapshot
 from hashslot.node.persistence.options import SaveOptions
-from hashslot.node.replication.compatibility import Needs, needs
+from hashslot.node.replication.compatibility import FeatureLevel, required_level
 
 if TYPE_CHECKING:
     from hashslot.node.migration.interfaces import Node
-    from hashslot.node.migration.jobs import Migrations
+    from hashslot.node.migration.jobs import SlotMigrations
 
 COST_PER_SLICE = 2048
 """Small strings of one slice: about a millisecond."""
 CONGESTED_BYTES = 256 * 1024
 """Unsent bytes above which the walk waits."""
 _CONGESTED_RETRY_MS = 1
-_BACKLOG_RETRY_MS = 2
+_DRAIN_POLL_MS = 2
 
 
-class Sender:
+class ExportSender:
     """The way out to one target. unsent_bytes: what waits to leave."""
 
     def __init__(
-        self, node: Node, migrations: Migrations, job: Export,
+        self, node: Node, migrations: SlotMigrations, job: ExportJob,
         write: Callable[[bytes], None], unsent: Callable[[], int], close: Callable[[], None],
     ) -> None:
         self._node = node
@@ -38,116 +38,116 @@ class Sender:
         self._write = write
         self._unsent = unsent
         self._close = close
-        self._out: list[bytes] = []
-        self._flushing = False
-        self._walk: SlotWalk | None = None
-        self._held = -1
+        self._output: list[bytes] = []
+        self._flush_scheduled = False
+        self._snapshot: SlotSnapshot | None = None
+        self._paused_slot = -1
         self._closed = False
 
     @property
     def unsent_bytes(self) -> int:
-        return 0 if self._closed else self._unsent() + sum(map(len, self._out))
+        return 0 if self._closed else self._unsent() + sum(map(len, self._output))
 
     @property
-    def why_refused(self) -> str:
+    def refusal_hint(self) -> str:
         """What a target that has ended the connection may not have liked; "" when nothing is known."""
-        key = None if self._walk is None else self._walk.module_key
+        key = None if self._snapshot is None else self._snapshot.module_key
         if key is None:
             return ""
         shown = key.decode("utf-8", "backslashreplace")
         return f" It was sent values of modules' types, such as '{shown}': it must have the modules for them."
 
-    def say(self, data: bytes) -> None:
+    def send_now(self, data: bytes) -> None:
         """Send this behind everything before it, now."""
-        self._out.append(data)
+        self._output.append(data)
         self.flush()
 
-    def feed(self, slot: int, args: Args) -> None:
+    def forward_write(self, slot: int, args: Args) -> None:
         """A key of this slot was changed: send it on, if what is sent of the slot does not contain it anyway."""
-        walk = self._walk
-        if walk is None or not walk.is_sent(slot):
+        walk = self._snapshot
+        if walk is None or not walk.must_forward_writes(slot):
             return
-        command = self._node.commands.named(args[0])
-        if command is not None and command.key_at:
-            walk.send_first(slot, command.keys_of(args))
-        self._out += walk.take()
-        self._out.append(resp.request(args))
-        if len(args) > 1 and needs(args) >= Needs.MODULES:
+        command = self._node.commands.find_by_full_name(args[0])
+        if command is not None and command.key_index:
+            walk.send_keys_early(slot, command.get_keys(args))
+        self._output += walk.take_output()
+        self._output.append(resp.encode_request(args))
+        if len(args) > 1 and required_level(args) >= FeatureLevel.MODULES:
             walk.module_key = args[1]
-        if not self._flushing:
-            self._flushing = True
+        if not self._flush_scheduled:
+            self._flush_scheduled = True
             self._node.io.call_later(0, self.flush)
 
     def flush(self) -> None:
         """Hand over what has come together."""
-        self._flushing = False
-        if not self._out or self._closed:
+        self._flush_scheduled = False
+        if not self._output or self._closed:
             return
-        data = self._out[0] if len(self._out) == 1 else b"".join(self._out)
-        self._out.clear()
+        data = self._output[0] if len(self._output) == 1 else b"".join(self._output)
+        self._output.clear()
         self._migrations.export_bytes += len(data)
         self._write(data)
         limit = self._node.config.client_output_buffer_limit.replica
         if limit.hard and self._unsent() > limit.hard:
-            self._migrations.step(self._job, migration.Broken("The target does not keep up (client-output-buffer-limit)"))
+            self._migrations.step(self._job, migration.JobFailure("The target does not keep up (client-output-buffer-limit)"))
 
     # The keys -----------------------------------------------------------------------------------------------------
 
-    def begin(self) -> None:
+    def start_snapshot(self) -> None:
         """Send the keys, from now on in every turn of the loop a few."""
         node = self._node
-        self._walk = SlotWalk(node.databases[0], self._job.slots, SaveOptions(version=11), node.io.free_later)
-        self._out.append(resp.request([b"SELECT", b"0"]))
-        node.io.call_later(0, self._step)
+        self._snapshot = SlotSnapshot(node.databases[0], self._job.slots, SaveOptions(version=11), node.io.free_later)
+        self._output.append(resp.encode_request([b"SELECT", b"0"]))
+        node.io.call_later(0, self._send_slice)
 
-    def _step(self) -> None:
-        walk = self._walk
+    def _send_slice(self) -> None:
+        walk = self._snapshot
         if walk is None or self._closed:
             return
         if self._unsent() > CONGESTED_BYTES:
-            self._node.io.call_later(_CONGESTED_RETRY_MS, self._step)
+            self._node.io.call_later(_CONGESTED_RETRY_MS, self._send_slice)
             return
         try:
             walk.step(COST_PER_SLICE)
         except TypeError as error:
-            self._migrations.step(self._job, migration.Broken(f"A key can not be sent: {error}"))
+            self._migrations.step(self._job, migration.JobFailure(f"A key can not be sent: {error}"))
             return
-        self._out += walk.take()
-        self._hold(walk.held)
+        self._output += walk.take_output()
+        self._set_paused_slot(walk.paused_slot)
         self.flush()
         if self._closed:
             return
         if walk.finished:
             self._migrations.step(self._job, migration.SnapshotSent())
         else:
-            self._node.io.call_later(0, self._step)
+            self._node.io.call_later(0, self._send_slice)
 
-    def _hold(self, slot: int) -> None:
-        if slot == self._held:
+    def _set_paused_slot(self, slot: int) -> None:
+        if slot == self._paused_slot:
             return
-        before, self._held = self._held, slot
+        before, self._paused_slot = self._paused_slot, slot
         if slot >= 0:
-            self._migrations.hold([slot], True)
+            self._migrations.set_writes_paused([slot], True)
         if before >= 0:
-            self._migrations.hold([before], False)
+            self._migrations.set_writes_paused([before], False)
 
     # The end ------------------------------------------------------------------------------------------------------
 
-    def watch_backlog(self) -> None:
+    def wait_for_drain(self) -> None:
         """Say Drained when little enough waits to leave (slot-migration-max-failover-repl-bytes; -1: at once)."""
         if self._closed:
             return
         most = self._node.config.slot_migration_max_failover_repl_bytes
         self.flush()
         if most < 0 or self.unsent_bytes <= most:
-            self._migrations.step(self._job, migration.Drained())
+            self._migrations.step(self._job, migration.BacklogDrained())
         else:
-            self._node.io.call_later(_BACKLOG_RETRY_MS, self.watch_backlog)
+            self._node.io.call_later(_DRAIN_POLL_MS, self.wait_for_drain)
 
     def close(self) -> None:
         """End everything."""
         self._closed = True
-        self._hold(-1)
-        if self._walk is not None:
-            self._walk.close()
+        self._set_paused_slot(-1)
+        if self._snapshot is not None:
+            self._snapshot.close()
         self._close()

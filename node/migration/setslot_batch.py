@@ -15,48 +15,48 @@ from hashslot.node.engine.resp import OK, Reply
 if TYPE_CHECKING:
     from hashslot.node.migration.interfaces import Node
 
-_MOST = 512
+_BATCH_MAX = 512
 """So many orders are not kept waiting for more."""
 
 
-class SlotOrders:
+class SetslotBatch:
     """The orders that were carried out and are not answered yet."""
 
     def __init__(self, node: Node) -> None:
         self._node = node
-        self._waiting: list[Deferred] = []
-        self._seen = 0
+        self._pending_replies: list[Deferred] = []
+        self._size_at_last_check = 0
 
-    def answer(self) -> Deferred:
+    def defer_reply(self) -> Deferred:
         """The reply to an order whose effects wait for those of the next ones."""
         reply = Deferred()
-        if not self._waiting:
-            self._node.io.call_soon(self._look)
-        self._waiting.append(reply)
+        if not self._pending_replies:
+            self._node.io.call_soon(self._commit_if_idle)
+        self._pending_replies.append(reply)
         return reply
 
-    def _look(self) -> None:
+    def _commit_if_idle(self) -> None:
         """A loop turn is over. A long pipeline takes several."""
-        if self._seen < len(self._waiting) < _MOST:
-            self._seen = len(self._waiting)
-            self._node.io.call_soon(self._look)
+        if self._size_at_last_check < len(self._pending_replies) < _BATCH_MAX:
+            self._size_at_last_check = len(self._pending_replies)
+            self._node.io.call_soon(self._commit_if_idle)
         else:
-            self.finish()
+            self.commit()
 
-    def finish(self) -> None:
+    def commit(self) -> None:
         """Write what was noted, and answer."""
-        waiting, self._waiting, self._seen = self._waiting, [], 0
+        waiting, self._pending_replies, self._size_at_last_check = self._pending_replies, [], 0
         cluster, io = self._node.cluster, self._node.io
         assert cluster is not None
         answer: Reply = OK
         try:
-            io.carry_out(cluster.operations.conclude(io.steady_ms()))
+            io.apply_effects(cluster.operations.finish_setslot_batch(io.monotonic_ms()))
         except OSError as error:
-            answer = CommandError(not_saved(error))
+            answer = CommandError(format_save_error(error))
         for one in waiting:
             one.resolve(answer)
 
 
-def not_saved(error: OSError) -> str:
+def format_save_error(error: OSError) -> str:
     """The error reply when nodes.conf can not be written."""
     return f"ERR error saving the cluster node config: {error.strerror}"

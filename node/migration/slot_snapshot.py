@@ -16,20 +16,20 @@ from itertools import islice
 from typing import Any
 
 from hashslot.node.engine.keyspace import Database
-from hashslot.node.migration.value_commands import BIG, as_commands, elements_in
+from hashslot.node.migration.value_commands import LARGE_VALUE_ELEMENTS, count_elements, encode_as_commands
 from hashslot.node.persistence.encodings import MODULE_CLASSES
 from hashslot.node.persistence.options import SaveOptions
-from hashslot.node.persistence.snapshot_cursors import SlotCursor, slot_cursor_of
+from hashslot.node.persistence.snapshot_cursors import SlotCursor, create_slot_cursor
 
-_BATCH = 128
+_KEYS_PER_MSET = 128
 """Strings that one MSET makes."""
 _COLLECTION_COST = 4
 """What a small collection costs, in strings."""
-_PIECE_COST, _PIECE_BYTES_PER_COST = 8, 12
+_CHUNK_COST, _CHUNK_BYTES_PER_COST = 8, 12
 """And a piece of a big value: so much, and one for so many bytes."""
 
 
-class SlotWalk:
+class SlotSnapshot:
     """Call `step` until `finished`. held: the slot whose writers have to wait just now, -1 for none.
 
     free: takes what the walk leaves behind, to put it in order piece by piece."""
@@ -38,49 +38,49 @@ class SlotWalk:
         self, database: Database, slots: Sequence[int], options: SaveOptions, free: Callable[[list[Any]], None]
     ) -> None:
         self.finished = False
-        self.held = -1
+        self.paused_slot = -1
         self.module_key: bytes | None = None
         """One whose value only a target with the module for it can take."""
         self._database = database
         self._options = options
         self._free = free
-        self._wanted = bytearray(len(database.slots))
+        self._included_slots = bytearray(len(database.slots))
         for slot in slots:
-            self._wanted[slot] = 1
-        self._cursor = slot_cursor_of(database, slots)
-        self._out: list[bytes] = []
-        self._pieces: Iterator[bytes] | None = None
-        self._big: list[bytes] = []
+            self._included_slots[slot] = 1
+        self._cursor = create_slot_cursor(database, slots)
+        self._output: list[bytes] = []
+        self._chunks: Iterator[bytes] | None = None
+        self._large_keys: list[bytes] = []
         database.walkers.append(self)
 
-    def is_sent(self, slot: int) -> bool:
+    def must_forward_writes(self, slot: int) -> bool:
         """Whether a change of this slot has to be sent on, since the walk will not come by again."""
-        return bool(self._wanted[slot]) and (self.finished or slot <= self._cursor.slot)
+        return bool(self._included_slots[slot]) and (self.finished or slot <= self._cursor.slot)
 
     # Walker ---------------------------------------------------------------------------------------------------------
 
     def before_change(self, database: Database, slot: int, key: bytes) -> None:
         """`Walker.before_change`: send a key of the current slot that is ahead before it is another."""
         cursor = self._cursor
-        if self.finished or not self._wanted[slot]:
+        if self.finished or not self._included_slots[slot]:
             return
         if slot > cursor.slot and isinstance(cursor, SlotCursor):
-            cursor.will_change(slot, key)
+            cursor.record_if_new(slot, key)
         elif slot == cursor.slot and cursor.claim(slot, key):
-            self._send(slot, key)
+            self._encode_key(slot, key)
 
-    def send_first(self, slot: int, keys: Iterable[bytes]) -> None:
+    def send_keys_early(self, slot: int, keys: Iterable[bytes]) -> None:
         """A command that may read these keys is about to be sent: those that are ahead go before it."""
         if slot == self._cursor.slot and not self.finished:
             for key in keys:
                 if self._cursor.claim(slot, key):
-                    self._send(slot, key)
+                    self._encode_key(slot, key)
 
-    def _send(self, slot: int, key: bytes) -> None:
+    def _encode_key(self, slot: int, key: bytes) -> None:
         cursor = self._cursor
         value = cursor.slots[slot].get(key)
         if value is not None:
-            self._out += as_commands(key, value, cursor.expires.get(key), self._options)
+            self._output += encode_as_commands(key, value, cursor.expires.get(key), self._options)
 
     def before_flush(self, database: Database) -> None:
         """`Walker.before_flush`: the migration ends with that."""
@@ -92,58 +92,58 @@ class SlotWalk:
 
     # Walking --------------------------------------------------------------------------------------------------------
 
-    def take(self) -> list[bytes]:
+    def take_output(self) -> list[bytes]:
         """The commands since the last call."""
-        out, self._out = self._out, []
+        out, self._output = self._output, []
         return out
 
     def step(self, cost_max: int) -> None:
         """Go on for about as much as so many small strings cost."""
         cursor, budget = self._cursor, cost_max
         while budget > 0 and not self.finished:
-            if self._pieces is not None:
-                budget -= self._write_piece(self._pieces)
-            elif self._big:
-                self._begin_big(self._big.pop())
-            elif cursor.left:
-                budget -= self._write_some(min(budget, 1024))
+            if self._chunks is not None:
+                budget -= self._write_chunk(self._chunks)
+            elif self._large_keys:
+                self._start_large_value(self._large_keys.pop())
+            elif cursor.batch:
+                budget -= self._write_small_keys(min(budget, 1024))
             else:
                 budget -= cursor.advance()
                 if cursor.done:
                     self.close()
-                elif cursor.left:
+                elif cursor.batch:
                     keys = cursor.slots[cursor.slot]
-                    self._big = [key for key in cursor.left if elements_in(keys[key]) > BIG]
-        self.held = cursor.slot if self._pieces is not None or self._big else -1
+                    self._large_keys = [key for key in cursor.batch if count_elements(keys[key]) > LARGE_VALUE_ELEMENTS]
+        self.paused_slot = cursor.slot if self._chunks is not None or self._large_keys else -1
 
-    def _begin_big(self, key: bytes) -> None:
+    def _start_large_value(self, key: bytes) -> None:
         cursor = self._cursor
-        if key not in cursor.left:
+        if key not in cursor.batch:
             return
-        cursor.take(key)
+        cursor.mark_written(key)
         value = cursor.slots[cursor.slot][key]
         if type(value) in MODULE_CLASSES:
             self.module_key = key
-        self._pieces = as_commands(key, value, cursor.expires.get(key), self._options)
+        self._chunks = encode_as_commands(key, value, cursor.expires.get(key), self._options)
 
-    def _write_piece(self, pieces: Iterator[bytes]) -> int:
+    def _write_chunk(self, pieces: Iterator[bytes]) -> int:
         piece = next(pieces, None)
         if piece is None:
-            self._pieces = None
+            self._chunks = None
             return 1
-        self._out.append(piece)
-        return _PIECE_COST + len(piece) // _PIECE_BYTES_PER_COST
+        self._output.append(piece)
+        return _CHUNK_COST + len(piece) // _CHUNK_BYTES_PER_COST
 
-    def _write_some(self, count: int) -> int:
+    def _write_small_keys(self, count: int) -> int:
         """Send keys of the current unit, strings that do not expire many at a time. Returns the cost."""
         cursor = self._cursor
-        keys, left, expires = cursor.slots[cursor.slot], cursor.left, cursor.expires
+        keys, left, expires = cursor.slots[cursor.slot], cursor.batch, cursor.expires
         plain: list[bytes] = []
         cost = 0
         for key in list(islice(left, count)):
             if cost >= count:
                 break
-            cursor.take(key)
+            cursor.mark_written(key)
             value = keys[key]
             kind = type(value)
             if kind is bytes and (not expires or key not in expires):
@@ -156,18 +156,18 @@ class SlotWalk:
             else:
                 if kind in MODULE_CLASSES:
                     self.module_key = key
-                self._out += as_commands(key, value, expires.get(key), self._options)
-                cost += _COLLECTION_COST + elements_in(value)
-        for at in range(0, len(plain), _BATCH):
-            some = plain[at : at + _BATCH]
-            self._out.append(b"*%d\r\n$4\r\nMSET\r\n%b" % (2 * len(some) + 1, b"".join(some)))
+                self._output += encode_as_commands(key, value, expires.get(key), self._options)
+                cost += _COLLECTION_COST + count_elements(value)
+        for at in range(0, len(plain), _KEYS_PER_MSET):
+            some = plain[at : at + _KEYS_PER_MSET]
+            self._output.append(b"*%d\r\n$4\r\nMSET\r\n%b" % (2 * len(some) + 1, b"".join(some)))
         return max(cost, 1)
 
     def close(self) -> None:
         """End: keys are changed freely again."""
         self.finished = True
-        self.held = -1
-        self._pieces, self._big = None, []
+        self.paused_slot = -1
+        self._chunks, self._large_keys = None, []
         if self in self._database.walkers:
             self._database.walkers.remove(self)
             if left := self._cursor.release():

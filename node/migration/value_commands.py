@@ -11,30 +11,30 @@ from collections.abc import Iterator
 from itertools import islice
 
 from hashslot.node.engine.keyspace import Value
-from hashslot.node.engine.resp import request
+from hashslot.node.engine.resp import encode_request
 from hashslot.node.migration import json_commands
 from hashslot.node.persistence.options import SaveOptions
 from hashslot.node.persistence.payload import dump
-from hashslot.node.types.array import PLACE_MAX, Array
+from hashslot.node.types.array import INDEX_MAX, Array
 from hashslot.node.types.hash import Hash
-from hashslot.node.types.json import Json, count_up_to
+from hashslot.node.types.json import Json, count_values_up_to
 from hashslot.node.types.list import List
 from hashslot.node.types.set import Set
 from hashslot.node.types.stream import Stream
 from hashslot.node.types.stream_groups import ConsumerGroup
 from hashslot.node.types.stream_id import format_id
-from hashslot.node.types.string_snapshot import LONG, Reading
+from hashslot.node.types.string_snapshot import LONG_STRING_BYTES, StringSnapshot
 from hashslot.node.types.zset import ZSet
 
-BIG = 1024
+LARGE_VALUE_ELEMENTS = 1024
 """Values of more elements are sent in pieces, with others served in between."""
-_PIECE_ELEMENTS = 256
-_PIECE_BYTES = 32 * 1024
-_ELEMENT_BYTES = LONG // BIG
+_CHUNK_ELEMENTS = 256
+_CHUNK_BYTES = 32 * 1024
+_ELEMENT_BYTES = LONG_STRING_BYTES // LARGE_VALUE_ELEMENTS
 """Of a string, so many count as an element."""
 
 
-def elements_in(value: Value) -> int:
+def count_elements(value: Value) -> int:
     """How many elements a value has, as far as it can be sent in pieces (of a document, up to some); 1 for the others."""
     kind = type(value)
     if kind is bytes or kind is bytearray:
@@ -45,102 +45,102 @@ def elements_in(value: Value) -> int:
         return len(value)
     if kind is Hash:  # Counting the fields of a packed one takes a search; it is small.
         return 1 if isinstance(value.store, bytes) else len(value.store)
-    return count_up_to(value.root, BIG) if kind is Json else 1
+    return count_values_up_to(value.root, LARGE_VALUE_ELEMENTS) if kind is Json else 1
 
 
-def as_commands(key: bytes, value: Value, expire_ms: int | None, options: SaveOptions) -> Iterator[bytes]:
+def encode_as_commands(key: bytes, value: Value, expire_ms: int | None, options: SaveOptions) -> Iterator[bytes]:
     """The encoded requests that make the key, on a server that has none such. The value must not change until the last
     was taken. expire_ms: unix ms. TypeError for a class of values that is never saved."""
     kind = type(value)
     if kind is bytes or kind is int or kind is bytearray:
-        text = Reading(b"%d" % value if kind is int else value)
+        text = StringSnapshot(b"%d" % value if kind is int else value)
         end = [] if expire_ms is None else [b"PXAT", b"%d" % expire_ms]
-        yield request([b"SET", key, text.take(), *end])
-        while piece := text.take():
-            yield request([b"APPEND", key, piece])
+        yield encode_request([b"SET", key, text.read_chunk(), *end])
+        while piece := text.read_chunk():
+            yield encode_request([b"APPEND", key, piece])
         return
     if kind is List:
-        yield from _pieces(b"RPUSH", key, iter(value), 1)
+        yield from _encode_in_batches(b"RPUSH", key, iter(value), 1)
     elif kind is Set:
-        yield from _pieces(b"SADD", key, iter(value.lookup()), 1)
+        yield from _encode_in_batches(b"SADD", key, iter(value.as_mapping()), 1)
     elif kind is ZSet:
-        yield from _pieces(b"ZADD", key, _scored(value), 2)
+        yield from _encode_in_batches(b"ZADD", key, _iter_scores_and_members(value), 2)
     elif kind is Hash:
-        yield from _hash(key, value)
+        yield from _encode_hash(key, value)
     elif kind is Array:
-        yield from _pieces(b"ARMSET", key, _placed(value), 2)
-        yield request([b"ARSEEK", key, b"%d" % value.cursor])
-    elif kind is Stream and elements_in(value) > BIG:
-        yield from _stream(key, value)
-    elif kind is Json and elements_in(value) > BIG:
-        yield from json_commands.pieces(key, value.root)
+        yield from _encode_in_batches(b"ARMSET", key, _iter_indexes_and_values(value), 2)
+        yield encode_request([b"ARSEEK", key, b"%d" % value.cursor])
+    elif kind is Stream and count_elements(value) > LARGE_VALUE_ELEMENTS:
+        yield from _encode_stream(key, value)
+    elif kind is Json and count_elements(value) > LARGE_VALUE_ELEMENTS:
+        yield from json_commands.encode_document(key, value.root)
     else:
         payload = dump(value, options)
-        yield request([b"RESTORE", key, b"%d" % (expire_ms or 0), payload, b"REPLACE", b"ABSTTL"])
+        yield encode_request([b"RESTORE", key, b"%d" % (expire_ms or 0), payload, b"REPLACE", b"ABSTTL"])
         return
     if expire_ms is not None:
-        yield request([b"PEXPIREAT", key, b"%d" % expire_ms])
+        yield encode_request([b"PEXPIREAT", key, b"%d" % expire_ms])
 
 
-def _pieces(name: bytes, key: bytes, texts: Iterator[bytes], each: int) -> Iterator[bytes]:
+def _encode_in_batches(name: bytes, key: bytes, texts: Iterator[bytes], each: int) -> Iterator[bytes]:
     """One command over and over, with some elements each; `each`: how many texts make one element."""
     args: list[bytes] = [name, key]
     size = 0
     while some := list(islice(texts, each)):
         args += some
         size += sum(map(len, some))
-        if len(args) >= _PIECE_ELEMENTS or size >= _PIECE_BYTES:
-            yield request(args)
+        if len(args) >= _CHUNK_ELEMENTS or size >= _CHUNK_BYTES:
+            yield encode_request(args)
             args, size = [name, key], 0
     if len(args) > 2:
-        yield request(args)
+        yield encode_request(args)
 
 
-def _scored(value: ZSet) -> Iterator[bytes]:
-    for start in range(0, len(value), _PIECE_ELEMENTS):  # In order, so that each goes to the end of what is there.
-        for member, score in zip(*value.slice(start, min(start + _PIECE_ELEMENTS, len(value))), strict=True):
+def _iter_scores_and_members(value: ZSet) -> Iterator[bytes]:
+    for start in range(0, len(value), _CHUNK_ELEMENTS):  # In order, so that each goes to the end of what is there.
+        for member, score in zip(*value.slice(start, min(start + _CHUNK_ELEMENTS, len(value))), strict=True):
             yield repr(score).encode()  # Reads back the same, and is made ten times faster than Redis's digits.
             yield member
 
 
-def _placed(value: Array) -> Iterator[bytes]:
-    for place, text in value.items(0, PLACE_MAX):
+def _iter_indexes_and_values(value: Array) -> Iterator[bytes]:
+    for place, text in value.items(0, INDEX_MAX):
         yield b"%d" % place
         yield text
 
 
-def _hash(key: bytes, value: Hash) -> Iterator[bytes]:
-    yield from _pieces(b"HSET", key, (text for pair in value.lookup().items() for text in pair), 2)
-    if value.deadlines is None:
+def _encode_hash(key: bytes, value: Hash) -> Iterator[bytes]:
+    yield from _encode_in_batches(b"HSET", key, (text for pair in value.as_mapping().items() for text in pair), 2)
+    if value.expiries is None:
         return
-    for deadline_ms, fields in value.deadlines.by_time(_PIECE_ELEMENTS):
-        yield request([b"HPEXPIREAT", key, b"%d" % deadline_ms, b"FIELDS", b"%d" % len(fields), *fields])
+    for deadline_ms, fields in value.expiries.group_by_time(_CHUNK_ELEMENTS):
+        yield encode_request([b"HPEXPIREAT", key, b"%d" % deadline_ms, b"FIELDS", b"%d" % len(fields), *fields])
 
 
-def _stream(key: bytes, value: Stream) -> Iterator[bytes]:
+def _encode_stream(key: bytes, value: Stream) -> Iterator[bytes]:
     for number, texts in value.entries():
-        yield request([b"XADD", key, format_id(number), *texts])
+        yield encode_request([b"XADD", key, format_id(number), *texts])
     if not len(value):  # One that is empty is made by an entry that does not stay.
-        yield request([b"XADD", key, b"MAXLEN", b"0", format_id(max(value.last_id, 1)), b"x", b"y"])
+        yield encode_request([b"XADD", key, b"MAXLEN", b"0", format_id(max(value.last_id, 1)), b"x", b"y"])
     deleted = format_id(value.max_deleted_id)
     added = b"%d" % value.entries_added
-    yield request([b"XSETID", key, format_id(value.last_id), b"ENTRIESADDED", added, b"MAXDELETEDID", deleted])
+    yield encode_request([b"XSETID", key, format_id(value.last_id), b"ENTRIESADDED", added, b"MAXDELETEDID", deleted])
     for name, group in value.groups.items():
-        yield from _group(key, name, group)
+        yield from _encode_consumer_group(key, name, group)
 
 
-def _group(key: bytes, name: bytes, group: ConsumerGroup) -> Iterator[bytes]:
+def _encode_consumer_group(key: bytes, name: bytes, group: ConsumerGroup) -> Iterator[bytes]:
     read = b"%d" % group.entries_read
-    yield request([b"XGROUP", b"CREATE", key, name, format_id(group.last_id), b"ENTRIESREAD", read])
+    yield encode_request([b"XGROUP", b"CREATE", key, name, format_id(group.last_id), b"ENTRIESREAD", read])
     for consumer in group.consumers.values():
-        yield request([b"XGROUP", b"CREATECONSUMER", key, name, consumer.name])
+        yield encode_request([b"XGROUP", b"CREATECONSUMER", key, name, consumer.name])
         for number, delivery in consumer.pending.entries.items():
-            yield request([
+            yield encode_request([
                 b"XCLAIM", key, name, consumer.name, b"0", format_id(number), b"TIME", b"%d" % delivery.time_ms,
                 b"RETRYCOUNT", b"%d" % delivery.count, b"JUSTID", b"FORCE",
             ])
-    for number in group.given_back():
-        yield request([
+    for number in group.list_nacked_ids():
+        yield encode_request([
             b"XCLAIM", key, name, b"", b"0", format_id(number), b"TIME", b"0",
             b"RETRYCOUNT", b"%d" % group.pending.entries[number].count, b"JUSTID", b"FORCE",
         ])

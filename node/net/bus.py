@@ -13,22 +13,22 @@ from typing import TYPE_CHECKING, cast
 from msgspec.structs import replace
 
 from hashslot.cluster import events
-from hashslot.cluster.failover_state import DataLink
-from hashslot.cluster.machine import Cluster
+from hashslot.cluster.failover_state import ReplicationLinkState
+from hashslot.cluster.machine import ClusterMachine
 from hashslot.cluster.nodes_conf import format_nodes_conf
-from hashslot.cluster.settings import ClusterSettings
+from hashslot.cluster.settings import MachineSettings
 from hashslot.cluster.views import EndpointType, LinkView
 from hashslot.gossip.codec import decode, encode, frame_length
 from hashslot.gossip.fields import CodecError
 from hashslot.gossip.messages import Message
-from hashslot.node.engine.client import Unusual
-from hashslot.node.engine.gate import Guard
-from hashslot.node.net.bus_protection import watch
-from hashslot.node.net.clock import steady_ms, wall_ahead_ms
+from hashslot.node.engine.client import SlowPathFlags
+from hashslot.node.engine.gate import LeaseGuard
+from hashslot.node.net.bus_protection import enforce_bus_protection
+from hashslot.node.net.clock import get_wall_clock_offset_ms, monotonic_ms
 from hashslot.node.net.sockets import open_listeners
-from hashslot.node.net.transports import Wires, bus_port, replication_port
+from hashslot.node.net.transports import TransportFactory, get_bus_port, get_replication_port
 from hashslot.node.persistence.files import write_atomically
-from hashslot.node.replication.connected_replica import Peer
+from hashslot.node.replication.connected_replica import ConnectedReplica
 from hashslot.node.runtime.logs import NOTICE
 from hashslot.node.settings.config import Config
 
@@ -37,7 +37,7 @@ if TYPE_CHECKING:
 
 log = logging.getLogger("hashslot")
 
-_STRANGER_FRAME_MAX = 64 * 1024
+_UNKNOWN_PEER_FRAME_MAX = 64 * 1024
 """Until a link is known to belong to a member, no frame on it may be longer: a ping of a large cluster is shorter."""
 _SYNC_AFTER_MS = 1000
 """For so long nodes.conf may hold what a loss of power would undo: where slots stand that are on the move."""
@@ -49,11 +49,11 @@ _LEVELS = {
 }
 
 
-def cluster_settings(config: Config) -> ClusterSettings:
+def build_cluster_settings(config: Config) -> MachineSettings:
     """What the cluster's machine needs to know of the configuration."""
-    return ClusterSettings(
+    return MachineSettings(
         port=config.port,
-        bus_port=bus_port(config),
+        bus_port=get_bus_port(config),
         tls_port=config.tls_port,
         tls_cluster=config.tls_cluster,
         node_timeout_ms=config.cluster_node_timeout,
@@ -82,17 +82,17 @@ def cluster_settings(config: Config) -> ClusterSettings:
     )
 
 
-class _Link(asyncio.Protocol):
+class _BusConnection(asyncio.Protocol):
     """One bus connection, in either direction."""
 
-    def __init__(self, bus: Bus, link: int, outgoing: bool) -> None:
+    def __init__(self, bus: ClusterBus, link: int, outgoing: bool) -> None:
         self.id = link
         self.outgoing = outgoing
         self.created_ms = time.time_ns() // 1_000_000
         self.transport: asyncio.Transport | None = None
         self._bus = bus
         self._buffer = bytearray()
-        self._waiting: list[bytes] = []
+        self._pending_writes: list[bytes] = []
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self.transport = transport = cast(asyncio.Transport, transport)  # uvloop's does not inherit from it
@@ -102,24 +102,24 @@ class _Link(asyncio.Protocol):
             self._bus.step(events.LinkOpened(self.id, own[0]))
         else:
             self._bus.step(events.LinkAccepted(self.id, peer[0], own[0]))
-        waiting, self._waiting = self._waiting, []
+        waiting, self._pending_writes = self._pending_writes, []
         for data in waiting:
             self.write(data)
 
     def connection_lost(self, exc: Exception | None) -> None:
         self.transport = None
-        self._bus.link_lost(self)
+        self._bus.on_link_lost(self)
 
     def data_received(self, data: bytes) -> None:
         buffer = self._buffer
         buffer += data
         try:
-            while (length := frame_length(buffer, self._bus.frame_limit(self.id))) is not None:
+            while (length := frame_length(buffer, self._bus.get_frame_limit(self.id))) is not None:
                 if len(buffer) < length:
                     return
                 frame = bytes(memoryview(buffer)[:length])
                 del buffer[:length]
-                self._bus.received(self, decode(frame), length)
+                self._bus.on_message(self, decode(frame), length)
                 if self.transport is None:
                     return
         except CodecError as error:
@@ -130,31 +130,31 @@ class _Link(asyncio.Protocol):
     def write(self, data: bytes) -> None:
         """Send, or keep until the link is open."""
         if self.transport is None:
-            self._waiting.append(data)
+            self._pending_writes.append(data)
         else:
             self.transport.write(data)
 
     @property
     def unsent_bytes(self) -> int:
-        return self.transport.get_write_buffer_size() if self.transport else sum(map(len, self._waiting))
+        return self.transport.get_write_buffer_size() if self.transport else sum(map(len, self._pending_writes))
 
     def abort(self) -> None:
         if self.transport is not None:
             self.transport.abort()
 
 
-class Bus:
+class ClusterBus:
     """All bus links of one node."""
 
-    def __init__(self, node: Node, wires: Wires, nodes_conf: Path, guard: Guard) -> None:
+    def __init__(self, node: Node, wires: TransportFactory, nodes_conf: Path, guard: LeaseGuard) -> None:
         assert node.cluster is not None
         self._node = node
-        self._cluster: Cluster = node.cluster
-        self._wires = wires
+        self._cluster: ClusterMachine = node.cluster
+        self._transports = wires
         self._loop = wires.loop
         self._nodes_conf = nodes_conf.absolute()
         self._guard = guard
-        self._links: dict[int, _Link] = {}
+        self._links: dict[int, _BusConnection] = {}
         self._connecting: dict[int, asyncio.Task[None]] = {}
         self._listeners: list[asyncio.Server] = []
         self._encoded: tuple[Message, bytes] | None = None
@@ -163,26 +163,26 @@ class Bus:
         self._failed: OSError | None = None
         """What could not be saved: until the loop has ended, nothing more is said."""
         self._handlers: dict[type, Callable[..., None]] = {
-            events.Send: self._send,
+            events.SendMessage: self._send,
             events.Connect: self._connect,
-            events.Close: self._close,
+            events.CloseLink: self._close,
             events.Persist: self._persist,
             events.Log: self._log,
-            events.RoleChanged: self._role_changed,
-            events.SlotsLost: self._slots_lost,
-            events.DataDropped: self._data_dropped,
-            events.StateChanged: lambda effect: node.blocking.recheck(),  # `served` tells all others.
-            events.Deliver: self._deliver,
+            events.RoleChanged: self._on_role_changed,
+            events.SlotsLost: self._on_slots_lost,
+            events.DataDropped: self._on_data_dropped,
+            events.StateChanged: lambda effect: node.blocking.recheck_routing(),  # `served` tells all others.
+            events.DeliverPublish: self._deliver,
             events.PauseWrites: self._pause_writes,
             events.ResumeWrites: lambda effect: node.pause_for_failover(0),
-            events.AskReplicas: self._ask_replicas,
+            events.RequestReplicaAcks: self._request_replica_acks,
         }
-        node.replication.accepts_history = self._accepts_history
-        node.replication.acknowledged = self._acknowledged
+        node.replication.accepts_history = self._can_accept_full_sync
+        node.replication.on_replica_ack = self._on_replica_ack
         # From that moment on the data is this primary's: it may die before the next tick and come back without it.
-        node.replication.followed = lambda: self._cluster.data_followed(node.replication.offset)
-        for name in _FOLLOWED_SETTINGS:
-            node.config.on_change(name, self._reconfigure)
+        node.replication.on_link_up = lambda: self._cluster.on_stream_started(node.replication.offset)
+        for name in _WATCHED_SETTINGS:
+            node.config.on_change(name, self._on_setting_changed)
 
     async def start(self) -> None:
         """Listen on the bus port. ListenError when it is taken."""
@@ -190,9 +190,9 @@ class Bus:
         hosts = config.bind
         port = self._cluster.settings.bus_port
         self._listeners = await open_listeners(
-            self._loop, hosts, port, lambda: self._wires.accept_node(self._accept), config.tcp_backlog, "cluster bus"
+            self._loop, hosts, port, lambda: self._transports.accept_node(self._accept), config.tcp_backlog, "cluster bus"
         )
-        watch(config, port)
+        enforce_bus_protection(config, port)
         self._persist(events.Persist())
         self.tick()
 
@@ -209,11 +209,11 @@ class Bus:
         """Ten times a second."""
         if self._failed is not None:
             return
-        self._cluster.gossip.wall_ahead_ms = wall_ahead_ms()
-        self._tell_data()
-        if self._unsynced_ms is not None and steady_ms() - self._unsynced_ms >= _SYNC_AFTER_MS:
+        self._cluster.gossip.wall_ahead_ms = get_wall_clock_offset_ms()
+        self._report_replication_state()
+        if self._unsynced_ms is not None and monotonic_ms() - self._unsynced_ms >= _SYNC_AFTER_MS:
             with suppress(OSError):
-                self.carry_out([events.Persist()])
+                self.apply_effects([events.Persist()])
         limit = self._cluster.settings.link_sendbuf_limit
         if limit:
             for link in list(self._links.values()):
@@ -223,37 +223,37 @@ class Bus:
                     link.abort()
         self.step(events.Tick())
 
-    def _tell_data(self) -> None:
+    def _report_replication_state(self) -> None:
         """Tell the machine how the data is: offset, link to the primary, whether it can be compared at all."""
         node, cluster = self._node, self._cluster
         offset = node.replication.offset
-        cluster.loading = bool(node.unusual & Unusual.LOADING)
-        cluster.comparable = node.replication.counted
-        following = node.replication.following
-        data_link = None if following is None else DataLink(following.connected, following.heard_ms)
-        self.carry_out(cluster.set_offset(offset, steady_ms(), data_link))
+        cluster.loading = bool(node.slow_path_flags & SlowPathFlags.LOADING)
+        cluster.offset_is_comparable = node.replication.offset_is_meaningful
+        following = node.replication.replica_side
+        data_link = None if following is None else ReplicationLinkState(following.is_connected, following.last_contact_ms)
+        self.apply_effects(cluster.set_offset(offset, monotonic_ms(), data_link))
 
     def step(self, event: events.Event) -> None:
         """Feed one event to the machine and carry out what it decides."""
         if self._cluster.offset:  # That there is data at all, `set_offset` tells.
             self._cluster.offset = self._node.replication.offset
-        self._decide(lambda now_ms: self._cluster.step(event, now_ms))
+        self._run_machine(lambda now_ms: self._cluster.step(event, now_ms))
 
     def check_lease(self) -> None:
         """A client's request has come outside of the guard's window, or replies wait."""
-        self._decide(self._cluster.check_lease)
+        self._run_machine(self._cluster.check_lease)
 
-    def wrote(self) -> None:
+    def report_writes(self) -> None:
         """Writes were done, and it is time for the machine to hear of it; their replies leave behind this."""
-        self._decide(self._cluster.wrote)
+        self._run_machine(self._cluster.on_writes)
 
-    def _decide(self, decision: Callable[[int], Sequence[events.Effect]]) -> None:
+    def _run_machine(self, decision: Callable[[int], Sequence[events.Effect]]) -> None:
         """Carry out what the machine decides now, who is to know where the stream ends."""
         self._cluster.stream_end = self._node.replication.offset
         with suppress(OSError):  # carry_out has logged it and is ending the node.
-            self.carry_out(decision(steady_ms()))
+            self.apply_effects(decision(monotonic_ms()))
 
-    def carry_out(self, effects: Sequence[events.Effect]) -> None:
+    def apply_effects(self, effects: Sequence[events.Effect]) -> None:
         """Carry out effects in their order.
 
         OSError when nodes.conf can not be written. Nothing behind it happens then, and the node ends, as Redis does:
@@ -264,10 +264,10 @@ class Bus:
         try:
             for effect in effects:
                 self._handlers[type(effect)](effect)
-            self._node.slots_changed()
+            self._node.on_slots_changed()
             self._guard.refresh()
-            if self._cluster.withholds is not self._node.pause.uncovered:
-                self._node.pause_while_uncovered(self._cluster.withholds)
+            if self._cluster.are_writes_stalled is not self._node.pause.writes_unconfirmed:
+                self._node.pause_while_unconfirmed(self._cluster.are_writes_stalled)
         except OSError as error:
             log.critical("Fatal: can't update cluster config file %s: %s", self._nodes_conf, error.strerror)
             self._node.io.shut_down(exit_status=1)
@@ -276,78 +276,78 @@ class Bus:
 
     # Links --------------------------------------------------------------------------------------------------------
 
-    def _accept(self) -> _Link:
-        link = _Link(self, self._cluster.new_link(), outgoing=False)
+    def _accept(self) -> _BusConnection:
+        link = _BusConnection(self, self._cluster.new_link_id(), outgoing=False)
         self._links[link.id] = link
         return link
 
-    def link_lost(self, link: _Link) -> None:
+    def on_link_lost(self, link: _BusConnection) -> None:
         """The connection is gone."""
         if self._links.pop(link.id, None) is not None:
             self.step(events.LinkClosed(link.id))
 
-    def frame_limit(self, link: int) -> int:
+    def get_frame_limit(self, link: int) -> int:
         """How long a frame on this link may be, in bytes."""
         known = self._cluster.member_of_link(link) is not None
-        return self._node.config.proto_max_bulk_len * 2 if known else _STRANGER_FRAME_MAX
+        return self._node.config.proto_max_bulk_len * 2 if known else _UNKNOWN_PEER_FRAME_MAX
 
-    def received(self, link: _Link, message: Message, size: int) -> None:
+    def on_message(self, link: _BusConnection, message: Message, size: int) -> None:
         """A whole message has come in."""
-        self._cluster.out.count_bytes(message, size, received=True)
+        self._cluster.outbox.count_bytes(message, size, received=True)
         debug = self._node.debug
         kind = getattr(message, "type", None)
         if debug.drop_packet_filter >= 0 and kind is not None and int(kind) == debug.drop_packet_filter:
-            self._cluster.out.count_received(message)
+            self._cluster.outbox.count_received(message)
             if debug.close_link_on_drop:
                 link.abort()
             return
         header = getattr(message, "header", None)
-        if self._node.rehearsal.cut_off and header is not None and header.sender in self._node.rehearsal.cut_off:
+        if self._node.fault_injection.unreachable and header is not None and header.sender in self._node.fault_injection.unreachable:
             link.abort()
             return
-        self.step(events.Received(link.id, message))
+        self.step(events.MessageReceived(link.id, message))
 
-    def cut_off(self) -> None:
+    def apply_partition(self) -> None:
         """End the links to members that are out of reach (`clients/rehearsal.py`)."""
         for link in list(self._links.values()):
             member = self._cluster.member_of_link(link.id)
-            if member is not None and member.id in self._node.rehearsal.cut_off:
+            if member is not None and member.id in self._node.fault_injection.unreachable:
                 link.abort()
 
     def _connect(self, effect: events.Connect) -> None:
-        link = _Link(self, effect.link, outgoing=True)
+        link = _BusConnection(self, effect.link, outgoing=True)
         self._links[link.id] = link
-        if self._node.rehearsal.is_cut_off_from(effect.ip, effect.bus_port):
-            self._loop.call_soon(self.link_lost, link)
+        if self._node.fault_injection.is_partitioned_from(effect.ip, effect.bus_port):
+            self._loop.call_soon(self.on_link_lost, link)
             return
-        self._connecting[link.id] = self._loop.create_task(self._open(link, effect.ip, effect.bus_port))
+        self._connecting[link.id] = self._loop.create_task(self._open_link(link, effect.ip, effect.bus_port))
 
-    async def _open(self, link: _Link, ip: str, port: int) -> None:
+    async def _open_link(self, link: _BusConnection, ip: str, port: int) -> None:
         timeout_s = max(1.0, self._cluster.settings.node_timeout_ms / 1000)
         try:
             await asyncio.wait_for(
-                self._wires.connect(lambda: link, ip, port, encrypted=self._node.config.tls_cluster), timeout_s
+                self._transports.connect(lambda: link, ip, port, encrypted=self._node.config.tls_cluster), timeout_s
             )
         except (OSError, TimeoutError, UnicodeError) as error:  # UnicodeError: a name that none can be (`a..b`).
             log.debug("Unable to connect to cluster node [%s]:%d -> %s", ip, port, error)
-            self.link_lost(link)
+            self.on_link_lost(link)
         else:
             if link.id not in self._links:
                 link.abort()
         finally:
             self._connecting.pop(link.id, None)
 
-    def _send(self, effect: events.Send) -> None:
+    def _send(self, effect: events.SendMessage) -> None:
         link = self._links.get(effect.link)
         if link is None:
             return
         message = effect.message
         if self._encoded is None or self._encoded[0] is not message:
             self._encoded = (message, encode(message))  # A broadcast is encoded once.
-        self._cluster.out.count_bytes(message, len(self._encoded[1]))
+        self._cluster.outbox.count_bytes(message, len(self._encoded[1]))
         link.write(self._encoded[1])
 
-    def _close(self, effect: events.Close) -> None:
+    def _close(self, effect: events.CloseLink) -> None:
         link = self._links.pop(effect.link, None)
         if link is not None:
             # What was sent just before may still leave.
@@ -357,7 +357,7 @@ class Bus:
             if task is not None:
                 task.cancel()
 
-    def link_views(self) -> list[LinkView]:
+    def list_bus_links(self) -> list[LinkView]:
         """For CLUSTER LINKS: the links whose node is known."""
         views = []
         for link in self._links.values():
@@ -372,73 +372,73 @@ class Bus:
 
     def _persist(self, effect: events.Persist) -> None:
         text = format_nodes_conf(self._cluster.saved_state(), tls_cluster=self._node.config.tls_cluster)
-        write_atomically(self._nodes_conf, text, lasting=effect.lasting)
-        self._unsynced_ms = None if effect.lasting else self._unsynced_ms or steady_ms()
+        write_atomically(self._nodes_conf, text, fsync=effect.durable)
+        self._unsynced_ms = None if effect.durable else self._unsynced_ms or monotonic_ms()
 
     def _log(self, effect: events.Log) -> None:
         log.log(_LEVELS[effect.level], "%s", effect.text)
 
-    def _role_changed(self, effect: events.RoleChanged) -> None:
+    def _on_role_changed(self, effect: events.RoleChanged) -> None:
         replication = self._node.replication
         if effect.primary is None:
             replication.stop_following()
         elif effect.address is not None and effect.address.ip:
-            replication.follow(effect.address.ip, replication_port(self._node.config, effect.address))
-        self._node.blocking.recheck()
+            replication.follow(effect.address.ip, get_replication_port(self._node.config, effect.address))
+        self._node.blocking.recheck_routing()
 
-    def _slots_lost(self, effect: events.SlotsLost) -> None:
+    def _on_slots_lost(self, effect: events.SlotsLost) -> None:
         self._node.drop_slots(effect.slots)
-        self._node.blocking.recheck()
+        self._node.blocking.recheck_routing()
 
-    def _data_dropped(self, effect: events.DataDropped) -> None:
-        self._node.flush(self._node.databases)
+    def _on_data_dropped(self, effect: events.DataDropped) -> None:
+        self._node.flush_databases(self._node.databases)
 
     def _pause_writes(self, effect: events.PauseWrites) -> None:
         self._node.pause_for_failover(effect.until_ms)
         # In the same turn, but when the effects behind this one are carried out: they were decided before.
-        self._loop.call_soon(self._writes_are_paused)
+        self._loop.call_soon(self._report_writes_paused)
 
-    def _writes_are_paused(self) -> None:
-        self._decide(lambda now_ms: self._cluster.writes_paused(self._node.replication.offset, now_ms))
+    def _report_writes_paused(self) -> None:
+        self._run_machine(lambda now_ms: self._cluster.on_writes_paused(self._node.replication.offset, now_ms))
 
-    def _ask_replicas(self, effect: events.AskReplicas) -> None:
+    def _request_replica_acks(self, effect: events.RequestReplicaAcks) -> None:
         replication = self._node.replication
         replication.request_acks()
         replication.flush()
         self._cluster.stream_end = replication.offset
-        self._cluster.replicas_asked()
+        self._cluster.on_getack_sent()
 
-    def _acknowledged(self, replica: Peer) -> None:
+    def _on_replica_ack(self, replica: ConnectedReplica) -> None:
         """A replica has told how much of the stream it has."""
-        if self._cluster.awaits_replicas:
-            self._decide(lambda now_ms: self._cluster.acknowledged(*replica.address, replica.acked_offset, now_ms))
+        if self._cluster.is_awaiting_replica_acks:
+            self._run_machine(lambda now_ms: self._cluster.on_replica_ack(*replica.address, replica.acked_offset, now_ms))
 
-    def _accepts_history(self, offset: int) -> bool:
+    def _can_accept_full_sync(self, offset: int) -> bool:
         """Whether our replica side may take a full sync. If not, it asks for its primary's place, once it is let go."""
         self._cluster.offset = self._node.replication.offset
-        if self._cluster.accepts_history(offset):
+        if self._cluster.can_accept_full_sync(offset):
             return True
-        self._loop.call_soon(self._ask_for_place)
+        self._loop.call_soon(self._request_failover)
         return False
 
-    def _ask_for_place(self) -> None:
-        self._decide(self._cluster.primary_has_less)
+    def _request_failover(self) -> None:
+        self._run_machine(self._cluster.on_full_sync_refused)
 
-    def _deliver(self, effect: events.Deliver) -> None:
-        self._node.deliver(effect.channel, effect.message, effect.sharded)
+    def _deliver(self, effect: events.DeliverPublish) -> None:
+        self._node.deliver_message(effect.channel, effect.message, effect.sharded)
 
-    def _reconfigure(self, value: object) -> str | None:
+    def _on_setting_changed(self, value: object) -> str | None:
         # The new value is in the configuration only after all listeners have agreed.
-        self._loop.call_soon(self._take_settings)
+        self._loop.call_soon(self._apply_settings)
         return None
 
-    def _take_settings(self) -> None:
-        settings = cluster_settings(self._node.config)
+    def _apply_settings(self) -> None:
+        settings = build_cluster_settings(self._node.config)
         stays = replace(settings, bus_port=self._cluster.settings.bus_port)  # whatever becomes of the clients' port
-        self.carry_out(self._cluster.reconfigure(stays, steady_ms()))
+        self.apply_effects(self._cluster.reconfigure(stays, monotonic_ms()))
 
 
-_FOLLOWED_SETTINGS = (
+_WATCHED_SETTINGS = (
     "port",
     "tls-port",
     "tls-cluster",

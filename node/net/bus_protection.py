@@ -10,7 +10,7 @@ from hashslot.node.settings.config import Config
 log = logging.getLogger("hashslot")
 
 
-def obstacle(config: Config) -> str:
+def validate_bus_protection(config: Config) -> str:
     """Why a node of a cluster must not start with these settings; "" when it may."""
     if config.tls_cluster or not config.cluster_bus_port_protected_mode:
         return ""
@@ -20,28 +20,28 @@ def obstacle(config: Config) -> str:
     )
 
 
-def watch(config: Config, bus_port: int) -> None:
+def enforce_bus_protection(config: Config, bus_port: int) -> None:
     """Say at once what the settings mean for a bus that runs, and refuse what `obstacle` would."""
 
     def tls_changed(on: bool) -> str | None:
-        if obstacle(config):
+        if validate_bus_protection(config):
             return "can't disable tls-cluster while cluster-bus-port-protected-mode is enabled: set both at once"
         if not on:
-            _warn(config, bus_port)
+            _warn_if_exposed(config, bus_port)
         return None
 
     def protection_changed(_on: bool) -> str | None:
-        if obstacle(config):
+        if validate_bus_protection(config):
             return "can't enable cluster-bus-port-protected-mode while tls-cluster is disabled: set both at once"
         return None
 
     if not config.tls_cluster:
-        _warn(config, bus_port)
+        _warn_if_exposed(config, bus_port)
     config.on_change("tls-cluster", tls_changed)
     config.on_change("cluster-bus-port-protected-mode", protection_changed)
 
 
-def _warn(config: Config, bus_port: int) -> None:
+def _warn_if_exposed(config: Config, bus_port: int) -> None:
     """Only where others than this machine can reach the bus."""
     if beyond := [host for host in config.bind if not is_loopback(host.removeprefix("-"))]:
         log.warning(

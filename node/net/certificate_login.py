@@ -10,11 +10,11 @@ if TYPE_CHECKING:
     from hashslot.node.runtime.node import Node
 
 
-def log_in(node: Node, client: Client, transport: Any) -> bool:
+def authenticate_tls_client(node: Node, client: Client, transport: Any) -> bool:
     """`tls-auth-clients-user`: a client is the first user that its certificate names, if there is one. Returns whether it
     need not log in any more."""
     if client.tls and (field := node.config.tls_auth_clients_user) != "off":
-        names = transport.get_extra_info("encryption").peer_names(field)
-        if names and not any(node.users.log_in_by_certificate(client, name) for name in names):
-            node.users.note_certificate(client, names[-1])
+        names = transport.get_extra_info("encryption").get_peer_names(field)
+        if names and not any(node.users.authenticate_by_certificate(client, name) for name in names):
+            node.users.log_certificate_failure(client, names[-1])
     return client.authenticated

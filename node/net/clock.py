@@ -12,7 +12,7 @@ import time
 from functools import partial
 
 
-def _suspend_aware() -> int | None:
+def _find_suspend_aware_clock() -> int | None:
     """The clock that goes on while the machine is suspended: Linux has one of its own, macOS's CLOCK_MONOTONIC does."""
     for name in ("CLOCK_BOOTTIME", "CLOCK_MONOTONIC"):
         clock = getattr(time, name, None)
@@ -25,7 +25,7 @@ def _suspend_aware() -> int | None:
     return None
 
 
-CLOCK = _suspend_aware()
+CLOCK = _find_suspend_aware_clock()
 """The number that the system has for it; None where only Python knows the clock."""
 ticks_ns = time.monotonic_ns if CLOCK is None else partial(time.clock_gettime_ns, CLOCK)
 """Nanoseconds since some moment before the process began. Called for every chunk of requests, so nothing is added."""
@@ -33,11 +33,11 @@ EPOCH_NS = time.time_ns() - ticks_ns()
 """What `ticks_ns` lacks to be unix time as the wall showed it when this module was loaded."""
 
 
-def steady_ms() -> int:
+def monotonic_ms() -> int:
     """Unix ms as of the start of the process, counted on."""
     return (ticks_ns() + EPOCH_NS) // 1_000_000
 
 
-def wall_ahead_ms() -> int:
+def get_wall_clock_offset_ms() -> int:
     """By how many ms the clock on the wall has been set forwards since the start; below zero: backwards."""
-    return time.time_ns() // 1_000_000 - steady_ms()
+    return time.time_ns() // 1_000_000 - monotonic_ms()

@@ -14,54 +14,54 @@ from typing import Protocol
 
 log = logging.getLogger("hashslot")
 
-LONGEST_S = 10.0
-_ALWAYS = 16
+HANDSHAKE_TIMEOUT_S = 10.0
+_MIN_HANDSHAKES = 16
 """So many may go on whatever clients have taken: nodes have to find each other."""
-_AGAIN_S = 60.0
+_LOG_INTERVAL_S = 60.0
 """So long the same is not logged again of the same host: who is refused mostly tries on."""
-_REMEMBERED = 1000
+_LOG_HISTORY_MAX = 1000
 
 
-class _Link(Protocol):
-    def give_up(self, why: str) -> None: ...
+class _PendingHandshake(Protocol):
+    def abort_handshake(self, why: str) -> None: ...
 
 
-class Handshakes:
+class HandshakeTracker:
     """Those of connections that come in. places: how many connections there may be besides those of clients."""
 
     def __init__(self, places: Callable[[], int]) -> None:
-        self._places = places
-        self._timers: dict[_Link, asyncio.TimerHandle] = {}
-        self._told: dict[tuple[str, str], float] = {}
+        self._count_free_connections = places
+        self._timers: dict[_PendingHandshake, asyncio.TimerHandle] = {}
+        self._last_logged_s: dict[tuple[str, str], float] = {}
 
-    def begin(self, link: _Link) -> None:
+    def add(self, link: _PendingHandshake) -> None:
         """One more."""
-        self.make_way()
-        late = f"the TLS handshake was not over after {LONGEST_S:.0f} s"
-        self._timers[link] = asyncio.get_running_loop().call_later(LONGEST_S, link.give_up, late)
+        self.abort_excess()
+        late = f"the TLS handshake was not over after {HANDSHAKE_TIMEOUT_S:.0f} s"
+        self._timers[link] = asyncio.get_running_loop().call_later(HANDSHAKE_TIMEOUT_S, link.abort_handshake, late)
 
-    def end(self, link: _Link) -> None:
+    def remove(self, link: _PendingHandshake) -> None:
         """One is over, well or not."""
         if (timer := self._timers.pop(link, None)) is not None:
             timer.cancel()
 
-    def make_way(self) -> None:
+    def abort_excess(self) -> None:
         """Give up the oldest until there is a place for another connection."""
-        while len(self._timers) >= max(self._places(), _ALWAYS):
-            next(iter(self._timers)).give_up("its TLS handshake was not over when all places were taken (maxclients)")
+        while len(self._timers) >= max(self._count_free_connections(), _MIN_HANDSHAKES):
+            next(iter(self._timers)).abort_handshake("its TLS handshake was not over when all places were taken (maxclients)")
 
-    def complain(self, what: str, host: str, why: str) -> None:
+    def log_failure(self, what: str, host: str, why: str) -> None:
         """Log what goes wrong with another host, once in a while."""
         now_s = time.monotonic()
-        if now_s - self._told.get((host, why), -_AGAIN_S) < _AGAIN_S:
+        if now_s - self._last_logged_s.get((host, why), -_LOG_INTERVAL_S) < _LOG_INTERVAL_S:
             return
-        if len(self._told) >= _REMEMBERED:
-            self._told.clear()
-        self._told[host, why] = now_s
+        if len(self._last_logged_s) >= _LOG_HISTORY_MAX:
+            self._last_logged_s.clear()
+        self._last_logged_s[host, why] = now_s
         log.warning("%s: %s", what, why)
 
 
-def explained(error: BaseException | None) -> str:
+def explain_tls_error(error: BaseException | None) -> str:
     """What went wrong between two sides, in words that say what to do."""
     if error is None:
         return "the other side has closed the connection during the TLS handshake"

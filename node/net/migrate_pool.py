@@ -12,16 +12,16 @@ import time
 from collections.abc import Iterator
 from typing import TYPE_CHECKING, cast
 
-from hashslot.node.migration.key_migration import Failure, Shipment
-from hashslot.node.net.transports import Wires
+from hashslot.node.migration.key_migration import MigrateBatch, MigrateFailure
+from hashslot.node.net.transports import TransportFactory
 
 if TYPE_CHECKING:
     from hashslot.node.runtime.node import Node
 
-KEPT_S = 10.0
-KEPT_MAX = 64
+IDLE_TIMEOUT_S = 10.0
+IDLE_CONNECTIONS_MAX = 64
 _WRITE_BYTES = 256 * 1024
-_TURN_S = 0.002
+_TIME_SLICE_S = 0.002
 _LINE_MAX = 64 * 1024
 _ATTEMPTS = 2
 
@@ -29,27 +29,27 @@ Target = tuple[str, int]
 """Host, port."""
 
 
-class TransitLinks:
+class MigrateConnectionPool:
     """All connections of a node's MIGRATE."""
 
-    def __init__(self, node: Node, wires: Wires) -> None:
+    def __init__(self, node: Node, wires: TransportFactory) -> None:
         self.node = node
         self.loop = wires.loop
-        self._wires = wires
-        self._idle: dict[Target, list[_Link]] = {}
-        self._transit = node.transit
-        self._busy: set[_Link | asyncio.Task[None]] = set()
+        self._transports = wires
+        self._idle: dict[Target, list[_MigrateConnection]] = {}
+        self._transit = node.key_transit
+        self._busy: set[_MigrateConnection | asyncio.Task[None]] = set()
 
-    def carry(self, shipment: Shipment) -> None:
+    def send_batch(self, shipment: MigrateBatch) -> None:
         """Take a shipment to its target, on a connection that is there or a new one."""
-        target = (shipment.order.host, shipment.order.port)
+        target = (shipment.request.host, shipment.request.port)
         if idle := self._idle.get(target):
             link = idle.pop()
-            self._transit.links_kept -= 1
+            self._transit.cached_sockets -= 1
             self._busy.add(link)
-            link.carry(shipment)
+            link.send_batch(shipment)
             return
-        task = self.loop.create_task(self._open(target, shipment))
+        task = self.loop.create_task(self._connect_and_send(target, shipment))
         self._busy.add(task)
         task.add_done_callback(self._busy.discard)
 
@@ -64,63 +64,63 @@ class TransitLinks:
             for link in links:
                 link.abort()
 
-    async def _open(self, target: Target, shipment: Shipment) -> None:
-        link = _Link(self, target)
+    async def _connect_and_send(self, target: Target, shipment: MigrateBatch) -> None:
+        link = _MigrateConnection(self, target)
         try:
             await asyncio.wait_for(
-                self._wires.connect(lambda: link, *target, encrypted=self.node.config.tls_cluster),  # as in Redis
-                shipment.order.timeout_ms / 1000,
+                self._transports.connect(lambda: link, *target, encrypted=self.node.config.tls_cluster),  # as in Redis
+                shipment.request.timeout_ms / 1000,
             )
         except (TimeoutError, socket.gaierror, UnicodeError):
-            self.now()
-            shipment.failed(Failure.CONNECTING)
+            self.refresh_time()
+            shipment.fail(MigrateFailure.CONNECTING)
         except OSError:
-            self.now()
-            shipment.failed(Failure.WRITING)
+            self.refresh_time()
+            shipment.fail(MigrateFailure.WRITING)
         else:
             self._busy.add(link)
-            link.carry(shipment)
+            link.send_batch(shipment)
 
-    def now(self) -> None:
+    def refresh_time(self) -> None:
         """A new loop turn of the node begins."""
         self.node.set_time(time.time_ns() // 1_000_000)
 
-    def keep(self, link: _Link) -> None:
+    def release(self, link: _MigrateConnection) -> None:
         """The link has nothing to do: another shipment may use it for a while."""
         self._busy.discard(link)
-        if self._transit.links_kept >= KEPT_MAX:
+        if self._transit.cached_sockets >= IDLE_CONNECTIONS_MAX:
             link.abort()
             return
-        self._transit.links_kept += 1
+        self._transit.cached_sockets += 1
         self._idle.setdefault(link.target, []).append(link)
 
-    def drop(self, link: _Link) -> None:
+    def remove(self, link: _MigrateConnection) -> None:
         """The link is closed."""
         self._busy.discard(link)
         idle = self._idle.get(link.target, [])
         if link in idle:
             idle.remove(link)
-            self._transit.links_kept -= 1
+            self._transit.cached_sockets -= 1
         if not idle:
             self._idle.pop(link.target, None)
 
 
-class _Link(asyncio.Protocol):
+class _MigrateConnection(asyncio.Protocol):
     """One connection. selected: its database, -1 while that is not known."""
 
-    def __init__(self, links: TransitLinks, target: Target) -> None:
+    def __init__(self, links: MigrateConnectionPool, target: Target) -> None:
         self.target = target
         self.selected = -1
         self._version: int | None = None
         """The RDB version that the other side reads, as far as the last shipment has shown."""
-        self._links = links
+        self._pool = links
         self._loop = links.loop
         self._transport: asyncio.Transport | None = None
-        self._shipment: Shipment | None = None
-        self._pieces: Iterator[bytes] = iter(())
+        self._batch: MigrateBatch | None = None
+        self._chunks: Iterator[bytes] = iter(())
         self._received = bytearray()
         self._congested = False
-        self._pumping = False
+        self._write_scheduled = False
         self._progress_s = 0.0
         self._timer: asyncio.TimerHandle | None = None
 
@@ -133,33 +133,33 @@ class _Link(asyncio.Protocol):
 
     # A shipment ---------------------------------------------------------------------------------------------------
 
-    def carry(self, shipment: Shipment) -> None:
+    def send_batch(self, shipment: MigrateBatch) -> None:
         """Begin to send it."""
         self._stop_timer()
-        self._shipment = shipment
+        self._batch = shipment
         self._received.clear()
-        self._pieces = shipment.begin(self.selected, self._version)
+        self._chunks = shipment.encode_requests(self.selected, self._version)
         self._progress_s = self._loop.time()
-        self._timer = self._loop.call_later(shipment.order.timeout_ms / 1000, self._look)
-        self._pump()
+        self._timer = self._loop.call_later(shipment.request.timeout_ms / 1000, self._check_timeout)
+        self._write_chunks()
 
-    def _pump(self) -> None:
+    def _write_chunks(self) -> None:
         """Write on, until the transport has enough, the turn has lasted long enough, or all is written."""
-        self._pumping = False
-        shipment, transport = self._shipment, self._transport
+        self._write_scheduled = False
+        shipment, transport = self._batch, self._transport
         if shipment is None or self._congested:
             return
         if transport is None or transport.is_closing():
-            self._lost()
+            self._retry_or_fail_batch()
             return
-        self._links.now()
+        self._pool.refresh_time()
         began_s = self._loop.time()
-        until_s = time.perf_counter() + _TURN_S
+        until_s = time.perf_counter() + _TIME_SLICE_S
         parts: list[bytes] = []
         size = 0
         more = True
         while more and size < _WRITE_BYTES and time.perf_counter() < until_s:
-            piece = next(self._pieces, None)
+            piece = next(self._chunks, None)
             more = piece is not None
             if piece:
                 parts.append(piece)
@@ -168,10 +168,10 @@ class _Link(asyncio.Protocol):
         if parts:
             transport.write(b"".join(parts))
         if more and not self._congested:
-            self._pumping = True
-            self._loop.call_soon(self._pump)
+            self._write_scheduled = True
+            self._loop.call_soon(self._write_chunks)
         elif not more and shipment.is_complete:
-            self._finish()  # All keys had expired, or every answer came early.
+            self._complete_batch()  # All keys had expired, or every answer came early.
 
     def pause_writing(self) -> None:
         self._congested = True
@@ -179,73 +179,73 @@ class _Link(asyncio.Protocol):
     def resume_writing(self) -> None:
         self._congested = False
         self._progress_s = self._loop.time()
-        if not self._pumping:
-            self._pump()
+        if not self._write_scheduled:
+            self._write_chunks()
 
     def data_received(self, data: bytes) -> None:
-        shipment = self._shipment
+        shipment = self._batch
         if shipment is None:
             self.abort()  # Nobody has asked anything.
             return
-        self._links.now()
+        self._pool.refresh_time()
         self._progress_s = self._loop.time()
         self._received += data
         *lines, rest = self._received.split(b"\r\n")
         self._received = bytearray(rest)
         for line in lines:
-            if not shipment.awaits_answers:
+            if not shipment.is_awaiting_replies:
                 self.abort()
                 return
-            if shipment.answered(bytes(line)):
-                self._finish()
+            if shipment.on_reply(bytes(line)):
+                self._complete_batch()
                 return
-        if shipment.wants_more:
-            self._pieces = shipment.go_on()
-            self._pump()
+        if shipment.has_retries:
+            self._chunks = shipment.encode_retries()
+            self._write_chunks()
         if len(rest) > _LINE_MAX:
             self.abort()
 
-    def _finish(self) -> None:
-        shipment, self._shipment = self._shipment, None
+    def _complete_batch(self) -> None:
+        shipment, self._batch = self._batch, None
         assert shipment is not None
         self._stop_timer()
-        self.selected = -1 if shipment.refusal else shipment.order.database
+        self.selected = -1 if shipment.first_error else shipment.request.database
         self._version = shipment.version
-        self._timer = self._loop.call_later(KEPT_S, self.abort)
-        self._links.keep(self)
-        shipment.done()
+        self._timer = self._loop.call_later(IDLE_TIMEOUT_S, self.abort)
+        self._pool.release(self)
+        shipment.finish()
 
     # The end ------------------------------------------------------------------------------------------------------
 
-    def _look(self) -> None:
+    def _check_timeout(self) -> None:
         """Has the other side been silent for too long?"""
-        shipment = self._shipment
+        shipment = self._batch
         if shipment is None:
             return
-        left_s = self._progress_s + shipment.order.timeout_ms / 1000 - self._loop.time()
+        left_s = self._progress_s + shipment.request.timeout_ms / 1000 - self._loop.time()
         if left_s > 0.0005:
-            self._timer = self._loop.call_later(left_s, self._look)
+            self._timer = self._loop.call_later(left_s, self._check_timeout)
             return
-        self._shipment = None
+        self._batch = None
         self.abort()
-        self._links.now()
-        shipment.failed()
+        self._pool.refresh_time()
+        shipment.fail()
 
     def connection_lost(self, exc: Exception | None) -> None:
         self._transport = None
         self._stop_timer()
-        self._links.drop(self)
-        self._lost()
+        self._pool.remove(self)
+        self._retry_or_fail_batch()
 
-    def _lost(self) -> None:
-        shipment, self._shipment = self._shipment, None
+    def _retry_or_fail_batch(self) -> None:
+        shipment, self._batch = self._batch, None
         if shipment is None:
             return
-        self._links.now()
-        if shipment.answers == 0 and shipment.attempts < _ATTEMPTS:
-            self._links.carry(shipment)  # Nothing was done there: a kept connection may have been closed meanwhile.
+        self._pool.refresh_time()
+        if shipment.replies_received == 0 and shipment.attempts < _ATTEMPTS:
+            self._pool.send_batch(shipment)  # Nothing was done there: a kept connection may have been closed meanwhile.
         else:
-            shipment.failed()
+            shipment.fail()
 
     def abort(self) -> None:
         """Close at once."""

@@ -16,63 +16,63 @@ from typing import TYPE_CHECKING, Any, cast
 import hiredis
 
 from hashslot.cluster import migration
-from hashslot.cluster.migration import Export, Stage, Word
+from hashslot.cluster.migration import ExportJob, Stage, SyncSlotsMessage
 from hashslot.cluster.slots import SlotRange
 from hashslot.gossip.ids import NodeId
 from hashslot.node.engine import resp
-from hashslot.node.migration.jobs import Migrations
-from hashslot.node.net.clock import steady_ms
+from hashslot.node.migration.jobs import SlotMigrations
+from hashslot.node.net.clock import monotonic_ms
 from hashslot.node.net.connection import Connection
-from hashslot.node.net.sockets import keep_alive
-from hashslot.node.net.transports import Wires, replication_port
-from hashslot.node.net.unread import Unread
+from hashslot.node.net.sockets import enable_keepalive
+from hashslot.node.net.transports import TransportFactory, get_replication_port
+from hashslot.node.net.unread import UnreadInput
 
 if TYPE_CHECKING:
     from hashslot.node.runtime.node import Node
 
 log = logging.getLogger("hashslot")
 
-_ASK_TIMEOUT_S = 2.0
+_REQUEST_TIMEOUT_S = 2.0
 _WRITE_HIGH_BYTES = 1 << 20
 _RECEIVE_BYTES = 32 * 1024
 """What the system keeps of an import (it doubles this): so much at most is applied at once."""
-_LAST_TURNS = 64
+_DRAIN_ITERATIONS = 64
 """In so many turns a connection runs all that it can have read and the system can have kept, however short requests are."""
 
 
-class Links:
+class MigrationLinks:
     """Implements `jobs.Network`."""
 
-    def __init__(self, node: Node, wires: Wires, connections: dict[int, Connection]) -> None:
+    def __init__(self, node: Node, wires: TransportFactory, connections: dict[int, Connection]) -> None:
         """connections: those of clients, by the client's id."""
         self._node = node
-        self._wires = wires
+        self._transports = wires
         self._loop = wires.loop
         self._connections = connections
         self._tasks: set[asyncio.Task[None]] = set()
-        self._asking: set[str] = set()
-        self._migrations: Migrations = node.migrations
+        self._jobs_being_queried: set[str] = set()
+        self._migrations: SlotMigrations = node.migrations
         self._migrations.network = self
-        self._migrations.clock_ms = steady_ms
+        self._migrations.clock_ms = monotonic_ms
 
     def close(self) -> None:
         """End all attempts."""
         for task in self._tasks:
             task.cancel()
 
-    def _start(self, work: Any) -> None:
+    def _start_task(self, work: Any) -> None:
         task = self._loop.create_task(work)
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
 
-    def _address(self, node_id: NodeId) -> tuple[str, int]:
+    def _get_address(self, node_id: NodeId) -> tuple[str, int]:
         cluster = self._node.cluster
         member = None if cluster is None else cluster.members.get(node_id)
         if member is None or not member.address.ip:
             raise OSError("target node not found")
-        return member.address.ip, replication_port(self._node.config, member.address)
+        return member.address.ip, get_replication_port(self._node.config, member.address)
 
-    def credentials(self) -> list[bytes]:
+    def build_auth_request(self) -> list[bytes]:
         """The AUTH to send to other nodes, as a replica does; [] for none."""
         config = self._node.config
         if not config.masterauth:
@@ -82,30 +82,30 @@ class Links:
 
     # Exports ------------------------------------------------------------------------------------------------------
 
-    def dial(self, job: Export) -> None:
-        self._start(self._dial(job))
+    def connect_to_target(self, job: ExportJob) -> None:
+        self._start_task(self._connect_to_target(job))
 
-    async def _dial(self, job: Export) -> None:
+    async def _connect_to_target(self, job: ExportJob) -> None:
         try:
-            host, port = self._address(job.target)
-            log.info("Connecting slot migration %s (ip: %s, port %d)", job.called, host, port)
+            host, port = self._get_address(job.target)
+            log.info("Connecting slot migration %s (ip: %s, port %d)", job.display_name, host, port)
             await asyncio.wait_for(
-                self._wires.connect(
+                self._transports.connect(
                     lambda: _ExportLink(self._node, self, job), host, port, encrypted=self._node.config.tls_replication
                 ),
                 self._node.config.repl_timeout,
             )
         except (OSError, TimeoutError, UnicodeError) as error:
-            self._now()
+            self._refresh_time()
             why = (error.strerror if isinstance(error, OSError) else None) or str(error) or "timeout"
-            self._migrations.step(job, migration.Broken(f"Unable to connect to target node: {why}"))
+            self._migrations.step(job, migration.JobFailure(f"Unable to connect to target node: {why}"))
 
-    def _now(self) -> None:
+    def _refresh_time(self) -> None:
         self._node.set_time(time.time_ns() // 1_000_000)
 
     # Imports ------------------------------------------------------------------------------------------------------
 
-    def adopt(self, client_id: int) -> None:
+    def adopt_import_connection(self, client_id: int) -> None:
         connection = self._connections.get(client_id)
         if connection is not None:
             transport = connection.transport
@@ -116,58 +116,58 @@ class Links:
 
     # Questions and orders -----------------------------------------------------------------------------------------
 
-    def ask(self, job: Export) -> None:
-        if job.name not in self._asking:
-            self._asking.add(job.name)
-            self._start(self._ask(job))
+    def query_target(self, job: ExportJob) -> None:
+        if job.name not in self._jobs_being_queried:
+            self._jobs_being_queried.add(job.name)
+            self._start_task(self._query_target(job))
 
-    async def _ask(self, job: Export) -> None:
+    async def _query_target(self, job: ExportJob) -> None:
         taken: bool | None = None
         try:
             requests = [[b"CLUSTER", b"GETSLOTMIGRATIONS"], [b"CLUSTER", b"MYID"], [b"CLUSTER", b"NODES"]]
-            jobs, own, nodes = await self._exchange(job.target, requests)
+            jobs, own, nodes = await self._send_requests(job.target, requests)
             if own == job.target.encode():
-                taken = _taken(job, jobs, nodes)
+                taken = _infer_outcome(job, jobs, nodes)
         except (OSError, TimeoutError, ValueError, hiredis.HiredisError) as error:
-            log.debug("Asking about slot migration %s: %s", job.called, error)
+            log.debug("Asking about slot migration %s: %s", job.display_name, error)
         finally:
-            self._asking.discard(job.name)
-        self._now()
-        self._migrations.step(job, migration.Answer(taken))
+            self._jobs_being_queried.discard(job.name)
+        self._refresh_time()
+        self._migrations.step(job, migration.TakeoverStatus(taken))
 
-    def order(self, source: NodeId, ranges: Sequence[SlotRange], done: Callable[[str], None]) -> None:
+    def request_export(self, source: NodeId, ranges: Sequence[SlotRange], done: Callable[[str], None]) -> None:
         cluster = self._node.cluster
         assert cluster is not None
         words = [b"%d" % slot for one in ranges for slot in one]
         request = [b"CLUSTER", b"MIGRATESLOTS", b"SLOTSRANGE", *words, b"NODE", cluster.myself.id.encode()]
-        self._start(self._tell(source, "source", request, done))
+        self._start_task(self._send_command(source, "source", request, done))
 
-    def entrust(self, replica: NodeId, done: Callable[[str], None]) -> None:
-        self._start(self._tell(replica, "replica", [b"CLUSTER", b"FAILOVER"], done))
+    def request_failover(self, replica: NodeId, done: Callable[[str], None]) -> None:
+        self._start_task(self._send_command(replica, "replica", [b"CLUSTER", b"FAILOVER"], done))
 
-    async def _tell(self, node_id: NodeId, who: str, request: list[bytes], done: Callable[[str], None]) -> None:
+    async def _send_command(self, node_id: NodeId, who: str, request: list[bytes], done: Callable[[str], None]) -> None:
         error = ""
         try:
-            (reply,) = await self._exchange(node_id, [request])
+            (reply,) = await self._send_requests(node_id, [request])
             error = "" if reply == b"OK" else str(reply)
         except (OSError, TimeoutError, UnicodeError, hiredis.HiredisError) as failure:
             error = f"the {who} can not be reached: {failure or 'timeout'}"
         done(error)
 
-    async def _exchange(self, node_id: NodeId, requests: list[list[bytes]]) -> list[Any]:
+    async def _send_requests(self, node_id: NodeId, requests: list[list[bytes]]) -> list[Any]:
         """Send requests to another node and return its replies; errors among them are exceptions as values."""
-        host, port = self._address(node_id)
-        auth = self.credentials()
+        host, port = self._get_address(node_id)
+        auth = self.build_auth_request()
         sent = [auth, *requests] if auth else requests
         replies: list[Any] = []
-        async with asyncio.timeout(_ASK_TIMEOUT_S):
+        async with asyncio.timeout(_REQUEST_TIMEOUT_S):
             reader = asyncio.StreamReader()
             protocol = asyncio.StreamReaderProtocol(reader)
             encrypted = self._node.config.tls_replication
-            transport = await self._wires.connect(lambda: protocol, host, port, encrypted=encrypted)
+            transport = await self._transports.connect(lambda: protocol, host, port, encrypted=encrypted)
             writer = asyncio.StreamWriter(transport, protocol, reader, self._loop)
             try:
-                writer.write(b"".join(map(resp.request, sent)))
+                writer.write(b"".join(map(resp.encode_request, sent)))
                 parser = hiredis.Reader()
                 while len(replies) < len(sent):
                     data = await reader.read(65536)
@@ -183,7 +183,7 @@ class Links:
         return replies[len(sent) - len(requests) :]
 
 
-def _taken(job: Export, jobs: Any, nodes: bytes) -> bool | None:
+def _infer_outcome(job: ExportJob, jobs: Any, nodes: bytes) -> bool | None:
     """What the target's replies say: whether the slots are its, whether they never will be through this job, or neither."""
     (line,) = [words for text in nodes.decode().splitlines() if "myself" in (words := text.split())[2]]
     first = job.slots[0]
@@ -203,20 +203,20 @@ class _ImportLink(asyncio.Protocol):
     """A source's connection: like any client's, but after each read the others have their turn. Without that a source that
     sends as fast as it is read would be all that the loop sees: libuv reads 32 times in a row while there is more."""
 
-    def __init__(self, connection: Connection, loop: asyncio.AbstractEventLoop, migrations: Migrations) -> None:
+    def __init__(self, connection: Connection, loop: asyncio.AbstractEventLoop, migrations: SlotMigrations) -> None:
         self._connection = connection
         self._loop = loop
         self._migrations = migrations
-        self._unread = Unread(connection.transport)
+        self._unread = UnreadInput(connection.transport)
 
     def data_received(self, data: bytes) -> None:
         transport = self._connection.transport
         transport.pause_reading()
         self._migrations.import_bytes += len(data)
         self._connection.data_received(data)
-        self._loop.call_soon(self._read_on)
+        self._loop.call_soon(self._resume_reading)
 
-    def _read_on(self) -> None:
+    def _resume_reading(self) -> None:
         transport = self._connection.transport
         if not transport.is_closing():
             transport.resume_reading()
@@ -233,7 +233,7 @@ class _ImportLink(asyncio.Protocol):
         self._migrations.import_bytes += len(rest)
         if rest:
             self._connection.data_received(rest)
-        for _ in range(_LAST_TURNS):
+        for _ in range(_DRAIN_ITERATIONS):
             self._connection.resume()
         self._connection.connection_lost(exc)
 
@@ -241,45 +241,45 @@ class _ImportLink(asyncio.Protocol):
 class _ExportLink(asyncio.Protocol):
     """The connection to the target: first replies come in, then what the target says."""
 
-    def __init__(self, node: Node, links: Links, job: Export) -> None:
+    def __init__(self, node: Node, links: MigrationLinks, job: ExportJob) -> None:
         self._node = node
         self._links = links
         self._job = job
-        self._migrations: Migrations = node.migrations
+        self._migrations: SlotMigrations = node.migrations
         self._parser = hiredis.Reader()
         self._transport: asyncio.Transport
-        self._unread: Unread
+        self._unread: UnreadInput
         self._awaited = 0
         self._closed = False
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast(asyncio.Transport, transport)  # uvloop's are not derived from it
         self._transport.set_write_buffer_limits(high=_WRITE_HIGH_BYTES)
-        self._unread = Unread(transport)
+        self._unread = UnreadInput(transport)
         plain = self._transport.get_extra_info("socket")
         if plain is not None:
             plain.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-            keep_alive(plain, self._node.config.tcp_keepalive)
+            enable_keepalive(plain, self._node.config.tcp_keepalive)
         if not self._job.in_progress:
             self._close()
             return
-        self._migrations.linked(
+        self._migrations.on_export_connected(
             self._job, self._transport.write, self._transport.get_write_buffer_size, self._close
         )
-        if auth := self._links.credentials():
-            self._step(migration.Reached(Stage.SENDING_AUTH))
-            self._transport.write(resp.request(auth))
-            self._step(migration.Reached(Stage.READING_AUTH))
+        if auth := self._links.build_auth_request():
+            self._step(migration.StageReached(Stage.SENDING_AUTH))
+            self._transport.write(resp.encode_request(auth))
+            self._step(migration.StageReached(Stage.READING_AUTH))
         else:
-            self._establish()
+            self._send_establish()
 
-    def _establish(self) -> None:
+    def _send_establish(self) -> None:
         job = self._job
-        self._step(migration.Reached(Stage.SENDING_ESTABLISH))
+        self._step(migration.StageReached(Stage.SENDING_ESTABLISH))
         slots = [b"%d" % slot for one in job.ranges for slot in one]
         words = [b"SOURCE", job.source.encode(), b"NAME", job.name.encode(), b"SLOTSRANGE", *slots]
-        self._transport.write(resp.request([b"CLUSTER", b"SYNCSLOTS", b"ESTABLISH", *words]))
-        self._step(migration.Reached(Stage.READING_ESTABLISH))
+        self._transport.write(resp.encode_request([b"CLUSTER", b"SYNCSLOTS", b"ESTABLISH", *words]))
+        self._step(migration.StageReached(Stage.READING_ESTABLISH))
 
     def _step(self, event: migration.Event) -> None:
         self._migrations.step(self._job, event)
@@ -296,27 +296,27 @@ class _ExportLink(asyncio.Protocol):
         self._parser.feed(data)
         try:
             while not self._closed and (reply := self._parser.gets()) is not False:
-                self._received(reply)
+                self._handle_reply(reply)
         except hiredis.ProtocolError as error:
-            self._step(migration.Broken(f"The target's answer can not be read: {error}"))
+            self._step(migration.JobFailure(f"The target's answer can not be read: {error}"))
 
-    def _received(self, reply: Any) -> None:
+    def _handle_reply(self, reply: Any) -> None:
         stage = self._job.stage
         if isinstance(reply, list) and len(reply) == 3 and [one.upper() for one in reply[:2]] == [b"CLUSTER", b"SYNCSLOTS"]:
             with suppress(ValueError):
-                self._step(migration.Heard(Word(reply[2].upper().decode())))
+                self._step(migration.PeerMessage(SyncSlotsMessage(reply[2].upper().decode())))
         elif stage is Stage.READING_AUTH:
             if isinstance(reply, Exception):
-                self._step(migration.Broken(f"Failed to AUTH to target node: -{reply}"))
+                self._step(migration.JobFailure(f"Failed to AUTH to target node: -{reply}"))
             else:
-                self._establish()
+                self._send_establish()
         elif stage is Stage.READING_ESTABLISH:
             if isinstance(reply, Exception):
-                self._step(migration.Broken(f"Received error during handshake to target: -{reply}"))
+                self._step(migration.JobFailure(f"Received error during handshake to target: -{reply}"))
             else:
-                self._step(migration.Established())
+                self._step(migration.ImportAccepted())
         elif isinstance(reply, Exception):
-            self._step(migration.Broken(f"The target answered with an error: -{reply}"))
+            self._step(migration.JobFailure(f"The target answered with an error: -{reply}"))
 
     def connection_lost(self, exc: Exception | None) -> None:
         if not self._closed:
@@ -326,5 +326,5 @@ class _ExportLink(asyncio.Protocol):
             self._unread.close()
             self._node.set_time(time.time_ns() // 1_000_000)
             why = "Connection lost to target. Check CLUSTER GETSLOTMIGRATIONS on the target node for more information."
-            sender = self._migrations.sender(self._job)
-            self._step(migration.Broken(why + ("" if sender is None else sender.why_refused), lost=True))
+            sender = self._migrations.get_sender(self._job)
+            self._step(migration.JobFailure(why + ("" if sender is None else sender.refusal_hint), connection_lost=True))

@@ -17,20 +17,20 @@ from hashslot.node.net.clock import CLOCK
 from hashslot.node.net.connection import Connection
 
 if TYPE_CHECKING:
-    from hashslot.node.net.encryption import Encryption
-    from hashslot.node.net.server import Server
+    from hashslot.node.net.encryption import TlsSession
+    from hashslot.node.net.server import NodeServer
 
 if NATIVE:
     from hashslot.node.engine.native import core
 
 log = logging.getLogger("hashslot")
 
-_AT_ONCE = 32
+_ACCEPTS_PER_ITERATION = 32
 """So many connections are accepted in one loop turn."""
-_NO_ROOM = (errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM)
-_WAIT_S = 1.0
+_RESOURCE_ERRORS = (errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM)
+_ACCEPT_RETRY_S = 1.0
 
-PROTECTED = (
+PROTECTED_MODE_ERROR = (
     "DENIED Redis is running in protected mode because protected mode is enabled and no password is set for the "
     "default user. In this mode connections are only accepted from the loopback interface. If you want to connect from "
     "external computers to Redis you may adopt one of the following solutions: 1) Just disable protected mode sending "
@@ -48,67 +48,67 @@ PROTECTED = (
 class NativeClients:
     """Gives a server's clients to the native engine. has_sockets: whether it can have their sockets."""
 
-    def __init__(self, server: Server) -> None:
+    def __init__(self, server: NodeServer) -> None:
         node, self._server = server.node, server
         cluster = node.cluster
-        served, readable = (bytearray(b"\1"), bytearray(1)) if cluster is None else (cluster.served, cluster.readable)
+        served, readable = (bytearray(b"\1"), bytearray(1)) if cluster is None else (cluster.served_slots, cluster.readable_slots)
         clock = time.CLOCK_MONOTONIC if CLOCK is None else CLOCK
-        self._service = core.Service(node, server.loop, server.guard, server.send_stream, served, readable, clock)
-        node.replication.applies = core.Applier(self._service)
-        self.has_sockets = sys.platform == "linux"
-        if self.has_sockets:
-            self._poller = core.Poller(self._service)
-            server.loop.add_reader(self._poller.fileno(), self._poller.turn)
+        self._service = core.NativeService(node, server.loop, server.guard, server.send_stream, served, readable, clock)
+        node.replication.native_apply = core.ReplicationApplier(self._service)
+        self.owns_sockets = sys.platform == "linux"
+        if self.owns_sockets:
+            self._poller = core.SocketPoller(self._service)
+            server.loop.add_reader(self._poller.fileno(), self._poller.poll)
 
-    def listen(self, plain: socket.socket, backlog: int) -> Accepting:
+    def listen(self, plain: socket.socket, backlog: int) -> SocketAcceptor:
         """Let clients in on a bound socket."""
         plain.listen(backlog)
-        return Accepting(self._server.loop, plain, lambda client: self._poller.add(client, Connection(self._server)))
+        return SocketAcceptor(self._server.loop, plain, lambda client: self._poller.add(client, Connection(self._server)))
 
-    def adopt(self, plain: socket.socket, tls: Encryption, come: bytes, owed: bytes) -> None:
+    def adopt_tls_client(self, plain: socket.socket, tls: TlsSession, come: bytes, owed: bytes) -> None:
         """Have a client that has shaken hands. come: what it has sent since; owed: what it is still to get."""
-        self._poller.add_encrypted(plain, Connection(self._server), tls, come, owed)
+        self._poller.add_tls(plain, Connection(self._server), tls, come, owed)
 
-    def protocol(self, *, unix: bool = False) -> asyncio.BaseProtocol:
+    def create_protocol(self, *, unix: bool = False) -> asyncio.BaseProtocol:
         """For a client whose socket the event loop has."""
-        return core.Front(self._service, Connection(self._server, unix))
+        return core.TransportAdapter(self._service, Connection(self._server, unix))
 
 
-class Accepting:
+class SocketAcceptor:
     """Accepts connections on a listening socket until it is closed."""
 
     def __init__(
         self, loop: asyncio.AbstractEventLoop, plain: socket.socket, connected: Callable[[socket.socket], None]
     ) -> None:
         self._loop = loop
-        self._plain = plain
-        self._connected = connected
+        self._socket = plain
+        self._on_connected = connected
         self._open = True
-        self._watch()
+        self._start_accepting()
 
-    def _watch(self) -> None:
+    def _start_accepting(self) -> None:
         if self._open:
-            self._loop.add_reader(self._plain.fileno(), self._accept)
+            self._loop.add_reader(self._socket.fileno(), self._accept)
 
     def _accept(self) -> None:
-        for _ in range(_AT_ONCE):
+        for _ in range(_ACCEPTS_PER_ITERATION):
             try:
-                client, _address = self._plain.accept()
+                client, _address = self._socket.accept()
             except (BlockingIOError, InterruptedError, ConnectionAbortedError):
                 return
             except OSError as error:
-                if error.errno not in _NO_ROOM:
+                if error.errno not in _RESOURCE_ERRORS:
                     raise
                 log.warning("Accepting client connection: %s", error.strerror)
-                self._loop.remove_reader(self._plain.fileno())
-                self._loop.call_later(_WAIT_S, self._watch)
+                self._loop.remove_reader(self._socket.fileno())
+                self._loop.call_later(_ACCEPT_RETRY_S, self._start_accepting)
                 return
             client.setblocking(False)
-            self._connected(client)
+            self._on_connected(client)
 
     def close(self) -> None:
         """Let nobody in any more."""
         if self._open:
             self._open = False
-            self._loop.remove_reader(self._plain.fileno())
-            self._plain.close()
+            self._loop.remove_reader(self._socket.fileno())
+            self._socket.close()

@@ -8,29 +8,29 @@ import socket
 import time
 from typing import TYPE_CHECKING, cast
 
-from hashslot.node.net.sockets import keep_alive
-from hashslot.node.net.transports import Wires
-from hashslot.node.net.unread import Unread
+from hashslot.node.net.sockets import enable_keepalive
+from hashslot.node.net.transports import TransportFactory
+from hashslot.node.net.unread import UnreadInput
 
 if TYPE_CHECKING:
-    from hashslot.node.replication.replica_side import Following
+    from hashslot.node.replication.replica_side import ReplicaSide
     from hashslot.node.runtime.node import Node
 
 log = logging.getLogger("hashslot")
 
-_HELD_S = 0.01
+_PAUSED_RETRY_S = 0.01
 """How soon to look again whether the stream may go on, when something holds it."""
 
 
 class ReplicaLink:
     """Keeps one primary connected until `close`. The node must already follow it (`Replication.follow`)."""
 
-    def __init__(self, node: Node, wires: Wires, host: str, port: int) -> None:
-        assert node.replication.following is not None
+    def __init__(self, node: Node, wires: TransportFactory, host: str, port: int) -> None:
+        assert node.replication.replica_side is not None
         self.node = node
         self.loop = wires.loop
-        self._wires = wires
-        self.following: Following = node.replication.following
+        self._transports = wires
+        self.replica_side: ReplicaSide = node.replication.replica_side
         self._host = host
         self._port = port
         self._task: asyncio.Task[None] | None = None
@@ -50,58 +50,58 @@ class ReplicaLink:
             self._timer.cancel()
         if self._task is not None:
             self._task.cancel()
-        self.following.stop()
+        self.replica_side.stop()
 
     def _connect(self) -> None:
-        self._task = self.loop.create_task(self._attempt())
+        self._task = self.loop.create_task(self._try_connect())
 
-    async def _attempt(self) -> None:
-        following = self.following
-        following.connecting()
-        if self.node.rehearsal.is_cut_off_from(self._host, self._port):
-            self.lost()
+    async def _try_connect(self) -> None:
+        following = self.replica_side
+        following.on_connecting()
+        if self.node.fault_injection.is_partitioned_from(self._host, self._port):
+            self.on_disconnected()
             return
         try:
             await asyncio.wait_for(
-                self._wires.connect(
-                    lambda: _Protocol(self), self._host, self._port, encrypted=self.node.config.tls_replication
+                self._transports.connect(
+                    lambda: _PrimaryConnection(self), self._host, self._port, encrypted=self.node.config.tls_replication
                 ),
                 self.node.config.repl_timeout,
             )
         except (TimeoutError, OSError, UnicodeError) as error:  # UnicodeError: a name that none can be (`a..b`).
             log.info("Error condition on socket for SYNC: %s", error or "timeout")
-            self.lost()
+            self.on_disconnected()
 
-    def connect_anew(self) -> None:
+    def apply_partition(self) -> None:
         """The primary may be out of reach from now on, or back (`clients/rehearsal.py`)."""
         if self.transport is not None:
-            if self.node.rehearsal.is_cut_off_from(self._host, self._port):
+            if self.node.fault_injection.is_partitioned_from(self._host, self._port):
                 self.transport.abort()
         elif self._timer is not None and self._timer.when() > self.loop.time():
             self._timer.cancel()
             self._connect()
 
-    def lost(self, reason: str = "") -> None:
+    def on_disconnected(self, reason: str = "") -> None:
         """The connection is down, or was never up: try again after a while."""
         self.transport = None
         if self._closed:
             return
         self.node.set_time(time.time_ns() // 1_000_000)
-        self.following.lost(reason)
-        self._timer = self.loop.call_later(self.following.retry_ms / 1000, self._connect)
+        self.replica_side.on_disconnected(reason)
+        self._timer = self.loop.call_later(self.replica_side.retry_ms / 1000, self._connect)
 
 
-class _Protocol(asyncio.Protocol):
+class _PrimaryConnection(asyncio.Protocol):
     """One connection. The node hears of its end when all that had arrived by then is applied; after that, of nothing."""
 
     def __init__(self, link: ReplicaLink) -> None:
         self._link = link
         self._ended = False
         self._applying = False
-        self._lost: str | None = None
+        self._disconnect_reason: str | None = None
         """Why the connection is down, while something of it is still to be applied."""
         self._transport: asyncio.Transport
-        self._unread: Unread
+        self._unread: UnreadInput
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast(asyncio.Transport, transport)  # uvloop's are not derived from it
@@ -109,68 +109,68 @@ class _Protocol(asyncio.Protocol):
         plain = self._transport.get_extra_info("socket")
         if plain is not None:
             plain.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-            keep_alive(plain, self._link.node.config.tcp_keepalive)
-        self._unread = Unread(transport)
-        self._now()
-        self._link.following.connected_to(self._send, self._close, self._unread.read)
+            enable_keepalive(plain, self._link.node.config.tcp_keepalive)
+        self._unread = UnreadInput(transport)
+        self._refresh_time()
+        self._link.replica_side.on_connected(self._send, self._close, self._unread.read)
 
-    def _now(self) -> None:
+    def _refresh_time(self) -> None:
         self._link.node.set_time(time.time_ns() // 1_000_000)
 
     def _send(self, data: bytes) -> None:
-        if self._lost is None:
+        if self._disconnect_reason is None:
             self._transport.write(data)
 
     def _close(self) -> None:
         """The node ends the connection: `Following` has noted it already."""
         if not self._ended:
-            self._end()
+            self._mark_ended()
             self._transport.abort()
-            self._link.lost()
+            self._link.on_disconnected()
 
-    def _end(self) -> None:
+    def _mark_ended(self) -> None:
         self._ended = True
         self._unread.close()
 
     def data_received(self, data: bytes) -> None:
         if self._ended:
             return
-        self._now()
-        more = self._link.following.received(data)
+        self._refresh_time()
+        more = self._link.replica_side.on_data(data)
         if more and not self._applying:
             self._applying = True
             if not self._transport.is_closing():
                 self._transport.pause_reading()
-            self._link.loop.call_soon(self._go_on)
+            self._link.loop.call_soon(self._apply_next_slice)
 
-    def _go_on(self) -> None:
+    def _apply_next_slice(self) -> None:
         """Apply the next slice of what has been read; read on when nothing is left."""
         if self._ended:
             return
-        self._now()
-        if self._link.following.apply():
-            if self._link.following.is_held:
-                self._link.loop.call_later(_HELD_S, self._go_on)
+        self._refresh_time()
+        if self._link.replica_side.process_slice():
+            if self._link.replica_side.is_paused:
+                self._link.loop.call_later(_PAUSED_RETRY_S, self._apply_next_slice)
             else:
-                self._link.loop.call_soon(self._go_on)
+                self._link.loop.call_soon(self._apply_next_slice)
             return
         self._applying = False
         if self._ended:
             return
-        if self._lost is not None:
-            self._give_up()
+        if self._disconnect_reason is not None:
+            self._report_disconnect()
         elif not self._transport.is_closing():
             self._transport.resume_reading()
 
     def connection_lost(self, exc: Exception | None) -> None:
         if self._ended:
             return
-        self._lost = str(exc) if exc else "the primary closed it"
+        self._disconnect_reason = str(exc) if exc else "the primary closed it"
         if rest := self._unread.read():
             self.data_received(rest)
         if not self._applying and not self._ended:
-            self._give_up()
+            self._report_disconnect()
 
-    def _give_up(self) -> None:
-        self._end()
-        self._link.lost(self._lost or "")
+    def _report_disconnect(self) -> None:
+        self._mark_ended()
+        self._link.on_disconnected(self._disconnect_reason or "")

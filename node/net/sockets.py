@@ -18,7 +18,7 @@ if sys.platform == "linux":
     from fcntl import ioctl
 _SIOCOUTQNSD = 0x894B
 """Linux: how many bytes of a socket's output were never sent."""
-OWN_FILES = 32
+RESERVED_FDS = 32
 """File descriptors that no client gets: for listeners, nodes.conf, RDB files, links to other nodes."""
 
 
@@ -41,11 +41,11 @@ async def open_listeners(
     name: str,
 ) -> list[asyncio.Server]:
     """Listen on the sockets of `listening_sockets`. Each connection gets a protocol of its own."""
-    opened = listening_sockets(hosts, port, name)
+    opened = bind_sockets(hosts, port, name)
     return [await loop.create_server(protocol, sock=one, backlog=backlog) for one in opened]
 
 
-def listening_sockets(hosts: Sequence[str], port: int, name: str) -> list[socket.socket]:
+def bind_sockets(hosts: Sequence[str], port: int, name: str) -> list[socket.socket]:
     """A bound socket on `port` of each host of a `bind` setting.
 
     "-" before a host: do without it if there is no such address. ListenError when one can not be had, or none is left.
@@ -54,7 +54,7 @@ def listening_sockets(hosts: Sequence[str], port: int, name: str) -> list[socket
     for host in hosts:
         plain = host.removeprefix("-")
         try:
-            opened.append(listening_socket(plain, port))
+            opened.append(bind_socket(plain, port))
         except OSError as error:
             if host != plain and error.errno != errno.EADDRINUSE:
                 continue
@@ -68,7 +68,7 @@ def listening_sockets(hosts: Sequence[str], port: int, name: str) -> list[socket
     return opened
 
 
-def listening_socket(host: str, port: int) -> socket.socket:
+def bind_socket(host: str, port: int) -> socket.socket:
     """A bound TCP socket on `host` ("*" and "" for every IPv4 address). OSError when it can not be had."""
     plain = "0.0.0.0" if host in ("*", "") else "::" if host == "::*" else host
     family = socket.AF_INET6 if ":" in plain else socket.AF_INET
@@ -91,12 +91,12 @@ def is_loopback(address: str) -> bool:
     return address.startswith("127.") or address in ("::1", "localhost")
 
 
-def source_address(config: Config) -> tuple[str, int] | None:
+def get_source_address(config: Config) -> tuple[str, int] | None:
     """Where connections to other nodes come from: `bind-source-addr`, or None for what the system chooses."""
     return (config.bind_source_addr, 0) if config.bind_source_addr else None
 
 
-def keep_alive(plain: socket.socket, interval_s: int) -> None:
+def enable_keepalive(plain: socket.socket, interval_s: int) -> None:
     """Let the kernel probe a silent peer after `interval_s` (tcp-keepalive); 0 leaves it to wait for ever."""
     if not interval_s:
         return
@@ -106,13 +106,13 @@ def keep_alive(plain: socket.socket, interval_s: int) -> None:
             plain.setsockopt(socket.IPPROTO_TCP, getattr(socket, option), value)
 
 
-def let_kernel_wait(plain: socket.socket | None, allowed: bool) -> None:
+def set_nagle(plain: socket.socket | None, allowed: bool) -> None:
     """Whether the kernel may wait for more before it sends something little (repl-disable-tcp-nodelay)."""
     if plain is not None and bool(plain.getsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY)) is allowed:
         plain.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, not allowed)
 
 
-def has_left(transport: asyncio.Transport) -> bool:
+def is_output_sent(transport: asyncio.Transport) -> bool:
     """Whether all that was written is on its way to the other host, or there: it arrives even if this process is killed."""
     if transport.get_write_buffer_size():
         return False
@@ -125,7 +125,7 @@ def has_left(transport: asyncio.Transport) -> bool:
         return True
 
 
-def shown(address: tuple[str, int] | None) -> str:
+def format_address(address: tuple[str, int] | None) -> str:
     """An address as CLIENT LIST has it: ip:port, or [ip]:port for IPv6; "" for none."""
     if not address:
         return ""
@@ -133,7 +133,7 @@ def shown(address: tuple[str, int] | None) -> str:
     return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
 
 
-def hang_up(descriptor: int) -> None:
+def shut_down_socket(descriptor: int) -> None:
     """Let the peer know now that this connection has ended: transports close their sockets when the loop turn is over, which
     may be long."""
     if descriptor < 0:
@@ -144,10 +144,10 @@ def hang_up(descriptor: int) -> None:
     plain.detach()
 
 
-def note_addresses(client: Client, transport: asyncio.Transport, config: Config) -> None:
+def init_client_socket(client: Client, transport: asyncio.Transport, config: Config) -> None:
     """Who a client that has just connected is, and how its socket is to behave."""
     plain = transport.get_extra_info("socket")
-    client.totals = getattr(transport, "totals", client.totals)
+    client.get_native_totals = getattr(transport, "totals", client.get_native_totals)
     client.tls = transport.get_extra_info("encryption") is not None
     if plain is not None:
         client.fd = plain.fileno()
@@ -156,19 +156,19 @@ def note_addresses(client: Client, transport: asyncio.Transport, config: Config)
         return
     peer, own = transport.get_extra_info("peername"), transport.get_extra_info("sockname")
     client.ip = peer[0] if peer else ""
-    client.address = shown(peer)
-    client.local_address = shown(own)
+    client.address = format_address(peer)
+    client.local_address = format_address(own)
     if plain is not None:
         plain.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        keep_alive(plain, config.tcp_keepalive)
+        enable_keepalive(plain, config.tcp_keepalive)
 
 
-def unserved_bytes(transport: asyncio.Transport) -> int:
+def get_native_input_bytes(transport: asyncio.Transport) -> int:
     """What a client has sent that the native engine keeps, since it is the beginning of a request or has to wait."""
     return int(getattr(transport, "unserved_size", 0))
 
 
-def make_room_for(clients_max: int) -> int:
+def raise_open_files_limit(clients_max: int) -> int:
     """Ask the system for enough file descriptors for so many clients. Returns how many there can be: `OWN_FILES` are left to
     the node itself, so that it can always save."""
     try:
@@ -176,8 +176,8 @@ def make_room_for(clients_max: int) -> int:
     except ImportError:  # Windows
         return clients_max
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
-    wanted = clients_max + OWN_FILES
+    wanted = clients_max + RESERVED_FDS
     if 0 <= soft < wanted:
         soft = wanted if hard < 0 else min(wanted, hard)
         resource.setrlimit(resource.RLIMIT_NOFILE, (soft, hard))
-    return clients_max if soft < 0 else min(clients_max, soft - OWN_FILES)
+    return clients_max if soft < 0 else min(clients_max, soft - RESERVED_FDS)

@@ -10,7 +10,7 @@ import socket
 log = logging.getLogger("hashslot")
 
 
-def supervisor(wanted: str) -> str:
+def detect_supervisor(wanted: str) -> str:
     """The service manager that has started this process, "systemd" or "upstart", if `supervised` wants it; else ""."""
     for name, variable in (("upstart", "UPSTART_JOB"), ("systemd", "NOTIFY_SOCKET")):
         if wanted in (name, "auto") and os.environ.get(variable):
@@ -20,23 +20,23 @@ def supervisor(wanted: str) -> str:
     return ""
 
 
-def tell_ready(wanted: str) -> None:
+def notify_ready(wanted: str) -> None:
     """The node serves clients."""
-    who = supervisor(wanted)
+    who = detect_supervisor(wanted)
     if who == "systemd":
-        _notify("STATUS=Ready to accept connections\nREADY=1\n")
+        _notify_systemd("STATUS=Ready to accept connections\nREADY=1\n")
     elif who == "upstart":
         os.environ.pop("UPSTART_JOB")
         os.kill(os.getpid(), signal.SIGSTOP)  # which is what `expect stop` waits for
 
 
-def tell_stopping(wanted: str) -> None:
+def notify_stopping(wanted: str) -> None:
     """The node is about to end."""
     if wanted in ("systemd", "auto") and os.environ.get("NOTIFY_SOCKET"):
-        _notify("STOPPING=1\n")
+        _notify_systemd("STOPPING=1\n")
 
 
-def _notify(text: str) -> None:
+def _notify_systemd(text: str) -> None:
     """systemd's own protocol: a datagram to the socket that it names. A name that begins with @ is in no folder."""
     path = os.environ["NOTIFY_SOCKET"]
     try:

@@ -28,27 +28,27 @@ _VERSIONS = {
     "tlsv1.3": ssl.TLSVersion.TLSv1_3,
 }
 """By their names in `tls-protocols`, the oldest first."""
-_HASHED = re.compile(r"[0-9a-f]{8}\.r?\d+")
+_HASHED_NAME = re.compile(r"[0-9a-f]{8}\.r?\d+")
 _CERTIFICATE = re.compile(r"-----BEGIN CERTIFICATE-----.*?-----END CERTIFICATE-----", re.DOTALL)
 _EXPIRED, _NOT_YET = 10, 9  # OpenSSL's X509_V_ERR_CERT_...
-_TRUSTED = getattr(ssl, "VERIFY_X509_PARTIAL_CHAIN", 0x80000)
-_SOON_S = 14 * 86_400
+_PARTIAL_CHAIN = getattr(ssl, "VERIFY_X509_PARTIAL_CHAIN", 0x80000)
+_EXPIRY_WARNING_S = 14 * 86_400
 
 
 class TlsError(ValueError):
     """The settings do not work together; the text says which one, why, and what to do."""
 
 
-class Contexts(Struct, frozen=True):
+class TlsContexts(Struct, frozen=True):
     """What connections are encrypted with. clients, nodes: of those who connect, to the client port and to the bus; nodes
     always need a certificate. others: where this node connects to another one."""
 
     clients: ssl.SSLContext
     nodes: ssl.SSLContext
-    others: ssl.SSLContext
+    outbound: ssl.SSLContext
 
 
-def contexts(config: Config, *, lenient: bool = False) -> Contexts:
+def create_tls_contexts(config: Config, *, lenient: bool = False) -> TlsContexts:
     """What the settings ask for. TlsError. lenient: what has expired is complained of in the log, and used."""
     if not config.tls_cert_file or not config.tls_key_file:
         missing = "tls-key-file" if config.tls_cert_file else "tls-cert-file"
@@ -57,28 +57,28 @@ def contexts(config: Config, *, lenient: bool = False) -> Contexts:
         raise TlsError("tls-client-cert-file and tls-client-key-file go together: set both, or none")
     own = ("tls-cert-file", "tls-key-file", config.tls_key_file_pass)
     other = ("tls-client-cert-file", "tls-client-key-file", config.tls_client_key_file_pass)
-    made = Contexts(
-        clients=_context(config, ssl.PROTOCOL_TLS_SERVER, own),
-        nodes=_context(config, ssl.PROTOCOL_TLS_SERVER, own),
-        others=_context(config, ssl.PROTOCOL_TLS_CLIENT, other if config.tls_client_cert_file else own),
+    made = TlsContexts(
+        clients=_create_context(config, ssl.PROTOCOL_TLS_SERVER, own),
+        nodes=_create_context(config, ssl.PROTOCOL_TLS_SERVER, own),
+        outbound=_create_context(config, ssl.PROTOCOL_TLS_CLIENT, other if config.tls_client_cert_file else own),
     )
     among_nodes = config.tls_replication or config.tls_cluster
-    _try_out(config, "tls-cert-file", made.clients, None, lenient=lenient)
+    _verify_own_certificate(config, "tls-cert-file", made.clients, None, lenient=lenient)
     if among_nodes:
         shown = "tls-client-cert-file" if config.tls_client_cert_file else "tls-cert-file"
-        _try_out(config, shown, made.others, made.nodes, lenient=lenient)
+        _verify_own_certificate(config, shown, made.outbound, made.nodes, lenient=lenient)
     verify = {"yes": ssl.CERT_REQUIRED, "optional": ssl.CERT_OPTIONAL, "no": ssl.CERT_NONE}[config.tls_auth_clients]
-    _trust(config, (made.clients, made.nodes, made.others), needed=bool(verify) or among_nodes, lenient=lenient)
-    made.clients.verify_mode, made.nodes.verify_mode, made.others.verify_mode = verify, ssl.CERT_REQUIRED, ssl.CERT_REQUIRED
+    _load_trusted_cas(config, (made.clients, made.nodes, made.outbound), needed=bool(verify) or among_nodes, lenient=lenient)
+    made.clients.verify_mode, made.nodes.verify_mode, made.outbound.verify_mode = verify, ssl.CERT_REQUIRED, ssl.CERT_REQUIRED
     return made
 
 
-def _context(config: Config, side: int, files: tuple[str, str, str]) -> ssl.SSLContext:
+def _create_context(config: Config, side: int, files: tuple[str, str, str]) -> ssl.SSLContext:
     """One that shows the certificate of these settings, and does not look at the other side's yet."""
     made = ssl.SSLContext(side)
     made.check_hostname = False  # Nodes are known by who has signed their certificates, as in Redis.
     made.verify_mode = ssl.CERT_NONE
-    _choose_versions(made, config.tls_protocols)
+    _set_protocol_versions(made, config.tls_protocols)
     made.options |= ssl.OP_NO_RENEGOTIATION
     if side == ssl.PROTOCOL_TLS_SERVER:
         if not config.tls_prefer_server_ciphers:
@@ -87,13 +87,13 @@ def _context(config: Config, side: int, files: tuple[str, str, str]) -> ssl.SSLC
             made.options |= ssl.OP_NO_TICKET
             made.num_tickets = 0
         if config.tls_dh_params_file:
-            _load("tls-dh-params-file", config.tls_dh_params_file, made.load_dh_params)
-    _choose_ciphers(made, config)
-    _load_pair(config, made, *files)
+            _load_pem_file("tls-dh-params-file", config.tls_dh_params_file, made.load_dh_params)
+    _set_ciphers(made, config)
+    _load_certificate_and_key(config, made, *files)
     return made
 
 
-def _choose_versions(made: ssl.SSLContext, text: str) -> None:
+def _set_protocol_versions(made: ssl.SSLContext, text: str) -> None:
     words = text.lower().split() or ["tlsv1.2", "tlsv1.3"]
     if unknown := [word for word in words if word not in _VERSIONS]:
         raise TlsError(f"tls-protocols: {unknown[0]} is none of TLSv1, TLSv1.1, TLSv1.2 and TLSv1.3, with spaces between")
@@ -104,7 +104,7 @@ def _choose_versions(made: ssl.SSLContext, text: str) -> None:
     made.minimum_version, made.maximum_version = versions[places[0]], versions[places[-1]]
 
 
-def _choose_ciphers(made: ssl.SSLContext, config: Config) -> None:
+def _set_ciphers(made: ssl.SSLContext, config: Config) -> None:
     if config.tls_ciphers:
         try:
             made.set_ciphers(config.tls_ciphers)
@@ -123,16 +123,16 @@ def _choose_ciphers(made: ssl.SSLContext, config: Config) -> None:
             raise TlsError(f"tls-ciphersuites {config.tls_ciphersuites}: OpenSSL does not know all of them") from None
 
 
-def _load(name: str, path: str, load: Callable[[str], object]) -> None:
+def _load_pem_file(name: str, path: str, load: Callable[[str], object]) -> None:
     """Let OpenSSL read the file of this setting."""
-    _text(name, path)
+    _read_setting_file(name, path)
     try:
         load(path)
     except (ssl.SSLError, OSError):
         raise TlsError(f"{name} {path} can not be read: it has to be a PEM file of what its name says") from None
 
 
-def _text(name: str, path: str) -> str:
+def _read_setting_file(name: str, path: str) -> str:
     """What is in a setting's file."""
     try:
         return Path(path).read_text(encoding="latin-1")
@@ -140,11 +140,11 @@ def _text(name: str, path: str) -> str:
         raise TlsError(f"{name} {path} can not be read: {error.strerror}") from None
 
 
-def _load_pair(config: Config, made: ssl.SSLContext, cert_name: str, key_name: str, secret: str) -> None:
+def _load_certificate_and_key(config: Config, made: ssl.SSLContext, cert_name: str, key_name: str, secret: str) -> None:
     cert, key = config.get(cert_name), config.get(key_name)
-    if not _CERTIFICATE.search(_text(cert_name, cert)):
+    if not _CERTIFICATE.search(_read_setting_file(cert_name, cert)):
         raise TlsError(f"{cert_name} {cert} holds no certificate in PEM form (-----BEGIN CERTIFICATE-----)")
-    text = _text(key_name, key)
+    text = _read_setting_file(key_name, key)
     if "PRIVATE KEY-----" not in text:
         raise TlsError(f"{key_name} {key} holds no private key in PEM form (-----BEGIN PRIVATE KEY-----)")
     try:
@@ -158,7 +158,7 @@ def _load_pair(config: Config, made: ssl.SSLContext, cert_name: str, key_name: s
         raise TlsError(f"{cert_name} {cert} and {key_name} {key} can not be used: {why}") from None
 
 
-def _trust(config: Config, made: Sequence[ssl.SSLContext], *, needed: bool, lenient: bool) -> None:
+def _load_trusted_cas(config: Config, made: Sequence[ssl.SSLContext], *, needed: bool, lenient: bool) -> None:
     """Let these accept certificates that the authorities of the settings have signed."""
     file, folder = config.tls_ca_cert_file, config.tls_ca_cert_dir
     if not file and not folder:
@@ -168,19 +168,19 @@ def _trust(config: Config, made: Sequence[ssl.SSLContext], *, needed: bool, leni
                 "and tls-auth-clients need it (`tls-auth-clients no` asks clients for none)"
             )
         return
-    if folder and not (Path(folder).is_dir() and any(_HASHED.fullmatch(one.name) for one in Path(folder).iterdir())):
+    if folder and not (Path(folder).is_dir() and any(_HASHED_NAME.fullmatch(one.name) for one in Path(folder).iterdir())):
         raise TlsError(f"tls-ca-cert-dir {folder} has no certificates under their hashes: run `openssl rehash {folder}`")
     for one in made:
         if file:
-            _load("tls-ca-cert-file", file, one.load_verify_locations)
+            _load_pem_file("tls-ca-cert-file", file, one.load_verify_locations)
         if folder:
             one.load_verify_locations(capath=folder)
     ends = [ssl.cert_time_to_seconds(str(one["notAfter"])) for one in made[0].get_ca_certs()]
     if file and ends and max(ends) < time.time():
-        _expired(f"tls-ca-cert-file {file} has expired: get a new one from who signs your certificates", lenient)
+        _report_expired(f"tls-ca-cert-file {file} has expired: get a new one from who signs your certificates", lenient)
 
 
-def _expired(text: str, lenient: bool) -> None:
+def _report_expired(text: str, lenient: bool) -> None:
     """A node that starts is of use even so: to plain clients, and to those who do not look."""
     if not lenient:
         raise TlsError(text)
@@ -190,43 +190,43 @@ def _expired(text: str, lenient: bool) -> None:
 # Trying out -----------------------------------------------------------------------------------------------------------
 
 
-def _try_out(config: Config, name: str, made: ssl.SSLContext, server: ssl.SSLContext | None, *, lenient: bool) -> None:
+def _verify_own_certificate(config: Config, name: str, made: ssl.SSLContext, server: ssl.SSLContext | None, *, lenient: bool) -> None:
     """Show the certificate of this setting to a judge that trusts it. TlsError with what it says.
 
     server: of those that `made` connects to; None when it is for those who connect here.
     """
     path = config.get(name)
-    found = _CERTIFICATE.search(_text(name, path))
+    found = _CERTIFICATE.search(_read_setting_file(name, path))
     assert found is not None
     judge = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT if server is None else ssl.PROTOCOL_TLS_SERVER)
     judge.check_hostname = False
-    _choose_versions(judge, config.tls_protocols)
-    _choose_ciphers(judge, config)
+    _set_protocol_versions(judge, config.tls_protocols)
+    _set_ciphers(judge, config)
     if server is not None:
         judge.load_cert_chain(config.tls_cert_file, config.tls_key_file, lambda: config.tls_key_file_pass)
     judge.load_verify_locations(cadata=found[0])
-    judge.verify_flags |= _TRUSTED
+    judge.verify_flags |= _PARTIAL_CHAIN
     judge.verify_mode = ssl.CERT_REQUIRED
     try:
-        seen = _shake_hands(judge, made, judge_accepts=server is not None)
+        seen = _handshake_in_memory(judge, made, verifier_is_server=server is not None)
     except ssl.SSLCertVerificationError as error:
         if error.verify_code == _EXPIRED:
-            _expired(f"{name} {path} has expired: get a new one, and set it with its key", lenient)
+            _report_expired(f"{name} {path} has expired: get a new one, and set it with its key", lenient)
             return
         why = "is not valid yet: wait for that, or set this machine's clock" if error.verify_code == _NOT_YET else ""
         raise TlsError(f"{name} {path} {why or f'is not good for this: {error.verify_message}'}") from None
     except ssl.SSLError as error:
         why = (error.reason or str(error)).replace("_", " ").lower()
         raise TlsError(f"{name} {path} does not work with tls-protocols and tls-ciphers: {why}") from None
-    if ssl.cert_time_to_seconds(seen["notAfter"]) - time.time() < _SOON_S:
+    if ssl.cert_time_to_seconds(seen["notAfter"]) - time.time() < _EXPIRY_WARNING_S:
         log.warning("%s %s expires at %s: get a new one before, and set it with its key", name, path, seen["notAfter"])
 
 
-def _shake_hands(judge: ssl.SSLContext, judged: ssl.SSLContext, *, judge_accepts: bool) -> dict[str, Any]:
+def _handshake_in_memory(judge: ssl.SSLContext, judged: ssl.SSLContext, *, verifier_is_server: bool) -> dict[str, Any]:
     """A whole handshake without a socket. Returns the certificate that the judge has seen. SSLError."""
     one, other = ssl.MemoryBIO(), ssl.MemoryBIO()
     sides = [
-        judge.wrap_bio(one, other, server_side=judge_accepts), judged.wrap_bio(other, one, server_side=not judge_accepts)
+        judge.wrap_bio(one, other, server_side=verifier_is_server), judged.wrap_bio(other, one, server_side=not verifier_is_server)
     ]
     left = list(sides)
     while left:

@@ -10,10 +10,10 @@ from __future__ import annotations
 import asyncio
 import socket
 
-_PIECE_BYTES = 1 << 18
+_CHUNK_BYTES = 1 << 18
 
 
-class Unread:
+class UnreadInput:
     """The rest of one connection. To be closed, or read to its end, when the transport has gone: until then the other side
     does not hear that it has."""
 
@@ -30,12 +30,12 @@ class Unread:
         pieces: list[bytes] = []
         if self._socket is not None:
             try:
-                while piece := self._socket.recv(_PIECE_BYTES):
+                while piece := self._socket.recv(_CHUNK_BYTES):
                     pieces.append(piece)
             except OSError:  # Nothing more is there, or the other side has reset the connection.
                 pass
         rest = b"".join(pieces)
-        return self._encryption.received(rest) if self._encryption is not None else rest
+        return self._encryption.decrypt(rest) if self._encryption is not None else rest
 
     def close(self) -> None:
         """Nobody needs it any more."""

@@ -16,7 +16,7 @@ class Crc64(Protocol):
     def __call__(self, data: bytes, crc: int = 0, /) -> int: ...
 
 
-def _of_crcmod() -> Crc64:
+def _make_crcmod_function() -> Crc64:
     import crcmod
 
     made: Crc64 = crcmod.mkCrcFun(_POLYNOMIAL, initCrc=0, rev=True, xorOut=0)
@@ -30,4 +30,4 @@ if NATIVE:
 
     crc64: Crc64 = core.crc64
 else:
-    crc64 = _of_crcmod()
+    crc64 = _make_crcmod_function()

@@ -23,7 +23,7 @@ class PayloadError(Exception):
     """A RESTORE payload that is refused; the text is the one that Redis replies, without `ERR`."""
 
 
-class Unreadable(Exception):
+class UnsupportedValueError(Exception):
     """The value of a key (`key`, in database `database`) is of a kind that who asked for the data can not read."""
 
     def __init__(self, database: int, key: bytes) -> None:
@@ -32,7 +32,7 @@ class Unreadable(Exception):
         self.key = key
 
 
-class NeedMore(Exception):
+class NeedMoreData(Exception):
     """The input ends before the item does; `need` is the position up to which bytes are certainly needed."""
 
     def __init__(self, need: int) -> None:

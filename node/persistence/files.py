@@ -14,11 +14,11 @@ except ImportError:  # Windows
     fcntl = None  # type: ignore[assignment]
 
 
-class InUse(Exception):
+class LockHeldError(Exception):
     """Another process holds the lock."""
 
 
-def write_atomically(path: Path, data: bytes, mode: int = 0o644, *, lasting: bool = True) -> None:
+def write_atomically(path: Path, data: bytes, mode: int = 0o644, *, fsync: bool = True) -> None:
     """Replace the file: after a crash at any moment it has the old or the new content. OSError when that can't be done.
     mode: its permissions. lasting: False is enough for the end of this process, and not for a loss of power.
 
@@ -29,18 +29,18 @@ def write_atomically(path: Path, data: bytes, mode: int = 0o644, *, lasting: boo
         with os.fdopen(handle, "wb") as file:
             file.write(data)
             file.flush()
-            if lasting:
+            if fsync:
                 os.fsync(file.fileno())
         os.chmod(name, mode)
         os.replace(name, path)
     except BaseException:
         Path(name).unlink(missing_ok=True)
         raise
-    if lasting:
-        sync_folder(path.parent)
+    if fsync:
+        fsync_directory(path.parent)
 
 
-def sync_folder(folder: Path) -> None:
+def fsync_directory(folder: Path) -> None:
     """Make renames in this folder durable, where the system can do that."""
     if os.name != "posix":
         return
@@ -51,12 +51,12 @@ def sync_folder(folder: Path) -> None:
         os.close(handle)
 
 
-def lock_of(folder: Path, name: str) -> Path:
+def lock_file_path(folder: Path, name: str) -> Path:
     """The lock file of what a node keeps in its `dir` under this name."""
     return folder / f"{name}.lock"
 
 
-def lock(path: Path) -> IO[str]:
+def acquire_lock(path: Path) -> IO[str]:
     """Take this lock file for as long as the process lives (or the returned file is open). InUse when it is taken.
 
     The kernel lets go of it when the process ends, however it ends. The file itself stays: removing it would let two
@@ -68,7 +68,7 @@ def lock(path: Path) -> IO[str]:
             fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError as error:
             file.close()
-            raise InUse(str(path)) from error
+            raise LockHeldError(str(path)) from error
         except OSError as error:
             if error.errno not in (errno.ENOLCK, errno.ENOTSUP, errno.ENOSYS):
                 file.close()

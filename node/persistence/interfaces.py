@@ -6,44 +6,44 @@ from collections.abc import Iterable
 from typing import Any, Protocol
 
 from hashslot.node.clients import interfaces
-from hashslot.node.engine.interfaces import Stream
+from hashslot.node.engine.interfaces import ReplicationHooks
 from hashslot.node.engine.registry import Args
-from hashslot.node.persistence.rdb_saver import Saving
+from hashslot.node.persistence.rdb_saver import RdbSaver
 
 
 class Node(interfaces.Node, Protocol):
     """The node whose data is saved and loaded."""
 
     last_save_ms: int
-    loading: Progress | None
-    saving: Saving
+    load_progress: LoadProgress | None
+    rdb_saver: RdbSaver
 
     @property
-    def libraries(self) -> Functions: ...
+    def libraries(self) -> FunctionLibraryStore: ...
     @property
-    def replication(self) -> History: ...
+    def replication(self) -> ReplicationHistory: ...
 
-    def note_field_deadlines(self) -> None: ...
+    def update_next_field_expiry(self) -> None: ...
 
 
-class Progress(Protocol):
+class LoadProgress(Protocol):
     """The data on its way in, from whatever file."""
 
     def info(self, now_ms: int) -> dict[str, object]: ...
 
 
-class Functions(Protocol):
+class FunctionLibraryStore(Protocol):
     """`scripts/libraries.py`: libraries of functions, which are a part of the data."""
 
-    def codes(self) -> list[bytes]: ...
-    def read(self, codes: Iterable[bytes]) -> Any: ...
-    def take(self, shelf: Any) -> None: ...
+    def list_sources(self) -> list[bytes]: ...
+    def compile_all(self, codes: Iterable[bytes]) -> Any: ...
+    def replace_all(self, shelf: Any) -> None: ...
 
 
-class History(Stream, Protocol):
+class ReplicationHistory(ReplicationHooks, Protocol):
     """`replication/state.py`: the history that the data is a point of."""
 
-    counted: bool
+    offset_is_meaningful: bool
     server_version: str
 
     @property
@@ -51,5 +51,5 @@ class History(Stream, Protocol):
 
     def feed(self, database: int, args: Args) -> None: ...
     def flush(self) -> None: ...
-    def place(self) -> tuple[int, str, int] | None: ...
-    def resume(self, replid: str, offset: int, database: int, age_ms: int, *, as_replica: bool) -> None: ...
+    def position(self) -> tuple[int, str, int] | None: ...
+    def restore_position(self, replid: str, offset: int, database: int, age_ms: int, *, as_replica: bool) -> None: ...

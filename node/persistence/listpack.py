@@ -10,14 +10,14 @@ from collections.abc import Iterable
 from struct import Struct
 
 from hashslot.node.persistence.errors import RdbError
-from hashslot.node.persistence.primitives import canonical_int
+from hashslot.node.persistence.primitives import parse_canonical_int
 
 _HEADER = Struct("<IH")
-_MANY = 0xFFFF
+_UNKNOWN_COUNT = 0xFFFF
 _LONGEST_INT = 20
 
 
-def _backlen(size: int) -> bytes:
+def _encode_backlen(size: int) -> bytes:
     """An entry's length as its tail. The bounds are one short of what seven bits hold, as in every implementation."""
     if size < 128:
         return bytes((size,))
@@ -32,12 +32,12 @@ def _backlen(size: int) -> bytes:
 
 
 _STRING_HEADS = [bytes((0x80 | n,)) for n in range(64)]
-_BACKLENS = [_backlen(n) for n in range(70)]
+_BACKLENS = [_encode_backlen(n) for n in range(70)]
 _SMALL_INTS = [bytes((v, 1)) for v in range(128)]
 _SMALL_TEXTS = [b"%d" % v for v in range(128)]
 
 
-def _int_entry(v: int) -> bytes:
+def _encode_int_entry(v: int) -> bytes:
     if 0 <= v <= 127:
         return _SMALL_INTS[v]
     if -4096 <= v <= 4095:
@@ -56,27 +56,27 @@ SHORT_MAX = 64
 SHORT_HEADS, SHORT_TAILS = _STRING_HEADS, _BACKLENS[1 : SHORT_MAX + 1]
 """By length, what stands before and behind a text of fewer than SHORT_MAX bytes."""
 
-int_entry = _int_entry
+encode_int_entry = _encode_int_entry
 """One integer of a listpack: its encoding, its data and its tail."""
 
 
-def text_entry(item: bytes) -> bytes:
+def encode_entry(item: bytes) -> bytes:
     """One item of a listpack, in the smallest form that Redis would give it."""
     size = len(item)
     if size <= _LONGEST_INT and (item.isdigit() or item[:1] == b"-"):
-        value = canonical_int(item)
+        value = parse_canonical_int(item)
         if value is not None:
-            return _int_entry(value)
+            return _encode_int_entry(value)
     if size < 64:
         return _STRING_HEADS[size] + item + _BACKLENS[size + 1]
     if size < 4096:
-        return bytes((0xE0 | size >> 8, size & 0xFF)) + item + _backlen(size + 2)
-    return b"\xf0" + size.to_bytes(4, "little") + item + _backlen(size + 5)
+        return bytes((0xE0 | size >> 8, size & 0xFF)) + item + _encode_backlen(size + 2)
+    return b"\xf0" + size.to_bytes(4, "little") + item + _encode_backlen(size + 5)
 
 
 def backlen_size(size: int) -> int:
     """How many bytes the tail of an entry of `size` bytes takes."""
-    return 1 if size < 128 else len(_backlen(size))
+    return 1 if size < 128 else len(_encode_backlen(size))
 
 
 def encode(items: Iterable[bytes]) -> bytes:
@@ -87,21 +87,21 @@ def encode(items: Iterable[bytes]) -> bytes:
         count += 1
         n = len(item)
         if n <= _LONGEST_INT and (item.isdigit() or item[:1] == b"-"):
-            value = canonical_int(item)
+            value = parse_canonical_int(item)
             if value is not None:
-                parts.append(_int_entry(value))
+                parts.append(_encode_int_entry(value))
                 continue
         if n < 64:
             parts += (_STRING_HEADS[n], item, _BACKLENS[n + 1])
         elif n < 4096:
-            parts += (bytes((0xE0 | n >> 8, n & 0xFF)), item, _backlen(n + 2))
+            parts += (bytes((0xE0 | n >> 8, n & 0xFF)), item, _encode_backlen(n + 2))
         else:
-            parts += (b"\xf0" + n.to_bytes(4, "little"), item, _backlen(n + 5))
+            parts += (b"\xf0" + n.to_bytes(4, "little"), item, _encode_backlen(n + 5))
     body = b"".join(parts)
-    return _HEADER.pack(len(body) + 7, min(count, _MANY)) + body + b"\xff"
+    return _HEADER.pack(len(body) + 7, min(count, _UNKNOWN_COUNT)) + body + b"\xff"
 
 
-def _wide_int(data: bytes, pos: int, size: int) -> bytes:
+def _decode_wide_int(data: bytes, pos: int, size: int) -> bytes:
     return b"%d" % int.from_bytes(data[pos : pos + size], "little", signed=True)
 
 
@@ -141,12 +141,12 @@ def decode(data: bytes) -> list[bytes]:
                 raise RdbError("listpack: an entry's tail differs from its length")
             pos = stop + 1
         else:
-            tail = _backlen(size)
+            tail = _encode_backlen(size)
             pos = stop + len(tail)
             if pos > last or data[stop:pos] != tail:
                 raise RdbError("listpack: an entry's tail differs from its length")
         items.append(item)
-    if announced not in (_MANY, len(items)):
+    if announced not in (_UNKNOWN_COUNT, len(items)):
         raise RdbError(f"listpack: {len(items)} entries where {announced} were announced")
     return items
 
@@ -164,4 +164,4 @@ def _decode_wide(data: bytes, pos: int, head: int) -> tuple[int, bytes]:
     size = {0xF1: 2, 0xF2: 3, 0xF3: 4, 0xF4: 8}.get(head)
     if size is None:
         raise RdbError(f"listpack: unknown entry form 0x{head:02x}")
-    return pos + 1 + size, _wide_int(data, pos + 1, size)
+    return pos + 1 + size, _decode_wide_int(data, pos + 1, size)

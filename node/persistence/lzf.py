@@ -10,10 +10,10 @@ from collections.abc import Callable
 
 from hashslot.node.persistence.errors import RdbError
 
-_BEST_RATIO = 88
+_MAX_EXPANSION = 88
 """Three compressed bytes stand for at most 264: a longer claim is a lie and is refused before memory is taken."""
 
-_RUN = 32
+_LITERAL_RUN_MAX = 32
 
 Compress = Callable[[bytes, int], bytes | None]
 
@@ -70,26 +70,26 @@ except ImportError:
     _decompress_native: Callable[[bytes, int], bytes | None] | None = None
 else:
 
-    def _by_library(data: bytes, limit: int) -> bytes | None:
+    def _compress_with_library(data: bytes, limit: int) -> bytes | None:
         """It takes one byte more than it is told, and the servers do not."""
         packed: bytes | None = _lzf.compress(data, limit - 1) if limit > 1 else None
         return packed
 
     AVAILABLE = True
-    compress = _by_library
+    compress = _compress_with_library
     _decompress_native = _lzf.decompress
 
 
-def use(native: Compress, expand: Callable[[bytes, int], bytes | None]) -> None:
+def set_implementation(native: Compress, expand: Callable[[bytes, int], bytes | None]) -> None:
     """Compress and decompress by these functions, which make the same bytes."""
     global AVAILABLE, compress, _decompress_native
     AVAILABLE, compress, _decompress_native = True, native, expand
 
 
-def as_it_is(text: bytes) -> bytes:
+def encode_as_literals(text: bytes) -> bytes:
     """The compressed form of a text that can not be made shorter: it is longer by a 32nd. What is put together from the
     compressed forms of several texts is that of these texts put together."""
-    return b"".join([bytes((len(run) - 1,)) + run for run in (text[at : at + _RUN] for at in range(0, len(text), _RUN))])
+    return b"".join([bytes((len(run) - 1,)) + run for run in (text[at : at + _LITERAL_RUN_MAX] for at in range(0, len(text), _LITERAL_RUN_MAX))])
 
 
 def decompress(data: bytes, length: int) -> bytes:
@@ -97,7 +97,7 @@ def decompress(data: bytes, length: int) -> bytes:
 
     Memory: never more than 88 times `data`, whatever `length` claims.
     """
-    if length <= 0 or length > len(data) * _BEST_RATIO:
+    if length <= 0 or length > len(data) * _MAX_EXPANSION:
         raise RdbError(f"LZF: {len(data)} bytes cannot decompress to {length}")
     if _decompress_native is None:
         return decompress_python(data, length)

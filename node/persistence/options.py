@@ -7,7 +7,7 @@ from msgspec import Struct, field
 RDB_VERSION = 11
 """The version of Redis 7.2, written unless a reader asks for less."""
 
-RDB_VERSION_FIELD_DEADLINES = 12
+RDB_VERSION_FIELD_EXPIRY = 12
 """The version of Redis 7.4, the first in which fields of hashes expire: for DUMP, and for replicas of our own kind."""
 
 RDB_VERSION_OLDEST_WRITTEN = 10
@@ -34,7 +34,7 @@ class SaveOptions(Struct, frozen=True):
     compress: bool = True
     version: int = RDB_VERSION
     modules: bool = True
-    old: bool = True
+    legacy_values: bool = True
 
 
 DEFAULT_OPTIONS = SaveOptions()
@@ -56,12 +56,12 @@ def rdb_version_for_replica(announced: str | None) -> int:
         return RDB_VERSION_OLDEST_WRITTEN
     major, minor = int(numbers[0]), int(numbers[1])
     if major == 7 and minor >= 2:
-        return RDB_VERSION_FIELD_DEADLINES
+        return RDB_VERSION_FIELD_EXPIRY
     if major >= 9:
         return RDB_VERSION_VALKEY
     return RDB_VERSION if major > 7 else RDB_VERSION_OLDEST_WRITTEN
 
 
-def expires_fields(version: int) -> bool:
+def supports_field_expiry(version: int) -> bool:
     """Whether what is written in this RDB version says when fields of hashes expire."""
-    return version >= RDB_VERSION_FIELD_DEADLINES
+    return version >= RDB_VERSION_FIELD_EXPIRY

@@ -9,14 +9,14 @@ from __future__ import annotations
 from struct import Struct
 
 from hashslot.node.persistence import lzf
-from hashslot.node.persistence.errors import NeedMore, RdbError
+from hashslot.node.persistence.errors import NeedMoreData, RdbError
 
 MAX_STRING = 1 << 32
 """Longest string believed unless the cursor is told otherwise: a damaged length must not have us wait for ever."""
 
 INT64_MIN, INT64_MAX = -(1 << 63), (1 << 63) - 1
 
-_LONGEST = 10
+_PREFIXED_LENGTH_MAX_BYTES = 10
 """No length takes more bytes, one in front of it included."""
 
 _LZF_MIN_LENGTH = 21
@@ -33,7 +33,7 @@ _INT8 = {v: bytes((0xC0, v & 0xFF)) for v in range(-128, 128)}
 _ENC_INT8, _ENC_INT16, _ENC_INT32, _ENC_LZF = 0xC0, 0xC1, 0xC2, 0xC3
 
 
-def canonical_int(text: bytes) -> int | None:
+def parse_canonical_int(text: bytes) -> int | None:
     """The signed 64-bit integer whose only decimal form is `text`, or None: no sign +, leading zero, space or -0."""
     if text.isdigit():
         if (text[0] == 48 and len(text) > 1) or len(text) > 19:
@@ -76,46 +76,46 @@ def encode_string(text: bytes, compress: bool) -> bytes:
     n = len(text)
     if n < _LZF_MIN_LENGTH:
         if n <= 11 and (text.isdigit() or text[:1] == b"-"):
-            value = canonical_int(text)
+            value = parse_canonical_int(text)
             if value is not None and -0x80000000 <= value <= 0x7FFFFFFF:
                 return encode_int(value)
         return _SHORT[n] + text
     if compress:
         packed = lzf.compress(text, n - 4)
         if packed is not None:
-            return encode_packed_lengths(len(packed), n) + packed
+            return encode_lzf_header(len(packed), n) + packed
     if n < 64:
         return _SHORT[n] + text
     return encode_length(n) + text
 
 
-def encode_packed_lengths(packed: int, size: int) -> bytes:
+def encode_lzf_header(packed: int, size: int) -> bytes:
     """What stands before a string of `size` bytes that LZF has made `packed`."""
     return b"\xc3" + encode_length(packed) + encode_length(size)
 
 
-class Shared:
+class SharedTables:
     """What the values of one RDB have in common, and what it says only once."""
 
-    __slots__ = ("templates", "texts", "texts_count")
+    __slots__ = ("templates", "json_strings", "json_strings_seen")
 
     def __init__(self) -> None:
         self.templates: dict[int, list[bytes]] = {}
         """The names of fields that many hashes have, by the number by which these name them."""
-        self.texts: list[str] = []
+        self.json_strings: list[str] = []
         """Strings of JSON documents, by number."""
-        self.texts_count = 0
+        self.json_strings_seen = 0
         """How many there were, those that were given up included."""
 
 
-class Cursor:
+class RdbCursor:
     """A position in `data`, which holds bytes up to `end`.
 
     `commit` marks the position as reached for good. A loader of a big collection commits after each element and keeps
     what it has in `progress`; when NeedMore interrupts it, it is called again with the same `progress` at the mark.
     """
 
-    __slots__ = ("data", "end", "mark", "max_string", "pos", "progress", "shared")
+    __slots__ = ("data", "end", "mark", "max_string", "pos", "partial_value", "shared")
 
     def __init__(self, data: bytes, end: int | None = None, max_string: int = MAX_STRING) -> None:
         self.data = data
@@ -123,39 +123,39 @@ class Cursor:
         self.mark = 0
         self.end = len(data) if end is None else end
         self.max_string = max_string
-        self.progress: object = None
-        self.shared: Shared | None = None
+        self.partial_value: object = None
+        self.shared: SharedTables | None = None
         """None for a value that is in no RDB."""
 
     def commit(self) -> None:
         """What lies before this position will not be asked for again."""
         self.mark = self.pos
 
-    def byte(self) -> int:
+    def read_byte(self) -> int:
         """The next byte."""
         pos = self.pos
         if pos >= self.end:
-            raise NeedMore(pos + 1)
+            raise NeedMoreData(pos + 1)
         self.pos = pos + 1
         return self.data[pos]
 
-    def take(self, count: int) -> bytes:
+    def read_bytes(self, count: int) -> bytes:
         """The next `count` bytes."""
         pos = self.pos
         stop = pos + count
         if stop > self.end:
-            raise NeedMore(stop)
+            raise NeedMoreData(stop)
         self.pos = stop
         return self.data[pos:stop]
 
-    def length(self) -> int:
+    def read_length(self) -> int:
         """A length, 0 to 2^64 - 1. Errors: RdbError if the bytes say a special string form instead."""
-        first = self.byte()
-        return first if first < 64 else self._long_length(first)
+        first = self.read_byte()
+        return first if first < 64 else self._read_long_length(first)
 
-    def lengths_behind(self, mark: int) -> list[int]:
+    def read_prefixed_lengths(self, mark: int) -> list[int]:
         """The lengths that follow, each behind this byte: those that are sure to be here as a whole."""
-        data, pos, last = self.data, self.pos, self.end - _LONGEST
+        data, pos, last = self.data, self.pos, self.end - _PREFIXED_LENGTH_MAX_BYTES
         found = []
         while pos < last and data[pos] == mark:
             first = data[pos + 1]
@@ -173,65 +173,65 @@ class Cursor:
         self.pos = pos
         return found
 
-    def _long_length(self, first: int) -> int:
+    def _read_long_length(self, first: int) -> int:
         if first < 128:
-            return (first & 63) << 8 | self.byte()
+            return (first & 63) << 8 | self.read_byte()
         if first == 0x80:
-            return int.from_bytes(self.take(4), "big")
+            return int.from_bytes(self.read_bytes(4), "big")
         if first == 0x81:
-            return int.from_bytes(self.take(8), "big")
+            return int.from_bytes(self.read_bytes(8), "big")
         raise RdbError(f"0x{first:02x} is no length")
 
-    def string(self) -> bytes:
+    def read_string(self) -> bytes:
         """A string in any of its forms, as bytes."""
         pos = self.pos
         if pos >= self.end:
-            raise NeedMore(pos + 1)
+            raise NeedMoreData(pos + 1)
         first = self.data[pos]
         if first < 64:
             start = pos + 1
             stop = start + first
         elif first >= 0xC0:
             self.pos = pos + 1
-            return self._lzf() if first == _ENC_LZF else b"%d" % self._int(first)
+            return self._read_lzf_string() if first == _ENC_LZF else b"%d" % self._read_int(first)
         else:
             self.pos = pos + 1
-            length = self._long_length(first)
+            length = self._read_long_length(first)
             if length > self.max_string:
                 raise RdbError(f"a string of {length} bytes is longer than the limit of {self.max_string}")
             start = self.pos
             stop = start + length
         if stop > self.end:
-            raise NeedMore(stop)
+            raise NeedMoreData(stop)
         self.pos = stop
         return self.data[start:stop]
 
-    def string_value(self) -> bytes | int:
+    def read_string_or_int(self) -> bytes | int:
         """A string as it lies in memory: an int if it is the canonical form of a 64-bit integer, else bytes."""
         pos = self.pos
         if pos < self.end and _ENC_INT8 <= self.data[pos] <= _ENC_INT32:
             self.pos = pos + 1
-            return self._int(self.data[pos])
-        text = self.string()
+            return self._read_int(self.data[pos])
+        text = self.read_string()
         if len(text) <= 20:
-            value = canonical_int(text)
+            value = parse_canonical_int(text)
             if value is not None:
                 return value
         return text
 
-    def _int(self, form: int) -> int:
+    def _read_int(self, form: int) -> int:
         if form == _ENC_INT8:
-            value = self.byte()
+            value = self.read_byte()
             return value - 256 if value > 127 else value
         if form == _ENC_INT16:
-            return int.from_bytes(self.take(2), "little", signed=True)
+            return int.from_bytes(self.read_bytes(2), "little", signed=True)
         if form == _ENC_INT32:
-            return int.from_bytes(self.take(4), "little", signed=True)
+            return int.from_bytes(self.read_bytes(4), "little", signed=True)
         raise RdbError(f"unknown string form 0x{form:02x}")
 
-    def _lzf(self) -> bytes:
-        packed_length = self.length()
-        length = self.length()
+    def _read_lzf_string(self) -> bytes:
+        packed_length = self.read_length()
+        length = self.read_length()
         if max(packed_length, length) > self.max_string:
             raise RdbError(f"a compressed string of {length} bytes is longer than the limit of {self.max_string}")
-        return lzf.decompress(self.take(packed_length), length)
+        return lzf.decompress(self.read_bytes(packed_length), length)

@@ -12,19 +12,37 @@ from struct import Struct
 from hashslot.node.engine.choice import NATIVE
 from hashslot.node.engine.keyspace import Database
 from hashslot.node.persistence.crc64 import crc64
-from hashslot.node.persistence.encodings import LOADERS, PIECEWISE_SAVERS, SAVERS, VALKEY_LOADERS, unsupported
-from hashslot.node.persistence.encodings.base import Pieces
-from hashslot.node.persistence.encodings.hashes import checked_template
-from hashslot.node.persistence.errors import EmptyValue, NeedMore, RdbError
+from hashslot.node.persistence.encodings import CHUNKED_SAVERS, LOADERS, SAVERS, VALKEY_LOADERS, describe_unsupported_type
+from hashslot.node.persistence.encodings.base import ValueChunks
+from hashslot.node.persistence.encodings.hashes import validate_template
+from hashslot.node.persistence.errors import EmptyValue, NeedMoreData, RdbError
 from hashslot.node.persistence.options import DEFAULT_OPTIONS, RDB_VERSION_VALKEY, SaveOptions
-from hashslot.node.persistence.primitives import MAX_STRING, Cursor, Shared, encode_int, encode_length, encode_string
-from hashslot.node.persistence.records import Aux, End, Function, Header, Key, Record, Resize, SelectDb, SlotImport, SlotInfo
+from hashslot.node.persistence.primitives import (
+    MAX_STRING,
+    RdbCursor,
+    SharedTables,
+    encode_int,
+    encode_length,
+    encode_string,
+)
+from hashslot.node.persistence.records import (
+    AuxField,
+    EndOfFile,
+    FunctionRecord,
+    KeyRecord,
+    RdbHeader,
+    RdbRecord,
+    ResizeDb,
+    SelectDb,
+    SlotImport,
+    SlotInfo,
+)
 
 if NATIVE:
-    from hashslot.node.engine.native.core import read_keys
+    from hashslot.node.engine.native.core import load_rdb_keys
 
 SLOT_IMPORT, SLOT_INFO, FUNCTION, FUNCTION_PRE_RELEASE, MODULE_AUX = 0xF3, 0xF4, 0xF5, 0xF6, 0xF7
-KEY_STAYS, HASH_TEMPLATE, KEY_FACTS = 0xF1, 0xF2, 0xF3
+KEY_NO_EVICT, HASH_TEMPLATE, KEY_METADATA = 0xF1, 0xF2, 0xF3
 """Redis's alone. KEY_FACTS, which are a module's, came with version 13; before that this code was never written."""
 IDLE, FREQ, AUX, RESIZE, EXPIRE_MS, EXPIRE_S, SELECT, END = 0xF8, 0xF9, 0xFA, 0xFB, 0xFC, 0xFD, 0xFE, 0xFF
 
@@ -33,27 +51,27 @@ NEWEST_REDIS = 17
 VALKEY_VERSION = RDB_VERSION_VALKEY
 NEWEST_VALKEY = 81
 """Of Valkey 9.2."""
-_FIRST_WITH_KEY_FACTS = 13
+_FIRST_WITH_KEY_METADATA = 13
 _FIRST_WITH_CHECKSUM = 5
 _HEADER_SIZE = 9
 _NO_TAG = -1
 _JOB_NAME_LENGTH = 40
 _SLOTS = 16384
 
-_KEY_BEGINS = frozenset((*range(21), EXPIRE_MS, IDLE, FREQ))
+_NATIVE_KEY_FIRST_BYTES = frozenset((*range(21), EXPIRE_MS, IDLE, FREQ))
 """With what the keys begin that `RdbReader.take_keys` may take."""
 
 _EXPIRE = Struct("<Bq")
 
 
-TakeKeys = Callable[[bytes, int, int, int], int]
+BulkKeyLoader = Callable[[bytes, int, int, int], int]
 """Takes keys by itself: of bytes, from a place on up to an end, into a database. Says where it stopped; what stands there is
 read as usual."""
 
 
-def native_taker(
+def make_native_key_loader(
     databases: Sequence[Database], taken: Callable[[int], None] = lambda keys: None, now_ms: int | None = None
-) -> TakeKeys | None:
+) -> BulkKeyLoader | None:
     """Puts keys into these databases by the native engine; None where there is none.
 
     It leaves out what a database has already, and what has expired at `now_ms`. taken: told how many keys went in.
@@ -63,7 +81,7 @@ def native_taker(
 
     def take(data: bytes, at: int, end: int, number: int) -> int:
         if number < len(databases):
-            at, keys = read_keys(databases[number].data, data, at, end, now_ms)
+            at, keys = load_rdb_keys(databases[number].data, data, at, end, now_ms)
             taken(keys)
         return at
 
@@ -81,33 +99,33 @@ class RdbReader:
 
     def __init__(self, max_string: int = MAX_STRING, relaxed: bool = False) -> None:
         self._relaxed = relaxed
-        self.take_keys: TakeKeys | None = None
+        self.bulk_loader: BulkKeyLoader | None = None
         self._loaders = LOADERS
-        self._of_valkey = False
+        self._is_valkey = False
         self.version = 0
         self.finished = False
         self.leftover = b""
         self.empty_keys = 0
         self.offset = 0
         """How many bytes were read for good, from the start of the RDB."""
-        self._cursor = Cursor(b"", max_string=max_string)
-        self._cursor.shared = self._shared = Shared()
+        self._cursor = RdbCursor(b"", max_string=max_string)
+        self._cursor.shared = self._shared = SharedTables()
         self._chunks: list[bytes] = []
-        self._held = 0
+        self._buffered = 0
         self._need = _HEADER_SIZE
         self._crc = 0
         self._error: RdbError | None = None
         self._db = 0
         self._tag = _NO_TAG
         self._key = b""
-        self._begins = 0
+        self._key_offset = 0
         """Where the key at hand does."""
         self._expire_ms: int | None = None
         self._idle_s: int | None = None
         self._freq: int | None = None
         self._in_module = False
 
-    def feed(self, chunk: bytes) -> list[Record]:
+    def feed(self, chunk: bytes) -> list[RdbRecord]:
         """The records that `chunk` completes. Errors: RdbError; once raised, it is raised by every later call."""
         if self._error is not None:
             raise self._error
@@ -115,19 +133,19 @@ class RdbReader:
             self.leftover += chunk
             return []
         self._chunks.append(chunk)
-        self._held += len(chunk)
-        if self._held < self._need:
+        self._buffered += len(chunk)
+        if self._buffered < self._need:
             return []
         data = self._chunks[0] if len(self._chunks) == 1 else b"".join(self._chunks)
         cursor = self._cursor
         cursor.data = data
         cursor.end = len(data)
         cursor.pos = cursor.mark = 0
-        records: list[Record] = []
+        records: list[RdbRecord] = []
         try:
-            self._read(cursor, records)
-        except NeedMore as more:
-            self._keep(data, cursor.mark, more.need)
+            self._read_records(cursor, records)
+        except NeedMoreData as more:
+            self._buffer_rest(data, cursor.mark, more.need)
         except RdbError as error:
             if error.offset is None:
                 error.offset = self.offset + cursor.pos
@@ -147,54 +165,54 @@ class RdbReader:
         if self._error is not None:
             raise self._error
         if not self.finished:
-            self._error = RdbError("the RDB ends too early", self.offset + self._held)
+            self._error = RdbError("the RDB ends too early", self.offset + self._buffered)
             raise self._error
 
-    def _keep(self, data: bytes, mark: int, need: int) -> None:
+    def _buffer_rest(self, data: bytes, mark: int, need: int) -> None:
         """Hold what lies behind `mark` until the bytes up to `need` are there."""
         if mark:
             self._crc = crc64(data[:mark], self._crc)
             data = data[mark:]
             self.offset += mark
         self._chunks = [data]
-        self._held = len(data)
+        self._buffered = len(data)
         self._need = need - mark
 
-    def _read(self, cursor: Cursor, records: list[Record]) -> None:
+    def _read_records(self, cursor: RdbCursor, records: list[RdbRecord]) -> None:
         """Read records until the end mark (returns) or the end of the bytes (NeedMore)."""
         if self.version == 0:
-            records.append(self._header(cursor.take(_HEADER_SIZE)))
+            records.append(self._parse_header(cursor.read_bytes(_HEADER_SIZE)))
             cursor.commit()
         data = cursor.data
         end = cursor.end
         loaders = self._loaders
-        first_opcode = SLOT_IMPORT if self._of_valkey else KEY_STAYS
+        first_opcode = SLOT_IMPORT if self._is_valkey else KEY_NO_EVICT
         while True:
             tag = self._tag
             if tag == _NO_TAG:
                 pos = cursor.pos
                 if pos >= end:
-                    raise NeedMore(pos + 1)
+                    raise NeedMoreData(pos + 1)
                 if self._in_module:
-                    self._module_item(cursor)
+                    self._skip_module_aux_item(cursor)
                     continue
                 told = self._expire_ms is not None or self._idle_s is not None or self._freq is not None
-                if self.take_keys is not None and not told and data[pos] in _KEY_BEGINS:
-                    pos = cursor.pos = cursor.mark = self.take_keys(data, pos, end, self._db)
+                if self.bulk_loader is not None and not told and data[pos] in _NATIVE_KEY_FIRST_BYTES:
+                    pos = cursor.pos = cursor.mark = self.bulk_loader(data, pos, end, self._db)
                     if pos == end:
-                        raise NeedMore(pos + 1)
+                        raise NeedMoreData(pos + 1)
                 tag = data[pos]
-                self._begins = self.offset + pos
+                self._key_offset = self.offset + pos
                 cursor.pos = pos + 1
                 if tag >= first_opcode:
-                    if self._opcode(tag, cursor, records):
+                    if self._read_opcode(tag, cursor, records):
                         return
                     cursor.mark = cursor.pos
                     continue
-                self._key = cursor.string()
+                self._key = cursor.read_string()
                 if loaders[tag] is None:
                     cursor.pos = pos
-                    raise self._unreadable(unsupported(tag, self._of_valkey) or f"its type is unknown: {tag}")
+                    raise self._make_value_error(describe_unsupported_type(tag, self._is_valkey) or f"its type is unknown: {tag}")
                 self._tag = tag
                 cursor.mark = cursor.pos
             loader = loaders[tag]
@@ -204,20 +222,20 @@ class RdbReader:
             except EmptyValue:
                 self.empty_keys += 1
             except RdbError as error:
-                raise self._unreadable(error.reason) from error
+                raise self._make_value_error(error.reason) from error
             else:
-                size = self.offset + cursor.pos - self._begins
-                records.append(Key(self._db, self._key, value, self._expire_ms, self._idle_s, self._freq, size))
-            cursor.progress = None
+                size = self.offset + cursor.pos - self._key_offset
+                records.append(KeyRecord(self._db, self._key, value, self._expire_ms, self._idle_s, self._freq, size))
+            cursor.partial_value = None
             cursor.mark = cursor.pos
             self._tag = _NO_TAG
             self._expire_ms = self._idle_s = self._freq = None
 
-    def _unreadable(self, reason: str) -> RdbError:
+    def _make_value_error(self, reason: str) -> RdbError:
         """What is wrong with the value at hand, with its key."""
         return RdbError(f"the value of {self._key[:128]!r} can not be read: {reason}")
 
-    def _header(self, head: bytes) -> Header:
+    def _parse_header(self, head: bytes) -> RdbHeader:
         magic, digits = (b"REDIS", head[5:]) if head.startswith(b"REDIS") else (head[:6], head[6:])
         if magic not in (b"REDIS", b"VALKEY") or not digits.isdigit():
             raise RdbError("no RDB: neither REDIS nor VALKEY and a version", 0)
@@ -228,99 +246,99 @@ class RdbReader:
             raise RdbError(f"Can't handle RDB format version {version}{hint}", 0)
         self.version = version
         if magic == b"VALKEY":
-            self._of_valkey = True
+            self._is_valkey = True
             self._loaders = VALKEY_LOADERS
-        return Header(magic.decode(), version)
+        return RdbHeader(magic.decode(), version)
 
-    def _opcode(self, code: int, cursor: Cursor, records: list[Record]) -> bool:
+    def _read_opcode(self, code: int, cursor: RdbCursor, records: list[RdbRecord]) -> bool:
         """Read what follows opcode `code`; whether it was the end."""
         if code == EXPIRE_MS:
-            self._expire_ms = int.from_bytes(cursor.take(8), "little", signed=True)
+            self._expire_ms = int.from_bytes(cursor.read_bytes(8), "little", signed=True)
         elif code == EXPIRE_S:
-            self._expire_ms = int.from_bytes(cursor.take(4), "little", signed=True) * 1000
+            self._expire_ms = int.from_bytes(cursor.read_bytes(4), "little", signed=True) * 1000
         elif code == END:
-            records.append(End(self._check_end(cursor)))
+            records.append(EndOfFile(self._verify_checksum(cursor)))
             return True
         elif code == SELECT:
-            self._db = cursor.length()
+            self._db = cursor.read_length()
             records.append(SelectDb(self._db))
         elif code == RESIZE:
-            records.append(Resize(cursor.length(), cursor.length()))
+            records.append(ResizeDb(cursor.read_length(), cursor.read_length()))
         elif code == AUX:
-            records.append(Aux(cursor.string(), cursor.string()))
+            records.append(AuxField(cursor.read_string(), cursor.read_string()))
         elif code == FREQ:
-            self._freq = cursor.byte()
+            self._freq = cursor.read_byte()
         elif code == IDLE:
-            self._idle_s = cursor.length()
+            self._idle_s = cursor.read_length()
         elif code == FUNCTION:
-            records.append(Function(cursor.string()))
+            records.append(FunctionRecord(cursor.read_string()))
         elif code == SLOT_INFO:
-            records.append(SlotInfo(cursor.length(), cursor.length(), cursor.length()))
-        elif code == KEY_STAYS:
+            records.append(SlotInfo(cursor.read_length(), cursor.read_length(), cursor.read_length()))
+        elif code == KEY_NO_EVICT:
             return False  # It says that the key is not to be evicted, which none is.
         elif code == HASH_TEMPLATE:
-            number = cursor.length()
-            self._shared.templates[number] = checked_template([cursor.string() for _ in range(cursor.length())])
-        elif code == KEY_FACTS and not self._of_valkey and self.version >= _FIRST_WITH_KEY_FACTS:
-            pass_over_key_facts(cursor)
+            number = cursor.read_length()
+            self._shared.templates[number] = validate_template([cursor.read_string() for _ in range(cursor.read_length())])
+        elif code == KEY_METADATA and not self._is_valkey and self.version >= _FIRST_WITH_KEY_METADATA:
+            skip_key_metadata(cursor)
         elif code == SLOT_IMPORT:
-            name = cursor.string().decode("ascii", "replace")
-            count = cursor.length()
+            name = cursor.read_string().decode("ascii", "replace")
+            count = cursor.read_length()
             if len(name) != _JOB_NAME_LENGTH or count > _SLOTS:
                 raise RdbError("an import of slots without a proper name or with too many ranges")
-            ranges = [(cursor.length(), cursor.length()) for _ in range(count)]
+            ranges = [(cursor.read_length(), cursor.read_length()) for _ in range(count)]
             if not all(first <= last < _SLOTS for first, last in ranges):
                 raise RdbError("an import of slots that do not exist")
             records.append(SlotImport(name, ranges))
         elif code == MODULE_AUX:
-            cursor.length()
-            if cursor.length() != 2:
+            cursor.read_length()
+            if cursor.read_length() != 2:
                 raise RdbError("module data does not say when it belongs")
-            cursor.length()
+            cursor.read_length()
             self._in_module = True
         else:
             raise RdbError("a function of a release candidate of Redis 7.0 (opcode 0xf6)")
         return False
 
-    def _module_item(self, cursor: Cursor) -> None:
+    def _skip_module_aux_item(self, cursor: RdbCursor) -> None:
         """Pass over one item of a module's data."""
-        self._in_module = pass_over_module_item(cursor)
+        self._in_module = skip_module_item(cursor)
         cursor.commit()
 
-    def _check_end(self, cursor: Cursor) -> bool:
+    def _verify_checksum(self, cursor: RdbCursor) -> bool:
         """Compare the checksum behind the end mark; whether there was one."""
         if self.version < _FIRST_WITH_CHECKSUM:
             return False
         crc = crc64(cursor.data[: cursor.pos], self._crc)
-        announced = int.from_bytes(cursor.take(8), "little")
+        announced = int.from_bytes(cursor.read_bytes(8), "little")
         if announced and announced != crc:
             raise RdbError("Wrong RDB checksum")
         return announced != 0
 
 
-def pass_over_module_item(cursor: Cursor) -> bool:
+def skip_module_item(cursor: RdbCursor) -> bool:
     """Pass over one item of a module's data: 0 end, 1 and 2 integers, 3 float, 4 double, 5 string. False at the end."""
-    kind = cursor.length()
+    kind = cursor.read_length()
     if kind in (1, 2):
-        cursor.length()
+        cursor.read_length()
     elif kind in (3, 4):
-        cursor.take(4 if kind == 3 else 8)
+        cursor.read_bytes(4 if kind == 3 else 8)
     elif kind == 5:
-        cursor.string()
+        cursor.read_string()
     elif kind:
         raise RdbError(f"unknown module opcode {kind}")
     return kind != 0
 
 
-def pass_over_key_facts(cursor: Cursor) -> None:
+def skip_key_metadata(cursor: RdbCursor) -> None:
     """Pass over what modules say of a key: a count, then for each four bytes that name it, and its items."""
-    for _ in range(cursor.length()):
-        cursor.take(4)
-        while pass_over_module_item(cursor):
+    for _ in range(cursor.read_length()):
+        cursor.read_bytes(4)
+        while skip_module_item(cursor):
             pass
 
 
-def encode_note(idle_s: int | None, freq: int | None) -> bytes:
+def encode_eviction_info(idle_s: int | None, freq: int | None) -> bytes:
     """What stands before a key that was not used for so many seconds, or is used so often; b"" where neither is known."""
     if freq is not None:
         return bytes((FREQ, freq))
@@ -341,51 +359,51 @@ def encode_key(key: bytes, value: object, expire_ms: int | None, options: SaveOp
     return _EXPIRE.pack(EXPIRE_MS, expire_ms) + tag + encode_string(key, options.compress) + body
 
 
-class KeyPieces:
+class KeyChunks:
     """The bytes of `encode_key` in pieces of some tens of kilobytes, for values that are too big to be written in one go
     between two commands; an empty one says that some of the work is done. The value must not change until the last piece
     was taken, or `hold` has returned True."""
 
-    __slots__ = ("_expiry", "_key", "_pieces")
+    __slots__ = ("_expiry", "_key", "_chunks")
 
     def __init__(
         self, key: bytes, value: object, expire_ms: int | None, options: SaveOptions = DEFAULT_OPTIONS
     ) -> None:
-        saver = PIECEWISE_SAVERS.get(type(value))
+        saver = CHUNKED_SAVERS.get(type(value))
         self._key = self._expiry = b""
         """What stands behind the first byte, the tag, and before it."""
         if saver is None:
-            self._pieces: Iterator[bytes] = Pieces([encode_key(key, value, expire_ms, options)])
+            self._chunks: Iterator[bytes] = ValueChunks([encode_key(key, value, expire_ms, options)])
             return
         self._key = encode_string(key, options.compress)
         if expire_ms is not None:
             self._expiry = _EXPIRE.pack(EXPIRE_MS, expire_ms)
-        self._pieces = saver(value, options)
+        self._chunks = saver(value, options)
 
     def __iter__(self) -> Iterator[bytes]:
         return self
 
     def __next__(self) -> bytes:
-        piece = next(self._pieces)
+        piece = next(self._chunks)
         if self._key and piece:
             piece = b"%b%b%b%b" % (self._expiry, piece[:1], self._key, piece[1:])
             self._key = b""
         return piece
 
     @property
-    def held(self) -> object:
+    def retained(self) -> object:
         """What of the value the pieces are made from although it has changed; None for nothing."""
-        return self._pieces.held if isinstance(self._pieces, Pieces) else None
+        return self._chunks.retained if isinstance(self._chunks, ValueChunks) else None
 
-    def hold(self) -> bool:
+    def detach(self) -> bool:
         """The value is about to change. Whether the pieces are made without it from here on."""
-        if not isinstance(self._pieces, Pieces):
+        if not isinstance(self._chunks, ValueChunks):
             return False
-        self._pieces.hold()
+        self._chunks.detach()
         return True
 
 
-def standard_aux(
+def build_aux_fields(
     server_version: str, now_s: int, used_memory: int, aof_base: bool, replication: tuple[int, str, int] | None = None
 ) -> list[tuple[bytes, bytes | int]]:
     """The aux fields of Redis 7.2, in its order. `replication` is (database in the stream, id, offset) of a full sync
@@ -416,39 +434,39 @@ class RdbWriter:
         self._parts: list[bytes] = []
         self._crc = 0
 
-    def header(self, aux: Iterable[tuple[bytes, bytes | int]] = ()) -> None:
+    def write_header(self, aux: Iterable[tuple[bytes, bytes | int]] = ()) -> None:
         """The magic with the version of the options, and facts such as those of `standard_aux`."""
         compress = self.options.compress
         version = self.options.version
-        self.raw(b"VALKEY%03d" % version if version == VALKEY_VERSION else b"REDIS%04d" % version)
+        self.write_raw(b"VALKEY%03d" % version if version == VALKEY_VERSION else b"REDIS%04d" % version)
         for name, value in aux:
             text = encode_int(value) if isinstance(value, int) else encode_string(value, compress)
-            self.raw(b"\xfa" + encode_string(name, compress) + text)
+            self.write_raw(b"\xfa" + encode_string(name, compress) + text)
 
-    def function(self, code: bytes) -> None:
+    def write_function(self, code: bytes) -> None:
         """A library as FUNCTION LOAD takes it."""
-        self.raw(bytes((FUNCTION,)) + encode_string(code, self.options.compress))
+        self.write_raw(bytes((FUNCTION,)) + encode_string(code, self.options.compress))
 
-    def select(self, db: int) -> None:
+    def write_select(self, db: int) -> None:
         """The keys that follow belong to `db`."""
-        self.raw(bytes((SELECT,)) + encode_length(db))
+        self.write_raw(bytes((SELECT,)) + encode_length(db))
 
-    def resize(self, keys: int, expires: int) -> None:
+    def write_resize(self, keys: int, expires: int) -> None:
         """How many keys the database has, and how many of them expire; a hint for the reader."""
-        self.raw(bytes((RESIZE,)) + encode_length(keys) + encode_length(expires))
+        self.write_raw(bytes((RESIZE,)) + encode_length(keys) + encode_length(expires))
 
-    def key(self, key: bytes, value: object, expire_ms: int | None = None) -> None:
+    def write_key(self, key: bytes, value: object, expire_ms: int | None = None) -> None:
         """One key, at once; see `encode_key`."""
         data = encode_key(key, value, expire_ms, self.options)
         self._parts.append(data)
         self.pending += len(data)
 
-    def raw(self, data: bytes) -> None:
+    def write_raw(self, data: bytes) -> None:
         """Bytes that are RDB already, such as a piece from `KeyPieces`."""
         self._parts.append(data)
         self.pending += len(data)
 
-    def take(self) -> bytes:
+    def take_output(self) -> bytes:
         """All bytes since the last call."""
         data = b"".join(self._parts)
         self._parts.clear()
@@ -458,6 +476,6 @@ class RdbWriter:
 
     def finish(self) -> bytes:
         """The rest: what waits to be taken, the end mark and the checksum."""
-        self.raw(bytes((END,)))
-        data = self.take()
+        self.write_raw(bytes((END,)))
+        data = self.take_output()
         return data + self._crc.to_bytes(8, "little")

@@ -5,14 +5,14 @@ from __future__ import annotations
 from msgspec import Struct
 
 
-class Header(Struct):
+class RdbHeader(Struct):
     """The first record: the writer's kind (`REDIS` or `VALKEY`) and RDB version."""
 
     magic: str
     version: int
 
 
-class Aux(Struct):
+class AuxField(Struct):
     """A fact about the writer, such as `redis-ver` or `repl-id`."""
 
     name: bytes
@@ -25,7 +25,7 @@ class SelectDb(Struct):
     db: int
 
 
-class Resize(Struct):
+class ResizeDb(Struct):
     """A hint: how many keys the database has, and how many of them expire."""
 
     keys: int
@@ -47,13 +47,13 @@ class SlotImport(Struct):
     ranges: list[tuple[int, int]]
 
 
-class Function(Struct):
+class FunctionRecord(Struct):
     """A library as given to FUNCTION LOAD."""
 
     code: bytes
 
 
-class Key(Struct):
+class KeyRecord(Struct):
     """A key and its value; `expire_ms` is Unix time in milliseconds, `idle_s` and `freq` are for eviction.
 
     size: of both in bytes, where they were read.
@@ -68,10 +68,10 @@ class Key(Struct):
     size: int = 0
 
 
-class End(Struct):
+class EndOfFile(Struct):
     """The last record. `checked`: the file carried a checksum, and it was right."""
 
-    checked: bool
+    checksum_verified: bool
 
 
-Record = Header | Aux | SelectDb | Resize | SlotInfo | SlotImport | Function | Key | End
+RdbRecord = RdbHeader | AuxField | SelectDb | ResizeDb | SlotInfo | SlotImport | FunctionRecord | KeyRecord | EndOfFile

@@ -17,47 +17,47 @@ from typing import Any
 
 from hashslot.node.engine.keyspace import Database, Value
 from hashslot.node.persistence.encodings import is_readable
-from hashslot.node.persistence.errors import Unreadable
+from hashslot.node.persistence.errors import UnsupportedValueError
 from hashslot.node.persistence.options import SaveOptions
-from hashslot.node.persistence.rdb import KeyPieces, RdbWriter, encode_key
-from hashslot.node.persistence.snapshot_cursors import Cursor, TableCursor, cursor_of
+from hashslot.node.persistence.rdb import KeyChunks, RdbWriter, encode_key
+from hashslot.node.persistence.snapshot_cursors import BucketCursor, TableCursor, create_cursor
 from hashslot.node.types.array import Array
 from hashslot.node.types.hash import Hash
-from hashslot.node.types.json import Json, count_up_to
+from hashslot.node.types.json import Json, count_values_up_to
 from hashslot.node.types.list import List
 from hashslot.node.types.set import Set
 from hashslot.node.types.stream import Stream
 from hashslot.node.types.string import STRING_TYPES
-from hashslot.node.types.string_snapshot import LONG
+from hashslot.node.types.string_snapshot import LONG_STRING_BYTES
 from hashslot.node.types.vector_set import VectorSet
 from hashslot.node.types.zset import ZSet
 
-Note = Callable[[int, Any, bytes], bytes]
+EvictionInfoEncoder = Callable[[int, Any, bytes], bytes]
 
-_BIG = 4096
-_VECTORS_BIG = 16
-_ALL = 1 << 62
-_EMPTY_PIECE_COST = 256
+_LARGE_ELEMENTS = 4096
+_LARGE_VECTORS = 16
+_UNLIMITED = 1 << 62
+_EMPTY_CHUNK_COST = 256
 """Pieces are empty while a value is prepared to be written; each takes about half a millisecond."""
-_NATIVE_PER_KEY, _NATIVE_BYTES = 8, 1 << 16
+_NATIVE_KEYS_PER_COST, _NATIVE_BYTES = 8, 1 << 16
 """So many keys the native engine writes in the time of one that Python writes; and bytes at a time."""
 _COLLECTION_COST = 16
 """What a collection costs that is written in Python, in strings."""
 
 
-def _is_big(value: Value) -> bool:
+def _is_large(value: Value) -> bool:
     """Whether to write `value` takes so long that, when it is about to change, rather what it holds is noted."""
     kind = type(value)
     if kind is Json:
-        return count_up_to(value.root, _BIG) > _BIG
+        return count_values_up_to(value.root, _LARGE_ELEMENTS) > _LARGE_ELEMENTS
     if kind is bytes or kind is bytearray:
-        return len(value) > LONG
+        return len(value) > LONG_STRING_BYTES
     if kind is VectorSet:
-        return len(value) > _VECTORS_BIG
-    return kind in (Hash, List, Set, ZSet, Stream, Array) and len(value) >= _BIG
+        return len(value) > _LARGE_VECTORS
+    return kind in (Hash, List, Set, ZSet, Stream, Array) and len(value) >= _LARGE_ELEMENTS
 
 
-class SnapshotWalk:
+class IncrementalSnapshot:
     """One walk over `databases`. Call `step` until `finished`; what it returns, put together, is the RDB.
 
     keys=False leaves the keys out. functions: libraries, which stand before them. free: takes dicts that a flush left to the
@@ -75,40 +75,40 @@ class SnapshotWalk:
         keys: bool = True,
         functions: Iterable[bytes] = (),
         free: Callable[[list[Any]], None] | None = None,
-        note: Note | None = None,
+        eviction_info: EvictionInfoEncoder | None = None,
     ) -> None:
         self.finished = False
-        self.written = 0
+        self.keys_written = 0
         """Keys so far, and `total` in all, as far as was known when the walk began."""
-        self.total = sum(map(len, databases)) if keys else 0
+        self.keys_total = sum(map(len, databases)) if keys else 0
         self._writer = RdbWriter(options)
-        self._writer.header(aux)
+        self._writer.write_header(aux)
         for code in functions:
-            self._writer.function(code)
+            self._writer.write_function(code)
         self._options = options
         limits = options.limits
-        self._form = options.compress, options.version, limits.hash_max_listpack_entries, limits.hash_max_listpack_value
+        self._native_options = options.compress, options.version, limits.hash_max_listpack_entries, limits.hash_max_listpack_value
         self._free = free
-        self._note = note
+        self._eviction_info = eviction_info
         self._selected = -1
-        self._pieces: KeyPieces | None = None
+        self._chunks: KeyChunks | None = None
         """The value that is being written in pieces: whatever else is to be written has to wait for its end."""
-        self._pieces_of: tuple[Cursor | TableCursor, bytes] | None = None
-        self._pieces_slot = -1
+        self._chunked_key: tuple[BucketCursor | TableCursor, bytes] | None = None
+        self._chunked_slot = -1
         """Where that key is, while native commands leave it to Python because it is not whole yet; else -1."""
-        self._held: list[tuple[int, bytes]] = []
-        self._unreadable: Unreadable | None = None
-        self._kept: deque[tuple[int, bytes, KeyPieces]] = deque()
+        self._deferred_output: list[tuple[int, bytes]] = []
+        self._unsupported_error: UnsupportedValueError | None = None
+        self._detached_values: deque[tuple[int, bytes, KeyChunks]] = deque()
         """Big values that were about to change, as they were."""
         self._databases = list(databases) if keys else []
-        self._cursors = [cursor_of(database) for database in self._databases]
-        self._order = [cursor for cursor in self._cursors if not cursor.done]
-        self._live: dict[int, Cursor | TableCursor | None] = {
+        self._cursors = [create_cursor(database) for database in self._databases]
+        self._pending_cursors = [cursor for cursor in self._cursors if not cursor.done]
+        self._cursor_by_database: dict[int, BucketCursor | TableCursor | None] = {
             database.index: cursor for database, cursor in zip(self._databases, self._cursors, strict=True)
         }
-        for cursor in self._order:
-            if isinstance(cursor, TableCursor) and cursor.walk is not None:
-                cursor.walk.keep_early(self._form, note is not None)
+        for cursor in self._pending_cursors:
+            if isinstance(cursor, TableCursor) and cursor.table_snapshot is not None:
+                cursor.table_snapshot.enable_early_writes(self._native_options, eviction_info is not None)
         self._sizes = {database.index: (len(database), len(database.expires)) for database in self._databases}
         for database in self._databases:
             database.walkers.append(self)
@@ -117,90 +117,90 @@ class SnapshotWalk:
 
     def before_change(self, database: Database, slot: int, key: bytes) -> None:
         """`Walker.before_change`."""
-        cursor = self._live[database.index]
+        cursor = self._cursor_by_database[database.index]
         if cursor is None or cursor.done:
             return
-        if isinstance(cursor, Cursor) and cursor.listing is not None and slot == cursor.slot:
-            cursor.listing.changes += 1
+        if isinstance(cursor, BucketCursor) and cursor.lister is not None and slot == cursor.slot:
+            cursor.lister.changes += 1
         keys = cursor.slots[slot]
-        if self._pieces_of is not None and self._pieces_of == (cursor, key):
-            if self._pieces is not None and self._pieces.hold():
-                self._forget_place()
+        if self._chunked_key is not None and self._chunked_key == (cursor, key):
+            if self._chunks is not None and self._chunks.detach():
+                self._release_chunked_key()
             else:
-                self._write_pieces(_ALL)
+                self._write_chunks(_UNLIMITED)
             return
         if not cursor.claim(slot, key):
             return
         value = keys.get(key)
-        if value is None or self._unreadable is not None:
+        if value is None or self._unsupported_error is not None:
             return
         if not is_readable(value, self._options):
-            self._unreadable = Unreadable(cursor.number, key)  # Whoever changes it has nothing to do with that.
+            self._unsupported_error = UnsupportedValueError(cursor.db_index, key)  # Whoever changes it has nothing to do with that.
             return
-        note = self._noted(cursor, key)
-        if _is_big(value):
-            pieces = KeyPieces(key, value, cursor.expires.get(key), self._options)
-            pieces.hold()
-            self.written += 1
-            self._kept.append((cursor.number, note, pieces))
+        note = self._encode_eviction_info(cursor, key)
+        if _is_large(value):
+            pieces = KeyChunks(key, value, cursor.expires.get(key), self._options)
+            pieces.detach()
+            self.keys_written += 1
+            self._detached_values.append((cursor.db_index, note, pieces))
             return
         data = note + encode_key(key, value, cursor.expires.get(key), self._options)
-        self.written += 1
-        if self._pieces is None:
-            self._emit(cursor.number, data)
+        self.keys_written += 1
+        if self._chunks is None:
+            self._write_to_database(cursor.db_index, data)
         else:
-            self._held.append((cursor.number, data))
+            self._deferred_output.append((cursor.db_index, data))
 
     def before_flush(self, database: Database) -> None:
         """`Walker.before_flush`: the walk goes on over what the database was; what it becomes is not ours."""
-        cursor = self._live[database.index]
+        cursor = self._cursor_by_database[database.index]
         if cursor is not None and not cursor.done:
             cursor.detached = True
-        self._live[database.index] = None
+        self._cursor_by_database[database.index] = None
 
     def before_swap(self, one: Database, other: Database) -> None:
         """`Walker.before_swap`: each cursor follows the keys, which keep their database's number in the RDB."""
-        live = self._live
+        live = self._cursor_by_database
         live[one.index], live[other.index] = live[other.index], live[one.index]
 
     # Walking ------------------------------------------------------------------------------------------------------
 
     def step(self, keys_max: int, bytes_max: int) -> bytes:
         """The next bytes of the RDB: about this many keys or bytes, and all that had to be written early."""
-        if self._unreadable is not None:
-            raise self._unreadable
+        if self._unsupported_error is not None:
+            raise self._unsupported_error
         budget = keys_max
         writer = self._writer
-        self._take_early()
+        self._collect_native_early_writes()
         while budget > 0 and writer.pending < bytes_max and not self.finished:
-            if self._pieces is not None:
-                budget -= self._write_pieces(bytes_max)
-            elif self._kept:
-                number, note, self._pieces = self._kept.popleft()
-                self._emit(number, note)
-            elif not self._order:
+            if self._chunks is not None:
+                budget -= self._write_chunks(bytes_max)
+            elif self._detached_values:
+                number, note, self._chunks = self._detached_values.popleft()
+                self._write_to_database(number, note)
+            elif not self._pending_cursors:
                 self.close()
                 return writer.finish()
-            elif (cursor := self._order[0]).done:
-                del self._order[0]
+            elif (cursor := self._pending_cursors[0]).done:
+                del self._pending_cursors[0]
             elif isinstance(cursor, TableCursor):
-                budget -= self._write_entries(cursor, min(budget, 64), bytes_max)
-            elif cursor.left:
-                budget -= self._write_keys(cursor, min(budget, 64), bytes_max)
+                budget -= self._write_native_batch(cursor, min(budget, 64), bytes_max)
+            elif cursor.batch:
+                budget -= self._write_batch(cursor, min(budget, 64), bytes_max)
             else:
                 budget -= cursor.advance()
-        return writer.take()
+        return writer.take_output()
 
-    def _take_early(self) -> None:
+    def _collect_native_early_writes(self) -> None:
         """What native commands have changed since the last slice they have written before, as it was."""
-        for cursor in self._order:
-            if isinstance(cursor, TableCursor) and cursor.walk is not None and (early := cursor.walk.take_early()):
+        for cursor in self._pending_cursors:
+            if isinstance(cursor, TableCursor) and cursor.table_snapshot is not None and (early := cursor.table_snapshot.take_early_writes()):
                 data, keys = early
-                self.written += keys
-                if self._pieces is None:
-                    self._emit(cursor.number, data)
+                self.keys_written += keys
+                if self._chunks is None:
+                    self._write_to_database(cursor.db_index, data)
                 else:
-                    self._held.append((cursor.number, data))
+                    self._deferred_output.append((cursor.db_index, data))
 
     def close(self) -> None:
         """End the walk: commands change keys freely again."""
@@ -209,22 +209,22 @@ class SnapshotWalk:
             if self in database.walkers:
                 database.walkers.remove(self)
         dropped = [held for cursor in self._cursors for held in cursor.release()]
-        begun = [pieces for _, _, pieces in self._kept] + ([] if self._pieces is None else [self._pieces])
-        dropped += [pieces.held for pieces in begun if pieces.held is not None]
-        self._pieces = None
-        self._kept.clear()
+        begun = [pieces for _, _, pieces in self._detached_values] + ([] if self._chunks is None else [self._chunks])
+        dropped += [pieces.retained for pieces in begun if pieces.retained is not None]
+        self._chunks = None
+        self._detached_values.clear()
         del begun
         if dropped and self._free is not None:
             self._free(dropped)
         self._databases = []
-        self._live = {}
-        self._order = self._cursors = []
+        self._cursor_by_database = {}
+        self._pending_cursors = self._cursors = []
 
-    def _write_keys(self, cursor: Cursor, count: int, bytes_max: int) -> int:
+    def _write_batch(self, cursor: BucketCursor, count: int, bytes_max: int) -> int:
         """Write keys of the current unit until something big turns up. Returns the cost."""
         keys = cursor.slots[cursor.slot]
-        left = cursor.left
-        self._select(cursor.number)
+        left = cursor.batch
+        self._select_database(cursor.db_index)
         written = 0
         for key in list(islice(left, count)):
             if written >= count:
@@ -232,84 +232,84 @@ class SnapshotWalk:
             del left[key]
             value = keys[key]
             written += 1 if type(value) in STRING_TYPES else _COLLECTION_COST
-            self.written += 1
+            self.keys_written += 1
             if self._write_key(cursor, key, value, cursor.expires.get(key), bytes_max):
                 break
         return written
 
-    def _write_entries(self, cursor: TableCursor, count: int, bytes_max: int) -> int:
+    def _write_native_batch(self, cursor: TableCursor, count: int, bytes_max: int) -> int:
         """The same out of a native table, which writes what is usual by itself: much of that costs as a key here."""
-        assert cursor.walk is not None
-        self._select(cursor.number)
-        data, written, rest = cursor.walk.write(self._form, count * _NATIVE_PER_KEY, _NATIVE_BYTES, self._note is not None)
-        self.written += written
-        self._writer.raw(data)
+        assert cursor.table_snapshot is not None
+        self._select_database(cursor.db_index)
+        data, written, rest = cursor.table_snapshot.encode_keys(self._native_options, count * _NATIVE_KEYS_PER_COST, _NATIVE_BYTES, self._eviction_info is not None)
+        self.keys_written += written
+        self._writer.write_raw(data)
         if rest is None:
             cursor.done = True
         elif rest is True:
-            return written // _NATIVE_PER_KEY + 1
+            return written // _NATIVE_KEYS_PER_COST + 1
         elif rest:
-            self.written += 1
+            self.keys_written += 1
             self._write_key(cursor, *rest, bytes_max)
-            return written // _NATIVE_PER_KEY + _COLLECTION_COST
+            return written // _NATIVE_KEYS_PER_COST + _COLLECTION_COST
         else:
-            return written // _NATIVE_PER_KEY + 64  # it looked at many words
-        return written // _NATIVE_PER_KEY + 1
+            return written // _NATIVE_KEYS_PER_COST + 64  # it looked at many words
+        return written // _NATIVE_KEYS_PER_COST + 1
 
     def _write_key(
-        self, cursor: Cursor | TableCursor, key: bytes, value: Value, expire_ms: int | None, bytes_max: int
+        self, cursor: BucketCursor | TableCursor, key: bytes, value: Value, expire_ms: int | None, bytes_max: int
     ) -> bool:
         """Write a key, or begin to. Whether that is enough for this time."""
-        if type(value) in STRING_TYPES and not _is_big(value):
-            self._writer.raw(self._noted(cursor, key))
-            self._writer.key(key, value, expire_ms)
+        if type(value) in STRING_TYPES and not _is_large(value):
+            self._writer.write_raw(self._encode_eviction_info(cursor, key))
+            self._writer.write_key(key, value, expire_ms)
         else:
             if not is_readable(value, self._options):
-                raise Unreadable(cursor.number, key)
-            self._writer.raw(self._noted(cursor, key))
-            self._pieces = KeyPieces(key, value, expire_ms, self._options)
-            self._pieces_of = (cursor, key)
-            self._write_pieces(bytes_max)
-            if self._pieces is not None and isinstance(cursor, TableCursor) and cursor.walk is not None:
-                self._pieces_slot = cursor.walk.await_again(key)
-        return self._pieces is not None or self._writer.pending >= bytes_max
+                raise UnsupportedValueError(cursor.db_index, key)
+            self._writer.write_raw(self._encode_eviction_info(cursor, key))
+            self._chunks = KeyChunks(key, value, expire_ms, self._options)
+            self._chunked_key = (cursor, key)
+            self._write_chunks(bytes_max)
+            if self._chunks is not None and isinstance(cursor, TableCursor) and cursor.table_snapshot is not None:
+                self._chunked_slot = cursor.table_snapshot.mark_pending(key)
+        return self._chunks is not None or self._writer.pending >= bytes_max
 
-    def _noted(self, cursor: Cursor | TableCursor, key: bytes) -> bytes:
-        return b"" if self._note is None else self._note(cursor.number, cursor.data, key)
+    def _encode_eviction_info(self, cursor: BucketCursor | TableCursor, key: bytes) -> bytes:
+        return b"" if self._eviction_info is None else self._eviction_info(cursor.db_index, cursor.data, key)
 
-    def _write_pieces(self, bytes_max: int) -> int:
+    def _write_chunks(self, bytes_max: int) -> int:
         """Go on with the value that is written in pieces, and at its end with what had to wait for it. The cost in keys."""
-        assert self._pieces is not None
-        for piece in self._pieces:
-            if not piece and bytes_max < _ALL:
-                return _EMPTY_PIECE_COST
-            self._writer.raw(piece)
+        assert self._chunks is not None
+        for piece in self._chunks:
+            if not piece and bytes_max < _UNLIMITED:
+                return _EMPTY_CHUNK_COST
+            self._writer.write_raw(piece)
             if self._writer.pending >= bytes_max:
                 return 1
-        ended, self._pieces = self._pieces.held, None
-        self._forget_place()
+        ended, self._chunks = self._chunks.retained, None
+        self._release_chunked_key()
         if ended is not None and self._free is not None:
             self._free([ended])  # Its key may have gone meanwhile.
-        held, self._held = self._held, []
+        held, self._deferred_output = self._deferred_output, []
         for number, data in held:
-            self._emit(number, data)
+            self._write_to_database(number, data)
         return 1
 
-    def _forget_place(self) -> None:
+    def _release_chunked_key(self) -> None:
         """What is left of the value that is written in pieces depends on its key no more."""
-        if self._pieces_of is not None and self._pieces_slot >= 0:
-            cursor, key = self._pieces_of
-            cursor.claim(self._pieces_slot, key)
-        self._pieces_of, self._pieces_slot = None, -1
+        if self._chunked_key is not None and self._chunked_slot >= 0:
+            cursor, key = self._chunked_key
+            cursor.claim(self._chunked_slot, key)
+        self._chunked_key, self._chunked_slot = None, -1
 
-    def _emit(self, number: int, data: bytes) -> None:
-        self._select(number)
-        self._writer.raw(data)
+    def _write_to_database(self, number: int, data: bytes) -> None:
+        self._select_database(number)
+        self._writer.write_raw(data)
 
-    def _select(self, number: int) -> None:
+    def _select_database(self, number: int) -> None:
         if number == self._selected:
             return
         self._selected = number
-        self._writer.select(number)
+        self._writer.write_select(number)
         if sizes := self._sizes.pop(number, None):
-            self._writer.resize(*sizes)
+            self._writer.write_resize(*sizes)

@@ -12,21 +12,21 @@ from itertools import islice
 from typing import Any
 
 from hashslot.node.engine.choice import NATIVE
-from hashslot.node.engine.dict_keyspace import Dicts
+from hashslot.node.engine.dict_keyspace import DictKeyspace
 from hashslot.node.engine.keyspace import Database, Keys
 
 if NATIVE:
-    from hashslot.node.engine.native.core import Walk
+    from hashslot.node.engine.native.core import KeyspaceSnapshot
 
-_UNIT_MAX = 1024
+_BATCH_MAX = 1024
 """Keys listed one by one at a time. Bigger slots are dealt into buckets of about this size."""
-_DEAL_PER_KEY = 8
+_BUCKETED_KEYS_PER_COST = 8
 """Dealing a key into its bucket costs about an eighth of writing it."""
 _LIST_SLICE = 1 << 15
 """Keys of a big slot that are listed at a time: some tenths of a millisecond."""
 
 
-class _Listing:
+class _DictKeyLister:
     """The keys of one big dict, listed slice by slice while it changes.
 
     A dict keeps insertion order: what was there when the listing began keeps its order, deletions move it towards the
@@ -36,7 +36,7 @@ class _Listing:
     end, and while nothing changes one iterator goes on.
     """
 
-    __slots__ = ("_back", "_front", "_in_front", "_iterator", "changes", "found")
+    __slots__ = ("_back", "_front", "_from_front", "_iterator", "changes", "found")
 
     def __init__(self) -> None:
         self.found: list[bytes] = []
@@ -44,10 +44,10 @@ class _Listing:
         """How many keys may have been removed since the last slice."""
         self._front = 0
         self._back = 0
-        self._in_front = True
+        self._from_front = True
         self._iterator: Iterator[bytes] | None = None
 
-    def take(self, keys: Keys) -> bool:
+    def list_more(self, keys: Keys) -> bool:
         """List some more. False when all were listed."""
         changes, self.changes = self.changes, 0
         if changes:
@@ -57,7 +57,7 @@ class _Listing:
         size = len(keys)
         if self._front + self._back >= size:
             return False
-        in_front = self._in_front
+        in_front = self._from_front
         count = _LIST_SLICE + 2 * changes
         if self._iterator is None:
             place = self._front if in_front else self._back
@@ -71,14 +71,14 @@ class _Listing:
         if in_front:
             self._front += listed
             if self._front >= size // 2:
-                self._in_front = False
+                self._from_front = False
                 self._iterator = None
         else:
             self._back += listed
         return self._front + self._back < size
 
 
-class _TableListing:
+class _TableKeyLister:
     """The same of a native table, whose iterators know where they are, whatever changes: keys come in order of hash."""
 
     __slots__ = ("_iterator", "changes", "found")
@@ -88,7 +88,7 @@ class _TableListing:
         self.changes = 0
         self._iterator: Iterator[bytes] | None = None
 
-    def take(self, keys: Keys) -> bool:
+    def list_more(self, keys: Keys) -> bool:
         """List some more. False when all were listed."""
         if self._iterator is None:
             self._iterator = iter(keys)
@@ -97,7 +97,7 @@ class _TableListing:
         return len(self.found) > before
 
 
-class Cursor:
+class BucketCursor:
     """Where the walk stands in one database. `number` is its name in the RDB, whatever SWAPDB makes of it."""
 
     __slots__ = (
@@ -106,146 +106,146 @@ class Cursor:
         "data",
         "detached",
         "done",
-        "early",
+        "claimed",
         "expires",
-        "left",
-        "listed",
-        "listing",
+        "batch",
+        "listing_done",
+        "lister",
         "mask",
-        "number",
+        "db_index",
         "slot",
         "slots",
     )
 
     def __init__(self, database: Database) -> None:
-        self.number = database.index
+        self.db_index = database.index
         self.data = database.data
-        self.data.walks += 1
+        self.data.snapshot_count += 1
         self.slots: Sequence[Keys] = self.data.by_slot
-        self.expires = self.data.deadlines
+        self.expires = self.data.expiry_times
         self.detached = False
         """The database has lost all its keys since: what it had is held by nobody else, and does not change."""
         self.done = not len(self.data)
         self.slot = -1
-        self.left: dict[bytes, None] = {}
-        self.listing: _Listing | _TableListing | None = None
+        self.batch: dict[bytes, None] = {}
+        self.lister: _DictKeyLister | _TableKeyLister | None = None
         """Keys of the current slot that are still to be dealt into buckets."""
-        self.listed = False
+        self.listing_done = False
         self.buckets: list[list[bytes]] = []
         self.bucket = 0
         self.mask = 0
-        self.early: dict[int, set[bytes]] = {}
+        self.claimed: dict[int, set[bytes]] = {}
         """By slot: keys ahead of the walk that need no more writing: written before a change, or new."""
 
-    def ahead(self, slot: int, key: bytes) -> bool:
+    def is_ahead(self, slot: int, key: bytes) -> bool:
         """Whether the walk has still to write `key`, were it there from the start."""
         if self.done or slot != self.slot:
             return not self.done and slot > self.slot
-        if self.listing is not None:
+        if self.lister is not None:
             return True
         bucket = hash(key) & self.mask
-        return bucket > self.bucket or (bucket == self.bucket and key in self.left)
+        return bucket > self.bucket or (bucket == self.bucket and key in self.batch)
 
     def claim(self, slot: int, key: bytes) -> bool:
         """Whether `key` is the caller's to write now. The walk will leave it out from then on."""
-        if not self.ahead(slot, key):
+        if not self.is_ahead(slot, key):
             return False
-        early = self.early.setdefault(slot, set())
+        early = self.claimed.setdefault(slot, set())
         if key in early:
             return False
         early.add(key)
         if slot == self.slot:
-            self.left.pop(key, None)
+            self.batch.pop(key, None)
         return True
 
-    def take(self, key: bytes) -> None:
+    def mark_written(self, key: bytes) -> None:
         """A key in `left` is being written."""
-        del self.left[key]
+        del self.batch[key]
 
     def advance(self) -> int:
         """List the next keys to write in `left`. Returns the cost in keys; at the end `done` is set."""
-        if self.listing is not None:
-            return self._deal()
+        if self.lister is not None:
+            return self._fill_buckets()
         self.bucket += 1
         if self.bucket <= self.mask:
-            self._list(self.buckets[self.bucket])
+            self._set_batch(self.buckets[self.bucket])
             self.buckets[self.bucket] = []
             return 1
-        self.early.pop(self.slot, None)
+        self.claimed.pop(self.slot, None)
         self.buckets = []
         self.mask = self.bucket = 0
         slot = next((at for at in range(self.slot + 1, len(self.slots)) if self.slots[at]), -1)
         if slot < 0:
             self.done = True
-            self.early.clear()
+            self.claimed.clear()
             return 1
         for at in range(self.slot + 1, slot):
-            self.early.pop(at, None)
+            self.claimed.pop(at, None)
         self.slot = slot
         keys = self.slots[slot]
-        if len(keys) <= _UNIT_MAX:
-            self._list(keys)
+        if len(keys) <= _BATCH_MAX:
+            self._set_batch(keys)
             return 1
-        self.listing = _TableListing() if NATIVE else _Listing()
-        self.listed = False
-        self.mask = (1 << (len(keys) // _UNIT_MAX).bit_length()) - 1
+        self.lister = _TableKeyLister() if NATIVE else _DictKeyLister()
+        self.listing_done = False
+        self.mask = (1 << (len(keys) // _BATCH_MAX).bit_length()) - 1
         self.buckets = [[] for _ in range(self.mask + 1)]
         return 1
 
-    def _deal(self) -> int:
-        assert self.listing is not None
-        if not self.listed:
-            self.listed = not self.listing.take(self.slots[self.slot])
-            return _UNIT_MAX
-        buckets, mask, found = self.buckets, self.mask, self.listing.found
-        some = found[-_UNIT_MAX:]
-        del found[-_UNIT_MAX:]
+    def _fill_buckets(self) -> int:
+        assert self.lister is not None
+        if not self.listing_done:
+            self.listing_done = not self.lister.list_more(self.slots[self.slot])
+            return _BATCH_MAX
+        buckets, mask, found = self.buckets, self.mask, self.lister.found
+        some = found[-_BATCH_MAX:]
+        del found[-_BATCH_MAX:]
         for key in some:
             buckets[hash(key) & mask].append(key)
         if not found:
-            self.listing = None
+            self.lister = None
             self.bucket = -1
-        return len(some) // _DEAL_PER_KEY + 1
+        return len(some) // _BUCKETED_KEYS_PER_COST + 1
 
-    def _list(self, keys: Iterable[bytes]) -> None:
-        self.left = dict.fromkeys(keys)
-        if early := self.early.get(self.slot):
-            for key in early.intersection(self.left):
-                del self.left[key]
+    def _set_batch(self, keys: Iterable[bytes]) -> None:
+        self.batch = dict.fromkeys(keys)
+        if early := self.claimed.get(self.slot):
+            for key in early.intersection(self.batch):
+                del self.batch[key]
 
     def release(self) -> list[Any]:
         """What is nobody's but the cursor's, after a flush. It holds it no longer."""
         held = [self.data] if self.detached else []
-        self.data.walks -= 1
-        self.data = _NOTHING
+        self.data.snapshot_count -= 1
+        self.data = _EMPTY_KEYSPACE
         self.slots, self.expires, self.done = [], {}, True
         return held
 
 
-_NOTHING: Any = Dicts(0)
+_EMPTY_KEYSPACE: Any = DictKeyspace(0)
 
 
 class TableCursor:
     """The same in a database of the native engine, where each key knows whether it was written."""
 
-    __slots__ = ("data", "detached", "done", "expires", "number", "slots", "walk")
+    __slots__ = ("data", "detached", "done", "expires", "db_index", "slots", "table_snapshot")
 
-    def __init__(self, database: Database, walk: Walk | None) -> None:
-        self.number = database.index
+    def __init__(self, database: Database, walk: KeyspaceSnapshot | None) -> None:
+        self.db_index = database.index
         self.data: Any = database.data
         self.slots: Sequence[Keys] = database.slots
         self.expires = database.expires
-        self.walk = walk
+        self.table_snapshot = walk
         self.detached = False
         self.done = walk is None
 
     def claim(self, slot: int, key: bytes) -> bool:
         """Whether `key` is the caller's to write now. The walk will leave it out from then on."""
-        return self.walk is not None and self.walk.claim(slot, key)
+        return self.table_snapshot is not None and self.table_snapshot.claim(slot, key)
 
     def release(self) -> list[Any]:
         """What there is to free: all data after a flush, or what a walk that broke off has to put in order."""
-        walk, self.walk, self.done = self.walk, None, True
+        walk, self.table_snapshot, self.done = self.table_snapshot, None, True
         if walk is None or (walk.end() and not self.detached):
             return []
         return [self.data if self.detached else walk]
@@ -254,61 +254,61 @@ class TableCursor:
 class SlotCursor(TableCursor):
     """The same for a walk over some slots, one after the other, to which what changes in those ahead is no concern."""
 
-    __slots__ = ("_ahead", "_new", "left", "slot")
+    __slots__ = ("_remaining_slots", "_created_keys", "batch", "slot")
 
-    def __init__(self, database: Database, walk: Walk, slots: Iterable[int]) -> None:
+    def __init__(self, database: Database, walk: KeyspaceSnapshot, slots: Iterable[int]) -> None:
         super().__init__(database, walk)
         self.slot = -1
-        self.left: dict[bytes, None] = {}
+        self.batch: dict[bytes, None] = {}
         """Keys of the current slot that were listed and not taken."""
-        self._ahead = iter(sorted(slots))
-        self._new: dict[int, dict[bytes, None]] = {}
+        self._remaining_slots = iter(sorted(slots))
+        self._created_keys: dict[int, dict[bytes, None]] = {}
         """By slot ahead: keys that were made there. To the tables all that is made during a walk is dealt with."""
 
-    def will_change(self, slot: int, key: bytes) -> None:
+    def record_if_new(self, slot: int, key: bytes) -> None:
         """A key of a slot ahead is about to change, or to be made."""
         if key not in self.slots[slot]:
-            self._new.setdefault(slot, {})[key] = None
+            self._created_keys.setdefault(slot, {})[key] = None
 
     def claim(self, slot: int, key: bytes) -> bool:
-        listed = slot == self.slot and self.left.pop(key, self) is None
-        new = slot in self._new and self._new[slot].pop(key, self) is None
+        listed = slot == self.slot and self.batch.pop(key, self) is None
+        new = slot in self._created_keys and self._created_keys[slot].pop(key, self) is None
         return super().claim(slot, key) or listed or new
 
-    def take(self, key: bytes) -> None:
+    def mark_written(self, key: bytes) -> None:
         """A key in `left` is being written."""
         self.claim(self.slot, key)
 
     def advance(self) -> int:
         """List the next keys to write in `left`. Returns the cost in keys; at the end `done` is set."""
-        assert self.walk is not None
+        assert self.table_snapshot is not None
         if self.slot >= 0:
-            keys = self.walk.keys_of(self.slot, _UNIT_MAX)
+            keys = self.table_snapshot.pending_keys_in_slot(self.slot, _BATCH_MAX)
             if not keys:
-                keys = [key for key in self._new.pop(self.slot, ()) if key in self.slots[self.slot]]
+                keys = [key for key in self._created_keys.pop(self.slot, ()) if key in self.slots[self.slot]]
             if keys:
-                self.left = dict.fromkeys(keys)
+                self.batch = dict.fromkeys(keys)
                 return 1
-        slot = next((slot for slot in self._ahead if self.slots[slot]), None)
+        slot = next((slot for slot in self._remaining_slots if self.slots[slot]), None)
         self.done = slot is None
         if slot is not None:
             self.slot = slot
         return 1
 
 
-def cursor_of(database: Database) -> Cursor | TableCursor:
+def create_cursor(database: Database) -> BucketCursor | TableCursor:
     """A cursor at the beginning. The native engine has marks for three walks at a time; more go without."""
     if not NATIVE:
-        return Cursor(database)
-    walk = Walk.begin(database.data) if len(database.data) else None
-    return TableCursor(database, walk) if walk is not None or not len(database.data) else Cursor(database)
+        return BucketCursor(database)
+    walk = KeyspaceSnapshot.begin(database.data) if len(database.data) else None
+    return TableCursor(database, walk) if walk is not None or not len(database.data) else BucketCursor(database)
 
 
-def slot_cursor_of(database: Database, slots: Iterable[int]) -> Cursor | SlotCursor:
+def create_slot_cursor(database: Database, slots: Iterable[int]) -> BucketCursor | SlotCursor:
     """A cursor that goes through these slots alone."""
-    walk = Walk.begin(database.data) if NATIVE and len(database.data) else None
+    walk = KeyspaceSnapshot.begin(database.data) if NATIVE and len(database.data) else None
     if walk is not None:
         return SlotCursor(database, walk, slots)
-    cursor, wanted, nothing = Cursor(database), set(slots), Keys()
+    cursor, wanted, nothing = BucketCursor(database), set(slots), Keys()
     cursor.slots = [keys if slot in wanted else nothing for slot, keys in enumerate(database.slots)]
     return cursor

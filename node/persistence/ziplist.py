@@ -11,7 +11,7 @@ from struct import Struct
 from hashslot.node.persistence.errors import RdbError
 
 _HEADER = Struct("<IIH")
-_MANY = 0xFFFF
+_UNKNOWN_COUNT = 0xFFFF
 _INT_SIZES = {0xC0: 2, 0xD0: 4, 0xE0: 8, 0xF0: 3, 0xFE: 1}
 
 
@@ -38,7 +38,7 @@ def decode(data: bytes) -> list[bytes]:
             pos += 4
         if before != previous or pos >= last:
             raise RdbError("ziplist: an entry disagrees about the length of the one before")
-        start, stop, item = _entry(data, pos)
+        start, stop, item = _decode_entry(data, pos)
         if start > last or stop > last:
             raise RdbError("ziplist: an entry runs past the end")
         items.append(data[start:stop] if item is None else item)
@@ -46,12 +46,12 @@ def decode(data: bytes) -> list[bytes]:
         previous = pos - last_entry
     if tail != last_entry:
         raise RdbError("ziplist: the offset of the last entry is wrong")
-    if announced not in (_MANY, len(items)):
+    if announced not in (_UNKNOWN_COUNT, len(items)):
         raise RdbError(f"ziplist: {len(items)} entries where {announced} were announced")
     return items
 
 
-def _entry(data: bytes, pos: int) -> tuple[int, int, bytes | None]:
+def _decode_entry(data: bytes, pos: int) -> tuple[int, int, bytes | None]:
     """Start and stop of the entry's data and, for an integer, its digits. The stop may lie behind the data."""
     head = data[pos]
     if head < 0x40:

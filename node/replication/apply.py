@@ -14,7 +14,7 @@ if TYPE_CHECKING:
 log = logging.getLogger("hashslot")
 
 
-def obey(node: Node, client: Client, args: list[bytes]) -> None:
+def apply_replicated_command(node: Node, client: Client, args: list[bytes]) -> None:
     """Run one command as our primary's, which gets no reply: it would take one for a request.
 
     An error means that our data and the primary's may differ.
@@ -24,7 +24,7 @@ def obey(node: Node, client: Client, args: list[bytes]) -> None:
     try:
         node.executor.execute(client, args)
     except CommandError as error:
-        node.stats.error(error.code)
+        node.stats.record_error(error.code)
         node.stats.unexpected_error_replies += 1
         log.critical(
             "This replica is sending an error to its master: '%s' after processing the command '%s'",
@@ -34,4 +34,4 @@ def obey(node: Node, client: Client, args: list[bytes]) -> None:
         return
     except Exception:  # a fault of ours must not cost the link: the offset has to stay in step with the stream
         log.exception("Internal error while applying %r of the replication stream", args[0][:64])
-        node.context.abandon()
+        node.context.discard_effects()

@@ -8,14 +8,14 @@ from typing import TYPE_CHECKING
 
 from msgspec import Struct
 
-from hashslot.node.persistence.options import RDB_VERSION_FIELD_DEADLINES, rdb_version_for_replica
+from hashslot.node.persistence.options import RDB_VERSION_FIELD_EXPIRY, rdb_version_for_replica
 
 if TYPE_CHECKING:
     from hashslot.node.engine.client import Client
     from hashslot.node.settings.compound_types import BufferLimit
 
 
-class Phase(Enum):
+class ReplicaPhase(Enum):
     """How far a replica is. The values are what INFO calls it."""
 
     WAITING = "wait_bgsave"
@@ -23,7 +23,7 @@ class Phase(Enum):
     ONLINE = "online"
 
 
-class Announced(Struct):
+class ReplicaCapabilities(Struct):
     """What a client has said with REPLCONF before it asks for the data."""
 
     port: int = 0
@@ -31,7 +31,7 @@ class Announced(Struct):
     eof: bool = False
     psync2: bool = False
     version: str | None = None
-    own: bool = False
+    is_hashslot: bool = False
     """It is a node of our own kind."""
     setslot: bool = False
     """It notes CLUSTER SETSLOT when it comes in the stream."""
@@ -43,18 +43,18 @@ class Announced(Struct):
     @property
     def rdb_version(self) -> int:
         """The newest RDB version that it reads and we write."""
-        if self.own or (self.version is None and self.rdb_channel):  # Valkey's has no room for what Redis has added since.
-            return RDB_VERSION_FIELD_DEADLINES
+        if self.is_hashslot or (self.version is None and self.rdb_channel):  # Valkey's has no room for what Redis has added since.
+            return RDB_VERSION_FIELD_EXPIRY
         return rdb_version_for_replica(self.version)
 
 
-def notes_setslot(version: str) -> bool:
+def supports_replicated_setslot(version: str) -> bool:
     """Whether replicas of this version take CLUSTER SETSLOT from the stream: Valkey from 8.0 on."""
     major = version.partition(".")[0]
     return major.isdigit() and int(major) >= 8
 
 
-class Peer:
+class ConnectedReplica:
     """One replica. Offsets are bytes of the stream, times unix ms, sizes bytes.
 
     wants: what PSYNC asked for, (replication id, offset of the first byte wanted); None for SYNC, which gets no reply
@@ -65,25 +65,25 @@ class Peer:
     __slots__ = (
         "acked_ms",
         "acked_offset",
-        "announced",
+        "capabilities",
         "client",
-        "held",
-        "held_bytes",
+        "buffered",
+        "buffered_bytes",
         "link",
         "over_soft_since_ms",
         "phase",
         "progress_ms",
         "streaming",
         "waits_for_ack",
-        "wants",
+        "psync_request",
     )
 
-    def __init__(self, client: Client, announced: Announced, wants: tuple[bytes, int] | None, now_ms: int) -> None:
+    def __init__(self, client: Client, announced: ReplicaCapabilities, wants: tuple[bytes, int] | None, now_ms: int) -> None:
         self.client = client
         self.link: object = None
-        self.announced = announced
-        self.wants = wants
-        self.phase = Phase.WAITING
+        self.capabilities = announced
+        self.psync_request = wants
+        self.phase = ReplicaPhase.WAITING
         self.streaming = False
         self.waits_for_ack = False
         """The payload has no length: the stream may follow it only when the replica has seen its end."""
@@ -91,14 +91,14 @@ class Peer:
         self.acked_ms = now_ms
         self.progress_ms = now_ms
         """When the payload was last seen to flow."""
-        self.held: deque[bytes] = deque()
-        self.held_bytes = 0
+        self.buffered: deque[bytes] = deque()
+        self.buffered_bytes = 0
         self.over_soft_since_ms = 0
 
     @property
     def address(self) -> tuple[str, int]:
         """Where others reach this replica: what it announced, or the address it comes from."""
-        return self.announced.ip or self.client.ip, self.announced.port
+        return self.capabilities.ip or self.client.ip, self.capabilities.port
 
     def lag_s(self, now_ms: int) -> int:
         """Seconds since its last acknowledgement."""
@@ -108,30 +108,30 @@ class Peer:
         """The next bytes of the stream: sent, or kept until the payload is through."""
         if self.streaming:
             self.client.send(data)
-        elif self.phase is not Phase.WAITING:
-            self.held.append(data)
-            self.held_bytes += len(data)
+        elif self.phase is not ReplicaPhase.WAITING:
+            self.buffered.append(data)
+            self.buffered_bytes += len(data)
 
-    def send_held(self, size: int) -> bool:
+    def send_buffered(self, size: int) -> bool:
         """The payload is through: send so much of what was kept meanwhile. Returns whether that was all: the rest follows as
         it comes."""
         parts = []
-        while self.held and size > 0:
-            parts.append(self.held.popleft())
+        while self.buffered and size > 0:
+            parts.append(self.buffered.popleft())
             size -= len(parts[-1])
         if parts:
             data = b"".join(parts)
-            self.held_bytes -= len(data)
+            self.buffered_bytes -= len(data)
             self.client.send(data)
-        self.streaming = not self.held
+        self.streaming = not self.buffered
         return self.streaming
 
-    def over_limit(self, limit: BufferLimit, now_ms: int) -> bool:
+    def is_over_limit(self, limit: BufferLimit, now_ms: int) -> bool:
         """Whether too much of the stream is kept for it (client-output-buffer-limit replica)."""
-        if limit.soft and self.held_bytes > limit.soft:
+        if limit.soft and self.buffered_bytes > limit.soft:
             self.over_soft_since_ms = self.over_soft_since_ms or now_ms
             if now_ms - self.over_soft_since_ms > limit.soft_seconds * 1000:
                 return True
         else:
             self.over_soft_since_ms = 0
-        return bool(limit.hard) and self.held_bytes > limit.hard
+        return bool(limit.hard) and self.buffered_bytes > limit.hard

@@ -10,11 +10,11 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
-from hashslot.node.engine.client import Unusual
+from hashslot.node.engine.client import SlowPathFlags
 from hashslot.node.engine.errors import CommandError
 from hashslot.node.persistence.errors import RdbError
-from hashslot.node.persistence.rdb import RdbReader, native_taker
-from hashslot.node.persistence.records import Aux, Function, Key, SlotImport
+from hashslot.node.persistence.rdb import RdbReader, make_native_key_loader
+from hashslot.node.persistence.records import AuxField, FunctionRecord, KeyRecord, SlotImport
 from hashslot.node.replication.spool import Spool
 
 if TYPE_CHECKING:
@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 BYTES_PER_SLICE = 32 * 1024
 
 
-class Arrival:
+class DiskLoad:
     """One payload. done: called at the end with what went wrong ("" if nothing) and the stream's database."""
 
     def __init__(self, node: Node, replication: Replication) -> None:
@@ -34,17 +34,17 @@ class Arrival:
         self._reader = RdbReader(relaxed=node.config.rdb_version_check == "relaxed")
         self._position = 0
         self._database = 0
-        self._done: Callable[[str, int], None] | None = None
-        self._codes: list[bytes] = []
+        self._on_done: Callable[[str, int], None] | None = None
+        self._library_sources: list[bytes] = []
         self.imports: list[SlotImport] = []
         """What the primary was importing: the keys are among the data, but nobody may see them yet."""
 
     @property
-    def loading(self) -> bool:
+    def is_loading(self) -> bool:
         """Whether the old data is gone and the new is on its way in."""
-        return self._done is not None
+        return self._on_done is not None
 
-    def keep(self, data: bytes) -> str:
+    def write(self, data: bytes) -> str:
         """Bytes of the payload. Returns why the disk does not take them, "" when it does."""
         try:
             if self._spool is not None:
@@ -53,28 +53,28 @@ class Arrival:
             return error.strerror or str(error)
         return ""
 
-    def load(self, done: Callable[[str, int], None]) -> None:
+    def start_loading(self, done: Callable[[str, int], None]) -> None:
         """It is whole: from here on it is our data."""
-        self._done = done
+        self._on_done = done
         node = self._node
-        self._replication.lose_data()
-        self._reader.take_keys = native_taker(node.databases)
-        node.mark(Unusual.LOADING, True)
-        node.io.call_later(0, self._turn)
+        self._replication.discard_data()
+        self._reader.bulk_loader = make_native_key_loader(node.databases)
+        node.set_slow_path_flag(SlowPathFlags.LOADING, True)
+        node.io.call_later(0, self._load_slice)
 
-    def drop(self) -> None:
+    def abort(self) -> None:
         """Forget it. What of it was loaded is no data of anybody."""
         if self._spool is None:
             return
         self._spool.close()
         self._spool = None
-        if self._done is not None:
-            self._done = None
-            self._replication.lose_data()
-            self._node.mark(Unusual.LOADING, False)
+        if self._on_done is not None:
+            self._on_done = None
+            self._replication.discard_data()
+            self._node.set_slow_path_flag(SlowPathFlags.LOADING, False)
 
-    def _turn(self) -> None:
-        spool, done = self._spool, self._done
+    def _load_slice(self) -> None:
+        spool, done = self._spool, self._on_done
         if spool is None or done is None:
             return
         error = ""
@@ -82,34 +82,34 @@ class Arrival:
             data = spool.read(self._position, BYTES_PER_SLICE)
             self._position += len(data)
             if data:
-                self._store(data)
-                self._node.io.call_later(0, self._turn)
+                self._load_chunk(data)
+                self._node.io.call_later(0, self._load_slice)
                 return
             self._reader.close()
-            self._node.libraries.take(self._node.libraries.read(self._codes))
+            self._node.libraries.replace_all(self._node.libraries.compile_all(self._library_sources))
         except (RdbError, OSError, CommandError) as why:
             error = str(why)
         node = self._node
         if error:
-            self.drop()
+            self.abort()
         else:
             spool.close()
             self._spool = None
-            node.mark(Unusual.LOADING, False)
-            node.note_field_deadlines()
+            node.set_slow_path_flag(SlowPathFlags.LOADING, False)
+            node.update_next_field_expiry()
             node.dirty += sum(map(len, node.databases))
         done(error, self._database)
 
-    def _store(self, data: bytes) -> None:
+    def _load_chunk(self, data: bytes) -> None:
         databases = self._node.databases
         for record in self._reader.feed(data):
-            if type(record) is Key:
+            if type(record) is KeyRecord:
                 if record.db >= len(databases):
                     raise RdbError(f"it has a database {record.db}, we have {len(databases)}")
-                self._node.access.store(databases[record.db], record)
-            elif type(record) is Function:
-                self._codes.append(record.code)
+                self._node.key_access.store_loaded_key(databases[record.db], record)
+            elif type(record) is FunctionRecord:
+                self._library_sources.append(record.code)
             elif type(record) is SlotImport:
                 self.imports.append(record)
-            elif type(record) is Aux and record.name == b"repl-stream-db" and record.value.isdigit():
+            elif type(record) is AuxField and record.name == b"repl-stream-db" and record.value.isdigit():
                 self._database = int(record.value)

@@ -8,7 +8,7 @@ from __future__ import annotations
 import logging
 from typing import TYPE_CHECKING
 
-from hashslot.node.replication.connected_replica import Peer, Phase
+from hashslot.node.replication.connected_replica import ConnectedReplica, ReplicaPhase
 from hashslot.node.runtime.logs import NOTICE
 from hashslot.node.text.numbers import LLONG_MAX
 
@@ -21,7 +21,7 @@ log = logging.getLogger("hashslot")
 NONE, WAITING, IN_PROGRESS = "no-failover", "waiting-for-sync", "failover-in-progress"
 
 
-class Failover:
+class StandaloneFailover:
     """How far a failover is. `state` is what INFO calls it; addresses are host and port."""
 
     def __init__(self, node: Node, replication: Replication) -> None:
@@ -33,7 +33,7 @@ class Failover:
         self._force = False
 
     @property
-    def waiting(self) -> bool:
+    def is_waiting_for_sync(self) -> bool:
         """Whether a replica is to catch up: nothing may be added to the stream."""
         return self.state == WAITING
 
@@ -42,9 +42,9 @@ class Failover:
         """Whether the replica is being asked to be a primary."""
         return self.state == IN_PROGRESS
 
-    def find(self, host: str, port: int) -> Peer | None:
+    def find_replica(self, host: str, port: int) -> ConnectedReplica | None:
         """The replica at this address, as it announced it or as it connects."""
-        for peer in self._replication.primary.peers.values():
+        for peer in self._replication.primary_side.replicas.values():
             ip, announced_port = peer.address
             if announced_port == port and host.lower() in (ip.lower(), peer.client.ip.lower()):
                 return peer
@@ -54,7 +54,7 @@ class Failover:
         """Begin. target: None for whichever replica is first to have everything. timeout_ms: 0 for as long as it takes;
         force: when the time is over, go without waiting any longer."""
         self._target = target
-        self._deadline_ms = self._node.io.steady_ms() + timeout_ms if timeout_ms else 0
+        self._deadline_ms = self._node.io.monotonic_ms() + timeout_ms if timeout_ms else 0
         self._force = force
         self.state = WAITING
         self._node.pause_for_failover(LLONG_MAX)
@@ -81,28 +81,28 @@ class Failover:
                 self.abort("Replica never caught up before timeout")
                 return
             log.log(NOTICE, "Failover to %s:%d time out exceeded, failing over.", *self._target)
-            self._go(self._target)
+            self._hand_over(self._target)
             return
         replication.flush()
-        named = [self.find(*self._target)] if self._target else list(replication.primary.peers.values())
+        named = [self.find_replica(*self._target)] if self._target else list(replication.primary_side.replicas.values())
         ready = [
-            peer for peer in named if peer and peer.phase is Phase.ONLINE and peer.acked_offset == replication.offset
+            peer for peer in named if peer and peer.phase is ReplicaPhase.ONLINE and peer.acked_offset == replication.offset
         ]
         if ready:
             log.log(NOTICE, "Failover target %s:%d is synced, failing over.", *ready[0].address)
-            self._go(self._target or ready[0].address)
+            self._hand_over(self._target or ready[0].address)
 
-    def _go(self, target: tuple[str, int]) -> None:
+    def _hand_over(self, target: tuple[str, int]) -> None:
         self.state = IN_PROGRESS
         self._replication.follow(*target)
 
-    def answered(self) -> None:
+    def on_psync_accepted(self) -> None:
         """The target is a primary now, and we are its replica: writes that waited hear so."""
         if self.state == IN_PROGRESS:
             self.state = NONE
             self._node.pause_for_failover(0)
 
-    def rejected(self) -> None:
+    def on_psync_rejected(self) -> None:
         """The target does not want to be a primary."""
         if self.state == IN_PROGRESS:
             self.abort("Failover target rejected psync request")

@@ -9,8 +9,8 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from hashslot.node.persistence.rdb_saver import BYTES_PER_SLICE, KEYS_PER_SLICE
-from hashslot.node.persistence.snapshot import SnapshotWalk
-from hashslot.node.replication.connected_replica import Peer, Phase
+from hashslot.node.persistence.snapshot import IncrementalSnapshot
+from hashslot.node.replication.connected_replica import ConnectedReplica, ReplicaPhase
 from hashslot.node.replication.spool import Spool
 
 CONGESTED_BYTES = 64 * 1024
@@ -26,45 +26,45 @@ class FullSync:
 
     def __init__(
         self,
-        walk: SnapshotWalk,
-        members: list[Peer],
+        walk: IncrementalSnapshot,
+        members: list[ConnectedReplica],
         mark: bytes,
         offset: int,
-        sent: Callable[[Peer], None],
+        sent: Callable[[ConnectedReplica], None],
         *,
         diskless: bool = True,
-        folder: str | None = None,
+        directory: str | None = None,
     ) -> None:
         self.offset = offset
-        self._walk = walk
-        self._mark = mark
-        self._sent = sent
-        self._direct = [peer for peer in members if diskless and peer.announced.eof]
+        self._snapshot = walk
+        self._eof_mark = mark
+        self._on_sent = sent
+        self._direct = [peer for peer in members if diskless and peer.capabilities.eof]
         self._spooled = [peer for peer in members if peer not in self._direct]
-        self._spool = Spool(folder) if self._spooled else None
+        self._spool = Spool(directory) if self._spooled else None
         self._position = 0
         for peer in self._direct:
             peer.client.send(b"$EOF:%b\r\n" % mark)
 
     @property
-    def members(self) -> list[Peer]:
+    def replicas(self) -> list[ConnectedReplica]:
         """Replicas whose payload is not through."""
         return self._direct + self._spooled
 
-    def silent(self) -> list[Peer]:
+    def waiting_replicas(self) -> list[ConnectedReplica]:
         """Replicas that have got no byte of the payload yet: newlines tell them that we are alive."""
-        return [] if self._walk.finished else self._spooled
+        return [] if self._snapshot.finished else self._spooled
 
-    def drop(self, peer: Peer) -> None:
+    def remove_replica(self, peer: ConnectedReplica) -> None:
         """This replica is gone."""
         if peer in self._direct:
             self._direct.remove(peer)
         if peer in self._spooled:
             self._spooled.remove(peer)
 
-    def congested(self) -> list[Peer]:
+    def congested_replicas(self) -> list[ConnectedReplica]:
         """Replicas whose connection has to drain before more is sent."""
-        receiving = self._spooled if self._walk.finished else self._direct
+        receiving = self._spooled if self._snapshot.finished else self._direct
         return [peer for peer in receiving if peer.client.output_bytes > CONGESTED_BYTES]
 
     def step(self, now_ms: int) -> bool:
@@ -72,39 +72,39 @@ class FullSync:
         if not self._direct and not self._spooled:
             self.close()
             return False
-        congested = self.congested()
-        for peer in self.members:
+        congested = self.congested_replicas()
+        for peer in self.replicas:
             if peer not in congested:
                 peer.progress_ms = now_ms
         if congested:
             return True
-        if not self._walk.finished:
-            self._make(self._walk.step(KEYS_PER_SLICE, BYTES_PER_SLICE))
+        if not self._snapshot.finished:
+            self._distribute_chunk(self._snapshot.step(KEYS_PER_SLICE, BYTES_PER_SLICE))
             return True
         return self._send_spooled()
 
     def close(self) -> None:
         """Give up: the data is free of the walk, the spool is dropped."""
-        self._walk.close()
+        self._snapshot.close()
         if self._spool is not None:
             self._spool.close()
             self._spool = None
 
-    def _make(self, data: bytes) -> None:
+    def _distribute_chunk(self, data: bytes) -> None:
         if self._spool is not None and self._spooled:
             self._spool.write(data)
-        ended = self._walk.finished
+        ended = self._snapshot.finished
         for peer in self._direct:
-            peer.client.send(data + self._mark if ended else data)
+            peer.client.send(data + self._eof_mark if ended else data)
         if not ended:
             return
         direct, self._direct = self._direct, []
         for peer in direct:
             peer.waits_for_ack = True
-            self._sent(peer)
+            self._on_sent(peer)
         if self._spool is not None:
             for peer in self._spooled:
-                peer.phase = Phase.SENDING
+                peer.phase = ReplicaPhase.SENDING
                 peer.client.send(b"$%d\r\n" % self._spool.size)
 
     def _send_spooled(self) -> bool:
@@ -117,6 +117,6 @@ class FullSync:
             return True
         spooled, self._spooled = self._spooled, []
         for peer in spooled:
-            self._sent(peer)
+            self._on_sent(peer)
         self.close()
         return False

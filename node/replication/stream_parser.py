@@ -26,97 +26,97 @@ class StreamParser:
 
     def __init__(self) -> None:
         self._data = b""
-        self._at = 0
-        self._more: list[bytes] = []
-        self._held = 0
+        self._position = 0
+        self._new_chunks: list[bytes] = []
+        self._new_bytes = 0
         self._need = 1
 
     @property
-    def waiting(self) -> int:
+    def buffered_bytes(self) -> int:
         """Bytes that were fed and are not yet given out as part of a request."""
-        return len(self._data) - self._at + self._held
+        return len(self._data) - self._position + self._new_bytes
 
     @property
-    def missing(self) -> int:
+    def missing_bytes(self) -> int:
         """So many bytes have to come at least before there is another request."""
-        return max(0, self._need - self.waiting)
+        return max(0, self._need - self.buffered_bytes)
 
     def feed(self, chunk: bytes) -> None:
         """Bytes have come."""
-        self._more.append(chunk)
-        self._held += len(chunk)
+        self._new_chunks.append(chunk)
+        self._new_bytes += len(chunk)
 
-    def next(self) -> tuple[Args, bytes] | None:
+    def next_request(self) -> tuple[Args, bytes] | None:
         """The next whole request, None when more bytes are needed. ProtocolError when the bytes are no request."""
-        if self._more and (self._at >= len(self._data) or self._need > len(self._data) - self._at):
-            self._merge()
-        if len(self._data) - self._at < self._need:
+        if self._new_chunks and (self._position >= len(self._data) or self._need > len(self._data) - self._position):
+            self._merge_chunks()
+        if len(self._data) - self._position < self._need:
             return None
-        found = self._parse()
-        if found is None and self._more:
-            self._merge()
-            found = self._parse()
+        found = self._parse_request()
+        if found is None and self._new_chunks:
+            self._merge_chunks()
+            found = self._parse_request()
         return found
 
-    def take(self, reader: Callable[[bytes, int], int]) -> bytes:
+    def consume_with(self, reader: Callable[[bytes, int], int]) -> bytes:
         """Let `reader` go on: it gets the bytes and where to begin, and tells behind which request it has stopped. Returns
         what it has read."""
-        if self._more and (self._at >= len(self._data) or self._need > len(self._data) - self._at):
-            self._merge()
-        if len(self._data) - self._at < self._need:
+        if self._new_chunks and (self._position >= len(self._data) or self._need > len(self._data) - self._position):
+            self._merge_chunks()
+        if len(self._data) - self._position < self._need:
             return b""
-        end = reader(self._data, self._at)
-        if end == self._at:
+        end = reader(self._data, self._position)
+        if end == self._position:
             return b""
-        return self._done([], end)[1]
+        return self._consume([], end)[1]
 
-    def _merge(self) -> None:
-        if len(self._data) - self._at + self._held < self._need:
+    def _merge_chunks(self) -> None:
+        if len(self._data) - self._position + self._new_bytes < self._need:
             return
-        self._more.insert(0, self._data[self._at :] if self._at else self._data)
-        self._data = b"".join(self._more)
-        self._more.clear()
-        self._held = self._at = 0
+        self._new_chunks.insert(0, self._data[self._position :] if self._position else self._data)
+        self._data = b"".join(self._new_chunks)
+        self._new_chunks.clear()
+        self._new_bytes = self._position = 0
 
-    def _parse(self) -> tuple[Args, bytes] | None:
+    def _parse_request(self) -> tuple[Args, bytes] | None:
         data = self._data
-        start = self._at
+        start = self._position
         end = data.find(b"\n", start)
         if end < 0:
-            return self._short(start, len(data) + 1)
+            return self._wait_for_more(start, len(data) + 1)
         if data[start] != 0x2A:
-            return self._done(data[start:end].split(), end + 1)
-        count = _number(data[start + 1 : end], _ARGS_MAX)
+            return self._consume(data[start:end].split(), end + 1)
+        count = _parse_length(data[start + 1 : end], _ARGS_MAX)
         args: Args = []
         at = end + 1
         for _ in range(count):
             end = data.find(b"\n", at)
             if end < 0:
-                return self._short(at, len(data) + 1)
+                return self._wait_for_more(at, len(data) + 1)
             if data[at] != 0x24:
                 raise ProtocolError(f"expected '$', got '{chr(data[at])}'")
-            size = _number(data[at + 1 : end], _BULK_MAX)
+            size = _parse_length(data[at + 1 : end], _BULK_MAX)
             at = end + 1 + size + 2
             if at > len(data):
-                return self._short(end, at)
+                return self._wait_for_more(end, at)
             args.append(data[end + 1 : at - 2])
-        return self._done(args, at)
+        return self._consume(args, at)
 
-    def _short(self, line: int, need_until: int) -> tuple[Args, bytes] | None:
+    def _wait_for_more(self, line: int, need_until: int) -> tuple[Args, bytes] | None:
         """More bytes are needed, up to this position; a line that goes on for ever is no request."""
         if len(self._data) - line > _LINE_MAX and need_until == len(self._data) + 1:
             raise ProtocolError("too big count or line in the replication stream")
-        self._need = need_until - self._at
+        self._need = need_until - self._position
         return None
 
-    def _done(self, args: Args, end: int) -> tuple[Args, bytes]:
-        raw = self._data[self._at : end]
-        self._at = end
+    def _consume(self, args: Args, end: int) -> tuple[Args, bytes]:
+        raw = self._data[self._position : end]
+        self._position = end
         self._need = 1
         return args, raw
 
 
-def _number(text: bytes, limit: int) -> int:
+def _parse_length(text: bytes, limit: int) -> int:
     """The decimal number of a header line, which ends in CR."""
     digits = text[:-1]
     if text[-1:] != b"\r" or not digits.isdigit() or len(digits) > 13 or int(digits) > limit:

@@ -8,14 +8,14 @@ import re
 
 log = logging.getLogger("hashslot")
 
-_PART = re.compile(r"(\d{1,4})(?:-(\d{1,4})(?::(\d{1,4}))?)?")
+_CPU_RANGE = re.compile(r"(\d{1,4})(?:-(\d{1,4})(?::(\d{1,4}))?)?")
 
 
-def processors(text: str) -> set[int]:
+def parse_cpu_list(text: str) -> set[int]:
     """The processors of a list as taskset takes it: `0,2-7:2` is 0, 2, 4 and 6. ValueError for anything else."""
     found: set[int] = set()
     for part in text.split(","):
-        match = _PART.fullmatch(part.strip())
+        match = _CPU_RANGE.fullmatch(part.strip())
         if not match or match[3] == "0":
             raise ValueError(f"{part!r} is neither a processor nor a range of them")
         first = int(match[1])
@@ -23,11 +23,11 @@ def processors(text: str) -> set[int]:
     return found
 
 
-def keep_to(text: str) -> None:
+def set_cpu_affinity(text: str) -> None:
     """Use these processors only. What can not be is logged, as in Redis."""
     if not text:
         return
     try:
-        os.sched_setaffinity(0, processors(text))
+        os.sched_setaffinity(0, parse_cpu_list(text))
     except (ValueError, OSError, AttributeError) as error:  # AttributeError: macOS and Windows have none of it.
         log.warning("server_cpulist %s has no effect: %s", text, error)

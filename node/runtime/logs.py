@@ -11,7 +11,7 @@ import sys
 from collections.abc import Callable
 from datetime import datetime
 
-_LEVELS = {logging.DEBUG: ".", logging.INFO: "-", 25: "*", logging.WARNING: "#", logging.ERROR: "#"}
+_LEVEL_MARKS = {logging.DEBUG: ".", logging.INFO: "-", 25: "*", logging.WARNING: "#", logging.ERROR: "#"}
 
 NOTICE = 25
 """Between INFO ("verbose" in redis.conf) and WARNING: what Redis calls notice."""
@@ -27,44 +27,44 @@ VERBOSITY = {
 
 SYSTEM_LOGS = ("/dev/log", "/var/run/syslog")
 
-_NAMES = {logging.DEBUG: "debug", logging.INFO: "info", NOTICE: "notice"}
+_LEVEL_NAMES = {logging.DEBUG: "debug", logging.INFO: "info", NOTICE: "notice"}
 _ROLES = {"M": "primary", "S": "replica"}
 
 
-class _Formatter(logging.Formatter):
+class _RedisLogFormatter(logging.Formatter):
     """form, stamps: as `log-format` and `log-timestamp-format` say."""
 
     def __init__(self, role: Callable[[], str]) -> None:
         super().__init__()
         self._role = role
-        self.form = self.stamps = "legacy"
+        self.log_format = self.timestamp_format = "legacy"
 
     def format(self, record: logging.LogRecord) -> str:
         text = record.getMessage()
         if record.exc_info:
             text += "\n" + self.formatException(record.exc_info)
-        role, stamp = self._role(), self._stamp(record.created)
-        if self.form == "legacy":
-            return f"{os.getpid()}:{role} {stamp} {_LEVELS.get(record.levelno, '#')} {text}"
+        role, stamp = self._role(), self._format_timestamp(record.created)
+        if self.log_format == "legacy":
+            return f"{os.getpid()}:{role} {stamp} {_LEVEL_MARKS.get(record.levelno, '#')} {text}"
         facts = {
             "pid": os.getpid(),
             "role": _ROLES[role],
             "timestamp": stamp,
-            "level": _NAMES.get(record.levelno, "warning"),
+            "level": _LEVEL_NAMES.get(record.levelno, "warning"),
             "message": text,
         }
-        if self.form == "json":
+        if self.log_format == "json":
             return json.dumps(facts, ensure_ascii=False, separators=(",", ":"))
         quoted = {"timestamp", "message"}
         return " ".join(
             f"{name}={json.dumps(fact, ensure_ascii=False) if name in quoted else fact}" for name, fact in facts.items()
         )
 
-    def _stamp(self, seconds: float) -> str:
-        if self.stamps == "milliseconds":
+    def _format_timestamp(self, seconds: float) -> str:
+        if self.timestamp_format == "milliseconds":
             return str(int(seconds * 1000))
         now = datetime.fromtimestamp(seconds).astimezone()
-        if self.stamps == "iso8601":
+        if self.timestamp_format == "iso8601":
             return now.isoformat(timespec="milliseconds")
         return f"{now:%d %b %Y %H:%M:%S}.{now.microsecond // 1000:03d}"
 
@@ -78,18 +78,18 @@ def set_up(logfile: str, level: str, role: Callable[[], str], system: tuple[str,
     handler: logging.Handler = (
         logging.FileHandler(logfile, encoding="utf-8") if logfile else logging.StreamHandler(sys.stdout)
     )
-    handler.setFormatter(_Formatter(role))
+    handler.setFormatter(_RedisLogFormatter(role))
     log = logging.getLogger("hashslot")
     for old in list(log.handlers):
         log.removeHandler(old)
     log.addHandler(handler)
     if system is not None:
-        log.addHandler(_system_log(*system))
+        log.addHandler(_make_syslog_handler(*system))
     log.propagate = False
     set_level(level)
 
 
-def _system_log(name: str, facility: str) -> logging.Handler:
+def _make_syslog_handler(name: str, facility: str) -> logging.Handler:
     """The system's log, as it is on Linux and macOS; elsewhere nothing hears it."""
     from logging.handlers import SysLogHandler
 
@@ -103,7 +103,7 @@ def _system_log(name: str, facility: str) -> logging.Handler:
     return handler
 
 
-def log_crashes(enabled: bool) -> None:
+def set_crash_logging(enabled: bool) -> None:
     """Let the log have the stack of every thread when the process crashes, or not: `crash-log-enabled`."""
     faulthandler.disable()
     for handler in logging.getLogger("hashslot").handlers:
@@ -111,11 +111,11 @@ def log_crashes(enabled: bool) -> None:
             faulthandler.enable(handler.stream)
 
 
-def set_form(form: str, stamps: str) -> None:
+def set_format(form: str, stamps: str) -> None:
     """Write lines in this form from here on: `log-format` and `log-timestamp-format`."""
     for handler in logging.getLogger("hashslot").handlers:
-        if isinstance(handler.formatter, _Formatter):
-            handler.formatter.form, handler.formatter.stamps = form, stamps
+        if isinstance(handler.formatter, _RedisLogFormatter):
+            handler.formatter.log_format, handler.formatter.timestamp_format = form, stamps
 
 
 def set_level(level: str) -> None:

@@ -15,7 +15,7 @@ from contextlib import contextmanager
 from enum import Enum
 from typing import TYPE_CHECKING, Any, Final
 
-from hashslot.node.engine.client import Unusual
+from hashslot.node.engine.client import SlowPathFlags
 from hashslot.node.engine.errors import CommandError
 from hashslot.node.engine.gate import Deferred
 from hashslot.node.engine.registry import Args
@@ -34,21 +34,21 @@ SLICE_NS: Final = 5_000_000
 LOAD_MAX_NS: Final = 500_000_000
 """So long FUNCTION LOAD may take, as in Redis."""
 
-_ASIDE: Final = object()
-_STATE: Final = (
-    "client", "database", "dirty", "effects", "expires", "keys", "may_block", "now_ms", "retries", "slot",
+_SUSPENDED: Final = object()
+_CONTEXT_FIELDS: Final = (
+    "client", "database", "dirty", "effects", "expires", "keys", "may_block", "now_ms", "is_retry", "slot",
 )  # fmt: skip
 """What belongs to the request that is being run: the context serves others while a script stands aside."""
 
 
-class Kind(Enum):
+class ScriptKind(Enum):
     """What runs. The value is the word of the command that ends it."""
 
     SCRIPT = "SCRIPT"
     FUNCTION = "FUNCTION"
 
 
-class Busy:
+class BusyScript:
     """The one script that may be running, as far as time goes."""
 
     def __init__(self, node: Node) -> None:
@@ -57,45 +57,45 @@ class Busy:
         """What runs, while something does: EVAL or FCALL as it was sent."""
         self.name = b""
         """Of the script or function."""
-        self.aside = False
+        self.is_suspended = False
         """A script has taken so long that others are answered with BUSY."""
         self.has_written = False
-        self._began_ns = 0
-        self._inside = False
+        self._started_ns = 0
+        self._in_worker = False
         self._worker: greenlet | None = None
-        self._verdict: bytes | None = None
+        self._kill_error: bytes | None = None
         self._slice_ends_ns = 0
-        self._loads_until_ns = 0
+        self._load_deadline_ns = 0
         self._reply = Deferred()
-        self._saved: list[Any] = []
-        self._waiting: list[Callable[[], None]] = []
+        self._saved_context: list[Any] = []
+        self._deferred_actions: list[Callable[[], None]] = []
 
     # Running ------------------------------------------------------------------------------------------------------
 
     def run(self, work: Callable[[], Reply]) -> Reply:
         """What `work` returns or raises; a Deferred when it takes longer than others can be kept waiting."""
-        if self._inside:
+        if self._in_worker:
             return work()  # A script of a transaction, which as a whole is run here.
         node = self._node
         threshold_ms = node.config.busy_reply_threshold
         if not threshold_ms:
             return work()
-        worker = self._worker or self._new_worker()
-        self._began_ns = node.io.ticks_ns()
-        self._slice_ends_ns = self._began_ns + threshold_ms * 1_000_000
-        self._inside = True
+        worker = self._worker or self._create_worker()
+        self._started_ns = node.io.ticks_ns()
+        self._slice_ends_ns = self._started_ns + threshold_ms * 1_000_000
+        self._in_worker = True
         answer = worker.switch(work)
-        if answer is not _ASIDE:
-            return self._ended(answer)
+        if answer is not _SUSPENDED:
+            return self._finish(answer)
         log.warning(
             "Slow script detected: still in execution after %d milliseconds. You can try killing the script using the "
             "%s KILL command.", threshold_ms, self.kind.value
         )  # fmt: skip
-        self._step_aside()
-        self._reply = Deferred(pauses=True)
+        self._suspend()
+        self._reply = Deferred(blocks_client=True)
         return self._reply
 
-    def _new_worker(self) -> greenlet:
+    def _create_worker(self) -> greenlet:
         from greenlet import getcurrent, greenlet
 
         def serve(work: Callable[[], Reply]) -> None:
@@ -109,117 +109,117 @@ class Busy:
         self._worker = made = greenlet(serve)
         return made
 
-    def _ended(self, answer: tuple[Reply, Exception | None]) -> Reply:
-        self._inside = False
-        self._verdict = None
+    def _finish(self, answer: tuple[Reply, Exception | None]) -> Reply:
+        self._in_worker = False
+        self._kill_error = None
         reply, error = answer
         if error is not None:
             raise error
         return reply
 
-    def _step_aside(self) -> None:
+    def _suspend(self) -> None:
         node, context = self._node, self._node.context
-        self._saved = [getattr(context, name) for name in _STATE]
-        context.abandon()
-        context.may_block, context.retries = True, False
-        self.aside = True
-        node.mark(Unusual.BUSY, True)
-        node.io.call_soon(self._go_on)
+        self._saved_context = [getattr(context, name) for name in _CONTEXT_FIELDS]
+        context.discard_effects()
+        context.may_block, context.is_retry = True, False
+        self.is_suspended = True
+        node.set_slow_path_flag(SlowPathFlags.BUSY, True)
+        node.io.call_soon(self._resume)
 
-    def _go_on(self) -> None:
+    def _resume(self) -> None:
         """The next slice of the script."""
         node, context, worker = self._node, self._node.context, self._worker
         assert worker is not None
         now_ms = context.now_ms  # For the script time has stood still.
-        for name, value in zip(_STATE, self._saved, strict=True):
+        for name, value in zip(_CONTEXT_FIELDS, self._saved_context, strict=True):
             setattr(context, name, value)
-        node.mark(Unusual.BUSY, False)
+        node.set_slow_path_flag(SlowPathFlags.BUSY, False)
         self._slice_ends_ns = node.io.ticks_ns() + SLICE_NS
         answer = worker.switch()
-        if answer is _ASIDE:
-            self._step_aside()
+        if answer is _SUSPENDED:
+            self._suspend()
             context.now_ms = now_ms
             return
         context.now_ms = now_ms
-        self.aside = False
+        self.is_suspended = False
         try:
-            reply = self._ended(answer)
+            reply = self._finish(answer)
         except CommandError as error:
-            node.stats.error(error.code)
+            node.stats.record_error(error.code)
             reply = error
         except Exception:
             log.exception("Internal error in a script")
             reply = CommandError("ERR internal error, see the log of this node")
         node.dirty += context.dirty
-        context.abandon()
+        context.discard_effects()
         context.may_block = True
         self._reply.resolve(reply)
-        waiting, self._waiting = self._waiting, []
+        waiting, self._deferred_actions = self._deferred_actions, []
         for action in waiting:
             node.io.call_soon(action)
 
-    def later(self, action: Callable[[], None]) -> None:
+    def call_after_script(self, action: Callable[[], None]) -> None:
         """Run this on the loop when the script that stands aside has ended."""
-        self._waiting.append(action)
+        self._deferred_actions.append(action)
 
     # From Lua -----------------------------------------------------------------------------------------------------
 
-    def look(self) -> bytes | None:
+    def poll(self) -> bytes | None:
         """Asked about every millisecond: None to go on, else the error with which the script ends."""
-        if self._loads_until_ns and self._node.io.ticks_ns() >= self._loads_until_ns:
-            self._verdict = b"ERR FUNCTION LOAD timeout"
-        elif self._verdict is None and self._inside and self._node.io.ticks_ns() >= self._slice_ends_ns:
+        if self._load_deadline_ns and self._node.io.ticks_ns() >= self._load_deadline_ns:
+            self._kill_error = b"ERR FUNCTION LOAD timeout"
+        elif self._kill_error is None and self._in_worker and self._node.io.ticks_ns() >= self._slice_ends_ns:
             from greenlet import GreenletExit, getcurrent
 
             try:
-                getcurrent().parent.switch(_ASIDE)
+                getcurrent().parent.switch(_SUSPENDED)
             except GreenletExit:
-                self._verdict = b"ERR the node ends"
-        return self._verdict
+                self._kill_error = b"ERR the node ends"
+        return self._kill_error
 
     @contextmanager
-    def loading(self) -> Iterator[None]:
+    def limit_load_time(self) -> Iterator[None]:
         """A library is loaded meanwhile, which must not take long."""
-        self._loads_until_ns = self._node.io.ticks_ns() + LOAD_MAX_NS
+        self._load_deadline_ns = self._node.io.ticks_ns() + LOAD_MAX_NS
         try:
             yield
         finally:
-            self._loads_until_ns = 0
-            self._verdict = None
+            self._load_deadline_ns = 0
+            self._kill_error = None
 
     # Ending -------------------------------------------------------------------------------------------------------
 
-    def kill(self, kind: Kind) -> None:
+    def kill(self, kind: ScriptKind) -> None:
         """SCRIPT KILL, FUNCTION KILL. CommandError when there is nothing to be ended so."""
-        if not self.aside:
+        if not self.is_suspended:
             raise CommandError("NOTBUSY No scripts in execution right now.")
         if self.kind is not kind:
-            raise CommandError(self.refusal)
+            raise CommandError(self.busy_error)
         if self.has_written:
             raise CommandError(
                 "UNKILLABLE Sorry the script already executed write commands against the dataset. You can either wait the "
                 "script termination or kill the server in a hard way using the SHUTDOWN NOSAVE command."
             )
-        self._verdict = b"ERR Script killed by user with SCRIPT KILL..."  # Redis says so of functions too.
+        self._kill_error = b"ERR Script killed by user with SCRIPT KILL..."  # Redis says so of functions too.
 
-    def give_up(self) -> None:
+    def abort_for_shutdown(self) -> None:
         """End what stands aside, if that does no harm: the node is to end."""
         if not self.has_written:
-            self._verdict = b"ERR the node ends"
+            self._kill_error = b"ERR the node ends"
 
     @property
-    def kind(self) -> Kind:
+    def kind(self) -> ScriptKind:
         """What runs."""
-        return Kind.FUNCTION if self.request[0][:1] in b"fF" else Kind.SCRIPT
+        return ScriptKind.FUNCTION if self.request[0][:1] in b"fF" else ScriptKind.SCRIPT
 
-    def told(self) -> Reply:
+    def describe_running_script(self) -> Reply:
         """For FUNCTION STATS: what runs, None for nothing."""
-        if not self.aside:
+        if not self.is_suspended:
             return None
-        elapsed_ms = (self._node.io.ticks_ns() - self._began_ns) // 1_000_000
+        elapsed_ms = (self._node.io.ticks_ns() - self._started_ns) // 1_000_000
         return {b"name": self.name, b"command": self.request, b"duration_ms": elapsed_ms}
 
     @property
-    def refusal(self) -> str:
+    def busy_error(self) -> str:
         """What others are told meanwhile."""
         return f"BUSY Redis is busy running a script. You can only call {self.kind.value} KILL or SHUTDOWN NOSAVE."

@@ -8,7 +8,7 @@ from hashslot.node.access.users import Users
 from hashslot.node.clients.pubsub import PubSub
 from hashslot.node.engine import interfaces
 from hashslot.node.engine.executor import Executor
-from hashslot.node.scripts.runner import Runner
+from hashslot.node.scripts.runner import ScriptRunner
 
 
 class Node(interfaces.Node, Protocol):
@@ -16,11 +16,11 @@ class Node(interfaces.Node, Protocol):
 
     executor: Executor
     pubsub: PubSub
-    silent: bool
+    suppress_propagation: bool
 
     @property
-    def runner(self) -> Runner: ...
+    def script_runner(self) -> ScriptRunner: ...
     @property
-    def migrations(self) -> interfaces.Holding: ...
+    def migrations(self) -> interfaces.MigrationHooks: ...
     @property
     def users(self) -> Users: ...

@@ -19,23 +19,23 @@ from lupa import lua51
 from hashslot.node.engine.errors import CommandError
 from hashslot.node.scripts.calls import MEMORY_MAX, OUT_OF_MEMORY
 
-RESERVE = 1 << 30
+MEMORY_RESERVE = 1 << 30
 ARGS_ON_STACK = 1000
 
 Outcome = Any
 """bytes, int, float, bool or None as they are; (bytes, True) for an encoded reply; (text, source or False, line) for an
 error."""
 
-_SOURCES = Path(__file__).parent / "lua"
-_PARTS = ("replies", "random", "bit", "cjson", "cmsgpack", "struct")
+_LUA_DIRECTORY = Path(__file__).parent / "lua"
+_LUA_MODULES = ("replies", "random", "bit", "cjson", "cmsgpack", "struct")
 
 
-def _refuse(*_: object) -> None:
+def _deny_attribute_access(*_: object) -> None:
     raise AttributeError("scripts have no objects")
 
 
-def _source(name: str) -> bytes:
-    return (_SOURCES / f"{name}.lua").read_bytes()
+def _read_lua_source(name: str) -> bytes:
+    return (_LUA_DIRECTORY / f"{name}.lua").read_bytes()
 
 
 class Interpreter:
@@ -47,18 +47,18 @@ class Interpreter:
             register_eval=False,
             register_builtins=False,
             unpack_returned_tuples=True,
-            attribute_handlers=(_refuse, _refuse),
-            max_memory=MEMORY_MAX + RESERVE,
+            attribute_handlers=(_deny_attribute_access, _deny_attribute_access),
+            max_memory=MEMORY_MAX + MEMORY_RESERVE,
         )
         self.memory_used: Callable[[], int] = lua.get_memory_used
-        self.table: Callable[[Sequence[object]], object] = lua.table_from
-        parts = {part.encode(): lua.compile(_source(part), name="=hashslot") for part in _PARTS}
+        self.make_table: Callable[[Sequence[object]], object] = lua.table_from
+        parts = {part.encode(): lua.compile(_read_lua_source(part), name="=hashslot") for part in _LUA_MODULES}
         functions = lua.table_from({name.encode(): value for name, value in host.items()})
-        build = lua.compile(_source("sandbox"), name="=hashslot")
+        build = lua.compile(_read_lua_source("sandbox"), name="=hashslot")
         built = build(functions, lua.table_from(parts))
-        self._compile, self.run_few, self._run_on_tables, self._load_library, self._end_loading = built[:5]
+        self._compile, self.run_on_stack, self._run_on_tables, self._load_library, self._end_loading = built[:5]
         """`run_few(body, protocol, count, *args)` is what `run` does, for few arguments and without looking at memory."""
-        self.run_plain, self._write_reply, self._set_debugger = built[5:]
+        self.run_with_reused_tables, self._write_reply, self._set_debugger = built[5:]
         """`run_plain(body, count, *args)`: see `lua/sandbox.lua`."""
         # What Lua itself looks up for whoever calls it is found in an empty table from here on.
         lua.execute(b"setfenv(0, {})")
@@ -71,7 +71,7 @@ class Interpreter:
         """Let scripts run under a debugger from here on, whose functions these are (`lua/debugger.lua`); without any when
         there are none."""
         if functions:
-            begin = self._lua.compile(_source("debugger"), name="=hashslot")
+            begin = self._lua.compile(_read_lua_source("debugger"), name="=hashslot")
             self._set_debugger(begin, self._lua.table_from({name.encode(): one for name, one in functions.items()}))
         else:
             self._set_debugger(None)
@@ -88,23 +88,23 @@ class Interpreter:
             return False, False, str(error).partition("\n")[0].encode()
         return loaded if type(loaded) is tuple else (loaded,)
 
-    def encoded(self, value: object, protocol: int) -> bytes | None:
+    def encode_reply(self, value: object, protocol: int) -> bytes | None:
         """The reply that a table of Lua stands for; None for what has no reply, such as a function."""
         return self._write_reply(value, protocol) if lua51.lua_type(value) in ("table", "userdata") else None
 
-    def failure(self, error: Exception) -> Outcome:
+    def convert_exception(self, error: Exception) -> Outcome:
         """The outcome of a script that ended by this exception."""
         text = OUT_OF_MEMORY if isinstance(error, MemoryError) else str(error).partition("\n")[0].encode()
         return text, False, 0
 
-    def is_full(self) -> bool:
+    def is_out_of_memory(self) -> bool:
         """Whether scripts hold more than they may."""
         if self.memory_used() <= MEMORY_MAX:
             return False
         self._lua.gccollect()
         return self.memory_used() > MEMORY_MAX
 
-    def collect(self) -> None:
+    def collect_garbage(self) -> None:
         """Free what nothing refers to."""
         self._lua.gccollect()
 
@@ -115,11 +115,11 @@ class Interpreter:
         """
         try:
             if len(args) <= ARGS_ON_STACK:
-                outcome = self.run_few(body, protocol, count, *args)
+                outcome = self.run_on_stack(body, protocol, count, *args)
             else:
-                outcome = self._run_on_tables(body, protocol, self.table(args[:count]), self.table(args[count:]))
+                outcome = self._run_on_tables(body, protocol, self.make_table(args[:count]), self.make_table(args[count:]))
         except lua51.LuaError as error:
-            raise CommandError(self.failure(error)[0].decode("utf-8", "replace")) from None
+            raise CommandError(self.convert_exception(error)[0].decode("utf-8", "replace")) from None
         if self.memory_used() > MEMORY_MAX:
             self._lua.gccollect()
         return outcome

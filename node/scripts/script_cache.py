@@ -12,12 +12,12 @@ from hashslot.node.engine.errors import CommandError
 from hashslot.node.engine.registry import Args
 from hashslot.node.engine.resp import Reply
 from hashslot.node.engine.stats import Stats
-from hashslot.node.scripts.runner import Runner
-from hashslot.node.scripts.source import ScriptFlag, ends_by_itself, names_arguments_one_by_one, read_shebang
+from hashslot.node.scripts.runner import ScriptRunner
+from hashslot.node.scripts.source import ScriptFlag, has_only_constant_indexes, is_loop_free, parse_shebang
 from hashslot.node.text.numbers import parse_int
 
 NO_SCRIPT = "NOSCRIPT No matching script. Please use EVAL."
-EVALUATED_MAX = 500
+EVICTABLE_MAX = 500
 """So many scripts are kept that came with EVAL: some applications write values into them, so that each is a new one."""
 
 
@@ -29,22 +29,22 @@ class Script:
     text: bytes
     body: Any
     flags: ScriptFlag | None
-    ends: bool
-    usual: bool
+    is_loop_free: bool
+    can_run_natively: bool
     """Nothing has to be asked before it runs: the native engine may run it."""
-    plain: bool
+    can_reuse_tables: bool
     """It is usual, and names its few arguments one by one: `Interpreter.run_plain` may run it."""
-    used: bool = False
+    recently_used: bool = False
     """It was asked for again since somebody last looked which ones can go. The native engine sets this, too."""
 
 
-class Scripts:
+class ScriptCache:
     """The scripts of a node (SCRIPT LOAD, EVAL). Each node has its own, and forgets them when it ends."""
 
-    def __init__(self, runner: Runner, stats: Stats) -> None:
+    def __init__(self, runner: ScriptRunner, stats: Stats) -> None:
         self._runner, self._stats = runner, stats
         self.by_name: dict[bytes, Script] = {}
-        self._evaluated: dict[bytes, Script] = {}
+        self._evictable: dict[bytes, Script] = {}
         """Those that nobody has asked to keep, the oldest first."""
 
     def load(self, text: bytes, *, keep: bool = False) -> Script:
@@ -55,57 +55,57 @@ class Scripts:
         name = hashlib.sha1(text).hexdigest().encode()
         found = self.by_name.get(name)
         if found is None:
-            flags, plain = read_shebang(text)
+            flags, plain = parse_shebang(text)
             body = self._runner.compile(plain)
             if type(body) is bytes:
                 reason = body.decode("utf-8", "surrogateescape")
                 raise CommandError(f"ERR Error compiling script (new function): {reason}")
-            ends = ends_by_itself(plain)
+            ends = is_loop_free(plain)
             usual = flags is None and ends
-            plainly = usual and names_arguments_one_by_one(plain)
-            if not keep and len(self._evaluated) >= EVALUATED_MAX:
+            plainly = usual and has_only_constant_indexes(plain)
+            if not keep and len(self._evictable) >= EVICTABLE_MAX:
                 self._evict()
             found = self.by_name[name] = Script(name, text, body, flags, ends, usual, plainly)
             if not keep:
-                self._evaluated[name] = found
+                self._evictable[name] = found
         elif keep:
-            self._evaluated.pop(name, None)
+            self._evictable.pop(name, None)
         else:
-            found.used = True
+            found.recently_used = True
         return found
 
     def _evict(self) -> None:
         """Forget the oldest script by EVAL that was not used since this last came to it."""
         while True:
-            name, script = next(iter(self._evaluated.items()))
-            del self._evaluated[name]
-            if not script.used:
+            name, script = next(iter(self._evictable.items()))
+            del self._evictable[name]
+            if not script.recently_used:
                 break
-            script.used, self._evaluated[name] = False, script
+            script.recently_used, self._evictable[name] = False, script
         del self.by_name[name]
         self._stats.evicted_scripts += 1
 
-    def named(self, name: bytes) -> Script:
+    def find_by_sha(self, name: bytes) -> Script:
         """The script with this SHA-1, in any case. CommandError when there is none."""
         found = self.by_name.get(name) or self.by_name.get(name.lower())
         if found is None:
             raise CommandError(NO_SCRIPT)
-        found.used = True
+        found.recently_used = True
         return found
 
-    def forget_all(self) -> None:
+    def flush(self) -> None:
         """SCRIPT FLUSH."""
         self.by_name.clear()
-        self._evaluated.clear()
-        self._runner.collect()
+        self._evictable.clear()
+        self._runner.collect_garbage()
 
-    def run(self, client: Client, script: Script, args: Args, *, only_reads: bool) -> Reply:
+    def run(self, client: Client, script: Script, args: Args, *, read_only: bool) -> Reply:
         """Run a script. args: the whole request, with the number of keys behind the script."""
-        count = count_of_keys(args)
-        return self._runner.run(client, script, count, args, only_reads=only_reads)
+        count = parse_numkeys(args)
+        return self._runner.run(client, script, count, args, read_only=read_only)
 
 
-def count_of_keys(args: Args) -> int:
+def parse_numkeys(args: Args) -> int:
     """The number of keys that a request declares. CommandError when it is none."""
     text = args[2]
     if text == b"1" and len(args) > 3:

@@ -7,7 +7,7 @@ from collections.abc import Iterable
 from enum import IntFlag
 
 from hashslot.node.engine.errors import CommandError
-from hashslot.node.text.quoting import split_words
+from hashslot.node.text.quoting import split_arguments
 
 
 class ScriptFlag(IntFlag):
@@ -24,7 +24,7 @@ class ScriptFlag(IntFlag):
 FLAGS = {flag.name.lower().replace("_", "-"): flag for flag in ScriptFlag if flag and flag.name}
 
 
-def flags_of(names: Iterable[str], problem: str) -> ScriptFlag:
+def parse_flags(names: Iterable[str], problem: str) -> ScriptFlag:
     """The flags with these names. CommandError, `problem` and the name, for one that there is not."""
     flags = ScriptFlag.NONE
     for name in names:
@@ -34,18 +34,18 @@ def flags_of(names: Iterable[str], problem: str) -> ScriptFlag:
     return flags
 
 
-def _first_line(text: bytes) -> tuple[list[str], bytes]:
+def _split_shebang(text: bytes) -> tuple[list[str], bytes]:
     """The words of the line and the text without it. No words where it does not end."""
     line, end, rest = text.partition(b"\n")
-    words = [word.decode("utf-8", "surrogateescape") for word in split_words(line) or ()]
+    words = [word.decode("utf-8", "surrogateescape") for word in split_arguments(line) or ()]
     return words if end else [], end + rest  # The other lines keep their numbers.
 
 
-def read_shebang(text: bytes) -> tuple[ScriptFlag | None, bytes]:
+def parse_shebang(text: bytes) -> tuple[ScriptFlag | None, bytes]:
     """The flags of a script, None where it has no such line, and its text without it. CommandError when it is wrong."""
     if not text.startswith(b"#!"):
         return None, text
-    words, rest = _first_line(text)
+    words, rest = _split_shebang(text)
     if not words:
         raise CommandError("ERR Invalid script shebang")
     if words[0] != "#!lua":
@@ -56,18 +56,18 @@ def read_shebang(text: bytes) -> tuple[ScriptFlag | None, bytes]:
         if name != "flags" or "=" not in word:
             raise CommandError(f"ERR Unknown lua shebang option: {word}")
         if value:
-            flags |= flags_of(value.split(","), "Unexpected flag in script shebang: ")
+            flags |= parse_flags(value.split(","), "Unexpected flag in script shebang: ")
     return flags, rest
 
 
 _NAME = re.compile(r"[A-Za-z0-9_]+\Z")
 
 
-def read_library(text: bytes) -> tuple[str, bytes]:
+def parse_library_header(text: bytes) -> tuple[str, bytes]:
     """The name of a library and its text without the first line. CommandError when that is wrong."""
     if not text.startswith(b"#!"):
         raise CommandError("ERR Missing library metadata")
-    words, rest = _first_line(text)
+    words, rest = _split_shebang(text)
     if not words:
         raise CommandError("ERR Invalid library metadata")
     if words[0].lower() != "#!lua":
@@ -88,18 +88,18 @@ def read_library(text: bytes) -> tuple[str, bytes]:
     return names[0], rest
 
 
-_REPEATS = re.compile(rb"\b(?:for|while|repeat|function|load|loadstring|_G|coroutine)\b")
+_LOOP_KEYWORDS = re.compile(rb"\b(?:for|while|repeat|function|load|loadstring|_G|coroutine)\b")
 
 
-def ends_by_itself(text: bytes) -> bool:
+def is_loop_free(text: bytes) -> bool:
     """Whether a script has neither loops nor functions that could call each other: then it takes time for its length."""
-    return len(text) < 1 << 16 and _REPEATS.search(text) is None
+    return len(text) < 1 << 16 and _LOOP_KEYWORDS.search(text) is None
 
 
 _ARGUMENTS = re.compile(rb"\b(?:KEYS|ARGV)\b(?P<one>(?:(?<=S)\s*\[\s*[12]|(?<=V)\s*\[\s*[1-6])\s*\])?")
 
 
-def names_arguments_one_by_one(text: bytes) -> bool:
+def has_only_constant_indexes(text: bytes) -> bool:
     """Whether a script has to do with KEYS[1] and [2], ARGV[1] to [6], and with nothing else of the two tables."""
     return all(found["one"] for found in _ARGUMENTS.finditer(text))
 
@@ -113,6 +113,6 @@ _TOKENS = re.compile(
 """What is no code, which goes first; and `return` before a call of ours that has one result."""
 
 
-def keeping_lines(text: bytes) -> bytes:
+def disable_tail_calls(text: bytes) -> bytes:
     """A script whose `return redis.call(...)` is no tail call: else Lua forgets where it was, and errors name no line."""
     return _TOKENS.sub(lambda found: b"return nil or" if found["tail"] else found[0], text)

@@ -12,10 +12,10 @@ from typing import Any, Final
 
 from msgspec import Struct
 
-_INTEGER_MAX: Final = 32
+_INTEGER_SIZE_MAX: Final = 32
 _MAX_ALIGNMENT: Final = 8
 _SIZES: Final = {"b": 1, "B": 1, "h": 2, "H": 2, "l": 8, "L": 8, "T": 8, "f": 4, "d": 8, "x": 1}
-_EXACT: Final = 1 << 53
+_EXACT_INTEGER_LIMIT: Final = 1 << 53
 _RESULTS_MAX: Final = 7000
 
 
@@ -23,28 +23,28 @@ class _FormatError(Exception):
     """What is wrong with a format or its arguments, in the words that a script gets."""
 
 
-class _Option(Struct, frozen=True):
+class _FormatOption(Struct, frozen=True):
     """One letter of a format. size: how many bytes it takes, as far as the format says; skipped: before it, to align it."""
 
     letter: str
     size: int
-    skipped: int
-    little: bool
+    padding: int
+    little_endian: bool
 
 
-class _Place:
+class _Offset:
     """How many bytes there are before the next value."""
 
-    at = 0
+    value = 0
 
 
-def _argument(number: int, name: str, text: str) -> _FormatError:
+def _make_argument_error(number: int, name: str, text: str) -> _FormatError:
     return _FormatError(f"bad argument #{number} to '{name}' ({text})")
 
 
-def _options(format: object, name: str, place: _Place) -> Iterator[_Option]:
+def _parse_format(format: object, name: str, place: _Offset) -> Iterator[_FormatOption]:
     """The letters of a format. place: kept up to date by who asks for the next one."""
-    format = _text(format, 1, name).decode("latin-1")
+    format = _check_string(format, 1, name).decode("latin-1")
     at, little, alignment = 0, True, 1
 
     def number(default: int) -> int:
@@ -65,33 +65,33 @@ def _options(format: object, name: str, place: _Place) -> Iterator[_Option]:
                 raise _FormatError(f"alignment {alignment} is not a power of 2")
         elif letter in "iI":
             size = number(4)
-            if size > _INTEGER_MAX:
-                raise _FormatError(f"integral size {size} is larger than limit of {_INTEGER_MAX}")
-            yield _Option(letter, size, _to_skip(place.at, size, alignment), little)
+            if size > _INTEGER_SIZE_MAX:
+                raise _FormatError(f"integral size {size} is larger than limit of {_INTEGER_SIZE_MAX}")
+            yield _FormatOption(letter, size, _compute_padding(place.value, size, alignment), little)
         elif letter == "c":
-            yield _Option(letter, number(1), 0, little)
+            yield _FormatOption(letter, number(1), 0, little)
         elif letter == "s":
-            yield _Option(letter, 0, 0, little)
+            yield _FormatOption(letter, 0, 0, little)
         elif letter in _SIZES:
-            yield _Option(letter, _SIZES[letter], _to_skip(place.at, _SIZES[letter], alignment), little)
+            yield _FormatOption(letter, _SIZES[letter], _compute_padding(place.value, _SIZES[letter], alignment), little)
         elif letter != " ":
-            raise _argument(1, name, f"invalid format option '{letter}'")
+            raise _make_argument_error(1, name, f"invalid format option '{letter}'")
 
 
-def _to_skip(position: int, size: int, alignment: int) -> int:
+def _compute_padding(position: int, size: int, alignment: int) -> int:
     size = min(size, alignment)
     return -position % size if size else 0
 
 
-def _text(value: object, number: int, name: str) -> bytes:
+def _check_string(value: object, number: int, name: str) -> bytes:
     if type(value) is bytes:
         return value
     if isinstance(value, int | float) and type(value) is not bool:
         return b"%.14g" % value
-    raise _argument(number, name, f"string expected, got {_kind(value)}")
+    raise _make_argument_error(number, name, f"string expected, got {_get_lua_type_name(value)}")
 
 
-def _number(value: object, number: int, name: str, missing: str = "no value") -> int | float:
+def _check_number(value: object, number: int, name: str, missing: str = "no value") -> int | float:
     if isinstance(value, int | float) and type(value) is not bool:
         return value
     if type(value) is bytes:
@@ -99,16 +99,16 @@ def _number(value: object, number: int, name: str, missing: str = "no value") ->
             return float(value)
         except ValueError:
             pass
-    raise _argument(number, name, f"number expected, got {missing if value is None else _kind(value)}")
+    raise _make_argument_error(number, name, f"number expected, got {missing if value is None else _get_lua_type_name(value)}")
 
 
-def _kind(value: object) -> str:
+def _get_lua_type_name(value: object) -> str:
     if value is None:
         return "no value"
     return {bytes: "string", bool: "boolean", int: "number", float: "number"}.get(type(value), "table")
 
 
-def _whole(value: int | float) -> int:
+def _cast_to_int64(value: int | float) -> int:
     """As C casts a double to 64 bits."""
     if value != value or not -(2.0**63) <= value < 2.0**64:
         return -(1 << 63)
@@ -116,72 +116,72 @@ def _whole(value: int | float) -> int:
 
 
 def _pack(format: object = None, *values: Any) -> bytes:
-    out, place = bytearray(), _Place()
+    out, place = bytearray(), _Offset()
     left = iter(enumerate([*values, None], 2))
-    for option in _options(format, "pack", place):
-        place.at += option.skipped + option.size
-        out += bytes(option.skipped)
+    for option in _parse_format(format, "pack", place):
+        place.value += option.padding + option.size
+        out += bytes(option.padding)
         if option.letter == "x":
             out += b"\0"
             continue
         at, value = next(left, (len(values) + 2, None))
-        order = "<" if option.little else ">"
+        order = "<" if option.little_endian else ">"
         if option.letter in "fd":
-            number = _number(value, at, "pack", "nil")
+            number = _check_number(value, at, "pack", "nil")
             try:
                 out += struct.pack(order + option.letter, number)
             except OverflowError:
                 out += struct.pack(order + "f", float("inf") if number > 0 else float("-inf"))
         elif option.letter == "s":
-            text = _text(value, at, "pack") + b"\0"
+            text = _check_string(value, at, "pack") + b"\0"
             out += text
-            place.at += len(text)
+            place.value += len(text)
         elif option.letter == "c":
-            text = _text(value, at, "pack")
+            text = _check_string(value, at, "pack")
             size = option.size or len(text)
             if len(text) < size:
-                raise _argument(at + 1, "pack", "string too short")
+                raise _make_argument_error(at + 1, "pack", "string too short")
             out += text[:size]
-            place.at += size - option.size
+            place.value += size - option.size
         else:
-            whole = _whole(_number(value, at, "pack", "nil")) & ((1 << 64) - 1)
+            whole = _cast_to_int64(_check_number(value, at, "pack", "nil")) & ((1 << 64) - 1)
             bits = (1 << 8 * option.size) - 1
-            out += (whole & bits).to_bytes(option.size, "little" if option.little else "big")
+            out += (whole & bits).to_bytes(option.size, "little" if option.little_endian else "big")
     return bytes(out)
 
 
-def _integer(data: bytes, *, little: bool, signed: bool) -> int | float:
+def _decode_integer(data: bytes, *, little: bool, signed: bool) -> int | float:
     value = int.from_bytes(data, "little" if little else "big") & ((1 << 64) - 1)
     bits = min(8 * len(data), 64)
     if signed and bits and value >> (bits - 1):
         value -= 1 << bits
-    return value if abs(value) < _EXACT else float(value)
+    return value if abs(value) < _EXACT_INTEGER_LIMIT else float(value)
 
 
 def _unpack(format: object = None, data: object = None, start: object = 1) -> tuple[Any, ...]:
-    text = _text(data, 2, "unpack")
-    at = _whole(_number(1 if start is None else start, 3, "unpack")) - 1
+    text = _check_string(data, 2, "unpack")
+    at = _cast_to_int64(_check_number(1 if start is None else start, 3, "unpack")) - 1
     if at < 0:
-        raise _argument(3, "unpack", "offset must be 1 or greater")
+        raise _make_argument_error(3, "unpack", "offset must be 1 or greater")
     results: list[Any] = []
-    place = _Place()
-    place.at = at
-    for option in _options(format, "unpack", place):
-        at = place.at + option.skipped
+    place = _Offset()
+    place.value = at
+    for option in _parse_format(format, "unpack", place):
+        at = place.value + option.padding
         size = option.size
         if option.letter == "c" and not size:
             if not results or type(results[-1]) is bytes:
                 raise _FormatError("format 'c0' needs a previous size")
             size = int(results.pop())
         if size < 0 or at + size > len(text):
-            raise _argument(2, "unpack", "data string too short")
+            raise _make_argument_error(2, "unpack", "data string too short")
         piece = text[at : at + size]
         if option.letter == "s":
             end = text.find(b"\0", at)
             if end < 0:
                 raise _FormatError("unfinished string in data")
             piece, size = text[at:end], end + 1 - at
-        place.at = at + size
+        place.value = at + size
         if option.letter == "x":
             continue
         if len(results) >= _RESULTS_MAX:
@@ -189,22 +189,22 @@ def _unpack(format: object = None, data: object = None, start: object = 1) -> tu
         if option.letter in "cs":
             results.append(piece)
         elif option.letter in "fd":
-            results.append(struct.unpack(("<" if option.little else ">") + option.letter, piece)[0])
+            results.append(struct.unpack(("<" if option.little_endian else ">") + option.letter, piece)[0])
         else:
-            results.append(_integer(piece, little=option.little, signed=option.letter.islower()))
-    return (*results, place.at + 1)
+            results.append(_decode_integer(piece, little=option.little_endian, signed=option.letter.islower()))
+    return (*results, place.value + 1)
 
 
 def _size(format: object = None) -> int:
-    place = _Place()
-    for option in _options(format, "size", place):
+    place = _Offset()
+    for option in _parse_format(format, "size", place):
         if option.letter == "s" or (option.letter == "c" and not option.size):
-            raise _argument(1, "size", f"option '{option.letter}{'0' * (option.letter == 'c')}' has no fixed size")
-        place.at += option.skipped + option.size
-    return place.at
+            raise _make_argument_error(1, "size", f"option '{option.letter}{'0' * (option.letter == 'c')}' has no fixed size")
+        place.value += option.padding + option.size
+    return place.value
 
 
-def _answering(work: Callable[..., Any]) -> Callable[..., tuple[Any, ...]]:
+def _wrap_for_lua(work: Callable[..., Any]) -> Callable[..., tuple[Any, ...]]:
     """A function for Lua: whatever goes wrong is told, not raised."""
 
     def answer(*given: Any) -> tuple[Any, ...]:
@@ -222,7 +222,7 @@ def _answering(work: Callable[..., Any]) -> Callable[..., tuple[Any, ...]]:
 # For cmsgpack: always the greatest byte first, and nothing here can fail ------------------------------------------------
 
 
-def float_bytes(value: float) -> bytes:
+def encode_msgpack_float(value: float) -> bytes:
     """A double with its head: in four bytes where that loses nothing."""
     try:
         short = struct.pack(">f", value)
@@ -233,23 +233,23 @@ def float_bytes(value: float) -> bytes:
     return b"\xcb" + struct.pack(">d", value)
 
 
-def signed_bytes(value: float) -> bytes:
+def encode_int64(value: float) -> bytes:
     """A whole number in eight bytes."""
     return (int(value) & ((1 << 64) - 1)).to_bytes(8, "big")
 
 
-def number_from(data: bytes, kind: bytes) -> int | float:
+def decode_number(data: bytes, kind: bytes) -> int | float:
     """kind: i for a signed integer, u for an unsigned one, f for a float."""
     if kind == b"f":
         return float(struct.unpack(">f" if len(data) == 4 else ">d", data)[0])
-    return _integer(data, little=False, signed=kind == b"i")
+    return _decode_integer(data, little=False, signed=kind == b"i")
 
 
-FOR_LUA: Final[dict[str, Callable[..., Any]]] = {
-    "pack": _answering(_pack),
-    "unpack": _answering(_unpack),
-    "size": _answering(_size),
-    "float_bytes": float_bytes,
-    "signed_bytes": signed_bytes,
-    "number_from": number_from,
+HOST_FUNCTIONS: Final[dict[str, Callable[..., Any]]] = {
+    "pack": _wrap_for_lua(_pack),
+    "unpack": _wrap_for_lua(_unpack),
+    "size": _wrap_for_lua(_size),
+    "float_bytes": encode_msgpack_float,
+    "signed_bytes": encode_int64,
+    "number_from": decode_number,
 }

@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 from hashslot.node.settings import checks
-from hashslot.node.settings.compound_types import Primary
-from hashslot.node.settings.setting_types import Bool, Choice, Int, Memory, SignedMemory, Text
+from hashslot.node.settings.compound_types import PrimaryAddress
+from hashslot.node.settings.setting_types import Bool, Choice, Int, MemorySize, SignedMemorySize, Text
 from hashslot.node.text.numbers import LLONG_MAX, LLONG_MIN, LONG_MAX, ULLONG_MAX
 
 MB = 1 << 20
 
 
-class ClusterSettings:
+class ClusterModeSettings:
     """The cluster: who we say we are, when a node counts as failed, when we serve."""
 
     cluster_enabled = Bool(False, immutable=True)
@@ -19,17 +19,17 @@ class ClusterSettings:
     cluster_node_timeout = Int(15000, high=LLONG_MAX)
     cluster_port = Int(0, high=65535, immutable=True)
     cluster_bus_port_protected_mode = Bool(False)
-    cluster_announce_ip = Text(check=checks.announced_ip)
+    cluster_announce_ip = Text(check=checks.check_announce_ip)
     cluster_announce_port = Int(0, high=65535)
     cluster_announce_tls_port = Int(0, high=65535)
     cluster_announce_bus_port = Int(0, high=65535)
-    cluster_announce_hostname = Text(check=checks.host_name)
-    cluster_announce_human_nodename = Text(check=checks.node_name)
-    cluster_announce_client_ipv4 = Text(check=checks.ipv4)
-    cluster_announce_client_ipv6 = Text(check=checks.ipv6)
+    cluster_announce_hostname = Text(check=checks.check_hostname)
+    cluster_announce_human_nodename = Text(check=checks.check_human_nodename)
+    cluster_announce_client_ipv4 = Text(check=checks.check_ipv4)
+    cluster_announce_client_ipv6 = Text(check=checks.check_ipv6)
     cluster_announce_client_port = Int(0, high=65535)
     cluster_announce_client_tls_port = Int(0, high=65535)
-    cluster_internal_networks = Text(check=checks.networks)
+    cluster_internal_networks = Text(check=checks.check_networks)
     cluster_preferred_endpoint_type = Choice("ip", "ip hostname unknown-endpoint")
     cluster_require_full_coverage = Bool(True)
     cluster_allow_reads_when_down = Bool(False)
@@ -38,7 +38,7 @@ class ClusterSettings:
     cluster_migration_barrier = Int(1)
     cluster_replica_validity_factor = Int(10, "cluster-slave-validity-factor")
     cluster_replica_no_failover = Bool(False, "cluster-slave-no-failover")
-    cluster_link_sendbuf_limit = Memory(0, high=ULLONG_MAX)
+    cluster_link_sendbuf_limit = MemorySize(0, high=ULLONG_MAX)
     cluster_blacklist_ttl = Int(60, low=LLONG_MIN, high=LLONG_MAX)
     cluster_manual_failover_timeout = Int(5000, low=1)
     cluster_databases = Int(1, low=1, immutable=True)
@@ -47,13 +47,13 @@ class ClusterSettings:
     cluster_slot_migration_log_max_len = Int(1000, high=LONG_MAX)
     cluster_ping_interval = Int(0, high=LLONG_MAX, hidden=True)
     cluster_message_gossip_perc = Int(10, low=1, high=100, hidden=True)
-    slot_migration_max_failover_repl_bytes = SignedMemory(0, low=-1)
+    slot_migration_max_failover_repl_bytes = SignedMemorySize(0, low=-1)
 
 
 class ReplicationSettings:
     """Primary and replica."""
 
-    replicaof = Primary(None, "slaveof", immutable=True)
+    replicaof = PrimaryAddress(None, "slaveof", immutable=True)
     masterauth = Text("", "primaryauth", sensitive=True)
     masteruser = Text("", "primaryuser", sensitive=True)
     replica_serve_stale_data = Bool(True, "slave-serve-stale-data")
@@ -67,7 +67,7 @@ class ReplicationSettings:
     replica_lazy_flush = Bool(False, "slave-lazy-flush")
     repl_timeout = Int(60, low=1)
     repl_ping_replica_period = Int(10, "repl-ping-slave-period", low=1)
-    repl_backlog_size = Memory(MB, low=1, clamp=(16384, LLONG_MAX))
+    repl_backlog_size = MemorySize(MB, low=1, clamp=(16384, LLONG_MAX))
     repl_backlog_ttl = Int(3600, high=LONG_MAX)
     repl_disable_tcp_nodelay = Bool(False)
     repl_diskless_sync = Bool(True)
@@ -78,6 +78,6 @@ class ReplicationSettings:
     repl_mptcp = Bool(False, immutable=True)
     dual_channel_replication_enabled = Bool(False)
     repl_rdb_channel = Bool(False, hidden=True)
-    replica_full_sync_buffer_limit = Memory(0)
+    replica_full_sync_buffer_limit = MemorySize(0)
     min_replicas_to_write = Int(0, "min-slaves-to-write")
     min_replicas_max_lag = Int(10, "min-slaves-max-lag")

@@ -17,14 +17,14 @@ SavePoints = tuple[tuple[int, int], ...]
 MAX_BIND_ADDRESSES = 16
 
 
-class Save(Setting[SavePoints]):
+class SaveSchedule(Setting[SavePoints]):
     """Pairs of seconds and changes. Several lines of one file add up; an empty text means none."""
 
-    kind = "pairs of seconds and changes"
-    multiple = True
+    type_description = "pairs of seconds and changes"
+    multi_argument = True
 
-    def parse(self, args: Sequence[str], current: SavePoints, loading: bool = False) -> SavePoints:
-        kept = current if loading else ()
+    def parse(self, args: Sequence[str], current: SavePoints, accumulate: bool = False) -> SavePoints:
+        kept = current if accumulate else ()
         if len(args) == 1 and not args[0]:
             return ()
         if len(args) % 2:
@@ -40,7 +40,7 @@ class Save(Setting[SavePoints]):
     def format(self, value: SavePoints) -> str:
         return " ".join(f"{seconds} {changes}" for seconds, changes in value)
 
-    def rewrite(self, value: SavePoints) -> list[tuple[str, bool]]:
+    def format_config_lines(self, value: SavePoints) -> list[tuple[str, bool]]:
         return [(f"{seconds} {changes}", True) for seconds, changes in value] or [('""', True)]
 
 
@@ -63,10 +63,10 @@ class BufferLimits(NamedTuple):
 class OutputBufferLimit(Setting[BufferLimits]):
     """``class hard soft seconds``, as often as wanted; classes that are not named keep their limits."""
 
-    kind = "class, hard limit, soft limit, seconds"
-    multiple = True
+    type_description = "class, hard limit, soft limit, seconds"
+    multi_argument = True
 
-    def parse(self, args: Sequence[str], current: BufferLimits, loading: bool = False) -> BufferLimits:
+    def parse(self, args: Sequence[str], current: BufferLimits, accumulate: bool = False) -> BufferLimits:
         if len(args) % 4:
             raise SettingError("Wrong number of arguments in buffer limit configuration.")
         limits = current
@@ -85,7 +85,7 @@ class OutputBufferLimit(Setting[BufferLimits]):
         named = zip(("normal", "slave", "pubsub"), value, strict=True)
         return " ".join(f"{name} {limit.hard} {limit.soft} {limit.soft_seconds}" for name, limit in named)
 
-    def rewrite(self, value: BufferLimits) -> list[tuple[str, bool]]:
+    def format_config_lines(self, value: BufferLimits) -> list[tuple[str, bool]]:
         return [
             (f"{name} {format_memory(limit.hard)} {format_memory(limit.soft)} {limit.soft_seconds}", limit != default)
             for name, limit, default in zip(BufferLimits._fields, value, self.default, strict=True)
@@ -101,7 +101,7 @@ _KEYSPACE_OTHERS = "KEmnocSTIV"
 class KeyspaceEvents(Setting[str]):
     """Event classes of notifications, kept in Redis's order (``AKE``)."""
 
-    kind = "event classes"
+    type_description = "event classes"
 
     def parse_one(self, text: str) -> str:
         chosen = set(text)
@@ -114,17 +114,17 @@ class KeyspaceEvents(Setting[str]):
             classes += "a"
         return classes + "".join(letter for letter in _KEYSPACE_OTHERS if letter in chosen)
 
-    def rewrite(self, value: str) -> list[tuple[str, bool]]:
+    def format_config_lines(self, value: str) -> list[tuple[str, bool]]:
         return [(quote(value), value != self.default)]
 
 
-class Addresses(Setting[tuple[str, ...]]):
+class BindAddresses(Setting[tuple[str, ...]]):
     """Addresses to listen on; a leading minus allows one to be absent. None: no TCP."""
 
-    kind = "addresses"
-    multiple = True
+    type_description = "addresses"
+    multi_argument = True
 
-    def parse(self, args: Sequence[str], current: tuple[str, ...], loading: bool = False) -> tuple[str, ...]:
+    def parse(self, args: Sequence[str], current: tuple[str, ...], accumulate: bool = False) -> tuple[str, ...]:
         if len(args) > MAX_BIND_ADDRESSES:
             raise SettingError("Too many bind addresses specified.")
         return () if len(args) == 1 and not args[0] else tuple(args)
@@ -132,18 +132,18 @@ class Addresses(Setting[tuple[str, ...]]):
     def format(self, value: tuple[str, ...]) -> str:
         return " ".join(value)
 
-    def rewrite(self, value: tuple[str, ...]) -> list[tuple[str, bool]]:
+    def format_config_lines(self, value: tuple[str, ...]) -> list[tuple[str, bool]]:
         return [(self.format(value) or '""', value != self.default)]
 
 
-class Primary(Setting["tuple[str, int] | None"]):
+class PrimaryAddress(Setting["tuple[str, int] | None"]):
     """Host and port of the primary to replicate, or ``no one``."""
 
-    kind = "host and port"
-    multiple = True
+    type_description = "host and port"
+    multi_argument = True
 
     def parse(
-        self, args: Sequence[str], current: tuple[str, int] | None, loading: bool = False
+        self, args: Sequence[str], current: tuple[str, int] | None, accumulate: bool = False
     ) -> tuple[str, int] | None:
         if len(args) != 2:
             raise SettingError("wrong number of arguments")
@@ -157,17 +157,17 @@ class Primary(Setting["tuple[str, int] | None"]):
     def format(self, value: tuple[str, int] | None) -> str:
         return f"{value[0]} {value[1]}" if value else ""
 
-    def rewrite(self, value: tuple[str, int] | None) -> list[tuple[str, bool]]:
+    def format_config_lines(self, value: tuple[str, int] | None) -> list[tuple[str, bool]]:
         return [(self.format(value), True)] if value else []
 
 
 class OomScores(Setting[tuple[int, int, int]]):
     """Three scores: primary, replica, child process."""
 
-    kind = "three integers -2000..2000"
-    multiple = True
+    type_description = "three integers -2000..2000"
+    multi_argument = True
 
-    def parse(self, args: Sequence[str], current: tuple[int, int, int], loading: bool = False) -> tuple[int, int, int]:
+    def parse(self, args: Sequence[str], current: tuple[int, int, int], accumulate: bool = False) -> tuple[int, int, int]:
         if len(args) != 3:
             raise SettingError("wrong number of arguments")
         numbers = [strtoll(text) for text in args]
@@ -183,10 +183,10 @@ class OomScores(Setting[tuple[int, int, int]]):
 class Percentiles(Setting[tuple[float, ...]]):
     """Percentiles of INFO's latency section."""
 
-    kind = "percentiles"
-    multiple = True
+    type_description = "percentiles"
+    multi_argument = True
 
-    def parse(self, args: Sequence[str], current: tuple[float, ...], loading: bool = False) -> tuple[float, ...]:
+    def parse(self, args: Sequence[str], current: tuple[float, ...], accumulate: bool = False) -> tuple[float, ...]:
         if len(args) == 1 and not args[0]:
             return ()
         values = []
@@ -200,26 +200,26 @@ class Percentiles(Setting[tuple[float, ...]]):
         return tuple(values)
 
     def format(self, value: tuple[float, ...]) -> str:
-        return " ".join(trimmed(number) for number in value)
+        return " ".join(format_trimmed_float(number) for number in value)
 
-    def rewrite(self, value: tuple[float, ...]) -> list[tuple[str, bool]]:
+    def format_config_lines(self, value: tuple[float, ...]) -> list[tuple[str, bool]]:
         return [(self.format(value) or '""', True)]
 
 
-def trimmed(number: float) -> str:
+def format_trimmed_float(number: float) -> str:
     """A number without the zeros at its end: 99.9, 50."""
     return f"{number:f}".rstrip("0").rstrip(".")
 
 
-class Directory(Setting[str]):
+class WorkingDirectory(Setting[str]):
     """The working directory, absolute; a relative one is taken from the current one and must exist."""
 
-    kind = "directory"
+    type_description = "directory"
 
     def __init__(self, default: str = "", *aliases: str, **flags: Any) -> None:
         super().__init__(default, *aliases, **flags)
 
-    def parse(self, args: Sequence[str], current: str, loading: bool = False) -> str:
+    def parse(self, args: Sequence[str], current: str, accumulate: bool = False) -> str:
         if len(args) != 1:
             raise SettingError("wrong number of arguments")
         if not args[0]:
@@ -232,5 +232,5 @@ class Directory(Setting[str]):
             raise SettingError(error.strerror or str(error)) from None
         return path
 
-    def rewrite(self, value: str) -> list[tuple[str, bool]]:
+    def format_config_lines(self, value: str) -> list[tuple[str, bool]]:
         return [(quote(value), True)]

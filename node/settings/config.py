@@ -11,7 +11,7 @@ import os
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any, TypeVar, overload
 
-from hashslot.node.settings.cluster import ClusterSettings, ReplicationSettings
+from hashslot.node.settings.cluster import ClusterModeSettings, ReplicationSettings
 from hashslot.node.settings.data import FileSettings, MemorySettings, TlsSettings
 from hashslot.node.settings.descriptions import NO_EFFECT
 from hashslot.node.settings.network import CommandSettings, NetworkSettings, ProcessSettings
@@ -34,7 +34,7 @@ class Config(
     NetworkSettings,
     CommandSettings,
     ProcessSettings,
-    ClusterSettings,
+    ClusterModeSettings,
     ReplicationSettings,
     MemorySettings,
     FileSettings,
@@ -61,7 +61,7 @@ class Config(
         """The value of a setting by its name or alias; KeyError when there is none such."""
         return self.__dict__[BY_NAME[name.lower()].attribute]
 
-    def text(self, name: str) -> str:
+    def format_value(self, name: str) -> str:
         """The value as CONFIG GET prints it; KeyError for an unknown name."""
         setting = BY_NAME[name.lower()]
         return setting.format(self.__dict__[setting.attribute])
@@ -87,21 +87,21 @@ class Config(
         ``local``: the client is on this machine, which ``enable-protected-configs local`` asks for.
         """
         pairs = list(values.items()) if isinstance(values, Mapping) else list(values)
-        chosen = self._resolve(pairs, local)
+        chosen = self._resolve_names(pairs, local)
         before = {setting.attribute: self.__dict__[setting.attribute] for _, setting, _ in chosen}
         try:
             for name, setting, value in chosen:
-                args = (value.split(" ") if value else []) if setting.multiple else [value]
+                args = (value.split(" ") if value else []) if setting.multi_argument else [value]
                 try:
                     self.__dict__[setting.attribute] = setting.parse(args, self.__dict__[setting.attribute])
                 except SettingError as error:
-                    raise _failed(name, str(error)) from None
-            self._tell([(name, setting) for name, setting, _ in chosen], before)
+                    raise _config_set_error(name, str(error)) from None
+            self._notify_listeners([(name, setting) for name, setting, _ in chosen], before)
         except ConfigError:
             self.__dict__.update(before)
             raise
 
-    def _resolve(self, pairs: Sequence[tuple[str, str]], local: bool) -> list[tuple[str, AnySetting, str]]:
+    def _resolve_names(self, pairs: Sequence[tuple[str, str]], local: bool) -> list[tuple[str, AnySetting, str]]:
         chosen: list[tuple[str, AnySetting, str]] = []
         for given, value in pairs:
             name = given.lower()
@@ -109,22 +109,22 @@ class Config(
             if setting is None:
                 raise ConfigError(f"ERR Unknown option or number of arguments for CONFIG SET - '{given}'")
             if setting.immutable:
-                raise _failed(given, "can't set immutable config")
-            if setting.protected and not self._may_set_protected(local):
-                raise _failed(given, "can't set protected config")
+                raise _config_set_error(given, "can't set immutable config")
+            if setting.protected and not self._can_set_protected(local):
+                raise _config_set_error(given, "can't set protected config")
             if any(name == other for other, _, _ in chosen):
-                raise _failed(given, "duplicate parameter")
+                raise _config_set_error(given, "duplicate parameter")
             chosen.append((name, setting, value))
         return chosen
 
-    def _may_set_protected(self, local: bool) -> bool:
+    def _can_set_protected(self, local: bool) -> bool:
         allowed = self.enable_protected_configs
         return allowed == "yes" or (allowed == "local" and local)
 
-    def _tell(self, settings: Sequence[tuple[str, AnySetting]], before: Mapping[str, Any]) -> None:
+    def _notify_listeners(self, settings: Sequence[tuple[str, AnySetting]], before: Mapping[str, Any]) -> None:
         told: list[AnySetting] = []
         for name, setting in settings:
-            same = self.__dict__[setting.attribute] == before[setting.attribute] and not setting.renews
+            same = self.__dict__[setting.attribute] == before[setting.attribute] and not setting.always_notify
             if setting in told or same:
                 continue
             told.append(setting)
@@ -132,10 +132,10 @@ class Config(
                 reason = listener(self.__dict__[setting.attribute])
                 if reason is not None:
                     self.__dict__.update(before)
-                    self._untell(told)
-                    raise _failed(name, reason)
+                    self._notify_rollback(told)
+                    raise _config_set_error(name, reason)
 
-    def _untell(self, settings: Sequence[AnySetting]) -> None:
+    def _notify_rollback(self, settings: Sequence[AnySetting]) -> None:
         for setting in settings:
             for listener in self._listeners.get(setting.name, ()):
                 listener(self.__dict__[setting.attribute])
@@ -166,31 +166,31 @@ class Config(
                     found[name] = to_bytes(setting.format(self.__dict__[setting.attribute]))
         return found
 
-    def load(self, name: str, args: Sequence[str], again: bool = False) -> None:
+    def load(self, name: str, args: Sequence[str], accumulate: bool = False) -> None:
         """Sets one setting from a file's line, immutable ones too; raises SettingError or KeyError.
 
         ``again``: the same load has set it before (save points add up). Listeners are not called.
         """
         setting = BY_NAME[name.lower()]
-        self.__dict__[setting.attribute] = setting.parse(args, self.__dict__[setting.attribute], again)
+        self.__dict__[setting.attribute] = setting.parse(args, self.__dict__[setting.attribute], accumulate)
 
 
-def _failed(name: str, reason: str) -> ConfigError:
+def _config_set_error(name: str, reason: str) -> ConfigError:
     return ConfigError(f"ERR CONFIG SET failed (possibly related to argument '{name}') - {reason}")
 
 
-def _declared() -> list[AnySetting]:
+def _collect_settings() -> list[AnySetting]:
     tables = [table for table in Config.__mro__ if table is not Config]
     return [member for table in tables for member in vars(table).values() if isinstance(member, Setting)]
 
 
-SETTINGS: tuple[AnySetting, ...] = tuple(_declared())
+SETTINGS: tuple[AnySetting, ...] = tuple(_collect_settings())
 BY_NAME: dict[str, AnySetting] = {name: setting for setting in SETTINGS for name in (setting.name, *setting.aliases)}
 _VISIBLE: tuple[tuple[bytes, AnySetting], ...] = tuple(
     (name.encode(), setting) for setting in SETTINGS if not setting.hidden for name in (setting.name, *setting.aliases)
 )
 
 
-def idle_settings(config: Config) -> list[str]:
+def list_ineffective_settings(config: Config) -> list[str]:
     """Names of the settings that ask for something that has no effect here, sorted: `meanings.NO_EFFECT` says why."""
     return sorted(name for name in NO_EFFECT if config.get(name) != BY_NAME[name].default)

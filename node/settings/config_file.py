@@ -14,14 +14,14 @@ from typing import BinaryIO
 
 from hashslot.node.settings.config import BY_NAME, Config
 from hashslot.node.settings.setting_types import SettingError, quote, to_bytes, to_text
-from hashslot.node.settings.unsupported import reason_against
-from hashslot.node.text.encodings import plain_text
-from hashslot.node.text.quoting import split_words
+from hashslot.node.settings.unsupported import check_line_supported
+from hashslot.node.text.encodings import normalize_text
+from hashslot.node.text.quoting import split_arguments
 
 #: Settings of old versions that a file may still name; they say nothing and are not kept.
-RETIRED = frozenset(("list-max-ziplist-entries", "list-max-ziplist-value", "lua-replicate-commands"))
+OBSOLETE_SETTINGS = frozenset(("list-max-ziplist-entries", "list-max-ziplist-value", "lua-replicate-commands"))
 
-_WRONG = "Bad directive or wrong number of arguments"
+_BAD_DIRECTIVE = "Bad directive or wrong number of arguments"
 
 
 class ConfigFileError(Exception):
@@ -32,18 +32,18 @@ class FatalConfigError(ConfigFileError):
     """A file that cannot be opened; redis-server logs this as one warning line."""
 
 
-def words_of(line: str) -> list[str] | None:
+def split_config_line(line: str) -> list[str] | None:
     """The words of a configuration line; None for unbalanced quotes. A zero byte ends the line."""
-    words = split_words(to_bytes(line).partition(b"\0")[0])
+    words = split_arguments(to_bytes(line).partition(b"\0")[0])
     return None if words is None else [to_text(word) for word in words]
 
 
-def _user(words: list[str]) -> list[str]:
+def _split_user_arguments(words: list[str]) -> list[str]:
     """A user's name and rules, which are one word on a command line: --user 'ann on nopass'."""
-    return (words_of(words[0]) or words) if len(words) == 1 else words
+    return (split_config_line(words[0]) or words) if len(words) == 1 else words
 
 
-def options_text(args: Sequence[str]) -> str:
+def format_options_as_config(args: Sequence[str]) -> str:
     """The lines that command-line options stand for: ``--port 7000 --save ''`` becomes two lines, values quoted.
 
     As redis-server joins them: behind an option's name the next argument is its value even if it begins with two
@@ -55,7 +55,7 @@ def options_text(args: Sequence[str]) -> str:
     for at, arg in enumerate(args):
         if arg.startswith("--") and not name_is_open:
             parts.append(("\n" if parts else "") + arg[2:])
-            words = words_of(arg)
+            words = split_config_line(arg)
             name_is_open = words is not None and len(words) == 1
             follower = args[at + 1] if at + 1 < len(args) else None
             if name_is_open and arg.lower() == "--save" and (follower is None or follower.startswith("--")):
@@ -67,7 +67,7 @@ def options_text(args: Sequence[str]) -> str:
     return "".join(parts)
 
 
-class Loader:
+class ConfigLoader:
     """Reads lines into a ``Config``. One loader is one start of a node: what its lines say adds up.
 
     ``known_command``: says whether a command exists, for ``rename-command``; every name passes without it.
@@ -79,15 +79,15 @@ class Loader:
         self,
         config: Config,
         version: str = "7.2.0",
-        known_command: Callable[[str], bool] | None = None,
-        wrong_user: Callable[[Config, str, Sequence[str]], str | None] | None = None,
+        command_exists: Callable[[str], bool] | None = None,
+        validate_user: Callable[[Config, str, Sequence[str]], str | None] | None = None,
     ) -> None:
         self.config = config
         self.version = version
-        self.known_command = known_command
-        self.wrong_user = wrong_user
+        self.command_exists = command_exists
+        self.validate_user = validate_user
         self._loaded: set[str] = set()
-        self._relied: dict[str, tuple[int, str]] = {}
+        self._lines_to_check: dict[str, tuple[int, str]] = {}
         """Lines that may rely on something that is not here, with their numbers: of a setting, the last one counts."""
         self._including: list[str] = []
 
@@ -98,54 +98,54 @@ class Loader:
             if not line or line.startswith("#"):
                 continue
             try:
-                self._line(line)
+                self._load_line(line)
             except SettingError as error:
-                raise self._error_at(number, line, str(error)) from None
-            name = (words_of(line) or [""])[0].lower()
+                raise self._build_line_error(number, line, str(error)) from None
+            name = (split_config_line(line) or [""])[0].lower()
             if name in BY_NAME:
-                self._relied[BY_NAME[name].name] = (number, line)
+                self._lines_to_check[BY_NAME[name].name] = (number, line)
             elif name in ("user", "loadmodule"):
-                self._relied[line] = (number, line)
+                self._lines_to_check[line] = (number, line)
         if self.config.cluster_enabled and self.config.replicaof is not None:
             raise ConfigFileError(
                 f"\n*** FATAL CONFIG FILE ERROR (Redis {self.version}) ***\n"
                 "replicaof directive not allowed in cluster mode"
             )
 
-    def _error_at(self, number: int, line: str, reason: str) -> ConfigFileError:
+    def _build_line_error(self, number: int, line: str, reason: str) -> ConfigFileError:
         return ConfigFileError(
             f"\n*** FATAL CONFIG FILE ERROR (Redis {self.version}) ***\n"
             f"Reading the configuration file, at line {number}\n>>> '{line}'\n{reason}"
         )
 
-    def check_whole(self) -> None:
+    def check_loaded_config(self) -> None:
         """All is loaded: ConfigFileError with the line that relies on something that is not here, or on a wrong user."""
-        for number, line in self._relied.values():
-            words = words_of(line) or []
+        for number, line in self._lines_to_check.values():
+            words = split_config_line(line) or []
             if words[0].lower() != "user":
-                reason = reason_against(self.config, words)
+                reason = check_line_supported(self.config, words)
             else:
-                name, *rules = _user(words[1:])
-                reason = self.wrong_user and self.wrong_user(self.config, name, rules)
+                name, *rules = _split_user_arguments(words[1:])
+                reason = self.validate_user and self.validate_user(self.config, name, rules)
             if reason is not None:
-                raise self._error_at(number, line, reason)
+                raise self._build_line_error(number, line, reason)
 
     def load_file(self, path: str, extra: str = "", stdin: BinaryIO | None = None) -> None:
         """Takes a file (none if ``path`` is empty), then standard input if given, then the lines of ``extra``."""
-        text = self._read(path) if path else ""
+        text = self._read_file(path) if path else ""
         if stdin is not None:
-            text += to_text(plain_text(stdin.read()))
+            text += to_text(normalize_text(stdin.read()))
         self.load_text(f"{text}\n{extra}" if extra else text)
 
-    def _read(self, path: str) -> str:
+    def _read_file(self, path: str) -> str:
         try:
             with open(os.path.join(self.config.dir, path), "rb") as file:
-                return to_text(plain_text(file.read()))
+                return to_text(normalize_text(file.read()))
         except OSError as error:
             raise FatalConfigError(f"Fatal error, can't open config file '{path}': {error.strerror}") from None
 
-    def _line(self, line: str) -> None:
-        words = words_of(line)
+    def _load_line(self, line: str) -> None:
+        words = split_config_line(line)
         if words is None:
             raise SettingError("Unbalanced quotes in configuration line")
         if not words:
@@ -153,30 +153,30 @@ class Loader:
         name, *args = words
         name = name.lower()
         if name in BY_NAME:
-            self._setting(name, args)
-        elif name in RETIRED and len(args) == 1:
+            self._load_setting(name, args)
+        elif name in OBSOLETE_SETTINGS and len(args) == 1:
             return
-        elif not self._directive(name, args):
-            raise SettingError(_WRONG)
+        elif not self._load_directive(name, args):
+            raise SettingError(_BAD_DIRECTIVE)
 
-    def _setting(self, name: str, args: list[str]) -> None:
+    def _load_setting(self, name: str, args: list[str]) -> None:
         setting = BY_NAME[name]
-        if setting.multiple and len(args) == 1 and args[0]:
-            split = words_of(args[0])
+        if setting.multi_argument and len(args) == 1 and args[0]:
+            split = split_config_line(args[0])
             if split is None:
                 raise SettingError("Unbalanced quotes in configuration line")
             args = split
         self.config.load(name, args, setting.name in self._loaded)
         self._loaded.add(setting.name)
 
-    def _directive(self, name: str, args: list[str]) -> bool:
+    def _load_directive(self, name: str, args: list[str]) -> bool:
         """Lines that are no settings; False when the line is none of them either."""
         if name == "include" and len(args) == 1:
-            self._include(args[0])
+            self._load_include(args[0])
         elif name == "rename-command" and len(args) == 2:
-            self._rename(args[0].lower(), args[1].lower())
+            self._load_rename_command(args[0].lower(), args[1].lower())
         elif name == "user" and args:
-            args = _user(args)
+            args = _split_user_arguments(args)
             if any(known[0] == args[0] for known in self.config.user_lines):
                 reason = "Duplicate user found. A user can only be defined once in config files"
                 raise SettingError(f"Error in user declaration '{args[0]}': {reason}")
@@ -189,11 +189,11 @@ class Loader:
             return False
         return True
 
-    def _rename(self, old: str, new: str) -> None:
+    def _load_rename_command(self, old: str, new: str) -> None:
         """`rename-command`, which takes effect line by line: a name that is free by now can be taken."""
         if not self._is_command(old):
             raise SettingError("No such command in rename-command")
-        if new and new != old and self.known_command is not None and self._is_command(new):
+        if new and new != old and self.command_exists is not None and self._is_command(new):
             raise SettingError("Target command name already exists")
         self.config.renamed_commands.append((old, new))
 
@@ -202,9 +202,9 @@ class Loader:
         for old, new in reversed(self.config.renamed_commands):
             if name in (new, old):
                 return name == new
-        return self.known_command is None or ("|" not in name and self.known_command(name))
+        return self.command_exists is None or ("|" not in name and self.command_exists(name))
 
-    def _include(self, pattern: str) -> None:
+    def _load_include(self, pattern: str) -> None:
         directory = self.config.dir
         if any(special in pattern for special in "*?["):
             paths = sorted(glob.glob(os.path.join(directory, pattern)))
@@ -219,7 +219,7 @@ class Loader:
 
 
 def load_command_line(
-    argv: Sequence[str], config: Config, loader: Loader | None = None, stdin: BinaryIO | None = None
+    argv: Sequence[str], config: Config, loader: ConfigLoader | None = None, stdin: BinaryIO | None = None
 ) -> None:
     """Fills ``config`` from the arguments behind the program's name, as redis-server takes them.
 
@@ -236,4 +236,4 @@ def load_command_line(
         args.pop(0 if args[0] == "-" else -1)
         source = stdin if stdin is not None else sys.stdin.buffer
     config.file = path
-    (loader or Loader(config)).load_file(path, options_text(args), source)
+    (loader or ConfigLoader(config)).load_file(path, format_options_as_config(args), source)

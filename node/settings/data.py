@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from hashslot.node.settings import checks
-from hashslot.node.settings.compound_types import Save
-from hashslot.node.settings.setting_types import Bool, Choice, Int, Memory, Text
+from hashslot.node.settings.compound_types import SaveSchedule
+from hashslot.node.settings.setting_types import Bool, Choice, Int, MemorySize, Text
 from hashslot.node.text.numbers import INT_MAX, INT_MIN, LLONG_MAX, LONG_MAX, ULLONG_MAX
 
 MB = 1 << 20
@@ -13,7 +13,7 @@ MB = 1 << 20
 class MemorySettings:
     """Memory limit, eviction, encodings and lazy freeing."""
 
-    maxmemory = Memory(0, high=ULLONG_MAX)
+    maxmemory = MemorySize(0, high=ULLONG_MAX)
     maxmemory_policy = Choice(
         "noeviction",
         "volatile-lru volatile-lfu volatile-random volatile-ttl volatile-lrm "
@@ -34,33 +34,33 @@ class MemorySettings:
     active_defrag_cycle_us = Int(500, high=100000)
     active_defrag_threshold_lower = Int(10, high=1000)
     active_defrag_threshold_upper = Int(100, high=1000)
-    active_defrag_ignore_bytes = Memory(100 * MB, low=1)
+    active_defrag_ignore_bytes = MemorySize(100 * MB, low=1)
     active_defrag_max_scan_fields = Int(1000, low=1, high=LONG_MAX)
     hash_max_listpack_entries = Int(512, "hash-max-ziplist-entries", high=LONG_MAX)
-    hash_max_listpack_value = Memory(64, "hash-max-ziplist-value", high=LONG_MAX)
+    hash_max_listpack_value = MemorySize(64, "hash-max-ziplist-value", high=LONG_MAX)
     list_max_listpack_size = Int(-2, "list-max-ziplist-size", low=INT_MIN)
     list_compress_depth = Int(0)
     set_max_intset_entries = Int(512, high=LONG_MAX)
     set_max_listpack_entries = Int(128, high=LONG_MAX)
     set_max_listpack_value = Int(64, high=LONG_MAX)
     zset_max_listpack_entries = Int(128, "zset-max-ziplist-entries", high=LONG_MAX)
-    zset_max_listpack_value = Memory(64, "zset-max-ziplist-value", high=LONG_MAX)
+    zset_max_listpack_value = MemorySize(64, "zset-max-ziplist-value", high=LONG_MAX)
     array_slice_size = Int(4096, low=256, high=65536)
     array_sparse_kmax = Int(10, high=256)
     array_sparse_kmin = Int(5, high=256)
     key_memory_histograms = Bool(False)
-    hll_sparse_max_bytes = Memory(3000, high=LONG_MAX)
+    hll_sparse_max_bytes = MemorySize(3000, high=LONG_MAX)
     stream_idmp_duration = Int(100, low=1, high=86400)
     stream_idmp_maxsize = Int(100, low=1, high=10000)
-    stream_node_max_bytes = Memory(4096, high=LONG_MAX)
+    stream_node_max_bytes = MemorySize(4096, high=LONG_MAX)
     stream_node_max_entries = Int(100, high=LLONG_MAX)
 
 
 class FileSettings:
     """Snapshots and the append-only file."""
 
-    save = Save(((3600, 1), (300, 100), (60, 10000)))
-    dbfilename = Text("dump.rdb", empty=True, protected=True, check=checks.dump_file)
+    save = SaveSchedule(((3600, 1), (300, 100), (60, 10000)))
+    dbfilename = Text("dump.rdb", empty=True, protected=True, check=checks.check_dbfilename)
     rdbcompression = Bool(True)
     rdbchecksum = Bool(True, immutable=True)
     rdb_version_check = Choice("strict", "strict relaxed")
@@ -73,12 +73,12 @@ class FileSettings:
     sanitize_dump_payload = Choice("no", "no yes clients")
     stop_writes_on_bgsave_error = Bool(True)
     appendonly = Bool(False)
-    appendfilename = Text("appendonly.aof", empty=True, immutable=True, check=checks.append_file)
-    appenddirname = Text("appendonlydir", empty=True, immutable=True, check=checks.append_directory)
+    appendfilename = Text("appendonly.aof", empty=True, immutable=True, check=checks.check_appendfilename)
+    appenddirname = Text("appendonlydir", empty=True, immutable=True, check=checks.check_appenddirname)
     appendfsync = Choice("everysec", "everysec always no")
     no_appendfsync_on_rewrite = Bool(False)
     auto_aof_rewrite_percentage = Int(100)
-    auto_aof_rewrite_min_size = Memory(64 * MB)
+    auto_aof_rewrite_min_size = MemorySize(64 * MB)
     aof_load_corrupt_tail_max_size = Int(0, high=LLONG_MAX)
     aof_load_truncated = Bool(True)
     aof_rewrite_incremental_fsync = Bool(True)
@@ -100,15 +100,15 @@ class TlsSettings:
     tls_session_caching = Bool(True)
     tls_session_cache_size = Int(20480)
     tls_session_cache_timeout = Int(300)
-    tls_cert_file = Text(renews=True)
-    tls_key_file = Text(renews=True)
+    tls_cert_file = Text(always_notify=True)
+    tls_key_file = Text(always_notify=True)
     tls_key_file_pass = Text(sensitive=True)
-    tls_client_cert_file = Text(renews=True)
-    tls_client_key_file = Text(renews=True)
+    tls_client_cert_file = Text(always_notify=True)
+    tls_client_key_file = Text(always_notify=True)
     tls_client_key_file_pass = Text(sensitive=True)
-    tls_dh_params_file = Text(renews=True)
-    tls_ca_cert_file = Text(renews=True)
-    tls_ca_cert_dir = Text(renews=True)
+    tls_dh_params_file = Text(always_notify=True)
+    tls_ca_cert_file = Text(always_notify=True)
+    tls_ca_cert_dir = Text(always_notify=True)
     tls_protocols = Text()
     tls_ciphers = Text()
     tls_ciphersuites = Text()

@@ -12,7 +12,7 @@ A setting that begins to work moves into `WORKS`: that is all, as far as the set
 
 from __future__ import annotations
 
-WORKS = {
+SUPPORTED = {
     "acl-pubsub-default": "Whether a new user may use all channels, or none before a rule says so.",
     "aclfile": "File with all users, one a line, in place of `user` lines. ACL LOAD reads it again, ACL SAVE writes it.",
     "acllog-max-len": "How many entries ACL LOG keeps.",
@@ -249,7 +249,7 @@ WORKS = {
 }
 """By the setting's name."""
 
-_IDLE = {
+_NO_EFFECT_BY_REASON = {
     "A cluster has one database.": "cluster-databases",
     "A full sync takes one connection.": (
         "dual-channel-replication-enabled repl-rdb-channel replica-full-sync-buffer-limit"
@@ -314,10 +314,10 @@ _IDLE = {
         "active-defrag-max-scan-fields active-defrag-threshold-lower active-defrag-threshold-upper activedefrag"
     ),
 }
-NO_EFFECT = {name: why for why, names in _IDLE.items() for name in names.split()}
+NO_EFFECT = {name: why for why, names in _NO_EFFECT_BY_REASON.items() for name in names.split()}
 """By the setting's name: why."""
 
-MISSING = {
+UNSUPPORTED = {
     "aof-load-corrupt-tail-max-size": "A damaged append-only file is not cut off but where a request is incomplete",
     "key-memory-histograms": "INFO does not tell how much memory keys take; MEMORY USAGE does, of each",
     "slowlog-entry-max-argc": "SLOWLOG keeps up to 32 arguments of a request",

@@ -9,7 +9,7 @@ from collections.abc import Mapping
 from pathlib import Path
 
 from hashslot.node.settings.config import BY_NAME
-from hashslot.node.settings.descriptions import MISSING, NO_EFFECT, WORKS
+from hashslot.node.settings.descriptions import NO_EFFECT, SUPPORTED, UNSUPPORTED
 from hashslot.node.settings.setting_types import AnySetting
 
 PAGE = Path(__file__).resolve().parents[2] / "docs" / "settings.md"
@@ -24,21 +24,21 @@ made from the declarations: `python -m hashslot.node.settings.document`.
 if `enable-protected-configs` allows it. *Hidden* settings are shown by their exact name only.
 """
 
-_NO_EFFECT = """
+_NO_EFFECT_SECTION = """
 ## Without effect
 
 There is nothing here that these could change. They are accepted and shown; when a node starts, its log names those that
 were set to something else than their default.
 """
 
-_MISSING = """
+_UNSUPPORTED_SECTION = """
 ## Not there yet
 
 These guard something or keep data, and somebody may rely on that. With any value but the default a node does not start, and
 says which line it is; CONFIG SET refuses it.
 """
 
-_RETIRED = """
+_CLOSING_SECTIONS = """
 ## Lines that are no settings
 
 - `include PATH`: reads another file here; `*` and `?` stand for several.
@@ -62,41 +62,41 @@ Names that Redis itself no longer knows: `list-max-ziplist-entries`, `list-max-z
 """
 
 
-def _when(setting: AnySetting) -> str:
+def _format_mutability(setting: AnySetting) -> str:
     if setting.immutable:
         return "at start"
     return "protected" if setting.protected else "any time"
 
 
-def _row(setting: AnySetting, told: str) -> str:
+def _format_row(setting: AnySetting, told: str) -> str:
     default = "" if setting.name == "dir" else setting.format(setting.default)
     names = f"`{setting.name}`" + "".join(f", `{alias}`" for alias in setting.aliases)
     hidden = " (hidden)" if setting.hidden else ""
-    return f"| {names}{hidden} | {setting.describe()} | {f'`{default}`' if default else ''} | {_when(setting)} | {told} |"
+    return f"| {names}{hidden} | {setting.describe_type()} | {f'`{default}`' if default else ''} | {_format_mutability(setting)} | {told} |"
 
 
-def _table(meanings: Mapping[str, str], heading: str) -> list[str]:
+def _format_table(meanings: Mapping[str, str], heading: str) -> list[str]:
     head = f"| name | value | default | when | {heading} |\n| --- | --- | --- | --- | --- |"
-    return [head, *(_row(BY_NAME[name], f"{told.removesuffix('.')}.") for name, told in sorted(meanings.items()))]
+    return [head, *(_format_row(BY_NAME[name], f"{told.removesuffix('.')}.") for name, told in sorted(meanings.items()))]
 
 
-def page() -> str:
+def render_page() -> str:
     """The whole page in Markdown."""
-    lines = [_INTRODUCTION, "## With an effect\n", *_table(WORKS, "what it does"), _NO_EFFECT, *_table(NO_EFFECT, "why")]
-    return "\n".join([*lines, _MISSING, *_table(MISSING, "what to do"), _RETIRED])
+    lines = [_INTRODUCTION, "## With an effect\n", *_format_table(SUPPORTED, "what it does"), _NO_EFFECT_SECTION, *_format_table(NO_EFFECT, "why")]
+    return "\n".join([*lines, _UNSUPPORTED_SECTION, *_format_table(UNSUPPORTED, "what to do"), _CLOSING_SECTIONS])
 
 
-def help_text() -> str:
+def render_help_text() -> str:
     """What ``hashslot node --help-settings`` prints."""
     lines = ["Settings:"]
-    for name, told in sorted(WORKS.items()):
+    for name, told in sorted(SUPPORTED.items()):
         setting = BY_NAME[name]
         default = setting.format(setting.default) or "(empty)"
-        lines.append(f"{name:<44} {_when(setting):<10} {setting.describe()}; default: {default}\n    {told}")
+        lines.append(f"{name:<44} {_format_mutability(setting):<10} {setting.describe_type()}; default: {default}\n    {told}")
     lines += ["", "Accepted, without effect here:", *(f"  {name:<42} {told}" for name, told in sorted(NO_EFFECT.items()))]
-    lines += ["", "Not there yet, refused when set:", *(f"  {name:<42} {told}." for name, told in sorted(MISSING.items()))]
+    lines += ["", "Not there yet, refused when set:", *(f"  {name:<42} {told}." for name, told in sorted(UNSUPPORTED.items()))]
     return "\n".join(lines)
 
 
 if __name__ == "__main__":
-    PAGE.write_text(page(), encoding="utf-8")
+    PAGE.write_text(render_page(), encoding="utf-8")

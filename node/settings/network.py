@@ -4,27 +4,27 @@ from __future__ import annotations
 
 from hashslot.node.settings import checks
 from hashslot.node.settings.compound_types import (
-    Addresses,
+    BindAddresses,
     BufferLimit,
     BufferLimits,
-    Directory,
     KeyspaceEvents,
     OomScores,
     OutputBufferLimit,
     Percentiles,
+    WorkingDirectory,
 )
-from hashslot.node.settings.setting_types import Bool, Choice, Flags, Int, Memory, MemoryOrPercent, Octal, Text
+from hashslot.node.settings.setting_types import Bool, Choice, Int, MemoryOrPercent, MemorySize, MultiChoice, Octal, Text
 from hashslot.node.text.numbers import LLONG_MAX, LONG_MAX, UINT_MAX
 
 MB = 1 << 20
-_SHUTDOWN = "default save nosave now force"
+_SHUTDOWN_OPTIONS = "default save nosave now force"
 
 
 class NetworkSettings:
     """Listening, connections and what one client may use."""
 
     port = Int(6379, high=65535)
-    bind = Addresses(("127.0.0.1", "-::1"))
+    bind = BindAddresses(("127.0.0.1", "-::1"))
     bind_source_addr = Text()
     protected_mode = Bool(True)
     unixsocket = Text(immutable=True)
@@ -40,8 +40,8 @@ class NetworkSettings:
     mptcp = Bool(False, immutable=True)
     max_new_connections_per_cycle = Int(10, low=1, high=1000)
     max_new_tls_connections_per_cycle = Int(1, low=1, high=1000)
-    proto_max_bulk_len = Memory(512 * MB, low=MB)
-    client_query_buffer_limit = Memory(1024 * MB, low=MB)
+    proto_max_bulk_len = MemorySize(512 * MB, low=MB)
+    client_query_buffer_limit = MemorySize(1024 * MB, low=MB)
     client_output_buffer_limit = OutputBufferLimit(
         BufferLimits(BufferLimit(0, 0, 0), BufferLimit(256 * MB, 64 * MB, 60), BufferLimit(32 * MB, 8 * MB, 60))
     )
@@ -56,8 +56,8 @@ class NetworkSettings:
     min_io_threads_avoid_copy_reply = Int(7, hidden=True)
     min_string_size_avoid_copy_reply = Int(16384, hidden=True)
     min_string_size_avoid_copy_reply_threaded = Int(65536, hidden=True)
-    rdma_bind = Text(check=checks.no_rdma)
-    rdma_port = Int(0, high=65535, check=checks.no_rdma_port)
+    rdma_bind = Text(check=checks.reject_rdma_bind)
+    rdma_port = Int(0, high=65535, check=checks.reject_rdma_port)
     rdma_rx_size = Int(MB, low=64 << 10, high=16 * MB, immutable=True)
     rdma_completion_vector = Int(-1, low=-1, high=1024, immutable=True)
     availability_zone = Text()
@@ -66,7 +66,7 @@ class NetworkSettings:
 class ProcessSettings:
     """The process: files, logs, signals, titles and what the operating system grants."""
 
-    dir = Directory(protected=True)
+    dir = WorkingDirectory(protected=True)
     daemonize = Bool(False, immutable=True)
     pidfile = Text(immutable=True)
     logfile = Text(empty=True, immutable=True)
@@ -83,11 +83,11 @@ class ProcessSettings:
     always_show_logo = Bool(False, immutable=True)
     set_proc_title = Bool(True, immutable=True)
     proc_title_template = Text(
-        "{title} {listen-addr} {server-mode}", empty=True, check=checks.title_template
+        "{title} {listen-addr} {server-mode}", empty=True, check=checks.check_title_template
     )
     shutdown_timeout = Int(10)
-    shutdown_on_sigint = Flags("default", _SHUTDOWN, also="safe failover", check=checks.shutdown_words)
-    shutdown_on_sigterm = Flags("default", _SHUTDOWN, also="safe failover", check=checks.shutdown_words)
+    shutdown_on_sigint = MultiChoice("default", _SHUTDOWN_OPTIONS, also="safe failover", check=checks.check_shutdown_options)
+    shutdown_on_sigterm = MultiChoice("default", _SHUTDOWN_OPTIONS, also="safe failover", check=checks.check_shutdown_options)
     crash_log_enabled = Bool(True)
     crash_memcheck_enabled = Bool(True)
     use_exit_on_panic = Bool(False, hidden=True)
@@ -123,7 +123,7 @@ class CommandSettings:
     busy_reply_threshold = Int(5000, "lua-time-limit", high=LONG_MAX)
     lua_enable_deprecated_api = Bool(False, immutable=True, hidden=True)
     lua_enable_insecure_api = Bool(False, protected=True, hidden=True)
-    locale_collate = Text(empty=True, check=checks.c_locale)
+    locale_collate = Text(empty=True, check=checks.check_locale)
     extended_redis_compatibility = Bool(False)
     import_mode = Bool(False)
     aclfile = Text(empty=True, immutable=True)

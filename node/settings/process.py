@@ -5,7 +5,7 @@ from __future__ import annotations
 from msgspec import Struct, field
 
 
-class Identity(Struct):
+class ProcessIdentity(Struct):
     """What a process is, fixed at its start."""
 
     run_id: str

@@ -30,12 +30,12 @@ def to_text(raw: bytes) -> str:
     return raw.decode("utf-8", "surrogateescape")
 
 
-_QUOTED = {92: "\\\\", 34: '\\"', 10: "\\n", 13: "\\r", 9: "\\t", 7: "\\a", 8: "\\b"}
+_ESCAPES = {92: "\\\\", 34: '\\"', 10: "\\n", 13: "\\r", 9: "\\t", 7: "\\a", 8: "\\b"}
 
 
 def quote(text: str) -> str:
     """The text in double quotes with escapes, so that a configuration line reads it back (``sdscatrepr``)."""
-    parts = (_QUOTED.get(byte) or (chr(byte) if 32 <= byte < 127 else f"\\x{byte:02x}") for byte in to_bytes(text))
+    parts = (_ESCAPES.get(byte) or (chr(byte) if 32 <= byte < 127 else f"\\x{byte:02x}") for byte in to_bytes(text))
     return f'"{"".join(parts)}"'
 
 
@@ -48,8 +48,8 @@ class Setting(Generic[T]):
     What it does here, if anything: ``meanings``.
     """
 
-    kind = "text"
-    multiple = False
+    type_description = "text"
+    multi_argument = False
 
     def __init__(
         self,
@@ -60,7 +60,7 @@ class Setting(Generic[T]):
         protected: bool = False,
         hidden: bool = False,
         sensitive: bool = False,
-        renews: bool = False,
+        always_notify: bool = False,
         check: Callable[[T], str | None] | None = None,
     ) -> None:
         self.default = default
@@ -71,7 +71,7 @@ class Setting(Generic[T]):
         self.protected = protected
         self.hidden = hidden
         self.sensitive = sensitive
-        self.renews = renews
+        self.always_notify = always_notify
         self.check = check
 
     def __set_name__(self, owner: type, attribute: str) -> None:
@@ -87,7 +87,7 @@ class Setting(Generic[T]):
     def __get__(self, instance: object | None, owner: type) -> Setting[T] | T:
         return self if instance is None else self.default
 
-    def parse(self, args: Sequence[str], current: T, loading: bool = False) -> T:
+    def parse(self, args: Sequence[str], current: T, accumulate: bool = False) -> T:
         """The value that ``args`` mean, given the current one; raises SettingError with Redis's reason.
 
         ``loading``: the line comes from a file that already set this setting once, for those that add up.
@@ -107,16 +107,16 @@ class Setting(Generic[T]):
         """The value as CONFIG GET prints it."""
         return str(value)
 
-    def rewrite(self, value: T) -> list[tuple[str, bool]]:
+    def format_config_lines(self, value: T) -> list[tuple[str, bool]]:
         """The lines (behind the name) that CONFIG REWRITE writes; False where the line only states a default.
 
         No line at all removes the setting from the file.
         """
         return [(self.format(value), value != self.default)]
 
-    def describe(self) -> str:
+    def describe_type(self) -> str:
         """The type in words, for the documentation."""
-        return self.kind
+        return self.type_description
 
 
 AnySetting = Setting[Any]
@@ -125,7 +125,7 @@ AnySetting = Setting[Any]
 class Bool(Setting[bool]):
     """``yes`` or ``no``."""
 
-    kind = "yes or no"
+    type_description = "yes or no"
 
     def parse_one(self, text: str) -> bool:
         lowered = text.lower()
@@ -140,8 +140,8 @@ class Bool(Setting[bool]):
 class Int(Setting[int]):
     """An integer within bounds (inclusive); ``clamp`` narrows what is accepted silently, as Redis does with hz."""
 
-    kind = "integer"
-    parse_reason = "argument couldn't be parsed into an integer"
+    type_description = "integer"
+    parse_error = "argument couldn't be parsed into an integer"
 
     def __init__(
         self,
@@ -157,18 +157,18 @@ class Int(Setting[int]):
         self.high = high
         self.clamp = clamp
 
-    def read(self, text: str) -> int | None:
+    def read_number(self, text: str) -> int | None:
         """The number in the text, None if there is none."""
         return parse_int(to_bytes(text))
 
-    def bound(self, value: int) -> str:
+    def format_bound(self, value: int) -> str:
         """A bound as the error prints it."""
         return str(value)
 
     def parse_one(self, text: str) -> int:
-        value = self.read(text)
+        value = self.read_number(text)
         if value is None:
-            raise SettingError(self.parse_reason)
+            raise SettingError(self.parse_error)
         self.check_bounds(value)
         if self.clamp is not None:
             value = min(max(value, self.clamp[0]), self.clamp[1])
@@ -177,68 +177,68 @@ class Int(Setting[int]):
     def check_bounds(self, value: int) -> None:
         """Raises SettingError for a number out of bounds."""
         if not self.low <= value <= self.high:
-            raise SettingError(f"argument must be between {self.bound(self.low)} and {self.bound(self.high)} inclusive")
+            raise SettingError(f"argument must be between {self.format_bound(self.low)} and {self.format_bound(self.high)} inclusive")
 
-    def describe(self) -> str:
-        return f"{self.kind} {self.bound(self.low)}..{self.bound(self.high)}"
+    def describe_type(self) -> str:
+        return f"{self.type_description} {self.format_bound(self.low)}..{self.format_bound(self.high)}"
 
 
 class Octal(Int):
     """File permissions, written in octal."""
 
-    kind = "octal"
-    parse_reason = "argument couldn't be parsed as an octal number"
+    type_description = "octal"
+    parse_error = "argument couldn't be parsed as an octal number"
 
-    def read(self, text: str) -> int | None:
+    def read_number(self, text: str) -> int | None:
         return strtoll(text, 8)
 
-    def bound(self, value: int) -> str:
+    def format_bound(self, value: int) -> str:
         return f"{value:o}"
 
     def format(self, value: int) -> str:
         return f"{value:o}"
 
 
-class Memory(Int):
+class MemorySize(Int):
     """A size in bytes, with units (``100mb``)."""
 
-    kind = "size"
-    parse_reason = "argument must be a memory value"
+    type_description = "size"
+    parse_error = "argument must be a memory value"
 
     def __init__(self, default: int, *aliases: str, low: int = 0, high: int = LLONG_MAX, **flags: Any) -> None:
         super().__init__(default, *aliases, low=low, high=high, **flags)
 
-    def read(self, text: str) -> int | None:
+    def read_number(self, text: str) -> int | None:
         return parse_memory(text)
 
-    def rewrite(self, value: int) -> list[tuple[str, bool]]:
+    def format_config_lines(self, value: int) -> list[tuple[str, bool]]:
         return [(format_memory(value), value != self.default)]
 
-    def describe(self) -> str:
+    def describe_type(self) -> str:
         high = "" if self.high in (LLONG_MAX, ULLONG_MAX) else str(self.high)
-        return f"{self.kind} {self.low}..{high}"
+        return f"{self.type_description} {self.low}..{high}"
 
 
-class SignedMemory(Memory):
+class SignedMemorySize(MemorySize):
     """A size of which -1 has a meaning of its own."""
 
-    def read(self, text: str) -> int | None:
+    def read_number(self, text: str) -> int | None:
         if text.startswith("-"):
             return parse_int(to_bytes(text))
         return parse_memory(text)
 
 
-class MemoryOrPercent(Memory):
+class MemoryOrPercent(MemorySize):
     """A size, or a share of maxmemory (``5%``), kept as a negative number (-5)."""
 
-    kind = "size or percent"
-    parse_reason = "argument must be a memory or percent value"
+    type_description = "size or percent"
+    parse_error = "argument must be a memory or percent value"
 
     def parse_one(self, text: str) -> int:
         if text.endswith("%"):
             share = parse_int(to_bytes(text[:-1]))
             if share is None or share < 0:
-                raise SettingError(self.parse_reason)
+                raise SettingError(self.parse_error)
             if share > -self.low:
                 raise SettingError(f"percentage argument must be less or equal to {-self.low}")
             return -share
@@ -247,21 +247,21 @@ class MemoryOrPercent(Memory):
     def format(self, value: int) -> str:
         return f"{-value}%" if value < 0 else str(value)
 
-    def rewrite(self, value: int) -> list[tuple[str, bool]]:
+    def format_config_lines(self, value: int) -> list[tuple[str, bool]]:
         return [(f"{-value}%" if value < 0 else format_memory(value), value != self.default)]
 
 
 class Choice(Setting[str]):
     """One word of a list, in any case. ``also``: words of later servers, accepted but not listed in the error."""
 
-    kind = "one of"
+    type_description = "one of"
 
     def __init__(self, default: str, choices: str, *aliases: str, also: str = "", **flags: Any) -> None:
         super().__init__(default, *aliases, **flags)
         self.choices = choices.split()
         self.also = also.split()
 
-    def word(self, text: str) -> str:
+    def match_choice(self, text: str) -> str:
         """The word as declared; raises SettingError when it is none of them."""
         lowered = text.lower()
         for choice in (*self.choices, *self.also):
@@ -270,20 +270,20 @@ class Choice(Setting[str]):
         raise SettingError(f"argument(s) must be one of the following: {', '.join(self.choices)}")
 
     def parse_one(self, text: str) -> str:
-        return self.word(text)
+        return self.match_choice(text)
 
-    def describe(self) -> str:
-        return f"{self.kind} {', '.join((*self.choices, *self.also))}"
+    def describe_type(self) -> str:
+        return f"{self.type_description} {', '.join((*self.choices, *self.also))}"
 
 
-class Flags(Choice):
+class MultiChoice(Choice):
     """Several words of a list; the first word means none of the others."""
 
-    kind = "some of"
-    multiple = True
+    type_description = "some of"
+    multi_argument = True
 
-    def parse(self, args: Sequence[str], current: str, loading: bool = False) -> str:
-        words = {self.word(text) for text in args or ("",)}
+    def parse(self, args: Sequence[str], current: str, accumulate: bool = False) -> str:
+        words = {self.match_choice(text) for text in args or ("",)}
         value = " ".join(word for word in (*self.choices[1:], *self.also) if word in words) or self.choices[0]
         if self.check is not None and (reason := self.check(value)) is not None:
             raise SettingError(reason)
@@ -300,7 +300,7 @@ class Text(Setting[str]):
     def parse_one(self, text: str) -> str:
         return text
 
-    def rewrite(self, value: str) -> list[tuple[str, bool]]:
+    def format_config_lines(self, value: str) -> list[tuple[str, bool]]:
         if not value and not self.empty:
             return []
         return [(quote(value), value != self.default)]

@@ -13,11 +13,11 @@ from collections.abc import Callable, Iterable
 from itertools import islice
 from typing import TYPE_CHECKING
 
-from hashslot.node.engine.choice import NATIVE, REASON
-from hashslot.node.memory.process import total_memory_bytes
-from hashslot.node.memory.report import report
+from hashslot.node.engine.choice import FALLBACK_REASON, NATIVE
+from hashslot.node.memory.process import read_total_memory_bytes
+from hashslot.node.memory.report import build_memory_report
 from hashslot.node.runtime.version import HASHSLOT_VERSION, REDIS_VERSION
-from hashslot.node.settings.compound_types import trimmed
+from hashslot.node.settings.compound_types import format_trimmed_float
 
 try:
     import resource
@@ -28,13 +28,13 @@ if TYPE_CHECKING:
     from hashslot.node.aof.append_only_file import AppendOnlyFile
     from hashslot.node.stats.interfaces import Node
 
-Fields = dict[str, object]
+InfoFields = dict[str, object]
 """By name. None: the name is the whole line."""
 _TTL_SAMPLES = 32
 _SECONDS_PER_DAY = 86400
 
 
-def human_size(size: int) -> str:
+def format_human_size(size: int) -> str:
     """Bytes with two digits behind the point and a unit: "1.50M" (`bytesToHuman`)."""
     if size < 1024:
         return f"{size}B"
@@ -46,10 +46,10 @@ def human_size(size: int) -> str:
     return f"{amount:.2f}{unit}"
 
 
-_ENGINE: Fields = {"engine": "native"} if NATIVE else {"engine": "python", "engine_reason": REASON}
+_ENGINE: InfoFields = {"engine": "native"} if NATIVE else {"engine": "python", "engine_reason": FALLBACK_REASON}
 
 
-def _server(node: Node) -> Fields:
+def _build_server_section(node: Node) -> InfoFields:
     identity, config = node.identity, node.config
     uptime_s = (node.now_ms - node.started_ms) // 1000
     system = platform.uname()
@@ -83,12 +83,12 @@ def _server(node: Node) -> Fields:
         "config_file": identity.config_file,
         "io_threads_active": 0,
         "availability_zone": config.availability_zone,
-        **({"shutdown_in_milliseconds": node.closing.left_ms} if node.closing.waits else {}),
-        **_listeners(node),
+        **({"shutdown_in_milliseconds": node.shutdown.remaining_ms} if node.shutdown.is_pending else {}),
+        **_build_listener_fields(node),
     }
 
 
-def _listeners(node: Node) -> Fields:
+def _build_listener_fields(node: Node) -> InfoFields:
     """Where clients can connect, as Redis 7.2 tells it: plain, by a Unix socket, encrypted."""
     config = node.config
     addresses = "".join(f"bind={address}," for address in config.bind)
@@ -100,32 +100,32 @@ def _listeners(node: Node) -> Fields:
     return {f"listener{number}": told for number, told in enumerate(kinds) if told}
 
 
-def _clients(node: Node) -> Fields:
+def _build_clients_section(node: Node) -> InfoFields:
     clients = [client for client in node.clients.values() if not client.is_replica or client.is_monitor]
     return {
         "connected_clients": len(clients),
-        "cluster_connections": len(node.io.link_views()) if node.clustered else 0,
+        "cluster_connections": len(node.io.list_bus_links()) if node.clustered else 0,
         "maxclients": node.config.maxclients,
         "client_recent_max_input_buffer": max((client.query_bytes for client in clients), default=0),
         "client_recent_max_output_buffer": max((client.output_bytes for client in clients), default=0),
-        "blocked_clients": sum(client.waits_for is not None or client.postponed for client in clients),
+        "blocked_clients": sum(client.blocked_on is not None or client.postponed for client in clients),
         "tracking_clients": len(node.tracking.clients),
         "pubsub_clients": sum(bool(client.subscriptions) for client in clients),
         "watching_clients": sum(client.transaction is not None and bool(client.transaction.watched) for client in clients),
-        "clients_in_timeout_table": node.blocking.timeouts_count,
+        "clients_in_timeout_table": node.blocking.timeout_count,
         "total_watched_keys": len({key for client in clients if (one := client.transaction) for key in one.watched}),
-        "total_blocking_keys": node.blocking.keys_count,
+        "total_blocking_keys": node.blocking.key_count,
         "total_blocking_keys_on_nokey": 0,
-        **_pause(node),
+        **_build_pause_fields(node),
     }
 
 
-def _pause(node: Node) -> Fields:
+def _build_pause_fields(node: Node) -> InfoFields:
     """Whether clients have to wait, and why."""
     pause = node.pause
     why = "none"
-    if pause.is_on:
-        why = "shutdown_in_progress" if node.closing.waits else "client_pause" if pause.until_ms else "failover_in_progress"
+    if pause.is_active:
+        why = "shutdown_in_progress" if node.shutdown.is_pending else "client_pause" if pause.until_ms else "failover_in_progress"
     return {
         "paused_reason": why,
         "paused_actions": "none" if why == "none" else "all" if pause.until_ms and not pause.only_writes else "write",
@@ -133,15 +133,15 @@ def _pause(node: Node) -> Fields:
     }
 
 
-def _memory(node: Node) -> Fields:
-    found, config, total = report(node), node.config, total_memory_bytes()
-    lua, codes = node.runner.memory_used, sum(map(len, node.libraries.codes()))
+def _build_memory_section(node: Node) -> InfoFields:
+    found, config, total = build_memory_report(node), node.config, read_total_memory_bytes()
+    lua, codes = node.script_runner.memory_used, sum(map(len, node.libraries.list_sources()))
     texts = sum(len(script.text) for script in node.scripts.by_name.values())
     active = found.used + found.idle
     return {
-        **_sized("used_memory", found.used),
-        **_sized("used_memory_rss", found.resident),
-        **_sized("used_memory_peak", found.peak),
+        **_build_size_fields("used_memory", found.used),
+        **_build_size_fields("used_memory_rss", found.resident),
+        **_build_size_fields("used_memory_peak", found.peak),
         "used_memory_peak_time": node.memory.peak_ms // 1000,
         "used_memory_peak_perc": f"{found.peak_percent:.2f}%",
         "used_memory_overhead": found.overhead,
@@ -151,51 +151,51 @@ def _memory(node: Node) -> Fields:
         "allocator_allocated": found.used,
         "allocator_active": active,
         "allocator_resident": found.resident,
-        **_sized("total_system_memory", total),
+        **_build_size_fields("total_system_memory", total),
         "used_memory_lua": lua,
         "used_memory_vm_eval": lua,
-        "used_memory_lua_human": human_size(lua),
+        "used_memory_lua_human": format_human_size(lua),
         "used_memory_scripts_eval": texts,
         "number_of_cached_scripts": len(node.scripts.by_name),
         "number_of_functions": node.libraries.functions_count,
         "number_of_libraries": len(node.libraries.by_name),
         "used_memory_vm_functions": 0,
-        **_sized("used_memory_vm_total", lua),
+        **_build_size_fields("used_memory_vm_total", lua),
         "used_memory_functions": codes,
-        **_sized("used_memory_scripts", texts + codes),
-        **_sized("maxmemory", config.maxmemory),
+        **_build_size_fields("used_memory_scripts", texts + codes),
+        **_build_size_fields("maxmemory", config.maxmemory),
         "maxmemory_policy": config.maxmemory_policy,
-        **_ratio("allocator_frag", active, found.used),
-        **_ratio("allocator_rss", found.resident, active),
-        **_ratio("rss_overhead", found.resident, found.resident),
-        **_ratio("mem_fragmentation", found.resident, found.used),
+        **_build_ratio_fields("allocator_frag", active, found.used),
+        **_build_ratio_fields("allocator_rss", found.resident, active),
+        **_build_ratio_fields("rss_overhead", found.resident, found.resident),
+        **_build_ratio_fields("mem_fragmentation", found.resident, found.used),
         "mem_not_counted_for_evict": found.uncounted,
         "mem_replication_backlog": found.backlog,
         "mem_total_replication_buffers": found.backlog + found.replicas,
         "mem_clients_slaves": found.replicas,
         "mem_clients_normal": found.clients,
-        "mem_cluster_links": sum(link.send_buffer_allocated for link in node.io.link_views()),
-        "mem_aof_buffer": node.aof.tail.queued,
+        "mem_cluster_links": sum(link.send_buffer_allocated for link in node.io.list_bus_links()),
+        "mem_aof_buffer": node.aof.writer.queued,
         "mem_allocator": "hashslot" if NATIVE else "python",
         "active_defrag_running": 0,
         "lazyfree_pending_objects": int(node.io.is_freeing()),
-        "lazyfreed_objects": node.stats.freed_later,
+        "lazyfreed_objects": node.stats.lazyfreed_objects,
     }
 
 
-def _sized(name: str, size: int) -> Fields:
+def _build_size_fields(name: str, size: int) -> InfoFields:
     """A number of bytes, for programs and for people."""
-    return {name: size, f"{name}_human": human_size(size)}
+    return {name: size, f"{name}_human": format_human_size(size)}
 
 
-def _ratio(name: str, more: int, less: int) -> Fields:
+def _build_ratio_fields(name: str, more: int, less: int) -> InfoFields:
     return {f"{name}_ratio": f"{more / max(1, less):.2f}", f"{name}_bytes": more - less}
 
 
-def _persistence(node: Node) -> Fields:
-    saving, loading, aof = node.saving, node.loading, node.aof
-    following = node.replication.following
-    rewriting_s = -1 if aof.rewriting is None else (node.now_ms - aof.rewriting.began_ms) // 1000
+def _build_persistence_section(node: Node) -> InfoFields:
+    saving, loading, aof = node.rdb_saver, node.load_progress, node.aof
+    following = node.replication.replica_side
+    rewriting_s = -1 if aof.current_rewrite is None else (node.now_ms - aof.current_rewrite.started_ms) // 1000
     since_s, written, total = saving.progress(node.now_ms)
     return {
         "loading": int(loading is not None),
@@ -213,39 +213,39 @@ def _persistence(node: Node) -> Fields:
         "rdb_last_bgsave_time_sec": saving.last_duration_s,
         "rdb_current_bgsave_time_sec": since_s,
         "rdb_saves": saving.saves,
-        "rdb_saves_consecutive_failures": saving.failures,
+        "rdb_saves_consecutive_failures": saving.consecutive_failures,
         "rdb_last_cow_size": 0,
         "rdb_last_load_keys_expired": saving.loaded_expired,
         "rdb_last_load_keys_loaded": saving.loaded_keys,
-        "aof_enabled": int(aof.is_on),
-        "aof_rewrite_in_progress": int(aof.rewriting is not None),
-        "aof_rewrite_scheduled": int(aof.wanted),
-        "aof_last_rewrite_time_sec": aof.last_duration_s,
+        "aof_enabled": int(aof.is_enabled),
+        "aof_rewrite_in_progress": int(aof.current_rewrite is not None),
+        "aof_rewrite_scheduled": int(aof.rewrite_scheduled),
+        "aof_last_rewrite_time_sec": aof.last_rewrite_duration_s,
         "aof_current_rewrite_time_sec": rewriting_s,
-        "aof_last_bgrewrite_status": "ok" if aof.last_ok else "err",
+        "aof_last_bgrewrite_status": "ok" if aof.last_rewrite_ok else "err",
         "aof_rewrites": aof.rewrites,
-        "aof_rewrites_consecutive_failures": aof.failures,
-        "aof_last_write_status": "err" if aof.refusal else "ok",
+        "aof_rewrites_consecutive_failures": aof.consecutive_failures,
+        "aof_last_write_status": "err" if aof.write_error else "ok",
         "aof_last_cow_size": 0,
         "module_fork_in_progress": 0,
         "module_fork_last_cow_size": 0,
-        **(_append_only(aof) if aof.is_on else {}),
+        **(_build_aof_fields(aof) if aof.is_enabled else {}),
         **(loading.info(node.now_ms) if loading is not None else {}),
     }
 
 
-def _append_only(aof: AppendOnlyFile) -> Fields:
+def _build_aof_fields(aof: AppendOnlyFile) -> InfoFields:
     return {
         "aof_current_size": aof.size,
         "aof_base_size": aof.base_size,
-        "aof_pending_rewrite": int(aof.wanted),
-        "aof_buffer_length": aof.tail.queued,
-        "aof_pending_bio_fsync": int(aof.tail.syncs),
-        "aof_delayed_fsync": aof.tail.delayed,
+        "aof_pending_rewrite": int(aof.rewrite_scheduled),
+        "aof_buffer_length": aof.writer.queued,
+        "aof_pending_bio_fsync": int(aof.writer.is_syncing),
+        "aof_delayed_fsync": aof.writer.delayed_fsyncs,
     }
 
 
-def _migrated(node: Node) -> Fields:
+def _build_slot_migration_fields(node: Node) -> InfoFields:
     """What Valkey 9 tells of slots that moved, once some have."""
     migrations = node.migrations
     if not migrations.jobs:
@@ -262,18 +262,18 @@ _DENIED = {
 """What users were refused, by its name here, as ACL LOG calls it."""
 
 
-def _stats(node: Node) -> Fields:
+def _build_stats_section(node: Node) -> InfoFields:
     stats, slow = node.stats, node.command_log.slow
-    exceeded_ms, exceeded_now_ms = node.memory.exceeded_ms()
+    exceeded_ms, exceeded_now_ms = node.memory.get_exceeded_times_ms()
     return {
         "total_connections_received": stats.connections_received,
-        "total_commands_processed": node.commands.calls(),
+        "total_commands_processed": node.commands.count_calls(),
         "instantaneous_ops_per_sec": int(stats.ops.per_second),
         "total_net_input_bytes": stats.net_input_bytes,
         "total_net_output_bytes": stats.net_output_bytes,
         "total_net_repl_input_bytes": stats.net_repl_input_bytes,
         "total_net_repl_output_bytes": stats.net_repl_output_bytes,
-        **_migrated(node),
+        **_build_slot_migration_fields(node),
         "instantaneous_input_kbps": f"{stats.input_rate.per_second / 1024:.2f}",
         "instantaneous_output_kbps": f"{stats.output_rate.per_second / 1024:.2f}",
         "instantaneous_input_repl_kbps": f"{stats.repl_input_rate.per_second / 1024:.2f}",
@@ -301,7 +301,7 @@ def _stats(node: Node) -> Fields:
         "pubsubshard_channels": len(node.pubsub.shard_channels),
         "latest_fork_usec": stats.latest_fork_usec,
         "total_forks": stats.total_forks,
-        "migrate_cached_sockets": node.transit.links_kept,
+        "migrate_cached_sockets": node.key_transit.cached_sockets,
         "slave_expires_tracked_keys": 0,
         "active_defrag_hits": 0,
         "active_defrag_misses": 0,
@@ -310,7 +310,7 @@ def _stats(node: Node) -> Fields:
         "total_active_defrag_time": 0,
         "current_active_defrag_time": 0,
         "tracking_total_keys": len(node.tracking.keys.readers),
-        "tracking_total_items": node.tracking.keys.pairs,
+        "tracking_total_items": node.tracking.keys.pair_count,
         "tracking_total_prefixes": len(node.tracking.prefixes.listeners),
         "unexpected_error_replies": stats.unexpected_error_replies,
         "total_error_replies": stats.total_error_replies,
@@ -323,7 +323,7 @@ def _stats(node: Node) -> Fields:
         "client_output_buffer_limit_disconnections": stats.output_buffer_limit_disconnections,
         "reply_buffer_shrinks": 0,
         "reply_buffer_expands": 0,
-        **_turns(node),
+        **_build_event_loop_fields(node),
         "slowlog_commands_count": slow.count,
         "slowlog_commands_time_ms_max": f"{slow.worst / 1000:.2f}",
         "slowlog_commands_time_ms_sum": f"{slow.total / 1000:.2f}",
@@ -331,25 +331,25 @@ def _stats(node: Node) -> Fields:
     }
 
 
-def _turns(node: Node) -> Fields:
+def _build_event_loop_fields(node: Node) -> InfoFields:
     """How busy the event loop is. In plain Python each chunk that a client sends counts as a turn."""
-    stats, commands_ns = node.stats, node.commands.nsec()
-    turns, turns_ns = stats.turns or stats.total_reads_processed, stats.turns_ns or commands_ns
-    a_second = stats.turns_rate.per_second
+    stats, commands_ns = node.stats, node.commands.sum_duration_ns()
+    turns, turns_ns = stats.event_loop_cycles or stats.total_reads_processed, stats.event_loop_ns or commands_ns
+    a_second = stats.event_loop_cycle_rate.per_second
     return {
         "eventloop_cycles": turns,
         "eventloop_duration_sum": turns_ns // 1000,
         "eventloop_duration_cmd_sum": commands_ns // 1000,
         "instantaneous_eventloop_cycles_per_sec": int(a_second),
-        "instantaneous_eventloop_duration_usec": int(stats.turns_ns_rate.per_second / a_second / 1000) if a_second else 0,
+        "instantaneous_eventloop_duration_usec": int(stats.event_loop_ns_rate.per_second / a_second / 1000) if a_second else 0,
     }
 
 
-def _replication(node: Node) -> Fields:
+def _build_replication_section(node: Node) -> InfoFields:
     return dict(node.replication.info())
 
 
-def _cpu(node: Node) -> Fields:
+def _build_cpu_section(node: Node) -> InfoFields:
     if resource is None:
         times = os.times()
         return {"used_cpu_sys": f"{times.system:.6f}", "used_cpu_user": f"{times.user:.6f}"}
@@ -366,27 +366,27 @@ def _cpu(node: Node) -> Fields:
     }
 
 
-def _hotkeys(node: Node) -> Fields:
-    return node.hotkeys.info()
+def _build_hotkeys_section(node: Node) -> InfoFields:
+    return node.hotkeys.build_info_fields()
 
 
 MODULES = {"ReJSON": 20800, "bf": 20800, "vectorset": 1}
 """The modules whose commands are built in, by the names under which tools look for them, and the version that they equal."""
 
 
-def modules() -> list[dict[bytes, object]]:
+def list_modules() -> list[dict[bytes, object]]:
     """As MODULE LIST and HELLO tell them."""
     return [{b"name": name.encode(), b"ver": version, b"path": b"", b"args": []} for name, version in MODULES.items()]
 
 
-def _modules(node: Node) -> Fields:
+def _build_modules_section(node: Node) -> InfoFields:
     shown = "module:name={},ver={},api=1,filters=0,usedby=[],using=[],options=[]"
     return {"\r\n".join(shown.format(*module) for module in MODULES.items()): None}
 
 
-def _commandstats(node: Node) -> Fields:
-    found: Fields = {}
-    for command in node.commands.every():
+def _build_commandstats_section(node: Node) -> InfoFields:
+    found: InfoFields = {}
+    for command in node.commands.iter_with_subcommands():
         if command.calls or command.rejected or command.failed:
             usec = command.nsec // 1000
             found[f"cmdstat_{command.name}"] = (
@@ -396,29 +396,29 @@ def _commandstats(node: Node) -> Fields:
     return found
 
 
-def _latencystats(node: Node) -> Fields:
+def _build_latencystats_section(node: Node) -> InfoFields:
     percentiles = node.config.latency_tracking_info_percentiles
     if not node.config.latency_tracking or not percentiles:
         return {}
-    names = [f"p{trimmed(percent)}" for percent in percentiles]
-    found: Fields = {}
-    for command in node.commands.every():
-        if command.spans is not None and command.calls and (times := command.spans.percentiles(percentiles)):
+    names = [f"p{format_trimmed_float(percent)}" for percent in percentiles]
+    found: InfoFields = {}
+    for command in node.commands.iter_with_subcommands():
+        if command.histogram is not None and command.calls and (times := command.histogram.compute_percentiles(percentiles)):
             told = (f"{name}={ns / 1000:.3f}" for name, ns in zip(names, times, strict=True))
             found[f"latency_percentiles_usec_{command.name}"] = ",".join(told)
     return found
 
 
-def _errorstats(node: Node) -> Fields:
+def _build_errorstats_section(node: Node) -> InfoFields:
     return {f"errorstat_{code}": f"count={count}" for code, count in sorted(node.stats.errors.items())}
 
 
-def _cluster(node: Node) -> Fields:
+def _build_cluster_section(node: Node) -> InfoFields:
     return {"cluster_enabled": int(node.clustered)}
 
 
-def _keyspace(node: Node) -> Fields:
-    found: Fields = {}
+def _build_keyspace_section(node: Node) -> InfoFields:
+    found: InfoFields = {}
     for database in node.databases:
         if not len(database):
             continue
@@ -429,28 +429,28 @@ def _keyspace(node: Node) -> Fields:
     return found
 
 
-SECTIONS: dict[str, tuple[str, Callable[[Node], Fields]]] = {
-    "server": ("Server", _server),
-    "clients": ("Clients", _clients),
-    "memory": ("Memory", _memory),
-    "persistence": ("Persistence", _persistence),
-    "stats": ("Stats", _stats),
-    "replication": ("Replication", _replication),
-    "cpu": ("CPU", _cpu),
-    "hotkeys": ("Hotkeys", _hotkeys),
-    "modules": ("Modules", _modules),
-    "commandstats": ("Commandstats", _commandstats),
-    "errorstats": ("Errorstats", _errorstats),
-    "latencystats": ("Latencystats", _latencystats),
-    "cluster": ("Cluster", _cluster),
-    "keyspace": ("Keyspace", _keyspace),
+SECTIONS: dict[str, tuple[str, Callable[[Node], InfoFields]]] = {
+    "server": ("Server", _build_server_section),
+    "clients": ("Clients", _build_clients_section),
+    "memory": ("Memory", _build_memory_section),
+    "persistence": ("Persistence", _build_persistence_section),
+    "stats": ("Stats", _build_stats_section),
+    "replication": ("Replication", _build_replication_section),
+    "cpu": ("CPU", _build_cpu_section),
+    "hotkeys": ("Hotkeys", _build_hotkeys_section),
+    "modules": ("Modules", _build_modules_section),
+    "commandstats": ("Commandstats", _build_commandstats_section),
+    "errorstats": ("Errorstats", _build_errorstats_section),
+    "latencystats": ("Latencystats", _build_latencystats_section),
+    "cluster": ("Cluster", _build_cluster_section),
+    "keyspace": ("Keyspace", _build_keyspace_section),
 }
 """The sections in their order, by the name that INFO takes: title and fields."""
 
 _NOT_BY_DEFAULT = frozenset(("commandstats", "latencystats"))
 
 
-def info(node: Node, asked: Iterable[str] = ()) -> str:
+def format_info(node: Node, asked: Iterable[str] = ()) -> str:
     """The text of INFO. `asked`: section names in lower case, "all", "everything", "default"; others add nothing."""
     names = set(asked) or {"default"}
     if names & {"all", "everything"}:

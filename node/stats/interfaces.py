@@ -5,12 +5,12 @@ from __future__ import annotations
 from typing import Protocol
 
 from hashslot.node.memory import interfaces
-from hashslot.node.memory.limit import Memory
-from hashslot.node.migration.key_migration import Transit
-from hashslot.node.settings.process import Identity
+from hashslot.node.memory.limit import MemoryLimiter
+from hashslot.node.migration.key_migration import KeyMigrator
+from hashslot.node.settings.process import ProcessIdentity
 from hashslot.node.stats.command_log import CommandLog
 from hashslot.node.stats.hotkeys import HotKeys
-from hashslot.node.stats.latency import Latency
+from hashslot.node.stats.latency import LatencyMonitor
 
 
 class Node(interfaces.Node, Protocol):
@@ -18,8 +18,8 @@ class Node(interfaces.Node, Protocol):
 
     command_log: CommandLog
     hotkeys: HotKeys
-    identity: Identity
-    latency: Latency
-    memory: Memory
+    identity: ProcessIdentity
+    latency: LatencyMonitor
+    memory: MemoryLimiter
     started_ms: int
-    transit: Transit
+    key_transit: KeyMigrator

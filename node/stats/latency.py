@@ -34,18 +34,18 @@ _ADVICE = {
 """By event: what can be done. Each is an event that this node may report."""
 
 
-class Sample(NamedTuple):
+class LatencySample(NamedTuple):
     """The worst of one second."""
 
     time_s: int
     ms: int
 
 
-class Series:
+class LatencySeries:
     """What is known of one event."""
 
     def __init__(self) -> None:
-        self.samples: deque[Sample] = deque(maxlen=_SAMPLES)
+        self.samples: deque[LatencySample] = deque(maxlen=_SAMPLES)
         self.worst_ms = 0
 
     def add(self, time_s: int, ms: int) -> None:
@@ -53,40 +53,40 @@ class Series:
         self.worst_ms = max(self.worst_ms, ms)
         if self.samples and self.samples[-1].time_s == time_s:
             ms = max(ms, self.samples.pop().ms)
-        self.samples.append(Sample(time_s, ms))
+        self.samples.append(LatencySample(time_s, ms))
 
 
-class Latency:
+class LatencyMonitor:
     """All events of a node, by name."""
 
     def __init__(self, node: Node) -> None:
         self._node = node
-        self.events: dict[str, Series] = {}
+        self.events: dict[str, LatencySeries] = {}
 
-    def note(self, event: str, ms: int) -> None:
+    def record(self, event: str, ms: int) -> None:
         """This node did nothing else for so long. It counts from the threshold on."""
         threshold_ms = self._node.config.latency_monitor_threshold
         if threshold_ms and ms >= threshold_ms:
-            self.events.setdefault(event, Series()).add(self._node.now_ms // 1000, ms)
+            self.events.setdefault(event, LatencySeries()).add(self._node.now_ms // 1000, ms)
 
-    def forget(self, events: list[str]) -> int:
+    def reset(self, events: list[str]) -> int:
         """Drop what is known of these events, or of all. Returns of how many something was."""
         return sum(self.events.pop(event, None) is not None for event in events or list(self.events))
 
-    def graph(self, event: str) -> str:
+    def format_graph(self, event: str) -> str:
         """The last samples of an event as a picture, each with its age below it, from top to bottom."""
         series = self.events[event]
         samples = list(series.samples)[-_COLUMNS:]
         low, high = min(one.ms for one in samples), max(one.ms for one in samples)
-        heights = [_height(one.ms - low, max(1, high - low)) for one in samples]
-        ages = [_age(self._node.now_ms // 1000 - one.time_s) for one in samples]
+        heights = [_scale_height(one.ms - low, max(1, high - low)) for one in samples]
+        ages = [_format_age(self._node.now_ms // 1000 - one.time_s) for one in samples]
         lines = [f"{event} - high {high} ms, low {low} ms (all time high {series.worst_ms} ms)", "-" * _COLUMNS]
-        lines += ["".join(_cell(height, row) for height in heights) for row in reversed(range(_ROWS))]
+        lines += ["".join(_get_graph_character(height, row) for height in heights) for row in reversed(range(_ROWS))]
         lines.append(" " * len(samples))
         lines += ["".join(age[at : at + 1] or " " for age in ages) for at in range(max(map(len, ages)))]
         return "\n".join(lines) + "\n"
 
-    def report(self) -> str:
+    def format_report(self) -> str:
         """What has happened, and what can be done about it, in sentences."""
         if not self._node.config.latency_monitor_threshold:
             return (
@@ -97,13 +97,13 @@ class Latency:
             return f"Nothing has held this node up for {self._node.config.latency_monitor_threshold} ms or more.\n"
         parts = ["These events have held this node up:", ""]
         for name, series in sorted(self.events.items(), key=lambda item: -item[1].worst_ms):
-            parts.append(f"- {name}: {_summary(series)}")
+            parts.append(f"- {name}: {_format_summary(series)}")
         parts += ["", "What can be done:", ""]
         parts += [f"- {name}: {_ADVICE[name]}" for name in self.events if name in _ADVICE]
         return "\n".join(parts) + "\n"
 
 
-def _summary(series: Series) -> str:
+def _format_summary(series: LatencySeries) -> str:
     samples = series.samples
     mean_ms = sum(one.ms for one in samples) / len(samples)
     often = "once"
@@ -112,13 +112,13 @@ def _summary(series: Series) -> str:
     return f"{often}; {mean_ms:.0f} ms on average, {series.worst_ms} ms at worst"
 
 
-def _height(part: int, whole: int) -> int:
+def _scale_height(part: int, whole: int) -> int:
     """From 0 to the number of steps that a column has, less one."""
     steps = _ROWS * len(_HEIGHTS)
     return min(part * steps // whole, steps - 1)
 
 
-def _cell(height: int, row: int) -> str:
+def _get_graph_character(height: int, row: int) -> str:
     """What a column of this height shows in a row, counted from below."""
     above = height - row * len(_HEIGHTS)
     if above < 0:
@@ -126,7 +126,7 @@ def _cell(height: int, row: int) -> str:
     return _HEIGHTS[above] if above < len(_HEIGHTS) else _BELOW
 
 
-def _age(seconds: int) -> str:
+def _format_age(seconds: int) -> str:
     """In the largest unit of which there is one."""
     for unit, size in (("d", 86400), ("h", 3600), ("m", 60)):
         if seconds >= size:

@@ -11,8 +11,8 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 from hashslot.gossip.messages import SLOT_COUNT
-from hashslot.node.engine.client import Unusual
-from hashslot.node.engine.protocol import Inline
+from hashslot.node.engine.client import SlowPathFlags
+from hashslot.node.engine.protocol import InlineRequest
 from hashslot.node.engine.registry import Args, Command
 
 if TYPE_CHECKING:
@@ -21,9 +21,9 @@ if TYPE_CHECKING:
 _NS_PER_USEC = 1000
 
 
-def request_bytes(args: Args) -> int:
+def compute_request_size(args: Args) -> int:
     """How many bytes a request was."""
-    if type(args) is Inline:
+    if type(args) is InlineRequest:
         return sum(map(len, args)) + len(args) + 1
     size = len(b"*%d\r\n" % len(args))
     for arg in args:
@@ -37,8 +37,8 @@ class SlotStats:
     def __init__(self, node: Node) -> None:
         self._node = node
         self.reset()
-        node.config.on_change("cluster-slot-stats-enabled", self._switch)
-        self._switch(node.config.cluster_slot_stats_enabled)
+        node.config.on_change("cluster-slot-stats-enabled", self._set_enabled)
+        self._set_enabled(node.config.cluster_slot_stats_enabled)
 
     @property
     def enabled(self) -> bool:
@@ -58,18 +58,18 @@ class SlotStats:
         self._bytes_in = array("Q", nothing)
         self._bytes_out = array("Q", nothing)
 
-    def add(self, command: Command, args: Args, slot: int, ns: int, bytes_out: int) -> None:
+    def record_request(self, command: Command, args: Args, slot: int, ns: int, bytes_out: int) -> None:
         """A request on this slot was served."""
         self._cpu_ns[slot] += ns
-        self.pass_on(slot, bytes_out, request_bytes(args))
+        self.add_traffic(slot, bytes_out, compute_request_size(args))
 
-    def pass_on(self, slot: int, bytes_out: int, bytes_in: int = 0) -> None:
+    def add_traffic(self, slot: int, bytes_out: int, bytes_in: int = 0) -> None:
         """There was traffic for this slot beside its requests and replies: to replicas, to subscribers."""
         if self.enabled:
             self._bytes_in[slot] += bytes_in
             self._bytes_out[slot] += bytes_out
 
-    def keep(self, slots: int) -> None:
+    def reset_lost_slots(self, slots: int) -> None:
         """Slots whose bit is not set belong to another node now: they begin at zero when they come back."""
         if not self.enabled:
             return
@@ -77,7 +77,7 @@ class SlotStats:
             if self._bytes_in[slot] and not slots >> slot & 1:
                 self._cpu_ns[slot] = self._bytes_in[slot] = self._bytes_out[slot] = 0
 
-    def of(self, slots: Sequence[int]) -> dict[bytes, list[int]]:
+    def get_metrics(self, slots: Sequence[int]) -> dict[bytes, list[int]]:
         """All that is known of these slots: by metric, the value of each."""
         keys = self._node.databases[0].slots
         found = {b"key-count": [len(keys[slot]) for slot in slots]}
@@ -87,7 +87,7 @@ class SlotStats:
             found[b"network-bytes-out"] = [self._bytes_out[slot] for slot in slots]
         return found
 
-    def _switch(self, enabled: bool) -> str | None:
+    def _set_enabled(self, enabled: bool) -> str | None:
         if enabled and not self._cpu_ns:
             self.reset()
         meters = self._node.meters
@@ -95,5 +95,5 @@ class SlotStats:
             meters.remove(self)
         if enabled and self._node.clustered:
             meters.append(self)
-        self._node.mark(Unusual.MEASURED, bool(meters))
+        self._node.set_slow_path_flag(SlowPathFlags.MEASURED, bool(meters))
         return None

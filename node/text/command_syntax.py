@@ -20,7 +20,7 @@ from functools import lru_cache
 
 from msgspec import Struct, field
 
-_PIECES = re.compile(r"\.\.\.|[\[\]<>|]|[^\s\[\]<>|]+")
+_TOKEN_PATTERN = re.compile(r"\.\.\.|[\[\]<>|]|[^\s\[\]<>|]+")
 
 _TYPES = {
     "key": "key",
@@ -57,13 +57,13 @@ _INTEGER_NAMES = (
     " cluster-bus-port version replicationid-offset samples stop rank num-matches limit ms entries-read entries-added"
     " numids numranges num-vertices numfields integer idmp-duration idmp-maxsize ifdeq-digest ifdne-digest index size bits"
 )
-_SIGNS = {"=": "equal", "~": "approximately", "*": "auto-id", "$": "new-id"}
+_SYMBOL_NAMES = {"=": "equal", "~": "approximately", "*": "auto-id", "$": "new-id"}
 """Tokens that are no words, and what they are called."""
 _EMPTY = '""'
 """The empty string where something else may stand (MIGRATE)."""
 _INTEGERS = frozenset(_INTEGER_NAMES.split())
 _INTEGER_INCREMENTS = frozenset(("INCRBY", "HINCRBY"))
-_WAIT_FOR_KEYS = ("BLPOP", "BRPOP", "BLMOVE", "BRPOPLPUSH", "BLMPOP", "BZPOPMIN", "BZPOPMAX", "BZMPOP")
+_BLOCKING_COMMANDS = ("BLPOP", "BRPOP", "BLMOVE", "BRPOPLPUSH", "BLMPOP", "BZPOPMIN", "BZPOPMAX", "BZMPOP")
 """Their timeouts are seconds with a fraction."""
 _BY_SCORE = ("ZCOUNT", "ZRANGEBYSCORE", "ZREVRANGEBYSCORE", "ZREMRANGEBYSCORE")
 
@@ -89,110 +89,110 @@ class Argument(Struct):
 @lru_cache(maxsize=1024)
 def parse_syntax(syntax: str, words: int = 1) -> tuple[Argument, ...]:
     """The arguments in a syntax line, without its first `words` words. ValueError when brackets do not match."""
-    pieces = _PIECES.findall(syntax)[words:]
-    parser = _Parser(pieces, syntax)
-    return tuple(parser.sequence(frozenset()))
+    pieces = _TOKEN_PATTERN.findall(syntax)[words:]
+    parser = _SyntaxParser(pieces, syntax)
+    return tuple(parser.parse_sequence(frozenset()))
 
 
-class _Parser:
+class _SyntaxParser:
     def __init__(self, pieces: list[str], syntax: str) -> None:
-        self._pieces = pieces
-        self._at = 0
+        self._tokens = pieces
+        self._position = 0
         self._syntax = syntax
 
     def _peek(self) -> str:
-        return self._pieces[self._at] if self._at < len(self._pieces) else ""
+        return self._tokens[self._position] if self._position < len(self._tokens) else ""
 
-    def _take(self, expected: str) -> None:
+    def _expect(self, expected: str) -> None:
         if self._peek() != expected:
-            raise ValueError(f"{expected!r} expected at word {self._at} of {self._syntax!r}")
-        self._at += 1
+            raise ValueError(f"{expected!r} expected at word {self._position} of {self._syntax!r}")
+        self._position += 1
 
-    def sequence(self, ends: frozenset[str]) -> list[Argument]:
+    def parse_sequence(self, ends: frozenset[str]) -> list[Argument]:
         """Arguments up to one of `ends`, which is left for the caller."""
         found: list[Argument] = []
         starts: list[int] = []
         while (piece := self._peek()) and piece not in ends:
-            began = self._at
+            began = self._position
             if piece == "[":
-                self._at += 1
-                if found and self._repeats(found, starts, began):
+                self._position += 1
+                if found and self._parse_repetition(found, starts, began):
                     continue
-                found.append(self._bracketed())
+                found.append(self._parse_optional())
             elif piece == "<":
-                self._at += 1
-                found.append(self._choice(">"))
-                self._take(">")
+                self._position += 1
+                found.append(self._parse_choice(">"))
+                self._expect(">")
             else:
-                found.append(self._word(ends))
+                found.append(self._parse_argument(ends))
             starts.append(began)
         return found
 
-    def _bracketed(self) -> Argument:
-        inner = self._choice("]")
-        self._take("]")
+    def _parse_optional(self) -> Argument:
+        inner = self._parse_choice("]")
+        self._expect("]")
         if inner.optional:
             inner = Argument(inner.name, "block", arguments=[inner])
         inner.optional = True
         return inner
 
-    def _choice(self, end: str) -> Argument:
+    def _parse_choice(self, end: str) -> Argument:
         ends = frozenset((end, "|"))
-        branches = [self.sequence(ends)]
+        branches = [self.parse_sequence(ends)]
         while self._peek() == "|":
-            self._at += 1
-            branches.append(self.sequence(ends))
-        parts = [_block(branch) for branch in branches]
+            self._position += 1
+            branches.append(self.parse_sequence(ends))
+        parts = [_make_block(branch) for branch in branches]
         if len(parts) == 1:
             return parts[0]
-        return Argument(_group_name(parts), "oneof", arguments=parts)
+        return Argument(_make_group_name(parts), "oneof", arguments=parts)
 
-    def _word(self, ends: frozenset[str]) -> Argument:
+    def _parse_argument(self, ends: frozenset[str]) -> Argument:
         word = self._peek()
-        self._at += 1
+        self._position += 1
         if word == _EMPTY:
             return Argument("empty-string", "pure-token")
         if not _is_token(word):
-            return Argument(word, self._type(word))
+            return Argument(word, self._infer_type(word))
         following = self._peek()
         if following == "<":
-            self._at += 1
-            inner = self._choice(">")
-            self._take(">")
+            self._position += 1
+            inner = self._parse_choice(">")
+            self._expect(">")
         elif following and following not in ends and following not in "[]<>|" and not _is_token(following):
-            inner = self._word(ends)
+            inner = self._parse_argument(ends)
         else:
-            return Argument(_SIGNS.get(word, word.lower()), "pure-token", token=word)
+            return Argument(_SYMBOL_NAMES.get(word, word.lower()), "pure-token", token=word)
         if inner.token:
             inner = Argument(inner.name, "block", arguments=[inner])
         inner.token = word
         return inner
 
-    def _repeats(self, found: list[Argument], starts: list[int], began: int) -> bool:
+    def _parse_repetition(self, found: list[Argument], starts: list[int], began: int) -> bool:
         """Whether the bracket just opened says that what is before it may come again: "key value [key value ...]".
 
         It is marked then; if it is several arguments, they become one block. starts: where each argument began.
         """
-        depth, at = 1, self._at
+        depth, at = 1, self._position
         while depth:
-            if at >= len(self._pieces):
+            if at >= len(self._tokens):
                 raise ValueError(f"a bracket is not closed in {self._syntax!r}")
-            depth += (self._pieces[at] == "[") - (self._pieces[at] == "]")
+            depth += (self._tokens[at] == "[") - (self._tokens[at] == "]")
             at += 1
-        inside = self._pieces[self._at : at - 1]
+        inside = self._tokens[self._position : at - 1]
         first = began - len(inside) + 1
-        if not inside or inside[-1] != "..." or inside[:-1] != self._pieces[max(0, first) : began]:
+        if not inside or inside[-1] != "..." or inside[:-1] != self._tokens[max(0, first) : began]:
             return False
         again = sum(start >= first for start in starts)
         if again > 1:
-            found[-again:] = [_block(found[-again:])]
+            found[-again:] = [_make_block(found[-again:])]
             del starts[1 - again :]
         found[-1].multiple = True
         found[-1].multiple_token = bool(found[-1].token) and inside[0] == found[-1].token
-        self._at = at
+        self._position = at
         return True
 
-    def _type(self, word: str) -> str:
+    def _infer_type(self, word: str) -> str:
         if word in ("start", "end") and self._syntax.startswith("X"):
             return "string"  # Ids of streams.
         if word == "min-idle-time" and self._syntax.startswith("XREADGROUP"):
@@ -200,20 +200,20 @@ class _Parser:
         command = self._syntax.partition(" ")[0]
         if word == "increment":
             return "integer" if command in _INTEGER_INCREMENTS else "double"
-        if (word == "timeout" and command in _WAIT_FOR_KEYS) or (word in ("min", "max") and command in _BY_SCORE):
+        if (word == "timeout" and command in _BLOCKING_COMMANDS) or (word in ("min", "max") and command in _BY_SCORE):
             return "double"
         return _TYPES.get(word) or ("integer" if word in _INTEGERS else "string")
 
 
 def _is_token(word: str) -> bool:
-    return word in _SIGNS or (word.upper() == word and any(letter.isalpha() for letter in word))
+    return word in _SYMBOL_NAMES or (word.upper() == word and any(letter.isalpha() for letter in word))
 
 
-def _group_name(parts: list[Argument]) -> str:
+def _make_group_name(parts: list[Argument]) -> str:
     return "-or-".join(part.name for part in parts[:2])
 
 
-def _block(arguments: list[Argument]) -> Argument:
+def _make_block(arguments: list[Argument]) -> Argument:
     if len(arguments) == 1:
         return arguments[0]
     if not arguments:

@@ -19,7 +19,7 @@ _LOG10_OF_2 = 0.30102999566398114
 _FRACTION_BITS = 52
 
 
-def _power_of_ten(power: int) -> tuple[int, int]:
+def _compute_power_of_ten(power: int) -> tuple[int, int]:
     """10**power as a mantissa of exactly 64 bits, rounded to nearest, and a binary exponent."""
     numerator, denominator = (10**power, 1) if power >= 0 else (1, 10**-power)
     exponent = numerator.bit_length() - denominator.bit_length() - 64
@@ -34,10 +34,10 @@ def _power_of_ten(power: int) -> tuple[int, int]:
     return (mantissa, exponent) if mantissa < 1 << 64 else (mantissa >> 1, exponent + 1)
 
 
-_POWERS = [_power_of_ten(power) for power in range(_FIRST_POWER, _LAST_POWER + 1, _POWER_STEP)]
+_POWERS = [_compute_power_of_ten(power) for power in range(_FIRST_POWER, _LAST_POWER + 1, _POWER_STEP)]
 
 
-def _scale(exponent: int) -> tuple[int, int]:
+def _find_cached_power(exponent: int) -> tuple[int, int]:
     """Index and decimal exponent of the power that brings a number of this binary exponent into the working range."""
     index = int((int(-(exponent + 87) * _LOG10_OF_2) - _FIRST_POWER) / _POWER_STEP)
     while True:
@@ -50,12 +50,12 @@ def _scale(exponent: int) -> tuple[int, int]:
             return index, _FIRST_POWER + index * _POWER_STEP
 
 
-def _product(mantissa: int, factor: int) -> int:
+def _multiply_high(mantissa: int, factor: int) -> int:
     """The upper 64 bits of a product of two 64-bit mantissas, rounded."""
     return (mantissa * factor + (1 << 63)) >> 64
 
 
-def double_digits(value: float) -> tuple[str, int]:
+def compute_digits(value: float) -> tuple[str, int]:
     """Digits and decimal exponent of a positive finite float: ``value`` reads back from ``digits * 10**exponent``."""
     bits = struct.unpack("<Q", struct.pack("<d", value))[0]
     fraction, biased = bits & ((1 << _FRACTION_BITS) - 1), bits >> _FRACTION_BITS
@@ -66,16 +66,16 @@ def double_digits(value: float) -> tuple[str, int]:
     lower, lower_exponent = (2 * mantissa - 1, exponent - 1) if fraction else (4 * mantissa - 1, exponent - 2)
     lower <<= lower_exponent - upper_exponent
     exact = mantissa << (64 - mantissa.bit_length())
-    index, power = _scale(upper_exponent)
+    index, power = _find_cached_power(upper_exponent)
     factor, factor_exponent = _POWERS[index]
-    high = _product(upper, factor) - 1
-    low = _product(lower, factor) + 1
-    distance = high - _product(exact, factor)
-    digits, exponent = _generate(high, high - low, distance, -(upper_exponent + factor_exponent + 64))
+    high = _multiply_high(upper, factor) - 1
+    low = _multiply_high(lower, factor) + 1
+    distance = high - _multiply_high(exact, factor)
+    digits, exponent = _generate_digits(high, high - low, distance, -(upper_exponent + factor_exponent + 64))
     return "".join(map(str, digits)), exponent - power
 
 
-def _generate(high: int, delta: int, distance: int, shift: int) -> tuple[list[int], int]:
+def _generate_digits(high: int, delta: int, distance: int, shift: int) -> tuple[list[int], int]:
     """Digits of ``high * 2**-shift`` until what is left is within ``delta`` (below it, behind the point: clients see the
     difference in one short decimal of thousands), and the exponent of the last one."""
     whole, part = high >> shift, high & ((1 << shift) - 1)
@@ -86,7 +86,7 @@ def _generate(high: int, delta: int, distance: int, shift: int) -> tuple[list[in
             digits.append(digit)
         rest = (whole << shift) + part
         if rest <= delta:
-            _approach(digits, delta, rest, 10**exponent << shift, distance)
+            _round_last_digit(digits, delta, rest, 10**exponent << shift, distance)
             return digits, exponent
     exponent = 0
     while True:
@@ -95,11 +95,11 @@ def _generate(high: int, delta: int, distance: int, shift: int) -> tuple[list[in
         if digit or digits:
             digits.append(digit)
         if part < delta:
-            _approach(digits, delta, part, 1 << shift, distance)
+            _round_last_digit(digits, delta, part, 1 << shift, distance)
             return digits, exponent
 
 
-def _approach(digits: list[int], delta: int, rest: int, unit: int, distance: int) -> None:
+def _round_last_digit(digits: list[int], delta: int, rest: int, unit: int, distance: int) -> None:
     """Lowers the last digit while that comes nearer to the exact value and stays within bounds."""
     while (
         rest < distance

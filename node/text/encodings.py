@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import codecs
 
-_MARKS = (
+_BYTE_ORDER_MARKS = (
     (codecs.BOM_UTF8, "utf-8"),
     (codecs.BOM_UTF32_LE, "utf-32-le"),  # before UTF-16, whose mark it begins with
     (codecs.BOM_UTF32_BE, "utf-32-be"),
@@ -13,14 +13,14 @@ _MARKS = (
 )
 
 
-def plain_text(data: bytes) -> bytes:
+def normalize_text(data: bytes) -> bytes:
     """The same text in UTF-8, without a byte-order mark, its lines ended as usual. What is in another encoding stays."""
-    text = _as_utf8(data)
+    text = _convert_to_utf8(data)
     return text if b"\n" in text else text.replace(b"\r", b"\n")
 
 
-def _as_utf8(data: bytes) -> bytes:
-    for mark, name in _MARKS:
+def _convert_to_utf8(data: bytes) -> bytes:
+    for mark, name in _BYTE_ORDER_MARKS:
         if data.startswith(mark):
             text = data[len(mark) :]
             return text if name == "utf-8" else text.decode(name, "replace").encode()

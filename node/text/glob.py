@@ -33,7 +33,7 @@ def compile_glob(pattern: bytes, nocase: bool = False) -> Matcher:
     """
     if not pattern.strip(b"*"):
         return bool if pattern else _is_empty
-    segments = _parse(pattern, nocase)
+    segments = _split_at_stars(pattern, nocase)
     if not nocase and not any(byte in _SPECIAL for byte in pattern):
         return pattern.__eq__
     if not nocase and pattern.endswith(b"*") and not any(byte in _SPECIAL for byte in pattern[:-1]):
@@ -54,7 +54,7 @@ def _is_empty(text: bytes) -> bool:
     return not text
 
 
-def _parse(pattern: bytes, nocase: bool) -> list[list[bytes]]:
+def _split_at_stars(pattern: bytes, nocase: bool) -> list[list[bytes]]:
     """The pattern cut at its stars; every part is a list of expressions that take one byte each."""
     segments: list[list[bytes]] = [[]]
     at, size = 0, len(pattern)
@@ -67,17 +67,17 @@ def _parse(pattern: bytes, nocase: bool) -> list[list[bytes]]:
             segments[-1].append(b".")
             at += 1
         elif byte == _OPEN:
-            token, at = _bracket(pattern, at + 1, nocase)
+            token, at = _translate_bracket(pattern, at + 1, nocase)
             segments[-1].append(token)
         else:
             if byte == _BACKSLASH and at + 1 < size:
                 at += 1
-            segments[-1].append(_literal(pattern[at], nocase))
+            segments[-1].append(_translate_literal(pattern[at], nocase))
             at += 1
     return segments
 
 
-def _bracket(pattern: bytes, at: int, nocase: bool) -> tuple[bytes, int]:
+def _translate_bracket(pattern: bytes, at: int, nocase: bool) -> tuple[bytes, int]:
     """One bracket expression, read from behind its opening; returns it and where the pattern goes on."""
     size = len(pattern)
     negated = at < size and pattern[at] == _CARET
@@ -93,32 +93,32 @@ def _bracket(pattern: bytes, at: int, nocase: bool) -> tuple[bytes, int]:
             at += 1
             break
         elif at + 2 < size and pattern[at + 1] == _DASH:
-            low, high = sorted((_signed(byte, nocase), _signed(pattern[at + 2], nocase)))
-            members.update(other for other in range(256) if low <= _signed(other, nocase) <= high)
+            low, high = sorted((_to_signed_char(byte, nocase), _to_signed_char(pattern[at + 2], nocase)))
+            members.update(other for other in range(256) if low <= _to_signed_char(other, nocase) <= high)
             at += 2
         else:
-            folded = _fold(byte, nocase)
-            members.update(other for other in range(256) if _fold(other, nocase) == folded)
+            folded = _fold_case(byte, nocase)
+            members.update(other for other in range(256) if _fold_case(other, nocase) == folded)
         at += 1
-    return _class(members, negated), at
+    return _build_character_class(members, negated), at
 
 
-def _fold(byte: int, nocase: bool) -> int:
+def _fold_case(byte: int, nocase: bool) -> int:
     return byte + 32 if nocase and 65 <= byte <= 90 else byte
 
 
-def _signed(byte: int, nocase: bool) -> int:
+def _to_signed_char(byte: int, nocase: bool) -> int:
     """The byte as the ends of a range compare: a signed char, so that ``\xff`` comes before ``a``."""
-    return byte - 256 if byte > 127 else _fold(byte, nocase)
+    return byte - 256 if byte > 127 else _fold_case(byte, nocase)
 
 
-def _literal(byte: int, nocase: bool) -> bytes:
+def _translate_literal(byte: int, nocase: bool) -> bytes:
     if nocase and bytes((byte,)).isalpha():
-        return _class({byte, byte ^ 32}, False)
+        return _build_character_class({byte, byte ^ 32}, False)
     return re.escape(bytes((byte,)))
 
 
-def _class(members: set[int], negated: bool) -> bytes:
+def _build_character_class(members: set[int], negated: bool) -> bytes:
     chosen = set(range(256)) - members if negated else members
     if not chosen:
         return b"(?!)"

@@ -15,7 +15,7 @@ import math
 import re
 from typing import NamedTuple
 
-from hashslot.node.text.double_digits import double_digits
+from hashslot.node.text.double_digits import compute_digits
 
 LLONG_MIN = -(1 << 63)
 LLONG_MAX = (1 << 63) - 1
@@ -126,7 +126,7 @@ def parse_double(text: bytes) -> float | None:
             return None
         if math.isinf(value):
             return None
-        if value == 0.0 and _significant(text):
+        if value == 0.0 and _has_nonzero_digit(text):
             return None
         return value
     if (found := _INFINITY_TEXT.match(text)) is not None:
@@ -136,15 +136,15 @@ def parse_double(text: bytes) -> float | None:
             value = float.fromhex(text.decode("ascii"))
         except (ValueError, OverflowError):
             return None
-        return None if value == 0.0 and _hex_significant(found) else value
+        return None if value == 0.0 and _has_nonzero_hex_digit(found) else value
     return None
 
 
-def _significant(text: bytes) -> bool:
+def _has_nonzero_digit(text: bytes) -> bool:
     return any(49 <= byte <= 57 for byte in re.split(rb"[eE]", text)[0])
 
 
-def _hex_significant(found: re.Match[bytes]) -> bool:
+def _has_nonzero_hex_digit(found: re.Match[bytes]) -> bool:
     return bool(((found.group(2) or b"") + (found.group(3) or b"")).strip(b"0"))
 
 
@@ -167,7 +167,7 @@ def format_double(value: float) -> bytes:
 
 @functools.lru_cache(maxsize=4096)
 def _format_digits(value: float) -> bytes:
-    digits, exponent = double_digits(abs(value))
+    digits, exponent = compute_digits(abs(value))
     stripped = digits.rstrip("0")
     exponent += len(digits) - len(stripped)
     digits = stripped
@@ -218,7 +218,7 @@ ZERO = LongDouble(0, 0)
 LONG_DOUBLE_MAX = LongDouble((1 << _MANTISSA_BITS) - 1, _MAX_BINARY_EXPONENT - _MANTISSA_BITS)
 
 
-def rank(value: LongDouble) -> int:
+def to_sort_key(value: LongDouble) -> int:
     """An integer by which long doubles are in order."""
     return value.mantissa << value.exponent - _MIN_SUBNORMAL_EXPONENT
 
@@ -231,10 +231,10 @@ def _round_long_double(numerator: int, denominator: int, shift: int) -> LongDoub
     magnitude = abs(numerator)
     top = magnitude.bit_length() - denominator.bit_length() + shift
     exponent = max(top - _MANTISSA_BITS, _MIN_SUBNORMAL_EXPONENT)
-    mantissa = _divide_even(magnitude, denominator, shift - exponent)
+    mantissa = _divide_round_half_even(magnitude, denominator, shift - exponent)
     if mantissa.bit_length() > _MANTISSA_BITS:
         exponent += 1
-        mantissa = _divide_even(magnitude, denominator, shift - exponent)
+        mantissa = _divide_round_half_even(magnitude, denominator, shift - exponent)
         if mantissa.bit_length() > _MANTISSA_BITS:
             exponent += 1
             mantissa >>= 1
@@ -245,7 +245,7 @@ def _round_long_double(numerator: int, denominator: int, shift: int) -> LongDoub
     return LongDouble(sign * mantissa, exponent)
 
 
-def _divide_even(magnitude: int, denominator: int, shift: int) -> int:
+def _divide_round_half_even(magnitude: int, denominator: int, shift: int) -> int:
     if shift >= 0:
         magnitude <<= shift
     else:
@@ -273,7 +273,7 @@ def parse_float(text: bytes) -> LongDouble | None:
         significant = (whole + fraction).lstrip(b"0")
         if not significant:
             return ZERO
-        exponent = _exponent(found.group(4)) - len(fraction)
+        exponent = _parse_exponent(found.group(4)) - len(fraction)
         if len(significant) > _MAX_EXACT_DIGITS:
             exponent += len(significant) - _MAX_EXACT_DIGITS - 1
             significant = significant[:_MAX_EXACT_DIGITS] + b"1"
@@ -288,7 +288,7 @@ def parse_float(text: bytes) -> LongDouble | None:
     return _parse_hex_float(text)
 
 
-def _exponent(text: bytes | None) -> int:
+def _parse_exponent(text: bytes | None) -> int:
     """A written exponent; one of too many digits stands for a number that is out of any range."""
     if not text:
         return 0
@@ -303,7 +303,7 @@ def _parse_hex_float(text: bytes) -> LongDouble | None:
         return None
     fraction = found.group(3) or b""
     digits = int((found.group(2) or b"") + fraction, 16)
-    shift = _exponent(found.group(4)) - 4 * len(fraction)
+    shift = _parse_exponent(found.group(4)) - 4 * len(fraction)
     if digits == 0:
         return ZERO
     if not -4 * _MAX_EXPONENT < shift < 4 * _MAX_EXPONENT:
@@ -333,14 +333,14 @@ def format_long_double(value: LongDouble) -> bytes:
     magnitude = abs(mantissa)
     sign = b"-" if mantissa < 0 else b""
     if exponent >= 0:
-        return sign + _decimal(magnitude << exponent)
-    whole, fraction = divmod(_divide_even(magnitude * _FRACTION_SCALE, 1, exponent), _FRACTION_SCALE)
+        return sign + _format_big_integer(magnitude << exponent)
+    whole, fraction = divmod(_divide_round_half_even(magnitude * _FRACTION_SCALE, 1, exponent), _FRACTION_SCALE)
     if fraction == 0:
         return sign + b"%d" % whole if whole else b"0"
     return sign + b"%d." % whole + (b"%017d" % fraction).rstrip(b"0")
 
 
-def _decimal(value: int) -> bytes:
+def _format_big_integer(value: int) -> bytes:
     """An integer of up to 4933 digits in decimal; Python itself refuses to print more than 4300 digits at once."""
     if value < _PRINTABLE:
         return b"%d" % value

@@ -26,7 +26,7 @@ _REPEATS_MAX = 255
 _REPETITIONS = b"*+?{"
 
 
-class ExpressionError(ValueError):
+class RegexError(ValueError):
     """The pattern is none; the text says why, in TRE's words."""
 
 
@@ -34,180 +34,180 @@ class BackReferenceError(ValueError):
     """The pattern has a reference to what a group matched."""
 
 
-def _literal(text: bytes) -> bytes:
+def _escape_literal(text: bytes) -> bytes:
     return b"".join(b"\\x%02x" % byte for byte in text)
 
 
-class _Reader:
+class _RegexTranslator:
     """Reads a pattern and writes RE2's."""
 
     def __init__(self, pattern: bytes) -> None:
-        self._text = pattern
-        self._at = 0
-        self._groups = 0
-        self._reference = -1
+        self._pattern = pattern
+        self._position = 0
+        self._group_count = 0
+        self._highest_back_reference = -1
         """The highest that is referred to."""
 
-    def whole(self) -> bytes:
+    def translate(self) -> bytes:
         """All of it."""
-        written = self._branches(0)
-        if self._reference > self._groups:
-            raise ExpressionError("Invalid back reference")
-        if self._reference >= 0:
+        written = self._translate_alternatives(0)
+        if self._highest_back_reference > self._group_count:
+            raise RegexError("Invalid back reference")
+        if self._highest_back_reference >= 0:
             raise BackReferenceError
         return written
 
-    def _next(self) -> bytes:
-        return self._text[self._at : self._at + 1]
+    def _peek(self) -> bytes:
+        return self._pattern[self._position : self._position + 1]
 
-    def _branches(self, depth: int) -> bytes:
+    def _translate_alternatives(self, depth: int) -> bytes:
         """What stands between two brackets, or in the whole pattern."""
         written = b""
-        while next_ := self._next():
+        while next_ := self._peek():
             if next_ == b")" and depth:
                 break
             if next_ == b"|":
-                self._at += 1
+                self._position += 1
                 written += b"|"
             else:
-                written += self._repeated(self._atom(depth))
+                written += self._translate_repetitions(self._translate_atom(depth))
         return written
 
-    def _repeated(self, atom: bytes) -> bytes:
+    def _translate_repetitions(self, atom: bytes) -> bytes:
         """An atom with what stands behind it to repeat it."""
-        while (sign := self._next()) and sign in _REPETITIONS:
-            self._at += 1
-            times = self._bound() if sign == b"{" else sign
-            if self._next() == b"?":  # the shortest match; whether there is one stays the same
-                self._at += 1
-            elif sign != b"{" and self._next() in (b"*", b"+"):
-                raise ExpressionError("Invalid use of repetition operators")
+        while (sign := self._peek()) and sign in _REPETITIONS:
+            self._position += 1
+            times = self._translate_bound() if sign == b"{" else sign
+            if self._peek() == b"?":  # the shortest match; whether there is one stays the same
+                self._position += 1
+            elif sign != b"{" and self._peek() in (b"*", b"+"):
+                raise RegexError("Invalid use of repetition operators")
             atom = b"(?:%b)%b" % (atom, times)
         return atom
 
-    def _bound(self) -> bytes:
+    def _translate_bound(self) -> bytes:
         """What stands in {}. How much a match may differ is of no concern where none may."""
-        found = _BOUND.match(self._text, self._at)
+        found = _BOUND.match(self._pattern, self._position)
         assert found is not None, "any text begins so"
         low, comma, high, rest, end = found.groups()
         if (rest and rest[:1] not in b"~+-#") or (end and not (low or comma or rest)):
-            raise ExpressionError("Invalid contents of {}")
+            raise RegexError("Invalid contents of {}")
         if not end:
-            raise ExpressionError("Missing '}'")
-        self._at = found.end()
+            raise RegexError("Missing '}'")
+        self._position = found.end()
         if not (low or comma):
             return b""
         least, most = int(low or b"0"), int(high) if high else None
         if max(least, most or 0) > _REPEATS_MAX:
-            raise ExpressionError(f"Maximum repetition in {{}} larger than {_REPEATS_MAX}")
+            raise RegexError(f"Maximum repetition in {{}} larger than {_REPEATS_MAX}")
         if most is not None and most < least:
-            raise ExpressionError("Invalid contents of {}")
+            raise RegexError("Invalid contents of {}")
         return b"{%d}" % least if not comma else b"{%d,%b}" % (least, high)
 
-    def _atom(self, depth: int) -> bytes:
-        sign = self._next()
+    def _translate_atom(self, depth: int) -> bytes:
+        sign = self._peek()
         if sign in _REPETITIONS:  # It repeats nothing.
             return b""
-        self._at += 1
+        self._position += 1
         if sign == b"(":
-            return self._group(depth)
+            return self._translate_group(depth)
         if sign == b"[":
-            return self._bracket()
+            return self._translate_bracket()
         if sign == b"\\":
-            return self._escape()
-        return sign if sign in (b".", b"^", b"$") else _literal(sign)
+            return self._translate_escape()
+        return sign if sign in (b".", b"^", b"$") else _escape_literal(sign)
 
-    def _group(self, depth: int) -> bytes:
+    def _translate_group(self, depth: int) -> bytes:
         head = b"("
-        if self._text.startswith(b"?#", self._at):
-            end = self._text.find(b")", self._at)
+        if self._pattern.startswith(b"?#", self._position):
+            end = self._pattern.find(b")", self._position)
             if end < 0:
-                raise ExpressionError("Invalid regexp")
-            self._at = end + 1
+                raise RegexError("Invalid regexp")
+            self._position = end + 1
             return b""
-        if self._next() == b"?":
-            found = _GROUP_FLAGS.match(self._text, self._at)
+        if self._peek() == b"?":
+            found = _GROUP_FLAGS.match(self._pattern, self._position)
             if found is None:
-                raise ExpressionError("Invalid regexp")
-            self._at = found.end()
-            head = b"(?" + _flags(found.group(1), found.group(3)) + found.group(4)
+                raise RegexError("Invalid regexp")
+            self._position = found.end()
+            head = b"(?" + _translate_flags(found.group(1), found.group(3)) + found.group(4)
             if found.group(4) == b")":
                 return b"" if head == b"(?)" else head
         else:
-            self._groups += 1
-        inner = self._branches(depth + 1)
-        if self._next() != b")":
-            raise ExpressionError("Missing ')'")
-        self._at += 1
+            self._group_count += 1
+        inner = self._translate_alternatives(depth + 1)
+        if self._peek() != b")":
+            raise RegexError("Missing ')'")
+        self._position += 1
         return head + inner + b")"
 
-    def _escape(self) -> bytes:
-        sign = self._next()
+    def _translate_escape(self) -> bytes:
+        sign = self._peek()
         if not sign:
-            raise ExpressionError("Trailing backslash")
-        self._at += 1
+            raise RegexError("Trailing backslash")
+        self._position += 1
         if sign == b"Q":
-            quoted, _, _ = self._text[self._at :].partition(b"\\E")
-            self._at += len(quoted) + 2
-            return _literal(quoted)
+            quoted, _, _ = self._pattern[self._position :].partition(b"\\E")
+            self._position += len(quoted) + 2
+            return _escape_literal(quoted)
         if sign == b"x":
-            found = _HEXADECIMAL.match(self._text, self._at)
-            if found is None or (found.group(1) is None and self._next() == b"{"):
-                raise ExpressionError("Missing '}'")
-            self._at = found.end()
-            return _literal(bytes((int(found.group(1) or found.group(2) or b"0", 16) & 0xFF,)))
+            found = _HEXADECIMAL.match(self._pattern, self._position)
+            if found is None or (found.group(1) is None and self._peek() == b"{"):
+                raise RegexError("Missing '}'")
+            self._position = found.end()
+            return _escape_literal(bytes((int(found.group(1) or found.group(2) or b"0", 16) & 0xFF,)))
         if sign.isdigit():
-            self._reference = max(self._reference, int(sign))
+            self._highest_back_reference = max(self._highest_back_reference, int(sign))
             return b""
-        return _ESCAPES.get(sign) or _literal(sign)
+        return _ESCAPES.get(sign) or _escape_literal(sign)
 
     # Brackets -----------------------------------------------------------------------------------------------------
 
-    def _bracket(self) -> bytes:
+    def _translate_bracket(self) -> bytes:
         written = b"["
-        if self._next() == b"^":
-            self._at += 1
+        if self._peek() == b"^":
+            self._position += 1
             written += b"^"
         first = True
-        while (sign := self._next()) != b"]" or first:
+        while (sign := self._peek()) != b"]" or first:
             if not sign:
-                raise ExpressionError("Missing ']'")
+                raise RegexError("Missing ']'")
             first = False
-            written += self._item(sign)
-        self._at += 1
+            written += self._translate_bracket_item(sign)
+        self._position += 1
         return written + b"]"
 
-    def _item(self, sign: bytes) -> bytes:
+    def _translate_bracket_item(self, sign: bytes) -> bytes:
         """A byte, a range or a class."""
-        kind = self._text[self._at + 1 : self._at + 2]
+        kind = self._pattern[self._position + 1 : self._position + 2]
         if sign == b"[" and kind in (b".", b"="):
-            raise ExpressionError("Unknown collating element")
+            raise RegexError("Unknown collating element")
         if sign == b"[" and kind == b":":
-            end = self._text.find(b":]", self._at + 2)
-            name = self._text[self._at + 2 : end]
+            end = self._pattern.find(b":]", self._position + 2)
+            name = self._pattern[self._position + 2 : end]
             if end < 0 or name not in _CLASSES:
-                raise ExpressionError("Unknown character class name")
-            self._at = end + 2
+                raise RegexError("Unknown character class name")
+            self._position = end + 2
             written = b"[:%b:]" % name
         else:
-            self._at += 1
-            if not self._is_range():
-                return _literal(sign)
-            last = self._text[self._at + 1 : self._at + 2]
+            self._position += 1
+            if not self._is_range_next():
+                return _escape_literal(sign)
+            last = self._pattern[self._position + 1 : self._position + 2]
             if last < sign:
-                raise ExpressionError("Invalid character range")
-            self._at += 2
-            written = _literal(sign) + b"-" + _literal(last)
-        if self._is_range():
-            raise ExpressionError("Invalid character range")
+                raise RegexError("Invalid character range")
+            self._position += 2
+            written = _escape_literal(sign) + b"-" + _escape_literal(last)
+        if self._is_range_next():
+            raise RegexError("Invalid character range")
         return written
 
-    def _is_range(self) -> bool:
+    def _is_range_next(self) -> bool:
         """Whether a minus comes that is not the last in the brackets."""
-        return self._next() == b"-" and self._text[self._at + 1 : self._at + 2] not in (b"]", b"")
+        return self._peek() == b"-" and self._pattern[self._position + 1 : self._position + 2] not in (b"]", b"")
 
 
-def _flags(on: bytes, off: bytes) -> bytes:
+def _translate_flags(on: bytes, off: bytes) -> bytes:
     def known(letters: bytes) -> bytes:
         return b"".join(_FLAGS[letters[at : at + 1]] for at in range(len(letters)))
 
@@ -217,9 +217,9 @@ def _flags(on: bytes, off: bytes) -> bytes:
 
 
 @lru_cache(maxsize=128)
-def compile_expression(pattern: bytes, ignore_case: bool) -> Callable[[bytes], Any]:
+def compile_regex(pattern: bytes, ignore_case: bool) -> Callable[[bytes], Any]:
     """What finds the pattern in a text, if it is there. ExpressionError, BackReferenceError, ImportError without RE2."""
-    written = _Reader(pattern).whole()
+    written = _RegexTranslator(pattern).translate()
     import re2
 
     options = re2.Options()
@@ -230,5 +230,5 @@ def compile_expression(pattern: bytes, ignore_case: bool) -> Callable[[bytes], A
     try:
         search: Callable[[bytes], Any] = re2.compile(written, options).search
     except re2.error:
-        raise ExpressionError("Out of memory") from None
+        raise RegexError("Out of memory") from None
     return search

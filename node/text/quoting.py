@@ -7,17 +7,17 @@ _HEX = frozenset(b"0123456789abcdefABCDEF")
 _SPACES = frozenset(b" \n\r\t\v\f\0")
 
 
-_SHOWN = [b"\\x%02x" % byte if not 32 <= byte <= 126 else bytes((byte,)) for byte in range(256)]
+_ESCAPED_BYTES = [b"\\x%02x" % byte if not 32 <= byte <= 126 else bytes((byte,)) for byte in range(256)]
 for _byte, _escape in zip(b'\\"\n\r\t\a\b', (b"\\\\", b'\\"', b"\\n", b"\\r", b"\\t", b"\\a", b"\\b"), strict=True):
-    _SHOWN[_byte] = _escape
+    _ESCAPED_BYTES[_byte] = _escape
 
 
-def quoted(text: bytes) -> bytes:
+def quote_bytes(text: bytes) -> bytes:
     """Text in double quotes with what is unprintable escaped, as MONITOR shows arguments (`sdscatrepr`)."""
-    return b'"%b"' % b"".join([_SHOWN[byte] for byte in text])
+    return b'"%b"' % b"".join([_ESCAPED_BYTES[byte] for byte in text])
 
 
-def split_words(line: bytes) -> list[bytes] | None:
+def split_arguments(line: bytes) -> list[bytes] | None:
     """Words as a person types them: bare, 'single' or "double" quoted with \\n and \\xff (sdssplitargs).
 
     None when a quote is not closed or something follows a closing quote without a space.
@@ -30,18 +30,18 @@ def split_words(line: bytes) -> list[bytes] | None:
         if at >= len(line):
             return words
         word = bytearray()
-        at = _word(line, at, word)
+        at = _read_argument(line, at, word)
         if at < 0:
             return None
         words.append(bytes(word))
 
 
-def _word(line: bytes, at: int, word: bytearray) -> int:
+def _read_argument(line: bytes, at: int, word: bytearray) -> int:
     """Read one word from `at` on into `word`. Returns where it ended, -1 when a quote is not closed."""
     while at < len(line) and line[at] not in _SPACES:
         char = line[at]
         if char == 0x22 or char == 0x27:
-            at = _quoted(line, at + 1, char, word)
+            at = _read_quoted(line, at + 1, char, word)
             if at < 0 or (at < len(line) and line[at] not in _SPACES):
                 return -1
             return at
@@ -50,7 +50,7 @@ def _word(line: bytes, at: int, word: bytearray) -> int:
     return at
 
 
-def _quoted(line: bytes, at: int, quote: int, word: bytearray) -> int:
+def _read_quoted(line: bytes, at: int, quote: int, word: bytearray) -> int:
     """Read up to the closing quote. Returns the place behind it, -1 when there is none."""
     while at < len(line):
         char = line[at]

@@ -24,36 +24,36 @@ from hashslot.node.types.vector_set import VectorSet
 from hashslot.node.types.zset import ZSet, ZSetLimits
 
 
-class Limits(HashLimits, ListLimits, SetLimits, StreamLimits, ZSetLimits, Protocol):
+class EncodingSettings(HashLimits, ListLimits, SetLimits, StreamLimits, ZSetLimits, Protocol):
     """The settings that encodings depend on; `Config` has them all."""
 
 
-class Kind(Struct, frozen=True):
+class ValueType(Struct, frozen=True):
     """One type. `encoding` is asked with the settings; `copy` shares nothing that changes; `size` is what freeing
     costs, in elements."""
 
     name: str
-    encoding: Callable[[Any, Limits], str]
+    encoding: Callable[[Any, EncodingSettings], str]
     copy: Callable[[Any], Any]
     size: Callable[[Any], int]
 
 
-STRING = Kind("string", lambda value, limits: string.encoding(value), string.copy, lambda value: 1)
-ARRAY = Kind("array", lambda value, limits: "sliced-array", Array.copy, len)
-HASH = Kind("hash", Hash.encoding, Hash.copy, len)
-BLOOM = Kind("MBbloom--", lambda value, limits: "raw", Bloom.copy, lambda value: 1)
-COUNT_MIN = Kind("CMSk-TYPE", lambda value, limits: "raw", CountMin.copy, lambda value: 1)
-CUCKOO = Kind("MBbloomCF", lambda value, limits: "raw", Cuckoo.copy, lambda value: 1)
-T_DIGEST = Kind("TDIS-TYPE", lambda value, limits: "raw", TDigest.copy, lambda value: 1)
-TOP_K = Kind("TopK-TYPE", lambda value, limits: "raw", TopK.copy, lambda value: len(value.top) + 1)
-VECTOR_SET = Kind("vectorset", lambda value, limits: "raw", VectorSet.copy, len)
-JSON = Kind("ReJSON-RL", Json.encoding, Json.copy, Json.parts)
-LIST = Kind("list", List.encoding, List.copy, len)
-SET = Kind("set", Set.encoding, Set.copy, len)
-STREAM = Kind("stream", Stream.encoding, Stream.copy, Stream.parts)
-ZSET = Kind("zset", ZSet.encoding, ZSet.copy, len)
+STRING = ValueType("string", lambda value, limits: string.encoding(value), string.copy, lambda value: 1)
+ARRAY = ValueType("array", lambda value, limits: "sliced-array", Array.copy, len)
+HASH = ValueType("hash", Hash.encoding, Hash.copy, len)
+BLOOM = ValueType("MBbloom--", lambda value, limits: "raw", Bloom.copy, lambda value: 1)
+COUNT_MIN = ValueType("CMSk-TYPE", lambda value, limits: "raw", CountMin.copy, lambda value: 1)
+CUCKOO = ValueType("MBbloomCF", lambda value, limits: "raw", Cuckoo.copy, lambda value: 1)
+T_DIGEST = ValueType("TDIS-TYPE", lambda value, limits: "raw", TDigest.copy, lambda value: 1)
+TOP_K = ValueType("TopK-TYPE", lambda value, limits: "raw", TopK.copy, lambda value: len(value.top) + 1)
+VECTOR_SET = ValueType("vectorset", lambda value, limits: "raw", VectorSet.copy, len)
+JSON = ValueType("ReJSON-RL", Json.encoding, Json.copy, Json.count_values)
+LIST = ValueType("list", List.encoding, List.copy, len)
+SET = ValueType("set", Set.encoding, Set.copy, len)
+STREAM = ValueType("stream", Stream.encoding, Stream.copy, Stream.count_allocations)
+ZSET = ValueType("zset", ZSet.encoding, ZSet.copy, len)
 
-KINDS: dict[type, Kind] = {
+VALUE_TYPES: dict[type, ValueType] = {
     bytes: STRING,
     int: STRING,
     bytearray: STRING,
@@ -74,21 +74,21 @@ KINDS: dict[type, Kind] = {
 """By the class of a value."""
 
 
-def type_name(value: Any) -> str:
+def get_type_name(value: Any) -> str:
     """What TYPE answers. KeyError for something that is no value."""
-    return KINDS[type(value)].name
+    return VALUE_TYPES[type(value)].name
 
 
-def encoding_of(value: Any, limits: Limits) -> str:
+def get_encoding(value: Any, limits: EncodingSettings) -> str:
     """What OBJECT ENCODING answers. KeyError for something that is no value."""
-    return KINDS[type(value)].encoding(value, limits)
+    return VALUE_TYPES[type(value)].encoding(value, limits)
 
 
-def copy_of(value: Any) -> Any:
+def copy_value(value: Any) -> Any:
     """An equal value that shares nothing that changes with this one (COPY). KeyError for something that is no value."""
-    return KINDS[type(value)].copy(value)
+    return VALUE_TYPES[type(value)].copy(value)
 
 
-def elements_of(value: Any) -> int:
+def count_elements(value: Any) -> int:
     """How many parts freeing the value takes apart. KeyError for something that is no value."""
-    return KINDS[type(value)].size(value)
+    return VALUE_TYPES[type(value)].size(value)

@@ -10,7 +10,7 @@ from bisect import bisect_left, bisect_right, insort
 from collections.abc import Iterator, Sequence
 
 SLICE_BITS = 12
-PLACE_MAX = (1 << 64) - 2
+INDEX_MAX = (1 << 64) - 2
 """The last place. The length of an array, and its cursor, can be one more."""
 _BLOCK_BITS = 11
 """As many slices a directory of Redis has."""
@@ -19,11 +19,11 @@ _BLOCK_BITS = 11
 class Array:
     """The value of an array key. cursor: 0 until something was inserted, too."""
 
-    __slots__ = ("_is_wide", "_order", "_slices", "count", "cursor", "length")
+    __slots__ = ("_is_wide", "_slice_numbers", "_slices", "count", "cursor", "length")
 
     def __init__(self) -> None:
         self._slices: dict[int, dict[int, bytes]] = {}
-        self._order: list[int] = []
+        self._slice_numbers: list[int] = []
         self._is_wide = False
         """Whether there ever were more slices than a directory of Redis has."""
         self.count = 0
@@ -38,7 +38,7 @@ class Array:
         """An equal one that shares nothing that changes."""
         twin = Array()
         twin._slices = {number: dict(texts) for number, texts in self._slices.items()}
-        twin._order, twin._is_wide = list(self._order), self._is_wide
+        twin._slice_numbers, twin._is_wide = list(self._slice_numbers), self._is_wide
         twin.count, twin.length, twin.cursor = self.count, self.length, self.cursor
         return twin
 
@@ -56,10 +56,10 @@ class Array:
         if texts is None:
             texts = self._slices[number] = {}
             self._is_wide = self._is_wide or number >> _BLOCK_BITS > 0
-            if not self._order or number > self._order[-1]:
-                self._order.append(number)
+            if not self._slice_numbers or number > self._slice_numbers[-1]:
+                self._slice_numbers.append(number)
             else:
-                insort(self._order, number)
+                insort(self._slice_numbers, number)
         self.count += place not in texts
         texts[place] = text
         if place >= self.length:
@@ -73,23 +73,23 @@ class Array:
             return False
         self.count -= 1
         if not texts:
-            self._drop(number)
-        self._shorten(place)
+            self._drop_slice(number)
+        self._update_length(place)
         return True
 
-    def _drop(self, number: int) -> None:
+    def _drop_slice(self, number: int) -> None:
         del self._slices[number]
-        del self._order[bisect_left(self._order, number)]
+        del self._slice_numbers[bisect_left(self._slice_numbers, number)]
 
-    def _shorten(self, place: int) -> None:
+    def _update_length(self, place: int) -> None:
         """A place was emptied: if it was the last, find the one that is now."""
         if place + 1 < self.length:
             return
-        if not self._order:
+        if not self._slice_numbers:
             self.length = 0
             return
-        texts = self._slices[self._order[-1]]
-        last = min(place, (self._order[-1] + 1 << SLICE_BITS) - 1)
+        texts = self._slices[self._slice_numbers[-1]]
+        last = min(place, (self._slice_numbers[-1] + 1 << SLICE_BITS) - 1)
         while last not in texts:
             last -= 1
         self.length = last + 1
@@ -99,7 +99,7 @@ class Array:
     def items(self, start: int, end: int) -> Iterator[tuple[int, bytes]]:
         """Places with their texts, from `start` to `end`, both included; backwards when that is the lower."""
         low, high = min(start, end), max(start, end)
-        order = self._order
+        order = self._slice_numbers
         numbers = order[bisect_left(order, low >> SLICE_BITS) : bisect_right(order, high >> SLICE_BITS)]
         backwards = start > end
         for number in reversed(numbers) if backwards else numbers:
@@ -110,7 +110,7 @@ class Array:
 
     def delete_range(self, low: int, high: int) -> int:
         """Empty the places from `low` to `high`, both included. Returns how many were not."""
-        order = self._order
+        order = self._slice_numbers
         numbers = order[bisect_left(order, low >> SLICE_BITS) : bisect_right(order, high >> SLICE_BITS)]
         before = self.count
         for number in numbers:
@@ -129,7 +129,7 @@ class Array:
             at = bisect_left(order, numbers[0])
             order[at : at + len(numbers)] = [number for number in numbers if number in self._slices]
         if self.count < before and high + 1 >= self.length:
-            self._shorten(self.length - 1)
+            self._update_length(self.length - 1)
         return before - self.count
 
     # The cursor ---------------------------------------------------------------------------------------------------
@@ -137,7 +137,7 @@ class Array:
     def insert(self, texts: Sequence[bytes]) -> int | None:
         """Write texts from the cursor on. Returns the last place; None when there are not so many places left."""
         last = self.cursor + len(texts) - 1
-        if last > PLACE_MAX:
+        if last > INDEX_MAX:
             return None
         for place, text in enumerate(texts, self.cursor):
             self.set(place, text)
@@ -151,7 +151,7 @@ class Array:
         """
         length = self.length
         if length and (size < length or (size > length and 0 < self.cursor < length)):
-            self._unroll(min(size, length))
+            self._unroll_ring(min(size, length))
         place = 0
         for text in texts:
             place = self.cursor % size
@@ -159,7 +159,7 @@ class Array:
             self.cursor = place + 1
         return place
 
-    def _unroll(self, most: int) -> None:
+    def _unroll_ring(self, most: int) -> None:
         """Keep the latest texts without a gap between them, `most` at most, from the first place on."""
         kept: list[bytes] = []
         place = (self.cursor or self.length) - 1
@@ -169,11 +169,11 @@ class Array:
                 break
             kept.append(text)
             place -= 1
-        self._slices, self._order, self._is_wide = {}, [], False
+        self._slices, self._slice_numbers, self._is_wide = {}, [], False
         self.count = self.length = self.cursor = 0
         self.insert(kept[::-1])
 
-    def latest(self, count: int) -> list[bytes | None]:
+    def get_latest(self, count: int) -> list[bytes | None]:
         """What is at the places before the cursor, the latest first, and on from the end: as many as there are texts."""
         place = (self.cursor or self.length) - 1
         found: list[bytes | None] = []
@@ -184,13 +184,13 @@ class Array:
 
     # What it is made of -------------------------------------------------------------------------------------------
 
-    def slice_sizes(self) -> list[int]:
+    def get_slice_sizes(self) -> list[int]:
         """How many texts there are in each slice."""
-        return [len(self._slices[number]) for number in self._order]
+        return [len(self._slices[number]) for number in self._slice_numbers]
 
-    def directory(self) -> tuple[int, int]:
+    def get_directory_size(self) -> tuple[int, int]:
         """How many places Redis has for slices, and in how many directories if one is not enough: 0 for one."""
         if not self._is_wide:
-            return 1 << self._order[-1].bit_length(), 0
-        blocks = len({number >> _BLOCK_BITS for number in self._order})
+            return 1 << self._slice_numbers[-1].bit_length(), 0
+        blocks = len({number >> _BLOCK_BITS for number in self._slice_numbers})
         return max(4, 1 << (blocks - 1).bit_length()), blocks

@@ -12,7 +12,7 @@ import sys
 from array import array
 from collections.abc import Sequence
 
-from hashslot.node.types.murmur import hash_pair, murmur32
+from hashslot.node.types.murmur import compute_legacy_hashes, murmur32
 
 COUNTER_MAX = (1 << 32) - 1
 """What a counter holds at most: one that got there is no longer to be believed."""
@@ -21,19 +21,19 @@ CELLS_MAX = 1 << 25
 """How many counters a sketch may have: merging visits each of them."""
 
 _TOTAL_MAX = (1 << 63) - 1
-_MERGED_AT_ONCE = 1 << 14
+_MERGE_CHUNK = 1 << 14
 """As Python integers, counters take ten times their room."""
 
 
-class SketchTooLarge(Exception):
+class CountMinTooLarge(Exception):
     """A sketch of these dimensions would have too many counters."""
 
 
-class SketchOverflow(Exception):
+class CountMinOverflow(Exception):
     """A counter of a merged sketch would be below zero or above its highest number."""
 
 
-def dimensions(error: float, probability: float) -> tuple[int, int]:
+def compute_dimensions(error: float, probability: float) -> tuple[int, int]:
     """Width and depth so that estimates exceed the truth by more than `error` of all counts with this probability."""
     return math.ceil(2 / error), math.ceil(math.log10(probability) / math.log10(0.5))
 
@@ -41,30 +41,30 @@ def dimensions(error: float, probability: float) -> tuple[int, int]:
 class CountMin:
     """A sketch. total: the sum of all that was counted. SketchTooLarge."""
 
-    __slots__ = ("cells", "depth", "old", "total", "width")
+    __slots__ = ("cells", "depth", "legacy", "total", "width")
 
     def __init__(self, width: int, depth: int) -> None:
         if width * depth > CELLS_MAX:
-            raise SketchTooLarge
+            raise CountMinTooLarge
         self.width = width
         self.depth = depth
         self.total = 0
-        self.old = False
+        self.legacy = False
         self.cells = array("I", bytes(width * depth * 4))
         """Row by row."""
 
-    def _places(self, item: bytes) -> list[int]:
+    def _find_cells(self, item: bytes) -> list[int]:
         width = self.width
-        if not self.old:
+        if not self.legacy:
             return [row * width + murmur32(item, row) % width for row in range(self.depth)]
-        start, step = hash_pair(item)
+        start, step = compute_legacy_hashes(item)
         return [row * width + (start + row * step) % width for row in range(self.depth)]
 
     def add(self, item: bytes, count: int) -> int:
         """Count an item so many times more (0 or more). Returns how often it was counted, as `query` does."""
         cells = self.cells
         least = COUNTER_MAX
-        for place in self._places(item):
+        for place in self._find_cells(item):
             number = min(cells[place] + count, COUNTER_MAX)
             cells[place] = number
             least = min(least, number)
@@ -74,7 +74,7 @@ class CountMin:
     def query(self, item: bytes) -> int:
         """How often an item was counted: that often or less. COUNTER_MAX: more often than can be told."""
         cells = self.cells
-        return min([cells[place] for place in self._places(item)])
+        return min([cells[place] for place in self._find_cells(item)])
 
     def merge(self, sources: Sequence[CountMin], weights: Sequence[int]) -> None:
         """Become the sum of sketches of the same dimensions, each times its weight. This one may be among them.
@@ -83,28 +83,28 @@ class CountMin:
         """
         total = sum([source.total * weight for source, weight in zip(sources, weights, strict=True)])
         if not 0 <= total <= _TOTAL_MAX:
-            raise SketchOverflow
+            raise CountMinOverflow
         cells = array("I")
-        for start in range(0, len(self.cells), _MERGED_AT_ONCE):
-            merged: list[int] = [0] * min(_MERGED_AT_ONCE, len(self.cells) - start)
+        for start in range(0, len(self.cells), _MERGE_CHUNK):
+            merged: list[int] = [0] * min(_MERGE_CHUNK, len(self.cells) - start)
             for source, weight in zip(sources, weights, strict=True):
-                part = source.cells[start : start + _MERGED_AT_ONCE]
+                part = source.cells[start : start + _MERGE_CHUNK]
                 merged = [number + other * weight for number, other in zip(merged, part, strict=True)]
             try:
                 cells.extend(merged)
             except OverflowError:
-                raise SketchOverflow from None
+                raise CountMinOverflow from None
         self.cells, self.total = cells, total
 
     def copy(self) -> CountMin:
         """An equal sketch that shares nothing."""
         twin = CountMin.__new__(CountMin)
         twin.width, twin.depth, twin.total, twin.cells = self.width, self.depth, self.total, self.cells[:]
-        twin.old = self.old
+        twin.legacy = self.legacy
         return twin
 
 
-def array_of(kind: str, buffer: bytes | bytearray) -> array[int]:
+def decode_array(kind: str, buffer: bytes | bytearray) -> array[int]:
     """An array of integers from their bytes, little-endian."""
     found: array[int] = array(kind)
     found.frombytes(buffer)
@@ -113,7 +113,7 @@ def array_of(kind: str, buffer: bytes | bytearray) -> array[int]:
     return found
 
 
-def bytes_of(numbers: array[int]) -> bytes:
+def encode_array(numbers: array[int]) -> bytes:
     """What `array_of` reads."""
     if sys.byteorder == "big":
         numbers = numbers[:]

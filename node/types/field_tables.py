@@ -10,27 +10,27 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, TypeAlias
 
 if TYPE_CHECKING:
-    from hashslot.node.engine.native.core import Fields
+    from hashslot.node.engine.native.core import FieldTable
 
-Table: TypeAlias = "dict[bytes, Any] | Fields"
+AnyFieldTable: TypeAlias = "dict[bytes, Any] | FieldTable"
 
-_SMALL = 512
+_PACKABLE_MAX = 512
 """What has no more entries may end up packed, in the order in which they came."""
 
-_kind: Callable[[Table], Table] = dict
+_table_class: Callable[[AnyFieldTable], AnyFieldTable] = dict
 
 
-def use(kind: Callable[[Table], Table]) -> None:
+def set_table_class(kind: Callable[[AnyFieldTable], AnyFieldTable]) -> None:
     """Hold what becomes big from now on in these."""
-    global _kind
-    _kind = kind
+    global _table_class
+    _table_class = kind
 
 
-def as_table(entries: Table) -> Table:
+def to_table(entries: AnyFieldTable) -> AnyFieldTable:
     """These in what big collections are held in: itself, where they are already, else a copy."""
-    return entries if type(entries) is _kind else _kind(entries)
+    return entries if type(entries) is _table_class else _table_class(entries)
 
 
-def table_for(count: int) -> Table:
+def create_table(count: int) -> AnyFieldTable:
     """An empty one, for so many entries."""
-    return as_table({}) if count > _SMALL else {}
+    return to_table({}) if count > _PACKABLE_MAX else {}

@@ -29,7 +29,7 @@ _OUT_OF_RANGE = 1 << 63
 """What a C program on x86 makes of a double that is no 64-bit integer."""
 
 
-class Place(NamedTuple):
+class GeoPoint(NamedTuple):
     """Degrees, east and north positive."""
 
     longitude: float
@@ -55,7 +55,7 @@ class _Area(NamedTuple):
 # Numbers and places ---------------------------------------------------------------------------------------------------
 
 
-def _spread(value: int) -> int:
+def _spread_bits(value: int) -> int:
     """The 32 bits of a number with a zero before each."""
     value = (value | value << 16) & 0x0000FFFF0000FFFF
     value = (value | value << 8) & 0x00FF00FF00FF00FF
@@ -64,7 +64,7 @@ def _spread(value: int) -> int:
     return (value | value << 1) & 0x5555555555555555
 
 
-def _gathered(value: int) -> int:
+def _gather_bits(value: int) -> int:
     """Every second bit of 64, from the lowest on: the inverse of `_spread`."""
     value &= 0x5555555555555555
     value = (value | value >> 1) & 0x3333333333333333
@@ -74,19 +74,19 @@ def _gathered(value: int) -> int:
     return (value | value >> 16) & 0x00000000FFFFFFFF
 
 
-def _column_and_row(bits: int) -> tuple[int, int]:
-    return _gathered(bits >> 1), _gathered(bits)
+def _deinterleave(bits: int) -> tuple[int, int]:
+    return _gather_bits(bits >> 1), _gather_bits(bits)
 
 
-def _cell(longitude: float, latitude: float, step: int, latitude_max: float = LATITUDE_MAX) -> Cell:
+def _find_cell(longitude: float, latitude: float, step: int, latitude_max: float = LATITUDE_MAX) -> Cell:
     cells = 1 << step
     column = int((longitude + LONGITUDE_MAX) / (2 * LONGITUDE_MAX) * cells)
     row = int((latitude + latitude_max) / (2 * latitude_max) * cells)
-    return Cell(_spread(row & 0xFFFFFFFF) | _spread(column & 0xFFFFFFFF) << 1, step)
+    return Cell(_spread_bits(row & 0xFFFFFFFF) | _spread_bits(column & 0xFFFFFFFF) << 1, step)
 
 
-def _area(cell: Cell) -> _Area:
-    column, row = _column_and_row(cell.bits)
+def _compute_cell_area(cell: Cell) -> _Area:
+    column, row = _deinterleave(cell.bits)
     cells = float(1 << cell.step)
     width, height = 2 * LONGITUDE_MAX, 2 * LATITUDE_MAX
     return _Area(
@@ -97,35 +97,35 @@ def _area(cell: Cell) -> _Area:
     )
 
 
-def is_on_the_map(place: Place) -> bool:
+def is_valid_point(place: GeoPoint) -> bool:
     """Whether a place can be stored."""
     return abs(place.longitude) <= LONGITUDE_MAX and abs(place.latitude) <= LATITUDE_MAX
 
 
-def encode(place: Place) -> int:
+def encode(place: GeoPoint) -> int:
     """The 52-bit number of a place, its score."""
-    return _cell(place.longitude, place.latitude, STEP_MAX).bits
+    return _find_cell(place.longitude, place.latitude, STEP_MAX).bits
 
 
-def _bits_of(score: float) -> int:
+def _cast_score_to_bits(score: float) -> int:
     """A score as the bits of a cell; scores that GEOADD did not make are read as C reads them."""
     if not -_OUT_OF_RANGE <= score < 2 * _OUT_OF_RANGE:
         return _OUT_OF_RANGE
     return int(score) & _WORD
 
 
-def decode(score: float) -> Place:
+def decode(score: float) -> GeoPoint:
     """The middle of the cell that a score stands for."""
-    area = _area(Cell(_bits_of(score), STEP_MAX))
+    area = _compute_cell_area(Cell(_cast_score_to_bits(score), STEP_MAX))
     longitude = (area.west + area.east) / 2
     latitude = (area.south + area.north) / 2
-    return Place(max(-LONGITUDE_MAX, min(longitude, LONGITUDE_MAX)), max(-LATITUDE_MAX, min(latitude, LATITUDE_MAX)))
+    return GeoPoint(max(-LONGITUDE_MAX, min(longitude, LONGITUDE_MAX)), max(-LATITUDE_MAX, min(latitude, LATITUDE_MAX)))
 
 
-def to_text(score: float) -> bytes:
+def format_geohash(score: float) -> bytes:
     """The 11 letters of GEOHASH, which everybody's geohash has: over all latitudes, and its last letter is always 0."""
     place = decode(score)
-    bits = _cell(place.longitude, place.latitude, STEP_MAX, 90.0).bits
+    bits = _find_cell(place.longitude, place.latitude, STEP_MAX, 90.0).bits
     letters = [_ALPHABET[bits >> (52 - 5 * (at + 1)) & 31] for at in range(_TEXT_LENGTH - 1)]
     return "".join([*letters, "0"]).encode()
 
@@ -133,15 +133,15 @@ def to_text(score: float) -> bytes:
 # Distances ------------------------------------------------------------------------------------------------------------
 
 
-def _north_south_m(one: float, other: float) -> float:
+def _latitude_distance_m(one: float, other: float) -> float:
     return _EARTH_RADIUS_M * abs(other * _RADIANS - one * _RADIANS)
 
 
-def distance_m(one: Place, other: Place) -> float:
+def distance_m(one: GeoPoint, other: GeoPoint) -> float:
     """Metres between two places on a sphere (haversine)."""
     across = math.sin((other.longitude * _RADIANS - one.longitude * _RADIANS) / 2)
     if across == 0.0:
-        return _north_south_m(one.latitude, other.latitude)
+        return _latitude_distance_m(one.latitude, other.latitude)
     south, north = one.latitude * _RADIANS, other.latitude * _RADIANS
     along = math.sin((north - south) / 2)
     share = along * along + math.cos(south) * math.cos(north) * across * across
@@ -154,7 +154,7 @@ def distance_m(one: Place, other: Place) -> float:
 class Circle(Struct, frozen=True):
     """All places within `radius` units of the center; unit_m: metres in a unit."""
 
-    center: Place
+    center: GeoPoint
     radius: float
     unit_m: float
 
@@ -168,7 +168,7 @@ class Circle(Struct, frozen=True):
         """How far from the center it goes."""
         return self.radius * self.unit_m
 
-    def distance_m(self, place: Place) -> float | None:
+    def distance_m(self, place: GeoPoint) -> float | None:
         """Metres from the center; None for a place outside."""
         distance = distance_m(self.center, place)
         return distance if distance <= self.radius * self.unit_m else None
@@ -177,7 +177,7 @@ class Circle(Struct, frozen=True):
 class Box(Struct, frozen=True):
     """All places at most half of `width` units to the side of the center and half of `height` above or below it."""
 
-    center: Place
+    center: GeoPoint
     width: float
     height: float
     unit_m: float
@@ -193,12 +193,12 @@ class Box(Struct, frozen=True):
         half_width, half_height = self.width / 2, self.height / 2
         return math.sqrt(half_width * half_width + half_height * half_height) * self.unit_m
 
-    def distance_m(self, place: Place) -> float | None:
+    def distance_m(self, place: GeoPoint) -> float | None:
         """Metres from the center; None for a place outside."""
         center = self.center
-        if _north_south_m(place.latitude, center.latitude) > self.height * self.unit_m / 2:
+        if _latitude_distance_m(place.latitude, center.latitude) > self.height * self.unit_m / 2:
             return None
-        beside = Place(center.longitude, place.latitude)
+        beside = GeoPoint(center.longitude, place.latitude)
         if distance_m(place, beside) > self.width * self.unit_m / 2:
             return None
         return distance_m(center, place)
@@ -208,11 +208,11 @@ class Polygon(Struct, frozen=True):
     """All places within the lines that join these vertices, the last one with the first; the lines are straight on a map
     of degrees, and none crosses the date line."""
 
-    vertices: tuple[Place, ...]
-    center: Place
+    vertices: tuple[GeoPoint, ...]
+    center: GeoPoint
 
     @staticmethod
-    def around(vertices: tuple[Place, ...]) -> Polygon:
+    def from_vertices(vertices: tuple[GeoPoint, ...]) -> Polygon:
         """A polygon, whose center is that of its vertices on the sphere."""
         x = y = z = 0.0
         for longitude, latitude in vertices:
@@ -220,7 +220,7 @@ class Polygon(Struct, frozen=True):
             x += math.cos(north) * math.cos(east)
             y += math.cos(north) * math.sin(east)
             z += math.sin(north)
-        middle = Place(math.atan2(y, x) / _RADIANS, math.atan2(z, math.sqrt(x * x + y * y)) / _RADIANS)
+        middle = GeoPoint(math.atan2(y, x) / _RADIANS, math.atan2(z, math.sqrt(x * x + y * y)) / _RADIANS)
         return Polygon(vertices, middle)
 
     @property
@@ -233,10 +233,10 @@ class Polygon(Struct, frozen=True):
     def reach_m(self) -> float:
         """How far from the center it goes: to the farthest corner of the rectangle around it."""
         area = self.area
-        corners = [Place(x, y) for x in (area.west, area.east) for y in (area.south, area.north)]
+        corners = [GeoPoint(x, y) for x in (area.west, area.east) for y in (area.south, area.north)]
         return max(distance_m(self.center, corner) for corner in corners)
 
-    def distance_m(self, place: Place) -> float | None:
+    def distance_m(self, place: GeoPoint) -> float | None:
         """Metres from the center; None for a place outside. O(number of vertices)."""
         longitude, latitude = place
         inside = False
@@ -254,7 +254,7 @@ class Polygon(Struct, frozen=True):
 Shape = Circle | Box | Polygon
 
 
-def _bounds(shape: Shape) -> _Area:
+def _compute_bounding_box(shape: Shape) -> _Area:
     """A rectangle in degrees around a shape: wider than at its center, where it is farther from the equator."""
     if isinstance(shape, Polygon):
         return shape.area
@@ -267,7 +267,7 @@ def _bounds(shape: Shape) -> _Area:
     return _Area(longitude - aside, longitude + aside, latitude - up, latitude + up)
 
 
-def _step_for(reach_m: float, latitude: float) -> int:
+def _estimate_step(reach_m: float, latitude: float) -> int:
     """How fine a grid may be so that nine of its cells hold the shape."""
     if reach_m == 0:
         return STEP_MAX
@@ -281,41 +281,41 @@ def _step_for(reach_m: float, latitude: float) -> int:
     return max(1, min(step, STEP_MAX))
 
 
-def _neighbour(cell: Cell, east: int, north: int) -> Cell:
-    column, row = _column_and_row(cell.bits)
+def _find_neighbour(cell: Cell, east: int, north: int) -> Cell:
+    column, row = _deinterleave(cell.bits)
     mask = (1 << cell.step) - 1
     # On the very edge of the map a cell lies outside of the grid, and comes back only in the direction of a step.
     if east:
         column = column + east & mask
     if north:
         row = row + north & mask
-    return Cell(_spread(row) | _spread(column) << 1, cell.step)
+    return Cell(_spread_bits(row) | _spread_bits(column) << 1, cell.step)
 
 
-_AROUND = ((0, 0), (0, 1), (0, -1), (1, 0), (-1, 0), (1, 1), (-1, 1), (1, -1), (-1, -1))
+_NEIGHBOUR_OFFSETS = ((0, 0), (0, 1), (0, -1), (1, 0), (-1, 0), (1, 1), (-1, 1), (1, -1), (-1, -1))
 """East and north of the middle cell, in the order in which cells are visited."""
 
 
-def _reaches(cell: Cell, bounds: _Area) -> bool:
+def _neighbours_cover(cell: Cell, bounds: _Area) -> bool:
     """Whether the cells around this one reach the bounds in each direction (NaN, no bound, is reached)."""
     return not (
-        _area(_neighbour(cell, 0, 1)).north < bounds.north
-        or _area(_neighbour(cell, 0, -1)).south > bounds.south
-        or _area(_neighbour(cell, 1, 0)).east < bounds.east
-        or _area(_neighbour(cell, -1, 0)).west > bounds.west
+        _compute_cell_area(_find_neighbour(cell, 0, 1)).north < bounds.north
+        or _compute_cell_area(_find_neighbour(cell, 0, -1)).south > bounds.south
+        or _compute_cell_area(_find_neighbour(cell, 1, 0)).east < bounds.east
+        or _compute_cell_area(_find_neighbour(cell, -1, 0)).west > bounds.west
     )
 
 
-def ranges(shape: Shape) -> Iterator[tuple[int, int]]:
+def iter_score_ranges(shape: Shape) -> Iterator[tuple[int, int]]:
     """The scores (from, up to but without) among which all places of a shape are, in the order of the search."""
     longitude, latitude = shape.center
-    bounds = _bounds(shape)
-    middle = _cell(longitude, latitude, _step_for(shape.reach_m, latitude))
-    if middle.step > 1 and not _reaches(middle, bounds):
-        middle = _cell(longitude, latitude, middle.step - 1)
+    bounds = _compute_bounding_box(shape)
+    middle = _find_cell(longitude, latitude, _estimate_step(shape.reach_m, latitude))
+    if middle.step > 1 and not _neighbours_cover(middle, bounds):
+        middle = _find_cell(longitude, latitude, middle.step - 1)
     excluded: set[tuple[int, int]] = set()
     if middle.step >= 2:
-        area = _area(middle)
+        area = _compute_cell_area(middle)
         if area.south < bounds.south:
             excluded.update(((0, -1), (-1, -1), (1, -1)))
         if area.north > bounds.north:
@@ -325,10 +325,10 @@ def ranges(shape: Shape) -> Iterator[tuple[int, int]]:
         if area.east > bounds.east:
             excluded.update(((1, 0), (1, -1), (1, 1)))
     previous = -1
-    for east, north in _AROUND:
+    for east, north in _NEIGHBOUR_OFFSETS:
         if (east, north) in excluded:
             continue
-        cell = _neighbour(middle, east, north)
+        cell = _find_neighbour(middle, east, north)
         if cell.bits == previous:
             continue  # A coarse grid has fewer than nine cells.
         previous = cell.bits

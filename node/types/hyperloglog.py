@@ -49,7 +49,7 @@ class CorruptedError(Exception):
 # Hashing --------------------------------------------------------------------------------------------------------------
 
 
-def place_of(element: bytes) -> tuple[int, int]:
+def hash_element(element: bytes) -> tuple[int, int]:
     """The register that an element concerns, and the number that it has to have at least."""
     number = murmur64(element, _SEED)
     pattern = number >> _INDEX_BITS | 1 << _HASH_BITS
@@ -59,7 +59,7 @@ def place_of(element: bytes) -> tuple[int, int]:
 # Whole values ---------------------------------------------------------------------------------------------------------
 
 
-def empty() -> bytearray:
+def create_empty() -> bytearray:
     """A HyperLogLog of nothing, sparse."""
     return bytearray(_MAGIC + bytes((_SPARSE, 0, 0, 0)) + bytes(8) + b"\x7f\xff")
 
@@ -76,22 +76,22 @@ def is_sparse(text: bytes | bytearray) -> bool:
     return text[_ENCODING] == _SPARSE
 
 
-def cached_count(text: bytes | bytearray) -> int | None:
+def get_cached_count(text: bytes | bytearray) -> int | None:
     """The cardinality in the header; None when it is not valid."""
     return None if text[_STALE] & 0x80 else int.from_bytes(text[_CACHE:HEADER_SIZE], "little")
 
 
-def cache_count(buffer: bytearray, count: int) -> None:
+def set_cached_count(buffer: bytearray, count: int) -> None:
     """Note the cardinality in the header."""
     buffer[_CACHE:HEADER_SIZE] = count.to_bytes(8, "little")
 
 
-def forget_count(buffer: bytearray) -> None:
+def invalidate_cached_count(buffer: bytearray) -> None:
     """The cardinality in the header is valid no longer."""
     buffer[_STALE] |= 0x80
 
 
-def opcodes(text: bytes | bytearray) -> list[tuple[int, int, int]]:
+def decode_opcodes(text: bytes | bytearray) -> list[tuple[int, int, int]]:
     """The runs of a sparse one: bytes of the opcode, length, register (0 for zeros)."""
     runs: list[tuple[int, int, int]] = []
     at, end = HEADER_SIZE, len(text)
@@ -110,12 +110,12 @@ def opcodes(text: bytes | bytearray) -> list[tuple[int, int, int]]:
     return runs
 
 
-def registers(text: bytes | bytearray) -> bytes:
+def decode_registers(text: bytes | bytearray) -> bytes:
     """All registers of a valid HyperLogLog, a byte each. CorruptedError when its opcodes are wrong."""
     if not is_sparse(text):
         letters = b2a_base64(text[:HEADER_SIZE - 1 : -1], newline=False)
         return letters.translate(_FROM_LETTERS)[::-1]
-    runs = opcodes(text)
+    runs = decode_opcodes(text)
     if sum([run[1] for run in runs]) != REGISTERS:
         raise CorruptedError
     return b"".join([bytes((number,)) * length for _, length, number in runs])
@@ -124,7 +124,7 @@ def registers(text: bytes | bytearray) -> bytes:
 def to_dense(buffer: bytearray) -> None:
     """Make a sparse one dense in place. CorruptedError when its opcodes are wrong."""
     if is_sparse(buffer):
-        set_dense(buffer, registers(buffer))
+        set_dense(buffer, decode_registers(buffer))
 
 
 def set_dense(buffer: bytearray, numbers: bytes) -> None:
@@ -141,10 +141,10 @@ def add(buffer: bytearray, element: bytes, sparse_max: int) -> bool:
 
     CorruptedError when opcodes are wrong, as far as that is noticed.
     """
-    index, number = place_of(element)
+    index, number = hash_element(element)
     if is_sparse(buffer):
-        return SparseWriter(buffer, sparse_max).raise_to(index, number)
-    return _raise_dense(buffer, index, number)
+        return SparseWriter(buffer, sparse_max).raise_register(index, number)
+    return _raise_dense_register(buffer, index, number)
 
 
 def add_all(buffer: bytearray, elements: list[bytes], sparse_max: int) -> int:
@@ -152,7 +152,7 @@ def add_all(buffer: bytearray, elements: list[bytes], sparse_max: int) -> int:
     return sum([add(buffer, element, sparse_max) for element in elements])
 
 
-def _raise_dense(buffer: bytearray, index: int, number: int) -> bool:
+def _raise_dense_register(buffer: bytearray, index: int, number: int) -> bool:
     at, shift = HEADER_SIZE + (index * 6 >> 3), index * 6 & 7
     word = int.from_bytes(buffer[at : at + 2], "little")
     if word >> shift & 63 >= number:
@@ -165,28 +165,28 @@ def _raise_dense(buffer: bytearray, index: int, number: int) -> bool:
     return True
 
 
-def write_all(buffer: bytearray, numbers: bytes, sparse_max: int) -> None:
+def merge_registers(buffer: bytearray, numbers: bytes, sparse_max: int) -> None:
     """Raise every register to at least its number in `numbers`, as PFMERGE does: one after the other."""
     if not is_sparse(buffer):
-        set_dense(buffer, bytes(map(max, registers(buffer), numbers)))
+        set_dense(buffer, bytes(map(max, decode_registers(buffer), numbers)))
         return
     writer = SparseWriter(buffer, sparse_max)
     for index in range(REGISTERS):
         if numbers[index]:
             if not is_sparse(buffer):
-                set_dense(buffer, bytes(map(max, registers(buffer), numbers)))
+                set_dense(buffer, bytes(map(max, decode_registers(buffer), numbers)))
                 return
-            writer.raise_to(index, numbers[index])
+            writer.raise_register(index, numbers[index])
 
 
-def _zeros(length: int) -> bytes:
+def _encode_zero_run(length: int) -> bytes:
     """The opcode of so many zeros."""
     if length <= 64:
         return bytes((length - 1,))
     return bytes((0x40 | length - 1 >> 8, length - 1 & 0xFF))
 
 
-def _run(number: int, length: int) -> int:
+def _encode_value_run(number: int, length: int) -> int:
     """The opcode of so many registers of one number."""
     return 0x80 | number - 1 << 2 | length - 1
 
@@ -202,57 +202,57 @@ class SparseWriter:
         self._sparse_max = sparse_max
         self._resume = (HEADER_SIZE, 0)
 
-    def raise_to(self, index: int, number: int) -> bool:
+    def raise_register(self, index: int, number: int) -> bool:
         """Make a register at least `number`, at or behind all that were raised before. True when it changed.
 
         The buffer may be dense afterwards; then this writer is done. CorruptedError when opcodes are wrong.
         """
         buffer = self._buffer
         if number > SPARSE_VALUE_MAX:
-            return self._promote(index, number)
-        before, before_last, at, first, code, span = self._find(index)
+            return self._promote_to_dense(index, number)
+        before, before_last, at, first, code, span = self._find_opcode(index)
         size = 2 if 0x40 <= code < 0x80 else 1
         if code >= 0x80:
             held = (code >> 2 & 31) + 1
             if held >= number:
                 return False
             if span == 1:
-                buffer[at] = _run(number, 1)
+                buffer[at] = _encode_value_run(number, 1)
             else:
                 parts = bytearray()
                 if index != first:
-                    parts.append(_run(held, index - first))
-                parts.append(_run(number, 1))
+                    parts.append(_encode_value_run(held, index - first))
+                parts.append(_encode_value_run(number, 1))
                 if index != first + span - 1:
-                    parts.append(_run(held, first + span - 1 - index))
-                if not self._fits(len(parts) - size):
-                    return self._promote(index, number)
+                    parts.append(_encode_value_run(held, first + span - 1 - index))
+                if not self._can_grow_by(len(parts) - size):
+                    return self._promote_to_dense(index, number)
                 buffer[at : at + size] = parts
         elif size == 1 and span == 1:
-            buffer[at] = _run(number, 1)
+            buffer[at] = _encode_value_run(number, 1)
         else:
             parts = bytearray()
             if index != first:
-                parts += _zeros(index - first)
-            parts.append(_run(number, 1))
+                parts += _encode_zero_run(index - first)
+            parts.append(_encode_value_run(number, 1))
             if index != first + span - 1:
-                parts += _zeros(first + span - 1 - index)
-            if not self._fits(len(parts) - size):
-                return self._promote(index, number)
+                parts += _encode_zero_run(first + span - 1 - index)
+            if not self._can_grow_by(len(parts) - size):
+                return self._promote_to_dense(index, number)
             buffer[at : at + size] = parts
         self._resume = before_last
-        self._merge(before)
-        forget_count(buffer)
+        self._merge_runs(before)
+        invalidate_cached_count(buffer)
         return True
 
-    def _fits(self, growth: int) -> bool:
+    def _can_grow_by(self, growth: int) -> bool:
         return growth <= 0 or len(self._buffer) + growth <= self._sparse_max
 
-    def _promote(self, index: int, number: int) -> bool:
+    def _promote_to_dense(self, index: int, number: int) -> bool:
         to_dense(self._buffer)
-        return _raise_dense(self._buffer, index, number)
+        return _raise_dense_register(self._buffer, index, number)
 
-    def _find(self, index: int) -> tuple[int, tuple[int, int], int, int, int, int]:
+    def _find_opcode(self, index: int) -> tuple[int, tuple[int, int], int, int, int, int]:
         """Where the opcode before is, where (and at which register) the one before that, and of the opcode that covers
         `index`: place, first register, first byte, length."""
         buffer = self._buffer
@@ -277,7 +277,7 @@ class SparseWriter:
             first += span
         raise CorruptedError
 
-    def _merge(self, at: int) -> None:
+    def _merge_runs(self, at: int) -> None:
         """Join neighbouring runs of the same number, in the five opcodes from `at` on."""
         buffer = self._buffer
         end = len(buffer)
@@ -305,12 +305,12 @@ def count(text: bytes | bytearray) -> int:
     """The estimated cardinality of a valid HyperLogLog. CorruptedError when its opcodes are wrong."""
     if is_sparse(text):
         histogram = [0] * 64
-        for _, length, number in opcodes(text):
+        for _, length, number in decode_opcodes(text):
             histogram[number] += length
         if sum(histogram) != REGISTERS:
             raise CorruptedError
         return _estimate(histogram)
-    return count_registers(registers(text))
+    return count_registers(decode_registers(text))
 
 
 def count_registers(numbers: bytes) -> int:

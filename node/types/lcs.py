@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from typing import NamedTuple
 
 
-class Match(NamedTuple):
+class LcsMatch(NamedTuple):
     """One run of equal bytes: first and last positions in either string."""
 
     first_start: int
@@ -24,22 +24,22 @@ class Match(NamedTuple):
         return self.first_end - self.first_start + 1
 
 
-def length(first: bytes, second: bytes) -> int:
+def compute_length(first: bytes, second: bytes) -> int:
     """How long the longest common subsequence is."""
     if len(first) > len(second):
         first, second = second, first
     flat = (1 << len(second)) - 1
-    for row in _rows(first, second):
+    for row in _iter_rows(first, second):
         flat = row
     return len(second) - flat.bit_count()
 
 
-def trace(first: bytes, second: bytes) -> tuple[bytes, list[Match]]:
+def find_subsequence(first: bytes, second: bytes) -> tuple[bytes, list[LcsMatch]]:
     """The subsequence that Redis finds among the longest ones, and its runs from the last to the first."""
-    rows = list(_rows(first, second))
+    rows = list(_iter_rows(first, second))
     width = len(second) // 8 + 1
     found = bytearray()
-    matches: list[Match] = []
+    matches: list[LcsMatch] = []
     run: list[int] | None = None
     i, j = len(first), len(second)
     row = rows[i - 1].to_bytes(width, "little") if i and j else b""
@@ -55,7 +55,7 @@ def trace(first: bytes, second: bytes) -> tuple[bytes, list[Match]]:
             moved = True
         else:
             if run is not None:
-                matches.append(Match(*run))
+                matches.append(LcsMatch(*run))
                 run = None
             # Redis goes up where the row above is longer than this row one column back: where this row grows here.
             moved = not row[(j - 1) >> 3] >> ((j - 1) & 7) & 1
@@ -66,12 +66,12 @@ def trace(first: bytes, second: bytes) -> tuple[bytes, list[Match]]:
         if moved and i:
             row = rows[i - 1].to_bytes(width, "little")
     if run is not None:
-        matches.append(Match(*run))
+        matches.append(LcsMatch(*run))
     found.reverse()
     return bytes(found), matches
 
 
-def _rows(first: bytes, second: bytes) -> Iterator[int]:
+def _iter_rows(first: bytes, second: bytes) -> Iterator[int]:
     """One row after each byte of `first`: bit j is 0 where the subsequence grows with byte j of `second`."""
     backwards = second[::-1]
     mask = (1 << len(second)) - 1

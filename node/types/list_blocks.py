@@ -16,7 +16,7 @@ PLAIN = 1 << 62
 """`Block.size` of a node that holds one element without a listpack around it."""
 
 PACKED_MAX = 8192
-ESTIMATE = 8
+ENTRY_OVERHEAD_ESTIMATE = 8
 """What Redis adds to an element's length when it asks whether a node has room for it."""
 _SIZE_LIMITS = (4096, 8192, 16384, 32768, 65536)
 _SAFE_SIZE = 8192
@@ -32,38 +32,38 @@ class ListLimits(Protocol):
     def list_max_listpack_size(self) -> int: ...
 
 
-def node_limits(fill: int) -> tuple[int, int]:
+def get_node_limits(fill: int) -> tuple[int, int]:
     """The bytes and the elements that a node may have by this setting."""
     if fill >= 0:
         return _NO_LIMIT, max(fill, 1)
     return _SIZE_LIMITS[min(-fill, len(_SIZE_LIMITS)) - 1], _NO_LIMIT
 
 
-class _Room(dict[int, tuple[int, int]]):
+class _CapacityTable(dict[int, tuple[int, int]]):
     """By setting: the bytes and the elements beyond which nothing is added to a node."""
 
     def __missing__(self, fill: int) -> tuple[int, int]:
-        size_max, count_max = node_limits(fill)
+        size_max, count_max = get_node_limits(fill)
         room = self[fill] = min(size_max, _SAFE_SIZE) if fill >= 0 else size_max, count_max
         return room
 
 
-ROOM = _Room()
+NODE_CAPACITY = _CapacityTable()
 
 
-def exceeds(fill: int, size: int, count: int) -> bool:
+def exceeds_node_limit(fill: int, size: int, count: int) -> bool:
     """Whether a node of so many bytes and elements is beyond this setting."""
-    size_max, count_max = ROOM[fill]
+    size_max, count_max = NODE_CAPACITY[fill]
     return size > size_max or count > count_max
 
 
-def entry_size(element: bytes) -> int:
+def compute_entry_size(element: bytes) -> int:
     """The bytes that an element takes in a listpack."""
     size = len(element)
     if size <= _INTEGER_DIGITS_MAX and element < ABOVE_INTEGERS:
         number = parse_int(element)
         if number is not None:
-            return _integer_size(number)
+            return _compute_integer_size(number)
     if size < 64:
         return size + 2
     size += 2 if size < 4096 else 5
@@ -74,7 +74,7 @@ def entry_size(element: bytes) -> int:
     return size + (3 if size < 2097151 else 4 if size < 268435455 else 5)
 
 
-def _integer_size(number: int) -> int:
+def _compute_integer_size(number: int) -> int:
     if 0 <= number <= 127:
         return 2
     if -4096 <= number <= 4095:
@@ -85,7 +85,7 @@ def _integer_size(number: int) -> int:
     return 10
 
 
-class Block:
+class ListBlock:
     """Some neighbouring elements. size: their bytes as a listpack, or PLAIN.
 
     items: the elements of an open block, None for a sealed one; packed: those of a sealed one, as `packed_form` has them.
@@ -99,7 +99,7 @@ class Block:
         self.backwards = backwards
         self.packed = b""
         self._count = 0
-        self.size = size or LISTPACK_OVERHEAD + sum(map(entry_size, self.items))
+        self.size = size or LISTPACK_OVERHEAD + sum(map(compute_entry_size, self.items))
 
     def __len__(self) -> int:
         items = self.items
@@ -115,7 +115,7 @@ class Block:
             return self.packed[1:-1].split(b"\0")
         return items[::-1] if self.backwards else items
 
-    def opened(self) -> list[bytes]:
+    def unseal(self) -> list[bytes]:
         """The elements of this block, open from now on, to be changed. `size` is the caller's to change with them."""
         items = self.items
         if items is None:
@@ -134,8 +134,8 @@ class Block:
             if packed.count(b"\0") == len(items) + 1:
                 self.packed, self._count, self.items, self.backwards = packed, len(items), None, False
 
-    def copy(self) -> Block:
-        twin = Block(self.items or (), self.size, backwards=self.backwards)
+    def copy(self) -> ListBlock:
+        twin = ListBlock(self.items or (), self.size, backwards=self.backwards)
         if self.items is None:
             twin.packed, twin._count, twin.items = self.packed, self._count, None
         return twin
@@ -146,7 +146,7 @@ class Block:
             return element in items
         return b"\0" not in element and b"\0%b\0" % element in self.packed
 
-    def part(self, start: int, stop: int) -> list[bytes]:
+    def get_slice(self, start: int, stop: int) -> list[bytes]:
         """The elements from index `start` to before `stop`, in a list of the caller's own."""
         items = self.items
         if items is not None and self.backwards:
@@ -154,27 +154,27 @@ class Block:
             return items[max(0, count - stop) : count - start][::-1]
         if items is not None:
             return items[start:stop]
-        return packed_part(self.packed, self._count, start, min(stop, self._count))
+        return slice_packed(self.packed, self._count, start, min(stop, self._count))
 
-    def has_room(self, element: bytes, fill: int) -> bool:
+    def can_insert(self, element: bytes, fill: int) -> bool:
         """Whether Redis would put one more element into this node."""
-        return not exceeds(fill, self.size + len(element) + ESTIMATE, len(self) + 1)
+        return not exceeds_node_limit(fill, self.size + len(element) + ENTRY_OVERHEAD_ESTIMATE, len(self) + 1)
 
 
-def packed_part(packed: bytes, count: int, start: int, stop: int) -> list[bytes]:
+def slice_packed(packed: bytes, count: int, start: int, stop: int) -> list[bytes]:
     """The elements from index `start` to before `stop` of a packed form with `count` elements; start is before stop."""
     if stop <= count >> 1:
         return packed.split(b"\0", stop + 1)[start + 1 : stop + 1]
     return packed.rsplit(b"\0", count + 1 - start)[1 : stop - count - 1]
 
 
-def packed_form(elements: list[bytes]) -> bytes | None:
+def pack_elements(elements: list[bytes]) -> bytes | None:
     """The packed form; None when there is none."""
     packed = b"\0".join((b"", *elements, b""))
     return packed if len(packed) <= PACKED_MAX and packed.count(b"\0") == len(elements) + 1 else None
 
 
-def remove_from(block: list[bytes], value: bytes, count: int, from_tail: bool) -> int:
+def remove_matches(block: list[bytes], value: bytes, count: int, from_tail: bool) -> int:
     """Remove up to `count` elements that are `value`, of which there is one at least. How many went."""
     if count == 1 and not from_tail:
         del block[block.index(value)]
@@ -189,8 +189,8 @@ def remove_from(block: list[bytes], value: bytes, count: int, from_tail: bool) -
     return len(chosen)
 
 
-def matches(
-    blocks: Sequence[Block], count: int, value: bytes, backwards: bool, looked_at: int
+def find_matches(
+    blocks: Sequence[ListBlock], count: int, value: bytes, backwards: bool, looked_at: int
 ) -> Iterator[int]:
     """Indices of elements that are `value`, among the first (or the last) `looked_at` of the `count` in these blocks."""
     if backwards:

@@ -14,7 +14,7 @@ _MULTIPLIER_64, _MULTIPLIER_32 = 0xC6A4A7935BD1E995, 0x5BD1E995
 VALUE_BYTES_MAX = 512 * 1024 * 1024
 """No probabilistic value may take more: as much as the longest string."""
 
-Hash = Callable[[bytes, int], int]
+HashFunction = Callable[[bytes, int], int]
 
 
 def _murmur64(text: bytes, seed: int) -> int:
@@ -45,25 +45,25 @@ def _murmur32(text: bytes, seed: int) -> int:
     return number ^ number >> 15
 
 
-_best: list[Hash] = [_murmur64, _murmur32]
+_implementations: list[HashFunction] = [_murmur64, _murmur32]
 
 
-def use(murmur64: Hash, murmur32: Hash) -> None:
+def set_implementations(murmur64: HashFunction, murmur32: HashFunction) -> None:
     """Compute them with these from now on."""
-    _best[:] = murmur64, murmur32
+    _implementations[:] = murmur64, murmur32
 
 
 def murmur64(text: bytes, seed: int) -> int:
     """MurmurHash64A: 64 bits, as is the seed."""
-    return _best[0](text, seed)
+    return _implementations[0](text, seed)
 
 
 def murmur32(text: bytes, seed: int) -> int:
     """MurmurHash2: 32 bits, as is the seed."""
-    return _best[1](text, seed)
+    return _implementations[1](text, seed)
 
 
-def hash_pair(item: bytes) -> tuple[int, int]:
+def compute_legacy_hashes(item: bytes) -> tuple[int, int]:
     """Two independent numbers of 64 bits, the second odd: what values go by that were made before these hashes were
     RedisBloom's (`old`). They keep their bits, and so their hash."""
     first, second = _PAIR.unpack(blake2b(item, digest_size=16).digest())

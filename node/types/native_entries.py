@@ -18,15 +18,15 @@ from hashslot.node.types.list_blocks import ListLimits
 from hashslot.node.types.set import Set, SetLimits
 from hashslot.node.types.stream import Stream, StreamLimits
 from hashslot.node.types.stream_id import MS_SHIFT, SEQUENCE_MASK
-from hashslot.node.types.stream_node import Node
+from hashslot.node.types.stream_node import StreamNode
 from hashslot.node.types.zset import ZSet, ZSetLimits
 
 _LIST_HEAD = Struct("=II")
 """How many elements, and their size as a listpack."""
 _ZSET_HEAD = Struct("=I")
 """How many members, with this bit set where each score has four bytes."""
-_NARROW = 1 << 31
-_SCORE = 8
+_FLOAT32_FLAG = 1 << 31
+_SCORE_BYTES = 8
 _STREAM_HEAD = Struct("=9Q6I")
 """What `native/streams.c` calls Packed: four ids, numbers of entries, sizes."""
 _STREAM_MAX = 8192
@@ -36,7 +36,7 @@ _STREAM_MAX = 8192
 def pack_hash(value: Hash, limits: HashLimits) -> bytes | None:
     """A small hash as the bytes of its entry."""
     store = value.store
-    if type(store) is bytes and value.deadlines is None and not value.is_table(limits):
+    if type(store) is bytes and value.expiries is None and not value.is_hashtable(limits):
         return store
     return None
 
@@ -51,7 +51,7 @@ def unpack_hash(data: bytes) -> Hash:
 def pack_set(value: Set, limits: SetLimits) -> bytes | None:
     """A small set as the bytes of its entry."""
     if value.loaded:
-        value.settle(limits)
+        value.normalize_encoding(limits)
     store = value.store
     if type(store) is bytes:
         return store
@@ -66,7 +66,7 @@ def unpack_set(data: bytes) -> Set:
 def pack_list(value: List, limits: ListLimits) -> bytes | None:
     """A small list as the bytes of its entry."""
     if value.loaded:
-        value.settle(limits)
+        value.normalize_encoding(limits)
     if value.packed is None or value.fill is not None:
         return None
     return _LIST_HEAD.pack(value.count, value.size) + value.packed
@@ -82,16 +82,16 @@ def unpack_list(data: bytes) -> List:
 
 def pack_zset(value: ZSet, limits: ZSetLimits) -> bytes | None:
     """A small sorted set as the bytes of its entry."""
-    value.settle(limits)
+    value.normalize_encoding(limits)
     packed = value.packed
     if packed is None or value.skiplist:
         return None
     count = len(value)
-    scores = array("d", packed[: count * _SCORE])
+    scores = array("d", packed[: count * _SCORE_BYTES])
     narrow = array("f", scores)
     if array("d", narrow) != scores:
         return _ZSET_HEAD.pack(count) + packed
-    return _ZSET_HEAD.pack(count | _NARROW) + narrow.tobytes() + packed[count * _SCORE :]
+    return _ZSET_HEAD.pack(count | _FLOAT32_FLAG) + narrow.tobytes() + packed[count * _SCORE_BYTES :]
 
 
 def unpack_zset(data: bytes) -> ZSet:
@@ -99,11 +99,11 @@ def unpack_zset(data: bytes) -> ZSet:
     value = ZSet()
     (count,) = _ZSET_HEAD.unpack_from(data)
     packed = data[_ZSET_HEAD.size :]
-    if count & _NARROW:
-        count ^= _NARROW
-        scores = count * _SCORE // 2
+    if count & _FLOAT32_FLAG:
+        count ^= _FLOAT32_FLAG
+        scores = count * _SCORE_BYTES // 2
         packed = array("d", array("f", packed[:scores])).tobytes() + packed[scores:]
-    value.hold_packed(packed, count)
+    value.set_packed(packed, count)
     return value
 
 
@@ -126,7 +126,7 @@ def unpack_stream(data: bytes) -> Stream:
     ids = [high << MS_SHIFT | low for low, high in zip(halves[::2], halves[1::2], strict=True)]
     first, value.last_id, value.first_id, value.max_deleted_id = ids
     at = _STREAM_HEAD.size + head
-    node = Node.from_parts(first, data[_STREAM_HEAD.size : at], data[at : at + body], data[at + body :])
+    node = StreamNode.from_parts(first, data[_STREAM_HEAD.size : at], data[at : at + body], data[at + body :])
     node.count, node.deleted, node.start = count, deleted, start
     value.load_node(node)
     value.length = count
@@ -135,11 +135,11 @@ def unpack_stream(data: bytes) -> Stream:
 
 def register() -> None:
     """Tell the native engine, hold big hashes and sets in its tables, and let it compute hashes."""
-    field_tables.use(core.Fields)
-    murmur.use(core.murmur64, core.murmur32)
-    vector_set.use(core.Graph, core.vector_stored, core.vector_projected)
-    core.register(core.KIND_HASH, Hash, pack_hash, unpack_hash)
-    core.register(core.KIND_SET, Set, pack_set, unpack_set)
-    core.register(core.KIND_LIST, List, pack_list, unpack_list)
-    core.register(core.KIND_ZSET, ZSet, pack_zset, unpack_zset)
-    core.register(core.KIND_STREAM, Stream, pack_stream, unpack_stream)
+    field_tables.set_table_class(core.FieldTable)
+    murmur.set_implementations(core.murmur64, core.murmur32)
+    vector_set.set_implementations(core.NativeVectorGraph, core.encode_vector, core.project_vector)
+    core.register_packed_type(core.KIND_HASH, Hash, pack_hash, unpack_hash)
+    core.register_packed_type(core.KIND_SET, Set, pack_set, unpack_set)
+    core.register_packed_type(core.KIND_LIST, List, pack_list, unpack_list)
+    core.register_packed_type(core.KIND_ZSET, ZSet, pack_zset, unpack_zset)
+    core.register_packed_type(core.KIND_STREAM, Stream, pack_stream, unpack_stream)

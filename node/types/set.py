@@ -18,14 +18,14 @@ from typing import Any, Protocol, TypeAlias
 
 from hashslot.gossip.ids import RandomSource
 from hashslot.node.text.numbers import parse_int
-from hashslot.node.types.field_tables import Table, as_table
-from hashslot.node.types.random_members import Drawable, shuffle_front
+from hashslot.node.types.field_tables import AnyFieldTable, to_table
+from hashslot.node.types.random_members import RandomSampling, shuffle_front
 
 _INTSET_ENTRIES_MAX = 1 << 30
 _WIDER = {"h": "i", "i": "q"}
 _EMPTY_PACK = b"\0"
 
-Store: TypeAlias = "array[int] | bytes | Table"
+Store: TypeAlias = "array[int] | bytes | AnyFieldTable"
 
 
 class SetLimits(Protocol):
@@ -41,7 +41,7 @@ class SetLimits(Protocol):
     def set_max_listpack_value(self) -> int: ...
 
 
-class Set(Drawable):
+class Set(RandomSampling):
     """The value of a set key.
 
     store: see above; never empty while the key exists. table: whether Redis would hold it as a hash table. loaded: it
@@ -51,19 +51,19 @@ class Set(Drawable):
     __slots__ = ("loaded", "store", "table")
 
     def __init__(self, store: Store, *, table: bool = False, loaded: bool = False) -> None:
-        self._urn = None
+        self._sampling_index = None
         self.store = store
         self.table = table
         self.loaded = loaded
 
     @staticmethod
-    def of(member: bytes, count: int, limits: SetLimits) -> Set:
+    def create_for(member: bytes, count: int, limits: SetLimits) -> Set:
         """An empty set, in the form for a request that adds `count` members of which this is the first."""
         if count <= limits.set_max_intset_entries and parse_int(member) is not None:
             return Set(array("h"))
         if count <= limits.set_max_listpack_entries:
             return Set(_EMPTY_PACK)
-        return Set(as_table({}), table=True)
+        return Set(to_table({}), table=True)
 
     @staticmethod
     def empty(*, integers: bool) -> Set:
@@ -71,7 +71,7 @@ class Set(Drawable):
         return Set(array("h") if integers else _EMPTY_PACK)
 
     @staticmethod
-    def listpack(members: list[bytes], *, loaded: bool = False) -> Set:
+    def from_listpack(members: list[bytes], *, loaded: bool = False) -> Set:
         """A listpack of these members, which differ."""
         made = Set(_EMPTY_PACK, loaded=loaded)
         made._pack(members)
@@ -90,7 +90,7 @@ class Set(Drawable):
         if not isinstance(store, array):
             return member in store
         number = parse_int(member)
-        return number is not None and self._place(number) is not None
+        return number is not None and self._find_integer(number) is not None
 
     @property
     def is_empty(self) -> bool:
@@ -105,7 +105,7 @@ class Set(Drawable):
             return store[1:-1].split(b"\0") if len(store) > 1 else []
         return [b"%d" % number for number in store] if isinstance(store, array) else list(store)
 
-    def lookup(self) -> Table:
+    def as_mapping(self) -> AnyFieldTable:
         """The members as keys, to test many for membership. Not to be changed."""
         store = self.store
         return dict.fromkeys(self.members()) if isinstance(store, (bytes, array)) else store
@@ -122,7 +122,7 @@ class Set(Drawable):
     # Encoding -----------------------------------------------------------------------------------------------------
 
     @property
-    def form(self) -> str:
+    def current_encoding(self) -> str:
         """OBJECT ENCODING of the set as it is, settled or not."""
         if self.table:
             return "hashtable"
@@ -131,44 +131,44 @@ class Set(Drawable):
     def encoding(self, limits: SetLimits) -> str:
         """What OBJECT ENCODING calls it."""
         if self.loaded:
-            self.settle(limits)
-        return self.form
+            self.normalize_encoding(limits)
+        return self.current_encoding
 
-    def settle(self, limits: SetLimits) -> None:
+    def normalize_encoding(self, limits: SetLimits) -> None:
         """Bring a set as loaded into the form that Redis would have given it while loading."""
         self.loaded = False
         size = len(self)
         if isinstance(self.store, array):
             if size > limits.set_max_intset_entries:
-                self._to_table()
+                self._convert_to_table()
         elif not self.table:
             if size > limits.set_max_listpack_entries:
-                self._to_table()
+                self._convert_to_table()
         elif size <= min(limits.set_max_intset_entries, _INTSET_ENTRIES_MAX):
             members = self.members()
             self.store, self.table = array("h"), False
             self.update(members, limits)
         elif not isinstance(self.store, bytes):
-            self.store = as_table(self.store)
+            self.store = to_table(self.store)
 
-    def expect(self, count: int, limits: SetLimits) -> None:
+    def prepare_to_add(self, count: int, limits: SetLimits) -> None:
         """A request is about to add `count` members: be a table at once when a compact form would not hold them."""
         if self.loaded:
-            self.settle(limits)
+            self.normalize_encoding(limits)
         if not self.table:
             compact = isinstance(self.store, array)
             if count > (limits.set_max_intset_entries if compact else limits.set_max_listpack_entries):
-                self._to_table()
+                self._convert_to_table()
 
-    def to_intset(self, limits: SetLimits) -> None:
+    def try_convert_to_intset(self, limits: SetLimits) -> None:
         """All members are integers: be an intset, unless there are too many of them."""
         if isinstance(self.store, array) or len(self) > min(limits.set_max_intset_entries, _INTSET_ENTRIES_MAX):
             return
         numbers = sorted(map(int, self.members()))
-        self.store, self.table = narrowest(numbers), False
+        self.store, self.table = make_narrowest_array(numbers), False
 
-    def _to_table(self) -> Table:
-        members = self.store = as_table(self.lookup())
+    def _convert_to_table(self) -> AnyFieldTable:
+        members = self.store = to_table(self.as_mapping())
         self.table = True
         return members
 
@@ -184,39 +184,39 @@ class Set(Drawable):
     def update(self, members: list[bytes], limits: SetLimits) -> int:
         """Add members one after the other. Returns how many are new."""
         if self.loaded:
-            self.settle(limits)
+            self.normalize_encoding(limits)
         added = 0
         for at, member in enumerate(members):
             if self.table:
-                return added + self._fill(members[at:] if at else members)
+                return added + self._add_to_table(members[at:] if at else members)
             added += self.add(member, limits)
         return added
 
-    def _fill(self, members: list[bytes]) -> int:
+    def _add_to_table(self, members: list[bytes]) -> int:
         """Add members to a table."""
         store = self.store
         assert not isinstance(store, (bytes, array))
         before = len(store)
-        if self._urn is None:
+        if self._sampling_index is None:
             store.update(dict.fromkeys(members))
         else:
             for member in members:
                 if member not in store:
                     store[member] = None
-                    self.added(member)
+                    self.on_added(member)
         return len(store) - before
 
     def add(self, member: bytes, limits: SetLimits) -> bool:
         """Add one member. False when it is there already."""
         if self.loaded:
-            self.settle(limits)
+            self.normalize_encoding(limits)
         store = self.store
         if self.table:
             if member in store:
                 return False
             store[member] = None  # type: ignore[index,call-overload]
-            if self._urn is not None:
-                self.added(member)
+            if self._sampling_index is not None:
+                self.on_added(member)
             return True
         if isinstance(store, bytes):
             if b"\0%b\0" % member in store and b"\0" not in member:
@@ -226,7 +226,7 @@ class Set(Drawable):
         elif member in store:
             return False
         if len(self) >= limits.set_max_listpack_entries or len(member) > limits.set_max_listpack_value:
-            self._to_table()[member] = None
+            self._convert_to_table()[member] = None
         else:
             self._add_to_listpack(member)
         return True
@@ -250,19 +250,19 @@ class Set(Drawable):
             at = bisect_left(store, number)
             if at < size and store[at] == number:
                 return False
-            self._insert(at, number)
+            self._insert_integer(at, number)
             if size >= min(limits.set_max_intset_entries, _INTSET_ENTRIES_MAX):
-                self._to_table()
+                self._convert_to_table()
             return True
         longest = limits.set_max_listpack_value
         digits = max(len(str(store[0])), len(str(store[-1]))) if size else 0
         if size < limits.set_max_listpack_entries and max(len(member), digits) <= longest:
             self._pack([*self.members(), member])
         else:
-            self._to_table()[member] = None
+            self._convert_to_table()[member] = None
         return True
 
-    def _insert(self, at: int, number: int) -> None:
+    def _insert_integer(self, at: int, number: int) -> None:
         """Put a number into the array, which may have to become wider: it never gets narrower, as in Redis."""
         store = self.store
         assert isinstance(store, array)
@@ -275,7 +275,7 @@ class Set(Drawable):
                 self.store = store
                 return
 
-    def _place(self, number: int) -> int | None:
+    def _find_integer(self, number: int) -> int | None:
         """Where a number stands in the array; None when it does not."""
         store = self.store
         assert isinstance(store, array)
@@ -285,14 +285,14 @@ class Set(Drawable):
     def remove(self, member: bytes, limits: SetLimits) -> bool:
         """Remove one member. False when it is not there."""
         if self.loaded:
-            self.settle(limits)
+            self.normalize_encoding(limits)
         store = self.store
         if not isinstance(store, (bytes, array)):
             if member not in store:
                 return False
             del store[member]
-            if self._urn is not None:
-                self.removed(member)
+            if self._sampling_index is not None:
+                self.on_removed(member)
             return True
         if isinstance(store, bytes):
             if member not in self:
@@ -300,7 +300,7 @@ class Set(Drawable):
             self.store = store.replace(b"\0%b\0" % member, b"\0", 1)
             return True
         number = parse_int(member)
-        at = None if number is None else self._place(number)
+        at = None if number is None else self._find_integer(number)
         if at is None:
             return False
         del store[at]
@@ -308,48 +308,48 @@ class Set(Drawable):
 
     # Drawing ------------------------------------------------------------------------------------------------------
 
-    def draw(self, count: int, random: RandomSource) -> list[bytes]:
+    def sample_members(self, count: int, random: RandomSource) -> list[bytes]:
         """`count` members drawn one by one, so that one may come again. O(1) each, but for the first of many."""
         store = self.store
         if not isinstance(store, (bytes, array)):
-            return self._draw(store, count, random)
+            return self._sample(store, count, random)
         members = self.members()
         size = len(members)
         return [members[random.randrange(size)] for _ in range(count)]
 
-    def draw_distinct(self, count: int, random: RandomSource) -> list[bytes]:
+    def sample_distinct_members(self, count: int, random: RandomSource) -> list[bytes]:
         """`count` different members in any order; all of them when there are no more."""
         store = self.store
         if not isinstance(store, (bytes, array)):
-            return self._draw_distinct(store, count, random)
+            return self._sample_distinct(store, count, random)
         members = self.members()
         if count < len(members):
             shuffle_front(members, count, random)
         return members[:count]
 
-    def take(self, random: RandomSource, limits: SetLimits) -> bytes:
+    def pop_random(self, random: RandomSource, limits: SetLimits) -> bytes:
         """Remove one member, each equally likely, and return it. O(1), but for the first of many."""
         if self.loaded:
-            self.settle(limits)
+            self.normalize_encoding(limits)
         store = self.store
         if not isinstance(store, (bytes, array)):
-            urn = self._urn
+            urn = self._sampling_index
             if urn is None:
-                return self._take(store, random)
-            name = urn.take(random)
+                return self._pop_random(store, random)
+            name = urn.pop_random(random)
             del store[name]
             return name
-        member = self.draw(1, random)[0]
+        member = self.sample_members(1, random)[0]
         self.remove(member, limits)
         return member
 
-    def take_many(self, count: int, random: RandomSource, limits: SetLimits) -> list[bytes]:
+    def pop_random_many(self, count: int, random: RandomSource, limits: SetLimits) -> list[bytes]:
         """Remove `count` members (fewer than there are) and return them. O(count), or O(N) when few are left."""
         if self.loaded:
-            self.settle(limits)
+            self.normalize_encoding(limits)
         store = self.store
         if not isinstance(store, (bytes, array)) and count * 3 < len(store):
-            return [self._take(store, random) for _ in range(count)]
+            return [self._pop_random(store, random) for _ in range(count)]
         members = self.members()
         if count * 2 <= len(members):
             shuffle_front(members, count, random)
@@ -358,10 +358,10 @@ class Set(Drawable):
             kept_count = len(members) - count
             shuffle_front(members, kept_count, random)
             taken, kept = members[kept_count:], set(members[:kept_count])
-        self._drop(taken, kept)
+        self._remove_members(taken, kept)
         return taken
 
-    def _drop(self, taken: list[bytes], kept: set[bytes] | None) -> None:
+    def _remove_members(self, taken: list[bytes], kept: set[bytes] | None) -> None:
         """Remove these members; `kept`: the others, where they are fewer. What is kept stays in its order."""
         store = self.store
         gone = set(taken)
@@ -371,11 +371,11 @@ class Set(Drawable):
         elif isinstance(store, bytes):
             self._pack(rest)
         else:
-            self.store = as_table(dict.fromkeys(rest)) if self.table else dict.fromkeys(rest)
-            self._urn = None
+            self.store = to_table(dict.fromkeys(rest)) if self.table else dict.fromkeys(rest)
+            self._sampling_index = None
 
 
-def narrowest(numbers: list[int]) -> array[int]:
+def make_narrowest_array(numbers: list[int]) -> array[int]:
     """An array of these ascending numbers in the narrowest width."""
     for code in "hi":
         try:
@@ -391,7 +391,7 @@ def intersection(sets: list[Set], limit: int = 0) -> list[bytes]:
     common = smallest.members()
     for other in others:
         if other is not smallest:
-            lookup = other.lookup()
+            lookup = other.as_mapping()
             if limit and other is others[-1]:
                 return list(islice((member for member in common if member in lookup), limit))
             common = [member for member in common if member in lookup]
@@ -404,7 +404,7 @@ def union(sets: list[Set]) -> list[bytes]:
         return sets[0].members()
     members: dict[bytes, Any] = {}
     for one in sets:
-        members.update(one.lookup())
+        members.update(one.as_mapping())
     if all(isinstance(one.store, array) for one in sets):
         return [b"%d" % number for number in sorted(map(int, members))]
     return list(members)
@@ -416,6 +416,6 @@ def difference(first: Set, others: list[Set]) -> list[bytes]:
         return []
     members = first.members()
     for other in sorted(others, key=len, reverse=True):
-        lookup = other.lookup()
+        lookup = other.as_mapping()
         members = [member for member in members if member not in lookup]
     return members

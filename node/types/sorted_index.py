@@ -17,27 +17,27 @@ from typing import Any
 
 from hashslot.gossip.ids import RandomSource
 
-LOAD = 128
+BLOCK_SIZE = 128
 """Members in a block when it is made; it is split at twice as many and joined with a neighbour at half as many."""
 
-_SPLIT_ABOVE = LOAD * 2
-_JOIN_BELOW = LOAD // 2
+_SPLIT_ABOVE = BLOCK_SIZE * 2
+_JOIN_BELOW = BLOCK_SIZE // 2
 
 Bisect = Callable[[Any, Any], int]
 
 
-class Order:
+class SortedIndex:
     """The members of a sorted set in order. Ranks count from 0; whoever changes it knows each member's score."""
 
     __slots__ = ("_last_members", "_last_scores", "_members", "_scores", "_tree", "size")
 
     def __init__(self, scores: dict[bytes, float]) -> None:
         """O(n) for scores that come in order or, as in a file, from the highest down; else O(n log n)."""
-        members, values = _in_order(scores)
-        starts = range(0, len(members), LOAD) or (0,)
-        self.fill([members[at : at + LOAD] for at in starts], [values[at : at + LOAD] for at in starts])
+        members, values = _sort_members(scores)
+        starts = range(0, len(members), BLOCK_SIZE) or (0,)
+        self.replace_blocks([members[at : at + BLOCK_SIZE] for at in starts], [values[at : at + BLOCK_SIZE] for at in starts])
 
-    def fill(self, members: list[list[bytes]], scores: list[array[float]]) -> None:
+    def replace_blocks(self, members: list[list[bytes]], scores: list[array[float]]) -> None:
         """Replace the contents with these blocks. A block may be empty only if it is the only one."""
         self.size = sum(map(len, members))
         self._scores, self._members = scores, members
@@ -45,9 +45,9 @@ class Order:
         self._last_members = [block[-1] for block in members if block]
         self._tree: array[int] | None = None
 
-    def copy(self) -> Order:
+    def copy(self) -> SortedIndex:
         """An equal order that shares nothing that changes with this one."""
-        twin = Order({})
+        twin = SortedIndex({})
         twin.size = self.size
         twin._scores = [block[:] for block in self._scores]
         twin._members = [block[:] for block in self._members]
@@ -74,7 +74,7 @@ class Order:
             self._last_members[at] = member
         else:
             if last_scores[at] == score:
-                at = self._among_equals(at, score, member)
+                at = self._find_block_among_ties(at, score, member)
             scores, members = self._scores[at], self._members[at]
             place = bisect_left(scores, score)
             size = len(scores)
@@ -88,7 +88,7 @@ class Order:
         if len(scores) > _SPLIT_ABOVE:
             self._split(at)
         elif self._tree is not None:
-            self._count(at, 1)
+            self._update_tree(at, 1)
 
     def remove(self, score: float, member: bytes) -> None:
         """Take out a member that is there with this score."""
@@ -101,7 +101,7 @@ class Order:
             self._join(at)
             return
         if self._tree is not None:
-            self._count(at, -1)
+            self._update_tree(at, -1)
         if place == size:
             if size:
                 self._last_scores[at] = scores[-1]
@@ -113,8 +113,8 @@ class Order:
         """Take out the members of ranks `start` up to `stop` (not included), and return them in order."""
         if start >= stop:
             return []
-        first, offset = self._at_rank(start)
-        last, end = self._at_rank(stop - 1)
+        first, offset = self._locate_rank(start)
+        last, end = self._locate_rank(stop - 1)
         end += 1
         if first == last:
             gone = self._members[first][offset:end]
@@ -131,10 +131,10 @@ class Order:
         self.size -= len(gone)
         self._tree = None
         for at in (first + 1, first) if first != last else (first,):
-            self._settle(at)
+            self._rebalance_block(at)
         return gone
 
-    def _settle(self, at: int) -> None:
+    def _rebalance_block(self, at: int) -> None:
         """Put a block in order from which many members went."""
         scores = self._scores[at]
         if scores:
@@ -175,29 +175,29 @@ class Order:
     def rank(self, score: float, member: bytes) -> int:
         """How many members stand before this one, which is there with this score."""
         at, place = self._find(score, member)
-        return self._before(at) + place
+        return self._count_before_block(at) + place
 
-    def below(self, score: float, or_equal: bool) -> int:
+    def count_below_score(self, score: float, or_equal: bool) -> int:
         """How many members have a score below this one (or equal to it)."""
         bisect: Bisect = bisect_right if or_equal else bisect_left
-        return self._below(bisect, self._last_scores, self._scores, score)
+        return self._count_below(bisect, self._last_scores, self._scores, score)
 
-    def lexically_below(self, member: bytes, or_equal: bool) -> int:
+    def count_below_member(self, member: bytes, or_equal: bool) -> int:
         """How many members are below this one (or it itself) as bytes; only right while all scores are equal."""
         bisect: Bisect = bisect_right if or_equal else bisect_left
-        return self._below(bisect, self._last_members, self._members, member)
+        return self._count_below(bisect, self._last_members, self._members, member)
 
-    def _below(self, bisect: Bisect, lasts: Any, blocks: list[Any], bound: Any) -> int:
+    def _count_below(self, bisect: Bisect, lasts: Any, blocks: list[Any], bound: Any) -> int:
         at = bisect(lasts, bound)
         if at == len(lasts):
             return self.size
-        return self._before(at) + bisect(blocks[at], bound)
+        return self._count_before_block(at) + bisect(blocks[at], bound)
 
     def members(self, start: int, stop: int) -> list[bytes]:
         """Members of the ranks `start` up to `stop` (not included), 0 <= start <= stop <= size."""
         if start >= stop:
             return []
-        at, offset = self._at_rank(start)
+        at, offset = self._locate_rank(start)
         wanted = stop - start
         members = self._members[at][offset : offset + wanted]
         while len(members) < wanted:
@@ -210,7 +210,7 @@ class Order:
         members = self.members(start, stop)
         if not members:
             return members, []
-        at, offset = self._at_rank(start)
+        at, offset = self._locate_rank(start)
         wanted = stop - start
         scores: list[float] = self._scores[at][offset : offset + wanted].tolist()
         while len(scores) < wanted:
@@ -218,7 +218,7 @@ class Order:
             scores += self._scores[at][: wanted - len(scores)]
         return members, scores
 
-    def blocks(self, stop: int) -> list[tuple[list[bytes], array[float]]]:
+    def copy_blocks(self, stop: int) -> list[tuple[list[bytes], array[float]]]:
         """Members of the ranks below `stop` and their scores in order, block by block, in lists of the caller's own."""
         found: list[tuple[list[bytes], array[float]]] = []
         for members, scores in zip(self._members, self._scores, strict=True):
@@ -228,7 +228,7 @@ class Order:
             stop -= len(members)
         return found
 
-    def random_members(self, count: int, random: RandomSource) -> list[bytes]:
+    def sample_members(self, count: int, random: RandomSource) -> list[bytes]:
         """`count` members drawn one by one, each equally likely, in O(1) each; it must not be empty.
 
         A place in any block is drawn as if all were full: since all but one are a quarter full, few draws are in vain.
@@ -244,7 +244,7 @@ class Order:
                 drawn.append(block[place])
         return drawn
 
-    def _among_equals(self, at: int, score: float, member: bytes) -> int:
+    def _find_block_among_ties(self, at: int, score: float, member: bytes) -> int:
         """Of the blocks from `at` on, the first whose last score is `score`: the one to which `member` belongs."""
         last_scores = self._last_scores
         end = bisect_right(last_scores, score, at)
@@ -256,7 +256,7 @@ class Order:
         at = bisect_left(self._last_scores, score)
         if at < len(self._last_scores):
             if self._last_scores[at] == score:
-                at = self._among_equals(at, score, member)
+                at = self._find_block_among_ties(at, score, member)
             scores, members = self._scores[at], self._members[at]
             place = bisect_left(scores, score)
             if place < len(scores) and members[place] != member:
@@ -267,7 +267,7 @@ class Order:
 
     # Counting -----------------------------------------------------------------------------------------------------
 
-    def _built(self) -> array[int]:
+    def _ensure_tree(self) -> array[int]:
         """The Fenwick tree over the sizes of the blocks, made one level at a time."""
         if self._tree is None:
             sums = list(map(len, self._scores))
@@ -278,7 +278,7 @@ class Order:
             self._tree = array("q", sums)
         return self._tree
 
-    def _count(self, at: int, change: int) -> None:
+    def _update_tree(self, at: int, change: int) -> None:
         tree = self._tree
         assert tree is not None
         size = len(tree)
@@ -286,18 +286,18 @@ class Order:
             tree[at] += change
             at |= at + 1
 
-    def _before(self, at: int) -> int:
+    def _count_before_block(self, at: int) -> int:
         """How many members are in the blocks before this one."""
         if at == 0:
             return 0
-        tree = self._built()
+        tree = self._ensure_tree()
         total = 0
         while at:
             total += tree[at - 1]
             at &= at - 1
         return total
 
-    def _at_rank(self, rank: int) -> tuple[int, int]:
+    def _locate_rank(self, rank: int) -> tuple[int, int]:
         """The block and the place in it of the member of this rank, which is less than `size`."""
         blocks = self._scores
         if rank < len(blocks[0]):
@@ -305,7 +305,7 @@ class Order:
         from_end = self.size - rank
         if from_end <= len(blocks[-1]):
             return len(blocks) - 1, len(blocks[-1]) - from_end
-        tree = self._built()
+        tree = self._ensure_tree()
         size = len(tree)
         at = 0
         step = 1 << (size.bit_length() - 1)
@@ -318,58 +318,58 @@ class Order:
         return at, rank
 
 
-class Descent:
+class SortedIndexBuilder:
     """The order of a sorted set that is being read, made block by block as its members come: none is left for the end.
 
     They come from the highest down, as they stand in files. From the first block on that does not, they are put in one
     by one.
     """
 
-    __slots__ = ("_members", "_order", "_values", "taken")
+    __slots__ = ("_members", "_index", "_scores", "member_count")
 
     def __init__(self) -> None:
-        self.taken = 0
+        self.member_count = 0
         """How many members it has."""
         self._members: list[list[bytes]] = []
-        self._values: list[array[float]] = []
-        self._order: Order | None = None
+        self._scores: list[array[float]] = []
+        self._index: SortedIndex | None = None
 
-    def take(self, scores: dict[bytes, float]) -> None:
+    def add_new_members(self, scores: dict[bytes, float]) -> None:
         """Take the members that came to `scores` since the last call."""
-        count = len(scores) - self.taken
+        count = len(scores) - self.member_count
         if not count:
             return
-        self.taken = len(scores)
+        self.member_count = len(scores)
         members = list(islice(reversed(scores), count))
         values = array("d", islice(reversed(scores.values()), count))
-        if self._order is None and not self._goes_on(members, values, scores):
-            self._order = self._made()
-        if self._order is None:
+        if self._index is None and not self._can_prepend(members, values, scores):
+            self._index = self._build_index()
+        if self._index is None:
             self._members.append(members)
-            self._values.append(values)
+            self._scores.append(values)
         else:
             for score, member in zip(values, members, strict=True):
-                self._order.add(score, member)
+                self._index.add(score, member)
 
-    def _goes_on(self, members: list[bytes], values: array[float], scores: dict[bytes, float]) -> bool:
+    def _can_prepend(self, members: list[bytes], values: array[float], scores: dict[bytes, float]) -> bool:
         """Whether these are a block that stands before all others. Equal scores within it are put in order."""
         if not all(map(le, values, islice(values, 1, None))):
             return False
-        _order_equals(members, values, scores.__getitem__)
-        return not self._members or (values[-1], members[-1]) < (self._values[-1][0], self._members[-1][0])
+        _sort_ties(members, values, scores.__getitem__)
+        return not self._members or (values[-1], members[-1]) < (self._scores[-1][0], self._members[-1][0])
 
-    def _made(self) -> Order:
-        order = Order({})
+    def _build_index(self) -> SortedIndex:
+        order = SortedIndex({})
         if self._members:
-            order.fill(self._members[::-1], self._values[::-1])
+            order.replace_blocks(self._members[::-1], self._scores[::-1])
         return order
 
-    def ended(self) -> Order:
+    def finish(self) -> SortedIndex:
         """All were taken."""
-        return self._order or self._made()
+        return self._index or self._build_index()
 
 
-def _in_order(scores: dict[bytes, float]) -> tuple[list[bytes], array[float]]:
+def _sort_members(scores: dict[bytes, float]) -> tuple[list[bytes], array[float]]:
     """Members and scores in order."""
     score_of = scores.__getitem__
     members, values = list(scores), array("d", scores.values())
@@ -379,11 +379,11 @@ def _in_order(scores: dict[bytes, float]) -> tuple[list[bytes], array[float]]:
     elif not all(map(le, values, islice(values, 1, None))):
         members.sort(key=score_of)
         values = array("d", map(score_of, members))
-    _order_equals(members, values, score_of)
+    _sort_ties(members, values, score_of)
     return members, values
 
 
-def _order_equals(members: list[bytes], scores: array[float], score_of: Callable[[bytes], float]) -> None:
+def _sort_ties(members: list[bytes], scores: array[float], score_of: Callable[[bytes], float]) -> None:
     """Put members of the same score, which are neighbours, in order: faster than to sort by both at once."""
     equal = list(compress(count(1), map(eq, scores, islice(scores, 1, None))))
     at = 0

@@ -15,7 +15,7 @@ DELIVERIES_MAX = (1 << 63) - 1
 """No entry counts as delivered more often than this: an entry that is said to be bad is, at once."""
 
 _CHUNK = 128
-_GIVEN_BACK_MS = -(1 << 62)
+_NACKED_BASE_MS = -(1 << 62)
 
 
 class Delivery:
@@ -33,27 +33,27 @@ class Delivery:
         self.count = min(count, DELIVERIES_MAX)
 
     @property
-    def is_given_back(self) -> bool:
+    def is_nacked(self) -> bool:
         """Whether nobody has the entry."""
         return self.time_ms < 0
 
     @property
-    def shown_ms(self) -> int:
+    def reported_ms(self) -> int:
         """The time of delivery as users and files have it: 0 when the entry was given back."""
         return max(0, self.time_ms)
 
 
-class Pending:
+class PendingEntries:
     """Deliveries by entry id, in order of ids. Adding at the end, finding and removing are O(1), seeking is O(log N).
 
     The sorted ids keep those that were removed until they are half of all.
     """
 
-    __slots__ = ("_order", "_start", "entries")
+    __slots__ = ("_sorted_ids", "_start", "entries")
 
     def __init__(self) -> None:
         self.entries: dict[int, Delivery] = {}
-        self._order: list[int] = []
+        self._sorted_ids: list[int] = []
         self._start = 0
         """Ids before this place were removed."""
 
@@ -66,7 +66,7 @@ class Pending:
 
     def add(self, number: int, delivery: Delivery) -> None:
         """Enter a delivery, in place of one of the same entry."""
-        order = self._order
+        order = self._sorted_ids
         if not order or number > order[-1]:
             order.append(number)
         elif number not in self.entries:
@@ -79,20 +79,20 @@ class Pending:
     def remove(self, number: int) -> None:
         """Remove a delivery that is there."""
         del self.entries[number]
-        order, entries = self._order, self.entries
+        order, entries = self._sorted_ids, self.entries
         start = self._start
         if order[start] == number:
             while start < len(order) and order[start] not in entries:
                 start += 1
             self._start = start
         if len(order) > 32 and len(order) > 2 * len(entries):
-            self._order = [one for one in order if one in entries]
+            self._sorted_ids = [one for one in order if one in entries]
             self._start = 0
 
-    def ids_from(self, start: int) -> Iterator[int]:
+    def iter_ids_from(self, start: int) -> Iterator[int]:
         """The ids from `start` on, in order. Those that were yielded may be removed meanwhile."""
         while True:
-            order, entries = self._order, self.entries
+            order, entries = self._sorted_ids, self.entries
             at = bisect_left(order, start, self._start)
             chunk = order[at : at + _CHUNK]
             for number in chunk:
@@ -102,13 +102,13 @@ class Pending:
                 return
             start = chunk[-1] + 1
 
-    def first(self) -> int:
+    def first_id(self) -> int:
         """The lowest id. StopIteration when there is none."""
-        return next(self.ids_from(0))
+        return next(self.iter_ids_from(0))
 
-    def last(self) -> int:
+    def last_id(self) -> int:
         """The highest id. IndexError when there is none."""
-        order, entries = self._order, self.entries
+        order, entries = self._sorted_ids, self.entries
         while order[-1] not in entries:
             order.pop()
         return order[-1]
@@ -123,7 +123,7 @@ class Consumer:
         self.name = name
         self.seen_ms = seen_ms
         self.active_ms = active_ms
-        self.pending = Pending()
+        self.pending = PendingEntries()
 
 
 class ConsumerGroup:
@@ -132,16 +132,16 @@ class ConsumerGroup:
     nobody: who stands for a consumer of entries that were given back.
     """
 
-    __slots__ = ("_by_time", "_returns", "consumers", "entries_read", "last_id", "nobody", "pending")
+    __slots__ = ("_idle_heap", "_nack_count", "consumers", "entries_read", "last_id", "nack_consumer", "pending")
 
     def __init__(self, last_id: int, entries_read: int = UNKNOWN) -> None:
         self.last_id = last_id
         self.entries_read = entries_read
-        self.pending = Pending()
+        self.pending = PendingEntries()
         self.consumers: dict[bytes, Consumer] = {}
-        self.nobody = Consumer(b"", 0)
-        self._returns = 0
-        self._by_time: list[tuple[int, int]] | None = None
+        self.nack_consumer = Consumer(b"", 0)
+        self._nack_count = 0
+        self._idle_heap: list[tuple[int, int]] | None = None
         """A heap of the deliveries' times and ids, outdated ones among them; None until somebody claims by time."""
 
     def copy(self) -> ConsumerGroup:
@@ -149,21 +149,21 @@ class ConsumerGroup:
         twin = ConsumerGroup(self.last_id, self.entries_read)
         for name, consumer in self.consumers.items():
             twin.consumers[name] = Consumer(name, consumer.seen_ms, consumer.active_ms)
-        for number in self.pending.ids_from(0):
+        for number in self.pending.iter_ids_from(0):
             delivery = self.pending.entries[number]
-            consumer = twin.nobody if delivery.is_given_back else twin.consumers[delivery.consumer.name]
+            consumer = twin.nack_consumer if delivery.is_nacked else twin.consumers[delivery.consumer.name]
             twin.assign(number, consumer, delivery.time_ms, delivery.count)
-        twin._returns = self._returns
+        twin._nack_count = self._nack_count
         return twin
 
-    def give_back(self, number: int, count: int) -> Delivery:
+    def nack(self, number: int, count: int) -> Delivery:
         """The entry is nobody's from now on, and counts as delivered so many times."""
-        self._returns += 1
-        return self.assign(number, self.nobody, _GIVEN_BACK_MS + self._returns, count)
+        self._nack_count += 1
+        return self.assign(number, self.nack_consumer, _NACKED_BASE_MS + self._nack_count, count)
 
-    def given_back(self) -> list[int]:
+    def list_nacked_ids(self) -> list[int]:
         """The entries that are nobody's, first those that were given back first."""
-        entries = self.nobody.pending.entries
+        entries = self.nack_consumer.pending.entries
         return sorted(entries, key=lambda number: entries[number].time_ms)
 
     def assign(self, number: int, consumer: Consumer, time_ms: int, count: int) -> Delivery:
@@ -173,8 +173,8 @@ class ConsumerGroup:
             delivery = Delivery(consumer, time_ms, count)
             self.pending.add(number, delivery)
             consumer.pending.add(number, delivery)
-            if self._by_time is not None:
-                heappush(self._by_time, (time_ms, number))
+            if self._idle_heap is not None:
+                heappush(self._idle_heap, (time_ms, number))
             return delivery
         if delivery.consumer is not consumer:
             delivery.consumer.pending.remove(number)
@@ -182,29 +182,29 @@ class ConsumerGroup:
             consumer.pending.add(number, delivery)
         delivery.time_ms = time_ms
         delivery.count = min(count, DELIVERIES_MAX)
-        if self._by_time is not None:
-            heappush(self._by_time, (time_ms, number))
+        if self._idle_heap is not None:
+            heappush(self._idle_heap, (time_ms, number))
         return delivery
 
-    def longest_idle(self, latest_ms: int, count: int, there: Callable[[int], bool]) -> list[int]:
+    def pop_longest_idle(self, latest_ms: int, count: int, there: Callable[[int], bool]) -> list[int]:
         """The pending entries that were delivered at `latest_ms` or before, the longest ago first; 0 for no limit.
 
         there: whether an entry is still in the stream; others do not count. O(log N) each, but for the first time.
         They are to be assigned anew: the next time they are not found under the time that they had.
         """
         found: list[int] = []
-        while (due := self.next_idle(there)) is not None and due[0] <= latest_ms and (not count or len(found) < count):
-            assert self._by_time is not None
-            _, number = heappop(self._by_time)
+        while (due := self.peek_longest_idle(there)) is not None and due[0] <= latest_ms and (not count or len(found) < count):
+            assert self._idle_heap is not None
+            _, number = heappop(self._idle_heap)
             if not found or found[-1] != number:  # one that was assigned twice within a millisecond
                 found.append(number)
         return found
 
-    def next_idle(self, there: Callable[[int], bool]) -> tuple[int, int] | None:
+    def peek_longest_idle(self, there: Callable[[int], bool]) -> tuple[int, int] | None:
         """Time of delivery and id of the entry that has been idle for the longest; None when none is pending."""
-        by_time = self._by_time
+        by_time = self._idle_heap
         if by_time is None or len(by_time) > 2 * len(self.pending) + _CHUNK:
-            by_time = self._by_time = [(one.time_ms, number) for number, one in self.pending.entries.items()]
+            by_time = self._idle_heap = [(one.time_ms, number) for number, one in self.pending.entries.items()]
             heapify(by_time)
         while by_time:
             time_ms, number = by_time[0]
@@ -214,7 +214,7 @@ class ConsumerGroup:
             heappop(by_time)
         return None
 
-    def release(self, number: int) -> bool:
+    def remove_pending(self, number: int) -> bool:
         """The entry is not pending any more. False when it was not."""
         delivery = self.pending.get(number)
         if delivery is None:

@@ -22,7 +22,7 @@ def format_id(number: int) -> bytes:
     return b"%d-%d" % (number >> MS_SHIFT, number & SEQUENCE_MASK)
 
 
-def _unsigned(text: bytes) -> int | None:
+def _parse_unsigned(text: bytes) -> int | None:
     """An unsigned 64-bit number: what C's `strtoull` takes as a whole, but no canonical negative number."""
     if text.isdigit() and len(text) < 20:
         return int(text)
@@ -43,8 +43,8 @@ def parse_id(text: bytes, missing_sequence: int = 0) -> int | None:
     if len(text) > _TEXT_MAX:
         return None
     first, dash, second = text.partition(b"\0")[0].partition(b"-")
-    ms = _unsigned(first)
-    sequence = _unsigned(second) if dash else missing_sequence
+    ms = _parse_unsigned(first)
+    sequence = _parse_unsigned(second) if dash else missing_sequence
     if ms is None or sequence is None:
         return None
     return ms << MS_SHIFT | sequence

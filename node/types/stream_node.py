@@ -19,8 +19,8 @@ from hashslot.node.persistence.listpack import (
     SHORT_TAILS,
     backlen_size,
     decode,
-    int_entry,
-    text_entry,
+    encode_entry,
+    encode_int_entry,
 )
 from hashslot.node.types.stream_id import MS_SHIFT, SEQUENCE_MASK
 
@@ -31,21 +31,21 @@ DELETED = 1
 SAME_FIELDS = 2
 
 _INTS_MAX = 1024
-_INTS = [int_entry(number) for number in range(_INTS_MAX)]
-_HEADS = [b"\x02\x01\x00\x01" + entry for entry in _INTS[:128]]
+_INTS = [encode_int_entry(number) for number in range(_INTS_MAX)]
+_ENTRY_HEADS = [b"\x02\x01\x00\x01" + entry for entry in _INTS[:128]]
 """How an entry begins that has the node's fields, and its millisecond."""
 _SHORT_TAILS = [tail + b"\x04\x01" for tail in SHORT_TAILS]
 """What stands behind the only value of an entry, by the value's length."""
-_NUMBERS = b":"
+_ABOVE_NUMBERS = b":"
 """Texts behind this one are no numbers."""
-_AROUND = 7
+_LISTPACK_OVERHEAD = 7
 """Bytes of a listpack beside its elements."""
-_AROUND_SMALL = _AROUND + 4
+_SMALL_NODE_OVERHEAD = _LISTPACK_OVERHEAD + 4
 """The same with both counters, while they are small."""
 _SIGN = 1 << 63
 
 
-def _signed(difference: int) -> int:
+def _to_signed(difference: int) -> int:
     """A difference of two unsigned 64-bit numbers as C stores it in a signed one."""
     return ((difference + _SIGN) & SEQUENCE_MASK) - _SIGN
 
@@ -84,32 +84,32 @@ def read_text(data: bytes, at: int) -> tuple[bytes, int]:
     return b"%d" % number, stop
 
 
-class Node:
+class StreamNode:
     """`first`: the id that the others are relative to, that of its first entry when it was made.
 
     fields: the master's. count, deleted: valid entries and those that are only marked. offsets: where each entry, valid
     or not, starts in `body`.
     """
 
-    __slots__ = ("_near", "body", "count", "deleted", "fields", "first", "head", "offsets", "shown", "start")
+    __slots__ = ("_entry_head_limit", "body", "count", "deleted", "fields", "first", "head", "offsets", "rendered", "start")
 
     def __init__(self, first: int, fields: list[bytes], head: bytes = b"") -> None:
         self.first = first
-        self._near = min(len(_HEADS), SEQUENCE_MASK + 1 - (first & SEQUENCE_MASK))
+        self._entry_head_limit = min(len(_ENTRY_HEADS), SEQUENCE_MASK + 1 - (first & SEQUENCE_MASK))
         """An id that is less than this beyond `first` has its millisecond, and a head in the table."""
         self.fields = fields
-        self.head = head or b"%b%b\x00\x01" % (int_entry(len(fields)), b"".join(map(text_entry, fields)))
+        self.head = head or b"%b%b\x00\x01" % (encode_int_entry(len(fields)), b"".join(map(encode_entry, fields)))
         self.count = 0
         self.deleted = 0
         self.start = 0
         """Index of the first valid entry; that of no entry when there is none."""
         self.body = bytearray()
         self.offsets = array("I")
-        self.shown: list[bytes | None] | None = None
+        self.rendered: list[bytes | None] | None = None
         """What readers were shown of each entry, so that a stream that many read is decoded once; b"" if deleted."""
 
     @classmethod
-    def from_parts(cls, first: int, head: bytes, body: bytes, offsets: bytes) -> Node:
+    def from_parts(cls, first: int, head: bytes, body: bytes, offsets: bytes) -> StreamNode:
         """A node of its own bytes; how many of its entries are valid is the caller's to say."""
         fields = []
         size, at = read_int(head, 0)
@@ -128,15 +128,15 @@ class Node:
     def size(self) -> int:
         """Bytes of the listpack."""
         if len(self.offsets) < 128:
-            return _AROUND_SMALL + len(self.head) + len(self.body)
-        return _AROUND + len(self._counters()) + len(self.head) + len(self.body)
+            return _SMALL_NODE_OVERHEAD + len(self.head) + len(self.body)
+        return _LISTPACK_OVERHEAD + len(self._encode_counters()) + len(self.head) + len(self.body)
 
-    def _counters(self) -> bytes:
-        return int_entry(self.count) + int_entry(self.deleted)
+    def _encode_counters(self) -> bytes:
+        return encode_int_entry(self.count) + encode_int_entry(self.deleted)
 
-    def copy(self) -> Node:
+    def copy(self) -> StreamNode:
         """An equal node that shares nothing that changes with this one."""
-        twin = Node(self.first, self.fields, self.head)
+        twin = StreamNode(self.first, self.fields, self.head)
         twin.count, twin.deleted, twin.start = self.count, self.deleted, self.start
         twin.body, twin.offsets = self.body[:], self.offsets[:]
         return twin
@@ -148,11 +148,11 @@ class Node:
         body = self.body
         self.offsets.append(len(body))
         self.count += 1
-        if self.shown is not None:
-            self.shown.append(None)
+        if self.rendered is not None:
+            self.rendered.append(None)
         place = number - self.first
-        if 0 <= place < self._near:
-            head = _HEADS[place]
+        if 0 <= place < self._entry_head_limit:
+            head = _ENTRY_HEADS[place]
         else:
             first = self.first
             ms = (number >> MS_SHIFT) - (first >> MS_SHIFT)
@@ -160,25 +160,25 @@ class Node:
             if 0 <= ms < _INTS_MAX and 0 <= sequence < _INTS_MAX:
                 head = b"\x02\x01%b%b" % (_INTS[ms], _INTS[sequence])
             else:
-                head = b"\x02\x01%b%b" % (int_entry(_signed(ms)), int_entry(_signed(sequence)))
+                head = b"\x02\x01%b%b" % (encode_int_entry(_to_signed(ms)), encode_int_entry(_to_signed(sequence)))
         if fields == self.fields:
             if len(values) == 1:
                 value = values[0]
                 size = len(value)
-                if size < SHORT_MAX and value > _NUMBERS:
+                if size < SHORT_MAX and value > _ABOVE_NUMBERS:
                     body += head
                     body += SHORT_HEADS[size]
                     body += value
                     body += _SHORT_TAILS[size]
                 else:
-                    body += head + text_entry(value) + b"\x04\x01"
+                    body += head + encode_entry(value) + b"\x04\x01"
             else:
-                body += b"%b%b%b" % (head, b"".join(map(text_entry, values)), int_entry(len(values) + 3))
+                body += b"%b%b%b" % (head, b"".join(map(encode_entry, values)), encode_int_entry(len(values) + 3))
         else:
-            parts = [b"\x00\x01", head[2:], int_entry(len(fields))]
+            parts = [b"\x00\x01", head[2:], encode_int_entry(len(fields))]
             for field, value in zip(fields, values, strict=True):
-                parts += (text_entry(field), text_entry(value))
-            parts.append(int_entry(len(fields) * 2 + 4))
+                parts += (encode_entry(field), encode_entry(value))
+            parts.append(encode_int_entry(len(fields) * 2 + 4))
             body += b"".join(parts)
 
     def mark_deleted(self, index: int) -> None:
@@ -186,8 +186,8 @@ class Node:
         self.body[self.offsets[index]] |= DELETED
         self.count -= 1
         self.deleted += 1
-        if self.shown is not None:
-            self.shown[index] = b""
+        if self.rendered is not None:
+            self.rendered[index] = b""
         if index == self.start:
             self._skip_deleted()
 
@@ -204,23 +204,23 @@ class Node:
         """Whether this entry is only there for its place."""
         return bool(self.body[self.offsets[index]] & DELETED)
 
-    def id_at(self, index: int) -> int:
+    def get_id(self, index: int) -> int:
         """The id of an entry, deleted or not."""
         ms, at = read_int(self.body, self.offsets[index] + 2)
         sequence, _ = read_int(self.body, at)
-        return self._id(ms, sequence)
+        return self._resolve_id(ms, sequence)
 
-    def _id(self, ms: int, sequence: int) -> int:
+    def _resolve_id(self, ms: int, sequence: int) -> int:
         first = self.first
         ms = (first >> MS_SHIFT) + ms & SEQUENCE_MASK
         return ms << MS_SHIFT | (first & SEQUENCE_MASK) + sequence & SEQUENCE_MASK
 
-    def at_or_after(self, number: int) -> int:
+    def find_first_at_or_after(self, number: int) -> int:
         """Index of the first entry whose id is not below `number`."""
         low, high = 0, len(self.offsets)
         while low < high:
             middle = (low + high) // 2
-            if self.id_at(middle) < number:
+            if self.get_id(middle) < number:
                 low = middle + 1
             else:
                 high = middle
@@ -234,12 +234,12 @@ class Node:
         data = bytes(self.body[base : self.offsets[stop] if stop < len(self.offsets) else len(self.body)])
         found = []
         for index in range(start, stop):
-            flags, number, items = self._entry(data, self.offsets[index] - base)
+            flags, number, items = self._decode_entry(data, self.offsets[index] - base)
             if not flags & DELETED:
                 found.append((number, items))
         return found
 
-    def _entry(self, data: bytes, at: int) -> tuple[int, int, list[bytes]]:
+    def _decode_entry(self, data: bytes, at: int) -> tuple[int, int, list[bytes]]:
         flags = data[at]
         ms, at = read_int(data, at + 2)
         sequence, at = read_int(data, at)
@@ -253,42 +253,42 @@ class Node:
             for _ in range(size * 2):
                 item, at = read_text(data, at)
                 items.append(item)
-        return flags, self._id(ms, sequence), items
+        return flags, self._resolve_id(ms, sequence), items
 
-    def show(self, start: int, stop: int, render: Render) -> list[bytes]:
+    def render_range(self, start: int, stop: int, render: Render) -> list[bytes]:
         """What `render` makes of the valid entries from index `start` to before `stop`; kept for the next time."""
-        shown = self.shown
+        shown = self.rendered
         if shown is None:
-            shown = self.shown = [None] * len(self.offsets)
+            shown = self.rendered = [None] * len(self.offsets)
         if None in shown[start:stop]:
             base = self.offsets[start]
             data = bytes(self.body[base : self.offsets[stop] if stop < len(self.offsets) else len(self.body)])
             for index in range(start, stop):
                 if shown[index] is None:
-                    flags, number, items = self._entry(data, self.offsets[index] - base)
+                    flags, number, items = self._decode_entry(data, self.offsets[index] - base)
                     shown[index] = b"" if flags & DELETED else render(number, items)
         return [text for text in shown[start:stop] if text]
 
     # Listpack -----------------------------------------------------------------------------------------------------
 
-    def listpack(self) -> bytes:
+    def to_listpack(self) -> bytes:
         """The node as Redis holds it."""
-        elements = b"".join((self._counters(), self.head, self.body))
-        every = 4 + len(self.fields) + sum(self._elements(offset) for offset in self.offsets)
+        elements = b"".join((self._encode_counters(), self.head, self.body))
+        every = 4 + len(self.fields) + sum(self._count_elements(offset) for offset in self.offsets)
         return b"%b%b%b\xff" % (
-            (len(elements) + _AROUND).to_bytes(4, "little"),
+            (len(elements) + _LISTPACK_OVERHEAD).to_bytes(4, "little"),
             min(every, 0xFFFF).to_bytes(2, "little"),
             elements,
         )
 
-    def _elements(self, offset: int) -> int:
+    def _count_elements(self, offset: int) -> int:
         if self.body[offset] & SAME_FIELDS:
             return len(self.fields) + 4
         at = read_int(self.body, read_int(self.body, offset + 2)[1])[1]
         return read_int(self.body, at)[0] * 2 + 5
 
     @classmethod
-    def from_listpack(cls, first: int, data: bytes) -> Node:
+    def from_listpack(cls, first: int, data: bytes) -> StreamNode:
         """The node that a listpack holds. RdbError unless it is whole and its counters and ids are right."""
         decode(data)
         count, at = read_int(data, 6)
@@ -304,15 +304,15 @@ class Node:
                 raise RdbError("stream: a node ends within its fields")
             field, at = read_text(data, at)
             fields.append(field)
-        end, at = _within(data, at, last)
+        end, at = _read_int_checked(data, at, last)
         if end != 0:
             raise RdbError("stream: a node's fields do not end with 0")
         node = cls(first, fields, data[head:at])
         node.body = bytearray(data[at:last])
-        node._index(count, deleted)
+        node._index_entries(count, deleted)
         return node
 
-    def _index(self, count: int, deleted: int) -> None:
+    def _index_entries(self, count: int, deleted: int) -> None:
         """Find where the entries start. RdbError when they are not well-formed, in order and as many as announced."""
         data = bytes(self.body)
         last = len(data)
@@ -320,14 +320,14 @@ class Node:
         before = -1
         while at < last:
             start = at
-            flags, at = _within(data, at, last)
-            ms, at = _within(data, at, last)
-            sequence, at = _within(data, at, last)
+            flags, at = _read_int_checked(data, at, last)
+            ms, at = _read_int_checked(data, at, last)
+            sequence, at = _read_int_checked(data, at, last)
             if not 0 <= flags <= 3 or data[start] != flags or len(self.offsets) >= count + deleted:
                 raise RdbError("stream: an entry's flags make no sense")
             size, elements = len(self.fields), len(self.fields) + 3
             if not flags & SAME_FIELDS:
-                size, at = _within(data, at, last)
+                size, at = _read_int_checked(data, at, last)
                 size, elements = size * 2, size * 2 + 4
             if size < 1:
                 raise RdbError("stream: an entry without fields")
@@ -335,8 +335,8 @@ class Node:
                 if at >= last:
                     raise RdbError("stream: an entry is cut off")
                 _, at = read_text(data, at)
-            announced, at = _within(data, at, last)
-            number = self._id(ms, sequence)
+            announced, at = _read_int_checked(data, at, last)
+            number = self._resolve_id(ms, sequence)
             if announced != elements or number <= before or number < self.first:
                 raise RdbError("stream: an entry's length or id is wrong")
             before = number
@@ -348,7 +348,7 @@ class Node:
             raise RdbError("stream: a node's counters are wrong")
 
 
-def _within(data: bytes, at: int, last: int) -> tuple[int, int]:
+def _read_int_checked(data: bytes, at: int, last: int) -> tuple[int, int]:
     if at >= last:
         raise RdbError("stream: an entry is cut off")
     return read_int(data, at)

@@ -11,7 +11,7 @@ from collections import OrderedDict
 from collections.abc import Sequence
 
 from hashslot.node.types.stream_id import MS_SHIFT
-from hashslot.node.types.xxh3 import digest_pair
+from hashslot.node.types.xxh3 import digest128
 
 DURATION_S, MESSAGES_MAX = 100, 100
 """What the settings say unless they are set."""
@@ -20,18 +20,18 @@ DURATION_S_LIMIT, MESSAGES_LIMIT = 86_400, 10_000
 _MASK = (1 << 64) - 1
 
 
-def fingerprint(fields: Sequence[bytes], values: Sequence[bytes]) -> bytes:
+def compute_message_id(fields: Sequence[bytes], values: Sequence[bytes]) -> bytes:
     """The id of a message without one: the same for the same fields with the same values, in whatever order."""
     low = high = flips_low = flips_high = 0
     for field, value in zip(fields, values, strict=True):
-        one, other = digest_pair(field + len(field).to_bytes(8, "little") + value)
+        one, other = digest128(field + len(field).to_bytes(8, "little") + value)
         low, high = low + one, high + other
         flips_low, flips_high = flips_low ^ one, flips_high ^ other
-    low, high = low & _MASK ^ _rolled(flips_high), high & _MASK ^ _rolled(flips_low)
+    low, high = low & _MASK ^ _rotate_left(flips_high), high & _MASK ^ _rotate_left(flips_low)
     return low.to_bytes(8, "little") + high.to_bytes(8, "little")
 
 
-def _rolled(number: int) -> int:
+def _rotate_left(number: int) -> int:
     return (number << 1 | number >> 63) & _MASK
 
 
@@ -65,9 +65,9 @@ class Producers:
         """The id of the entry that a message became; None when it is new, or forgotten."""
         messages = self.by_name.get(producer)
         number = None if messages is None else messages.get(message)
-        return None if number is None or self._is_over(number, now_ms) else number
+        return None if number is None or self._is_expired(number, now_ms) else number
 
-    def note(self, producer: bytes, message: bytes, number: int, now_ms: int) -> None:
+    def record(self, producer: bytes, message: bytes, number: int, now_ms: int) -> None:
         """A message has become this entry."""
         messages = self.by_name.setdefault(producer, OrderedDict())
         self.by_name.move_to_end(producer)
@@ -76,13 +76,13 @@ class Producers:
         self.added += 1
         if len(messages) > self.messages_max:
             messages.popitem(last=False)
-        self._forget(now_ms)
+        self._expire_producers(now_ms)
 
-    def tracked(self, now_ms: int) -> tuple[int, int]:
+    def count_tracked(self, now_ms: int) -> tuple[int, int]:
         """How many producers and messages are remembered."""
-        self._forget(now_ms)
+        self._expire_producers(now_ms)
         for messages in self.by_name.values():
-            self._forget_oldest(messages, now_ms)
+            self._expire_messages(messages, now_ms)
         return len(self.by_name), sum(map(len, self.by_name.values()))
 
     def copy(self) -> Producers:
@@ -92,19 +92,19 @@ class Producers:
         twin.by_name = OrderedDict((name, OrderedDict(messages)) for name, messages in self.by_name.items())
         return twin
 
-    def _is_over(self, number: int, now_ms: int) -> bool:
+    def _is_expired(self, number: int, now_ms: int) -> bool:
         return (number >> MS_SHIFT) + self.duration_s * 1000 <= now_ms
 
-    def _forget(self, now_ms: int) -> None:
+    def _expire_producers(self, now_ms: int) -> None:
         """Drop producers of whom nothing has come for long enough, and what is too old of him who comes next."""
         by_name = self.by_name
         while by_name:
             messages = by_name[next(iter(by_name))]
-            self._forget_oldest(messages, now_ms)
+            self._expire_messages(messages, now_ms)
             if messages:
                 return
             by_name.popitem(last=False)
 
-    def _forget_oldest(self, messages: OrderedDict[bytes, int], now_ms: int) -> None:
-        while messages and self._is_over(messages[next(iter(messages))], now_ms):
+    def _expire_messages(self, messages: OrderedDict[bytes, int], now_ms: int) -> None:
+        while messages and self._is_expired(messages[next(iter(messages))], now_ms):
             messages.popitem(last=False)

@@ -16,47 +16,47 @@ Branch = tuple[int, int]
 """Depth in bytes, and the bytes above it as a number."""
 
 
-def _depth(one: int | None, other: int | None) -> int:
+def _count_common_bytes(one: int | None, other: int | None) -> int:
     """How many bytes two keys have in common; -1 when one is missing."""
     return -1 if one is None or other is None else (_BITS - (one ^ other).bit_length()) // 8
 
 
-def _place(key: int, depth: int) -> Branch:
+def _make_branch(key: int, depth: int) -> Branch:
     return depth, key >> _BITS - 8 * depth
 
 
-class RadixNodes:
+class RadixNodeCounter:
     """The number of nodes over these keys, in order. None in `change` stands for what is not there."""
 
-    __slots__ = ("_below", "_branches", "_count")
+    __slots__ = ("_child_branches", "_branches", "_count")
 
     def __init__(self, keys: Sequence[int]) -> None:
         self._branches: dict[Branch, int] = {}
         """Where keys branch, and how many neighbours do so there."""
-        self._below: dict[Branch, int] = {}
+        self._child_branches: dict[Branch, int] = {}
         """How many branchings come right behind this place."""
         self._count = 0
-        self.change([None, None], [None, *keys, None])
+        self.replace_keys([None, None], [None, *keys, None])
 
     def __len__(self) -> int:
         return self._count or 1
 
-    def change(self, before: Sequence[int | None], after: Sequence[int | None]) -> None:
+    def replace_keys(self, before: Sequence[int | None], after: Sequence[int | None]) -> None:
         """These neighbours took the place of those; the first and the last of both are the same and do not count."""
-        self._weigh(before, -1)
-        self._weigh(after, 1)
+        self._count_keys(before, -1)
+        self._count_keys(after, 1)
 
-    def _weigh(self, keys: Sequence[int | None], sign: int) -> None:
+    def _count_keys(self, keys: Sequence[int | None], sign: int) -> None:
         for at in range(1, len(keys) - 1):
             key = keys[at]
             if key is None:
                 continue
-            behind = _depth(key, keys[at + 1])
-            self._count += sign * (1 + (max(_depth(keys[at - 1], key), behind) < _LAST_DEPTH))
+            behind = _count_common_bytes(key, keys[at + 1])
+            self._count += sign * (1 + (max(_count_common_bytes(keys[at - 1], key), behind) < _LAST_DEPTH))
             if behind >= 0 and at < len(keys) - 2:
-                self._branch(_place(key, behind), sign)
+                self._count_branch(_make_branch(key, behind), sign)
 
-    def _branch(self, place: Branch, sign: int) -> None:
+    def _count_branch(self, place: Branch, sign: int) -> None:
         """Two more neighbours, or two fewer, branch at this place."""
         had = self._branches.get(place, 0)
         self._branches[place] = had + sign
@@ -66,9 +66,9 @@ class RadixNodes:
             del self._branches[place]
         depth, above = place
         parent = depth - 1, above >> 8
-        self._count += sign * (1 - self._below.get(place, 0))
+        self._count += sign * (1 - self._child_branches.get(place, 0))
         if depth:
             self._count += sign * (parent not in self._branches)
-            self._below[parent] = self._below.get(parent, 0) + sign
-            if not self._below[parent]:
-                del self._below[parent]
+            self._child_branches[parent] = self._child_branches.get(parent, 0) + sign
+            if not self._child_branches[parent]:
+                del self._child_branches[parent]

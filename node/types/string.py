@@ -26,24 +26,24 @@ def compact(text: bytes) -> bytes | int:
     return text
 
 
-def text_of(value: StringValue) -> bytes:
+def to_bytes(value: StringValue) -> bytes:
     """The string's bytes, never shared with a value that changes in place."""
     return b"%d" % value if type(value) is int else bytes(value)
 
 
-def buffer_of(value: StringValue) -> bytearray:
+def to_buffer(value: StringValue) -> bytearray:
     """The string to change in place: itself if it is one already."""
     if type(value) is bytearray:
         return value
-    return bytearray(text_of(value))
+    return bytearray(to_bytes(value))
 
 
-def size_of(value: StringValue) -> int:
+def get_length(value: StringValue) -> int:
     """The string's length in bytes."""
     return len(str(value)) if type(value) is int else len(value)  # type: ignore[arg-type]
 
 
-def integer_of(value: StringValue) -> int | None:
+def to_integer(value: StringValue) -> int | None:
     """The string as a signed 64-bit integer; None when it is not the canonical form of one."""
     if type(value) is int:
         return value

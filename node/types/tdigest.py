@@ -32,22 +32,22 @@ class DigestOverflow(Exception):
     """There would be more observations than can be counted."""
 
 
-class View:
+class DigestView:
     """The centroids of a digest at one moment, to ask questions of.
 
     below: how much weight lies below each centroid. centres: below, and half the centroid's own weight.
     """
 
-    __slots__ = ("below", "centres", "high", "low", "means", "total", "weights")
+    __slots__ = ("weight_below", "centres", "high", "low", "means", "total", "weights")
 
     def __init__(self, means: array[float], weights: array[int], low: float, high: float) -> None:
         self.means = means
         self.weights = weights
         self.low = low
         self.high = high
-        self.below = list(accumulate(weights, initial=0))
-        self.total = self.below[-1]
-        self.centres = [start + weight / 2 for start, weight in zip(self.below, weights, strict=False)]
+        self.weight_below = list(accumulate(weights, initial=0))
+        self.total = self.weight_below[-1]
+        self.centres = [start + weight / 2 for start, weight in zip(self.weight_below, weights, strict=False)]
 
     def rank(self, value: float) -> float:
         """How many observations are below `value`, those that are equal counted by half. Not for an empty digest."""
@@ -58,16 +58,16 @@ class View:
         means, weights, centres = self.means, self.weights, self.centres
         first, last = bisect_left(means, value), bisect_right(means, value)
         if first < last:
-            return (self.below[first] + self.below[last]) / 2
+            return (self.weight_below[first] + self.weight_below[last]) / 2
         if first == 0:
-            return _between(value, self.low, means[0], 0.5, centres[0])
+            return _interpolate(value, self.low, means[0], 0.5, centres[0])
         if first == len(means):
-            return _between(value, means[-1], self.high, centres[-1], self.total - 0.5)
+            return _interpolate(value, means[-1], self.high, centres[-1], self.total - 0.5)
         start = centres[first - 1] + (0.5 if weights[first - 1] == 1 else 0.0)
         end = centres[first] - (0.5 if weights[first] == 1 else 0.0)
-        return _between(value, means[first - 1], means[first], start, end)
+        return _interpolate(value, means[first - 1], means[first], start, end)
 
-    def value_at(self, place: float) -> float:
+    def value_at_rank(self, place: float) -> float:
         """The observation that has `place` others below it. Not for an empty digest."""
         means, weights, centres, total = self.means, self.weights, self.centres, self.total
         if place < 1:
@@ -75,9 +75,9 @@ class View:
         if place > total - 1:
             return self.high
         if place < centres[0]:
-            return _between(place, 1.0, centres[0], self.low, means[0])
+            return _interpolate(place, 1.0, centres[0], self.low, means[0])
         if place >= centres[-1]:
-            return _between(place, centres[-1], total - 1.0, means[-1], self.high)
+            return _interpolate(place, centres[-1], total - 1.0, means[-1], self.high)
         at = bisect_right(centres, place) - 1
         start, end = centres[at], centres[at + 1]
         if weights[at] == 1:
@@ -88,14 +88,14 @@ class View:
             end -= 0.5
             if place >= end:
                 return means[at + 1]
-        return _between(place, start, end, means[at], means[at + 1])
+        return _interpolate(place, start, end, means[at], means[at + 1])
 
     def trimmed_mean(self, low: float, high: float) -> float:
         """The mean of the observations between two quantiles; NaN when there are none."""
         start, end = math.floor(self.total * low), math.ceil(self.total * high)
         count = 0
         total = 0.0
-        for mean, below, weight in zip(self.means, self.below, self.weights, strict=False):
+        for mean, below, weight in zip(self.means, self.weight_below, self.weights, strict=False):
             part = min(below + weight, end) - max(below, start)
             if part > 0:
                 count += part
@@ -103,23 +103,23 @@ class View:
         return total / count if count else math.nan
 
 
-def _between(value: float, low: float, high: float, start: float, end: float) -> float:
+def _interpolate(value: float, low: float, high: float, start: float, end: float) -> float:
     """Where between `start` and `end` the value is that lies so far from `low` to `high`."""
     span = high - low
     if not span > 0:
         return start
     part = value / span - low / span if math.isfinite(span) else (value / 2 - low / 2) / (high / 2 - low / 2)
-    return _towards(start, end, part)
+    return _lerp(start, end, part)
 
 
-def _towards(start: float, end: float, part: float) -> float:
+def _lerp(start: float, end: float, part: float) -> float:
     """Such a part of the way from `start` to `end`, which is not less; never outside of them."""
     way = end - start
     place = start + way * part if math.isfinite(way) else start * (1 - part) + end * part
     return min(max(place, start), end)
 
 
-def joined(means: list[float], weights: list[int], compression: int) -> tuple[array[float], array[int]]:
+def merge_centroids(means: list[float], weights: list[int], compression: int) -> tuple[array[float], array[int]]:
     """Centroids in ascending order, joined with their neighbours as far as the compression allows."""
     total = sum(weights)
     scale = compression / (2 * math.pi)
@@ -127,24 +127,24 @@ def joined(means: list[float], weights: list[int], compression: int) -> tuple[ar
     new_weights: array[int] = array("q")
     done = 0
     mean, weight = means[0], weights[0]
-    limit = _limit(0.0, scale)
+    limit = _compute_quantile_limit(0.0, scale)
     for next_mean, next_weight in zip(means[1:], weights[1:], strict=True):
         both = weight + next_weight
         if (done + both) / total <= limit:
-            mean = _towards(mean, next_mean, next_weight / both)
+            mean = _lerp(mean, next_mean, next_weight / both)
             weight = both
             continue
         new_means.append(mean)
         new_weights.append(weight)
         done += weight
-        limit = _limit(done / total, scale)
+        limit = _compute_quantile_limit(done / total, scale)
         mean, weight = next_mean, next_weight
     new_means.append(mean)
     new_weights.append(weight)
     return new_means, new_weights
 
 
-def _limit(quantile: float, scale: float) -> float:
+def _compute_quantile_limit(quantile: float, scale: float) -> float:
     """Up to which quantile a centroid that begins at this one may reach."""
     k = scale * math.asin(2 * quantile - 1) + 1
     return 1.0 if k >= scale * math.pi / 2 else (math.sin(k / scale) + 1) / 2
@@ -157,8 +157,8 @@ class TDigest:
         "_view",
         "compression",
         "compressions",
-        "gathered",
-        "gathered_weights",
+        "unmerged",
+        "unmerged_weights",
         "high",
         "low",
         "means",
@@ -176,12 +176,12 @@ class TDigest:
         """Forget all observations."""
         self.means: array[float] = array("d")
         self.weights: array[int] = array("q")
-        self.gathered: array[float] = array("d")
-        self.gathered_weights: array[int] = array("q")
+        self.unmerged: array[float] = array("d")
+        self.unmerged_weights: array[int] = array("q")
         self.low, self.high = math.inf, -math.inf
         self.compressions = 0
         self.total = 0
-        self._view: View | None = None
+        self._view: DigestView | None = None
 
     @property
     def capacity(self) -> int:
@@ -197,12 +197,12 @@ class TDigest:
         """Observe a finite number so many times. DigestOverflow, with nothing changed."""
         if self.total + weight > WEIGHT_MAX:
             raise DigestOverflow
-        if len(self.means) + len(self.gathered) >= self.capacity:
+        if len(self.means) + len(self.unmerged) >= self.capacity:
             self._compress()
         self._view = None
         self.total += weight
-        self.gathered.append(value)
-        self.gathered_weights.append(weight)
+        self.unmerged.append(value)
+        self.unmerged_weights.append(weight)
         self.low = min(self.low, value)
         self.high = max(self.high, value)
 
@@ -211,34 +211,34 @@ class TDigest:
         if self.total + other.total > WEIGHT_MAX:
             raise DigestOverflow
         low, high = min(self.low, other.low), max(self.high, other.high)
-        for means, weights in ((other.means, other.weights), (other.gathered, other.gathered_weights)):
+        for means, weights in ((other.means, other.weights), (other.unmerged, other.unmerged_weights)):
             for mean, weight in zip(means, weights, strict=True):
                 self.add(mean, weight)
         self.low, self.high = low, high
 
-    def _joined(self) -> tuple[array[float], array[int]]:
+    def _merge_centroids(self) -> tuple[array[float], array[int]]:
         pairs = self.centroids()
-        return joined([pair[0] for pair in pairs], [pair[1] for pair in pairs], self.compression)
+        return merge_centroids([pair[0] for pair in pairs], [pair[1] for pair in pairs], self.compression)
 
     def _compress(self) -> None:
-        self.means, self.weights = self._joined()
-        self.gathered, self.gathered_weights = array("d"), array("q")
+        self.means, self.weights = self._merge_centroids()
+        self.unmerged, self.unmerged_weights = array("d"), array("q")
         self.compressions = min(self.compressions + 1, WEIGHT_MAX)
 
-    def view(self) -> View | None:
+    def view(self) -> DigestView | None:
         """The distribution as it is now; None when there are no observations."""
-        if self._view is None and (self.means or self.gathered):
-            self._view = View(*self._joined(), self.low, self.high)
+        if self._view is None and (self.means or self.unmerged):
+            self._view = DigestView(*self._merge_centroids(), self.low, self.high)
         return self._view
 
     def centroids(self) -> list[tuple[float, int]]:
         """All of them in order, joined or not: a digest that begins with these goes on as this one does."""
-        return sorted(zip([*self.means, *self.gathered], [*self.weights, *self.gathered_weights], strict=True))
+        return sorted(zip([*self.means, *self.unmerged], [*self.weights, *self.unmerged_weights], strict=True))
 
     def copy(self) -> TDigest:
         """An equal digest that shares nothing."""
         twin = TDigest(self.compression)
         twin.means, twin.weights = self.means[:], self.weights[:]
-        twin.gathered, twin.gathered_weights = self.gathered[:], self.gathered_weights[:]
+        twin.unmerged, twin.unmerged_weights = self.unmerged[:], self.unmerged_weights[:]
         twin.low, twin.high, twin.total, twin.compressions = self.low, self.high, self.total, self.compressions
         return twin

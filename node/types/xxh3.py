@@ -26,11 +26,11 @@ _KEYS = [unpack_from("<8Q", _SECRET, 8 * at) for at in range(_STRIPES_IN_BLOCK)]
 _SCRAMBLE = unpack_from("<8Q", _SECRET, len(_SECRET) - _STRIPE)
 
 
-def _word(text: bytes, at: int) -> int:
+def _read_u64(text: bytes, at: int) -> int:
     return int.from_bytes(text[at : at + 8], "little")
 
 
-def _folded(left: int, right: int) -> int:
+def _multiply_fold(left: int, right: int) -> int:
     """Both halves of a 128-bit product, joined."""
     product = left * right
     return (product ^ product >> 64) & _MASK
@@ -51,12 +51,12 @@ def digest(text: bytes) -> int:
     """The hash of `text`, 0 to 2^64 - 1."""
     size = len(text)
     if size <= 16:
-        return _short(text, size)
+        return _hash_up_to_16(text, size)
     if size <= 128:
-        return _medium(text, size)
+        return _hash_17_to_128(text, size)
     if size <= 240:
-        return _longer(text, size)
-    return _long(text, size)
+        return _hash_129_to_240(text, size)
+    return _hash_long(text, size)
 
 
 def hex_digest(text: bytes) -> bytes:
@@ -64,15 +64,15 @@ def hex_digest(text: bytes) -> bytes:
     return b"%016x" % digest(text)
 
 
-def _short(text: bytes, size: int) -> int:
+def _hash_up_to_16(text: bytes, size: int) -> int:
     if size > 8:
-        low = _word(_SECRET, 24) ^ _word(_SECRET, 32)
-        high = _word(_SECRET, 40) ^ _word(_SECRET, 48)
-        first, last = _word(text, 0) ^ low, _word(text, size - 8) ^ high
+        low = _read_u64(_SECRET, 24) ^ _read_u64(_SECRET, 32)
+        high = _read_u64(_SECRET, 40) ^ _read_u64(_SECRET, 48)
+        first, last = _read_u64(text, 0) ^ low, _read_u64(text, size - 8) ^ high
         swapped = int.from_bytes(first.to_bytes(8, "little"), "big")
-        return _avalanche(size + swapped + last + _folded(first, last) & _MASK)
+        return _avalanche(size + swapped + last + _multiply_fold(first, last) & _MASK)
     if size >= 4:
-        flip = _word(_SECRET, 8) ^ _word(_SECRET, 16)
+        flip = _read_u64(_SECRET, 8) ^ _read_u64(_SECRET, 16)
         first, last = int.from_bytes(text[:4], "little"), int.from_bytes(text[-4:], "little")
         number = (last + (first << 32)) ^ flip
         number ^= (number << 49 | number >> 15) & _MASK ^ (number << 24 | number >> 40) & _MASK
@@ -84,29 +84,29 @@ def _short(text: bytes, size: int) -> int:
         combined = text[0] << 16 | text[size >> 1] << 24 | text[-1] | size << 8
         flip = int.from_bytes(_SECRET[:4], "little") ^ int.from_bytes(_SECRET[4:8], "little")
         return _avalanche64(combined ^ flip)
-    return _avalanche64(_word(_SECRET, 56) ^ _word(_SECRET, 64))
+    return _avalanche64(_read_u64(_SECRET, 56) ^ _read_u64(_SECRET, 64))
 
 
-def _mixed(text: bytes, at: int, secret_at: int) -> int:
+def _mix_16_bytes(text: bytes, at: int, secret_at: int) -> int:
     """Sixteen bytes of text with as many of the secret."""
-    return _folded(_word(text, at) ^ _word(_SECRET, secret_at), _word(text, at + 8) ^ _word(_SECRET, secret_at + 8))
+    return _multiply_fold(_read_u64(text, at) ^ _read_u64(_SECRET, secret_at), _read_u64(text, at + 8) ^ _read_u64(_SECRET, secret_at + 8))
 
 
-def _medium(text: bytes, size: int) -> int:
+def _hash_17_to_128(text: bytes, size: int) -> int:
     total = size * _PRIME64_1
     for step in reversed(range((size - 1) // 32 + 1)):
-        total += _mixed(text, 16 * step, 32 * step) + _mixed(text, size - 16 * (step + 1), 32 * step + 16)
+        total += _mix_16_bytes(text, 16 * step, 32 * step) + _mix_16_bytes(text, size - 16 * (step + 1), 32 * step + 16)
     return _avalanche(total & _MASK)
 
 
-def _longer(text: bytes, size: int) -> int:
+def _hash_129_to_240(text: bytes, size: int) -> int:
     total = size * _PRIME64_1
     for step in range(8):
-        total += _mixed(text, 16 * step, 16 * step)
+        total += _mix_16_bytes(text, 16 * step, 16 * step)
     total = _avalanche(total & _MASK)
     for step in range(8, size // 16):
-        total += _mixed(text, 16 * step, 16 * (step - 8) + 3)
-    total += _mixed(text, size - 16, 136 - 17)
+        total += _mix_16_bytes(text, 16 * step, 16 * (step - 8) + 3)
+    total += _mix_16_bytes(text, size - 16, 136 - 17)
     return _avalanche(total & _MASK)
 
 
@@ -119,7 +119,7 @@ def _accumulate(lanes: list[int], words: tuple[int, ...], keys: tuple[int, ...])
         lanes[at] += (keyed & _LOW) * (keyed >> 32)
 
 
-def _lanes(text: bytes, size: int) -> list[int]:
+def _accumulate_stripes(text: bytes, size: int) -> list[int]:
     """The eight sums of a text of more than 240 bytes."""
     lanes = [_PRIME32_3, _PRIME64_1, _PRIME64_2, _PRIME64_3, _PRIME64_4, _PRIME32_2, _PRIME64_5, _PRIME32_1]
     stripes = (size - 1) // _STRIPE
@@ -134,36 +134,36 @@ def _lanes(text: bytes, size: int) -> list[int]:
     return [lane & _MASK for lane in lanes]
 
 
-def _merged(lanes: list[int], secret_at: int, total: int) -> int:
+def _merge_accumulators(lanes: list[int], secret_at: int, total: int) -> int:
     for at in range(0, 8, 2):
-        left, right = _word(_SECRET, secret_at + 8 * at), _word(_SECRET, secret_at + 8 + 8 * at)
-        total += _folded(lanes[at] ^ left, lanes[at + 1] ^ right)
+        left, right = _read_u64(_SECRET, secret_at + 8 * at), _read_u64(_SECRET, secret_at + 8 + 8 * at)
+        total += _multiply_fold(lanes[at] ^ left, lanes[at + 1] ^ right)
     return _avalanche(total & _MASK)
 
 
-def _long(text: bytes, size: int) -> int:
-    return _merged(_lanes(text, size), 11, size * _PRIME64_1)
+def _hash_long(text: bytes, size: int) -> int:
+    return _merge_accumulators(_accumulate_stripes(text, size), 11, size * _PRIME64_1)
 
 
 # 128 bits -------------------------------------------------------------------------------------------------------------
 
 
-def digest_pair(text: bytes) -> tuple[int, int]:
+def digest128(text: bytes) -> tuple[int, int]:
     """The low and the high half of the hash with 128 bits, of a text of at least 8 bytes."""
     size = len(text)
     if size <= 8:
-        return _pair_of_8(text)
+        return _hash128_of_8(text)
     if size <= 16:
-        return _short_pair(text, size)
+        return _hash128_9_to_16(text, size)
     if size <= 240:
-        return _medium_pair(text, size)
-    lanes = _lanes(text, size)
+        return _hash128_17_to_240(text, size)
+    lanes = _accumulate_stripes(text, size)
     last = len(_SECRET) - _STRIPE - 11
-    return _merged(lanes, 11, size * _PRIME64_1), _merged(lanes, last, ~(size * _PRIME64_2) & _MASK)
+    return _merge_accumulators(lanes, 11, size * _PRIME64_1), _merge_accumulators(lanes, last, ~(size * _PRIME64_2) & _MASK)
 
 
-def _pair_of_8(text: bytes) -> tuple[int, int]:
-    product = (_word(text, 0) ^ _word(_SECRET, 16) ^ _word(_SECRET, 24)) * (_PRIME64_1 + 32)
+def _hash128_of_8(text: bytes) -> tuple[int, int]:
+    product = (_read_u64(text, 0) ^ _read_u64(_SECRET, 16) ^ _read_u64(_SECRET, 24)) * (_PRIME64_1 + 32)
     low = product & _MASK
     high = (product >> 64) + (low << 1) & _MASK
     low ^= high >> 3
@@ -171,25 +171,25 @@ def _pair_of_8(text: bytes) -> tuple[int, int]:
     return low ^ low >> 28, _avalanche(high)
 
 
-def _short_pair(text: bytes, size: int) -> tuple[int, int]:
-    first, last = _word(text, 0), _word(text, size - 8)
-    product = (first ^ last ^ _word(_SECRET, 32) ^ _word(_SECRET, 40)) * _PRIME64_1
+def _hash128_9_to_16(text: bytes, size: int) -> tuple[int, int]:
+    first, last = _read_u64(text, 0), _read_u64(text, size - 8)
+    product = (first ^ last ^ _read_u64(_SECRET, 32) ^ _read_u64(_SECRET, 40)) * _PRIME64_1
     low = product + (size - 1 << 54) & _MASK
-    last ^= _word(_SECRET, 48) ^ _word(_SECRET, 56)
+    last ^= _read_u64(_SECRET, 48) ^ _read_u64(_SECRET, 56)
     high = (product >> 64) + last + (last & _LOW) * (_PRIME32_2 - 1) & _MASK
     low ^= int.from_bytes(high.to_bytes(8, "little"), "big")
     product = low * _PRIME64_2
     return _avalanche(product & _MASK), _avalanche((product >> 64) + high * _PRIME64_2 & _MASK)
 
 
-def _medium_pair(text: bytes, size: int) -> tuple[int, int]:
+def _hash128_17_to_240(text: bytes, size: int) -> tuple[int, int]:
     low, high = size * _PRIME64_1 & _MASK, 0
 
     def mix(one: int, other: int, secret_at: int) -> None:
         """Two times sixteen bytes."""
         nonlocal low, high
-        low = low + _mixed(text, one, secret_at) & _MASK ^ _word(text, other) + _word(text, other + 8) & _MASK
-        high = high + _mixed(text, other, secret_at + 16) & _MASK ^ _word(text, one) + _word(text, one + 8) & _MASK
+        low = low + _mix_16_bytes(text, one, secret_at) & _MASK ^ _read_u64(text, other) + _read_u64(text, other + 8) & _MASK
+        high = high + _mix_16_bytes(text, other, secret_at + 16) & _MASK ^ _read_u64(text, one) + _read_u64(text, one + 8) & _MASK
 
     if size <= 128:
         for step in reversed(range((size - 1) // 32 + 1)):

@@ -18,10 +18,10 @@ from struct import Struct
 from typing import NamedTuple, Protocol
 
 from hashslot.gossip.ids import RandomSource
-from hashslot.node.types.sorted_index import Order
+from hashslot.node.types.sorted_index import SortedIndex
 
-ORDERED_ABOVE = 1024
-_DRAWN_FROM_A_LIST_UP_TO = 128
+INDEXED_ABOVE = 1024
+_SAMPLE_FROM_LIST_MAX = 128
 _PACKED_MEMBERS_MAX = 256
 _PACKED_BYTES_MAX = 16 * 1024
 _SCORE_BYTES = 8
@@ -71,14 +71,14 @@ class LexRange(NamedTuple):
             return low.infinite > high.infinite or low.infinite == high.infinite
         return low.member > high.member or (low.member == high.member and (low.excluded or high.excluded))
 
-    def reaches(self, member: bytes) -> bool:
+    def is_above_min(self, member: bytes) -> bool:
         """Whether `member` is not before the low end."""
         low = self.low
         if low.infinite:
             return low.infinite < 0
         return member > low.member or (member == low.member and not low.excluded)
 
-    def holds(self, member: bytes) -> bool:
+    def is_below_max(self, member: bytes) -> bool:
         """Whether `member` is not behind the high end."""
         high = self.high
         if high.infinite:
@@ -93,52 +93,52 @@ class ZSet:
     `settle` puts it in the form that the settings ask for, which has to happen before it is changed.
     """
 
-    __slots__ = ("_count", "_order", "_packed", "_scores", "skiplist")
+    __slots__ = ("_count", "_index", "_packed", "_scores", "skiplist")
 
     def __init__(self) -> None:
         self._packed: bytes | None = _EMPTY_PACK
         self._count = 0
         """Of a packed one, how many members it has."""
         self._scores: dict[bytes, float] = _NO_SCORES
-        self._order: Order | None = None
+        self._index: SortedIndex | None = None
         self.skiplist: bool | None = False
 
     @classmethod
-    def loaded(cls, scores: dict[bytes, float], *, listpack: bool, order: Order | None = None) -> ZSet:
+    def from_loaded(cls, scores: dict[bytes, float], *, listpack: bool, index: SortedIndex | None = None) -> ZSet:
         """A sorted set as it comes from a file; what it becomes is to be decided. It keeps the dict, and the order."""
         made = cls()
-        made._order = order
+        made._index = index
         if listpack:
-            made._hold(scores)
+            made._store_scores(scores)
         else:
-            made._unpack(scores)
+            made._store_as_dict(scores)
         made.skiplist = None
         return made
 
     @classmethod
-    def stored(cls, scores: dict[bytes, float], limits: ZSetLimits) -> ZSet:
+    def from_scores(cls, scores: dict[bytes, float], limits: ZSetLimits) -> ZSet:
         """A sorted set that a command made whole (ZUNIONSTORE). It keeps the dict."""
         made = cls()
         made.skiplist = not fits_listpack(scores, limits)
-        made._hold(scores)
+        made._store_scores(scores)
         return made
 
-    def _hold(self, scores: dict[bytes, float]) -> None:
+    def _store_scores(self, scores: dict[bytes, float]) -> None:
         """Be these members: packed, unless it is a skiplist or cannot be."""
         if not self.skiplist and len(scores) <= _PACKED_MEMBERS_MAX:
             entries = sorted(zip(scores.values(), scores, strict=True))
-            if self._pack([member for _, member in entries], array("d", [score for score, _ in entries])):
+            if self._try_pack([member for _, member in entries], array("d", [score for score, _ in entries])):
                 return
         if not self.skiplist:
-            _lose_negative_zeros(scores)
-            self._order = None
-        self._unpack(scores)
+            _normalize_negative_zeros(scores)
+            self._index = None
+        self._store_as_dict(scores)
 
-    def _unpack(self, scores: dict[bytes, float]) -> None:
+    def _store_as_dict(self, scores: dict[bytes, float]) -> None:
         """Be a dict of these members."""
         self._packed, self._scores = None, scores
-        if len(scores) > ORDERED_ABOVE and self._order is None:
-            self._order = Order(scores)
+        if len(scores) > INDEXED_ABOVE and self._index is None:
+            self._index = SortedIndex(scores)
 
     def __len__(self) -> int:
         return self._count if self._packed is not None else len(self._scores)
@@ -149,8 +149,8 @@ class ZSet:
         twin._packed, twin._count, twin.skiplist = self._packed, self._count, self.skiplist
         if self._packed is None:
             twin._scores = self._scores.copy()
-            if self._order is not None:
-                twin._order = self._order.copy()
+            if self._index is not None:
+                twin._index = self._index.copy()
         return twin
 
     @property
@@ -160,23 +160,23 @@ class ZSet:
 
     # Encoding -----------------------------------------------------------------------------------------------------
 
-    def settle(self, limits: ZSetLimits) -> None:
+    def normalize_encoding(self, limits: ZSetLimits) -> None:
         """Bring a sorted set as loaded into the form that Redis would have given it while loading."""
         if self.skiplist is not None:
             return
         if self._packed is None:
             self.skiplist = not fits_listpack(self._scores, limits)
             if not self.skiplist:
-                self._hold(self._scores)
+                self._store_scores(self._scores)
         elif self._count > limits.zset_max_listpack_entries:
-            self.become_skiplist()
+            self.convert_to_skiplist()
         else:
             self.skiplist = False
 
-    def become_skiplist(self) -> None:
+    def convert_to_skiplist(self) -> None:
         """More is about to come than a listpack takes."""
         if self._packed is not None:
-            self._unpack(self.lookup())
+            self._store_as_dict(self.as_mapping())
         self.skiplist = True
 
     @property
@@ -186,12 +186,12 @@ class ZSet:
 
     def encoding(self, limits: ZSetLimits) -> str:
         """What OBJECT ENCODING calls it."""
-        self.settle(limits)
+        self.normalize_encoding(limits)
         return "skiplist" if self.skiplist else "listpack"
 
     # The packed form ----------------------------------------------------------------------------------------------
 
-    def _pack(self, members: list[bytes], scores: array[float]) -> bool:
+    def _try_pack(self, members: list[bytes], scores: array[float]) -> bool:
         """Be a packed listpack of these members, which are in order. False when there is no packed form."""
         count = len(members)
         names = b"\0".join((b"", *members, b""))
@@ -201,28 +201,28 @@ class ZSet:
             scores = array("d", [score or 0.0 for score in scores])
         self._packed = scores.tobytes() + names
         self._count = count
-        self._scores, self._order = _NO_SCORES, None
+        self._scores, self._index = _NO_SCORES, None
         return True
 
-    def _unpacked(self, packed: bytes) -> tuple[list[bytes], array[float]]:
+    def _decode_packed(self, packed: bytes) -> tuple[list[bytes], array[float]]:
         """Members and scores in order."""
         size = self._count * _SCORE_BYTES
         scores = array("d")
         scores.frombytes(packed[:size])
         return (packed[size + 1 : -1].split(b"\0") if size else []), scores
 
-    def _packed_members(self, packed: bytes) -> list[bytes]:
+    def _decode_members(self, packed: bytes) -> list[bytes]:
         """Members in order."""
         count = self._count
         return packed[count * _SCORE_BYTES + 1 : -1].split(b"\0") if count else []
 
-    def hold_packed(self, packed: bytes, count: int) -> None:
+    def set_packed(self, packed: bytes, count: int) -> None:
         """Be what another one of so many members had as `packed`."""
         self._packed, self._count = packed, count
 
     def _repack(self, members: list[bytes], scores: array[float]) -> None:
         """Be these members, which are in order; they were packed before, so they can be."""
-        self.hold_packed(scores.tobytes() + b"\0".join((b"", *members, b"")), len(members))
+        self.set_packed(scores.tobytes() + b"\0".join((b"", *members, b"")), len(members))
 
     def _put_packed(self, packed: bytes, member: bytes, before: float | None, score: float) -> None:
         """Set a member's score, or add it."""
@@ -265,14 +265,14 @@ class ZSet:
                 return None
             self.put(member, before, score, limits)
             return before is None
-        scores, order = self._scores, self._order
+        scores, order = self._scores, self._index
         before = scores.get(member)
         if before == score:
             return None
         scores[member] = score
         if order is None:
-            if len(scores) > ORDERED_ABOVE:
-                self._order = Order(scores)
+            if len(scores) > INDEXED_ABOVE:
+                self._index = SortedIndex(scores)
         else:
             if before is not None:
                 order.remove(before, member)
@@ -285,7 +285,7 @@ class ZSet:
             if before is None and (
                 len(self) >= limits.zset_max_listpack_entries or len(member) > limits.zset_max_listpack_value
             ):
-                self.become_skiplist()
+                self.convert_to_skiplist()
             else:
                 packed = self._packed
                 if packed is not None:
@@ -296,14 +296,14 @@ class ZSet:
                     ):
                         self._put_packed(packed, member, before, score)
                         return
-                    self._unpack(self.lookup())
+                    self._store_as_dict(self.as_mapping())
                 score = score or 0.0
         scores = self._scores
         scores[member] = score
-        order = self._order
+        order = self._index
         if order is None:
-            if len(scores) > ORDERED_ABOVE:
-                self._order = Order(scores)
+            if len(scores) > INDEXED_ABOVE:
+                self._index = SortedIndex(scores)
             return
         if before is not None:
             order.remove(before, member)
@@ -313,18 +313,18 @@ class ZSet:
         """Remove a member; False when there is none such."""
         packed = self._packed
         if packed is not None:
-            rank = self._packed_rank(packed, member)
+            rank = self._find_packed_rank(packed, member)
             if rank is None:
                 return False
-            members, scores = self._unpacked(packed)
+            members, scores = self._decode_packed(packed)
             del members[rank], scores[rank]
             self._repack(members, scores)
             return True
         score = self._scores.pop(member, None)
         if score is None:
             return False
-        if self._order is not None:
-            self._order.remove(score, member)
+        if self._index is not None:
+            self._index.remove(score, member)
         return True
 
     def remove_ranks(self, start: int, stop: int) -> list[tuple[bytes, float]]:
@@ -333,13 +333,13 @@ class ZSet:
             return []
         packed = self._packed
         if packed is not None:
-            members, scores = self._unpacked(packed)
+            members, scores = self._decode_packed(packed)
             gone = list(zip(members[start:stop], scores[start:stop], strict=True))
             del members[start:stop], scores[start:stop]
             self._repack(members, scores)
             return gone
         take = self._scores.pop
-        return [(member, take(member)) for member in self._ordered().remove_range(start, stop)]
+        return [(member, take(member)) for member in self._ensure_index().remove_range(start, stop)]
 
     # Searching ----------------------------------------------------------------------------------------------------
 
@@ -348,13 +348,13 @@ class ZSet:
         packed = self._packed
         if packed is None:
             return self._scores.get(member)
-        rank = self._packed_rank(packed, member)
+        rank = self._find_packed_rank(packed, member)
         if rank is None:
             return None
         score: float = _score_at(packed, rank * _SCORE_BYTES)[0]
         return score
 
-    def _packed_rank(self, packed: bytes, member: bytes) -> int | None:
+    def _find_packed_rank(self, packed: bytes, member: bytes) -> int | None:
         start = self._count * _SCORE_BYTES
         at = packed.find(b"\0%b\0" % member, start)
         if at < 0 or b"\0" in member or not self._count:
@@ -365,58 +365,58 @@ class ZSet:
         """How many members stand before this one; None when it is not there."""
         packed = self._packed
         if packed is not None:
-            return self._packed_rank(packed, member)
+            return self._find_packed_rank(packed, member)
         score = self._scores.get(member)
-        return None if score is None else self._ordered().rank(score, member)
+        return None if score is None else self._ensure_index().rank(score, member)
 
-    def _ordered(self) -> Order:
+    def _ensure_index(self) -> SortedIndex:
         """The members in order, of one that is not packed; kept up to date from now on."""
-        order = self._order
+        order = self._index
         if order is None:
-            order = self._order = Order(self._scores)
+            order = self._index = SortedIndex(self._scores)
         return order
 
     def members(self, start: int, stop: int) -> list[bytes]:
         """Members of the ranks `start` up to `stop` (not included), 0 <= start <= stop <= size."""
         packed = self._packed
         if packed is None:
-            return self._ordered().members(start, stop)
-        return self._packed_members(packed)[start:stop]
+            return self._ensure_index().members(start, stop)
+        return self._decode_members(packed)[start:stop]
 
     def slice(self, start: int, stop: int) -> tuple[list[bytes], list[float]]:
         """Like `members`, with their scores."""
         packed = self._packed
         if packed is None:
-            return self._ordered().slice(start, stop)
-        members, scores = self._unpacked(packed)
+            return self._ensure_index().slice(start, stop)
+        members, scores = self._decode_packed(packed)
         return members[start:stop], scores[start:stop].tolist()
 
-    def blocks(self, stop: int) -> list[tuple[list[bytes], array[float]]]:
+    def copy_blocks(self, stop: int) -> list[tuple[list[bytes], array[float]]]:
         """Members of the ranks below `stop` with their scores, in order, in lists of some hundred each."""
         packed = self._packed
         if packed is None:
-            return self._ordered().blocks(stop)
-        members, scores = self._unpacked(packed)
+            return self._ensure_index().copy_blocks(stop)
+        members, scores = self._decode_packed(packed)
         return [(members[:stop], scores[:stop])]
 
-    def ascending(self) -> tuple[list[bytes], list[float]]:
+    def list_ascending(self) -> tuple[list[bytes], list[float]]:
         """All members in order, and their scores."""
         return self.slice(0, len(self))
 
-    def lookup(self) -> dict[bytes, float]:
+    def as_mapping(self) -> dict[bytes, float]:
         """Scores by member, in no order. Not to be changed."""
         packed = self._packed
-        return self._scores if packed is None else dict(zip(*self._unpacked(packed), strict=True))
+        return self._scores if packed is None else dict(zip(*self._decode_packed(packed), strict=True))
 
-    def ranks_by_score(self, wanted: ScoreRange) -> tuple[int, int]:
+    def find_ranks_by_score(self, wanted: ScoreRange) -> tuple[int, int]:
         """The ranks (from, up to but without) of the members with these scores; equal ones when there are none."""
         low, high, without_low, without_high = wanted
         if low > high or (low == high and (without_low or without_high)):
             return 0, 0
         packed = self._packed
         if packed is None:
-            order = self._ordered()
-            start, stop = order.below(low, without_low), order.below(high, not without_high)
+            order = self._ensure_index()
+            start, stop = order.count_below_score(low, without_low), order.count_below_score(high, not without_high)
         else:
             scores = array("d")
             scores.frombytes(packed[: self._count * _SCORE_BYTES])
@@ -424,7 +424,7 @@ class ZSet:
             stop = (bisect_left if without_high else bisect_right)(scores, high)
         return start, max(start, stop)
 
-    def ranks_by_lex(self, wanted: LexRange) -> tuple[int, int]:
+    def find_ranks_by_lex(self, wanted: LexRange) -> tuple[int, int]:
         """The same by the bytes of members.
 
         With unequal scores nothing is promised; a listpack is then walked as Redis does, from the first that is not
@@ -433,38 +433,38 @@ class ZSet:
         if wanted.is_empty:
             return 0, 0
         if not self.skiplist:
-            return _walked(self.members(0, len(self)), wanted)
-        order = self._ordered()
+            return _scan_lex_range(self.members(0, len(self)), wanted)
+        order = self._ensure_index()
         low, high = wanted
-        start = 0 if low.infinite else order.lexically_below(low.member, low.excluded)
-        stop = order.size if high.infinite else order.lexically_below(high.member, not high.excluded)
+        start = 0 if low.infinite else order.count_below_member(low.member, low.excluded)
+        stop = order.size if high.infinite else order.count_below_member(high.member, not high.excluded)
         return start, max(start, stop)
 
     # Drawing ------------------------------------------------------------------------------------------------------
 
-    def random_members(self, count: int, random: RandomSource) -> list[bytes]:
+    def sample_members(self, count: int, random: RandomSource) -> list[bytes]:
         """`count` members drawn one by one, so that a member may come again. O(1) each once there is an order."""
         size = len(self)
         packed = self._packed
         if packed is not None:
-            members = self._packed_members(packed)
-        elif size > _DRAWN_FROM_A_LIST_UP_TO:
-            return self._ordered().random_members(count, random)
+            members = self._decode_members(packed)
+        elif size > _SAMPLE_FROM_LIST_MAX:
+            return self._ensure_index().sample_members(count, random)
         else:
             members = list(self._scores)
         return [members[random.randrange(size)] for _ in range(count)]
 
-    def distinct_random_members(self, count: int, random: RandomSource) -> list[bytes]:
+    def sample_distinct_members(self, count: int, random: RandomSource) -> list[bytes]:
         """`count` different members in any order; all of them, from the highest down, when there are no more."""
         size = len(self)
         if count >= size:
             return self.members(0, size)[::-1]
-        if count * 3 < size and size > _DRAWN_FROM_A_LIST_UP_TO:
+        if count * 3 < size and size > _SAMPLE_FROM_LIST_MAX:
             drawn: dict[bytes, None] = {}
             while len(drawn) < count:
-                drawn.update(dict.fromkeys(self.random_members(count - len(drawn), random)))
+                drawn.update(dict.fromkeys(self.sample_members(count - len(drawn), random)))
             return list(drawn)
-        members = list(self.lookup())
+        members = list(self.as_mapping())
         for at in range(count):
             other = at + random.randrange(size - at)
             members[at], members[other] = members[other], members[at]
@@ -475,7 +475,7 @@ _NO_SCORES: dict[bytes, float] = {}
 """What a packed one has in place of a dict; nobody writes into it."""
 
 
-def _lose_negative_zeros(scores: dict[bytes, float]) -> None:
+def _normalize_negative_zeros(scores: dict[bytes, float]) -> None:
     """A listpack holds integers as such, so -0 becomes 0 in it."""
     for member, score in scores.items():
         if score == 0.0:
@@ -489,12 +489,12 @@ def fits_listpack(scores: dict[bytes, float], limits: ZSetLimits) -> bool:
     return max(map(len, scores), default=0) <= limits.zset_max_listpack_value
 
 
-def _walked(members: list[bytes], wanted: LexRange) -> tuple[int, int]:
+def _scan_lex_range(members: list[bytes], wanted: LexRange) -> tuple[int, int]:
     """Where a walk through members in order finds a range by bytes (Redis's `zzlFirstInLexRange` and what follows)."""
-    if not members or not wanted.reaches(members[-1]) or not wanted.holds(members[0]):
+    if not members or not wanted.is_above_min(members[-1]) or not wanted.is_below_max(members[0]):
         return 0, 0
-    start = next((at for at, member in enumerate(members) if wanted.reaches(member)), len(members))
+    start = next((at for at, member in enumerate(members) if wanted.is_above_min(member)), len(members))
     stop = start
-    while stop < len(members) and wanted.holds(members[stop]):
+    while stop < len(members) and wanted.is_below_max(members[stop]):
         stop += 1
     return start, stop

@@ -12,7 +12,7 @@ from hashslot.node.engine.errors import CommandError
 from tests.commands.harness import Harness
 
 
-def node_with(*users: str, **settings: str) -> Harness:
+def create_node(*users: str, **settings: str) -> Harness:
     """A node that has these users beside the default one."""
     redis = Harness(settings={name.replace("_", "-"): value for name, value in settings.items()})
     for user in users:
@@ -20,16 +20,16 @@ def node_with(*users: str, **settings: str) -> Harness:
     return redis
 
 
-def ask(redis: Harness, client: Client, *words: str) -> resp.Reply:
+def execute(redis: Harness, client: Client, *words: str) -> resp.Reply:
     """The reply to another client than the harness's own, an error's as its text."""
     reply = redis.node.run(client, [word.encode() for word in words])
     return reply.text if isinstance(reply, CommandError) else reply
 
 
-def logged_in(redis: Harness, name: str) -> Client:
+def connect_as(redis: Harness, name: str) -> Client:
     """A client who is this user."""
     client = redis.connect()
-    assert ask(redis, client, "AUTH", name, "x") == "OK"
+    assert execute(redis, client, "AUTH", name, "x") == "OK"
     return client
 
 
@@ -37,57 +37,57 @@ NO_KEY = "NOPERM No permissions to access a key"
 
 
 def test_a_user_may_do_what_its_rules_say() -> None:
-    redis = node_with("ann on nopass ~a* %R~b* +@all -flushall (~c +get)")
-    ann = logged_in(redis, "ann")
-    assert ask(redis, ann, "ACL", "WHOAMI") == b"ann"
-    assert ask(redis, ann, "SET", "a1", "1") == "OK"
-    assert ask(redis, ann, "GET", "b1") is ask(redis, ann, "GET", "c") is None
-    assert ask(redis, ann, "SET", "b1", "1") == ask(redis, ann, "GET", "d") == ask(redis, ann, "SET", "c", "1") == NO_KEY
-    assert ask(redis, ann, "FLUSHALL") == "NOPERM User ann has no permissions to run the 'flushall' command"
-    assert ask(redis, ann, "COPY", "b1", "a1") == 0
-    assert ask(redis, ann, "COPY", "a1", "b1") == NO_KEY
+    redis = create_node("ann on nopass ~a* %R~b* +@all -flushall (~c +get)")
+    ann = connect_as(redis, "ann")
+    assert execute(redis, ann, "ACL", "WHOAMI") == b"ann"
+    assert execute(redis, ann, "SET", "a1", "1") == "OK"
+    assert execute(redis, ann, "GET", "b1") is execute(redis, ann, "GET", "c") is None
+    assert execute(redis, ann, "SET", "b1", "1") == execute(redis, ann, "GET", "d") == execute(redis, ann, "SET", "c", "1") == NO_KEY
+    assert execute(redis, ann, "FLUSHALL") == "NOPERM User ann has no permissions to run the 'flushall' command"
+    assert execute(redis, ann, "COPY", "b1", "a1") == 0
+    assert execute(redis, ann, "COPY", "a1", "b1") == NO_KEY
     assert redis.run("GET", "a1") == b"1"
 
 
 def test_many_who_may_do_the_same_share_what_tells_so() -> None:
     """The set of commands takes more memory than all else of a user."""
-    redis = node_with(*(f"u{number} on nopass ~{number}:* +@all -@dangerous +info" for number in range(3)))
+    redis = create_node(*(f"u{number} on nopass ~{number}:* +@all -@dangerous +info" for number in range(3)))
     one, *others = (redis.node.users.by_name[f"u{number}"].selectors[0] for number in range(3))
     assert all(other.commands is one.commands for other in others)
     redis.run("ACL", "SETUSER", "u1", "-get")
-    assert ask(redis, logged_in(redis, "u1"), "GET", "1:a") == "NOPERM User u1 has no permissions to run the 'get' command"
-    assert ask(redis, logged_in(redis, "u2"), "GET", "2:a") is None
+    assert execute(redis, connect_as(redis, "u1"), "GET", "1:a") == "NOPERM User u1 has no permissions to run the 'get' command"
+    assert execute(redis, connect_as(redis, "u2"), "GET", "2:a") is None
 
 
 def test_who_has_not_logged_in_is_the_default_user() -> None:
-    redis = node_with("ann on >secret +@all ~*", "default off")
+    redis = create_node("ann on >secret +@all ~*", "default off")
     nobody = redis.connect()
-    assert ask(redis, nobody, "PING") == "NOAUTH Authentication required."
-    assert str(ask(redis, nobody, "AUTH", "secret")).startswith("ERR AUTH <password> called without any password")
-    assert str(ask(redis, nobody, "AUTH", "ann", "wrong")).startswith("WRONGPASS")
-    assert ask(redis, nobody, "AUTH", "ann", "secret") == "OK"
-    assert ask(redis, nobody, "PING") == "PONG"
-    assert ask(redis, redis.client, "PING") == "PONG", "who was let in stays"
+    assert execute(redis, nobody, "PING") == "NOAUTH Authentication required."
+    assert str(execute(redis, nobody, "AUTH", "secret")).startswith("ERR AUTH <password> called without any password")
+    assert str(execute(redis, nobody, "AUTH", "ann", "wrong")).startswith("WRONGPASS")
+    assert execute(redis, nobody, "AUTH", "ann", "secret") == "OK"
+    assert execute(redis, nobody, "PING") == "PONG"
+    assert execute(redis, redis.client, "PING") == "PONG", "who was let in stays"
 
 
 def test_requirepass_is_the_default_users_password() -> None:
-    redis = node_with(requirepass="one")
+    redis = create_node(requirepass="one")
     client = redis.connect()
-    assert str(ask(redis, client, "AUTH", "two")).startswith("WRONGPASS")
-    assert ask(redis, client, "AUTH", "default", "one") == "OK"
+    assert str(execute(redis, client, "AUTH", "two")).startswith("WRONGPASS")
+    assert execute(redis, client, "AUTH", "default", "one") == "OK"
     redis.run("AUTH", "one")
     redis.run("CONFIG", "SET", "requirepass", "two")
-    assert str(ask(redis, client, "AUTH", "one")).startswith("WRONGPASS")
-    assert ask(redis, client, "AUTH", "two") == "OK"
+    assert str(execute(redis, client, "AUTH", "one")).startswith("WRONGPASS")
+    assert execute(redis, client, "AUTH", "two") == "OK"
 
 
 def test_what_was_queued_is_checked_again() -> None:
-    redis = node_with("ann on nopass ~* +@all")
-    ann = logged_in(redis, "ann")
+    redis = create_node("ann on nopass ~* +@all")
+    ann = connect_as(redis, "ann")
     for words in (["MULTI"], ["SET", "a", "1"], ["SET", "b", "1"]):
-        ask(redis, ann, *words)
+        execute(redis, ann, *words)
     redis.run("ACL", "SETUSER", "ann", "resetkeys", "~a")
-    done = ask(redis, ann, "EXEC")
+    done = execute(redis, ann, "EXEC")
     assert isinstance(done, list) and done[0] == "OK"
     assert isinstance(done[1], CommandError) and done[1].text.startswith("NOPERM ACLs rules changed between")
     assert redis.run("MGET", "a", "b") == [b"1", None]
@@ -95,50 +95,50 @@ def test_what_was_queued_is_checked_again() -> None:
 
 def test_databases_that_are_closed_to_a_user() -> None:
     """Also for what takes keys out of one, or changes all of them. Channels are in none."""
-    redis = node_with("ann on nopass ~* &* +@all db=1,2")
-    ann, refused = logged_in(redis, "ann"), "NOPERM No permissions to access database"
+    redis = create_node("ann on nopass ~* &* +@all db=1,2")
+    ann, refused = connect_as(redis, "ann"), "NOPERM No permissions to access database"
     for request in ("GET a", "MOVE a 1", "COPY a b DB 1", "SWAPDB 0 1", "SELECT 3", "FLUSHALL", "DBSIZE"):
-        assert ask(redis, ann, *request.split()) == refused
-    assert ask(redis, ann, "SPUBLISH", "a", "x") == 0
-    assert ask(redis, ann, "SELECT", "1") == ask(redis, ann, "SWAPDB", "1", "2") == "OK"
-    assert ask(redis, ann, "MOVE", "a", "2") == 0 and ask(redis, ann, "MOVE", "a", "3") == refused
+        assert execute(redis, ann, *request.split()) == refused
+    assert execute(redis, ann, "SPUBLISH", "a", "x") == 0
+    assert execute(redis, ann, "SELECT", "1") == execute(redis, ann, "SWAPDB", "1", "2") == "OK"
+    assert execute(redis, ann, "MOVE", "a", "2") == 0 and execute(redis, ann, "MOVE", "a", "3") == refused
     for words in (["MULTI"], ["SELECT", "2"], ["SET", "a", "1"]):
-        ask(redis, ann, *words)
-    assert ask(redis, ann, "EXEC") == ["OK", "OK"]
+        execute(redis, ann, *words)
+    assert execute(redis, ann, "EXEC") == ["OK", "OK"]
     assert redis.run("ACL", "LOG")[0][b"reason"] == b"database"
 
 
 def test_scripts_may_do_what_their_user_may() -> None:
-    redis = node_with("ann on nopass ~a* +@all -config")
-    ann = logged_in(redis, "ann")
+    redis = create_node("ann on nopass ~a* +@all -config")
+    ann = connect_as(redis, "ann")
     call = "return redis.call('GET', ARGV[1])"
-    assert ask(redis, ann, "EVAL", call, "0", "a") is None
+    assert execute(redis, ann, "EVAL", call, "0", "a") is None
     refused = "ERR ACL failure in script: No permissions to access a key"
-    assert str(ask(redis, ann, "EVAL", call, "0", "b")).startswith(refused)
-    assert ask(redis, ann, "EVAL", "return 1", "1", "b") == NO_KEY
-    assert ask(redis, ann, "EVAL", "return redis.acl_check_cmd('GET', 'b')", "0") is None
+    assert str(execute(redis, ann, "EVAL", call, "0", "b")).startswith(refused)
+    assert execute(redis, ann, "EVAL", "return 1", "1", "b") == NO_KEY
+    assert execute(redis, ann, "EVAL", "return redis.acl_check_cmd('GET', 'b')", "0") is None
     assert redis.run("EVAL", call, "0", "b") is None
     function = "function(keys) return redis.call('GET', keys[1]) end"
     redis.run("FUNCTION", "LOAD", f"#!lua name=l\nredis.register_function('f', {function})")
-    assert ask(redis, ann, "FCALL", "f", "1", "a") is None
-    assert ask(redis, ann, "FCALL", "f", "1", "b") == NO_KEY
+    assert execute(redis, ann, "FCALL", "f", "1", "a") is None
+    assert execute(redis, ann, "FCALL", "f", "1", "b") == NO_KEY
 
 
 def test_sort_reads_keys_that_nobody_can_tell_before() -> None:
-    redis = node_with("ann on nopass ~a* +@all", "bob on nopass %W~a* %R~* +@all")
+    redis = create_node("ann on nopass ~a* +@all", "bob on nopass %W~a* %R~* +@all")
     redis.run("RPUSH", "a", "2", "1")
-    ann, bob = logged_in(redis, "ann"), logged_in(redis, "bob")
-    assert ask(redis, ann, "SORT", "a") == [b"1", b"2"]
+    ann, bob = connect_as(redis, "ann"), connect_as(redis, "bob")
+    assert execute(redis, ann, "SORT", "a") == [b"1", b"2"]
     for option in ("BY", "GET"):
         refused = f"ERR {option} option of SORT denied due to insufficient ACL permissions."
-        assert ask(redis, ann, "SORT", "a", option, "w_*") == refused
-        assert isinstance(ask(redis, bob, "SORT", "a", option, "w_*"), list)
+        assert execute(redis, ann, "SORT", "a", option, "w_*") == refused
+        assert isinstance(execute(redis, bob, "SORT", "a", option, "w_*"), list)
 
 
 def test_a_client_that_waits_is_refused_when_its_user_may_no_more() -> None:
-    redis = node_with("ann on nopass ~* +@all")
-    ann = logged_in(redis, "ann")
-    waiting = ask(redis, ann, "BLPOP", "a", "0")
+    redis = create_node("ann on nopass ~* +@all")
+    ann = connect_as(redis, "ann")
+    waiting = execute(redis, ann, "BLPOP", "a", "0")
     redis.run("ACL", "SETUSER", "ann", "resetkeys")
     redis.run("RPUSH", "a", "1")
     assert waiting.value.text == NO_KEY  # type: ignore[union-attr]
@@ -146,13 +146,13 @@ def test_a_client_that_waits_is_refused_when_its_user_may_no_more() -> None:
 
 
 def test_clients_whose_user_goes_are_disconnected() -> None:
-    redis = node_with("ann on nopass ~* &* +@all", "bob on nopass ~* &a* +@all")
+    redis = create_node("ann on nopass ~* &* +@all", "bob on nopass ~* &a* +@all")
     gone: list[str] = []
-    ann, bob, still = logged_in(redis, "ann"), logged_in(redis, "bob"), logged_in(redis, "bob")
+    ann, bob, still = connect_as(redis, "ann"), connect_as(redis, "bob"), connect_as(redis, "bob")
     for name, client in (("ann", ann), ("bob", bob), ("still", still)):
         client.close = lambda name=name: gone.append(name)
-    assert ask(redis, bob, "SUBSCRIBE", "b") == "NOPERM No permissions to access a channel"
-    ask(redis, bob, "SUBSCRIBE", "a1")
+    assert execute(redis, bob, "SUBSCRIBE", "b") == "NOPERM No permissions to access a channel"
+    execute(redis, bob, "SUBSCRIBE", "a1")
     redis.run("ACL", "SETUSER", "bob", "resetchannels", "&a1")
     assert gone == []
     redis.run("ACL", "SETUSER", "bob", "resetchannels")
@@ -164,10 +164,10 @@ def test_clients_whose_user_goes_are_disconnected() -> None:
 
 
 def test_what_was_refused_is_logged_and_counted() -> None:
-    redis = node_with("ann on nopass ~a &a +@all -config", acllog_max_len="3")
-    ann = logged_in(redis, "ann")
+    redis = create_node("ann on nopass ~a &a +@all -config", acllog_max_len="3")
+    ann = connect_as(redis, "ann")
     for request in ("GET b", "GET b", "CONFIG GET *", "PUBLISH b x", "AUTH ann x", "AUTH bob x"):
-        ask(redis, ann, *request.split())
+        execute(redis, ann, *request.split())
         redis.advance(500)
     log = redis.run("ACL", "LOG")
     assert isinstance(log, list)
@@ -188,11 +188,11 @@ def test_what_was_refused_is_logged_and_counted() -> None:
 def test_users_in_a_file_of_their_own(tmp_path: Path) -> None:
     path = tmp_path / "users.acl"
     path.write_bytes(b"\xef\xbb\xbfuser ann on nopass ~a* +@read\r\n\r\nuser bob off\r\n")
-    redis = node_with(aclfile=str(path), requirepass="secret")
+    redis = create_node(aclfile=str(path), requirepass="secret")
     redis.node.users.load()
     redis.run("AUTH", "secret")
     assert redis.run("ACL", "USERS") == [b"ann", b"bob", b"default"]
-    assert b"nopass" not in redis.node.users.lines()[2], "requirepass holds where the file has no default user"
+    assert b"nopass" not in redis.node.users.format_acl_lines()[2], "requirepass holds where the file has no default user"
     redis.run("ACL", "SETUSER", "bob", "on", ">x")
     assert redis.run("ACL", "SAVE") == "OK"
     saved = path.read_bytes()
@@ -206,9 +206,9 @@ def test_users_in_a_file_of_their_own(tmp_path: Path) -> None:
 
 
 def test_a_node_obeys_its_primary_whatever_its_users_may() -> None:
-    redis = node_with("root on nopass ~* +@all", "default off -@all resetkeys")
+    redis = create_node("root on nopass ~* +@all", "default off -@all resetkeys")
     primary = redis.connect()
-    primary.obey()
+    primary.mark_as_primary()
     for words in (["SET", "a", "1"], ["MULTI"], ["SET", "b", "1"], ["EXEC"]):
-        ask(redis, primary, *words)
-    assert ask(redis, logged_in(redis, "root"), "MGET", "a", "b") == [b"1", b"1"]
+        execute(redis, primary, *words)
+    assert execute(redis, connect_as(redis, "root"), "MGET", "a", "b") == [b"1", b"1"]

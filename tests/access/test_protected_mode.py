@@ -9,7 +9,7 @@ import pytest
 import redis
 
 from tests.clients.up import until
-from tests.rounds.hosts import Hosts, missing
+from tests.rounds.hosts import NamespaceHosts, missing_requirement
 from tests.servers import ROOT, program
 
 PORT = 7000
@@ -29,7 +29,7 @@ def ping(host: str) -> bytes:
         return client.makefile("rb").readline()
 
 
-def told(kind: str, hosts: Hosts, folder: Path) -> list[bytes]:
+def collect_replies(kind: str, hosts: NamespaceHosts, folder: Path) -> list[bytes]:
     """The answers to a client on another host, after each of `SETTINGS`."""
     own, answers = hosts.ip(0), []
     command = [*program(kind), "--port", str(PORT), "--bind", "127.0.0.1", own, "--save", "", "--dir", str(folder)]
@@ -51,9 +51,9 @@ def told(kind: str, hosts: Hosts, folder: Path) -> list[bytes]:
 
 @pytest.mark.real
 def test_protected_mode(tmp_path: Path) -> None:
-    if reason := missing():
+    if reason := missing_requirement():
         pytest.skip(reason)
-    with Hosts(2) as hosts:
-        theirs, ours = told("redis8", hosts, tmp_path), told("hashslot", hosts, tmp_path)
+    with NamespaceHosts(2) as hosts:
+        theirs, ours = collect_replies("redis8", hosts, tmp_path), collect_replies("hashslot", hosts, tmp_path)
     assert ours == theirs
     assert [answer.split()[0] for answer in ours] == [b"-DENIED", b"-NOAUTH", b"-DENIED", b"+PONG"]

@@ -8,8 +8,8 @@ from pathlib import Path
 from hashslot.node.engine.registry import Flag
 from hashslot.node.runtime.node import COMMANDS
 from tests.oracle.oracle import SEED
-from tests.oracle.random_acl import request, user_rules
-from tests.oracle.replies import Wire
+from tests.oracle.random_acl import generate_request, generate_user_rules
+from tests.oracle.replies import RawConnection
 from tests.servers import start
 
 USERS = 40
@@ -19,15 +19,15 @@ REQUESTS = 100
 def test_what_is_refused_is_what_dryrun_says(tmp_path: Path) -> None:
     source = random.Random(SEED)
     unfit = Flag.BLOCKING | Flag.ADMIN | Flag.PUBSUB
-    chosen = [one for one in COMMANDS if one.key_at and not one.flags & unfit and one.name != "migrate"]
+    chosen = [one for one in COMMANDS if one.key_index and not one.flags & unfit and one.name != "migrate"]
     wrong, allowed = [], 0
     with start("hashslot", tmp_path) as server:
-        root, user = Wire(server.port), Wire(server.port)
+        root, user = RawConnection(server.port), RawConnection(server.port)
         for _ in range(USERS):
-            rules = user_rules(source, [one.name for one in chosen])
+            rules = generate_user_rules(source, [one.name for one in chosen])
             assert root.call(b"ACL", b"SETUSER", b"drawn", b"reset", *(one.encode() for one in rules)).value == b"OK"
             assert user.call(b"AUTH", b"drawn", b"x").value == b"OK"
-            requests = [[word.encode() for word in request(source, source.choice(chosen))] for _ in range(REQUESTS)]
+            requests = [[word.encode() for word in generate_request(source, source.choice(chosen))] for _ in range(REQUESTS)]
             for words in requests:
                 is_refused = b"has no permissions" in (root.call(b"ACL", b"DRYRUN", b"drawn", *words).value or b"")
                 reply = user.call(*words)

@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 import redis
 
-from tests.clients.up import Up, until
+from tests.clients.up import UpProcess, until
 from tests.servers import ROOT, start
 
 USERS = ["--user", "default off", "--user", "admin on >adm1n ~* &* +@all"]
@@ -20,7 +20,7 @@ USERS += ["--user", "node on >n0de +psync +replconf +ping +cluster +info"]
 USERS += ["--user", "shop on >pa55 ~shop:* ~{shop}* +@read +@write +cluster +command"]
 
 
-def run(*words: str) -> subprocess.CompletedProcess[str]:
+def run_hashslot(*words: str) -> subprocess.CompletedProcess[str]:
     """`hashslot` with these words."""
     command = [sys.executable, "-m", "hashslot", *words]
     return subprocess.run(command, capture_output=True, text=True, cwd=ROOT, timeout=100, check=False)
@@ -61,14 +61,14 @@ def test_users_are_there_after_a_restart(tmp_path: Path) -> None:
 
 def test_a_wrong_file_of_users_stops_the_start(tmp_path: Path) -> None:
     (tmp_path / "users.acl").write_text("user ann on\nuser bob +@nothing\n")
-    done = run("node", "--port", "0", "--dir", str(tmp_path), "--aclfile", "users.acl")
+    done = run_hashslot("node", "--port", "0", "--dir", str(tmp_path), "--aclfile", "users.acl")
     assert done.returncode == 1
     assert "users.acl:2: Error in applying operation '+@nothing': Unknown command or category name in ACL" in done.stderr
 
 
 def test_all_nodes_read_a_file_that_is_named_from_where_the_user_stands(tmp_path: Path) -> None:
     (tmp_path / "users.acl").write_text("user ann on >pa55 ~a* +@all\n")
-    with Up("--aclfile", os.path.relpath(tmp_path / "users.acl", ROOT), nodes=2) as cluster:
+    with UpProcess("--aclfile", os.path.relpath(tmp_path / "users.acl", ROOT), nodes=2) as cluster:
         for at in range(2):
             assert redis.Redis(port=cluster.port + at, username="ann", password="pa55").ping()
 
@@ -90,20 +90,20 @@ def test_real_replicas_and_primaries_log_in(first: str, second: str, tmp_path: P
 
 
 @pytest.fixture(scope="module")
-def cluster() -> Iterator[Up]:
+def cluster() -> Iterator[UpProcess]:
     """Three primaries and a replica each; they log in to each other as a user of their own."""
-    with Up(*USERS, "--masteruser", "node", "--masterauth", "n0de", "--cluster-node-timeout", "2000") as cluster:
+    with UpProcess(*USERS, "--masteruser", "node", "--masterauth", "n0de", "--cluster-node-timeout", "2000") as cluster:
         yield cluster
 
 
-def administer(cluster: Up, *words: str) -> str:
+def run_cluster_tool(cluster: UpProcess, *words: str) -> str:
     entry = f"127.0.0.1:{cluster.port}"
-    done = run("cluster", words[0], entry, *words[1:], "--user", "admin", "-a", "adm1n")
+    done = run_hashslot("cluster", words[0], entry, *words[1:], "--user", "admin", "-a", "adm1n")
     assert done.returncode == 0, done.stdout + done.stderr
     return done.stdout
 
 
-def test_a_cluster_without_its_default_user(cluster: Up) -> None:
+def test_a_cluster_without_its_default_user(cluster: UpProcess) -> None:
     """Full sync, slots that move as a whole and key by key, and a failover."""
     with pytest.raises(redis.AuthenticationError):
         redis.Redis(port=cluster.port).ping()
@@ -112,9 +112,9 @@ def test_a_cluster_without_its_default_user(cluster: Up) -> None:
         assert shop.set(f"shop:{number}", number)
     with pytest.raises(redis.exceptions.NoPermissionError):
         shop.get("other")
-    administer(cluster, "rebalance", "--weight", f"127.0.0.1:{cluster.port}=3", "--yes")
-    administer(cluster, "reshard", "--to", f"127.0.0.1:{cluster.port + 1}", "--slots", "20", "--yes", "--method", "classic")
-    administer(cluster, "check")
+    run_cluster_tool(cluster, "rebalance", "--weight", f"127.0.0.1:{cluster.port}=3", "--yes")
+    run_cluster_tool(cluster, "reshard", "--to", f"127.0.0.1:{cluster.port + 1}", "--slots", "20", "--yes", "--method", "classic")
+    run_cluster_tool(cluster, "check")
     nodes = [redis.Redis(port=cluster.port + at, username="admin", password="adm1n") for at in range(cluster.nodes)]
     replica = next(node for node in nodes if node.info("replication")["role"] == "slave")
     replica.execute_command("CLUSTER", "FAILOVER")

@@ -8,8 +8,8 @@ from typing import Any
 
 import pytest
 
-from tests.oracle.oracle import words
-from tests.oracle.replies import Tree, Wire
+from tests.oracle.oracle import split_arguments
+from tests.oracle.replies import RawConnection, ReplyTree
 from tests.servers import ServerProcess, start
 
 TRANSCRIPT = r"""
@@ -173,15 +173,15 @@ _OWN_WORDS = re.compile(r" (alldbs|sanitize-payload|Redis)\b| script: (\S+, )?on
 _LOGGED = ("count", "reason", "context", "object", "username")
 
 
-def told(server: ServerProcess) -> list[str]:
+def play_transcript(server: ServerProcess) -> list[str]:
     """Each request with its reply. A client connects when it first speaks."""
-    clients: dict[str, Wire] = {}
+    clients: dict[str, RawConnection] = {}
     lines = []
     for line in TRANSCRIPT.strip().splitlines():
         name, _, request = line.partition(" ")
         if name not in clients:
-            clients[name] = Wire(server.port)
-        reply = plain(clients[name].call(*words(request)))
+            clients[name] = RawConnection(server.port)
+        reply = normalize_reply(clients[name].call(*split_arguments(request)))
         if "ACL LOG" in line and isinstance(reply, list):
             reply = [[entry[entry.index(field) + 1] for field in _LOGGED] for entry in reply]
         lines.append(f"{line}\n    {_OWN_WORDS.sub('', str(reply))}")
@@ -190,10 +190,10 @@ def told(server: ServerProcess) -> list[str]:
     return lines
 
 
-def plain(reply: Tree) -> Any:
+def normalize_reply(reply: ReplyTree) -> Any:
     """A reply as Python has it, without what only Valkey tells."""
     if isinstance(reply.value, (list, tuple)):
-        found = [plain(one) for one in reply.value]
+        found = [normalize_reply(one) for one in reply.value]
         return [one for at, one in enumerate(found) if "databases" not in (one, found[at - 1]) or not at]
     text = reply.value.decode() if isinstance(reply.value, bytes) else reply.value
     return f"-{text}" if reply.kind == "-" else text
@@ -203,6 +203,6 @@ def plain(reply: Tree) -> Any:
 @pytest.mark.parametrize("kind", ["redis8", "valkey"])
 def test_clients_are_told_the_same(kind: str, tmp_path: Path) -> None:
     with start(kind, tmp_path) as real, start("hashslot", tmp_path) as ours:
-        pairs = list(zip(told(real), told(ours), strict=True))
+        pairs = list(zip(play_transcript(real), play_transcript(ours), strict=True))
     different = [f"{theirs}\n    ours: {mine.partition(chr(10))[2].strip()}" for theirs, mine in pairs if theirs != mine]
     assert not different, "\n".join(different)

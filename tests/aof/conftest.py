@@ -6,11 +6,11 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.aof.nodes import end_all
+from tests.aof.nodes import close_all_nodes
 
 
 @pytest.fixture(autouse=True)
 def nodes_end() -> Iterator[None]:
     """Each node has a file open."""
     yield
-    end_all()
+    close_all_nodes()

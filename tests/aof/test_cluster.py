@@ -12,12 +12,12 @@ import redis
 from redis.cluster import RedisCluster
 from redis.exceptions import RedisClusterException
 
-from tests.clients.up import Up, until
+from tests.clients.up import UpProcess, until
 
 WRITERS = 4
 
 
-def write(port: int, number: int, acknowledged: dict[str, int]) -> None:
+def write_until_disconnected(port: int, number: int, acknowledged: dict[str, int]) -> None:
     """Set keys all over the cluster until it is gone."""
     count = max(acknowledged.values(), default=0)
     with RedisCluster(host="127.0.0.1", port=port, socket_timeout=5) as client:
@@ -30,7 +30,7 @@ def write(port: int, number: int, acknowledged: dict[str, int]) -> None:
             return
 
 
-def have_written(acknowledged: list[dict[str, int]], least: int) -> bool:
+def all_acknowledged_beyond(acknowledged: list[dict[str, int]], least: int) -> bool:
     return all(max(one.values(), default=0) > least for one in acknowledged)
 
 
@@ -40,7 +40,7 @@ def test_all_nodes_are_killed_at_once(tmp_path: Path) -> None:
     acknowledged: list[dict[str, int]] = [{} for _ in range(WRITERS)]
     port = None
     for turn in range(3):
-        with Up("--dir", str(tmp_path / "cluster"), port=port) as cluster:
+        with UpProcess("--dir", str(tmp_path / "cluster"), port=port) as cluster:
             port = cluster.port
             with RedisCluster(host="127.0.0.1", port=port) as client:
                 for known in acknowledged:
@@ -50,10 +50,10 @@ def test_all_nodes_are_killed_at_once(tmp_path: Path) -> None:
             if turn == 2:
                 assert cluster.finish() == 0
                 return
-            threads = [threading.Thread(target=write, args=(port, at, acknowledged[at])) for at in range(WRITERS)]
+            threads = [threading.Thread(target=write_until_disconnected, args=(port, at, acknowledged[at])) for at in range(WRITERS)]
             for thread in threads:
                 thread.start()
-            until(partial(have_written, acknowledged, 150 * (turn + 1)), "written")
+            until(partial(all_acknowledged_beyond, acknowledged, 150 * (turn + 1)), "written")
             launcher = psutil.Process(cluster.process.pid)
             for process in [launcher, *launcher.children(recursive=True)]:
                 process.suspend()

@@ -11,9 +11,9 @@ import pytest
 
 from hashslot.node.engine import resp
 from hashslot.node.engine.errors import CommandError
-from tests.aof.nodes import NotLoaded, content, end_all, start, tick
-from tests.persistence.faults import Case, FaultyDisk, every_fault
-from tests.replication.world import Member
+from tests.aof.nodes import StartupFailed, close_all_nodes, dataset, start, tick
+from tests.persistence.faults import FaultCase, FaultyDisk, every_fault
+from tests.replication.world import WorldNode
 
 pytestmark = pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning")
 """Of files that are dropped after a crash."""
@@ -23,7 +23,7 @@ STEPS, _REWRITES = (8, (1, 4)) if LONG else (3, (1,))
 
 
 @dataclass
-class Notes:
+class AofProgress:
     """Step n sets a key to n. acknowledged: the newest step whose reply has left; tried: the last that was run."""
 
     acknowledged: int = -1
@@ -34,9 +34,9 @@ class Notes:
         self.acknowledged = max(self.acknowledged, step)
 
 
-def one_step(disk: FaultyDisk, member: Member, notes: Notes, step: int) -> None:
+def write_step(disk: FaultyDisk, member: WorldNode, notes: AofProgress, step: int) -> None:
     """Write, and go on when that is acknowledged. While writes are refused the disk is sick; it is well after a while."""
-    tail = member.node.aof.tail
+    tail = member.node.aof.writer
     notes.tried = step
     for _ in range(200):
         try:
@@ -48,92 +48,92 @@ def one_step(disk: FaultyDisk, member: Member, notes: Notes, step: int) -> None:
         except CommandError as error:
             notes.refused.append(error.text)
             member.client.transaction = None
-            member.client.unusual = 0
+            member.client.slow_path_flags = 0
             disk.heal()
             tick(member)
     else:
         raise AssertionError("the disk is well, and writes are refused")
-    if tail.holds():
-        tail.when_kept(lambda: notes.acknowledge(step))
+    if tail.is_holding_replies():
+        tail.call_when_safe(lambda: notes.acknowledge(step))
     else:
         notes.acknowledge(step)
     for _ in range(200):
         if notes.acknowledged >= step:
             return
-        if member.node.aof.refusal:
+        if member.node.aof.write_error:
             disk.heal()
         tick(member)
     raise AssertionError("the disk is well, and replies wait")
 
 
 def write_and_rewrite(policy: str) -> object:
-    def scenario(disk: FaultyDisk, notes: Notes) -> None:
+    def scenario(disk: FaultyDisk, notes: AofProgress) -> None:
         try:
-            member = start(disk.folder, appendfsync=policy)
+            member = start(disk.directory, appendfsync=policy)
         except OSError:
             return  # It does not start, and says so.
         for step in range(STEPS):
             if step in _REWRITES:
-                member.world.until(lambda: member.node.aof.rewriting is None)
+                member.world.until(lambda: member.node.aof.current_rewrite is None)
                 member.run("BGREWRITEAOF")
-            one_step(disk, member, notes, step)
-        member.world.until(lambda: member.node.aof.rewriting is None)
+            write_step(disk, member, notes, step)
+        member.world.until(lambda: member.node.aof.current_rewrite is None)
         member.world.advance(3)
 
     return scenario
 
 
-def an_old_file(folder: Path) -> None:
+def create_legacy_aof(folder: Path) -> None:
     """As servers before Redis 7 had it."""
-    (folder / "appendonly.aof").write_bytes(resp.request([b"SELECT", b"0"]) + resp.request([b"SET", b"before", b"1"]))
+    (folder / "appendonly.aof").write_bytes(resp.encode_request([b"SELECT", b"0"]) + resp.encode_request([b"SET", b"before", b"1"]))
 
 
-def a_snapshot(folder: Path) -> None:
+def create_rdb_file(folder: Path) -> None:
     member = start(folder, appendonly="no")
     member.run("SET", "before", 1)
     member.run("SAVE")
-    end_all()
+    close_all_nodes()
 
 
-def half_a_request(folder: Path) -> None:
+def create_truncated_aof(folder: Path) -> None:
     """As a kill leaves it."""
     member = start(folder)
     member.run("SET", "before", 1)
-    path = member.node.aof.folder.path_of(member.node.aof.folder.manifest.increments[-1])
-    end_all()
-    path.write_bytes(path.read_bytes() + resp.request([b"SET", b"half", b"1"])[:-5])
+    path = member.node.aof.directory.file_path(member.node.aof.directory.manifest.increments[-1])
+    close_all_nodes()
+    path.write_bytes(path.read_bytes() + resp.encode_request([b"SET", b"half", b"1"])[:-5])
 
 
-def start_and_write(disk: FaultyDisk, notes: Notes) -> None:
+def start_and_write(disk: FaultyDisk, notes: AofProgress) -> None:
     try:
-        member = start(disk.folder, appendfsync="always")
-    except (NotLoaded, OSError):
+        member = start(disk.directory, appendfsync="always")
+    except (StartupFailed, OSError):
         return  # It does not start, and says so.
     for step in range(2):
-        one_step(disk, member, notes, step)
-    member.world.until(lambda: member.node.aof.rewriting is None)
+        write_step(disk, member, notes, step)
+    member.world.until(lambda: member.node.aof.current_rewrite is None)
     member.world.advance(3)
 
 
-def switch_on(disk: FaultyDisk, notes: Notes) -> None:
+def enable_aof_at_runtime(disk: FaultyDisk, notes: AofProgress) -> None:
     """CONFIG SET appendonly yes: from its end on it is as if it had always been on."""
-    member = start(disk.folder, appendonly="no", appendfsync="always")
+    member = start(disk.directory, appendonly="no", appendfsync="always")
     member.run("CONFIG", "SET", "appendonly", "yes")
     for _ in range(200):
-        disk.heal() if member.node.aof.failures else None
+        disk.heal() if member.node.aof.consecutive_failures else None
         tick(member)
-        if member.node.aof.rewriting is None and not member.node.aof.failures:
+        if member.node.aof.current_rewrite is None and not member.node.aof.consecutive_failures:
             break
     for step in range(2):
-        one_step(disk, member, notes, step)
+        write_step(disk, member, notes, step)
     member.world.advance(3)
 
 
-def check(case: Case, keeps_without_power: bool, before: bool = False) -> None:
-    notes: Notes = case.notes
-    for name, folder in case.left():
-        found = content(start(folder))
-        end_all()
+def check_recovery(case: FaultCase, keeps_without_power: bool, before: bool = False) -> None:
+    notes: AofProgress = case.notes
+    for name, folder in case.directories_after_restart():
+        found = dataset(start(folder))
+        close_all_nodes()
         assert not before or found.pop((0, b"before"), None) is not None, f"{name}: {notes}, found {found}"
         least = notes.acknowledged if keeps_without_power or "killed" in name else -1
         steps = [key for _, key in found if key != b"last"]
@@ -146,10 +146,10 @@ def check(case: Case, keeps_without_power: bool, before: bool = False) -> None:
 def test_every_call(policy: str, lasting: bool, tmp_path_factory: pytest.TempPathFactory) -> None:
     cases = 0
     place = tmp_path_factory.mktemp("disk")
-    for case in every_fault(place, write_and_rewrite(policy), Notes, lasting=lasting):  # type: ignore[arg-type]
+    for case in every_fault(place, write_and_rewrite(policy), AofProgress, persistent=lasting):  # type: ignore[arg-type]
         cases += 1
-        check(case, keeps_without_power=policy == "always")
-        notes: Notes = case.notes
+        check_recovery(case, keeps_without_power=policy == "always")
+        notes: AofProgress = case.notes
         if not case.disk.crashed and notes.tried >= 0:
             assert notes.acknowledged == STEPS - 1
             assert all(text.startswith("MISCONF Errors writing to the AOF file") for text in notes.refused)
@@ -159,20 +159,20 @@ def test_every_call(policy: str, lasting: bool, tmp_path_factory: pytest.TempPat
 @pytest.mark.parametrize(
     ("left", "scenario"),
     [
-        (an_old_file, start_and_write),
-        (a_snapshot, start_and_write),
-        (half_a_request, start_and_write),
-        (a_snapshot, switch_on),
+        (create_legacy_aof, start_and_write),
+        (create_rdb_file, start_and_write),
+        (create_truncated_aof, start_and_write),
+        (create_rdb_file, enable_aof_at_runtime),
     ],
 )
 def test_every_call_of_a_beginning(
-    left: Callable[[Path], None], scenario: Callable[[FaultyDisk, Notes], None], tmp_path: Path
+    left: Callable[[Path], None], scenario: Callable[[FaultyDisk, AofProgress], None], tmp_path: Path
 ) -> None:
     """What was there before is not lost either, whether it is taken over or cut."""
     cases, before = 0, tmp_path / "before"
     before.mkdir()
     left(before)
-    for case in every_fault(tmp_path, scenario, Notes, lasting=True, before=before):
+    for case in every_fault(tmp_path, scenario, AofProgress, persistent=True, before=before):
         cases += 1
-        check(case, keeps_without_power=True, before=True)
+        check_recovery(case, keeps_without_power=True, before=True)
     assert cases > 10

@@ -24,7 +24,7 @@ _SEED = int(os.environ.get("HASHSLOT_FUZZ_SEED", "7"))
 pytestmark = pytest.mark.timeout(60 + 5 * ROUNDS)
 
 
-class Writer(threading.Thread):
+class CounterWriter(threading.Thread):
     """Counts a key up, with some requests on their way at a time, until the connection breaks."""
 
     def __init__(self, port: int, number: int, value: int) -> None:
@@ -41,7 +41,7 @@ class Writer(threading.Thread):
             while True:
                 batch = range(self.sent + 1, self.sent + 1 + self.depth)
                 self.sent = batch[-1]
-                self._socket.sendall(b"".join(resp.request([b"SET", self.key, b"%d" % value]) for value in batch))
+                self._socket.sendall(b"".join(resp.encode_request([b"SET", self.key, b"%d" % value]) for value in batch))
                 waits = self.depth
                 while waits:
                     answer = self._socket.recv(4096)
@@ -57,9 +57,9 @@ class Writer(threading.Thread):
             self._socket.close()
 
 
-def one_round(server: ServerProcess, source: random.Random, values: list[int]) -> list[Writer]:
+def write_and_kill(server: ServerProcess, source: random.Random, values: list[int]) -> list[CounterWriter]:
     """Write, and kill the server in the middle of it."""
-    writers = [Writer(server.port, number, value) for number, value in enumerate(values)]
+    writers = [CounterWriter(server.port, number, value) for number, value in enumerate(values)]
     for writer in writers:
         writer.start()
     time.sleep(source.uniform(0.05, 0.4))
@@ -84,7 +84,7 @@ def test_kill(policy: str, tmp_path: Path) -> None:
         with start("hashslot", tmp_path, *options, in_place=True) as server:
             found = [int(value or 0) for value in server.client.mget([f"writer:{at}" for at in range(WRITERS)])]
             assert number == 0 or found == values, "a second start has other data than the first"
-            writers = one_round(server, source, values)
+            writers = write_and_kill(server, source, values)
         with start("hashslot", tmp_path, *options, in_place=True) as server:
             found = [int(value or 0) for value in server.client.mget([writer.key for writer in writers])]
             server.kill()

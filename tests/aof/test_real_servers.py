@@ -17,7 +17,7 @@ LIBRARY = "#!lua name={0}\nredis.register_function('{0}', function(keys, args) r
 OPTIONS = ("--appendonly", "yes", "--aof-timestamp-enabled", "yes")
 
 
-def write(client: Any, mark: str) -> None:
+def write_sample_data(client: Any, mark: str) -> None:
     """Something of each kind, as commands that have to be told by their effects."""
     with client.pipeline() as unit:
         unit.set(f"{mark}:s", mark, ex=1000)
@@ -33,7 +33,7 @@ def write(client: Any, mark: str) -> None:
     client.function_load(LIBRARY.format(mark))
 
 
-def content(client: Any) -> dict[bytes, Any]:
+def read_dataset(client: Any) -> dict[bytes, Any]:
     """All keys, by what commands tell of them."""
     readers = {
         b"string": client.get, b"list": lambda key: client.lrange(key, 0, -1), b"set": client.smembers,
@@ -43,7 +43,7 @@ def content(client: Any) -> dict[bytes, Any]:
     return {**found, b"functions": sorted(one[1] for one in client.function_list())}
 
 
-def rewritten(server: ServerProcess) -> None:
+def rewrite_and_wait(server: ServerProcess) -> None:
     server.client.bgrewriteaof()
     server.until(lambda: not server.info("persistence")["aof_rewrite_in_progress"], "rewritten")
 
@@ -55,11 +55,11 @@ def test_there_and_back(kind: str, tmp_path: Path) -> None:
     for turn, server_kind in enumerate(("hashslot", kind, "hashslot")):
         with start(server_kind, tmp_path, *OPTIONS, in_place=True) as server:
             if turn:
-                assert content(server.client) == expected
-            write(server.client, f"before{turn}")
-            rewritten(server)
-            write(server.client, f"behind{turn}")
-            expected = content(server.client)
+                assert read_dataset(server.client) == expected
+            write_sample_data(server.client, f"before{turn}")
+            rewrite_and_wait(server)
+            write_sample_data(server.client, f"behind{turn}")
+            expected = read_dataset(server.client)
             assert len(expected) == 2 + 14 * (turn + 1)
             server.kill()
 
@@ -69,9 +69,9 @@ def test_the_checker_of_redis_finds_nothing(tmp_path: Path) -> None:
     if program is None:
         pytest.skip("redis-check-aof is missing: apt-get install redis-tools")
     with start("hashslot", tmp_path, *OPTIONS, in_place=True) as server:
-        write(server.client, "a")
-        rewritten(server)
-        write(server.client, "b")
+        write_sample_data(server.client, "a")
+        rewrite_and_wait(server)
+        write_sample_data(server.client, "b")
         server.kill()
     manifest = tmp_path / "appendonlydir" / "appendonly.aof.manifest"
     said = subprocess.run([program, str(manifest)], capture_output=True, text=True, check=False)

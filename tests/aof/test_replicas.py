@@ -7,11 +7,11 @@ from pathlib import Path
 
 import pytest
 
-from tests.aof.nodes import content, start, tick
-from tests.replication.world import Member, World, follow
+from tests.aof.nodes import dataset, start, tick
+from tests.replication.world import World, WorldNode, follow
 
 
-def pair(folder: Path, world: World) -> tuple[Member, Member]:
+def start_pair(folder: Path, world: World) -> tuple[WorldNode, WorldNode]:
     """A primary with data, and its replica, which had other data; each with a file of its own."""
     for name in ("primary", "replica"):
         (folder / name).mkdir(exist_ok=True)
@@ -26,14 +26,14 @@ def pair(folder: Path, world: World) -> tuple[Member, Member]:
 
 def test_a_full_sync_begins_a_new_base(tmp_path: Path) -> None:
     world = World()
-    primary, replica = pair(tmp_path, world)
+    primary, replica = start_pair(tmp_path, world)
     primary.run("SELECT", 3)
     primary.run("SET", "while it is written", 1)
-    world.until(lambda: replica.node.aof.rewriting is None)
+    world.until(lambda: replica.node.aof.current_rewrite is None)
     primary.run("SET", "behind", 1)
     world.settle()
     world.advance(3)
-    assert content(start(tmp_path / "replica")) == content(replica) == content(primary)
+    assert dataset(start(tmp_path / "replica")) == dataset(replica) == dataset(primary)
 
 
 def test_until_then_the_old_data_is_there(tmp_path: Path) -> None:
@@ -43,25 +43,25 @@ def test_until_then_the_old_data_is_there(tmp_path: Path) -> None:
     replica = start(tmp_path / "replica", world, 7001)
     replica.run("SET", "other", "data")
     follow(replica, 7000)
-    replica.node.replication.lose_data()
+    replica.node.replication.discard_data()
     assert replica.run("BGREWRITEAOF") == "Background append only file rewriting scheduled"
     for _ in range(100):
         tick(replica)
-    assert len(content(start(tmp_path / "replica"))) == 1
-    replica.node.aof.finish()
-    assert len(content(start(tmp_path / "replica"))) == 1, "it was shut down"
+    assert len(dataset(start(tmp_path / "replica"))) == 1
+    replica.node.aof.flush_on_shutdown()
+    assert len(dataset(start(tmp_path / "replica"))) == 1, "it was shut down"
     replica.run("REPLICAOF", "NO", "ONE")
     replica.run("SET", "anew", 1)
     for _ in range(3):
         tick(replica)
     replica.run("SET", "behind", 1)
-    assert len(content(start(tmp_path / "replica"))) == 2, "it is a primary, and keeps what it is told"
+    assert len(dataset(start(tmp_path / "replica"))) == 2, "it is a primary, and keeps what it is told"
 
 
 def test_after_a_restart_it_needs_no_full_sync(tmp_path: Path) -> None:
     world = World()
-    primary, replica = pair(tmp_path, world)
-    world.until(lambda: replica.node.aof.rewriting is None)
+    primary, replica = start_pair(tmp_path, world)
+    world.until(lambda: replica.node.aof.current_rewrite is None)
     primary.run("SET", "a", 1)
     world.settle()
     replica.node.replication.stop_following()
@@ -75,7 +75,7 @@ def test_after_a_restart_it_needs_no_full_sync(tmp_path: Path) -> None:
 def test_primary_goes_on_with_its_replicas(tmp_path: Path) -> None:
     """It is killed, and has all that it had told: its replica takes up the stream where it was."""
     world = World()
-    primary, replica = pair(tmp_path, world)
+    primary, replica = start_pair(tmp_path, world)
     offset = primary.node.replication.offset
     again = start(tmp_path / "primary", World(), 7000)
     assert again.node.replication.offset == offset == replica.node.replication.offset
@@ -84,17 +84,17 @@ def test_primary_goes_on_with_its_replicas(tmp_path: Path) -> None:
 
 def test_replicas_tell_what_their_disk_has(tmp_path: Path) -> None:
     world = World()
-    primary, replica = pair(tmp_path, world)
-    world.until(lambda: replica.node.aof.rewriting is None)
+    primary, replica = start_pair(tmp_path, world)
+    world.until(lambda: replica.node.aof.current_rewrite is None)
     primary.run("SET", "a", 1)
-    waits = primary.waiting("WAITAOF", 1, 1, 0)
+    waits = primary.run_deferred("WAITAOF", 1, 1, 0)
     for _ in range(40):
         tick(primary)
         tick(replica)
     assert waits.ready and waits.value == [1, 1]
     replica.run("CONFIG", "SET", "appendonly", "no")
     primary.run("SET", "a", 2)
-    late = primary.waiting("WAITAOF", 0, 1, 500)
+    late = primary.run_deferred("WAITAOF", 0, 1, 500)
     for _ in range(10):
         tick(primary)
     assert late.value == [1, 0]
@@ -104,8 +104,8 @@ def test_a_slow_disk_holds_the_stream_up(tmp_path: Path, monkeypatch: pytest.Mon
     """A replica can refuse nothing: it reads no more than it can keep, and what comes waits at its primary."""
     monkeypatch.setattr("hashslot.node.aof.append_only_file._QUEUED_MAX", 10_000)
     world = World()
-    primary, replica = pair(tmp_path, world)
-    world.until(lambda: replica.node.aof.rewriting is None)
+    primary, replica = start_pair(tmp_path, world)
+    world.until(lambda: replica.node.aof.current_rewrite is None)
     busy: list[tuple[Callable[[], None], Callable[[], None]]] = []
     with monkeypatch.context() as slow:
         slow.setattr(replica, "in_thread", lambda work, then: busy.append((work, then)))
@@ -115,19 +115,19 @@ def test_a_slow_disk_holds_the_stream_up(tmp_path: Path, monkeypatch: pytest.Mon
                 tick(replica)
         for _ in range(20):
             tick(replica)
-        assert busy and 10_000 < replica.node.aof.tail.queued < 100_000
+        assert busy and 10_000 < replica.node.aof.writer.queued < 100_000
     for work, then in busy:
         work()
         then()
     world.settle()
-    assert content(replica) == content(primary)
+    assert dataset(replica) == dataset(primary)
 
 
 def test_who_takes_over_appends_its_own_writes(tmp_path: Path) -> None:
     world = World()
-    _, replica = pair(tmp_path, world)
-    world.until(lambda: replica.node.aof.rewriting is None)
+    _, replica = start_pair(tmp_path, world)
+    world.until(lambda: replica.node.aof.current_rewrite is None)
     replica.run("REPLICAOF", "NO", "ONE")
     replica.run("SET", "mine", 1)
     again = start(tmp_path / "replica")
-    assert again.run("GET", "mine") == b"1" and content(again) == content(replica)
+    assert again.run("GET", "mine") == b"1" and dataset(again) == dataset(replica)

@@ -23,7 +23,7 @@ def test_everysec_lacks_two_seconds_at_most(sync_ms: int, tmp_path: Path, monkey
     """However long a sync takes: what was acknowledged and is not on disk was acknowledged within two seconds."""
     world = World()
     member = start(tmp_path, world)
-    tail = member.node.aof.tail
+    tail = member.node.aof.writer
 
     def in_thread(work: Callable[[], None], then: Callable[[], None]) -> None:
         work()
@@ -46,16 +46,16 @@ def test_everysec_lacks_two_seconds_at_most(sync_ms: int, tmp_path: Path, monkey
             member.node.aof.tick(world.now_ms, world.now_ms)
         if now % 10 == 0 and not waits:
             member.run("SET", "k", now)
-            waits = tail.holds()
+            waits = tail.is_holding_replies()
             if waits:
-                tail.when_kept(lambda position=tail.given: release(position))  # type: ignore[misc]
+                tail.call_when_safe(lambda position=tail.appended: release(position))  # type: ignore[misc]
             else:
-                answered.append((world.now_ms, tail.given))
+                answered.append((world.now_ms, tail.appended))
         answered = [one for one in answered if one[1] > tail.synced]
         if answered:
             longest_ms = max(longest_ms, answered[-1][0] - answered[0][0])
     assert 800 < longest_ms <= 2000, longest_ms
-    assert bool(tail.delayed) == (sync_ms > 800)
+    assert bool(tail.delayed_fsyncs) == (sync_ms > 800)
 
 
 def test_who_was_answered_reads_on(tmp_path: Path) -> None:
@@ -63,8 +63,8 @@ def test_who_was_answered_reads_on(tmp_path: Path) -> None:
     with FaultyDisk(tmp_path) as disk:
         member = start(tmp_path)
         assert write(member, "SET", "k", 1)
-        disk.at, disk.kind, disk.lasting = len(disk.calls), "error", True
-        while not member.node.aof.refusal:
+        disk.at, disk.kind, disk.persistent = len(disk.calls), "error", True
+        while not member.node.aof.write_error:
             tick(member)
         assert write(member, "GET", "k") and member.error("SET", "k", 2).startswith("MISCONF")
 
@@ -75,8 +75,8 @@ def test_a_damaged_file_ends_the_start(tmp_path: Path) -> None:
     member = start(tmp_path)
     for key in "abc":
         member.run("SET", key, "value")
-    folder = member.node.aof.folder
-    path = folder.path_of(folder.manifest.increments[-1])
+    folder = member.node.aof.directory
+    path = folder.file_path(folder.manifest.increments[-1])
     damaged = path.read_bytes().replace(b"$1\r\nb\r\n", b"#1\r\nb\r\n")
     path.write_bytes(damaged)
     log = tmp_path / "log"

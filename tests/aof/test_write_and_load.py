@@ -8,9 +8,9 @@ from pathlib import Path
 import pytest
 
 from hashslot.node.engine.resp import OK
-from tests.aof.nodes import Content, NotLoaded, content, end_all, files, rewrite, start, tick, write
+from tests.aof.nodes import Content, StartupFailed, close_all_nodes, dataset, list_aof_directory, rewrite, start, tick, write
 from tests.persistence.faults import FaultyDisk
-from tests.replication.world import Member, World
+from tests.replication.world import World, WorldNode
 
 HISTORY = [
     "SET a 1", "INCR a", "APPEND text abcdef", "SETRANGE text 2 xyz", "EXPIRE text 1000", "SET short 1 PX 50",
@@ -22,17 +22,17 @@ HISTORY = [
 ]  # fmt: skip
 
 
-def record(member: Member) -> list[tuple[int, Content]]:
+def run_history(member: WorldNode) -> list[tuple[int, Content]]:
     """Run HISTORY with `appendfsync always`. Returns how long the last file was after each step, and what the data was."""
-    path = member.node.aof.folder.path_of(member.node.aof.folder.manifest.increments[-1])
-    steps = [(path.stat().st_size, content(member))]
+    path = member.node.aof.directory.file_path(member.node.aof.directory.manifest.increments[-1])
+    steps = [(path.stat().st_size, dataset(member))]
     for line in HISTORY:
         for request in line.split("|"):
             member.run(*request.split(" "))
-        assert member.node.aof.tail.holds()
+        assert member.node.aof.writer.is_holding_replies()
         member.world.advance(3)
-        assert member.node.aof.tail.kept == member.node.aof.tail.given
-        steps.append((path.stat().st_size, content(member)))
+        assert member.node.aof.writer.safe_position == member.node.aof.writer.appended
+        steps.append((path.stat().st_size, dataset(member)))
     return steps
 
 
@@ -42,18 +42,18 @@ def test_cut_at_every_byte(tmp_path: Path) -> None:
     for _ in range(3):
         member.run("SET", "before", "1")
     rewrite(member)
-    steps = record(member)
-    folder = member.node.aof.folder
-    path = folder.path_of(folder.manifest.increments[-1])
+    steps = run_history(member)
+    folder = member.node.aof.directory
+    path = folder.file_path(folder.manifest.increments[-1])
     whole = path.read_bytes()
     world = World()
     for size in range(len(whole) + 1):
         path.write_bytes(whole[:size])
-        found = content(start(tmp_path, world))
+        found = dataset(start(tmp_path, world))
         expected = [data for length, data in steps if length <= size] or [steps[0][1]]
         assert found == expected[-1], f"cut at {size} of {len(whole)}"
         world.members.clear()
-        end_all()
+        close_all_nodes()
 
 
 def test_times_are_absolute(tmp_path: Path) -> None:
@@ -89,14 +89,14 @@ def test_rewriting_while_everything_changes(tmp_path: Path) -> None:
     for _ in range(3):
         member.run("BGREWRITEAOF")
         assert "already in progress" in member.error("BGREWRITEAOF")
-        while member.node.aof.rewriting is not None:
+        while member.node.aof.current_rewrite is not None:
             for _ in range(50):
                 member.run("INCR", f"k{source.randrange(4000)}")
                 member.run("RPUSH", f"l{source.randrange(50)}", source.random())
             member.world.step()
         member.world.advance(2)
-        assert len(files(tmp_path)) == 3, files(tmp_path)
-    assert content(start(tmp_path)) == content(member)
+        assert len(list_aof_directory(tmp_path)) == 3, list_aof_directory(tmp_path)
+    assert dataset(start(tmp_path)) == dataset(member)
 
 
 def test_it_is_rewritten_when_it_has_grown(tmp_path: Path) -> None:
@@ -104,13 +104,13 @@ def test_it_is_rewritten_when_it_has_grown(tmp_path: Path) -> None:
     for number in range(300):
         member.run("SET", "k", number)
     tick(member)
-    assert member.node.aof.rewriting is None
+    assert member.node.aof.current_rewrite is None
     for number in range(300):
         member.run("SET", "k", number)
     tick(member)
-    assert member.node.aof.rewriting is not None
-    member.world.until(lambda: member.node.aof.rewriting is None)
-    assert member.node.aof.size < 500 and start(tmp_path).run("GET", "k") == b"299"
+    assert member.node.aof.current_rewrite is not None
+    member.world.wait_until(lambda: member.node.aof.current_rewrite is None)
+    assert member.node.aof.total_size < 500 and start(tmp_path).run("GET", "k") == b"299"
 
 
 def test_switched_on_and_off(tmp_path: Path) -> None:
@@ -118,28 +118,28 @@ def test_switched_on_and_off(tmp_path: Path) -> None:
     member.run("SET", "before", 1)
     assert member.run("CONFIG", "SET", "appendonly", "yes") == OK
     member.run("SET", "meanwhile", 1)
-    member.world.until(lambda: member.node.aof.rewriting is None)
+    member.world.until(lambda: member.node.aof.current_rewrite is None)
     member.run("SET", "behind", 1)
-    assert len(content(start(tmp_path))) == 3
+    assert len(dataset(start(tmp_path))) == 3
     assert member.run("CONFIG", "SET", "appendonly", "no") == OK
     member.run("SET", "off", 1)
     member.world.advance(5)
-    assert len(content(start(tmp_path))) == 3
+    assert len(dataset(start(tmp_path))) == 3
     assert member.run("CONFIG", "SET", "appendonly", "yes") == OK
-    member.world.until(lambda: member.node.aof.rewriting is None)
+    member.world.until(lambda: member.node.aof.current_rewrite is None)
     member.run("SET", "on", 1)
-    assert content(start(tmp_path)) == content(member)
+    assert dataset(start(tmp_path)) == dataset(member)
 
 
 def test_replies_wait_for_the_disk_or_the_file(tmp_path: Path) -> None:
     """With `always` for the sync that follows, one for all that came before it; else for nothing while syncs are quick."""
     member = start(tmp_path, appendfsync="always")
     left: list[int] = []
-    tail = member.node.aof.tail
+    tail = member.node.aof.writer
     member.world.advance(3)
     for number in range(3):
         assert not write(member, "SET", "k", number)
-        tail.when_kept(lambda number=number: left.append(number))
+        tail.call_when_safe(lambda number=number: left.append(number))
     assert left == []
     member.world.step()
     assert left == [0], "the first sync began when there was nothing else"
@@ -152,11 +152,11 @@ def test_replies_wait_for_the_disk_or_the_file(tmp_path: Path) -> None:
 def test_who_has_waited_for_the_disk(tmp_path: Path) -> None:
     member = start(tmp_path, appendfsync="no")
     member.run("SET", "k", 1)
-    waits = member.waiting("WAITAOF", 1, 0, 1000)
+    waits = member.run_deferred("WAITAOF", 1, 0, 1000)
     member.world.until(lambda: waits.ready, 100)
     assert waits.value == [1, 0]
     assert member.run("WAITAOF", 1, 0, 0) == [1, 0] and member.run("WAITAOF", 0, 0, 0) == [1, 0]
-    late = member.waiting("WAITAOF", 1, 1, 50)
+    late = member.run_deferred("WAITAOF", 1, 1, 50)
     member.world.advance(100)
     assert late.value == [1, 0]
     assert "value must between 0 and 1" in member.error("WAITAOF", 2, 0, 0)
@@ -169,7 +169,7 @@ def test_an_old_file_is_taken_over(tmp_path: Path) -> None:
     (tmp_path / "appendonly.aof").write_bytes(b"*2\r\n$6\r\nSELECT\r\n$1\r\n0\r\n*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$1\r\nv\r\n")
     member = start(tmp_path)
     assert member.run("GET", "k") == b"v" and not (tmp_path / "appendonly.aof").exists()
-    assert "appendonly.aof" in files(tmp_path)
+    assert "appendonly.aof" in list_aof_directory(tmp_path)
     member.run("SET", "k", "w")
     assert start(tmp_path).run("GET", "k") == b"w"
 
@@ -181,7 +181,7 @@ def test_an_rdb_file_begins_it(tmp_path: Path) -> None:
     member.run("SAVE")
     again = start(tmp_path)
     again.run("SET", "l", "w")
-    assert content(start(tmp_path)) == content(again) != {}
+    assert dataset(start(tmp_path)) == dataset(again) != {}
 
 
 @pytest.mark.parametrize(
@@ -197,14 +197,14 @@ def test_what_is_damaged_is_named_and_left(change: object, says: str, tmp_path: 
     member = start(tmp_path)
     for key in "abc":
         member.run("SET", key, "value")
-    folder = member.node.aof.folder
-    path = folder.path_of(folder.manifest.increments[-1])
+    folder = member.node.aof.directory
+    path = folder.file_path(folder.manifest.increments[-1])
     data = path.read_bytes()
     at = data.index(b"*3\r\n$3\r\nSET\r\n$1\r\nb")
     damaged = change(data)  # type: ignore[operator]
     assert damaged != data
     path.write_bytes(damaged)
-    with pytest.raises(NotLoaded) as error:
+    with pytest.raises(StartupFailed) as error:
         start(tmp_path)
     assert says in str(error.value) and str(path) in str(error.value) and f"offset {at}:" in str(error.value)
     assert path.read_bytes() == damaged
@@ -213,10 +213,10 @@ def test_what_is_damaged_is_named_and_left(change: object, says: str, tmp_path: 
 def test_a_machine_that_stopped_may_leave_zeros(tmp_path: Path) -> None:
     member = start(tmp_path)
     member.run("SET", "k", "v")
-    folder = member.node.aof.folder
-    with folder.path_of(folder.manifest.increments[-1]).open("ab") as file:
+    folder = member.node.aof.directory
+    with folder.file_path(folder.manifest.increments[-1]).open("ab") as file:
         file.write(bytes(100_000))
-    assert content(start(tmp_path)) == content(member)
+    assert dataset(start(tmp_path)) == dataset(member)
 
 
 def test_while_the_disk_is_full_others_are_served(tmp_path: Path) -> None:
@@ -224,16 +224,16 @@ def test_while_the_disk_is_full_others_are_served(tmp_path: Path) -> None:
     answered: list[str] = []
     with FaultyDisk(tmp_path) as disk:
         member = start(tmp_path)
-        tail = member.node.aof.tail
+        tail = member.node.aof.writer
         assert write(member, "SET", "k", 1)
-        disk.at, disk.kind, disk.lasting = len(disk.calls), "full", True
+        disk.at, disk.kind, disk.persistent = len(disk.calls), "full", True
         assert not write(member, "SET", "k", 2), "nobody is told that this is kept"
-        tail.when_kept(lambda: answered.append("OK"))
+        tail.call_when_safe(lambda: answered.append("OK"))
         other = member.node.new_client()
         for _ in range(30):
             assert member.error("SET", "k", 3) == "MISCONF Errors writing to the AOF file: No space left on device"
-            assert member.run("GET", "k", client=other) == b"2" and not tail.concerns(other)
-            assert tail.holds() and tail.concerns(member.client)
+            assert member.run("GET", "k", client=other) == b"2" and not tail.must_hold_client(other)
+            assert tail.is_holding_replies() and tail.must_hold_client(member.client)
             tick(member)
         assert answered == []
         disk.heal()
@@ -241,4 +241,4 @@ def test_while_the_disk_is_full_others_are_served(tmp_path: Path) -> None:
             tick(member)
         assert answered == ["OK"]
         assert write(member, "SET", "k", 5)
-    assert content(start(tmp_path)) == content(member)
+    assert dataset(start(tmp_path)) == dataset(member)

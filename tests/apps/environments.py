@@ -20,18 +20,18 @@ CACHE = Path(os.environ.get("HASHSLOT_APPS_CACHE") or Path.home() / ".cache" / "
 INSTALL_TIMEOUT_S = 600
 
 
-def _folder(kind: str, packages: Sequence[str]) -> Path:
+def _get_directory(kind: str, packages: Sequence[str]) -> Path:
     return CACHE / hashlib.sha256("\n".join([kind, sys.version, *packages]).encode()).hexdigest()[:16]
 
 
-def is_there(kind: str, packages: Sequence[str]) -> bool:
+def is_installed(kind: str, packages: Sequence[str]) -> bool:
     """Whether this environment was made before. kind: "python" or "node"."""
-    return (_folder(kind, packages) / "complete").exists()
+    return (_get_directory(kind, packages) / "complete").exists()
 
 
-def _made(kind: str, packages: Sequence[str], make: Callable[[Path], None]) -> Path:
+def _ensure_environment(kind: str, packages: Sequence[str], make: Callable[[Path], None]) -> Path:
     """The folder with these packages. One that could not be completed is made anew."""
-    folder = _folder(kind, packages)
+    folder = _get_directory(kind, packages)
     mark = folder / "complete"
     CACHE.mkdir(parents=True, exist_ok=True)
     with folder.with_suffix(".lock").open("w") as lock:
@@ -52,31 +52,31 @@ def _run(command: Sequence[str | Path], folder: Path) -> None:
     assert done.returncode == 0, f"{' '.join(map(str, command))}\n{done.stdout[-2000:]}\n{done.stderr[-3000:]}"
 
 
-def python_with(packages: Sequence[str]) -> Path:
+def ensure_python_environment(packages: Sequence[str]) -> Path:
     """A Python interpreter that has these packages."""
 
     def make(folder: Path) -> None:
         venv.create(folder, with_pip=True)
         _run([folder / "bin" / "python", "-m", "pip", "install", "-q", "--disable-pip-version-check", *packages], folder)
 
-    return _made("python", packages, make) / "bin" / "python"
+    return _ensure_environment("python", packages, make) / "bin" / "python"
 
 
-def sources_of(package: str, packages: Sequence[str]) -> tuple[Path, Path]:
+def ensure_sources(package: str, packages: Sequence[str]) -> tuple[Path, Path]:
     """A Python interpreter that has these packages, and the folder with the source distribution of one of them, which may
     hold its tests. package: as `name==version`."""
 
     def make(folder: Path) -> None:
         folder.mkdir()
-        pip = [python_with(packages), "-m", "pip", "download", "-q", "--disable-pip-version-check"]
+        pip = [ensure_python_environment(packages), "-m", "pip", "download", "-q", "--disable-pip-version-check"]
         _run([*pip, "--no-deps", "--no-binary", ":all:", "--no-build-isolation", package], folder)
         shutil.unpack_archive(next(folder.glob("*.tar.gz")), folder)
 
-    found = _made("sources", [package, *packages], make)
-    return python_with(packages), next(one for one in found.iterdir() if one.is_dir())
+    found = _ensure_environment("sources", [package, *packages], make)
+    return ensure_python_environment(packages), next(one for one in found.iterdir() if one.is_dir())
 
 
-def node_modules_with(packages: Sequence[str]) -> Path:
+def ensure_node_modules(packages: Sequence[str]) -> Path:
     """A folder in whose `node_modules` these packages are."""
 
     def make(folder: Path) -> None:
@@ -84,4 +84,4 @@ def node_modules_with(packages: Sequence[str]) -> Path:
         (folder / "package.json").write_text('{"private": true, "type": "module"}')
         _run(["npm", "install", "--silent", "--no-fund", "--no-audit", "--ignore-scripts", *packages], folder)
 
-    return _made("node", packages, make)
+    return _ensure_environment("node", packages, make)

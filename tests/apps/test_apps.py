@@ -16,7 +16,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.apps.environments import is_there, node_modules_with, python_with
+from tests.apps.environments import ensure_node_modules, ensure_python_environment, is_installed
 from tests.clients.six_nodes import SixNodes
 from tests.servers import start
 
@@ -24,7 +24,7 @@ pytestmark = [pytest.mark.real, pytest.mark.timeout(900)]
 
 HERE = Path(__file__).parent
 RUN_TIMEOUT_S = 240
-PART = ("lock", "rq", "redlock")
+DEFAULT_APPS = ("lock", "rq", "redlock")
 
 
 @dataclass(frozen=True)
@@ -56,29 +56,29 @@ APPS = {
 }
 
 
-def chosen(name: str) -> bool:
+def is_selected(name: str) -> bool:
     """Whether this application is to be tested in this run."""
     wanted = os.environ.get("HASHSLOT_APPS", "")
-    return name in wanted.split(",") or wanted == "all" if wanted else name in PART
+    return name in wanted.split(",") or wanted == "all" if wanted else name in DEFAULT_APPS
 
 
-def run(name: str, url: str, *, clustered: bool = False) -> None:
+def run_app(name: str, url: str, *, clustered: bool = False) -> None:
     """Run an application's script. AssertionError with what it has said when something does not work."""
     app = APPS[name]
     is_node = app.script.endswith(".mjs")
-    if not chosen(name):
+    if not is_selected(name):
         pytest.skip(f"HASHSLOT_APPS={name} or HASHSLOT_APPS=all runs it")
     may_install = os.environ.get("CI") or os.environ.get("HASHSLOT_APPS")
-    if not (may_install or is_there("node" if is_node else "python", app.packages)):
+    if not (may_install or is_installed("node" if is_node else "python", app.packages)):
         pytest.skip(f"its packages are not installed yet: HASHSLOT_APPS={name} does that")
     if is_node:
-        modules = node_modules_with(app.packages)
+        modules = ensure_node_modules(app.packages)
         # Modules are looked for beside the script that asks for them.
         for script in (HERE / "node").glob("*.mjs"):
             shutil.copy(script, modules / script.name)
         command, folder = ["node", app.script], modules
     else:
-        command, folder = [str(python_with(app.packages)), app.script], HERE / "python"
+        command, folder = [str(ensure_python_environment(app.packages)), app.script], HERE / "python"
     # What the tests' own interpreter was told is nothing that the application's should hear.
     environment = {key: value for key, value in os.environ.items() if not key.startswith(("PYTHON", "HASHSLOT", "VIRTUAL"))}
     command += [url, *(["cluster"] if clustered else [])]
@@ -90,9 +90,9 @@ def run(name: str, url: str, *, clustered: bool = False) -> None:
 @pytest.mark.parametrize("name", APPS)
 def test_on_a_node(name: str, tmp_path: Path) -> None:
     with start("hashslot", tmp_path) as server:
-        run(name, f"redis://127.0.0.1:{server.port}/0")
+        run_app(name, f"redis://127.0.0.1:{server.port}/0")
 
 
 @pytest.mark.parametrize("name", [name for name, app in APPS.items() if app.clustered])
 def test_on_six_nodes(name: str, six_nodes: SixNodes) -> None:
-    run(name, f"redis://127.0.0.1:{six_nodes.port}/0", clustered=True)
+    run_app(name, f"redis://127.0.0.1:{six_nodes.port}/0", clustered=True)

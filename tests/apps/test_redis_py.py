@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.apps.environments import is_there, sources_of
+from tests.apps.environments import ensure_sources, is_installed
 from tests.servers import start
 
 pytestmark = [pytest.mark.real, pytest.mark.timeout(900)]
@@ -42,14 +42,14 @@ TESTS = {
 servers than we say to be, and skipped here."""
 
 
-def results(kind: str, folder: Path, chosen: str) -> dict[str, str]:
+def run_suite_against(kind: str, folder: Path, chosen: str) -> dict[str, str]:
     """What came of each test on a server of this kind."""
-    python, sources = sources_of(VERSION, PACKAGES)
+    python, sources = ensure_sources(VERSION, PACKAGES)
     with start(kind, folder, *(["--enable-debug-command", "yes"])) as server:
-        return outcomes(python, sources, chosen, f"--redis-url=redis://127.0.0.1:{server.port}/0")
+        return run_suite(python, sources, chosen, f"--redis-url=redis://127.0.0.1:{server.port}/0")
 
 
-def outcomes(python: Path, sources: Path, chosen: str, *options: str) -> dict[str, str]:
+def run_suite(python: Path, sources: Path, chosen: str, *options: str) -> dict[str, str]:
     """Run these of the tests in `sources`. options: for pytest."""
     files, _, names = chosen.partition(" -k ")
     command = [str(python), "-m", "pytest", "-p", "no:cacheprovider", "-rA", "-q", "--timeout", "60", *options]
@@ -61,17 +61,17 @@ def outcomes(python: Path, sources: Path, chosen: str, *options: str) -> dict[st
     return {name: result for result, name in found}
 
 
-def need_tests() -> None:
+def require_redis_py_tests() -> None:
     """Skip where nobody has fetched them."""
-    if not (os.environ.get("CI") or os.environ.get("HASHSLOT_APPS") or is_there("sources", [VERSION, *PACKAGES])):
+    if not (os.environ.get("CI") or os.environ.get("HASHSLOT_APPS") or is_installed("sources", [VERSION, *PACKAGES])):
         pytest.skip("redis-py's tests are not there yet: HASHSLOT_APPS=redis-py fetches them")
 
 
 @pytest.mark.parametrize("subject", TESTS)
 def test_what_passes_on_redis_server_passes_here(subject: str, tmp_path: Path) -> None:
-    need_tests()
+    require_redis_py_tests()
     judge, least, chosen = TESTS[subject]
-    theirs, ours = results(judge, tmp_path, chosen), results("hashslot", tmp_path, chosen)
+    theirs, ours = run_suite_against(judge, tmp_path, chosen), run_suite_against("hashslot", tmp_path, chosen)
     passed = {name for name, result in theirs.items() if result == "PASSED"}
     assert {name: result for name, result in ours.items() if name in passed and result != "PASSED"} == {}
     assert len(passed & ours.keys()) > least

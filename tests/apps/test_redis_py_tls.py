@@ -8,31 +8,31 @@ from pathlib import Path
 
 import pytest
 
-from tests.apps.environments import sources_of
-from tests.apps.test_redis_py import PACKAGES, VERSION, need_tests, outcomes
+from tests.apps.environments import ensure_sources
+from tests.apps.test_redis_py import PACKAGES, VERSION, require_redis_py_tests, run_suite
 from tests.servers import free_port, start
-from tests.tls.certificates import papers
+from tests.tls.certificates import create_certificates
 
 pytestmark = [pytest.mark.real, pytest.mark.timeout(900)]
 
 
 def test_what_passes_on_redis_server_passes_here(tmp_path: Path) -> None:
-    need_tests()
-    python, fetched = sources_of(VERSION, PACKAGES)
+    require_redis_py_tests()
+    python, fetched = ensure_sources(VERSION, PACKAGES)
     sources = tmp_path / "redis-py"
     shutil.copytree(fetched, sources)
-    made = papers(sources / "dockers" / "standalone" / "tls")
+    made = create_certificates(sources / "dockers" / "standalone" / "tls")
     hosts = "subjectAltName = DNS:localhost, IP:127.0.0.1"
     for name, subject in (("redis", "/CN=localhost"), ("client", "/CN=client"), ("test_user", "/CN=test_user")):
         made.sign(name, subject, extensions=hosts)
-        shutil.copy(made.folder / "node.key", made.folder / f"{name}.key")
+        shutil.copy(made.directory / "node.key", made.directory / f"{name}.key")
     found = []
     for kind in ("redis8", "hashslot"):
         port = free_port()
-        options = [*made.options(port, auth_clients="optional"), "--tls-auth-clients-user", "CN"]
+        options = [*made.build_server_options(port, auth_clients="optional"), "--tls-auth-clients-user", "CN"]
         with start(kind, tmp_path, *options) as server:
             urls = (f"--redis-url=redis://127.0.0.1:{server.port}/0", f"--redis-ssl-url=rediss://localhost:{port}")
-            found.append(outcomes(python, sources, "test_ssl.py test_asyncio/test_ssl.py -k TestSSL", *urls))
+            found.append(run_suite(python, sources, "test_ssl.py test_asyncio/test_ssl.py -k TestSSL", *urls))
     theirs, ours = found
     passed = {name for name, result in theirs.items() if result == "PASSED"}
     assert {name: result for name, result in ours.items() if name in passed and result != "PASSED"} == {}

@@ -25,10 +25,10 @@ from rich.console import Console
 from tests.bench import cluster, encrypted, eviction, load, memory, persistence, stalls, states
 from tests.bench import complexity as costs
 from tests.bench.client import BenchError
-from tests.bench.report import OURS, Report
-from tests.bench.requests import PIPELINES, QUICK, REQUESTS, USUAL
-from tests.bench.servers import NAMES, REPOSITORY, Kind, hashslot_node, real_server, version
-from tests.bench.tables import Table, write_page
+from tests.bench.report import OURS, BenchReport
+from tests.bench.requests import PIPELINES, QUICK, REQUESTS, STRING_TARGETS
+from tests.bench.servers import NAMES, REPOSITORY, ServerProgram, find_real_server, prepare_hashslot, read_version
+from tests.bench.tables import ResultTable, write_page
 
 PARTS = ("SPEED", "REPLICA", "MEMORY", "PING", "UP")
 PAGE = REPOSITORY / "docs" / "performance.md"
@@ -37,28 +37,28 @@ WIDTH_OF_FILES = 150
 PIPELINED_SETS = 1_000_000
 
 
-def _words(text: str, known: Sequence[str] | None = None) -> list[str]:
+def _parse_names(text: str, known: Sequence[str] | None = None) -> list[str]:
     words = [word.strip().upper() for word in text.split(",") if word.strip()]
     if known is not None and (wrong := [word for word in words if word not in known]):
         raise click.BadParameter(f"{', '.join(wrong)}: not among {', '.join(known)}")
     return words
 
 
-def _numbers(text: str) -> list[int]:
-    words = _words(text)
+def _parse_numbers(text: str) -> list[int]:
+    words = _parse_names(text)
     if any(not word.isdigit() or not int(word) for word in words):
         raise click.BadParameter(f"{text}: numbers from 1 on, separated by commas")
     return [int(word) for word in words]
 
 
-def _kinds(names: str, checkout: Path = REPOSITORY) -> list[Kind]:
-    makers: dict[str, Callable[[], Kind]] = {kind.upper(): partial(real_server, kind) for kind in NAMES}
-    makers["HASHSLOT"] = lambda: hashslot_node(checkout.absolute())
-    return [makers[name]() for name in _words(names, list(makers))]
+def _parse_servers(names: str, checkout: Path = REPOSITORY) -> list[ServerProgram]:
+    makers: dict[str, Callable[[], ServerProgram]] = {kind.upper(): partial(find_real_server, kind) for kind in NAMES}
+    makers["HASHSLOT"] = lambda: prepare_hashslot(checkout.absolute())
+    return [makers[name]() for name in _parse_names(names, list(makers))]
 
 
 @contextlib.contextmanager
-def _measuring(what: str = "") -> Iterator[Callable[[str], None]]:
+def _show_progress(what: str = "") -> Iterator[Callable[[str], None]]:
     """While it is measured a line on stderr says what, changed by what this yields. A BenchError ends the program."""
     try:
         with Console(stderr=True).status(what) as status:
@@ -68,24 +68,24 @@ def _measuring(what: str = "") -> Iterator[Callable[[str], None]]:
         sys.exit(2)
 
 
-def _markdown(tables: Sequence[Table], caption: str) -> str:
-    return "\n".join([*[table.markdown() for table in tables], caption])
+def _format_markdown(tables: Sequence[ResultTable], caption: str) -> str:
+    return "\n".join([*[table.to_markdown() for table in tables], caption])
 
 
-def _tell(form: str, data: object, tables: Sequence[Table], caption: str = "") -> None:
+def _print_results(form: str, data: object, tables: Sequence[ResultTable], caption: str = "") -> None:
     """Print what was found: as JSON, as Markdown or as tables, which in a file have a width of their own."""
     if form == "json":
         click.echo(json.dumps(data, indent=2))
     elif form == "markdown":
-        click.echo(_markdown(tables, caption))
+        click.echo(_format_markdown(tables, caption))
     else:
         console = Console(width=None if sys.stdout.isatty() else WIDTH_OF_FILES)
         for table in tables:
-            console.print(table.grid())
+            console.print(table.to_rich_table())
         console.print(caption, highlight=False)
 
 
-def _form_options(command: Callable[..., None]) -> Callable[..., None]:
+def _add_format_options(command: Callable[..., None]) -> Callable[..., None]:
     for form in ("json", "markdown"):
         command = click.option(f"--{form}", "form", flag_value=form, help=f"Print {form} in place of tables.")(command)
     return command
@@ -104,7 +104,7 @@ def _servers_option(default: str) -> Callable[[Callable[..., None]], Callable[..
 @click.option("--rounds", "count", type=click.IntRange(1), help="How often all is run; the best counts.  [3; 1 if quick]")
 @_servers_option("redis,redis8,valkey,hashslot")
 @click.option("--no-memory", is_flag=True, help="Leave out memory.")
-@_form_options
+@_add_format_options
 @click.option("--page", is_flag=True, help="Also put the tables into docs/performance.md.")
 @click.option(
     "--checkout", type=click.Path(path_type=Path, file_okay=False), default=REPOSITORY, help="Measure another checkout."
@@ -127,28 +127,28 @@ def main(
     """Compare our node with redis-server and valkey-server: CPU per request, throughput, memory, waits."""
     if context.invoked_subcommand is not None:
         return
-    wanted = [part for part in _words(parts, PARTS) if part != "MEMORY" or not no_memory]
-    usual = [name for name in (QUICK if quick else REQUESTS) if not by_type or REQUESTS[name].bars != USUAL]
-    names = _words(only, list(REQUESTS)) or usual
-    requests, pipelines = [REQUESTS[name] for name in names], _numbers(pipeline)
+    wanted = [part for part in _parse_names(parts, PARTS) if part != "MEMORY" or not no_memory]
+    usual = [name for name in (QUICK if quick else REQUESTS) if not by_type or REQUESTS[name].targets != STRING_TARGETS]
+    names = _parse_names(only, list(REQUESTS)) or usual
+    requests, pipelines = [REQUESTS[name] for name in names], _parse_numbers(pipeline)
     turns, share = count or (1 if quick else 3), 0.2 if quick else 1.0
-    with _measuring("looking at the servers") as tell:
-        kinds = _kinds(servers, checkout)
-        found = Report({kind.name: version(kind) for kind in kinds}, load=os.getloadavg()[0], rounds=turns)
+    with _show_progress("looking at the servers") as tell:
+        kinds = _parse_servers(servers, checkout)
+        found = BenchReport({kind.name: read_version(kind) for kind in kinds}, load=os.getloadavg()[0], rounds=turns)
         if "SPEED" in wanted:
             found.alone = load.measure(kinds, requests, pipelines, turns, share, tell)
         if "REPLICA" in wanted and (writes := [one for one in requests if one.writes]):
             found.replicated = load.measure(kinds, writes, pipelines, turns, share, tell, replica=True)
         if "MEMORY" in wanted:
-            contents = memory.keys() if quick else memory.keys() + memory.small_collections()
+            contents = memory.create_string_datasets() if quick else memory.create_string_datasets() + memory.create_small_collection_datasets()
             found.memory = memory.measure(kinds, contents, tell)
         if "PING" in wanted:
-            found.pings = stalls.during_pipeline(kinds, PIPELINED_SETS, turns, tell)
+            found.pings = stalls.measure_during_pipeline(kinds, PIPELINED_SETS, turns, tell)
         if "UP" in wanted:
             found.start = cluster.measure(max(turns, 3), tell)
     if page:
-        write_page(PAGE, _markdown(found.tables(), found.caption()))
-    _tell(form, found.as_json(), found.tables(), found.caption())
+        write_page(PAGE, _format_markdown(found.tables(), found.caption()))
+    _print_results(form, found.as_json(), found.tables(), found.caption())
 
 
 @main.command()
@@ -156,89 +156,89 @@ def main(
 @click.option("-P", "--pipeline", type=click.IntRange(1), default=16, show_default=True, help="Requests in a chunk.")
 @click.option("--seconds", default=2.0, show_default=True, help="About how long to measure.")
 @click.option("--functions", is_flag=True, help="Also list functions by their own time (cProfile).")
-@_form_options
+@_add_format_options
 def profile(command: str, pipeline: int, seconds: float, functions: bool, form: str) -> None:
     """Where a request's nanoseconds go within the Python engine: parse, execute, encode, and the connection around them."""
     from tests.bench import layers  # imports the node, which the comparison starts as a process
 
     measured: dict[str, Any] = layers.measure(command.upper(), pipeline, seconds)
-    _tell(form, measured, [layers.table(measured)])
+    _print_results(form, measured, [layers.build_table(measured)])
     if functions:
-        click.echo(layers.by_function(command.upper(), pipeline))
+        click.echo(layers.profile_functions(command.upper(), pipeline))
 
 
 @main.command()
 @click.option("--sizes", "listed", default="1000,100000,1000000", show_default=True, help="How many elements.")
 @click.option("--requests", "count", type=click.IntRange(20), default=4000, show_default=True, help="Of each operation.")
 @_servers_option("redis,hashslot")
-@_form_options
+@_add_format_options
 def complexity(listed: str, count: int, servers: str, form: str) -> None:
     """What operations cost on few, many and very many elements."""
-    sizes = _numbers(listed)
-    with _measuring() as tell:
-        kinds = _kinds(servers)
+    sizes = _parse_numbers(listed)
+    with _show_progress() as tell:
+        kinds = _parse_servers(servers)
         found = costs.measure(kinds, sizes, count, tell)
-    _tell(form, costs.as_json(found), [costs.table(found, [kind.name for kind in kinds], sizes)])
+    _print_results(form, costs.as_json(found), [costs.build_table(found, [kind.name for kind in kinds], sizes)])
 
 
 @main.command()
 @click.option("--elements", "count", type=click.IntRange(10_000), default=500_000, show_default=True, help="In all.")
 @_servers_option("redis,hashslot")
-@_form_options
+@_add_format_options
 def elements(count: int, servers: str, form: str) -> None:
     """Memory of an element of small and large collections."""
-    with _measuring() as tell:
-        taken = memory.measure(_kinds(servers), memory.elements(count), tell)
-    _tell(form, [asdict(one) for one in taken], [memory.table(taken, OURS, "Bytes an element, names of 15 bytes")])
+    with _show_progress() as tell:
+        taken = memory.measure(_parse_servers(servers), memory.create_element_datasets(count), tell)
+    _print_results(form, [asdict(one) for one in taken], [memory.build_table(taken, OURS, "Bytes an element, names of 15 bytes")])
 
 
 @main.command("eviction")
 @click.option("--keys", default=200_000, show_default=True, help="Different ones; an eighth of them fits.")
 @click.option("--requests", "count", default=600_000, show_default=True, help="Of each policy and skew.")
 @_servers_option("hashslot,redis")
-@_form_options
+@_add_format_options
 def eviction_of_caches(keys: int, count: int, servers: str, form: str) -> None:
     """How often a full cache has what is asked for."""
-    with _measuring() as tell:
-        found = eviction.measure(_kinds(servers), keys, count, tell)
-    _tell(form, [asdict(one) for one in found], [eviction.table(found)])
+    with _show_progress() as tell:
+        found = eviction.measure(_parse_servers(servers), keys, count, tell)
+    _print_results(form, [asdict(one) for one in found], [eviction.build_table(found)])
 
 
 @main.command("states")
 @click.option("--rounds", "count", type=click.IntRange(1), default=3, show_default=True, help="Medians count.")
-@_form_options
+@_add_format_options
 def states_of_node(count: int, form: str) -> None:
     """What our node's requests cost while somebody watches, waits or listens."""
-    with _measuring() as tell:
-        found = states.measure(hashslot_node(), count, tell)
-    _tell(form, states.as_json(found), [states.table(found)])
+    with _show_progress() as tell:
+        found = states.measure(prepare_hashslot(), count, tell)
+    _print_results(form, states.as_json(found), [states.build_table(found)])
 
 
 @main.command("tls")
 @click.option("--rounds", "count", type=click.IntRange(1), default=1, show_default=True, help="Medians count.")
 @_servers_option("redis,hashslot")
-@_form_options
+@_add_format_options
 @click.option("--page", is_flag=True, help="Also put the table into docs/tls.md.")
 def encrypted_requests(count: int, servers: str, form: str, page: bool) -> None:
     """What a request costs over TLS."""
-    with _measuring() as tell:
-        found = encrypted.measure(_kinds(servers), count, tell)
-    shown = [encrypted.table(found)]
+    with _show_progress() as tell:
+        found = encrypted.measure(_parse_servers(servers), count, tell)
+    shown = [encrypted.build_table(found)]
     if page:
-        write_page(TLS_PAGE, shown[0].markdown().strip(), "python -m tests.bench tls --page")
-    _tell(form, encrypted.as_json(found), shown)
+        write_page(TLS_PAGE, shown[0].to_markdown().strip(), "python -m tests.bench tls --page")
+    _print_results(form, encrypted.as_json(found), shown)
 
 
 @main.command("stalls")
 @click.option("--elements", "size", type=click.IntRange(1000), default=1_000_000, show_default=True, help="Of each key.")
 @_servers_option("redis,hashslot")
-@_form_options
+@_add_format_options
 def stalls_of_big(size: int, servers: str, form: str) -> None:
     """How long others wait while big collections are freed, stored and first drawn from."""
-    with _measuring() as tell:
-        kinds = _kinds(servers)
+    with _show_progress() as tell:
+        kinds = _parse_servers(servers)
         found = stalls.measure(kinds, size, tell)
-    _tell(form, stalls.as_json(found), [stalls.table(found, [kind.name for kind in kinds], size)])
+    _print_results(form, stalls.as_json(found), [stalls.build_table(found, [kind.name for kind in kinds], size)])
 
 
 @main.command("persistence")
@@ -247,9 +247,9 @@ def stalls_of_big(size: int, servers: str, form: str) -> None:
 @click.option("--json", "as_json", is_flag=True, help="Print json in place of the lines of docs/persistence.md.")
 def persistence_of_keys(count: int, servers: str, as_json: bool) -> None:
     """What snapshots and append-only files cost, and how long others wait for them: the end of docs/persistence.md."""
-    with _measuring() as tell:
-        found = persistence.measure(_kinds(servers), count, tell)
-    _tell("json" if as_json else "markdown", found.as_json(), found.tables(), found.caption())
+    with _show_progress() as tell:
+        found = persistence.measure(_parse_servers(servers), count, tell)
+    _print_results("json" if as_json else "markdown", found.as_json(), found.tables(), found.caption())
 
 
 if __name__ == "__main__":

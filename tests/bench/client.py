@@ -10,7 +10,7 @@ from typing import Any, Self
 
 import hiredis
 
-AT_A_TIME = 500
+BATCH_SIZE = 500
 _CHUNK = 1 << 20
 
 
@@ -24,7 +24,7 @@ def encode(*words: str | bytes | int) -> bytes:
     return packed
 
 
-class Client:
+class BenchClient:
     """One connection. BenchError when a reply is an error or the server hangs up. who: what the server is called then.
 
     loading: whether it may answer that it loads its data.
@@ -37,17 +37,17 @@ class Client:
         self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         self._reader = hiredis.Reader()
 
-    def ask(self, *words: str | bytes | int) -> Any:
+    def execute(self, *words: str | bytes | int) -> Any:
         """The reply to one request."""
-        return self.send([encode(*words)])[0]
+        return self.execute_batch([encode(*words)])[0]
 
-    def start(self, requests: Sequence[bytes]) -> None:
+    def send_without_waiting(self, requests: Sequence[bytes]) -> None:
         """Send encoded requests without waiting for replies."""
         self._socket.sendall(b"".join(requests))
 
-    def send(self, requests: Sequence[bytes]) -> list[Any]:
+    def execute_batch(self, requests: Sequence[bytes]) -> list[Any]:
         """Send encoded requests at once; their replies."""
-        self.start(requests)
+        self.send_without_waiting(requests)
         replies: list[Any] = []
         while len(replies) < len(requests):
             reply = self._reader.gets()
@@ -62,11 +62,11 @@ class Client:
                 replies.append(reply)
         return replies
 
-    def stream(self, requests: Iterable[bytes], at_a_time: int = AT_A_TIME) -> None:
+    def execute_all(self, requests: Iterable[bytes], at_a_time: int = BATCH_SIZE) -> None:
         """Send any number of encoded requests, so many at a time."""
         rest = iter(requests)
         while chunk := list(islice(rest, at_a_time)):
-            self.send(chunk)
+            self.execute_batch(chunk)
 
     def close(self) -> None:
         self._socket.close()

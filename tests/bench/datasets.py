@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from tests.bench.client import encode
-from tests.bench.servers import Running
+from tests.bench.servers import BenchServer
 
-ADDING = {"hash": "HSET", "list": "RPUSH", "set": "SADD", "zset": "ZADD", "stream": "XADD"}
+ADD_COMMANDS = {"hash": "HSET", "list": "RPUSH", "set": "SADD", "zset": "ZADD", "stream": "XADD"}
 """What puts elements into a collection of each type."""
 MIXED_ELEMENTS = 5
 """In a collection of `mixed` keys."""
@@ -15,40 +15,40 @@ _ELEMENTS_A_REQUEST = 200
 _REQUESTS_AT_A_TIME = 50
 
 
-def element(number: int) -> bytes:
+def make_element(number: int) -> bytes:
     """The name of an element: 15 bytes, in an order that is not that of the numbers."""
     return b"element:%07d" % (number * 7919 % 10_000_000)
 
 
-def adding(kind: str, key: str, count: int) -> Iterator[bytes]:
+def generate_add_requests(kind: str, key: str, count: int) -> Iterator[bytes]:
     """Requests that put `count` elements into the collection of this type at `key`."""
-    command = ADDING[kind]
+    command = ADD_COMMANDS[kind]
     if kind == "stream":
         for number in range(count):
-            yield encode(command, key, b"%d-1" % (number + 1), "field", element(number))
+            yield encode(command, key, b"%d-1" % (number + 1), "field", make_element(number))
         return
     for start in range(0, count, _ELEMENTS_A_REQUEST):
         words: list[bytes | int] = []
         for number in range(start, min(start + _ELEMENTS_A_REQUEST, count)):
             if kind == "zset":
-                words += [number, element(number)]
+                words += [number, make_element(number)]
             elif kind == "hash":
-                words += [element(number), number]
+                words += [make_element(number), number]
             else:
-                words.append(element(number))
+                words.append(make_element(number))
         yield encode(command, key, *words)
 
 
-def mixed(count: int) -> Iterator[bytes]:
+def generate_mixed_requests(count: int) -> Iterator[bytes]:
     """Requests that make so many keys: half of them strings, the rest collections of all types."""
     for number in range(count // 2):
         yield encode("SET", b"string:%012d" % number, b"value:%026d" % number)
-    for kind in ADDING:
-        for number in range(count // 2 // len(ADDING)):
-            yield from adding(kind, f"{kind}:{number:012d}", MIXED_ELEMENTS)
+    for kind in ADD_COMMANDS:
+        for number in range(count // 2 // len(ADD_COMMANDS)):
+            yield from generate_add_requests(kind, f"{kind}:{number:012d}", MIXED_ELEMENTS)
 
 
-def fill(running: Running, kind: str, key: str, count: int) -> None:
+def fill(running: BenchServer, kind: str, key: str, count: int) -> None:
     """Put `count` elements into the collection of this type at `key`."""
-    with running.client() as client:
-        client.stream(adding(kind, key, count), _REQUESTS_AT_A_TIME)
+    with running.connect() as client:
+        client.execute_all(generate_add_requests(kind, key, count), _REQUESTS_AT_A_TIME)

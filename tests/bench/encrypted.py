@@ -7,36 +7,36 @@ import tempfile
 from collections.abc import Callable, Sequence
 from pathlib import Path
 
-from hashslot.cli.certificates import AUTHORITY, CERTIFICATE, KEY, provide
+from hashslot.cli.certificates import CA_FILE, CERT_FILE, KEY_FILE, ensure_certificates
 from tests.bench.load import run
-from tests.bench.requests import REQUESTS, prepared
-from tests.bench.servers import Kind, free_ports, started
-from tests.bench.tables import Table, figure
+from tests.bench.requests import REQUESTS, generate_setup_requests
+from tests.bench.servers import ServerProgram, find_free_ports, start_servers
+from tests.bench.tables import ResultTable, format_number
 
-ASKED = ("GET", "SET")
+MEASURED_REQUESTS = ("GET", "SET")
 PIPELINES = (1, 16)
 
 Costs = dict[tuple[str, str, int, bool], float]
 """Microseconds of CPU by server, request, how many at a time, and whether they were encrypted."""
 
 
-def measure(kinds: Sequence[Kind], rounds: int, tell: Callable[[str], None]) -> Costs:
+def measure(kinds: Sequence[ServerProgram], rounds: int, tell: Callable[[str], None]) -> Costs:
     """Medians of some rounds, the servers in turn."""
     found: dict[tuple[str, str, int, bool], list[float]] = {}
-    with tempfile.TemporaryDirectory(prefix="hashslot-bench-") as folder, started(kinds) as servers:
+    with tempfile.TemporaryDirectory(prefix="hashslot-bench-") as folder, start_servers(kinds) as servers:
         place = Path(folder)
-        provide(place, ["127.0.0.1"])
+        ensure_certificates(place, ["127.0.0.1"])
         options: dict[str, list[str]] = {}
         for server in servers:
-            port = free_ports()
-            files = {"tls-cert-file": CERTIFICATE, "tls-key-file": KEY, "tls-ca-cert-file": AUTHORITY}
+            port = find_free_ports()
+            files = {"tls-cert-file": CERT_FILE, "tls-key-file": KEY_FILE, "tls-ca-cert-file": CA_FILE}
             words = [word for name, file in files.items() for word in (name, str(place / file))]
-            server.ask("CONFIG", "SET", *words, "tls-auth-clients", "no", "tls-port", port)
-            options[server.kind.name] = ["-p", str(port), "--tls", "--cacert", str(place / AUTHORITY)]
-            with server.client() as client:
-                client.stream(prepared())
+            server.execute("CONFIG", "SET", *words, "tls-auth-clients", "no", "tls-port", port)
+            options[server.kind.name] = ["-p", str(port), "--tls", "--cacert", str(place / CA_FILE)]
+            with server.connect() as client:
+                client.execute_all(generate_setup_requests())
         for number in range(rounds):
-            for name in ASKED:
+            for name in MEASURED_REQUESTS:
                 for pipeline in PIPELINES:
                     for server in servers:
                         tell(f"round {number + 1}/{rounds}: {name} -P {pipeline} on {server.kind.name}")
@@ -47,14 +47,14 @@ def measure(kinds: Sequence[Kind], rounds: int, tell: Callable[[str], None]) -> 
     return {case: statistics.median(costs) for case, costs in found.items()}
 
 
-def table(costs: Costs) -> Table:
+def build_table(costs: Costs) -> ResultTable:
     """A row a request: for each server without TLS, and with it."""
     names = list(dict.fromkeys(case[0] for case in costs))
     headings = [heading for name in names for heading in (name, f"{name}, TLS")]
-    found = Table("CPU microseconds a request", ["request, how many at a time", *headings])
-    for request in ASKED:
+    found = ResultTable("CPU microseconds a request", ["request, how many at a time", *headings])
+    for request in MEASURED_REQUESTS:
         for pipeline in PIPELINES:
-            cells = [figure(costs[name, request, pipeline, way]) for name in names for way in (False, True)]
+            cells = [format_number(costs[name, request, pipeline, way]) for name in names for way in (False, True)]
             found.rows.append([f"{request}, {pipeline}", *cells])
     return found
 

@@ -23,7 +23,7 @@ SIZE = 8 * (STEPS + 1)
 """Of the file: the longest turn in ns, and how many there were of each length."""
 
 
-def _watched(path: Path) -> asyncio.AbstractEventLoop:
+def _create_instrumented_loop(path: Path) -> asyncio.AbstractEventLoop:
     with path.open("r+b") as file:
         shared = memoryview(mmap(file.fileno(), SIZE)).cast("q")
     loop = new_event_loop()
@@ -45,5 +45,5 @@ def _watched(path: Path) -> asyncio.AbstractEventLoop:
 
 if __name__ == "__main__":
     file = Path(sys.argv.pop(1)).absolute()
-    process.new_event_loop = lambda: _watched(file)  # type: ignore[attr-defined]
+    process.new_event_loop = lambda: _create_instrumented_loop(file)  # type: ignore[attr-defined]
     main()

@@ -10,8 +10,8 @@ from dataclasses import dataclass, field
 
 from tests.bench.client import BenchError
 from tests.bench.datasets import fill
-from tests.bench.requests import KEYS, Request, prepared
-from tests.bench.servers import Kind, Running, started
+from tests.bench.requests import KEYS, BenchRequest, generate_setup_requests
+from tests.bench.servers import BenchServer, ServerProgram, start_servers
 
 CLIENTS = 50
 RUN_TIMEOUT_S = 300
@@ -29,10 +29,10 @@ class Runs:
     rps: list[float] = field(default_factory=list)
     cpu_us: list[float] = field(default_factory=list)
 
-    def most_rps(self) -> float:
+    def best_rps(self) -> float:
         return max(self.rps)
 
-    def least_cpu_us(self) -> float:
+    def best_cpu_us(self) -> float:
         return min(self.cpu_us)
 
 
@@ -43,7 +43,7 @@ Results = dict[tuple[Case, str], Runs]
 
 
 def run(
-    running: Running, request: Request, pipeline: int, share: float, more: Sequence[str] = ()
+    running: BenchServer, request: BenchRequest, pipeline: int, share: float, more: Sequence[str] = ()
 ) -> tuple[float, float]:
     """One run: requests per second and the server's CPU microseconds a request. BenchError on an error reply.
 
@@ -55,28 +55,28 @@ def run(
         raise BenchError("redis-benchmark is missing: apt-get install redis-tools")
     usual = next((count for longest, count in _REQUESTS.items() if pipeline <= longest), _REQUESTS[100])
     count = int(usual * share) // request.weight
-    if request.takes is not None:
-        fill(running, *request.takes, count)
+    if request.pops_from is not None:
+        fill(running, *request.pops_from, count)
     line = [program, "-h", "127.0.0.1", "-p", str(running.port), "-c", str(CLIENTS), "-r", str(KEYS)]
-    line += ["-n", str(count), "-P", str(pipeline), "--csv", *more, *request.words]
-    running.until_replicated()
-    errors, cpu_s = running.error_replies(), running.cpu_s()
+    line += ["-n", str(count), "-P", str(pipeline), "--csv", *more, *request.args]
+    running.wait_until_replicated()
+    errors, cpu_s = running.count_error_replies(), running.read_cpu_s()
     done = subprocess.run(line, capture_output=True, text=True, timeout=RUN_TIMEOUT_S)
-    running.until_replicated()
-    cpu_s = running.cpu_s() - cpu_s
+    running.wait_until_replicated()
+    cpu_s = running.read_cpu_s() - cpu_s
     said, what = done.stdout + done.stderr, f"{running.kind.name}: {request.name} -P {pipeline}"
     if done.returncode or "Error" in said:
         raise BenchError(f"{what}: redis-benchmark failed: {said[-500:]}")
     # redis-benchmark does not stop at every kind of error reply; the server has counted them.
-    if running.error_replies() != errors:
+    if running.count_error_replies() != errors:
         raise BenchError(f"{what}: there were error replies")
     rows = list(csv.DictReader(row for row in done.stdout.splitlines() if row.startswith('"')))
     return float(rows[-1]["rps"]), cpu_s / count * 1e6
 
 
 def measure(
-    kinds: Sequence[Kind],
-    requests: Sequence[Request],
+    kinds: Sequence[ServerProgram],
+    requests: Sequence[BenchRequest],
     pipelines: Sequence[int],
     rounds: int,
     share: float,
@@ -89,12 +89,12 @@ def measure(
     """
     results: Results = {}
     tell("starting servers")
-    with started(kinds, replica) as servers:
+    with start_servers(kinds, replica) as servers:
         for running in servers:
             tell(f"filling {running.kind.name}")
-            with running.client() as client:
-                client.stream(prepared())
-        turns = [turn for number in range(rounds) for turn in _turns(servers, requests, pipelines, number)]
+            with running.connect() as client:
+                client.execute_all(generate_setup_requests())
+        turns = [turn for number in range(rounds) for turn in _iter_round(servers, requests, pipelines, number)]
         for number, (request, pipeline, running) in enumerate(turns, 1):
             what = f"{request.name} -P {pipeline} on {running.kind.name}{' with a replica' * replica}"
             tell(f"run {number}/{len(turns)}: {what}")
@@ -105,9 +105,9 @@ def measure(
     return results
 
 
-def _turns(
-    servers: Sequence[Running], requests: Sequence[Request], pipelines: Sequence[int], number: int
-) -> Iterator[tuple[Request, int, Running]]:
+def _iter_round(
+    servers: Sequence[BenchServer], requests: Sequence[BenchRequest], pipelines: Sequence[int], number: int
+) -> Iterator[tuple[BenchRequest, int, BenchServer]]:
     """One round. In each another server goes first."""
     first = number % len(servers)
     for request in requests:

@@ -26,7 +26,7 @@ import redis
 from redis.cluster import RedisCluster
 from redis.crc import key_slot
 
-from tests.clients.up import free_range, until
+from tests.clients.up import find_free_port_range, until
 from tests.servers import ServerProcess, start
 
 SLOTS = (0, 2730)
@@ -36,7 +36,7 @@ TIMEOUT_S = 600
 
 
 @dataclass
-class Result:
+class MigrationResult:
     """What one move took. Stalls: the longest PING to source and target, ms; idle: before the move."""
 
     kind: str
@@ -50,7 +50,7 @@ class Result:
     idle_stall_ms: list[float]
 
 
-def keys_in(count: int) -> list[bytes]:
+def find_migrating_keys(count: int) -> list[bytes]:
     """The first so many names whose slots move."""
     names: list[bytes] = []
     number = 0
@@ -62,19 +62,19 @@ def keys_in(count: int) -> list[bytes]:
     return names
 
 
-def value_of(name: bytes) -> bytes:
+def get_expected_value(name: bytes) -> bytes:
     return b"value of " + name[4:]
 
 
 @contextlib.contextmanager
-def cluster(kind: str) -> Iterator[list[ServerProcess]]:
+def start_cluster(kind: str) -> Iterator[list[ServerProcess]]:
     """Three primaries that know each other."""
     folder = tempfile.mkdtemp(prefix="hashslot-migration-")
     options = ["--cluster-enabled", "yes", "--cluster-node-timeout", "5000", "--appendonly", "no"]
     nodes: list[ServerProcess] = []
     try:
         for _ in RANGES:
-            nodes.append(start(kind, folder, *options, port=free_range(1)))
+            nodes.append(start(kind, folder, *options, port=find_free_port_range(1)))
         for number, (node, (first, last)) in enumerate(zip(nodes, RANGES, strict=True)):
             node.client.execute_command("CLUSTER", "ADDSLOTSRANGE", first, last)
             node.client.execute_command("CLUSTER", "SET-CONFIG-EPOCH", number + 1)
@@ -93,7 +93,7 @@ def cluster(kind: str) -> Iterator[list[ServerProcess]]:
         shutil.rmtree(folder, ignore_errors=True)
 
 
-def by_slot(names: Sequence[bytes]) -> dict[int, list[bytes]]:
+def group_by_slot(names: Sequence[bytes]) -> dict[int, list[bytes]]:
     found: dict[int, list[bytes]] = {}
     for name in names:
         found.setdefault(key_slot(name), []).append(name)
@@ -103,25 +103,25 @@ def by_slot(names: Sequence[bytes]) -> dict[int, list[bytes]]:
 def fill(node: ServerProcess, slots: dict[int, list[bytes]]) -> None:
     pipe = node.client.pipeline(transaction=False)
     for number, names in enumerate(slots.values()):
-        pipe.mset({name: value_of(name) for name in names})
+        pipe.mset({name: get_expected_value(name) for name in names})
         if number % 50 == 49:
             pipe.execute()
     pipe.execute()
 
 
-def wrong_keys(client: Any, slots: dict[int, list[bytes]]) -> int:
+def count_wrong_keys(client: Any, slots: dict[int, list[bytes]]) -> int:
     """How many are not there, or are not what they were."""
     wrong = 0
     for names in slots.values():
         found = client.mget(names)
-        wrong += sum(value != value_of(name) for name, value in zip(names, found, strict=True))
+        wrong += sum(value != get_expected_value(name) for name, value in zip(names, found, strict=True))
     return wrong
 
 
 # Load -----------------------------------------------------------------------------------------------------------------
 
 
-def write(port: int, stop: Any, out: Any) -> None:
+def run_writer(port: int, stop: Any, out: Any) -> None:
     """Count up; what was acknowledged last is what must be there."""
     client: Any = RedisCluster(host="127.0.0.1", port=port)
     names = [b"counter:%d" % number for number in range(100_000)]
@@ -138,13 +138,13 @@ def write(port: int, stop: Any, out: Any) -> None:
     out.put(("write", count, errors, acknowledged))
 
 
-def read(port: int, names: list[bytes], stop: Any, out: Any) -> None:
+def run_reader(port: int, names: list[bytes], stop: Any, out: Any) -> None:
     client: Any = RedisCluster(host="127.0.0.1", port=port)
     errors, count, source = [], 0, random.Random(2)
     while not stop.is_set():
         name = source.choice(names)
         try:
-            if client.get(name) != value_of(name):
+            if client.get(name) != get_expected_value(name):
                 errors.append(f"{name!r} is wrong")
             count += 1
         except redis.RedisError as error:
@@ -152,7 +152,7 @@ def read(port: int, names: list[bytes], stop: Any, out: Any) -> None:
     out.put(("read", count, errors, {}))
 
 
-def probe(ports: list[int], stop: Any, began: Any, out: Any) -> None:
+def run_ping_probe(ports: list[int], stop: Any, began: Any, out: Any) -> None:
     """The longest wait for a PING, before and since `began`."""
     clients = [redis.Redis(port=port) for port in ports]
     longest = [[0.0] * len(ports), [0.0] * len(ports)]
@@ -204,20 +204,20 @@ def reshard(nodes: list[ServerProcess]) -> None:
     assert run.returncode == 0, run.stdout[-2000:] + run.stderr[-2000:]
 
 
-def measure(kind: str, count: int) -> Result:
+def measure(kind: str, count: int) -> MigrationResult:
     """Fill, load, move, compare."""
-    names = keys_in(count)
-    slots = by_slot(names)
+    names = find_migrating_keys(count)
+    slots = group_by_slot(names)
     context = multiprocessing.get_context("spawn")
-    with cluster(kind) as nodes:
+    with start_cluster(kind) as nodes:
         fill(nodes[0], slots)
         stop, began, out = context.Event(), context.Event(), context.Queue()
         port = nodes[2].port
         some = random.Random(3).sample(names, min(5000, count))
         workers = [
-            context.Process(target=write, args=(port, stop, out), daemon=True),
-            context.Process(target=read, args=(port, some, stop, out), daemon=True),
-            context.Process(target=probe, args=([nodes[0].port, nodes[1].port], stop, began, out), daemon=True),
+            context.Process(target=run_writer, args=(port, stop, out), daemon=True),
+            context.Process(target=run_reader, args=(port, some, stop, out), daemon=True),
+            context.Process(target=run_ping_probe, args=([nodes[0].port, nodes[1].port], stop, began, out), daemon=True),
         ]
         for worker in workers:
             worker.start()
@@ -234,12 +234,12 @@ def measure(kind: str, count: int) -> Result:
             worker.join(30)
         acknowledged = told["write"][2]
         target = nodes[1].client
-        wrong = wrong_keys(target, slots)
+        wrong = count_wrong_keys(target, slots)
         wrong += sum(int(target.get(name) or 0) != value for name, value in acknowledged.items())
         until(lambda: nodes[0].client.dbsize() == 0, "the source is empty", 60)
         for error in (told["write"][1] + told["read"][1])[:5]:
             print("  ", error)
-        return Result(
+        return MigrationResult(
             kind, count, seconds, len(told["write"][1]) + len(told["read"][1]), wrong, told["write"][0], told["read"][0],
             told["probe"][0], told["probe"][2]["idle"],
         )

@@ -7,22 +7,22 @@ from dataclasses import asdict, dataclass, field
 from typing import Any
 
 from tests.bench import memory
-from tests.bench.cluster import Start
+from tests.bench.cluster import StartupCost
 from tests.bench.load import CLIENTS, Results
-from tests.bench.memory import Taken
-from tests.bench.requests import KEYS, REPLICATED, REQUESTS, Bars
-from tests.bench.tables import Cell, Table, figure, judged
+from tests.bench.memory import MemoryCost
+from tests.bench.requests import KEYS, REPLICATED_TARGETS, REQUESTS, Targets
+from tests.bench.tables import Cell, ResultTable, format_number, rate_against_target
 
 BASE = "redis-server"
 OURS = "hashslot"
 _BUSY = 1.0
 """A load average from which on servers and redis-benchmark no longer have a processor each on a small machine."""
-_START_BAR = Start(seconds=0.6, mib=100.0)
-_PING_BAR_MS = 10.0
+_STARTUP_TARGET = StartupCost(seconds=0.6, mib=100.0)
+_PING_TARGET_MS = 10.0
 
 
 @dataclass
-class Report:
+class BenchReport:
     """What was measured; a part that was left out is empty. servers: versions by name. load: of the machine, before.
 
     rounds: how often requests were measured.
@@ -33,24 +33,24 @@ class Report:
     rounds: int
     alone: Results = field(default_factory=dict)
     replicated: Results = field(default_factory=dict)
-    memory: list[Taken] = field(default_factory=list)
+    memory: list[MemoryCost] = field(default_factory=list)
     pings: dict[str, float] = field(default_factory=dict)
-    start: Start | None = None
+    start: StartupCost | None = None
 
-    def tables(self) -> list[Table]:
+    def tables(self) -> list[ResultTable]:
         """One for each part that was measured."""
         found = []
         if self.alone:
-            found += [_costs(self.alone, self._names(), "CPU microseconds a request"), _throughput(self.alone)]
+            found += [_build_cost_table(self.alone, self._list_server_names(), "CPU microseconds a request"), _build_throughput_table(self.alone)]
         if self.replicated:
             title = "CPU microseconds a request of a primary with one replica in sync"
-            found.append(_costs(self.replicated, self._names(), title, REPLICATED))
+            found.append(_build_cost_table(self.replicated, self._list_server_names(), title, REPLICATED_TARGETS))
         if self.memory:
-            found.append(memory.table(self.memory, OURS, "Bytes a key or collection"))
+            found.append(memory.build_table(self.memory, OURS, "Bytes a key or collection"))
         if self.pings:
-            found.append(self._waits())
+            found.append(self._build_ping_table())
         if self.start:
-            found.append(_start(self.start))
+            found.append(_build_startup_table(self.start))
         return found
 
     def caption(self) -> str:
@@ -68,66 +68,66 @@ class Report:
             "rounds": self.rounds,
             "clients": CLIENTS,
             "keys": KEYS,
-            "speed": _runs(self.alone, None),
-            "speed_with_replica": _runs(self.replicated, REPLICATED),
+            "speed": _runs_to_json(self.alone, None),
+            "speed_with_replica": _runs_to_json(self.replicated, REPLICATED_TARGETS),
             "memory": [asdict(one) for one in self.memory],
             "longest_ping_ms": self.pings,
             "six_nodes": self.start and asdict(self.start),
         }
 
-    def _names(self) -> list[str]:
+    def _list_server_names(self) -> list[str]:
         return list(self.servers)
 
-    def _waits(self) -> Table:
-        table = Table("Longest PING during a pipeline of a million SETs, ms", ["", *self.pings])
+    def _build_ping_table(self) -> ResultTable:
+        table = ResultTable("Longest PING during a pipeline of a million SETs, ms", ["", *self.pings])
         cells: list[Cell] = [
-            judged(longest, _PING_BAR_MS, ".1f") if server == OURS else figure(longest)
+            rate_against_target(longest, _PING_TARGET_MS, ".1f") if server == OURS else format_number(longest)
             for server, longest in self.pings.items()
         ]
         table.rows.append(["PING", *cells])
         return table
 
 
-def part_of_best(results: Results, case: tuple[str, int]) -> float | None:
+def compute_cpu_ratio(results: Results, case: tuple[str, int]) -> float | None:
     """CPU of one of our requests as a part of what the best of the others needs. None when there is nobody to compare."""
-    costs = {server: runs.least_cpu_us() for (one, server), runs in results.items() if one == case}
+    costs = {server: runs.best_cpu_us() for (one, server), runs in results.items() if one == case}
     ours = costs.pop(OURS, None)
     return None if ours is None or not costs else ours / min(costs.values())
 
 
-def _cases(results: Results) -> tuple[list[str], list[int]]:
+def _list_cases(results: Results) -> tuple[list[str], list[int]]:
     """Names of requests and pipeline lengths."""
     return list(dict.fromkeys(name for (name, _), _ in results)), list(dict.fromkeys(one for (_, one), _ in results))
 
 
-def _costs(results: Results, servers: Sequence[str], title: str, bars: Bars | None = None) -> Table:
+def _build_cost_table(results: Results, servers: Sequence[str], title: str, bars: Targets | None = None) -> ResultTable:
     """A row a request: what it costs on each server, then ours as a part of the best of the others, beside its bar."""
-    names, pipelines = _cases(results)
+    names, pipelines = _list_cases(results)
     headings = ["", *servers, *[f"P={pipeline}" for pipeline in pipelines]]
-    table = Table(f"{title}, {' / '.join(map(str, pipelines))} at a time", headings)
+    table = ResultTable(f"{title}, {' / '.join(map(str, pipelines))} at a time", headings)
     for name in names:
-        costs = [" / ".join(figure(results[(name, one), server].least_cpu_us()) for one in pipelines) for server in servers]
-        table.rows.append([name, *costs, *[_part(results, (name, one), bars) for one in pipelines]])
+        costs = [" / ".join(format_number(results[(name, one), server].best_cpu_us()) for one in pipelines) for server in servers]
+        table.rows.append([name, *costs, *[_format_ratio(results, (name, one), bars) for one in pipelines]])
     table.note = f"P=: {OURS} as a part of the best of the others, with the most that it may be"
     return table
 
 
-def _part(results: Results, case: tuple[str, int], bars: Bars | None) -> Cell:
-    part, bar = part_of_best(results, case), (bars or REQUESTS[case[0]].bars).get(case[1])
+def _format_ratio(results: Results, case: tuple[str, int], bars: Targets | None) -> Cell:
+    part, bar = compute_cpu_ratio(results, case), (bars or REQUESTS[case[0]].targets).get(case[1])
     if part is None:
         return "-"
-    return f"{part:.2f}" if bar is None else judged(part, bar)
+    return f"{part:.2f}" if bar is None else rate_against_target(part, bar)
 
 
-def _throughput(results: Results) -> Table:
+def _build_throughput_table(results: Results) -> ResultTable:
     """A row a request: requests per second, ours also as a multiple of redis-server's."""
-    names, pipelines = _cases(results)
+    names, pipelines = _list_cases(results)
     servers = [server for server in (BASE, OURS) if ((names[0], pipelines[0]), server) in results]
-    table = Table("Requests per second", ["", *[f"{server}, P={one}" for one in pipelines for server in servers]])
+    table = ResultTable("Requests per second", ["", *[f"{server}, P={one}" for one in pipelines for server in servers]])
     for name in names:
         row = [name]
         for pipeline in pipelines:
-            rates = [results[(name, pipeline), server].most_rps() for server in servers]
+            rates = [results[(name, pipeline), server].best_rps() for server in servers]
             row += [f"{rate:,.0f}" for rate in rates]
             if len(rates) == 2:
                 row[-1] += f" ({rates[1] / rates[0]:.1f}x)"
@@ -135,14 +135,14 @@ def _throughput(results: Results) -> Table:
     return table
 
 
-def _start(start: Start) -> Table:
-    table = Table("Six nodes of `hashslot up`", ["", "measured"])
-    table.rows.append(["seconds until usable", judged(start.seconds, _START_BAR.seconds)])
-    table.rows.append(["MiB of all processes (PSS)", judged(start.mib, _START_BAR.mib, ".0f")])
+def _build_startup_table(start: StartupCost) -> ResultTable:
+    table = ResultTable("Six nodes of `hashslot up`", ["", "measured"])
+    table.rows.append(["seconds until usable", rate_against_target(start.seconds, _STARTUP_TARGET.seconds)])
+    table.rows.append(["MiB of all processes (PSS)", rate_against_target(start.mib, _STARTUP_TARGET.mib, ".0f")])
     return table
 
 
-def _runs(results: Results, bars: Bars | None) -> list[dict[str, Any]]:
+def _runs_to_json(results: Results, bars: Targets | None) -> list[dict[str, Any]]:
     return [
         {
             "request": name,
@@ -150,8 +150,8 @@ def _runs(results: Results, bars: Bars | None) -> list[dict[str, Any]]:
             "server": server,
             "requests_per_second": runs.rps,
             "cpu_us": runs.cpu_us,
-            "part_of_best": part_of_best(results, (name, pipeline)) if server == OURS else None,
-            "bar": (bars or REQUESTS[name].bars).get(pipeline) if server == OURS else None,
+            "part_of_best": compute_cpu_ratio(results, (name, pipeline)) if server == OURS else None,
+            "bar": (bars or REQUESTS[name].targets).get(pipeline) if server == OURS else None,
         }
         for ((name, pipeline), server), runs in results.items()
     ]

@@ -7,7 +7,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 
 from tests.bench.client import encode
-from tests.bench.datasets import adding
+from tests.bench.datasets import generate_add_requests
 
 KEYS = 100_000
 """How many different numbers redis-benchmark puts in the place of `NUMBER`."""
@@ -17,17 +17,17 @@ NUMBER = "__rand_int__"
 PIPELINES = (1, 16, 100)
 """How many requests are sent at a time."""
 
-Bars = Mapping[int, float]
+Targets = Mapping[int, float]
 """By pipeline: what one of our requests may cost at most, as a part of what it costs on the best of the other servers."""
-USUAL: Bars = {1: 1.0, 16: 0.5, 100: 0.35}
-COLLECTED: Bars = {1: 1.0, 16: 0.7, 100: 0.5}
-ORDERED: Bars = {1: 1.0, 16: 1.0, 100: 1.0}
-REPLICATED: Bars = {1: 1.0, 16: 0.8, 100: 0.6}
+STRING_TARGETS: Targets = {1: 1.0, 16: 0.5, 100: 0.35}
+COLLECTION_TARGETS: Targets = {1: 1.0, 16: 0.7, 100: 0.5}
+ORDERED_TARGETS: Targets = {1: 1.0, 16: 1.0, 100: 1.0}
+REPLICATED_TARGETS: Targets = {1: 1.0, 16: 0.8, 100: 0.6}
 """Of all writes while a replica follows."""
 
 
 @dataclass(frozen=True)
-class Request:
+class BenchRequest:
     """One kind of request. bars: by pipeline length. writes: also measured with a replica.
 
     weight: how many usual requests it is worth, so that no run takes much longer than another.
@@ -35,51 +35,51 @@ class Request:
     """
 
     name: str
-    words: tuple[str, ...]
-    bars: Bars
+    args: tuple[str, ...]
+    targets: Targets
     writes: bool = False
     weight: int = 1
-    takes: tuple[str, str] | None = None
+    pops_from: tuple[str, str] | None = None
 
 
-def _words(line: str) -> tuple[str, ...]:
+def _split_args(line: str) -> tuple[str, ...]:
     return tuple(line.replace("#", NUMBER).split())
 
 
-def _ten(command: str, *words: str) -> tuple[str, ...]:
+def _build_ten_key_request(command: str, *words: str) -> tuple[str, ...]:
     """Ten keys in one request. They have one hash tag: without, a cluster refuses them (CROSSSLOT)."""
     return (command, *[word for _ in range(10) for word in words])
 
 
 SCRIPT = "return redis.call('GET', KEYS[1])"
-SCRIPTED: Bars = {1: 1.5, 16: 1.5, 100: 1.5}
+SCRIPT_TARGETS: Targets = {1: 1.5, 16: 1.5, 100: 1.5}
 
 REQUESTS = {
     one.name: one
     for one in [
-        Request("GET", _words("GET key:#"), USUAL),
-        Request("SET", _words("SET key:# VXK"), USUAL, writes=True),
-        Request("SETEX", _words("SET lease:# VXK EX 3600"), USUAL),
-        Request("INCR", _words("INCR counter:#"), USUAL, writes=True),
-        Request("MGET", _ten("MGET", f"{{t}}:{NUMBER}"), USUAL, weight=4),
-        Request("MSET", _ten("MSET", f"{{t}}:{NUMBER}", "VXK"), USUAL, writes=True, weight=4),
-        Request("EVALSHA", _words(f"EVALSHA {hashlib.sha1(SCRIPT.encode()).hexdigest()} 1 key:#"), SCRIPTED),
-        Request("HSET", _words("HSET bench:hash element:# VXK"), COLLECTED),
-        Request("HSETS", _words("HSET session:# seen #"), COLLECTED, writes=True),
-        Request("HGETS", _words("HGET session:# seen"), COLLECTED),
-        Request("HGETALLS", _words("HGETALL session:#"), COLLECTED, weight=2),
-        Request("LPUSH", _words("LPUSH bench:list VXK"), COLLECTED, writes=True),
-        Request("RPOP", _words("RPOP bench:list"), COLLECTED, takes=("list", "bench:list")),
-        Request("LPUSHS", _words("LPUSH queue:# VXK"), COLLECTED),
-        Request("SADD", _words("SADD bench:set element:#"), COLLECTED, writes=True),
-        Request("SPOP", _words("SPOP bench:set"), COLLECTED, takes=("set", "bench:set")),
-        Request("SADDS", _words("SADD tags:# element:#"), COLLECTED),
-        Request("PUBLISH", _words("PUBLISH bench:channel VXK"), USUAL),
-        Request("ZADD", _words("ZADD bench:zset # element:#"), ORDERED, writes=True),
-        Request("ZADDS", _words("ZADD board:# # element:#"), ORDERED),
-        Request("ZRANGE", _words("ZRANGE bench:zset100 0 99"), ORDERED, weight=6),
-        Request("XADD", _words("XADD bench:stream * field VXK"), ORDERED, writes=True),
-        Request("LRANGE", _words("LRANGE bench:list100 0 99"), ORDERED, weight=6),
+        BenchRequest("GET", _split_args("GET key:#"), STRING_TARGETS),
+        BenchRequest("SET", _split_args("SET key:# VXK"), STRING_TARGETS, writes=True),
+        BenchRequest("SETEX", _split_args("SET lease:# VXK EX 3600"), STRING_TARGETS),
+        BenchRequest("INCR", _split_args("INCR counter:#"), STRING_TARGETS, writes=True),
+        BenchRequest("MGET", _build_ten_key_request("MGET", f"{{t}}:{NUMBER}"), STRING_TARGETS, weight=4),
+        BenchRequest("MSET", _build_ten_key_request("MSET", f"{{t}}:{NUMBER}", "VXK"), STRING_TARGETS, writes=True, weight=4),
+        BenchRequest("EVALSHA", _split_args(f"EVALSHA {hashlib.sha1(SCRIPT.encode()).hexdigest()} 1 key:#"), SCRIPT_TARGETS),
+        BenchRequest("HSET", _split_args("HSET bench:hash element:# VXK"), COLLECTION_TARGETS),
+        BenchRequest("HSETS", _split_args("HSET session:# seen #"), COLLECTION_TARGETS, writes=True),
+        BenchRequest("HGETS", _split_args("HGET session:# seen"), COLLECTION_TARGETS),
+        BenchRequest("HGETALLS", _split_args("HGETALL session:#"), COLLECTION_TARGETS, weight=2),
+        BenchRequest("LPUSH", _split_args("LPUSH bench:list VXK"), COLLECTION_TARGETS, writes=True),
+        BenchRequest("RPOP", _split_args("RPOP bench:list"), COLLECTION_TARGETS, pops_from=("list", "bench:list")),
+        BenchRequest("LPUSHS", _split_args("LPUSH queue:# VXK"), COLLECTION_TARGETS),
+        BenchRequest("SADD", _split_args("SADD bench:set element:#"), COLLECTION_TARGETS, writes=True),
+        BenchRequest("SPOP", _split_args("SPOP bench:set"), COLLECTION_TARGETS, pops_from=("set", "bench:set")),
+        BenchRequest("SADDS", _split_args("SADD tags:# element:#"), COLLECTION_TARGETS),
+        BenchRequest("PUBLISH", _split_args("PUBLISH bench:channel VXK"), STRING_TARGETS),
+        BenchRequest("ZADD", _split_args("ZADD bench:zset # element:#"), ORDERED_TARGETS, writes=True),
+        BenchRequest("ZADDS", _split_args("ZADD board:# # element:#"), ORDERED_TARGETS),
+        BenchRequest("ZRANGE", _split_args("ZRANGE bench:zset100 0 99"), ORDERED_TARGETS, weight=6),
+        BenchRequest("XADD", _split_args("XADD bench:stream * field VXK"), ORDERED_TARGETS, writes=True),
+        BenchRequest("LRANGE", _split_args("LRANGE bench:list100 0 99"), ORDERED_TARGETS, weight=6),
     ]
 }
 """By name, in the order in which they are sent. An S at the end: on one of many small collections, not on one large."""
@@ -91,11 +91,11 @@ SESSION = [b"seen", b"0", b"name", b"somebody", b"mail", b"somebody@example.org"
 """The fields of a session, before a request comes for it."""
 
 
-def prepared() -> Iterator[bytes]:
+def generate_setup_requests() -> Iterator[bytes]:
     """Requests that make what is read: keys, sessions, and two collections of a hundred elements."""
     yield encode("SCRIPT", "LOAD", SCRIPT)
-    yield from adding("list", "bench:list100", 100)
-    yield from adding("zset", "bench:zset100", 100)
+    yield from generate_add_requests("list", "bench:list100", 100)
+    yield from generate_add_requests("zset", "bench:zset100", 100)
     for number in range(KEYS):
         yield encode("SET", b"key:%012d" % number, "VXK")
         yield encode("SET", b"{t}:%012d" % number, "VXK")

@@ -20,7 +20,7 @@ from typing import Any
 import psutil  # type: ignore[import-untyped]
 
 from tests import programs
-from tests.bench.client import BenchError, Client
+from tests.bench.client import BenchClient, BenchError
 
 REPOSITORY = Path(__file__).resolve().parents[2]
 START_TIMEOUT_S = 60
@@ -28,62 +28,62 @@ NAMES = {"redis": "redis-server", "redis8": "redis-server 8", "valkey": "valkey-
 
 
 @dataclass(frozen=True)
-class Kind:
+class ServerProgram:
     """A server program: `name` for tables, `command` as its arguments begin, `where` to run it."""
 
     name: str
     command: tuple[str, ...]
-    where: Path | None = None
+    directory: Path | None = None
 
 
-def real_server(kind: str) -> Kind:
+def find_real_server(kind: str) -> ServerProgram:
     """One of the programs that tests/programs.py knows. BenchError when it is not installed."""
     program = programs.find(kind)
     if program is None:
         raise BenchError(f"{NAMES[kind]} is missing: {programs.INSTALL[kind]}")
-    return Kind(NAMES[kind], (program,))
+    return ServerProgram(NAMES[kind], (program,))
 
 
-def hashslot_node(repository: Path = REPOSITORY) -> Kind:
+def prepare_hashslot(repository: Path = REPOSITORY) -> ServerProgram:
     """One node of ours, from a checkout, with its modules compiled as in an installation: a start is measured too."""
     for floor in ("gossip", "cluster", "node"):
         compileall.compile_dir(repository / floor, quiet=2)
-    return Kind("hashslot", (sys.executable, "-m", "hashslot", "node"), repository)
+    return ServerProgram("hashslot", (sys.executable, "-m", "hashslot", "node"), repository)
 
 
-def memory_bytes(process: psutil.Process) -> int:
+def read_memory_bytes(process: psutil.Process) -> int:
     """Proportional set size where the system tells, else resident set size."""
     full = process.memory_full_info()
     return int(getattr(full, "pss", 0) or full.rss)
 
 
-class Running:
+class BenchServer:
     """A server that runs. Times are CPU seconds since its start, sizes bytes. replica: what follows it."""
 
-    def __init__(self, kind: Kind, port: int, process: subprocess.Popen[bytes], log: Path) -> None:
+    def __init__(self, kind: ServerProgram, port: int, process: subprocess.Popen[bytes], log: Path) -> None:
         self.kind = kind
         self.port = port
         self.process = process
-        self.replica: Running | None = None
+        self.replica: BenchServer | None = None
         self._log = log
         self._psutil = psutil.Process(process.pid)
         self.listened_cpu_s = 0.0
         """Its CPU time when it began to listen: what comes then, until it answers, is the loading of its data."""
 
-    def client(self, timeout_s: float = 60.0) -> Client:
-        return Client(self.port, self.kind.name, timeout_s)
+    def connect(self, timeout_s: float = 60.0) -> BenchClient:
+        return BenchClient(self.port, self.kind.name, timeout_s)
 
-    def ask(self, *words: str | bytes | int) -> Any:
+    def execute(self, *words: str | bytes | int) -> Any:
         """The reply to one request, on a connection of its own."""
-        with self.client() as client:
-            return client.ask(*words)
+        with self.connect() as client:
+            return client.execute(*words)
 
     def info(self, section: str) -> dict[str, str]:
         """The fields of one section of INFO."""
-        lines = self.ask("INFO", section).decode().splitlines()
+        lines = self.execute("INFO", section).decode().splitlines()
         return {name: value for name, colon, value in (line.partition(":") for line in lines) if colon}
 
-    def cpu_s(self) -> float:
+    def read_cpu_s(self) -> float:
         """User and system time of all its threads: from the scheduler in ns where Linux tells, else in clock ticks."""
         try:
             tasks = list(Path(f"/proc/{self.process.pid}/task").iterdir())
@@ -92,25 +92,25 @@ class Running:
             times = self._psutil.cpu_times()
             return float(times.user + times.system)
 
-    def memory_bytes(self) -> int:
-        return memory_bytes(self._psutil)
+    def read_memory_bytes(self) -> int:
+        return read_memory_bytes(self._psutil)
 
-    def memory_of_all(self) -> int:
+    def read_memory_with_children(self) -> int:
         """That of its child processes included: a fork that saves."""
-        found = self.memory_bytes()
+        found = self.read_memory_bytes()
         for child in self._psutil.children():
             with contextlib.suppress(psutil.Error):
-                found += memory_bytes(child)
+                found += read_memory_bytes(child)
         return found
 
-    def error_replies(self) -> int:
+    def count_error_replies(self) -> int:
         """Error replies since the start (INFO total_error_replies)."""
         stats = self.info("stats")
         if "total_error_replies" not in stats:
             raise BenchError(f"{self.kind.name}: INFO stats does not tell total_error_replies")
         return int(stats["total_error_replies"])
 
-    def wait_until_it_listens(self) -> None:
+    def wait_until_listening(self) -> None:
         """Look a thousand times a second, to know what it had taken at that moment."""
         deadline = time.monotonic() + START_TIMEOUT_S
         while time.monotonic() < deadline and self.process.poll() is None:
@@ -118,9 +118,9 @@ class Running:
                 if probe.connect_ex(("127.0.0.1", self.port)) == 0:
                     break
             time.sleep(0.001)
-        self.listened_cpu_s = self.cpu_s()
+        self.listened_cpu_s = self.read_cpu_s()
 
-    def until(self, what: str, holds: Callable[[], bool]) -> None:
+    def wait_until(self, what: str, holds: Callable[[], bool]) -> None:
         """Wait for something that will be so soon. BenchError with the end of its log when it is not."""
         deadline = time.monotonic() + START_TIMEOUT_S
         while time.monotonic() < deadline and self.process.poll() is None:
@@ -131,21 +131,21 @@ class Running:
         tail = self._log.read_text(errors="replace")[-1500:]
         raise BenchError(f"{self.kind.name}: never {what}. The end of its log:\n{tail}")
 
-    def until_loaded(self) -> None:
+    def wait_until_loaded(self) -> None:
         """Return when it serves."""
-        self.until("answers PING", lambda: bool(self.ask("PING") == b"PONG"))
+        self.wait_until("answers PING", lambda: bool(self.execute("PING") == b"PONG"))
 
-    def until_replicated(self) -> None:
+    def wait_until_replicated(self) -> None:
         """Return when the replica, if there is one, has all writes so far."""
         if self.replica is None:
             return
-        with self.client() as client:
-            client.ask("SET", "bench:last", "1")
-            if client.ask("WAIT", 1, START_TIMEOUT_S * 1000) != 1:
+        with self.connect() as client:
+            client.execute("SET", "bench:last", "1")
+            if client.execute("WAIT", 1, START_TIMEOUT_S * 1000) != 1:
                 raise BenchError(f"{self.kind.name}: its replica does not follow")
 
 
-def _end(process: subprocess.Popen[bytes]) -> None:
+def _terminate(process: subprocess.Popen[bytes]) -> None:
     if process.poll() is None:
         process.terminate()
         with contextlib.suppress(subprocess.TimeoutExpired):
@@ -155,7 +155,7 @@ def _end(process: subprocess.Popen[bytes]) -> None:
     process.wait(10)
 
 
-def free_ports(count: int = 1) -> int:
+def find_free_ports(count: int = 1) -> int:
     """First of `count` free ports in a row, with those of their cluster buses, 10000 above, free as well."""
     source = random.SystemRandom()
     for _ in range(100):
@@ -169,75 +169,75 @@ def free_ports(count: int = 1) -> int:
 
 
 @contextlib.contextmanager
-def _process(kind: Kind) -> Iterator[Running]:
+def _start_cluster_node(kind: ServerProgram) -> Iterator[BenchServer]:
     """A server of this kind on a free port, in a directory of its own."""
     with tempfile.TemporaryDirectory(prefix="hashslot-bench-") as folder:
         options = ["--cluster-enabled", "yes", "--save", "", "--appendonly", "no", "--repl-diskless-sync-delay", "0"]
-        with running_in(Path(folder), kind, *options) as running:
+        with start_and_load(Path(folder), kind, *options) as running:
             yield running
 
 
 @contextlib.contextmanager
-def running_in(folder: Path, kind: Kind, *options: str) -> Iterator[Running]:
+def start_and_load(folder: Path, kind: ServerProgram, *options: str) -> Iterator[BenchServer]:
     """A server on a free port that has its data in this folder; it has loaded what was there."""
-    with starting_in(folder, kind, *options) as running:
-        running.until_loaded()
+    with start_without_waiting(folder, kind, *options) as running:
+        running.wait_until_loaded()
         yield running
 
 
 @contextlib.contextmanager
-def starting_in(folder: Path, kind: Kind, *options: str) -> Iterator[Running]:
+def start_without_waiting(folder: Path, kind: ServerProgram, *options: str) -> Iterator[BenchServer]:
     """The same as soon as it listens."""
-    port, log = free_ports(), folder / "log"
+    port, log = find_free_ports(), folder / "log"
     environment = dict(os.environ)
-    if kind.where is not None:
-        environment["PYTHONPATH"] = str(kind.where)
+    if kind.directory is not None:
+        environment["PYTHONPATH"] = str(kind.directory)
     command = [*kind.command, "--port", str(port), "--bind", "127.0.0.1", "--dir", str(folder), *options]
     with log.open("wb") as out:
-        process = subprocess.Popen(command, cwd=kind.where or folder, env=environment, stdout=out, stderr=subprocess.STDOUT)
+        process = subprocess.Popen(command, cwd=kind.directory or folder, env=environment, stdout=out, stderr=subprocess.STDOUT)
     try:
-        running = Running(kind, port, process, log)
-        running.wait_until_it_listens()
+        running = BenchServer(kind, port, process, log)
+        running.wait_until_listening()
         yield running
     finally:
-        _end(process)
+        _terminate(process)
 
 
-def version(kind: Kind) -> str:
+def read_version(kind: ServerProgram) -> str:
     """What a server of this kind says that it is: its version; for a node of ours, the engine."""
-    with _process(kind) as running:
+    with _start_cluster_node(kind) as running:
         server = running.info("server")
         return f"engine {server['engine']}" if "engine" in server else server.get("valkey_version", server["redis_version"])
 
 
 @contextlib.contextmanager
-def started(kinds: Sequence[Kind], replica: bool = False) -> Iterator[list[Running]]:
+def start_servers(kinds: Sequence[ServerProgram], replica: bool = False) -> Iterator[list[BenchServer]]:
     """A server of each kind, which serves all slots. replica: another of its kind follows each. BenchError otherwise.
 
     They start at the same time: a primary of Redis takes two seconds until it serves.
     """
     with contextlib.ExitStack() as stack:
-        servers = [stack.enter_context(_process(kind)) for kind in kinds]
+        servers = [stack.enter_context(_start_cluster_node(kind)) for kind in kinds]
         for one in servers:
-            one.ask("CLUSTER", "ADDSLOTSRANGE", 0, 16383)
+            one.execute("CLUSTER", "ADDSLOTSRANGE", 0, 16383)
         for one in servers:
-            one.until("says cluster_state:ok", partial(_serves, one))
+            one.wait_until("says cluster_state:ok", partial(_is_serving, one))
         if replica:
             for one in servers:
-                one.replica = stack.enter_context(_process(one.kind))
-                one.replica.ask("CLUSTER", "MEET", "127.0.0.1", one.port)
+                one.replica = stack.enter_context(_start_cluster_node(one.kind))
+                one.replica.execute("CLUSTER", "MEET", "127.0.0.1", one.port)
             for one in servers:
-                _follow(one)
+                _attach_replica(one)
         yield servers
 
 
-def _serves(running: Running) -> bool:
-    return b"cluster_state:ok" in running.ask("CLUSTER", "INFO")
+def _is_serving(running: BenchServer) -> bool:
+    return b"cluster_state:ok" in running.execute("CLUSTER", "INFO")
 
 
-def _follow(primary: Running) -> None:
+def _attach_replica(primary: BenchServer) -> None:
     """Make its other node, which has met it, its replica. BenchError when that is not in sync soon."""
-    replica, name = primary.replica, primary.ask("CLUSTER", "MYID")
+    replica, name = primary.replica, primary.execute("CLUSTER", "MYID")
     assert replica is not None
-    replica.until("knows its primary", lambda: bool(replica.ask("CLUSTER", "REPLICATE", name) == b"OK"))
-    replica.until("in sync", lambda: replica.info("replication").get("master_link_status") == "up")
+    replica.wait_until("knows its primary", lambda: bool(replica.execute("CLUSTER", "REPLICATE", name) == b"OK"))
+    replica.wait_until("in sync", lambda: replica.info("replication").get("master_link_status") == "up")

@@ -9,68 +9,68 @@ from dataclasses import dataclass
 
 from tests.bench.client import encode
 from tests.bench.load import run
-from tests.bench.requests import REQUESTS, prepared
-from tests.bench.servers import Kind, started
-from tests.bench.tables import Table, figure
+from tests.bench.requests import REQUESTS, generate_setup_requests
+from tests.bench.servers import ServerProgram, start_servers
+from tests.bench.tables import ResultTable, format_number
 
-ASKED = ("GET", "SET")
+MEASURED_REQUESTS = ("GET", "SET")
 PIPELINE = 16
 
 
 @dataclass(frozen=True)
-class State:
+class NodeCondition:
     """asked: requests of a client that then stays, with | between them. begin, end: another one's, before and after."""
 
     name: str
-    asked: str = "PING"
+    requests: str = "PING"
     begin: str = "PING"
     end: str = "PING"
 
 
-def _set(name: str, setting: str, meanwhile: str, usual: str) -> State:
-    return State(name, begin=f"CONFIG SET {setting} {meanwhile}", end=f"CONFIG SET {setting} {usual}")
+def _create_setting_condition(name: str, setting: str, meanwhile: str, usual: str) -> NodeCondition:
+    return NodeCondition(name, begin=f"CONFIG SET {setting} {meanwhile}", end=f"CONFIG SET {setting} {usual}")
 
 
 STATES = [
-    State("nothing else"),
-    State("a client watches a key (WATCH)", asked="WATCH other"),
-    State("a client waits for a list (BLPOP)", asked="BLPOP other 0"),
-    State("a client caches a key (CLIENT TRACKING)", asked="CLIENT TRACKING ON|GET other"),
-    State("a client caches all that begins so", asked="CLIENT TRACKING ON BCAST PREFIX other"),
-    State("their user may not do everything", begin="ACL SETUSER default -flushall", end="ACL SETUSER default +@all"),
-    _set("keyspace events are on", "notify-keyspace-events", "KEA", "''"),
-    _set("slot statistics are on", "cluster-slot-stats-enabled", "yes", "no"),
-    _set("no times are taken for LATENCY", "latency-tracking", "no", "yes"),
-    _set("SLOWLOG gets all requests", "slowlog-log-slower-than", "0", "10000"),
+    NodeCondition("nothing else"),
+    NodeCondition("a client watches a key (WATCH)", requests="WATCH other"),
+    NodeCondition("a client waits for a list (BLPOP)", requests="BLPOP other 0"),
+    NodeCondition("a client caches a key (CLIENT TRACKING)", requests="CLIENT TRACKING ON|GET other"),
+    NodeCondition("a client caches all that begins so", requests="CLIENT TRACKING ON BCAST PREFIX other"),
+    NodeCondition("their user may not do everything", begin="ACL SETUSER default -flushall", end="ACL SETUSER default +@all"),
+    _create_setting_condition("keyspace events are on", "notify-keyspace-events", "KEA", "''"),
+    _create_setting_condition("slot statistics are on", "cluster-slot-stats-enabled", "yes", "no"),
+    _create_setting_condition("no times are taken for LATENCY", "latency-tracking", "no", "yes"),
+    _create_setting_condition("SLOWLOG gets all requests", "slowlog-log-slower-than", "0", "10000"),
 ]
 
 Costs = dict[tuple[str, str], float]
 """Microseconds of CPU by state and request."""
 
 
-def measure(kind: Kind, rounds: int, tell: Callable[[str], None]) -> Costs:
+def measure(kind: ServerProgram, rounds: int, tell: Callable[[str], None]) -> Costs:
     """Medians of some rounds on one server."""
     found: dict[tuple[str, str], list[float]] = {}
-    with started([kind]) as (running,), running.client() as other:
-        other.stream(prepared())
+    with start_servers([kind]) as (running,), running.connect() as other:
+        other.execute_all(generate_setup_requests())
         for number in range(rounds):
             for state in STATES:
                 tell(f"round {number + 1}/{rounds}: {state.name}")
-                other.ask(*shlex.split(state.begin))
-                with running.client() as client:
-                    client.start([encode(*request.split()) for request in ("HELLO 3|" + state.asked).split("|")])
-                    for name in ASKED:
+                other.execute(*shlex.split(state.begin))
+                with running.connect() as client:
+                    client.send_without_waiting([encode(*request.split()) for request in ("HELLO 3|" + state.requests).split("|")])
+                    for name in MEASURED_REQUESTS:
                         cost = run(running, REQUESTS[name], PIPELINE, 1.0)[1]
                         found.setdefault((state.name, name), []).append(cost)
-                other.ask(*shlex.split(state.end))
+                other.execute(*shlex.split(state.end))
     return {case: statistics.median(costs) for case, costs in found.items()}
 
 
-def table(costs: Costs) -> Table:
+def build_table(costs: Costs) -> ResultTable:
     """A row a state."""
-    found = Table(f"CPU microseconds a request, {PIPELINE} at a time, while", ["", *ASKED])
+    found = ResultTable(f"CPU microseconds a request, {PIPELINE} at a time, while", ["", *MEASURED_REQUESTS])
     for state in STATES:
-        found.rows.append([state.name, *[figure(costs[state.name, name]) for name in ASKED]])
+        found.rows.append([state.name, *[format_number(costs[state.name, name]) for name in MEASURED_REQUESTS]])
     return found
 
 

@@ -9,32 +9,32 @@ from typing import Any
 
 import pytest
 
-from tests.clients.six_nodes import RUN, SixNodes, show_replicas
+from tests.clients.six_nodes import RUN, SixNodes, wait_until_replicas_listed
 
-__all__ = ["BIG", "RUN", "SixNodes", "library", "show_replicas", "tool"]
+__all__ = ["BIG", "RUN", "SixNodes", "require_library", "wait_until_replicas_listed", "require_tool"]
 
 BIG = bytes(range(256)) * 40960
 """10 MiB with every byte value in it."""
 
 
-def _missing(text: str) -> None:
+def _skip_or_fail(text: str) -> None:
     if os.environ.get("CI"):
         pytest.fail(text)
     pytest.skip(text)
 
 
-def library(name: str, package: str) -> Any:
+def require_library(name: str, package: str) -> Any:
     """A client library; missing, it fails the test in CI and skips it elsewhere."""
     try:
         return importlib.import_module(name)
     except ImportError:
-        _missing(f"{name} is missing: pip install {package}")
+        _skip_or_fail(f"{name} is missing: pip install {package}")
 
 
-def tool(name: str, package: str) -> str:
+def require_tool(name: str, package: str) -> str:
     """The path of a program; missing, it fails the test in CI and skips it elsewhere."""
     found = shutil.which(name)
     if found is None:
-        _missing(f"{name} is missing: apt-get install {package}")
+        _skip_or_fail(f"{name} is missing: apt-get install {package}")
         raise AssertionError
     return found

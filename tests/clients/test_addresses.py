@@ -19,9 +19,9 @@ from redis.crc import key_slot
 
 from hashslot.cluster.nodes_conf import parse_nodes_conf
 from hashslot.gossip.ids import ClientAddress
-from tests.clients.conftest import RUN, tool
+from tests.clients.conftest import RUN, require_tool
 from tests.clients.test_nodejs import run_script
-from tests.clients.up import free_range, until
+from tests.clients.up import find_free_port_range, until
 from tests.servers import ServerProcess
 
 pytestmark = [
@@ -32,13 +32,13 @@ pytestmark = [
 SLOTS = [(0, 5460), (5461, 10922), (10923, 16383)]
 
 
-class Place:
+class MovableNode:
     """A node that can be started again on another address, with its nodes.conf."""
 
     def __init__(self, folder: Path, kind: str, ip: str) -> None:
         self.kind = kind
         self.ip = ip
-        self.port = free_range(1)
+        self.port = find_free_port_range(1)
         self.folder = folder / f"{kind}-{self.port}"
         self.folder.mkdir()
         self.process: ServerProcess | None = None
@@ -51,9 +51,9 @@ class Place:
         self.process = ServerProcess(self.kind, words, self.port, self.folder, "")
         self.process.client.close()
         self.process.client = redis.Redis(host=self.ip, port=self.port, protocol=2, socket_timeout=20)
-        self.process.until(lambda: bool(self.ask("PING")), "ready")
+        self.process.until(lambda: bool(self.execute("PING")), "ready")
 
-    def ask(self, *words: object) -> Any:
+    def execute(self, *words: object) -> Any:
         """A reply as it comes, in RESP2."""
         assert self.process is not None
         client = self.process.client
@@ -62,7 +62,7 @@ class Place:
 
     def nodes(self) -> dict[str, list[str]]:
         """CLUSTER NODES: words by id."""
-        lines = self.ask("CLUSTER", "NODES").decode().splitlines()
+        lines = self.execute("CLUSTER", "NODES").decode().splitlines()
         return {line.split()[0]: line.split() for line in lines}
 
     def stop(self) -> None:
@@ -71,34 +71,34 @@ class Place:
             self.process = None
 
 
-class Places:
+class MovableCluster:
     """Three primaries that know each other."""
 
     def __init__(self, folder: Path, kinds: list[str], ips: list[str], *options: str) -> None:
-        self.all = [Place(folder, kind, ip) for kind, ip in zip(kinds, ips, strict=True)]
+        self.all = [MovableNode(folder, kind, ip) for kind, ip in zip(kinds, ips, strict=True)]
         try:
             for place in self.all:
                 place.start(*options)
-            self.link()
+            self.form_cluster()
         except BaseException:
             self.stop()
             raise
 
-    def link(self) -> None:
+    def form_cluster(self) -> None:
         first = self.all[0]
         for place, (begin, end) in zip(self.all, SLOTS, strict=True):
-            place.ask("CLUSTER", "ADDSLOTSRANGE", begin, end)
+            place.execute("CLUSTER", "ADDSLOTSRANGE", begin, end)
             if place is not first:
-                place.ask("CLUSTER", "MEET", first.ip, first.port)
-        until(self.usable, "usable", 30)
+                place.execute("CLUSTER", "MEET", first.ip, first.port)
+        until(self.is_usable, "usable", 30)
 
-    def usable(self) -> bool:
+    def is_usable(self) -> bool:
         for place in self.all:
-            info = place.ask("CLUSTER", "INFO").decode()
+            info = place.execute("CLUSTER", "INFO").decode()
             assert "cluster_state:ok" in info and "cluster_known_nodes:3" in info, f"{place.ip}: {info}"
         return True
 
-    def all_know(self, ips: list[str]) -> bool:
+    def all_nodes_know(self, ips: list[str]) -> bool:
         """Whether every node knows every node by its address of now."""
         for place in self.all:
             nodes = place.nodes().values()
@@ -107,9 +107,9 @@ class Places:
             seen = {words[1].partition("@")[0] for words in lines}
             wanted = {f"{ip}:{other.port}" for ip, other in zip(ips, self.all, strict=True)}
             assert seen <= wanted and len(seen) == len(lines), f"{place.ip} knows {seen}"
-        return self.usable()
+        return self.is_usable()
 
-    def move(self, place: Place, ip: str) -> None:
+    def move(self, place: MovableNode, ip: str) -> None:
         place.stop()
         place.ip = ip
         place.start()
@@ -119,18 +119,18 @@ class Places:
             place.stop()
 
 
-def on_all(places: Places, *words: object) -> None:
+def execute_on_all(places: MovableCluster, *words: object) -> None:
     for place in places.all:
-        place.ask(*words)
+        place.execute(*words)
 
 
-def cli(*arguments: object) -> str:
+def run_redis_cli(*arguments: object) -> str:
     """redis-cli's output, without the line breaks around it."""
-    command = [tool("redis-cli", "redis-tools"), *map(str, arguments)]
+    command = [require_tool("redis-cli", "redis-tools"), *map(str, arguments)]
     return subprocess.run(command, capture_output=True, text=True, timeout=60).stdout.strip()
 
 
-def key_of(index: int) -> str:
+def find_key_on_node(index: int) -> str:
     """A key of the node with that number."""
     begin, end = SLOTS[index]
     return next(key for key in map(str, range(1000)) if begin <= key_slot(key.encode()) <= end)
@@ -140,50 +140,50 @@ def key_of(index: int) -> str:
 
 
 @pytest.fixture(scope="module")
-def local(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Places]:
+def local(tmp_path_factory: pytest.TempPathFactory) -> Iterator[MovableCluster]:
     """Three of ours that listen on 127.0.0.1 and ::1; the last on ::1 alone would be another test."""
-    places = Places(tmp_path_factory.mktemp("local"), ["hashslot"] * 3, ["127.0.0.1"] * 3)
+    places = MovableCluster(tmp_path_factory.mktemp("local"), ["hashslot"] * 3, ["127.0.0.1"] * 3)
     yield places
     places.stop()
 
 
 @pytest.fixture
-def told(local: Places, request: pytest.FixtureRequest) -> Iterator[Places]:
+def told(local: MovableCluster, request: pytest.FixtureRequest) -> Iterator[MovableCluster]:
     """The three with these settings; afterwards without."""
     settings: dict[str, str] = request.param
-    before = {name: local.all[0].ask("CONFIG", "GET", name)[1] for name in settings}
+    before = {name: local.all[0].execute("CONFIG", "GET", name)[1] for name in settings}
     for name, value in settings.items():
-        on_all(local, "CONFIG", "SET", name, value)
+        execute_on_all(local, "CONFIG", "SET", name, value)
     announced = [value for name, value in settings.items() if "announce" in name]
     if announced:  # The others hear of it by gossip.
-        until(lambda: all(shown(place, announced[0]) >= 3 for place in local.all), "told")
+        until(lambda: all(count_in_cluster_slots(place, announced[0]) >= 3 for place in local.all), "told")
     yield local
     for name, value in before.items():
-        on_all(local, "CONFIG", "SET", name, value)
+        execute_on_all(local, "CONFIG", "SET", name, value)
     if announced and announced[0] != "127.0.0.1":
-        until(lambda: not any(shown(place, announced[0]) for place in local.all), "told otherwise")
+        until(lambda: not any(count_in_cluster_slots(place, announced[0]) for place in local.all), "told otherwise")
 
 
-def shown(place: Place, text: str) -> int:
+def count_in_cluster_slots(place: MovableNode, text: str) -> int:
     """How often CLUSTER SLOTS says this."""
-    return str(place.ask("CLUSTER", "SLOTS")).count(text)
+    return str(place.execute("CLUSTER", "SLOTS")).count(text)
 
 
-def by_redis_py(places: Places) -> list[str]:
+def write_with_redis_py(places: MovableCluster) -> list[str]:
     """The hosts that it knows, after it has written to all nodes."""
     with RedisCluster(host="127.0.0.1", port=places.all[0].port, decode_responses=True) as cluster:
         for index in range(3):
-            cluster.set(f"{{{key_of(index)}}}:{RUN}", index)
-            assert cluster.get(f"{{{key_of(index)}}}:{RUN}") == str(index)
+            cluster.set(f"{{{find_key_on_node(index)}}}:{RUN}", index)
+            assert cluster.get(f"{{{find_key_on_node(index)}}}:{RUN}") == str(index)
         return sorted({str(node.host) for node in cluster.get_nodes()})
 
 
-def by_redis_cli(places: Places) -> list[str]:
+def write_with_redis_cli(places: MovableCluster) -> list[str]:
     """What it answers to a write on each of the three nodes, told to the first."""
-    return [cli("-c", "-h", "127.0.0.1", "-p", places.all[0].port, "SET", key_of(index), "x") for index in range(3)]
+    return [run_redis_cli("-c", "-h", "127.0.0.1", "-p", places.all[0].port, "SET", find_key_on_node(index), "x") for index in range(3)]
 
 
-def by_ioredis(places: Places) -> list[str]:
+def write_with_ioredis(places: MovableCluster) -> list[str]:
     return run_script("address.mjs", "127.0.0.1", str(places.all[0].port), RUN)
 
 
@@ -192,67 +192,67 @@ REFUSED = ["failed: None of startup nodes is available"]
 
 
 @pytest.mark.parametrize("told", [IP], indirect=True)
-def test_addresses(told: Places) -> None:
-    assert by_redis_py(told) == by_ioredis(told) == ["127.0.0.1"]
-    assert by_redis_cli(told) == ["OK"] * 3
+def test_addresses(told: MovableCluster) -> None:
+    assert write_with_redis_py(told) == write_with_ioredis(told) == ["127.0.0.1"]
+    assert write_with_redis_cli(told) == ["OK"] * 3
 
 
 @pytest.mark.parametrize("told", [HOSTNAME | {"cluster-announce-hostname": "localhost"}], indirect=True)
-def test_host_names(told: Places) -> None:
-    entry = told.all[0].ask("CLUSTER", "SLOTS")[1]
+def test_host_names(told: MovableCluster) -> None:
+    entry = told.all[0].execute("CLUSTER", "SLOTS")[1]
     assert entry[2][0] == b"localhost" and entry[2][3] == [b"ip", b"127.0.0.1"]
-    assert by_redis_py(told) == ["127.0.0.1"], "redis-py takes localhost for 127.0.0.1"
-    assert by_ioredis(told) == ["localhost"]
-    assert by_redis_cli(told) == ["OK"] * 3
+    assert write_with_redis_py(told) == ["127.0.0.1"], "redis-py takes localhost for 127.0.0.1"
+    assert write_with_ioredis(told) == ["localhost"]
+    assert write_with_redis_cli(told) == ["OK"] * 3
 
 
 @pytest.mark.parametrize("told", [HOSTNAME], indirect=True)
-def test_host_names_that_nobody_announced(told: Places) -> None:
+def test_host_names_that_nobody_announced(told: MovableCluster) -> None:
     """`?` is meant to be no name. Nobody connects to it."""
-    assert told.all[0].ask("CLUSTER", "SLOTS")[1][2][0] == b"?"
+    assert told.all[0].execute("CLUSTER", "SLOTS")[1][2][0] == b"?"
     with pytest.raises(redis.exceptions.RedisClusterException, match=r"Redis Cluster cannot be connected"):
-        by_redis_py(told)
-    assert by_ioredis(told) == REFUSED
-    assert by_redis_cli(told) == ["OK", "", ""]
+        write_with_redis_py(told)
+    assert write_with_ioredis(told) == REFUSED
+    assert write_with_redis_cli(told) == ["OK", "", ""]
 
 
 @pytest.mark.parametrize("told", [UNKNOWN], indirect=True)
-def test_unknown_endpoints(told: Places) -> None:
+def test_unknown_endpoints(told: MovableCluster) -> None:
     """No host: "the one where you asked". redis-py understands it; ioredis and redis-cli 7.0 do not."""
-    assert told.all[0].ask("CLUSTER", "SLOTS")[1][2][0] is None
-    with pytest.raises(redis.ResponseError, match=rf"^{key_slot(key_of(1).encode())} :{told.all[1].port}$"):
-        told.all[0].ask("SET", key_of(1), "x")
-    assert by_redis_py(told) == ["None"]
-    assert by_ioredis(told) == REFUSED
-    assert by_redis_cli(told) == ["OK", "", ""]
+    assert told.all[0].execute("CLUSTER", "SLOTS")[1][2][0] is None
+    with pytest.raises(redis.ResponseError, match=rf"^{key_slot(find_key_on_node(1).encode())} :{told.all[1].port}$"):
+        told.all[0].execute("SET", find_key_on_node(1), "x")
+    assert write_with_redis_py(told) == ["None"]
+    assert write_with_ioredis(told) == REFUSED
+    assert write_with_redis_cli(told) == ["OK", "", ""]
 
 
 @pytest.mark.parametrize("told", [{"cluster-announce-client-ipv4": "127.0.0.7"}], indirect=True)
-def test_an_address_for_clients(told: Places) -> None:
-    assert [entry[2][0] for entry in told.all[0].ask("CLUSTER", "SLOTS")] == [b"127.0.0.7"] * 3
+def test_an_address_for_clients(told: MovableCluster) -> None:
+    assert [entry[2][0] for entry in told.all[0].execute("CLUSTER", "SLOTS")] == [b"127.0.0.7"] * 3
     with pytest.raises(redis.ResponseError, match=rf" 127\.0\.0\.7:{told.all[1].port}$"):
-        told.all[0].ask("SET", key_of(1), "x")
+        told.all[0].execute("SET", find_key_on_node(1), "x")
     assert all(words[7] == "connected" for words in told.all[0].nodes().values())
-    assert told.usable(), "the bus keeps its own addresses"
+    assert told.is_usable(), "the bus keeps its own addresses"
 
 
 def test_ports_for_clients_travel_to_valkey_and_back(tmp_path: Path) -> None:
     """Each node says of the others what they say of themselves, and keeps it in its nodes.conf."""
-    places = Places(tmp_path, ["hashslot", "valkey", "hashslot"], ["127.0.0.1"] * 3)
+    places = MovableCluster(tmp_path, ["hashslot", "valkey", "hashslot"], ["127.0.0.1"] * 3)
     try:
         for index, place in enumerate(places.all):
-            place.ask("CONFIG", "SET", "cluster-announce-client-tls-port", 9200 + index)
-            place.ask("CONFIG", "SET", "cluster-announce-client-port", 9100 + index)  # Last: it is waited for.
+            place.execute("CONFIG", "SET", "cluster-announce-client-tls-port", 9200 + index)
+            place.execute("CONFIG", "SET", "cluster-announce-client-port", 9100 + index)  # Last: it is waited for.
         for place in places.all:
             until(lambda place=place: [entry[2][1] for entry in place.ask("CLUSTER", "SLOTS")] == [9100, 9101, 9102], "told")
             assert all(words[7] == "connected" for words in place.nodes().values()), "nodes keep their own ports"
-            place.ask("CLUSTER", "SAVECONFIG")
+            place.execute("CLUSTER", "SAVECONFIG")
             saved = parse_nodes_conf((place.folder / "nodes.conf").read_bytes()).nodes
-            assert {node.for_clients for node in saved} == {
+            assert {node.client_address for node in saved} == {
                 ClientAddress(port=9100 + index, tls_port=9200 + index) for index in range(3)
             }
         with pytest.raises(redis.ResponseError, match=r" 127\.0\.0\.1:9101$"):
-            places.all[0].ask("SET", key_of(1), "x")
+            places.all[0].execute("SET", find_key_on_node(1), "x")
     finally:
         places.stop()
 
@@ -267,28 +267,28 @@ def test_as_valkey_shows_announced_addresses(tmp_path: Path) -> None:
     }  # fmt: skip
     told: dict[str, list[Any]] = {}
     for kind in ("hashslot", "valkey"):
-        place = Place(tmp_path, kind, "127.0.0.1")
+        place = MovableNode(tmp_path, kind, "127.0.0.1")
         place.start()
         try:
-            place.ask("CLUSTER", "ADDSLOTSRANGE", 0, 16383)
+            place.execute("CLUSTER", "ADDSLOTSRANGE", 0, 16383)
             views = told[kind] = []
-            own = place.ask("CLUSTER", "MYID")
+            own = place.execute("CLUSTER", "MYID")
             for name, value in settings.items():
-                place.ask("CONFIG", "SET", name, value)
+                place.execute("CONFIG", "SET", name, value)
                 for kind_of_endpoint in ("ip", "hostname", "unknown-endpoint"):
-                    place.ask("CONFIG", "SET", "cluster-preferred-endpoint-type", kind_of_endpoint)
-                    views.append((name, kind_of_endpoint, plain(place, own)))
+                    place.execute("CONFIG", "SET", "cluster-preferred-endpoint-type", kind_of_endpoint)
+                    views.append((name, kind_of_endpoint, read_announced_addresses(place, own)))
             # What would make a nodes.conf that nobody can read. Valkey refuses it from 9.1.2 on.
             for value in ("a" * 46, "a b", "a,b", "a@b") if kind == "hashslot" else ():
                 with pytest.raises(redis.ResponseError, match="cluster-announce-ip"):
-                    place.ask("CONFIG", "SET", "cluster-announce-ip", value)
+                    place.execute("CONFIG", "SET", "cluster-announce-ip", value)
         finally:
             place.stop()
     for ours, theirs in zip(told["hashslot"], told["valkey"], strict=True):
         assert ours == theirs
 
 
-def plain(place: Place, own: bytes) -> list[Any]:
+def read_announced_addresses(place: MovableNode, own: bytes) -> list[Any]:
     """SLOTS, the address in NODES and the fields of SHARDS that tell where a node is, without what is each node's own."""
 
     def cleaned(value: Any) -> Any:
@@ -303,10 +303,10 @@ def plain(place: Place, own: bytes) -> list[Any]:
 
     (line,) = place.nodes().values()
     where = line[1].split(",")
-    ((_, found),) = [place.ask("CLUSTER", "SHARDS")[0][2:4]]
+    ((_, found),) = [place.execute("CLUSTER", "SHARDS")[0][2:4]]
     node = dict(zip(found[0][::2], found[0][1::2], strict=True))
     fields = {name: node.get(name) for name in (b"port", b"ip", b"endpoint", b"hostname")}
-    slots = place.ask("CLUSTER", "SLOTS")
+    slots = place.execute("CLUSTER", "SLOTS")
     pairs = slots[0][2][3]
     slots[0][2][3] = sorted(zip(pairs[::2], pairs[1::2], strict=True))
     return cleaned([slots, where[0].encode(), where[1:2], [list(pair) for pair in fields.items()]])
@@ -314,16 +314,16 @@ def plain(place: Place, own: bytes) -> list[Any]:
 
 def test_ipv6(tmp_path: Path) -> None:
     """Nodes that have nothing but ::1: clients are led from one to the other."""
-    places = Places(tmp_path, ["hashslot", "valkey", "hashslot"], ["::1"] * 3)
+    places = MovableCluster(tmp_path, ["hashslot", "valkey", "hashslot"], ["::1"] * 3)
     try:
-        assert places.all_know(["::1"] * 3)
+        assert places.all_nodes_know(["::1"] * 3)
         with pytest.raises(redis.ResponseError, match=rf" ::1:{places.all[1].port}$"):
-            places.all[0].ask("SET", key_of(1), "x")
+            places.all[0].execute("SET", find_key_on_node(1), "x")
         with RedisCluster(host="::1", port=places.all[0].port) as cluster:
             for index in range(3):
-                assert cluster.set(key_of(index), "x")
+                assert cluster.set(find_key_on_node(index), "x")
         for index in range(3):
-            assert cli("-c", "-h", "::1", "-p", places.all[0].port, "SET", key_of(index), "x") == "OK"
+            assert run_redis_cli("-c", "-h", "::1", "-p", places.all[0].port, "SET", find_key_on_node(index), "x") == "OK"
     finally:
         places.stop()
 
@@ -332,23 +332,23 @@ def test_ipv6(tmp_path: Path) -> None:
 
 
 @pytest.fixture(scope="module")
-def moving(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Places]:
+def moving(tmp_path_factory: pytest.TempPathFactory) -> Iterator[MovableCluster]:
     ips = ["127.0.0.11", "127.0.0.12", "127.0.0.13"]
-    places = Places(tmp_path_factory.mktemp("moving"), ["hashslot", "valkey", "hashslot"], ips)
+    places = MovableCluster(tmp_path_factory.mktemp("moving"), ["hashslot", "valkey", "hashslot"], ips)
     yield places
     places.stop()
 
 
-def test_one_node_comes_back_elsewhere(moving: Places) -> None:
+def test_one_node_comes_back_elsewhere(moving: MovableCluster) -> None:
     """Its nodes.conf tells it where the others are; they follow it."""
     for number, (index, ip) in enumerate([(2, "127.0.0.23"), (1, "127.0.0.22"), (0, "127.0.0.21")]):
         moving.move(moving.all[index], ip)
         ips = [place.ip for place in moving.all]
         assert len({*ips} - {"127.0.0.11", "127.0.0.12", "127.0.0.13"}) == number + 1
-        until(lambda ips=ips: moving.all_know(ips), f"known by {ips}", 30)
+        until(lambda ips=ips: moving.all_nodes_know(ips), f"known by {ips}", 30)
 
 
-def test_all_come_back_elsewhere(moving: Places) -> None:
+def test_all_come_back_elsewhere(moving: MovableCluster) -> None:
     """Nobody knows where anybody is: it takes one CLUSTER MEET a node, told to any of them; gossip does the rest."""
     for place in moving.all:
         place.stop()
@@ -357,11 +357,11 @@ def test_all_come_back_elsewhere(moving: Places) -> None:
         place.start()
     first = moving.all[0]
     for place in moving.all[1:]:
-        first.ask("CLUSTER", "MEET", place.ip, place.port)
-    until(lambda: moving.all_know([place.ip for place in moving.all]), "all found again", 40)
+        first.execute("CLUSTER", "MEET", place.ip, place.port)
+    until(lambda: moving.all_nodes_know([place.ip for place in moving.all]), "all found again", 40)
     with RedisCluster(host=first.ip, port=first.port) as cluster:
         for index in range(3):
-            assert cluster.set(key_of(index), "x")
+            assert cluster.set(find_key_on_node(index), "x")
 
 
 

@@ -21,10 +21,10 @@ from click.testing import CliRunner, Result
 from redis.cluster import RedisCluster
 
 from hashslot.admin import display
-from hashslot.admin.connection import Access, Link
+from hashslot.admin.connection import AdminConnection, ConnectOptions
 from hashslot.cli.main import main
-from hashslot.cluster.admin.layout import Shard
-from hashslot.cluster.admin.observed import Host
+from hashslot.cluster.admin.layout import PlannedShard
+from hashslot.cluster.admin.observed import HostPort
 from hashslot.cluster.slots import key_slot
 from tests.clients.up import until
 from tests.servers import ROOT, ServerProcess, free_port, start
@@ -45,7 +45,7 @@ def run(*words: object, status: int = 0, **how: Any) -> Result:
     return done
 
 
-class Mixed:
+class MixedCluster:
     """Four primaries of three kinds. Names: o (ours), r (redis), v and w (valkey)."""
 
     def __init__(self, folder: Path) -> None:
@@ -61,9 +61,9 @@ class Mixed:
         return address(self.nodes[name])
 
     def id_of(self, name: str) -> str:
-        return str(self.ask(name, "CLUSTER", "MYID").decode())
+        return str(self.execute(name, "CLUSTER", "MYID").decode())
 
-    def ask(self, name: str, *words: object) -> Any:
+    def execute(self, name: str, *words: object) -> Any:
         return self.nodes[name].client.execute_command(*words)
 
     def slots_of(self, name: str) -> list[int]:
@@ -78,7 +78,7 @@ class Mixed:
     def client(self) -> Any:
         return RedisCluster(host="127.0.0.1", port=self.nodes["r"].port, decode_responses=True)
 
-    def assert_sound(self) -> None:
+    def assert_healthy(self) -> None:
         """Nothing is wrong, no key lies outside its owner, and all keys have their values."""
         run("check", self.r, "--wait", 10, "--search-multiple-owners")
         with self.client() as client:
@@ -95,13 +95,13 @@ def address(node: ServerProcess) -> str:
 
 
 @pytest.fixture(scope="module")
-def mixed(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Mixed]:
-    found = Mixed(tmp_path_factory.mktemp("admin"))
+def mixed(tmp_path_factory: pytest.TempPathFactory) -> Iterator[MixedCluster]:
+    found = MixedCluster(tmp_path_factory.mktemp("admin"))
     try:
         hosts = [address(node) for node in found.nodes.values()]
         shown = run("create", *hosts, "--dry-run")
         assert "Dry run" in shown.output and "12288-16383" in shown.output
-        assert b"cluster_slots_assigned:0" in found.ask("o", "CLUSTER", "INFO")
+        assert b"cluster_slots_assigned:0" in found.execute("o", "CLUSTER", "INFO")
         run("create", *hosts, "--yes")
         with found.client() as client:
             for key, value in KEYS.items():
@@ -115,7 +115,7 @@ def mixed(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Mixed]:
 # Looking --------------------------------------------------------------------------------------------------------------
 
 
-def test_a_new_cluster_is_sound(mixed: Mixed) -> None:
+def test_a_new_cluster_is_sound(mixed: MixedCluster) -> None:
     shown = json.loads(run("check", mixed.o, "--json").output)
     assert shown["ok"] and not shown["problems"] and shown["slots_covered"] == 16384
     assert sum(one["keys"] for one in shown["nodes"]) == len(KEYS)
@@ -124,10 +124,10 @@ def test_a_new_cluster_is_sound(mixed: Mixed) -> None:
     text = run("info", mixed.v).output
     assert "4 primaries own 16,384 of 16,384 slots with 400 keys" in text
     run("create", *[address(node) for node in mixed.nodes.values()], "--yes")  # to run it again changes nothing
-    mixed.assert_sound()
+    mixed.assert_healthy()
 
 
-def test_call_asks_all(mixed: Mixed) -> None:
+def test_call_asks_all(mixed: MixedCluster) -> None:
     lines = run("call", mixed.r, "CONFIG", "GET", "cluster-node-timeout").output.splitlines()
     assert lines.count("  2) 2000") == 4
     assert run("call", "--only", "replicas", mixed.r, "PING", status=1).stderr.endswith("has no replicas\n")
@@ -137,7 +137,7 @@ def test_call_asks_all(mixed: Mixed) -> None:
     run("set-timeout", mixed.r, 2000)
 
 
-def test_what_is_typed_wrong_or_can_not_be_is_one_line(mixed: Mixed) -> None:
+def test_what_is_typed_wrong_or_can_not_be_is_one_line(mixed: MixedCluster) -> None:
     assert "connection refused" in run("check", "127.0.0.1:1", status=1).stderr
     assert "is not HOST:PORT" in run("check", "nonsense", status=2).stderr
     assert "no node is called 'x'" in run("reshard", mixed.r, "--to", "x", "--slots", 1, status=2).stderr
@@ -158,7 +158,7 @@ def test_what_is_typed_wrong_or_can_not_be_is_one_line(mixed: Mixed) -> None:
 # Moving ---------------------------------------------------------------------------------------------------------------
 
 
-def test_what_is_missing_is_told_with_the_next_step(mixed: Mixed) -> None:
+def test_what_is_missing_is_told_with_the_next_step(mixed: MixedCluster) -> None:
     port = free_port()
     shown = run("add-node", port, mixed.o, "--yes", status=1).output
     assert f"hashslot node --port {port} --cluster-enabled yes" in shown
@@ -166,12 +166,12 @@ def test_what_is_missing_is_told_with_the_next_step(mixed: Mixed) -> None:
     assert "go before CLUSTER" in run("call", mixed.o, "DBSIZE", "--only", "primaries", status=2).output
 
 
-def test_a_node_goes_by_its_port_too(mixed: Mixed) -> None:
+def test_a_node_goes_by_its_port_too(mixed: MixedCluster) -> None:
     shown = run("reshard", mixed.o, "--to", mixed.o.rpartition(":")[2], "--slots", 1, "--dry-run").output
     assert "Dry run" in shown
 
 
-def test_atomic_moves(mixed: Mixed) -> None:
+def test_atomic_moves(mixed: MixedCluster) -> None:
     before = mixed.slots_of("v")
     asked = ("reshard", mixed.r, "--from", mixed.v, "--to", mixed.w, "--slots", 300, "--method", "atomic")
     assert "atomic (MIGRATESLOTS)" in run(*asked, "--dry-run").output
@@ -179,40 +179,40 @@ def test_atomic_moves(mixed: Mixed) -> None:
     assert "Nothing was changed" in run(*asked, input="n\n", status=1).stderr
     assert "300 slots done." in run(*asked, input="y\n").output
     assert mixed.slots_of("v") == before[:-300]
-    mixed.assert_sound()
+    mixed.assert_healthy()
 
 
 @pytest.mark.parametrize(("source", "target"), [("r", "o"), ("o", "r"), ("o", "v"), ("v", "o")])
-def test_classic_moves(mixed: Mixed, source: str, target: str) -> None:
+def test_classic_moves(mixed: MixedCluster, source: str, target: str) -> None:
     keys = mixed.own_keys(source)[:2]
     ranges = ",".join(str(key_slot(key.encode())) for key in keys)
     names = mixed.id_of(target)[:12]
     run("reshard", mixed.r, "--to", names, "--ranges", ranges, "--method", "classic", "--pipeline", 1, "--yes")
     assert set(keys) <= set(mixed.own_keys(target))
-    mixed.assert_sound()
+    mixed.assert_healthy()
 
 
-def test_rebalance_by_weights(mixed: Mixed) -> None:
+def test_rebalance_by_weights(mixed: MixedCluster) -> None:
     counts = {name: len(mixed.slots_of(name)) for name in mixed.nodes}
     wanted = {**counts, "r": counts["r"] - 60, "o": counts["o"] + 20, "v": counts["v"] + 40}
     weights = [word for name, count in wanted.items() for word in ("--weight", f"{getattr(mixed, name)}={count}")]
     assert "Nothing has to move" in run("rebalance", mixed.r, *weights, "--threshold", 50).output
     run("rebalance", mixed.r, *weights, "--threshold", 0, "--yes")
     assert {name: len(mixed.slots_of(name)) for name in mixed.nodes} == wanted
-    mixed.assert_sound()
+    mixed.assert_healthy()
     assert "Nothing has to move" in run("rebalance", mixed.r, *weights, "--threshold", 0, "--yes").output
 
 
-def test_a_server_that_is_too_old_for_the_data_is_told(mixed: Mixed) -> None:
+def test_a_server_that_is_too_old_for_the_data_is_told(mixed: MixedCluster) -> None:
     key = mixed.own_keys("v")[0]
     slot = key_slot(key.encode())
     refused = run("reshard", mixed.r, "--to", mixed.r, "--ranges", slot, "--yes", status=1)
     assert "redis 7" in refused.stderr and "No slot is left open" in refused.stderr
-    mixed.assert_sound()
+    mixed.assert_healthy()
 
 
 @pytest.fixture
-def busy(mixed: Mixed) -> Iterator[str]:
+def busy(mixed: MixedCluster) -> Iterator[str]:
     """Who has MANY_SLOTS, with ten keys each: a move of them by one key a time takes a while."""
     run("reshard", mixed.r, "--to", mixed.o, "--ranges", f"{MANY_SLOTS[0]}-{MANY_SLOTS[-1]}", "--yes")
     names = (f"busy:{number}" for number in itertools.count())
@@ -225,10 +225,10 @@ def busy(mixed: Mixed) -> Iterator[str]:
         for key in keys:
             pipeline.delete(key)
         pipeline.execute()
-    mixed.assert_sound()
+    mixed.assert_healthy()
 
 
-def moving(mixed: Mixed) -> subprocess.Popen[str]:
+def start_reshard(mixed: MixedCluster) -> subprocess.Popen[str]:
     """A reshard in its own process that has moved the first of many slots."""
     ranges = f"{MANY_SLOTS[0]}-{MANY_SLOTS[-1]}"
     words = ["reshard", mixed.r, "--to", mixed.v, "--ranges", ranges, "--yes", "--pipeline", "1"]
@@ -239,8 +239,8 @@ def moving(mixed: Mixed) -> subprocess.Popen[str]:
     return process
 
 
-def test_ctrl_c_ends_the_step_and_leaves_nothing_open(mixed: Mixed, busy: str) -> None:
-    process = moving(mixed)
+def test_ctrl_c_ends_the_step_and_leaves_nothing_open(mixed: MixedCluster, busy: str) -> None:
+    process = start_reshard(mixed)
     process.send_signal(signal.SIGINT)
     output, _ = process.communicate(timeout=30)
     assert process.returncode == 130, output
@@ -252,8 +252,8 @@ def test_ctrl_c_ends_the_step_and_leaves_nothing_open(mixed: Mixed, busy: str) -
 
 
 @pytest.mark.parametrize("end", ["kill", "twice"])
-def test_what_breaks_off_is_fixed(mixed: Mixed, busy: str, end: str) -> None:
-    process = moving(mixed)
+def test_what_breaks_off_is_fixed(mixed: MixedCluster, busy: str, end: str) -> None:
+    process = start_reshard(mixed)
     process.send_signal(signal.SIGKILL if end == "kill" else signal.SIGINT)
     if end == "twice":
         assert process.stdout is not None
@@ -274,33 +274,33 @@ def test_what_breaks_off_is_fixed(mixed: Mixed, busy: str, end: str) -> None:
 # Repairing ------------------------------------------------------------------------------------------------------------
 
 
-def test_slots_without_an_owner_go_back_to_their_keys(mixed: Mixed) -> None:
+def test_slots_without_an_owner_go_back_to_their_keys(mixed: MixedCluster) -> None:
     key = mixed.own_keys("o")[0]
     slot = key_slot(key.encode())
     for name in mixed.nodes:
-        mixed.ask(name, "CLUSTER", "DELSLOTS", slot)
+        mixed.execute(name, "CLUSTER", "DELSLOTS", slot)
     found = json.loads(run("check", mixed.r, "--json", status=1).output)
     assert {"uncovered"} <= {one["kind"] for one in found["problems"]}
     run("fix", mixed.r, "--yes")
     assert mixed.owner(slot) == "o"
-    mixed.assert_sound()
+    mixed.assert_healthy()
 
 
-def stray(mixed: Mixed, key: str, value: str) -> None:
+def plant_stray_key(mixed: MixedCluster, key: str, value: str) -> None:
     """Leave a key on the redis-server, which does not own its slot."""
     slot = key_slot(key.encode())
-    mixed.ask("r", "CLUSTER", "SETSLOT", slot, "IMPORTING", mixed.id_of(mixed.owner(slot)))
+    mixed.execute("r", "CLUSTER", "SETSLOT", slot, "IMPORTING", mixed.id_of(mixed.owner(slot)))
     client = mixed.nodes["r"].connect(single_connection_client=True)
     client.execute_command("ASKING")
     client.execute_command("SET", key, value)
     client.close()
-    mixed.ask("r", "CLUSTER", "SETSLOT", slot, "STABLE")
+    mixed.execute("r", "CLUSTER", "SETSLOT", slot, "STABLE")
 
 
-def test_stray_keys_come_home(mixed: Mixed) -> None:
+def test_stray_keys_come_home(mixed: MixedCluster) -> None:
     key = mixed.own_keys("o")[1]
     other = f"{{{key}}}:stray"
-    stray(mixed, other, "lost")
+    plant_stray_key(mixed, other, "lost")
     run("check", mixed.r)
     assert "stray" in run("check", mixed.r, "--search-multiple-owners", "--json", status=1).output
     assert "Nothing to repair" in run("fix", mixed.r, "--yes").output
@@ -308,22 +308,22 @@ def test_stray_keys_come_home(mixed: Mixed) -> None:
     with mixed.client() as client:
         assert client.get(other) == "lost"
         client.delete(other)
-    mixed.assert_sound()
+    mixed.assert_healthy()
 
 
-def test_two_values_of_a_key_are_not_decided_by_chance(mixed: Mixed) -> None:
+def test_two_values_of_a_key_are_not_decided_by_chance(mixed: MixedCluster) -> None:
     key = mixed.own_keys("o")[1]
-    stray(mixed, key, "other")
+    plant_stray_key(mixed, key, "other")
     refused = run("fix", mixed.r, "--search-multiple-owners", "--yes", status=1)
     assert "different values" in refused.stderr and "--on-conflict" in refused.stderr
     run("fix", mixed.r, "--search-multiple-owners", "--yes", "--on-conflict", "target")
-    mixed.assert_sound()
+    mixed.assert_healthy()
 
 
 # Members --------------------------------------------------------------------------------------------------------------
 
 
-def test_nodes_come_and_go(mixed: Mixed) -> None:
+def test_nodes_come_and_go(mixed: MixedCluster) -> None:
     with mixed.start("hashslot", "--cluster-announce-human-nodename", "blue") as new:
         where = address(new)
         assert "without slots" in run("add-node", where, mixed.r, "--dry-run").output
@@ -340,10 +340,10 @@ def test_nodes_come_and_go(mixed: Mixed) -> None:
         run("reshard", mixed.r, "--to", "blue", "--ranges", ranges, "--yes")
         assert "--evacuate" in run("del-node", mixed.r, "blue", "--yes", status=1).stderr
         run("del-node", mixed.r, "blue", "--evacuate", "--yes")
-        mixed.assert_sound()
+        mixed.assert_healthy()
 
 
-def test_functions_come_along(mixed: Mixed) -> None:
+def test_functions_come_along(mixed: MixedCluster) -> None:
     """`call` brings a library to every node, and a new one gets it with its place."""
     code = "#!lua name=come\nredis.register_function('along', function(keys) return redis.call('GET', keys[1]) end)"
     run("call", mixed.r, "FUNCTION", "LOAD", "REPLACE", code)
@@ -352,7 +352,7 @@ def test_functions_come_along(mixed: Mixed) -> None:
         assert new.client.execute_command("FUNCTION", "DELETE", "come") == b"OK"
         run("del-node", mixed.r, address(new), "--yes")
     run("call", mixed.r, "FUNCTION", "FLUSH")
-    mixed.assert_sound()
+    mixed.assert_healthy()
 
 
 def test_a_node_that_loads_is_asked_again() -> None:
@@ -368,11 +368,11 @@ def test_a_node_that_loads_is_asked_again() -> None:
 
         thread = threading.Thread(target=answer)
         thread.start()
-        assert Link(Host("127.0.0.1", listening.getsockname()[1]), Access()).ask("DBSIZE") == 7
+        assert AdminConnection(HostPort("127.0.0.1", listening.getsockname()[1]), ConnectOptions()).execute("DBSIZE") == 7
         thread.join(10)
 
 
-def test_one_that_is_gone_is_forgotten(mixed: Mixed) -> None:
+def test_one_that_is_gone_is_forgotten(mixed: MixedCluster) -> None:
     with mixed.start("hashslot") as gone, mixed.start("redis") as full:
         run("add-node", address(gone), mixed.r, "--yes")
         full.client.execute_command("CLUSTER", "ADDSLOTS", 1)
@@ -388,10 +388,10 @@ def test_one_that_is_gone_is_forgotten(mixed: Mixed) -> None:
         assert "`forget`" in run("check", mixed.r, status=1).output
         assert "`forget`" in run("del-node", mixed.r, address(gone), "--yes", status=1).stderr
         run("forget", mixed.r, address(gone), "--yes")
-    mixed.assert_sound()
+    mixed.assert_healthy()
 
 
-def test_a_cluster_of_one_with_a_password(mixed: Mixed) -> None:
+def test_a_cluster_of_one_with_a_password(mixed: MixedCluster) -> None:
     with mixed.start("hashslot", password="secret") as one:
         where = address(one)
         assert "-a" in run("create", where, "--allow-few", "--yes", status=1).stderr
@@ -402,7 +402,7 @@ def test_a_cluster_of_one_with_a_password(mixed: Mixed) -> None:
 
 
 def test_an_ipv6_address_is_shown_whole(capsys: pytest.CaptureFixture[str]) -> None:
-    display.layout_table([Shard(Host("fd00::1", 7000), (0, 16383), (Host("abc", 1),))])
+    display.print_layout([PlannedShard(HostPort("fd00::1", 7000), (0, 16383), (HostPort("abc", 1),))])
     assert "[fd00::1]:7000" in capsys.readouterr().out
 
 
@@ -415,7 +415,7 @@ def test_starting_a_node_does_not_read_the_admin_tools() -> None:
     assert done.stdout.strip() == "[]", done.stdout + done.stderr
 
 
-def test_a_server_that_is_no_cluster_node_is_told(mixed: Mixed) -> None:
+def test_a_server_that_is_no_cluster_node_is_told(mixed: MixedCluster) -> None:
     with start("redis", mixed.folder) as plain:
         assert "cluster-enabled" in run("check", address(plain), status=1).stderr
         assert "cluster-enabled" in run("add-node", address(plain), mixed.r, "--yes", status=1).stderr

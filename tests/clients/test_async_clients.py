@@ -11,7 +11,7 @@ import pytest
 import redis
 from redis.asyncio.cluster import RedisCluster
 
-from tests.clients.conftest import BIG, RUN, SixNodes, library
+from tests.clients.conftest import BIG, RUN, SixNodes, require_library
 
 pytestmark = pytest.mark.real
 
@@ -97,7 +97,7 @@ def test_redis_py_reads_from_replicas(six_nodes: SixNodes) -> None:
 
 
 def test_coredis(six_nodes: SixNodes) -> None:
-    coredis = library("coredis", "coredis")
+    coredis = require_library("coredis", "coredis")
 
     async def use() -> None:
         async with coredis.RedisCluster("127.0.0.1", six_nodes.port) as cluster:
@@ -128,7 +128,7 @@ def test_coredis(six_nodes: SixNodes) -> None:
 
 
 def test_coredis_reads_from_replicas_as_text(six_nodes: SixNodes) -> None:
-    coredis = library("coredis", "coredis")
+    coredis = require_library("coredis", "coredis")
 
     async def use() -> None:
         async with coredis.RedisCluster(
@@ -147,7 +147,7 @@ def test_coredis_reads_from_replicas_as_text(six_nodes: SixNodes) -> None:
 
 @contextlib.asynccontextmanager
 async def glide_client(six_nodes: SixNodes, resp: int = 3, **options: Any) -> AsyncIterator[Any]:
-    glide = library("glide", "valkey-glide")
+    glide = require_library("glide", "valkey-glide")
     configuration = glide.GlideClusterClientConfiguration(
         [glide.NodeAddress("127.0.0.1", six_nodes.port)],
         protocol=glide.ProtocolVersion.RESP3 if resp == 3 else glide.ProtocolVersion.RESP2,
@@ -163,7 +163,7 @@ async def glide_client(six_nodes: SixNodes, resp: int = 3, **options: Any) -> As
 
 @pytest.mark.parametrize("resp", [2, 3])
 def test_glide(six_nodes: SixNodes, resp: int) -> None:
-    glide = library("glide", "valkey-glide")
+    glide = require_library("glide", "valkey-glide")
     prefix = f"glide:{RUN}:{resp}"
 
     async def use() -> None:
@@ -212,7 +212,7 @@ async def scan_with_glide(glide: Any, client: Any, pattern: str) -> set[bytes]:
 
 
 def test_glide_reads_from_replicas(six_nodes: SixNodes) -> None:
-    glide = library("glide", "valkey-glide")
+    glide = require_library("glide", "valkey-glide")
 
     async def use() -> None:
         async with glide_client(six_nodes, read_from=glide.ReadFrom.PREFER_REPLICA) as client:

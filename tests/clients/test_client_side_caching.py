@@ -25,28 +25,28 @@ def node() -> Iterator[ServerProcess]:
         yield server
 
 
-def reads(servers: list[Any]) -> int:
+def count_gets(servers: list[Any]) -> int:
     """How many GETs were served."""
     return sum(one.info("commandstats").get("cmdstat_get", {"calls": 0})["calls"] for one in servers)
 
 
-def check(cached: Any, other: Any, servers: list[Any]) -> None:
+def check_caching(cached: Any, other: Any, servers: list[Any]) -> None:
     """What was read once is not asked for again, until somebody changes it."""
     for turn in range(5):
         for key in KEYS:
             other.set(key, f"{key} {turn}")
         assert [cached.get(key) for key in KEYS] == [f"{key} {turn}" for key in KEYS]
-        before = reads(servers)
+        before = count_gets(servers)
         for _ in range(3):
             assert [cached.get(key) for key in KEYS] == [f"{key} {turn}" for key in KEYS]
-        assert reads(servers) == before
+        assert count_gets(servers) == before
     other.delete(KEYS[0])
     assert cached.get(KEYS[0]) is None and cached.get(KEYS[1]) == f"{KEYS[1]} 4"
 
 
 def test_redis_py_on_a_node(node: ServerProcess) -> None:
     with redis.Redis(port=node.port, protocol=3, decode_responses=True, cache_config=CacheConfig()) as cached:
-        check(cached, node.client, [node.client])
+        check_caching(cached, node.client, [node.client])
         node.client.flushall()
         assert cached.get(KEYS[1]) is None
 
@@ -55,7 +55,7 @@ def test_redis_py_on_a_cluster(six_nodes: SixNodes) -> None:
     options = {"host": "127.0.0.1", "port": six_nodes.port, "decode_responses": True}
     servers = [redis.Redis(port=port) for port in six_nodes.ports]
     with RedisCluster(**options, protocol=3, cache_config=CacheConfig()) as cached, RedisCluster(**options) as other:
-        check(cached, other, servers)
+        check_caching(cached, other, servers)
 
 
 @pytest.mark.parametrize("kind", ["node", "cluster"])

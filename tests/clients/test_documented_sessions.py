@@ -10,8 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.clients.conftest import tool
-from tests.clients.up import Up
+from tests.clients.conftest import require_tool
+from tests.clients.up import UpProcess
 from tests.conventions.test_docs import blocks, shell_lines
 from tests.servers import ROOT, start
 
@@ -29,7 +29,7 @@ def test_a_script_is_debugged(tmp_path: Path) -> None:
     typed = re.findall(r"^lua debugger> (.*\n)", session, re.M)
     with start("hashslot", tmp_path) as server:
         server.client.set("stock:tea", 5)
-        words = [tool("redis-cli", "redis-tools"), *shlex.split(command.replace("7000", str(server.port)))[2:]]
+        words = [require_tool("redis-cli", "redis-tools"), *shlex.split(command.replace("7000", str(server.port)))[2:]]
         done = subprocess.run(
             words, cwd=tmp_path, input="".join(typed), capture_output=True, text=True, timeout=60, check=False
         )
@@ -43,7 +43,7 @@ def test_a_cluster_whose_default_user_is_off() -> None:
     """The last commands of docs/access.md."""
     up, check = (shlex.split(line) for line in shell_lines("docs/access.md")[-2:])
     assert (up[:2], check[:3]) == (["hashslot", "up"], ["hashslot", "cluster", "check"])
-    with Up(*up[2:]) as cluster:
+    with UpProcess(*up[2:]) as cluster:
         words = [word.replace("7000", str(cluster.port)) for word in check[1:]]
         command = [sys.executable, "-m", "hashslot", *words]
         done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, timeout=60, check=False)

@@ -136,7 +136,7 @@ def test_a_replica_gets_documents(node: ServerProcess, client: Any, tmp_path: Fi
 
 @pytest.mark.parametrize("protocol", [2, 3])
 def test_a_cluster(six_nodes: SixNodes, protocol: int) -> None:
-    if not six_nodes.ours:
+    if not six_nodes.is_hashslot:
         pytest.skip("the cluster is another's")
     with RedisCluster(host="127.0.0.1", port=six_nodes.port, protocol=protocol, decode_responses=True) as cluster:
         for number in range(30):

@@ -17,11 +17,11 @@ from redis.backoff import NoBackoff
 from redis.cluster import RedisCluster
 from redis.retry import Retry
 
-from tests.clients.conftest import RUN, tool
+from tests.clients.conftest import RUN, require_tool
 from tests.clients.test_admin import run
 from tests.clients.test_nodejs import FOLDER
-from tests.clients.up import Up, alive, until
-from tests.oracle.replies import Tree, Wire
+from tests.clients.up import UpProcess, is_alive, until
+from tests.oracle.replies import RawConnection, ReplyTree
 from tests.servers import start
 
 pytestmark = pytest.mark.real
@@ -29,19 +29,19 @@ pytestmark = pytest.mark.real
 THREADS = 4
 
 
-class Load:
+class BackgroundLoad:
     """Threads of an application that write and read through one client. An error ends its thread."""
 
     def __init__(self, port: int, **options: Any) -> None:
         self.client = RedisCluster(host="127.0.0.1", port=port, decode_responses=True, **options)
         self.counts = [0] * THREADS
         self.errors: list[BaseException] = []
-        self._goes_on = True
+        self._is_running = True
         self._threads = [threading.Thread(target=self._count, args=(number,)) for number in range(THREADS)]
 
     def _count(self, number: int) -> None:
         try:
-            while self._goes_on:
+            while self._is_running:
                 turn = self.counts[number]
                 key = f"load:{number}:{turn % 100}"
                 assert self.client.set(key, turn)
@@ -50,36 +50,36 @@ class Load:
         except BaseException as error:
             self.errors.append(error)
 
-    def more(self, count: int = 50) -> None:
+    def wait_for_progress(self, count: int = 50) -> None:
         """Wait until every thread has done so much more, or has ended."""
         goals = [done + count for done in self.counts]
         until(lambda: self.errors or all(done >= goal for done, goal in zip(self.counts, goals, strict=True)), "busy")
         assert not self.errors, self.errors
 
-    def __enter__(self) -> Load:
+    def __enter__(self) -> BackgroundLoad:
         for thread in self._threads:
             thread.start()
-        self.more()
+        self.wait_for_progress()
         return self
 
     def __exit__(self, *_: object) -> None:
-        self._goes_on = False
+        self._is_running = False
         for thread in self._threads:
             thread.join(30)
         self.client.close()
 
 
-class NodeRedis:
+class NodeRedisLoad:
     """The same in JavaScript, as a process of its own."""
 
     def __init__(self, port: int, kind: str) -> None:
-        command = [tool("node", "nodejs"), "handoffs.mjs", str(port), RUN, kind]
+        command = [require_tool("node", "nodejs"), "handoffs.mjs", str(port), RUN, kind]
         self._process = subprocess.Popen(
             command, cwd=FOLDER, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True
         )
-        self.more()
+        self.wait_for_progress()
 
-    def more(self) -> None:
+    def wait_for_progress(self) -> None:
         """Wait until it has done some more."""
         assert self._process.stdout is not None
         for _ in range(5):
@@ -87,7 +87,7 @@ class NodeRedis:
                 _, errors = self._process.communicate(timeout=30)
                 raise AssertionError(errors)
 
-    def __enter__(self) -> NodeRedis:
+    def __enter__(self) -> NodeRedisLoad:
         return self
 
     def __exit__(self, *_: object) -> None:
@@ -96,24 +96,24 @@ class NodeRedis:
 
 
 @pytest.fixture(scope="module")
-def cluster() -> Iterator[Up]:
-    with Up("--cluster-node-timeout", "2000") as found:
+def cluster() -> Iterator[UpProcess]:
+    with UpProcess("--cluster-node-timeout", "2000") as found:
         yield found
 
 
-def listener(port: int) -> Wire:
+def subscribe_to_notifications(port: int) -> RawConnection:
     """A connection that asks for notices as redis-py does."""
-    wire = Wire(port, 3)
-    assert wire.call(b"CLIENT", b"MAINT_NOTIFICATIONS", b"ON", b"moving-endpoint-type", b"internal-ip") == Tree("+", b"OK")
+    wire = RawConnection(port, 3)
+    assert wire.call(b"CLIENT", b"MAINT_NOTIFICATIONS", b"ON", b"moving-endpoint-type", b"internal-ip") == ReplyTree("+", b"OK")
     return wire
 
 
-def plain(tree: Tree) -> Any:
+def decode_message(tree: ReplyTree) -> Any:
     """A message as lists of text."""
-    return [plain(one) for one in tree.value] if tree.kind in "*>" else tree.value.decode()
+    return [decode_message(one) for one in tree.value] if tree.kind in "*>" else tree.value.decode()
 
 
-def replica_of(cluster: Up, primary: int) -> int:
+def replica_of(cluster: UpProcess, primary: int) -> int:
     """The port of a replica of the node on this one."""
     return next(port for port in cluster.ports if cluster.connect(port).info("replication").get("master_port") == primary)
 
@@ -124,19 +124,19 @@ def owner(client: Any, slot: int) -> int:
 
 
 @pytest.mark.parametrize("method", ["atomic", "classic"])
-def test_slots_move_without_an_error(cluster: Up, method: str) -> None:
+def test_slots_move_without_an_error(cluster: UpProcess, method: str) -> None:
     ports = cluster.ports
     first = 1000 if method == "atomic" else 2000
     slots = range(first, first + 10)
-    with Load(ports[0]) as load, closing(listener(ports[0])) as wire:
+    with BackgroundLoad(ports[0]) as load, closing(subscribe_to_notifications(ports[0])) as wire:
         run(
             "reshard", f"127.0.0.1:{ports[0]}", "--to", f"127.0.0.1:{ports[1]}", "--ranges", f"{slots[0]}-{slots[-1]}",
             "--method", method, "--yes",
         )  # fmt: skip
-        load.more()
+        load.wait_for_progress()
         moved: set[int] = set()
         while moved != set(slots):
-            begun, ended = plain(wire.read()), plain(wire.read())
+            begun, ended = decode_message(wire.read()), decode_message(wire.read())
             assert begun[0] == "SMIGRATING" and ended[0] == "SMIGRATED" and int(begun[1]) < int(ended[1])
             for source_name, target_name, text in ended[2]:
                 assert (source_name, target_name) == (f"127.0.0.1:{ports[0]}", f"127.0.0.1:{ports[1]}")
@@ -147,29 +147,29 @@ def test_slots_move_without_an_error(cluster: Up, method: str) -> None:
     assert not load.errors
 
 
-def test_a_failover_by_command_passes_without_an_error(cluster: Up) -> None:
+def test_a_failover_by_command_passes_without_an_error(cluster: UpProcess) -> None:
     ports = cluster.ports
-    with Load(ports[1]) as load, closing(listener(ports[0])) as wire:
+    with BackgroundLoad(ports[1]) as load, closing(subscribe_to_notifications(ports[0])) as wire:
         replica = replica_of(cluster, ports[0])
         run("failover", f"127.0.0.1:{ports[1]}", f"127.0.0.1:{replica}", "--yes")
-        load.more()
-        begun, ended = plain(wire.read()), plain(wire.read())
+        load.wait_for_progress()
+        begun, ended = decode_message(wire.read()), decode_message(wire.read())
         assert begun[0] == "SMIGRATING" and ended[0] == "SMIGRATED"
         assert ended[2] == [[f"127.0.0.1:{ports[0]}", f"127.0.0.1:{replica}", begun[2]]]
         until(lambda: owner(load.client, 0) == replica, "known to the client")
     assert not load.errors
 
 
-def test_node_redis_goes_along_in_a_cluster(cluster: Up) -> None:
+def test_node_redis_goes_along_in_a_cluster(cluster: UpProcess) -> None:
     ports = cluster.ports
-    with NodeRedis(ports[1], "cluster") as load:
+    with NodeRedisLoad(ports[1], "cluster") as load:
         run(
             "reshard", f"127.0.0.1:{ports[1]}", "--to", f"127.0.0.1:{ports[2]}", "--ranges", "6000-6999",
             "--method", "atomic", "--yes",
         )  # fmt: skip
-        load.more()
+        load.wait_for_progress()
         run("failover", f"127.0.0.1:{ports[1]}", f"127.0.0.1:{replica_of(cluster, ports[2])}", "--yes")
-        load.more()
+        load.wait_for_progress()
 
 
 def test_node_redis_goes_along_when_a_server_hands_over(tmp_path: Path) -> None:
@@ -177,36 +177,36 @@ def test_node_redis_goes_along_when_a_server_hands_over(tmp_path: Path) -> None:
     with start("hashslot", tmp_path) as old, start("hashslot", tmp_path) as new:
         new.client.replicaof("127.0.0.1", old.port)
         new.until_in_sync()
-        with NodeRedis(old.port, "node") as load:
+        with NodeRedisLoad(old.port, "node") as load:
             old.client.execute_command("FAILOVER")
             old.until(lambda: old.info()["role"] == "slave", "a replica")
-            load.more()
-            load.more()
+            load.wait_for_progress()
+            load.wait_for_progress()
             assert new.info()["role"] == "master" and new.info("stats")["total_commands_processed"] > 100
 
 
-def test_a_planned_shutdown_passes_without_an_error(cluster: Up) -> None:
+def test_a_planned_shutdown_passes_without_an_error(cluster: UpProcess) -> None:
     """SHUTDOWN FAILOVER: a replica has the node's place before it ends."""
     ports = cluster.ports
-    with Load(ports[1]) as load:
+    with BackgroundLoad(ports[1]) as load:
         victim = owner(load.client, 16383)
         heir, pid = replica_of(cluster, victim), cluster.pid_of(victim)
         with pytest.raises(redis.ConnectionError):
             cluster.connect(victim).execute_command("SHUTDOWN", "FAILOVER")
-        until(lambda: not alive(pid), "ended")
-        load.more()
+        until(lambda: not is_alive(pid), "ended")
+        load.wait_for_progress()
         assert owner(load.client, 16383) == heir
     assert not load.errors
 
 
-def test_a_death_passes_without_an_error(cluster: Up) -> None:
+def test_a_death_passes_without_an_error(cluster: UpProcess) -> None:
     """redis-py tries ten times and does not wait in between: until a replica is elected it takes more."""
     ports = cluster.ports
-    with Load(ports[1], retry=Retry(NoBackoff(), 10_000)) as load, closing(listener(ports[1])) as wire:
+    with BackgroundLoad(ports[1], retry=Retry(NoBackoff(), 10_000)) as load, closing(subscribe_to_notifications(ports[1])) as wire:
         victim = owner(load.client, 0)
         os.kill(cluster.pid_of(victim), signal.SIGKILL)
-        begun, ended = plain(wire.read()), plain(wire.read())
+        begun, ended = decode_message(wire.read()), decode_message(wire.read())
         assert begun[0] == "SMIGRATING" and ended[0] == "SMIGRATED"
         assert [(move[0], move[2]) for move in ended[2]] == [(f"127.0.0.1:{victim}", begun[2])]
-        load.more()
+        load.wait_for_progress()
     assert not load.errors

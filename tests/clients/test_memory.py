@@ -21,7 +21,7 @@ MIB = 1 << 20
 WRITES = int(os.environ.get("HASHSLOT_WRITES", "30000"))
 
 
-def resident(pid: int) -> int:
+def read_resident_bytes(pid: int) -> int:
     return int(Path(f"/proc/{pid}/statm").read_text().split()[1]) * 4096
 
 
@@ -31,7 +31,7 @@ def test_what_is_used_is_what_the_process_holds(tmp_path: Path) -> None:
     with start("hashslot", tmp_path) as server:
         client = server.client
         pid = int(client.info("server")["process_id"])
-        fresh = resident(pid)
+        fresh = read_resident_bytes(pid)
         pipe = client.pipeline(transaction=False)
         for _ in range(WRITES // 500):
             for _ in range(500):
@@ -44,15 +44,15 @@ def test_what_is_used_is_what_the_process_holds(tmp_path: Path) -> None:
         for number in range(20):
             client.rpush(f"list:{number}", *range(5000))
             client.zadd(f"zset:{number}", {f"member:{place}": place for place in range(3000)})
-        used, held = client.info("memory")["used_memory"], resident(pid)
+        used, held = client.info("memory")["used_memory"], read_resident_bytes(pid)
         assert held - fresh > 30 * MIB and abs(used - held) < held / 10, (used, held)
         client.flushall()
-        server.until(lambda: resident(pid) < fresh + 30 * MIB, "small again", 10)
-        left = resident(pid) - fresh
+        server.until(lambda: read_resident_bytes(pid) < fresh + 30 * MIB, "small again", 10)
+        left = read_resident_bytes(pid) - fresh
     print(f"\n{WRITES:,} writes and deletes: used_memory {used:,}, held {held:,}; after FLUSHALL {left:,} more than fresh")
 
 
-def size_of(process: Path, name: str) -> int:
+def read_status_bytes(process: Path, name: str) -> int:
     """Bytes, by a name in its status file."""
     line = next(line for line in process.joinpath("status").read_text().splitlines() if line.startswith(name))
     return int(line.split()[1]) * 1024
@@ -70,10 +70,10 @@ def test_clients_that_send_much_at_once_take_no_more_than_they_may(tmp_path: Pat
     with start("hashslot", tmp_path, "--maxmemory-clients", "4mb") as server, ThreadPoolExecutor(60) as pool:
         process = Path("/proc") / str(server.info("server")["process_id"])
         process.joinpath("clear_refs").write_text("5")  # Forgets the peak, which a forked process has from its parent.
-        before = size_of(process, "VmRSS")
+        before = read_status_bytes(process, "VmRSS")
         clients = [pool.submit(send, server.port) for _ in range(60)]
         server.until(lambda: server.info("stats")["evicted_clients"] >= 58, "rid of them")
-        grown = size_of(process, "VmHWM") - before
+        grown = read_status_bytes(process, "VmHWM") - before
         server.stop()
         assert all(client.result() is None for client in clients)
     # They send 180 MB in all. Plain Python takes more of it at once.

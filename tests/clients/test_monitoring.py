@@ -35,17 +35,17 @@ CLUSTER SLOT-STATS ORDERBY CPU-USEC LIMIT 50 | CLIENT INFO | PING | MONITOR
 """The same of it, and what its collector reads from each node."""
 
 
-def filled(kind: str, folder: Path, *options: str) -> ServerProcess:
+def start_with_data(kind: str, folder: Path, *options: str) -> ServerProcess:
     server = start(kind, folder, "--slowlog-log-slower-than", "0", *options)
     server.client.set("k", "some value", ex=1000)
     server.client.rpush("l", *range(5))
     return server
 
 
-def shape(reply: Any) -> Any:
+def describe_shape(reply: Any) -> Any:
     """What kind of reply it is, down to the parts of a list of like things."""
     if isinstance(reply, list):
-        return ["list", shape(reply[0])] if reply and isinstance(reply[0], list) else "list"
+        return ["list", describe_shape(reply[0])] if reply and isinstance(reply[0], list) else "list"
     return type(reply).__name__
 
 
@@ -53,12 +53,12 @@ def shape(reply: Any) -> Any:
 def test_browsers_are_answered_as_by_the_server_they_are_made_for(requests: str, real: str, tmp_path: Path) -> None:
     def asked(kind: str) -> dict[str, Any]:
         seen = {}
-        with filled(kind, tmp_path) as server, server.connect(protocol=2, single_connection_client=True) as client:
+        with start_with_data(kind, tmp_path) as server, server.connect(protocol=2, single_connection_client=True) as client:
             for line in requests.replace("\n", "|").split("|"):
                 if words := line.split():
                     client.connection.send_command(*words)
                     try:
-                        seen[line.strip()] = shape(client.connection.read_response())
+                        seen[line.strip()] = describe_shape(client.connection.read_response())
                     except Exception as error:
                         seen[line.strip()] = str(error).split("'")[0]
         return seen
@@ -74,7 +74,7 @@ def test_browsers_find_json_and_the_probabilistic_types(tmp_path: Path) -> None:
 
 
 def test_datadogs_check_finds_its_figures(tmp_path: Path) -> None:
-    with filled("hashslot", tmp_path) as server:
+    with start_with_data("hashslot", tmp_path) as server:
         client = server.client
         info, longest = client.info(), int(client.config_get("slowlog-max-len")["slowlog-max-len"])
         figures = "used_cpu_sys used_cpu_user keyspace_hits keyspace_misses total_commands_processed used_memory maxmemory"
@@ -115,7 +115,7 @@ def exporter(server: ServerProcess) -> Iterator[str]:
 
 def test_redis_exporter_shows_all_that_it_shows_of_redis_server(tmp_path: Path) -> None:
     def metrics(kind: str) -> tuple[set[str], str]:
-        with filled(kind, tmp_path) as server, exporter(server) as page:
+        with start_with_data(kind, tmp_path) as server, exporter(server) as page:
             return set(re.findall(r"^redis_\w+", page, re.MULTILINE)), page
 
     (ours, page), (theirs, _) = metrics("hashslot"), metrics("redis")

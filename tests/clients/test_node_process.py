@@ -23,8 +23,8 @@ import redis
 from redis.backoff import NoBackoff
 from redis.retry import Retry
 
-from tests.clients.up import alive, until
-from tests.closing import Closing
+from tests.clients.up import is_alive, until
+from tests.closing import ClosedOnExit
 from tests.servers import ROOT, free_port, program, start
 
 pytestmark = pytest.mark.real
@@ -32,7 +32,7 @@ pytestmark = pytest.mark.real
 READY = "Ready to accept connections"
 
 
-class Run(Closing):
+class ServerRun(ClosedOnExit):
     """One start of a server in a directory of its own."""
 
     def __init__(self, kind: str, folder: Path, *arguments: str, text: str | None = None) -> None:
@@ -57,20 +57,20 @@ class Run(Closing):
         """Everything printed so far."""
         return self._output.read_text(errors="replace")
 
-    def ready(self) -> Self:
+    def wait_until_ready(self) -> Self:
         """Wait until it says that it is."""
         until(lambda: READY in self.text() or self.process.poll() is not None, f"ready: {self.text()}")
         assert self.process.poll() is None, self.text()
         return self
 
-    def status(self, timeout_s: float = 20.0) -> int:
+    def wait_for_exit(self, timeout_s: float = 20.0) -> int:
         """The exit status, when it has ended."""
         return self.process.wait(timeout_s)
 
-    def end(self, number: signal.Signals = signal.SIGTERM) -> int:
+    def stop(self, number: signal.Signals = signal.SIGTERM) -> int:
         """Send a signal and return the exit status."""
         self.process.send_signal(number)
-        return self.status()
+        return self.wait_for_exit()
 
     def close(self) -> None:
         if self.process.poll() is None:
@@ -98,7 +98,7 @@ def test_file_include_and_options_in_their_order(kind: str, tmp_path: Path) -> N
         f'# comment\nport 1\nbind 127.0.0.1\nsave ""\ninclude {tmp_path}/more.conf\n'
         "tcp-keepalive 42\nrequirepass \"with \\\"quotes\\\" \\x41\"\nmaxclients 222\n"
     )
-    with Run(kind, tmp_path, "redis.conf", "--port", str(port), "--timeout", "9").ready(), client_of(
+    with ServerRun(kind, tmp_path, "redis.conf", "--port", str(port), "--timeout", "9").wait_until_ready(), client_of(
         port, password='with "quotes" A'
     ) as client:
         found = client.config_get("*")
@@ -113,7 +113,7 @@ def test_file_include_and_options_in_their_order(kind: str, tmp_path: Path) -> N
 
 def test_standard_input(kind: str, tmp_path: Path) -> None:
     port = free_port()
-    with Run(kind, tmp_path, "-", text=f"port {port}\nbind 127.0.0.1\nsave ''\nmaxclients 99\n").ready():
+    with ServerRun(kind, tmp_path, "-", text=f"port {port}\nbind 127.0.0.1\nsave ''\nmaxclients 99\n").wait_until_ready():
         assert client_of(port).config_get("maxclients") == {"maxclients": "99"}
 
 
@@ -129,8 +129,8 @@ def test_standard_input(kind: str, tmp_path: Path) -> None:
 )
 def test_wrong_line_is_named(kind: str, tmp_path: Path, lines: str, number: int, reason: str) -> None:
     (tmp_path / "redis.conf").write_text(lines + "\n")
-    with Run(kind, tmp_path, "redis.conf") as run:
-        assert run.status() == 1
+    with ServerRun(kind, tmp_path, "redis.conf") as run:
+        assert run.wait_for_exit() == 1
         shown = run.text()
         assert "*** FATAL CONFIG FILE ERROR (Redis" in shown
         assert f"Reading the configuration file, at line {number}\n>>> '{lines.splitlines()[-1]}'\n{reason}" in shown
@@ -138,11 +138,11 @@ def test_wrong_line_is_named(kind: str, tmp_path: Path, lines: str, number: int,
 
 
 def test_wrong_option_and_missing_file(kind: str, tmp_path: Path) -> None:
-    with Run(kind, tmp_path, "--port", "many") as run:
-        assert run.status() == 1
+    with ServerRun(kind, tmp_path, "--port", "many") as run:
+        assert run.wait_for_exit() == 1
         assert ">>> 'port \"many\"'" in run.text()
-    with Run(kind, tmp_path, "/nowhere/redis.conf") as run:
-        assert run.status() == 1
+    with ServerRun(kind, tmp_path, "/nowhere/redis.conf") as run:
+        assert run.wait_for_exit() == 1
         assert "can't open config file '/nowhere/redis.conf': No such file or directory" in run.text()
 
 
@@ -159,20 +159,20 @@ def test_config_rewrite_then_restart(kind: str, tmp_path: Path) -> None:
     port = free_port()
     path = tmp_path / "redis.conf"
     path.write_text(f"# mine\nport {port}\nbind 127.0.0.1\nsave \"\"\nmaxclients 111\n")
-    with Run(kind, tmp_path, "redis.conf").ready() as run, client_of(port) as client:
+    with ServerRun(kind, tmp_path, "redis.conf").wait_until_ready() as run, client_of(port) as client:
         assert client.config_set("maxclients", 123) and client.config_set("timeout", 55)
         assert client.config_rewrite()
         text = path.read_text()
         assert text.startswith("# mine\n") and "maxclients 123" in text and "timeout 55" in text
-        assert run.end() == 0
-    with Run(kind, tmp_path, "redis.conf").ready(), client_of(port) as client:
+        assert run.stop() == 0
+    with ServerRun(kind, tmp_path, "redis.conf").wait_until_ready(), client_of(port) as client:
         assert client.config_get("maxclients", "timeout") == {"maxclients": "123", "timeout": "55"}
 
 
 def test_version(tmp_path: Path) -> None:
     for option in ("--version", "-v"):
-        with Run("hashslot", tmp_path, option) as run:
-            assert run.status() == 0
+        with ServerRun("hashslot", tmp_path, option) as run:
+            assert run.wait_for_exit() == 0
             versions = r"hashslot server v=\d+\.\d+\.\d+ redis_version=7\.\d+\.\d+"
             assert re.match(versions + r" engine=(native|python \()", run.text())
 
@@ -183,21 +183,21 @@ def test_version(tmp_path: Path) -> None:
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])
 def test_signal_ends_it_in_order(kind: str, tmp_path: Path, number: signal.Signals) -> None:
     port = free_port()
-    with Run(kind, tmp_path, "--port", str(port), "--save", "").ready() as run, socket.create_connection(
+    with ServerRun(kind, tmp_path, "--port", str(port), "--save", "").wait_until_ready() as run, socket.create_connection(
         ("127.0.0.1", port)
     ) as client:
         client.sendall(b"SET x 1\r\n")
         assert client.recv(100) == b"+OK\r\n"
-        assert run.end(number) == 0
+        assert run.stop(number) == 0
         assert client.recv(100) == b""
         assert "bye bye" in run.text()
 
 
 def test_shutdown_command(kind: str, tmp_path: Path) -> None:
     port = free_port()
-    with Run(kind, tmp_path, "--port", str(port), "--save", "").ready() as run:
+    with ServerRun(kind, tmp_path, "--port", str(port), "--save", "").wait_until_ready() as run:
         client_of(port).shutdown(nosave=True)
-        assert run.status() == 0
+        assert run.wait_for_exit() == 0
 
 
 def test_start_takes_so_long(tmp_path: Path, record_property: Any) -> None:
@@ -205,9 +205,9 @@ def test_start_takes_so_long(tmp_path: Path, record_property: Any) -> None:
     times = []
     for _ in range(3):
         port = free_port()
-        with Run("hashslot", tmp_path, "--port", str(port)).ready() as run:
+        with ServerRun("hashslot", tmp_path, "--port", str(port)).wait_until_ready() as run:
             times.append(time.monotonic() - run.began)
-            assert run.end() == 0
+            assert run.stop() == 0
     record_property("start_s", round(min(times), 3))
     print(f"a bare node was ready after {min(times):.3f} s (best of three)")
     assert min(times) < 5
@@ -220,15 +220,15 @@ def test_daemon(kind: str, tmp_path: Path) -> None:
     pidfile, logfile = folder / "node.pid", folder / "node.log"
     # All names are relative to `dir`, which itself is to where it was started.
     options = ["--daemonize", "yes", "--pidfile", pidfile.name, "--logfile", logfile.name, "--dir", folder.name]
-    with Run(kind, tmp_path, "--port", str(port), "--save", "", *options) as run:
-        assert run.status() == 0
+    with ServerRun(kind, tmp_path, "--port", str(port), "--save", "", *options) as run:
+        assert run.wait_for_exit() == 0
         until(lambda: logfile.exists() and READY in logfile.read_text(), "ready")
         pid = int(pidfile.read_text())
         try:
             assert client_of(port).info("server")["process_id"] == pid
             assert os.getsid(pid) != os.getsid(0)
             os.kill(pid, signal.SIGTERM)
-            until(lambda: not alive(pid), "ended")
+            until(lambda: not is_alive(pid), "ended")
             assert not pidfile.exists()
             assert "bye bye" in logfile.read_text()
         finally:
@@ -242,7 +242,7 @@ def test_a_pidfile_that_can_not_be_written(kind: str, tmp_path: Path, daemonize:
     port = free_port()
     logfile = tmp_path / "node.log"
     options = ["--pidfile", "/nowhere/redis.pid", "--logfile", str(logfile), "--daemonize", daemonize, "--save", ""]
-    with Run(kind, tmp_path, "--port", str(port), *options):
+    with ServerRun(kind, tmp_path, "--port", str(port), *options):
         until(lambda: logfile.exists() and READY in logfile.read_text(), "ready")
         assert kind == "redis" or "Failed to write PID file /nowhere/redis.pid" in logfile.read_text()
         with client_of(port) as client:
@@ -254,7 +254,7 @@ def test_an_append_only_file_of_another_server_is_told(tmp_path: Path) -> None:
     """It starts, as Redis does with `appendonly no`, and says what it does not read."""
     port = free_port()
     (tmp_path / "appendonlydir").mkdir()
-    with Run("hashslot", tmp_path, "--port", str(port)).ready() as run:
+    with ServerRun("hashslot", tmp_path, "--port", str(port)).wait_until_ready() as run:
         assert f"{tmp_path / 'appendonlydir'} is not read" in run.text()
 
 
@@ -263,8 +263,8 @@ def test_port_in_use(kind: str, tmp_path: Path) -> None:
         taken.bind(("127.0.0.1", 0))
         taken.listen()
         port = taken.getsockname()[1]
-        with Run(kind, tmp_path, "--port", str(port), "--bind", "127.0.0.1") as run:
-            assert run.status() == 1
+        with ServerRun(kind, tmp_path, "--port", str(port), "--bind", "127.0.0.1") as run:
+            assert run.wait_for_exit() == 1
             assert f"Could not create server TCP listening socket 127.0.0.1:{port}" in run.text()
             assert "Address already in use" in run.text() and "Traceback" not in run.text()
 
@@ -275,26 +275,26 @@ def test_bus_port_in_use(kind: str, tmp_path: Path) -> None:
         taken.bind(("127.0.0.1", port + 10000))
         taken.listen()
         options = ["--port", str(port), "--bind", "127.0.0.1", "--cluster-enabled", "yes"]
-        with Run(kind, tmp_path, *options) as run:
-            assert run.status() == 1
+        with ServerRun(kind, tmp_path, *options) as run:
+            assert run.wait_for_exit() == 1
             assert f"127.0.0.1:{port + 10000}" in run.text() and "Traceback" not in run.text()
 
 
 def test_port_too_high_for_a_cluster(kind: str, tmp_path: Path) -> None:
-    with Run(kind, tmp_path, "--port", "65000", "--cluster-enabled", "yes") as run:
-        assert run.status() == 1
+    with ServerRun(kind, tmp_path, "--port", "65000", "--cluster-enabled", "yes") as run:
+        assert run.wait_for_exit() == 1
         assert "port number too high" in run.text()
 
 
 def test_directory_that_is_not_there(kind: str, tmp_path: Path) -> None:
-    with Run(kind, tmp_path, "--dir", "/nowhere/at/all") as run:
-        assert run.status() == 1
+    with ServerRun(kind, tmp_path, "--dir", "/nowhere/at/all") as run:
+        assert run.wait_for_exit() == 1
         assert "No such file or directory" in run.text() and "Traceback" not in run.text()
 
 
 def test_log_file_that_can_not_be_opened(kind: str, tmp_path: Path) -> None:
-    with Run(kind, tmp_path, "--logfile", "/nowhere/at/all.log") as run:
-        assert run.status() == 1
+    with ServerRun(kind, tmp_path, "--logfile", "/nowhere/at/all.log") as run:
+        assert run.wait_for_exit() == 1
         assert "open" in run.text() and "log" in run.text() and "Traceback" not in run.text()
 
 
@@ -303,24 +303,24 @@ def test_log_file_that_can_not_be_opened(kind: str, tmp_path: Path) -> None:
 
 def test_second_node_on_the_same_directory(kind: str, tmp_path: Path) -> None:
     options = ["--cluster-enabled", "yes", "--save", "", "--dir", str(tmp_path)]
-    with Run(kind, tmp_path, "--port", str(free_port()), *options).ready() as first:
+    with ServerRun(kind, tmp_path, "--port", str(free_port()), *options).wait_until_ready() as first:
         before = (tmp_path / "nodes.conf").read_text()
-        with Run(kind, tmp_path, "--port", str(free_port()), *options) as second:
-            assert second.status() == 1
+        with ServerRun(kind, tmp_path, "--port", str(free_port()), *options) as second:
+            assert second.wait_for_exit() == 1
             assert "already used by a different" in second.text()
         assert (tmp_path / "nodes.conf").read_text() == before
         first.process.kill()  # The lock goes with the process, however it ends.
-        first.status()
-        with Run(kind, tmp_path, "--port", str(free_port()), *options).ready() as third:
-            assert third.end() == 0
+        first.wait_for_exit()
+        with ServerRun(kind, tmp_path, "--port", str(free_port()), *options).wait_until_ready() as third:
+            assert third.stop() == 0
 
 
 def test_damaged_nodes_conf(tmp_path: Path) -> None:
     """Refused, with the line and the reason; the file stays as it is."""
     port = free_port()
     options = ["--port", str(port), "--cluster-enabled", "yes"]
-    with Run("hashslot", tmp_path, *options).ready() as run:
-        run.end()
+    with ServerRun("hashslot", tmp_path, *options).wait_until_ready() as run:
+        run.stop()
     path = tmp_path / "nodes.conf"
     whole = path.read_text()
     assert whole.splitlines()[-1].startswith("vars currentEpoch")
@@ -333,14 +333,14 @@ def test_damaged_nodes_conf(tmp_path: Path) -> None:
     ]:
         assert damaged != whole
         path.write_text(damaged)
-        with Run("hashslot", tmp_path, *options) as run:
-            assert run.status() == 1, run.text()
+        with ServerRun("hashslot", tmp_path, *options) as run:
+            assert run.wait_for_exit() == 1, run.text()
             assert "corrupted cluster config file" in run.text() and str(path) in run.text()
             assert line in run.text() and "Traceback" not in run.text(), run.text()
         assert path.read_text() == damaged
     for whole_enough in (whole, whole.rstrip("\n"), whole.splitlines()[0], "\ufeff" + whole.replace("\n", "\r\n")):
         path.write_text(whole_enough)
-        with Run("hashslot", tmp_path, *options).ready() as run:
+        with ServerRun("hashslot", tmp_path, *options).wait_until_ready() as run:
             assert client_of(port).execute_command("CLUSTER", "MYID").decode() == whole.split()[0]
 
 
@@ -348,9 +348,9 @@ def test_damaged_nodes_conf(tmp_path: Path) -> None:
 
 
 @pytest.fixture
-def running(kind: str, tmp_path: Path) -> Iterator[tuple[Run, int]]:
+def running(kind: str, tmp_path: Path) -> Iterator[tuple[ServerRun, int]]:
     port = free_port()
-    with Run(kind, tmp_path, "--port", str(port), "--bind", "127.0.0.1", "--save", "").ready() as run:
+    with ServerRun(kind, tmp_path, "--port", str(port), "--bind", "127.0.0.1", "--save", "").wait_until_ready() as run:
         yield run, port
 
 
@@ -358,18 +358,18 @@ def test_unix_socket(kind: str, tmp_path: Path) -> None:
     path = tmp_path / "node.sock"
     path.write_text("left behind by a crash")
     options = ["--port", "0", "--unixsocket", str(path), "--unixsocketperm", "700", "--save", ""]
-    with Run(kind, tmp_path, *options) as run:
+    with ServerRun(kind, tmp_path, *options) as run:
         until(lambda: stat.S_ISSOCK(path.stat().st_mode), "a socket")
         with redis.Redis(unix_socket_path=str(path)) as client:
             until(client.ping, "answering")
             assert client.set("x", "1") and client.get("x") == b"1"
             assert client.client_info()["addr"] == f"{path}:0"
         assert stat.S_IMODE(path.stat().st_mode) == 0o700
-        assert run.end() == 0
+        assert run.stop() == 0
         assert not path.exists()
 
 
-def test_maxclients(running: tuple[Run, int]) -> None:
+def test_maxclients(running: tuple[ServerRun, int]) -> None:
     _, port = running
     with client_of(port) as first:
         assert first.config_set("maxclients", 3)
@@ -407,7 +407,7 @@ def test_few_open_files_leave_some_to_the_node(kind: str, tmp_path: Path) -> Non
     assert "maxclients has been reduced to 32" in output
 
 
-def test_idle_clients_are_closed(running: tuple[Run, int]) -> None:
+def test_idle_clients_are_closed(running: tuple[ServerRun, int]) -> None:
     _, port = running
     with client_of(port) as busy, socket.create_connection(("127.0.0.1", port)) as idle:
         assert busy.config_set("timeout", 1)
@@ -423,7 +423,7 @@ def test_idle_clients_are_closed(running: tuple[Run, int]) -> None:
         assert time.monotonic() - began > 0.9
 
 
-def test_keep_alive_is_asked_of_the_kernel(running: tuple[Run, int]) -> None:
+def test_keep_alive_is_asked_of_the_kernel(running: tuple[ServerRun, int]) -> None:
     """The kernel shows the timer of a connection on which keep-alive is set."""
     run, port = running
     with client_of(port) as client:
@@ -451,7 +451,7 @@ def timer_of(pid: int, local: int, remote: int) -> str:
     raise AssertionError("no such connection")
 
 
-def test_sixteen_databases(running: tuple[Run, int]) -> None:
+def test_sixteen_databases(running: tuple[ServerRun, int]) -> None:
     _, port = running
     for database in (0, 15):
         with client_of(port, db=database) as client:

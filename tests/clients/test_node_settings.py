@@ -11,8 +11,8 @@ from pathlib import Path
 import pytest
 import redis
 
-from hashslot.node.runtime.cpu_affinity import processors
-from tests.clients.test_node_process import Run, client_of
+from hashslot.node.runtime.cpu_affinity import parse_cpu_list
+from tests.clients.test_node_process import ServerRun, client_of
 from tests.clients.up import until
 from tests.servers import free_port, program, start
 
@@ -25,7 +25,7 @@ def kind(request: pytest.FixtureRequest) -> str:
     return str(request.param)
 
 
-def answers(port: int, host: str = "127.0.0.1") -> bool:
+def responds_to_ping(port: int, host: str = "127.0.0.1") -> bool:
     with socket.socket() as plain:
         plain.settimeout(5)
         if plain.connect_ex((host, port)):
@@ -41,29 +41,29 @@ def test_the_port_moves(kind: str, tmp_path: Path) -> None:
         server.client.set("x", "1")
         assert server.client.config_set("port", new)
         assert server.client.get("x") == b"1"
-        until(lambda: answers(new), "listening there")
-        assert not answers(old)
+        until(lambda: responds_to_ping(new), "listening there")
+        assert not responds_to_ping(old)
         with socket.socket() as taken:
             taken.bind(("127.0.0.1", 0))
             taken.listen()
             with pytest.raises(redis.ResponseError, match=r"argument 'port'.*Unable to listen on this port"):
                 server.client.config_set("port", taken.getsockname()[1])
-        assert server.client.config_get("port") == {"port": str(new)} and answers(new)
+        assert server.client.config_get("port") == {"port": str(new)} and responds_to_ping(new)
         with client_of(new) as again:
             assert again.config_set("port", old)
-            until(lambda: answers(old), "back")
+            until(lambda: responds_to_ping(old), "back")
 
 
 def test_the_addresses_move(kind: str, tmp_path: Path) -> None:
     with start(kind, tmp_path) as server:
-        assert not answers(server.port, "127.0.0.2")
+        assert not responds_to_ping(server.port, "127.0.0.2")
         assert server.client.config_set("bind", "127.0.0.2 127.0.0.1")
-        until(lambda: answers(server.port, "127.0.0.2") and answers(server.port), "listening on both")
+        until(lambda: responds_to_ping(server.port, "127.0.0.2") and responds_to_ping(server.port), "listening on both")
         with pytest.raises(redis.ResponseError, match=r"argument 'bind'.*Failed to bind to specified addresses"):
             server.client.config_set("bind", "999.1.1.1")
         assert server.client.config_get("bind") == {"bind": "127.0.0.2 127.0.0.1"}
         if kind == "hashslot":  # redis-server 7.0 listens nowhere from here on.
-            until(lambda: answers(server.port), "listening as before")
+            until(lambda: responds_to_ping(server.port), "listening as before")
 
 
 def test_other_nodes_see_where_it_connects_from(tmp_path: Path) -> None:
@@ -77,8 +77,8 @@ def test_other_nodes_see_where_it_connects_from(tmp_path: Path) -> None:
 
 
 def test_nothing_to_listen_on(kind: str, tmp_path: Path) -> None:
-    with Run(kind, tmp_path, "--port", "0", "--save", "") as run:
-        assert run.status() == 1
+    with ServerRun(kind, tmp_path, "--port", "0", "--save", "") as run:
+        assert run.wait_for_exit() == 1
         assert "Configured to not listen anywhere, exiting" in run.text()
 
 
@@ -89,16 +89,16 @@ def test_systemd_is_told(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Non
         manager.settimeout(20)
         monkeypatch.setenv("NOTIFY_SOCKET", str(path))
         options = ("--port", str(free_port()), "--save", "", "--supervised", "systemd", "--daemonize", "yes")
-        with Run("hashslot", tmp_path, *options) as run:
+        with ServerRun("hashslot", tmp_path, *options) as run:
             assert b"READY=1" in manager.recv(1000)
             assert run.process.poll() is None, "what is supervised stays in the foreground"
-            assert run.end() == 0
+            assert run.stop() == 0
             assert b"STOPPING=1" in manager.recv(1000)
 
 
 def test_settings_without_effect_are_named_at_the_start(tmp_path: Path) -> None:
     options = ("--port", str(free_port()), "--io-threads", "4", "--hz", "10", "--lazyfree-lazy-user-flush", "yes")
-    with Run("hashslot", tmp_path, *options).ready() as run:
+    with ServerRun("hashslot", tmp_path, *options).wait_until_ready() as run:
         named = [line for line in run.text().splitlines() if "without effect" in line]
         assert len(named) == 1 and named[0].endswith(": io-threads, lazyfree-lazy-user-flush")
 
@@ -172,8 +172,8 @@ def test_commands_have_other_names(kind: str, tmp_path: Path) -> None:
 )
 def test_names_that_can_not_be_had(kind: str, tmp_path: Path, lines: str, reason: str) -> None:
     (tmp_path / "redis.conf").write_text(lines + "\n")
-    with Run(kind, tmp_path, "redis.conf", "--port", str(free_port())) as run:
-        assert run.status() == 1
+    with ServerRun(kind, tmp_path, "redis.conf", "--port", str(free_port())) as run:
+        assert run.wait_for_exit() == 1
         assert f">>> '{lines.splitlines()[-1]}'\n{reason}" in run.text()
 
 
@@ -199,10 +199,10 @@ def test_a_page_can_not_post_commands(kind: str, tmp_path: Path, head: str) -> N
 
 
 def test_the_node_keeps_to_its_processors(tmp_path: Path) -> None:
-    assert processors("0,2-7:2, 9-10") == {0, 2, 4, 6, 9, 10}
+    assert parse_cpu_list("0,2-7:2, 9-10") == {0, 2, 4, 6, 9, 10}
     for wrong in ("", "x", "1-", "1-5:0"):
         with pytest.raises(ValueError, match="neither a processor"):
-            processors(wrong)
+            parse_cpu_list(wrong)
     allowed = sorted(os.sched_getaffinity(0))
     with start("hashslot", tmp_path, "--server_cpulist", str(allowed[-1])) as server:
         assert os.sched_getaffinity(server.process.pid) == {allowed[-1]}
@@ -213,8 +213,8 @@ def test_the_node_keeps_to_its_processors(tmp_path: Path) -> None:
 def test_who_may_use_the_unix_socket(tmp_path: Path) -> None:
     path, group = tmp_path / "node.sock", os.getgroups()[0] if os.getgroups() else os.getgid()
     options = ["--port", "0", "--unixsocket", str(path), "--unixsocketperm", "770", "--save", "", "--unixsocketgroup"]
-    with Run("hashslot", tmp_path, *options, str(group)).ready() as run:
+    with ServerRun("hashslot", tmp_path, *options, str(group)).wait_until_ready() as run:
         assert (path.stat().st_gid, path.stat().st_mode & 0o777) == (group, 0o770)
-        assert run.end(signal.SIGTERM) == 0
-    with Run("hashslot", tmp_path, *options, "no-such-group") as run:
-        assert run.status() == 1 and "no-such-group" in run.text() and "Traceback" not in run.text()
+        assert run.stop(signal.SIGTERM) == 0
+    with ServerRun("hashslot", tmp_path, *options, "no-such-group") as run:
+        assert run.wait_for_exit() == 1 and "no-such-group" in run.text() and "Traceback" not in run.text()

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.clients.conftest import RUN, SixNodes, tool
+from tests.clients.conftest import RUN, SixNodes, require_tool
 
 pytestmark = pytest.mark.real
 
@@ -20,7 +20,7 @@ def run_script(script: str, *arguments: str, client_flaw: str = "", tries: int =
 
     client_flaw: what the client dies of now and then on real servers too; then it gets another of its `tries`.
     """
-    program = tool("node", "nodejs")
+    program = require_tool("node", "nodejs")
     if not (FOLDER / "node_modules").is_dir():
         text = "npm packages are missing: (cd tests/clients/node && npm ci)"
         if os.environ.get("CI"):

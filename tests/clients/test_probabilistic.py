@@ -29,7 +29,7 @@ def client(request: pytest.FixtureRequest, server: ServerProcess) -> Iterator[An
         yield one
 
 
-def facts(info: Any, *names: str) -> list[Any]:
+def get_info_fields(info: Any, *names: str) -> list[Any]:
     """Some facts of an INFO reply, by the names on the wire: redis-py makes an object of it, in RESP3 a dict."""
     attributes = {
         "Capacity": "capacity",
@@ -46,7 +46,7 @@ def facts(info: Any, *names: str) -> list[Any]:
     return [info[name] if isinstance(info, dict) else info[attributes.get(name, name)] for name in names]
 
 
-def copied(filters: Any, key: str, twin: str) -> None:
+def copy_filter(filters: Any, key: str, twin: str) -> None:
     """Copy a filter with SCANDUMP and LOADCHUNK."""
     number = 0
     while True:
@@ -64,9 +64,9 @@ def test_bf(client: Any, server: ServerProcess) -> None:
     assert bf.insert("new", ["x", "y"], capacity=10, error=0.1) == [1, 1]
     assert (bf.exists("b", "a"), bf.mexists("b", "a", "z")) == (1, [1, 0])
     names = ("Capacity", "Number of items inserted", "Number of filters", "Expansion rate")
-    assert facts(bf.info("b"), *names) == [1000, 2, 1, 4]
+    assert get_info_fields(bf.info("b"), *names) == [1000, 2, 1, 4]
     assert bf.card("b") == 2
-    copied(server.client.bf(), "b", "twin")
+    copy_filter(server.client.bf(), "b", "twin")
     assert bf.mexists("twin", "a", "b", "z") == [1, 1, 0]
 
 
@@ -79,8 +79,8 @@ def test_cf(client: Any, server: ServerProcess) -> None:
     assert (cf.exists("f", "c"), cf.mexists("f", "c", "z"), cf.count("f", "c")) == (1, [1, 0], 2)
     assert (cf.delete("f", "a"), cf.delete("f", "z")) == (1, 0)
     names = ("Number of items inserted", "Number of items deleted", "Bucket size", "Max iterations")
-    assert facts(cf.info("f"), *names) == [4, 1, 4, 30]
-    copied(server.client.cf(), "f", "twin")
+    assert get_info_fields(cf.info("f"), *names) == [4, 1, 4, 30]
+    copy_filter(server.client.cf(), "f", "twin")
     assert cf.mexists("twin", "b", "c", "d", "z") == [1, 1, 1, 0]
 
 
@@ -91,7 +91,7 @@ def test_cms(client: Any) -> None:
     assert cms.query("s", "a", "b", "c") == [5, 10, 0]
     assert cms.merge("other", 1, ["s"], [3])
     assert cms.query("other", "a") == [15]
-    assert facts(cms.info("other"), "width", "depth", "count") == [1000, 5, 45]
+    assert get_info_fields(cms.info("other"), "width", "depth", "count") == [1000, 5, 45]
 
 
 def test_topk(client: Any) -> None:
@@ -102,7 +102,7 @@ def test_topk(client: Any) -> None:
     assert topk.query("t", "a", "b") == [1, 0]
     assert topk.list("t") == ["c", "a"]
     assert topk.list("t", withcount=True) == ["c", 9, "a", 2]
-    assert [float(one) for one in facts(topk.info("t"), "k", "width", "depth", "decay")] == [2, 50, 4, 0.9]
+    assert [float(one) for one in get_info_fields(topk.info("t"), "k", "width", "depth", "decay")] == [2, 50, 4, 0.9]
 
 
 def test_tdigest(client: Any) -> None:
@@ -118,9 +118,9 @@ def test_tdigest(client: Any) -> None:
     assert td.trimmed_mean("d", 0.1, 0.9) == pytest.approx(50, abs=0.6)
     td.create("to", 50)
     td.merge("to", 1, "d", compression=200, override=True)
-    assert facts(td.info("to"), "Compression", "Capacity") == [200, 1210]
+    assert get_info_fields(td.info("to"), "Compression", "Capacity") == [200, 1210]
     td.reset("d")
-    assert facts(td.info("d"), "Merged weight", "Unmerged weight") == [0, 0]
+    assert get_info_fields(td.info("d"), "Merged weight", "Unmerged weight") == [0, 0]
 
 
 def test_a_replica_has_the_same_bytes(server: ServerProcess, tmp_path: Path) -> None:

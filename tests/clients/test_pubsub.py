@@ -130,7 +130,7 @@ def test_who_does_not_read_is_cut(server: ServerProcess, protocol: bytes) -> Non
     before = client.info("stats")["client_output_buffer_limit_disconnections"]
     with socket.create_connection(("127.0.0.1", server.port), timeout=10) as deaf, client.pubsub() as reader:
         deaf.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4096)
-        deaf.sendall(resp.request([b"HELLO", protocol]) + resp.request([b"SUBSCRIBE", b"flood"]))
+        deaf.sendall(resp.encode_request([b"HELLO", protocol]) + resp.encode_request([b"SUBSCRIBE", b"flood"]))
         reader.subscribe("flood")
         next_message(reader)
         until(lambda: client.pubsub_numsub("flood") == [(b"flood", 2)], "both subscribed")

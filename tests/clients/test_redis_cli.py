@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 from redis.cluster import RedisCluster
 
-from tests.clients.conftest import BIG, RUN, SixNodes, tool
+from tests.clients.conftest import BIG, RUN, SixNodes, require_tool
 from tests.clients.up import until
 from tests.servers import free_port, start
 
@@ -18,7 +18,7 @@ pytestmark = pytest.mark.real
 
 def run(*arguments: str, port: int, data: bytes = b"", status: int = 0) -> str:
     """redis-cli's output; AssertionError when it ends with another status."""
-    command = [tool("redis-cli", "redis-tools"), "-p", str(port), *arguments]
+    command = [require_tool("redis-cli", "redis-tools"), "-p", str(port), *arguments]
     done = subprocess.run(command, input=data, capture_output=True, timeout=60)
     output = done.stdout.decode(errors="replace")
     assert done.returncode == status, f"{command} -> {done.returncode}\n{output}\n{done.stderr.decode()}"
@@ -140,7 +140,7 @@ def test_snapshot_over_the_wire(six_nodes: SixNodes, tmp_path: Path) -> None:
 
 
 def test_benchmark_over_the_cluster(six_nodes: SixNodes) -> None:
-    command = [tool("redis-benchmark", "redis-tools"), "--cluster", "-p", str(six_nodes.port), "-q"]
+    command = [require_tool("redis-benchmark", "redis-tools"), "--cluster", "-p", str(six_nodes.port), "-q"]
     command += ["-n", "3000", "-c", "20", "-P", "8", "-r", "1000", "-t", "ping,set,get,incr,hset,mset", "--csv"]
     done = subprocess.run(command, capture_output=True, text=True, timeout=60)
     assert done.returncode == 0, done.stdout + done.stderr

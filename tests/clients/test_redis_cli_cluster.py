@@ -18,8 +18,8 @@ import pytest
 from redis.cluster import RedisCluster
 from redis.crc import key_slot
 
-from tests.clients.conftest import tool
-from tests.clients.up import free_range, until
+from tests.clients.conftest import require_tool
+from tests.clients.up import find_free_port_range, until
 from tests.servers import ServerProcess, start
 
 pytestmark = pytest.mark.real
@@ -38,7 +38,7 @@ FIRST = ["hashslot", "hashslot", "redis", "hashslot", "hashslot", "valkey"]
 KEYS = 600
 
 
-class Load:
+class CounterLoad:
     """A client that increments and reads all the time, on a thread."""
 
     def __init__(self, port: int) -> None:
@@ -63,21 +63,21 @@ class Load:
                     self.errors.append(repr(error))
                 time.sleep(0.003)
 
-    def end(self) -> None:
+    def stop(self) -> None:
         self._ends.set()
         self._thread.join()
 
 
-class Grown:
+class EvolvingCluster:
     """The cluster, as far as it has come."""
 
     def __init__(self, folder: Path) -> None:
         self.folder = folder
         self.nodes: list[ServerProcess] = []
-        self.load: Load | None = None
+        self.load: CounterLoad | None = None
 
     def start(self, kind: str) -> ServerProcess:
-        port = free_range(1)
+        port = find_free_port_range(1)
         own = self.folder / f"{kind}-{port}"
         own.mkdir()
         (own / "redis.conf").write_text(SETTINGS.format(port=port, folder=own))
@@ -85,22 +85,22 @@ class Grown:
         self.nodes.append(node)
         return node
 
-    def at(self, number: int) -> str:
+    def address(self, number: int) -> str:
         return f"127.0.0.1:{self.nodes[number].port}"
 
     def settle(self) -> None:
         """Wait until `check` finds nothing to complain about and every node is ok."""
-        until(lambda: self.cli("check", self.at(0)) and all(map(is_ok, self.nodes)), "agreed", 30)
+        until(lambda: self.cli("check", self.address(0)) and all(map(is_ok, self.nodes)), "agreed", 30)
 
     def cli(self, *arguments: object, status: int = 0, answers: str = "") -> str:
         """What `redis-cli --cluster ...` prints; AssertionError when it ends with another status."""
-        command = [tool("redis-cli", "redis-tools"), "--cluster", *map(str, arguments)]
+        command = [require_tool("redis-cli", "redis-tools"), "--cluster", *map(str, arguments)]
         done = subprocess.run(command, input=answers, capture_output=True, text=True, timeout=120)
         assert done.returncode == status, f"{command} -> {done.returncode}\n{done.stdout}\n{done.stderr}"
         return done.stdout
 
 
-def ask(node: ServerProcess, *words: object) -> Any:
+def execute(node: ServerProcess, *words: object) -> Any:
     """A reply in RESP2, texts decoded."""
     with node.connect(protocol=2, decode_responses=True) as client:
         return client.execute_command(*words)
@@ -113,32 +113,32 @@ def is_ok(node: ServerProcess) -> bool:
 
 
 def id_of(node: ServerProcess) -> str:
-    return str(ask(node, "CLUSTER", "MYID"))
+    return str(execute(node, "CLUSTER", "MYID"))
 
 
 def slots_of(node: ServerProcess) -> set[int]:
     """The slots that the node owns, as itself says."""
-    (line,) = [line for line in str(raw(node, "NODES")).splitlines() if "myself" in line]
+    (line,) = [line for line in str(fetch_raw_cluster_reply(node, "NODES")).splitlines() if "myself" in line]
     ranges = [word.partition("-") for word in line.split()[8:] if not word.startswith("[")]
     return {slot for first, _, last in ranges for slot in range(int(first), int(last or first) + 1)}
 
 
-def raw(node: ServerProcess, subcommand: str) -> str:
+def fetch_raw_cluster_reply(node: ServerProcess, subcommand: str) -> str:
     """CLUSTER NODES as it comes."""
     with node.connect(protocol=2) as client:
         client.set_response_callback(f"CLUSTER {subcommand}", lambda reply, **_: reply)
         return bytes(client.execute_command("CLUSTER", subcommand)).decode()
 
 
-def names_in(slot: int, count: int) -> list[str]:
+def make_keys_in_slot(slot: int, count: int) -> list[str]:
     """Keys of one slot."""
     tag = next(number for number in range(1_000_000) if key_slot(b"%d" % number) == slot)
     return [f"{{{tag}}}:{number}" for number in range(count)]
 
 
 @pytest.fixture(scope="module")
-def grown(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Grown]:
-    cluster = Grown(tmp_path_factory.mktemp("cli"))
+def grown(tmp_path_factory: pytest.TempPathFactory) -> Iterator[EvolvingCluster]:
+    cluster = EvolvingCluster(tmp_path_factory.mktemp("cli"))
     try:
         for kind in FIRST:
             cluster.start(kind)
@@ -147,13 +147,13 @@ def grown(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Grown]:
         yield cluster
     finally:
         if cluster.load is not None:
-            cluster.load.end()
+            cluster.load.stop()
         for node in cluster.nodes:
             node.stop()
 
 
-def test_create(grown: Grown) -> None:
-    shown = grown.cli("create", *map(grown.at, range(6)), "--cluster-replicas", 1, "--cluster-yes")
+def test_create(grown: EvolvingCluster) -> None:
+    shown = grown.cli("create", *map(grown.address, range(6)), "--cluster-replicas", 1, "--cluster-yes")
     assert "[OK] All 16384 slots covered." in shown and "[OK] All nodes agree about slots configuration." in shown
     grown.settle()
     assert [len(slots_of(node)) for node in grown.nodes] == [5461, 5462, 5461, 0, 0, 0]
@@ -163,56 +163,56 @@ def test_create(grown: Grown) -> None:
         for number in range(20):
             cluster.zadd(f"zset:{number}", {f"member:{one}": one / 3 for one in range(300)})
             cluster.set(f"short:{number}", "x", ex=1000)
-    grown.load = Load(grown.nodes[0].port)
+    grown.load = CounterLoad(grown.nodes[0].port)
 
 
-def test_info_call_and_set_timeout(grown: Grown) -> None:
-    assert " keys in 3 masters." in grown.cli("info", grown.at(3))
-    assert grown.cli("call", grown.at(1), "PING").count("PONG") == 6
-    assert grown.cli("call", grown.at(1), "PING", "--cluster-only-replicas").count("PONG") == 3
-    assert "6 OK, 0 ERR" in grown.cli("set-timeout", grown.at(0), 4000)
+def test_info_call_and_set_timeout(grown: EvolvingCluster) -> None:
+    assert " keys in 3 masters." in grown.cli("info", grown.address(3))
+    assert grown.cli("call", grown.address(1), "PING").count("PONG") == 6
+    assert grown.cli("call", grown.address(1), "PING", "--cluster-only-replicas").count("PONG") == 3
+    assert "6 OK, 0 ERR" in grown.cli("set-timeout", grown.address(0), 4000)
     for node in grown.nodes:
-        assert ask(node, "CONFIG", "GET", "cluster-node-timeout")[1] == "4000"
+        assert execute(node, "CONFIG", "GET", "cluster-node-timeout")[1] == "4000"
         assert "cluster-node-timeout 4000" in (node.directory / "redis.conf").read_text()
 
 
-def test_add_nodes(grown: Grown) -> None:
+def test_add_nodes(grown: EvolvingCluster) -> None:
     """A primary of another kind, and a replica for it."""
     valkey = grown.start("valkey")
     valkey.until(lambda: bool(valkey.client.ping()), "ready")
-    assert "[OK] New node added correctly." in grown.cli("add-node", grown.at(6), grown.at(0))
-    until(lambda: all(id_of(valkey) in raw(node, "NODES") for node in grown.nodes[:6]), "known to all")
+    assert "[OK] New node added correctly." in grown.cli("add-node", grown.address(6), grown.address(0))
+    until(lambda: all(id_of(valkey) in fetch_raw_cluster_reply(node, "NODES") for node in grown.nodes[:6]), "known to all")
     grown.settle()
     replica = grown.start("hashslot")
     replica.until(lambda: bool(replica.client.ping()), "ready")
-    shown = grown.cli("add-node", grown.at(7), grown.at(1), "--cluster-slave", "--cluster-master-id", id_of(valkey))
+    shown = grown.cli("add-node", grown.address(7), grown.address(1), "--cluster-slave", "--cluster-master-id", id_of(valkey))
     assert "[OK] New node added correctly." in shown
     replica.until_in_sync()
     grown.settle()
 
 
-def test_reshard_from_all_to_another_kind_and_back(grown: Grown) -> None:
+def test_reshard_from_all_to_another_kind_and_back(grown: EvolvingCluster) -> None:
     valkey, ours = grown.nodes[6], grown.nodes[1]
-    arguments = ("reshard", grown.at(0), "--cluster-slots", 90, "--cluster-yes")
+    arguments = ("reshard", grown.address(0), "--cluster-slots", 90, "--cluster-yes")
     grown.cli(*arguments, "--cluster-from", "all", "--cluster-to", id_of(valkey))
     grown.settle()
     moved = len(slots_of(valkey))  # redis-cli rounds.
-    assert 87 <= moved <= 93 and ask(valkey, "DBSIZE") > 0
+    assert 87 <= moved <= 93 and execute(valkey, "DBSIZE") > 0
     grown.cli(*arguments[:2], "--cluster-slots", 30, "--cluster-yes", "--cluster-from", id_of(valkey),
               "--cluster-to", id_of(ours), "--cluster-pipeline", 3)
     grown.settle()
     assert len(slots_of(valkey)) == moved - 30
     replica = grown.nodes[7]
-    replica.until(lambda: ask(replica, "DBSIZE") == ask(valkey, "DBSIZE"), "as many keys as its primary")
+    replica.until(lambda: execute(replica, "DBSIZE") == execute(valkey, "DBSIZE"), "as many keys as its primary")
 
 
-def test_rebalance_by_weight(grown: Grown) -> None:
+def test_rebalance_by_weight(grown: EvolvingCluster) -> None:
     """To where 100 slots and no more have to move."""
     owned = [len(slots_of(grown.nodes[number])) for number in (0, 1, 2, 6)]
     wanted = [owned[0] - 50, owned[1], owned[2] - 50, owned[3] + 100]
     numbers = (0, 1, 2, 6)
     weights = [f"{id_of(grown.nodes[number])}={weight / 4096}" for number, weight in zip(numbers, wanted, strict=True)]
-    arguments = ("rebalance", grown.at(0), "--cluster-weight", *weights, "--cluster-threshold", 0.5)
+    arguments = ("rebalance", grown.address(0), "--cluster-weight", *weights, "--cluster-threshold", 0.5)
     assert "Rebalancing across 4 nodes" in grown.cli(*arguments, "--cluster-simulate")
     assert [len(slots_of(grown.nodes[number])) for number in (0, 1, 2, 6)] == owned
     grown.cli(*arguments)
@@ -222,42 +222,42 @@ def test_rebalance_by_weight(grown: Grown) -> None:
 
 
 @pytest.mark.parametrize(("source", "target"), [(0, 6), (6, 0), (1, 2), (2, 0)])
-def test_fix_an_interrupted_move(grown: Grown, source: int, target: int) -> None:
+def test_fix_an_interrupted_move(grown: EvolvingCluster, source: int, target: int) -> None:
     """Keys on both sides, the slot open on both: `fix` brings it to one owner with all keys."""
     one, other = grown.nodes[source], grown.nodes[target]
     slot = min(slots_of(one))
-    names = names_in(slot, 8)
+    names = make_keys_in_slot(slot, 8)
     for name in names:
         one.client.set(name, name)
-    ask(other, "CLUSTER", "SETSLOT", slot, "IMPORTING", id_of(one))
-    ask(one, "CLUSTER", "SETSLOT", slot, "MIGRATING", id_of(other))
-    assert ask(one, "MIGRATE", "127.0.0.1", other.port, "", 0, 2000, "KEYS", *names[:3]) == "OK"
-    assert "The following slots are open" in grown.cli("check", grown.at(2), status=1)
-    grown.cli("fix", grown.at(3))
+    execute(other, "CLUSTER", "SETSLOT", slot, "IMPORTING", id_of(one))
+    execute(one, "CLUSTER", "SETSLOT", slot, "MIGRATING", id_of(other))
+    assert execute(one, "MIGRATE", "127.0.0.1", other.port, "", 0, 2000, "KEYS", *names[:3]) == "OK"
+    assert "The following slots are open" in grown.cli("check", grown.address(2), status=1)
+    grown.cli("fix", grown.address(3))
     grown.settle()
     with RedisCluster(host="127.0.0.1", port=grown.nodes[2].port) as cluster:
         assert [cluster.get(name) for name in names] == [name.encode() for name in names]
         assert cluster.delete(*names) == 8
 
 
-def test_fix_half_of_an_opening(grown: Grown) -> None:
+def test_fix_half_of_an_opening(grown: EvolvingCluster) -> None:
     """redis-cli was killed behind its first SETSLOT."""
     ours, valkey = grown.nodes[0], grown.nodes[6]
     slot = min(slots_of(ours))
-    ask(valkey, "CLUSTER", "SETSLOT", slot, "IMPORTING", id_of(ours))
+    execute(valkey, "CLUSTER", "SETSLOT", slot, "IMPORTING", id_of(ours))
     other = min(slots_of(valkey))
-    ask(ours, "CLUSTER", "SETSLOT", other, "IMPORTING", id_of(valkey))
-    grown.cli("check", grown.at(2), status=1)
-    grown.cli("fix", grown.at(2))
+    execute(ours, "CLUSTER", "SETSLOT", other, "IMPORTING", id_of(valkey))
+    grown.cli("check", grown.address(2), status=1)
+    grown.cli("fix", grown.address(2))
     grown.settle()
     assert slot in slots_of(ours) and other in slots_of(valkey)
 
 
-def test_import_from_a_standalone_server(grown: Grown) -> None:
+def test_import_from_a_standalone_server(grown: EvolvingCluster) -> None:
     with start("redis", grown.folder) as lone:
         for number in range(40):
             lone.client.hset(f"imported:{number}", mapping={"number": number})
-        shown = grown.cli("import", grown.at(0), "--cluster-from", f"127.0.0.1:{lone.port}", "--cluster-replace")
+        shown = grown.cli("import", grown.address(0), "--cluster-from", f"127.0.0.1:{lone.port}", "--cluster-replace")
         assert "[ERR]" not in shown
         assert lone.client.dbsize() == 0
     with RedisCluster(host="127.0.0.1", port=grown.nodes[0].port) as cluster:
@@ -265,48 +265,48 @@ def test_import_from_a_standalone_server(grown: Grown) -> None:
             assert cluster.hget(f"imported:{number}", "number") == b"%d" % number
 
 
-def test_backup(grown: Grown) -> None:
+def test_backup(grown: EvolvingCluster) -> None:
     folder = grown.folder / "backup"
     folder.mkdir()
-    assert "[OK] Backup created into" in grown.cli("backup", grown.at(0), folder)
+    assert "[OK] Backup created into" in grown.cli("backup", grown.address(0), folder)
     shown = json.loads((folder / "nodes.json").read_text())
     assert len(shown) == 8
     saved = sorted(folder.glob("*.rdb"))
     assert len(saved) == 4 and all(one.read_bytes()[:5] in (b"REDIS", b"VALKE") for one in saved)
 
 
-def test_empty_and_remove_a_node(grown: Grown) -> None:
+def test_empty_and_remove_a_node(grown: EvolvingCluster) -> None:
     valkey, replica = grown.nodes[6], grown.nodes[7]
     removed = id_of(valkey), id_of(replica)
-    grown.cli("del-node", grown.at(0), removed[0], status=1)
-    grown.cli("reshard", grown.at(0), "--cluster-from", removed[0], "--cluster-to", id_of(grown.nodes[0]),
+    grown.cli("del-node", grown.address(0), removed[0], status=1)
+    grown.cli("reshard", grown.address(0), "--cluster-from", removed[0], "--cluster-to", id_of(grown.nodes[0]),
               "--cluster-slots", len(slots_of(valkey)), "--cluster-yes")
     grown.settle()
     for gone in (removed[1], removed[0]):
-        grown.cli("del-node", grown.at(0), gone)
+        grown.cli("del-node", grown.address(0), gone)
     for node in (replica, valkey):
         grown.nodes.remove(node)
         node.stop()
-    until(lambda: not any(gone in raw(node, "NODES") for node in grown.nodes for gone in removed), "forgotten")
+    until(lambda: not any(gone in fetch_raw_cluster_reply(node, "NODES") for node in grown.nodes for gone in removed), "forgotten")
     grown.settle()
     assert sum(len(slots_of(node)) for node in grown.nodes) == 16384
 
 
-def test_uncovered_slots_are_given_to_somebody(grown: Grown) -> None:
+def test_uncovered_slots_are_given_to_somebody(grown: EvolvingCluster) -> None:
     """Last but one, since the cluster is down meanwhile."""
     assert grown.load is not None
-    grown.load.end()
+    grown.load.stop()
     assert grown.load.errors == [], f"{len(grown.load.errors)} errors"
     slot = max(slots_of(grown.nodes[2]))
-    if ask(grown.nodes[2], "CLUSTER", "COUNTKEYSINSLOT", slot):
-        ask(grown.nodes[2], "DEL", *ask(grown.nodes[2], "CLUSTER", "GETKEYSINSLOT", slot, 100))
-    grown.cli("call", grown.at(0), "CLUSTER", "DELSLOTS", slot)
-    assert "Not all 16384 slots are covered" in grown.cli("check", grown.at(0), status=1)
-    assert f"Covering slot {slot}" in grown.cli("fix", grown.at(0), answers="yes\n")
+    if execute(grown.nodes[2], "CLUSTER", "COUNTKEYSINSLOT", slot):
+        execute(grown.nodes[2], "DEL", *execute(grown.nodes[2], "CLUSTER", "GETKEYSINSLOT", slot, 100))
+    grown.cli("call", grown.address(0), "CLUSTER", "DELSLOTS", slot)
+    assert "Not all 16384 slots are covered" in grown.cli("check", grown.address(0), status=1)
+    assert f"Covering slot {slot}" in grown.cli("fix", grown.address(0), answers="yes\n")
     grown.settle()
 
 
-def test_the_client_saw_nothing_of_it(grown: Grown) -> None:
+def test_the_client_saw_nothing_of_it(grown: EvolvingCluster) -> None:
     assert grown.load is not None
     assert sum(grown.load.done.values()) > 500
     with RedisCluster(host="127.0.0.1", port=grown.nodes[0].port) as cluster:

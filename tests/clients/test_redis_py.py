@@ -13,7 +13,7 @@ from redis.backoff import NoBackoff
 from redis.cluster import ClusterNode, LoadBalancingStrategy, RedisCluster
 from redis.retry import Retry
 
-from tests.clients.conftest import BIG, RUN, SixNodes, library
+from tests.clients.conftest import BIG, RUN, SixNodes, require_library
 from tests.clients.up import until
 
 pytestmark = pytest.mark.real
@@ -242,7 +242,7 @@ def test_client_that_knows_an_old_map_is_redirected(six_nodes: SixNodes) -> None
 
 
 def test_valkey_py(six_nodes: SixNodes) -> None:
-    valkey = library("valkey", "valkey")
+    valkey = require_library("valkey", "valkey")
     client = valkey.ValkeyCluster(host="127.0.0.1", port=six_nodes.port, decode_responses=True)
     with contextlib.closing(client) as cluster:
         names = [f"valkey-py:{RUN}:{number}" for number in range(100)]

@@ -13,8 +13,8 @@ import sys
 import time
 from pathlib import Path
 
-from hashslot.cli.probe import Probe
-from tests.clients.up import Up, free_range
+from hashslot.cli.probe import StatusProbe
+from tests.clients.up import UpProcess, find_free_port_range
 
 _BAR_S = 1.0
 
@@ -37,13 +37,13 @@ def proportional_memory_kib(pids: list[int]) -> int:
 
 def measure() -> tuple[float, float, int, int]:
     """Of one launch: seconds until usable, seconds until it says so, KiB of the six nodes, KiB with the launcher."""
-    port = free_range(6)
+    port = find_free_port_range(6)
     began = time.monotonic()
-    with Up(port=port, wait=False, interpreter=True) as cluster:
-        waiting = {one: Probe("127.0.0.1", one) for one in cluster.ports}
+    with UpProcess(port=port, wait=False, interpreter=True) as cluster:
+        waiting = {one: StatusProbe("127.0.0.1", one) for one in cluster.ports}
         while waiting:
             for one, probe in list(waiting.items()):
-                if usable(probe.facts()):
+                if usable(probe.fetch_status()):
                     probe.close()
                     del waiting[one]
             time.sleep(0.002)

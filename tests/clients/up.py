@@ -24,8 +24,8 @@ import redis
 from redis.backoff import NoBackoff
 from redis.retry import Retry
 
-from tests.closing import Closing
-from tests.forked import Forked, fork
+from tests.closing import ClosedOnExit
+from tests.forked import ForkedProcess, fork
 from tests.servers import ROOT
 
 COMMAND = [sys.executable, "-m", "hashslot"]
@@ -47,7 +47,7 @@ def until(holds: Callable[[], Any], what: str, timeout_s: float = 20.0) -> Any:
     raise AssertionError(f"not {what} in {timeout_s:.0f} s{reason}")
 
 
-def free_range(count: int) -> int:
+def find_free_port_range(count: int) -> int:
     """First of `count` consecutive ports that are free, with those 10000 above them (the bus) free as well."""
     source = random.SystemRandom()
     while True:
@@ -62,13 +62,13 @@ def free_range(count: int) -> int:
         return first
 
 
-def listens(port: int) -> bool:
+def is_listening(port: int) -> bool:
     """Whether somebody listens on this port of 127.0.0.1."""
     with socket.socket() as probe:
         return probe.connect_ex(("127.0.0.1", port)) == 0
 
 
-def alive(pid: int) -> bool:
+def is_alive(pid: int) -> bool:
     """Whether the process runs; one that has ended and is not yet waited for does not."""
     try:
         return bool(psutil.Process(pid).status() != psutil.STATUS_ZOMBIE)
@@ -76,7 +76,7 @@ def alive(pid: int) -> bool:
         return False
 
 
-class Up(Closing):
+class UpProcess(ClosedOnExit):
     """One run of `hashslot up`. `node_pids`: the nodes that were running when it became ready.
 
     interpreter: start it as a shell does, in place of forking it from a process that has imported the program.
@@ -86,13 +86,13 @@ class Up(Closing):
         self, *options: str, nodes: int = 6, port: int = 0, wait: bool = True, interpreter: bool = False
     ) -> None:
         self.nodes = nodes
-        self.port = port or free_range(nodes)
+        self.port = port or find_free_port_range(nodes)
         handle, name = tempfile.mkstemp(prefix="hashslot-up-", suffix=".txt")
         self._output = Path(name)
         os.close(handle)
         command = ["up", "--with-parent", "--port", str(self.port), "--nodes", str(nodes), *options]
         environment = {"PYTHONPATH": str(ROOT), "COLUMNS": "100"}
-        self.process: subprocess.Popen[bytes] | Forked
+        self.process: subprocess.Popen[bytes] | ForkedProcess
         if interpreter:
             with self._output.open("wb") as output:
                 self.process = subprocess.Popen(
@@ -132,7 +132,7 @@ class Up(Closing):
             found = psutil.Process(self.process.pid).children(recursive=True)
         except psutil.NoSuchProcess:
             return []
-        return [child.pid for child in found if alive(child.pid)]
+        return [child.pid for child in found if is_alive(child.pid)]
 
     def connect(self, port: int = 0, **options: Any) -> Any:
         """A plain client of one node, the first unless told otherwise."""
@@ -152,9 +152,9 @@ class Up(Closing):
 
     def assert_nothing_left(self, timeout_s: float = 10.0) -> None:
         """No node runs and no port is taken any more."""
-        until(lambda: not [pid for pid in self.node_pids if alive(pid)], "rid of all nodes", timeout_s)
+        until(lambda: not [pid for pid in self.node_pids if is_alive(pid)], "rid of all nodes", timeout_s)
         assert not self.children()
-        taken = [port for port in self.ports if listens(port) or listens(port + 10000)]
+        taken = [port for port in self.ports if is_listening(port) or is_listening(port + 10000)]
         assert not taken, f"somebody still listens on {taken}"
 
     def close(self) -> None:
@@ -167,7 +167,7 @@ class Up(Closing):
             self.process.kill()
             self.process.wait(10)
         for pid in pids:
-            if alive(pid):
+            if is_alive(pid):
                 with contextlib.suppress(ProcessLookupError):
                     os.kill(pid, signal.SIGKILL)
         self._output.unlink(missing_ok=True)

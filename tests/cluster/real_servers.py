@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from hashslot.cluster.saved_state import SavedNode, SavedState, SavedVote
-from hashslot.cluster.slotmap import Grant
+from hashslot.cluster.slotmap import SlotGrant
 from hashslot.cluster.slots import ranges_to_bitmap
 from hashslot.gossip.ids import Address, ClientAddress, NodeId, ShardId
 from hashslot.gossip.messages import NodeFlag
@@ -15,7 +15,7 @@ ME, PRIMARY, REPLICA = NodeId("a" * 40), NodeId("b" * 40), NodeId("c" * 40)
 SHARD, OTHER_SHARD = ShardId("5" * 40), ShardId("6" * 40)
 
 
-def start_on(kind: str, directory: Path) -> ServerProcess:
+def start_on_nodes_conf(kind: str, directory: Path) -> ServerProcess:
     """A real server in cluster mode on the nodes.conf that lies in `directory`, if one does."""
     return start(kind, directory, "--cluster-enabled", "yes", in_place=True)
 
@@ -31,7 +31,7 @@ def state_with_silent_peers() -> SavedState:
             SavedNode(
                 id=PRIMARY, address=Address("127.0.0.1", 2, 10002), flags=NodeFlag.PRIMARY, shard_id=OTHER_SHARD,
                 hostname="two.example", human_nodename="two", config_epoch=9,
-                for_clients=ClientAddress("127.0.0.9", port=7777, tls_port=8888),
+                client_address=ClientAddress("127.0.0.9", port=7777, tls_port=8888),
                 slots=ranges_to_bitmap([(300, 16383)]),
             ),
             SavedNode(
@@ -40,6 +40,6 @@ def state_with_silent_peers() -> SavedState:
             ),
         ),
         current_epoch=12, last_vote_epoch=11, migrating={5: PRIMARY}, importing={300: PRIMARY},
-        grants=(Grant("f" * 40, PRIMARY, ((0, 4), (7, 7))),), accepted=(Grant("e" * 40, PRIMARY, ((9, 9),)),),
+        grants=(SlotGrant("f" * 40, PRIMARY, ((0, 4), (7, 7))),), accepted_grants=(SlotGrant("e" * 40, PRIMARY, ((9, 9),)),),
         votes={PRIMARY: SavedVote(REPLICA, 11)},
     )

@@ -10,11 +10,20 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from hashslot.cluster.admin import moves
-from hashslot.cluster.admin.checks import Severity, has_errors, in_the_way, problems, shown_slots
-from hashslot.cluster.admin.layout import layout
-from hashslot.cluster.admin.observed import Host, Member, Picture, PictureError, Seen, UnknownName, View, parse_view
-from hashslot.cluster.admin.repairs import Meeting, meetings, repairs, suspects
-from hashslot.cluster.slots import to_ranges
+from hashslot.cluster.admin.checks import Severity, find_blocking_problems, find_problems, format_slots, has_errors
+from hashslot.cluster.admin.layout import plan_layout
+from hashslot.cluster.admin.observed import (
+    HostPort,
+    NodeEntry,
+    NodeLookupError,
+    NodesReply,
+    NodesReplyError,
+    ObservedCluster,
+    ObservedNode,
+    parse_nodes_reply,
+)
+from hashslot.cluster.admin.repairs import PlannedMeet, find_broken_slots, plan_meetings, plan_repairs
+from hashslot.cluster.slots import slots_to_ranges
 from hashslot.cluster.topology import TopologyError
 from hashslot.gossip.ids import NodeId
 from hashslot.gossip.messages import SLOT_COUNT
@@ -35,7 +44,7 @@ def ownerships(draw: st.DrawFn, least: int = 1) -> dict[NodeId, list[int]]:
     return {node: list(range(edges[place], edges[place + 1])) for place, node in enumerate(nodes)}
 
 
-def carried_out(slots: dict[NodeId, list[int]], plan: list[moves.Move]) -> dict[NodeId, list[int]]:
+def apply_moves(slots: dict[NodeId, list[int]], plan: list[moves.Move]) -> dict[NodeId, list[int]]:
     """The slots afterwards. AssertionError when a slot is moved that its source does not have (any longer)."""
     after = {node: set(owned) for node, owned in slots.items()}
     moved: set[int] = set()
@@ -61,15 +70,15 @@ def test_rebalance_gives_everybody_its_part(
     taking_part = {node: weights.get(node, 1.0) for node in slots if slots[node] or use_empty or node in weights}
     if not sum(taking_part.values()):
         with pytest.raises(moves.MoveError):
-            moves.rebalance(slots, weights, threshold=0, use_empty=use_empty)
+            moves.plan_rebalance(slots, weights, threshold=0, use_empty=use_empty)
         return
-    plan = moves.rebalance(slots, weights, threshold=0, use_empty=use_empty)
-    after = carried_out(slots, plan)
+    plan = moves.plan_rebalance(slots, weights, threshold=0, use_empty=use_empty)
+    after = apply_moves(slots, plan)
     for node, weight in taking_part.items():
         exact = SLOT_COUNT * weight / sum(taking_part.values())
         assert abs(len(after[node]) - exact) < 1.0001, (node, len(after[node]), exact)
     assert all(not after[node] for node in slots if node not in taking_part)
-    assert not moves.rebalance(after, weights, threshold=0, use_empty=use_empty), "a second time there is nothing to do"
+    assert not moves.plan_rebalance(after, weights, threshold=0, use_empty=use_empty), "a second time there is nothing to do"
 
 
 @settings(max_examples=60, deadline=None)
@@ -78,7 +87,7 @@ def test_rebalance_moves_as_few_as_possible(nodes: list[tuple[int, int]]) -> Non
     present = {NAMES[place]: count for place, (count, _) in enumerate(nodes)}
     weights = {NAMES[place]: float(weight) for place, (_, weight) in enumerate(nodes)}
     total = sum(present.values())
-    counts = moves.shares(total, weights, present)
+    counts = moves.apportion_slots(total, weights, present)
     assert sum(counts.values()) == total
     moved = sum(max(0, present[node] - counts[node]) for node in present)
     floors = {node: int(total * weight / sum(weights.values())) for node, weight in weights.items()}
@@ -93,16 +102,16 @@ def test_rebalance_moves_as_few_as_possible(nodes: list[tuple[int, int]]) -> Non
 
 def test_rebalance_leaves_small_differences_alone() -> None:
     slots = {A: list(range(8100)), B: list(range(8100, SLOT_COUNT))}
-    assert not moves.rebalance(slots, {}, threshold=2)
-    assert len(moves.rebalance(slots, {}, threshold=1)[0].slots) == 92
-    assert moves.rebalance(slots, {A: 0}, threshold=50) == [moves.Move(A, B, tuple(range(8100)))]
+    assert not moves.plan_rebalance(slots, {}, threshold=2)
+    assert len(moves.plan_rebalance(slots, {}, threshold=1)[0].slots) == 92
+    assert moves.plan_rebalance(slots, {A: 0}, threshold=50) == [moves.Move(A, B, tuple(range(8100)))]
 
 
 def test_empty_primaries_take_part_when_asked_for() -> None:
     slots = {A: list(range(SLOT_COUNT)), B: []}
-    assert not moves.rebalance(slots, {})
-    assert [len(move.slots) for move in moves.rebalance(slots, {}, use_empty=True)] == [8192]
-    assert [len(move.slots) for move in moves.rebalance(slots, {B: 3})] == [12288]
+    assert not moves.plan_rebalance(slots, {})
+    assert [len(move.slots) for move in moves.plan_rebalance(slots, {}, use_empty=True)] == [8192]
+    assert [len(move.slots) for move in moves.plan_rebalance(slots, {B: 3})] == [12288]
 
 
 @settings(max_examples=60, deadline=None)
@@ -113,10 +122,10 @@ def test_reshard_takes_from_each_in_proportion(slots: dict[NodeId, list[int]], c
     have = sum(len(slots[node]) for node in sources)
     if count > have:
         with pytest.raises(moves.MoveError):
-            moves.reshard(slots, sources, target, count)
+            moves.plan_reshard(slots, sources, target, count)
         return
-    plan = moves.reshard(slots, sources, target, count)
-    after = carried_out(slots, plan)
+    plan = moves.plan_reshard(slots, sources, target, count)
+    after = apply_moves(slots, plan)
     assert len(after[target]) - len(slots[target]) == count
     for node in sources:
         assert abs(len(slots[node]) - len(after[node]) - count * len(slots[node]) / have) < 1
@@ -125,22 +134,22 @@ def test_reshard_takes_from_each_in_proportion(slots: dict[NodeId, list[int]], c
 
 def test_reshard_of_named_slots_and_refusals() -> None:
     slots = {A: [0, 1, 2], B: [5]}
-    assert moves.reshard_exactly(slots, [1, 2, 5], B) == [moves.Move(A, B, (1, 2))]
+    assert moves.plan_reshard_of_slots(slots, [1, 2, 5], B) == [moves.Move(A, B, (1, 2))]
     with pytest.raises(moves.MoveError, match="nobody owns slot 9"):
-        moves.reshard_exactly(slots, [9], B)
+        moves.plan_reshard_of_slots(slots, [9], B)
     with pytest.raises(moves.MoveError, match="both source and target"):
-        moves.reshard(slots, [A], A, 1)
+        moves.plan_reshard(slots, [A], A, 1)
     with pytest.raises(moves.MoveError, match="from 1 to 3"):
-        moves.reshard(slots, [A], B, 4)
+        moves.plan_reshard(slots, [A], B, 4)
     with pytest.raises(moves.MoveError, match="no slots"):
-        moves.reshard({A: [], B: [1]}, [A], B, 1)
+        moves.plan_reshard({A: [], B: [1]}, [A], B, 1)
 
 
 @settings(max_examples=60, deadline=None)
 @given(ownerships(2), st.data())
 def test_evacuation_levels_the_others(slots: dict[NodeId, list[int]], data: st.DataObject) -> None:
     leaving = data.draw(st.sampled_from(sorted(slots)))
-    after = carried_out(slots, moves.evacuate(slots, leaving))
+    after = apply_moves(slots, moves.plan_evacuation(slots, leaving))
     assert not after[leaving]
     took = {node: len(after[node]) for node in slots if len(after[node]) > len(slots[node])}
     if took:
@@ -151,7 +160,7 @@ def test_evacuation_levels_the_others(slots: dict[NodeId, list[int]], data: st.D
 
 def test_the_last_primary_can_not_be_emptied() -> None:
     with pytest.raises(moves.MoveError, match="no other primary"):
-        moves.evacuate({A: [1]}, A)
+        moves.plan_evacuation({A: [1]}, A)
 
 
 # Layouts --------------------------------------------------------------------------------------------------------------
@@ -160,13 +169,13 @@ def test_the_last_primary_can_not_be_emptied() -> None:
 @settings(max_examples=80, deadline=None)
 @given(st.lists(st.integers(1, 6), min_size=1, max_size=6), st.integers(0, 3))
 def test_layout_keeps_shards_off_single_hosts(per_host: list[int], replicas: int) -> None:
-    nodes = [Host(f"10.0.0.{host}", 7000 + n) for host, count in enumerate(per_host) for n in range(count)]
+    nodes = [HostPort(f"10.0.0.{host}", 7000 + n) for host, count in enumerate(per_host) for n in range(count)]
     count = len(nodes) // (replicas + 1)
     if count < 3:
         with pytest.raises(TopologyError):
-            layout(nodes, replicas)
+            plan_layout(nodes, replicas)
         return
-    shards = layout(nodes, replicas)
+    shards = plan_layout(nodes, replicas)
     groups = [[shard.primary, *shard.replicas] for shard in shards]
     assert Counter(node for group in groups for node in group) == Counter(nodes)
     assert all(len(group) > replicas for group in groups)
@@ -180,17 +189,17 @@ def test_layout_keeps_shards_off_single_hosts(per_host: list[int], replicas: int
 
 
 def test_layout_on_one_host_takes_the_first_ones_as_primaries() -> None:
-    nodes = [Host("127.0.0.1", port) for port in range(7000, 7006)]
-    assert [shard.primary.port for shard in layout(nodes, 1)] == [7000, 7001, 7002]
+    nodes = [HostPort("127.0.0.1", port) for port in range(7000, 7006)]
+    assert [shard.primary.port for shard in plan_layout(nodes, 1)] == [7000, 7001, 7002]
 
 
 def test_layout_refuses_what_is_no_cluster() -> None:
-    one = Host("h", 1)
+    one = HostPort("h", 1)
     with pytest.raises(TopologyError, match="named twice"):
-        layout([one, one, one], 0)
+        plan_layout([one, one, one], 0)
     with pytest.raises(TopologyError, match="at least 6 nodes"):
-        layout([Host("h", port) for port in range(5)], 1)
-    assert len(layout([one], 0, allow_few=True)) == 1
+        plan_layout([HostPort("h", port) for port in range(5)], 1)
+    assert len(plan_layout([one], 0, allow_few=True)) == 1
 
 
 # Pictures -------------------------------------------------------------------------------------------------------------
@@ -203,21 +212,21 @@ LINES = f"""{A} 127.0.0.1:7000@17000,alpha,shard-id=x myself,master - 0 0 3 conn
 
 
 def test_a_view_is_read() -> None:
-    view = parse_view(LINES)
+    view = parse_nodes_reply(LINES)
     assert view.myself == A and view.migrating == {5: B} and view.importing == {9001: B}
     assert view.nodes[A].hostname == "alpha" and view.nodes[A].slots == ((0, 8191), (9000, 9000))
     assert (view.nodes[B].host, view.nodes[B].port, view.nodes[B].connected) == ("::1", 7001, False)
     assert view.nodes[C].primary == A and not view.nodes[D].is_member
-    assert view.owners()[9000] == A and view.owners()[9001] == B
+    assert view.slot_owners()[9000] == A and view.slot_owners()[9001] == B
 
 
 @pytest.mark.parametrize("text", ["", "x", f"{A} a:b@c master - 0 0 1 connected", f"{B} h:1@2 master - 0 0 1 connected"])
 def test_what_is_no_view_is_refused(text: str) -> None:
-    with pytest.raises(PictureError):
-        parse_view(text)
+    with pytest.raises(NodesReplyError):
+        parse_nodes_reply(text)
 
 
-class Made:
+class FakeObservedCluster:
     """A made-up cluster: nodes that agree, until a test makes them differ. slots: by node; epochs: place + 1."""
 
     def __init__(self, slots: dict[NodeId, list[int]], replicas: dict[NodeId, NodeId] | None = None) -> None:
@@ -230,160 +239,160 @@ class Made:
         self.blind: set[tuple[NodeId, NodeId]] = set()
         self.link = "up"
 
-    def picture(self) -> Picture:
+    def observe(self) -> ObservedCluster:
         everybody = [*self.slots, *self.replicas]
         members = {}
         for node in everybody:
-            seen = self._seen(node, self.views.get(node, self.slots).get(node, []))
+            seen = self._node_entry(node, self.views.get(node, self.slots).get(node, []))
             migrating, importing = self.opened.get(node, ({}, {}))
             known = {
-                other: self._seen(other, self.views.get(node, self.slots).get(other, []))
+                other: self._node_entry(other, self.views.get(node, self.slots).get(other, []))
                 for other in everybody if (node, other) not in self.blind
             }
-            host = Host("127.0.0.1", seen.port)
-            view = None if node in self.dead | self.mute else View(node, known, migrating, importing)
+            host = HostPort("127.0.0.1", seen.port)
+            view = None if node in self.dead | self.mute else NodesReply(node, known, migrating, importing)
             link = self.link if node in self.replicas else ""
             trouble = "gone" if view is None else ""
-            members[node] = Member(seen, host, view, trouble, "ok", 9, 0, link, nodename=f"n{node[0]}")
-        return Picture(members)
+            members[node] = ObservedNode(seen, host, view, trouble, "ok", 9, 0, link, nodename=f"n{node[0]}")
+        return ObservedCluster(members)
 
-    def _seen(self, node: NodeId, slots: list[int]) -> Seen:
+    def _node_entry(self, node: NodeId, slots: list[int]) -> NodeEntry:
         place = NAMES.index(node)
         primary = self.replicas.get(node)
         flags = frozenset({"slave" if primary else "master", *(["fail"] if node in self.dead else [])})
-        return Seen(node, "127.0.0.1", 7000 + place, 17000 + place, flags, primary, place + 1, slots=tuple(to_ranges(slots)))
+        return NodeEntry(node, "127.0.0.1", 7000 + place, 17000 + place, flags, primary, place + 1, slots=tuple(slots_to_ranges(slots)))
 
 
-def sound() -> Made:
+def healthy_cluster() -> FakeObservedCluster:
     third = SLOT_COUNT // 3
-    return Made({A: list(range(third)), B: list(range(third, 2 * third)), C: list(range(2 * third, SLOT_COUNT))})
+    return FakeObservedCluster({A: list(range(third)), B: list(range(third, 2 * third)), C: list(range(2 * third, SLOT_COUNT))})
 
 
-def kinds(made: Made) -> set[str]:
-    return {one.kind for one in problems(made.picture())}
+def problem_kinds(made: FakeObservedCluster) -> set[str]:
+    return {one.kind for one in find_problems(made.observe())}
 
 
 def test_names_of_nodes() -> None:
-    picture = sound().picture()
+    picture = healthy_cluster().observe()
     for name in (A, "aaaa", "127.0.0.1:7000", "localhost:7000", "na"):
-        assert picture.find(name).id == A
+        assert picture.find_node(name).id == A
     for name in ("", "aaa", "zzzz", "127.0.0.1:7009"):
-        with pytest.raises(UnknownName, match="there are"):
-            picture.find(name)
-    doubles = [Member(Seen(NodeId("abcd" + end * 36), "h", 1, 2, frozenset({"master"})), Host("h", 1)) for end in "01"]
-    with pytest.raises(UnknownName, match="fits several"):
-        Picture({one.id: one for one in doubles}).find("abcd")
+        with pytest.raises(NodeLookupError, match="there are"):
+            picture.find_node(name)
+    doubles = [ObservedNode(NodeEntry(NodeId("abcd" + end * 36), "h", 1, 2, frozenset({"master"})), HostPort("h", 1)) for end in "01"]
+    with pytest.raises(NodeLookupError, match="fits several"):
+        ObservedCluster({one.id: one for one in doubles}).find_node("abcd")
 
 
 # Checks ---------------------------------------------------------------------------------------------------------------
 
 
 def test_a_sound_cluster_has_no_problems() -> None:
-    assert problems(sound().picture()) == []
-    assert not suspects(sound().picture()) and not meetings(sound().picture())
+    assert find_problems(healthy_cluster().observe()) == []
+    assert not find_broken_slots(healthy_cluster().observe()) and not plan_meetings(healthy_cluster().observe())
 
 
 def test_each_problem_is_found() -> None:
-    made = sound()
+    made = healthy_cluster()
     made.slots[A].remove(7)
-    assert kinds(made) == {"uncovered"}
-    made = sound()
+    assert problem_kinds(made) == {"uncovered"}
+    made = healthy_cluster()
     made.views[B] = {**made.slots, A: made.slots[A][1:], C: [0, *made.slots[C]]}
-    assert kinds(made) == {"disagreement"}
-    made = sound()
+    assert problem_kinds(made) == {"disagreement"}
+    made = healthy_cluster()
     made.views[B] = {**made.slots, A: made.slots[A][1:], B: [0, *made.slots[B]]}
-    assert kinds(made) == {"two-owners", "disagreement"}
-    made = sound()
+    assert problem_kinds(made) == {"two-owners", "disagreement"}
+    made = healthy_cluster()
     made.opened[A] = ({3: B}, {})
     made.opened[B] = ({}, {3: A})
-    found = problems(made.picture())
+    found = find_problems(made.observe())
     assert {one.kind for one in found} == {"open"} and [one.slots for one in found] == [((3, 3),), ((3, 3),)]
-    made = sound()
+    made = healthy_cluster()
     made.dead.add(B)
-    assert kinds(made) == {"unreachable"} and in_the_way(made.picture())
-    made = sound()
+    assert problem_kinds(made) == {"unreachable"} and find_blocking_problems(made.observe())
+    made = healthy_cluster()
     made.blind.add((A, B))
-    assert "strangers" in kinds(made) and meetings(made.picture()) == [Meeting(A, B)]
+    assert "strangers" in problem_kinds(made) and plan_meetings(made.observe()) == [PlannedMeet(A, B)]
 
 
 def test_replicas_are_looked_at() -> None:
-    made = sound()
+    made = healthy_cluster()
     made.replicas = {D: A}
-    assert {(one.kind, one.severity) for one in problems(made.picture())} == {("no-replica", Severity.WARNING)}
+    assert {(one.kind, one.severity) for one in find_problems(made.observe())} == {("no-replica", Severity.WARNING)}
     made.link = "down"
-    found = problems(made.picture())
-    assert has_errors(found) and found[0].kind == "link" and not in_the_way(made.picture())
+    found = find_problems(made.observe())
+    assert has_errors(found) and found[0].kind == "link" and not find_blocking_problems(made.observe())
     made.link = "syncing"
-    assert not has_errors(problems(made.picture()))
+    assert not has_errors(find_problems(made.observe()))
     made.link, made.replicas = "up", {D: NAMES[5]}
-    assert "orphan" in kinds(made)
+    assert "orphan" in problem_kinds(made)
 
 
 def test_keys_outside_their_owner_are_found() -> None:
-    found = problems(sound().picture(), {A: {0: 5, 16000: 2}, C: {16000: 3}})
+    found = find_problems(healthy_cluster().observe(), {A: {0: 5, 16000: 2}, C: {16000: 3}})
     assert [(one.kind, one.nodes, one.slots) for one in found] == [("stray-keys", (A,), ((16000, 16000),))]
 
 
 def test_slots_in_words() -> None:
-    assert shown_slots([5]) == "slot 5" and shown_slots(range(10)) == "slots 0-9"
-    assert shown_slots([*range(10), 12]) == "slots 0-9, 12 (11 in all)"
-    assert shown_slots(range(0, 40, 2)).endswith(", ... (20 in all)")
+    assert format_slots([5]) == "slot 5" and format_slots(range(10)) == "slots 0-9"
+    assert format_slots([*range(10), 12]) == "slots 0-9, 12 (11 in all)"
+    assert format_slots(range(0, 40, 2)).endswith(", ... (20 in all)")
 
 
 # Repairs --------------------------------------------------------------------------------------------------------------
 
 
-def plan_of(made: Made, keys: dict[NodeId, dict[int, int]] | None = None, **how: bool) -> dict[int, tuple[object, ...]]:
+def repairs_by_slot(made: FakeObservedCluster, keys: dict[NodeId, dict[int, int]] | None = None, **how: bool) -> dict[int, tuple[object, ...]]:
     """By slot: home, movers, why."""
-    picture = made.picture()
-    plan = repairs(picture, keys or {}, suspects(picture), **how)
-    return {slot: (one.home, one.movers, one.why) for one in plan.slots for slot in one.slots}
+    picture = made.observe()
+    plan = plan_repairs(picture, keys or {}, find_broken_slots(picture), **how)
+    return {slot: (one.new_owner, one.key_sources, one.reason) for one in plan.slots for slot in one.slots}
 
 
 def test_slots_without_owner_go_to_their_keys_and_the_rest_is_spread() -> None:
-    made = sound()
+    made = healthy_cluster()
     lost = made.slots[A][-300:]
     made.slots[A] = made.slots[A][:-300]
-    plan = plan_of(made, {B: {lost[0]: 2, lost[1]: 1}, C: {lost[0]: 1}})
+    plan = repairs_by_slot(made, {B: {lost[0]: 2, lost[1]: 1}, C: {lost[0]: 1}})
     assert plan[lost[0]] == (B, (C,), "nobody owns it") and plan[lost[1]] == (B, (), "nobody owns it")
     assert len(plan) == 300
     assert Counter(home for home, _, _ in plan.values())[A] >= 298, "the emptiest takes what has no keys"
 
 
 def test_a_broken_move_is_completed_once_keys_have_arrived() -> None:
-    made = sound()
+    made = healthy_cluster()
     made.opened = {A: ({1: B, 2: B, 3: B}, {}), B: ({}, {1: A, 2: A})}
-    plan = plan_of(made, {A: {1: 4, 2: 4, 3: 4}, B: {1: 1}})
+    plan = repairs_by_slot(made, {A: {1: 4, 2: 4, 3: 4}, B: {1: 1}})
     assert plan == {1: (B, (A,), "half moved"), 2: (A, (), "nothing moved yet"), 3: (A, (), "open")}
 
 
 def test_a_target_that_has_taken_over_already_keeps_the_slot() -> None:
     # NODE was said to the target, which has a new epoch, and the tool died before it told the source.
-    made = sound()
+    made = healthy_cluster()
     made.views[C] = {**made.slots, A: made.slots[A][1:], C: [0, *made.slots[C]]}
     made.opened = {A: ({0: C}, {})}
-    assert plan_of(made, {A: {0: 3}, C: {0: 9}})[0] == (C, (A,), "several owners")
+    assert repairs_by_slot(made, {A: {0: 3}, C: {0: 9}})[0] == (C, (A,), "several owners")
 
 
 def test_an_importing_node_gives_back_what_it_has() -> None:
-    made = sound()
+    made = healthy_cluster()
     made.opened = {B: ({}, {1: A}), C: ({}, {1: A})}
-    assert plan_of(made, {A: {1: 1}, B: {1: 2}}) == {1: (A, (B,), "open")}
+    assert repairs_by_slot(made, {A: {1: 1}, B: {1: 2}}) == {1: (A, (B,), "open")}
 
 
 def test_stray_keys_come_home() -> None:
-    picture = sound().picture()
-    plan = repairs(picture, {A: {16000: 2, 0: 1}, B: {}, C: {}}, range(SLOT_COUNT))
-    assert [(one.slots, one.home, one.movers) for one in plan.slots] == [((16000,), C, (A,))]
+    picture = healthy_cluster().observe()
+    plan = plan_repairs(picture, {A: {16000: 2, 0: 1}, B: {}, C: {}}, range(SLOT_COUNT))
+    assert [(one.slots, one.new_owner, one.key_sources) for one in plan.slots] == [((16000,), C, (A,))]
 
 
 def test_slots_of_who_does_not_answer_need_a_word() -> None:
-    made = sound()
+    made = healthy_cluster()
     made.dead.add(B)
-    picture = made.picture()
-    plan = repairs(picture, {}, suspects(picture))
-    assert not plan and len(plan.refused) == 1 and "--fix-with-unreachable-primaries" in plan.refused[0]
-    taken = plan_of(made, unreachable_too=True)
+    picture = made.observe()
+    plan = plan_repairs(picture, {}, find_broken_slots(picture))
+    assert not plan and len(plan.skipped) == 1 and "--fix-with-unreachable-primaries" in plan.skipped[0]
+    taken = repairs_by_slot(made, reassign_unreachable=True)
     assert sorted(taken) == made.slots[B]
     homes = Counter(home for home, _, _ in taken.values())
     assert set(homes) == {A, C} and abs(homes[A] - homes[C]) <= 2
@@ -391,19 +400,19 @@ def test_slots_of_who_does_not_answer_need_a_word() -> None:
 
 def test_who_is_well_in_the_others_eyes_loses_no_slot() -> None:
     """It wants another password, say, or a firewall stands between it and the tool."""
-    made = sound()
+    made = healthy_cluster()
     made.mute.add(B)
-    picture = made.picture()
-    plan = repairs(picture, {}, suspects(picture), unreachable_too=True)
-    assert not plan and len(plan.refused) == 1 and "(gone), but the other nodes do not miss it" in plan.refused[0]
-    (found,) = problems(picture)
+    picture = made.observe()
+    plan = plan_repairs(picture, {}, find_broken_slots(picture), reassign_unreachable=True)
+    assert not plan and len(plan.skipped) == 1 and "(gone), but the other nodes do not miss it" in plan.skipped[0]
+    (found,) = find_problems(picture)
     assert found.kind == "unreachable" and "do not miss it" in found.advice
 
 
 @settings(max_examples=60, deadline=None)
 @given(st.data())
 def test_a_repair_names_every_broken_slot_once_and_loses_no_key(data: st.DataObject) -> None:
-    made = sound()
+    made = healthy_cluster()
     some = data.draw(st.lists(st.integers(0, SLOT_COUNT - 1), min_size=1, max_size=8, unique=True))
     nodes = st.sampled_from([A, B, C])
     keys: dict[NodeId, dict[int, int]] = {A: {}, B: {}, C: {}}
@@ -422,17 +431,17 @@ def test_a_repair_names_every_broken_slot_once_and_loses_no_key(data: st.DataObj
             made.opened[one][0][slot] = other
         if kind in ("both", "importing"):
             made.opened[other][1][slot] = one
-    picture = made.picture()
-    plan = repairs(picture, keys, range(SLOT_COUNT))
+    picture = made.observe()
+    plan = plan_repairs(picture, keys, range(SLOT_COUNT))
     named = [slot for repair in plan.slots for slot in repair.slots]
     assert len(named) == len(set(named))
-    assert set(named) >= set(suspects(picture))
+    assert set(named) >= set(find_broken_slots(picture))
     homes = {slot: repair for repair in plan.slots for slot in repair.slots}
     for node, counts in keys.items():
         for slot in counts:
             repair = homes.get(slot)
-            home = repair.home if repair else picture.owners[slot]
-            assert node == home or (repair is not None and node in repair.movers), "its keys would be left behind"
+            home = repair.new_owner if repair else picture.owners[slot]
+            assert node == home or (repair is not None and node in repair.key_sources), "its keys would be left behind"
     for repair in plan.slots:
-        assert repair.home not in repair.movers
-        assert repair.owner not in repair.movers[1:], "the owner's keys go first"
+        assert repair.new_owner not in repair.key_sources
+        assert repair.current_owner not in repair.key_sources[1:], "the owner's keys go first"

@@ -6,14 +6,27 @@ import pytest
 from msgspec.structs import replace
 
 from hashslot.cluster import lease
-from hashslot.cluster.events import Effect, Log, Send, Tick
+from hashslot.cluster.events import Effect, Log, SendMessage, Tick
 from hashslot.cluster.health import rejoin_delay_ms
-from hashslot.cluster.machine import Cluster
+from hashslot.cluster.machine import ClusterMachine
 from hashslot.cluster.slots import slots_to_bitmap
 from hashslot.gossip.ids import NodeId
 from hashslot.gossip.members import FAIL
 from hashslot.gossip.messages import MessageType, NodeFlag, Ping, Update
-from tests.cluster.machines import ME, NOW, SETTINGS, SLOTS, B, C, Caller, D, Peer, header, ping, three
+from tests.cluster.machines import (
+    ME,
+    NOW,
+    SETTINGS,
+    SLOTS,
+    B,
+    C,
+    D,
+    InboundPeer,
+    OutboundPeer,
+    header,
+    ping,
+    three_shard_machine,
+)
 
 T = SETTINGS.node_timeout_ms
 HEADERS = {
@@ -22,15 +35,15 @@ HEADERS = {
 }
 
 
-class Three:
+class ThreeShards:
     """The machine among peers that answer at once, as far as they do."""
 
     def __init__(self) -> None:
-        self.cluster: Cluster = three()
+        self.cluster: ClusterMachine = three_shard_machine()
         self.logs: list[str] = []
         self.now_ms = NOW
         self.cluster.step(Tick(), NOW)
-        self.peers = {node: Peer(self.cluster, node) for node in HEADERS}
+        self.peers = {node: OutboundPeer(self.cluster, node) for node in HEADERS}
         self.answering = set(HEADERS)
         self.tick()
 
@@ -38,20 +51,20 @@ class Three:
         self.now_ms += after_ms
         effects = self.cluster.step(Tick(), self.now_ms)
         self.logs += [one.text for one in effects if isinstance(one, Log)]
-        self.answer()
+        self.answer_pings()
 
-    def answer(self) -> list[Effect]:
+    def answer_pings(self) -> list[Effect]:
         """Every ping has its pong."""
         effects: list[Effect] = []
         for node in HEADERS:
             link = self.cluster.members[node].link
-            while node in self.answering and link is not None and link.pings:
-                effects += self.say(node, ping(HEADERS[node], kind=MessageType.PONG))
+            while node in self.answering and link is not None and link.pending_pings:
+                effects += self.send_from(node, ping(HEADERS[node], kind=MessageType.PONG))
         return effects
 
-    def say(self, node: NodeId, message: Ping | Update) -> list[Effect]:
+    def send_from(self, node: NodeId, message: Ping | Update) -> list[Effect]:
         self.peers[node].now_ms = self.now_ms
-        return self.peers[node].says(message)
+        return self.peers[node].send(message)
 
     def until_ms(self) -> int:
         until_ms = self.cluster.serves_until_ms
@@ -60,24 +73,24 @@ class Three:
 
 
 def test_the_lease_counts_from_when_the_answered_ping_was_sent() -> None:
-    world = Three()
+    world = ThreeShards()
     for _ in range(20):
         world.tick(100)
     assert world.now_ms + T - 400 <= world.until_ms() <= world.now_ms + T
     world.answering = {D}
     world.tick(100)
-    sent_ms = {node: world.cluster.members[node].link.pings for node in (B, C)}  # type: ignore[union-attr]
-    before = lease.end_ms(world.cluster)
+    sent_ms = {node: world.cluster.members[node].link.pending_pings for node in (B, C)}  # type: ignore[union-attr]
+    before = lease.expiry_ms(world.cluster)
     for _ in range(7):
         world.tick(100)
-    assert lease.end_ms(world.cluster) == before, "a replica is no voter"
-    sent_ms = {node: list(world.cluster.members[node].link.pings) for node in (B, C)}  # type: ignore[union-attr]
-    world.say(C, ping(HEADERS[C], kind=MessageType.PONG))
-    assert lease.end_ms(world.cluster) == sent_ms[C][0] + T, "one other of three is a majority with this node"
+    assert lease.expiry_ms(world.cluster) == before, "a replica is no voter"
+    sent_ms = {node: list(world.cluster.members[node].link.pending_pings) for node in (B, C)}  # type: ignore[union-attr]
+    world.send_from(C, ping(HEADERS[C], kind=MessageType.PONG))
+    assert lease.expiry_ms(world.cluster) == sent_ms[C][0] + T, "one other of three is a majority with this node"
 
 
 def test_without_a_majority_it_ends_to_the_tick() -> None:
-    world = Three()
+    world = ThreeShards()
     for _ in range(10):
         world.tick(100)
     end_ms = world.until_ms()
@@ -93,16 +106,16 @@ def test_without_a_majority_it_ends_to_the_tick() -> None:
 
 @pytest.mark.parametrize("jump_ms", [5_000, 86_400_000])
 def test_a_sleep_is_verified_and_forgotten(jump_ms: int) -> None:
-    world = Three()
+    world = ThreeShards()
     for _ in range(10):
         world.tick(100)
     world.now_ms += jump_ms
     world.cluster.check_lease(world.now_ms)
     assert world.until_ms() == 0 and world.cluster.ok
-    world.answer()
+    world.answer_pings()
     world.now_ms += 1
     world.cluster.check_lease(world.now_ms)
-    world.answer()
+    world.answer_pings()
     world.now_ms += 1
     world.cluster.check_lease(world.now_ms)
     assert world.now_ms < world.until_ms() <= world.now_ms + T, "never longer than a timeout"
@@ -112,8 +125,8 @@ def test_a_sleep_is_verified_and_forgotten(jump_ms: int) -> None:
         assert not any(one.flags & (NodeFlag.PFAIL | NodeFlag.FAIL) for one in world.cluster.members.values())
 
 
-def asleep() -> Three:
-    world = Three()
+def after_suspend() -> ThreeShards:
+    world = ThreeShards()
     for _ in range(10):
         world.tick(100)
     world.now_ms += 3 * T
@@ -123,73 +136,73 @@ def asleep() -> Three:
 
 
 def test_an_answer_to_a_ping_from_before_proves_nothing() -> None:
-    world = Three()
+    world = ThreeShards()
     for _ in range(10):
         world.tick(100)
     world.answering = set()
     world.tick(300)
-    pings = {node: list(world.cluster.members[node].link.pings) for node in (B, C)}  # type: ignore[union-attr]
+    pings = {node: list(world.cluster.members[node].link.pending_pings) for node in (B, C)}  # type: ignore[union-attr]
     assert all(pings.values())
     world.now_ms += 3 * T
     for node in (B, C):
-        world.say(node, ping(HEADERS[node], kind=MessageType.PONG))
+        world.send_from(node, ping(HEADERS[node], kind=MessageType.PONG))
     world.cluster.check_lease(world.now_ms)
     assert world.until_ms() == 0
     for node in (B, C):
         for _ in range(len(pings[node]) - 1):
-            world.say(node, ping(HEADERS[node], kind=MessageType.PONG))
-    assert not world.cluster.lease.second
+            world.send_from(node, ping(HEADERS[node], kind=MessageType.PONG))
+    assert not world.cluster.lease.in_second_round
 
 
 def test_two_rounds_and_the_replicas_word() -> None:
-    world = asleep()
+    world = after_suspend()
     world.answering = {B, C}
-    world.answer()
+    world.answer_pings()
     world.now_ms += 1
     world.cluster.check_lease(world.now_ms)
-    world.answer()
+    world.answer_pings()
     world.now_ms += 1
     world.cluster.check_lease(world.now_ms)
     assert world.until_ms() == 0, "the replica has said nothing yet: it may be the successor"
     world.answering = {B, C, D}
-    world.answer()
+    world.answer_pings()
     assert world.until_ms() > world.now_ms
 
 
 def test_the_successor_is_heard_before_anything_is_served() -> None:
-    world = asleep()
+    world = after_suspend()
     heir = header(D, 4, current_epoch=4, slots=slots_to_bitmap(SLOTS[ME]))
     for node in (B, C):
-        world.say(node, ping(HEADERS[node], kind=MessageType.PONG))
-    world.say(D, ping(heir, kind=MessageType.PONG))
+        world.send_from(node, ping(HEADERS[node], kind=MessageType.PONG))
+    world.send_from(D, ping(heir, kind=MessageType.PONG))
     assert world.cluster.myself.is_replica and world.cluster.serves_until_ms is None
-    assert not any(world.cluster.served)
+    assert not any(world.cluster.served_slots)
 
 
 def test_a_voter_that_knows_better_says_so_before_its_pong() -> None:
     """Over the link that the outdated primary has made: there it can believe it."""
-    cluster = three()
+    cluster = three_shard_machine()
     cluster.step(Tick(), NOW)
     claim = header(B, 2, slots=slots_to_bitmap([*SLOTS[B], *SLOTS[C]]))
-    caller = Caller(cluster, B)
-    sent = [one for one in caller.says(ping(claim)) if isinstance(one, Send) and one.link == caller.link]
+    caller = InboundPeer(cluster, B)
+    sent = [one for one in caller.send(ping(claim)) if isinstance(one, SendMessage) and one.link == caller.link]
     assert [type(one.message) for one in sent] == [Update, Ping]
-    world = asleep()
+    world = after_suspend()
     update = Update(replace(header(B, 2), current_epoch=4), 4, D, slots_to_bitmap(SLOTS[ME]))
-    world.say(B, update)
+    world.send_from(B, update)
     assert world.cluster.myself.is_replica and world.cluster.slotmap.count(D) == len(SLOTS[ME])
 
 
 def test_whom_a_rumour_names_as_owner_must_speak() -> None:
     """A real server sends its UPDATE over its own link: no proof, but a reason to wait for the one it names."""
-    world = asleep()
+    world = after_suspend()
     world.answering = {B, C}
     world.cluster.members[D].flags |= NodeFlag.PFAIL
-    rumour = Caller(world.cluster, B)
+    rumour = InboundPeer(world.cluster, B)
     rumour.now_ms = world.now_ms
-    rumour.says(Update(header(B, 2), 4, D, slots_to_bitmap(SLOTS[ME])))
+    rumour.send(Update(header(B, 2), 4, D, slots_to_bitmap(SLOTS[ME])))
     for _ in range(3):
-        world.answer()
+        world.answer_pings()
         world.now_ms += 1
         world.cluster.check_lease(world.now_ms)
     assert world.until_ms() == 0 and world.cluster.myself.is_primary
@@ -199,30 +212,30 @@ def test_whom_a_rumour_names_as_owner_must_speak() -> None:
 
 
 def test_renewing_asks_no_more_voters_than_the_majority_takes() -> None:
-    world = Three()
+    world = ThreeShards()
     for member in world.cluster.members.values():
         member.pong_received_ms = NOW + 60_000  # As gossip tells it: the ordinary pings see no need.
     world.answering = set()
     asked: set[NodeId] = set()
     for at_ms in range(100, 700, 100):
         world.cluster.step(Tick(), NOW + at_ms)
-        asked |= {node for node in (B, C) if world.cluster.members[node].link.pings}  # type: ignore[union-attr]
+        asked |= {node for node in (B, C) if world.cluster.members[node].link.pending_pings}  # type: ignore[union-attr]
         if at_ms == 600:
             assert len(asked) == 1
     world.now_ms = NOW + 600
     for at_ms in range(700, 1300, 100):
         world.cluster.step(Tick(), NOW + at_ms)
-    assert all(world.cluster.members[node].link.pings for node in (B, C)), "another when the first is silent"  # type: ignore[union-attr]
+    assert all(world.cluster.members[node].link.pending_pings for node in (B, C)), "another when the first is silent"  # type: ignore[union-attr]
 
 
 def test_who_slept_while_the_cluster_was_down_does_not_serve_on_the_first_answer() -> None:
     """Down for a slot without an owner, then SIGSTOP: others may have replaced this node meanwhile."""
-    world = Three()
+    world = ThreeShards()
     for _ in range(60):
         world.tick(100)
     other = world.cluster.members[C]
     other.flags |= FAIL
-    world.cluster.out.reassess = True
+    world.cluster.outbox.needs_state_update = True
     world.tick(100)
     assert not world.cluster.ok
     world.now_ms += 60_000

@@ -15,12 +15,12 @@ from hashslot.cluster.events import (
     LinkOpened,
     Persist,
     RoleChanged,
-    Send,
+    SendMessage,
     StateChanged,
     Tick,
 )
-from hashslot.cluster.machine import Cluster
-from hashslot.cluster.slotmap import SlotMap, bits_of, slots_in
+from hashslot.cluster.machine import ClusterMachine
+from hashslot.cluster.slotmap import SlotMap, bits_to_slots, slots_to_bits
 from hashslot.cluster.slots import slots_to_bitmap
 from hashslot.gossip.ids import NodeId, ShardId
 from hashslot.gossip.messages import (
@@ -38,44 +38,44 @@ from tests.cluster.machines import (
     C,
     D,
     address,
-    of_kind,
+    effects_of_type,
+    make_saved_state,
     primary,
     replica,
-    saved,
-    three,
+    three_shard_machine,
 )
 
 # --- starting -------------------------------------------------------------------------------------
 
 
 def test_a_new_node_is_saved_before_it_speaks() -> None:
-    cluster = Cluster(SETTINGS, Random(1), now_ms=NOW)
+    cluster = ClusterMachine(SETTINGS, Random(1), now_ms=NOW)
     effects = cluster.operations.meet("10.0.0.9", 7000, 17000, NOW)
     assert effects == [Persist(), Connect(1, "10.0.0.9", 17000)]
-    (sent,) = of_kind(cluster.step(LinkOpened(1), NOW), Send)
-    assert isinstance(sent, Send) and isinstance(sent.message, Ping) and sent.message.type is MessageType.MEET
+    (sent,) = effects_of_type(cluster.step(LinkOpened(1), NOW), SendMessage)
+    assert isinstance(sent, SendMessage) and isinstance(sent.message, Ping) and sent.message.type is MessageType.MEET
 
 
 def test_what_is_saved_is_what_was_restored() -> None:
-    state = replace(three().saved_state(), migrating={5: B}, importing={6000: B}, last_vote_epoch=2)
-    again = Cluster.from_saved(state, SETTINGS, Random(2), now_ms=NOW).saved_state()
+    state = replace(three_shard_machine().saved_state(), migrating={5: B}, importing={6000: B}, last_vote_epoch=2)
+    again = ClusterMachine.from_saved(state, SETTINGS, Random(2), now_ms=NOW).saved_state()
     assert again == state
 
 
 def test_a_replica_follows_its_primary_on_the_first_tick_alone() -> None:
-    state = saved(primary(B, 2), replica(ME, B, NodeFlag.MYSELF))
-    cluster = Cluster.from_saved(state, SETTINGS, Random(1), now_ms=NOW)
-    assert of_kind(cluster.step(Tick(), NOW), RoleChanged) == [RoleChanged(B, address(B))]
-    assert not of_kind(cluster.step(Tick(), NOW + 100), RoleChanged)
+    state = make_saved_state(primary(B, 2), replica(ME, B, NodeFlag.MYSELF))
+    cluster = ClusterMachine.from_saved(state, SETTINGS, Random(1), now_ms=NOW)
+    assert effects_of_type(cluster.step(Tick(), NOW), RoleChanged) == [RoleChanged(B, address(B))]
+    assert not effects_of_type(cluster.step(Tick(), NOW + 100), RoleChanged)
 
 
 def test_the_table_of_served_slots_is_changed_in_place() -> None:
-    cluster = three()
-    served = cluster.served
+    cluster = three_shard_machine()
+    served = cluster.served_slots
     assert not any(served)
     effects = cluster.step(Tick(), NOW)
     assert StateChanged(True) in effects
-    assert served is cluster.served and served.count(1) == THIRD and served[0] and not served[THIRD]
+    assert served is cluster.served_slots and served.count(1) == THIRD and served[0] and not served[THIRD]
     cluster.operations.set_slot_migrating(7, B, NOW)
     assert not served[7]
     cluster.operations.set_slot_stable(7, NOW)
@@ -84,9 +84,9 @@ def test_the_table_of_served_slots_is_changed_in_place() -> None:
 
 # --- orders ---------------------------------------------------------------------------------------
 
-Order = Callable[[Cluster], object]
+Operation = Callable[[ClusterMachine], object]
 
-REFUSED: list[tuple[str, Order]] = [
+REFUSED: list[tuple[str, Operation]] = [
     ("ERR Invalid node address specified: nowhere:7000", lambda c: c.operations.meet("nowhere", 7000, 17000, NOW)),
     ("ERR Invalid node address specified: 10.0.0.1:0", lambda c: c.operations.meet("10.0.0.1", 0, 17000, NOW)),
     ("ERR Invalid node address specified: 10.0.0.1:7000", lambda c: c.operations.meet("10.0.0.1", 7000, 65536, NOW)),
@@ -115,8 +115,8 @@ REFUSED: list[tuple[str, Order]] = [
 
 
 @pytest.mark.parametrize(("error", "order"), REFUSED, ids=[error for error, _ in REFUSED])
-def test_an_order_that_is_refused_changes_nothing(error: str, order: Order) -> None:
-    cluster = three()
+def test_an_order_that_is_refused_changes_nothing(error: str, order: Operation) -> None:
+    cluster = three_shard_machine()
     before = cluster.saved_state()
     with pytest.raises(ClusterError) as caught:
         order(cluster)
@@ -125,8 +125,8 @@ def test_an_order_that_is_refused_changes_nothing(error: str, order: Order) -> N
 
 
 def test_what_a_replica_may_not() -> None:
-    state = saved(primary(B, 2), replica(ME, B, NodeFlag.MYSELF))
-    cluster = Cluster.from_saved(state, SETTINGS, Random(1), now_ms=NOW)
+    state = make_saved_state(primary(B, 2), replica(ME, B, NodeFlag.MYSELF))
+    cluster = ClusterMachine.from_saved(state, SETTINGS, Random(1), now_ms=NOW)
     with pytest.raises(ClusterError, match=r"^ERR Please use SETSLOT only with masters\.$"):
         cluster.operations.set_slot_stable(1, NOW)
     with pytest.raises(ClusterError, match=r"^ERR Can't forget my master!$"):
@@ -137,43 +137,43 @@ def test_what_a_replica_may_not() -> None:
 
 
 def test_config_epochs_by_hand() -> None:
-    cluster = Cluster(SETTINGS, Random(1), now_ms=NOW)
+    cluster = ClusterMachine(SETTINGS, Random(1), now_ms=NOW)
     assert cluster.operations.set_config_epoch(7, NOW)[0] == Persist()
     assert (cluster.current_epoch, cluster.myself.config_epoch) == (7, 7)
     with pytest.raises(ClusterError, match=r"^ERR Node config epoch is already non-zero$"):
         cluster.operations.set_config_epoch(8, NOW)
     assert cluster.operations.bump_epoch(NOW)[:2] == (False, 7), "it is the greatest already"
-    bumped = three().operations.bump_epoch(NOW)
+    bumped = three_shard_machine().operations.bump_epoch(NOW)
     assert bumped[:2] == (True, 6) and bumped[2][0] == Persist(), "the first of four by id: 1, 6, 11"
 
 
 def test_adding_slots_ends_their_import_and_reset_ends_all() -> None:
-    cluster = three()
+    cluster = three_shard_machine()
     cluster.operations.set_slot_importing(THIRD, B, NOW)
     cluster.operations.del_slots([THIRD], NOW)
     cluster.operations.add_slots([THIRD], NOW)
     assert not cluster.slotmap.importing and cluster.slotmap.owner_of(THIRD) == ME
     cluster.operations.reset(True, False, NOW)
-    assert cluster.slotmap.assigned == 0 and len(cluster.members) == 1 and cluster.myself.id != ME
+    assert cluster.slotmap.assigned_count == 0 and len(cluster.members) == 1 and cluster.myself.id != ME
 
 
 def test_only_owners_wait_for_the_disk() -> None:
     """As in Redis: a loss of power may forget that a slot was open, and never who has got it."""
-    cluster = three()
+    cluster = three_shard_machine()
     give = cluster.operations
-    assert give.set_slot_importing(THIRD, B, NOW)[0] == Persist(lasting=False)
-    assert give.set_slot_migrating(0, B, NOW)[0] == Persist(lasting=False)
-    assert give.set_slot_stable(0, NOW)[0] == Persist(lasting=False)
+    assert give.set_slot_importing(THIRD, B, NOW)[0] == Persist(durable=False)
+    assert give.set_slot_migrating(0, B, NOW)[0] == Persist(durable=False)
+    assert give.set_slot_stable(0, NOW)[0] == Persist(durable=False)
     assert give.set_slot_node(THIRD, ME, False, NOW)[0] == Persist(), "its own, and a new epoch"
     assert give.set_slot_node(1, B, False, NOW)[0] == Persist(), "given away"
-    assert give.set_slot_node(1, B, False, NOW)[0] == Persist(lasting=False), "known already"
+    assert give.set_slot_node(1, B, False, NOW)[0] == Persist(durable=False), "known already"
 
 
 def test_assigning_the_last_slot_away_makes_a_replica() -> None:
-    state = saved(primary(B, 2), replace(primary(ME, 1, NodeFlag.MYSELF), slots=slots_to_bitmap([9])))
-    cluster = Cluster.from_saved(state, SETTINGS, Random(1), now_ms=NOW)
+    state = make_saved_state(primary(B, 2), replace(primary(ME, 1, NodeFlag.MYSELF), slots=slots_to_bitmap([9])))
+    cluster = ClusterMachine.from_saved(state, SETTINGS, Random(1), now_ms=NOW)
     effects = cluster.operations.set_slot_node(9, B, False, NOW)
-    assert of_kind(effects, RoleChanged) == [RoleChanged(B, address(B))]
+    assert effects_of_type(effects, RoleChanged) == [RoleChanged(B, address(B))]
     assert cluster.myself.is_replica and cluster.myself.primary is cluster.members[B]
 
 
@@ -182,7 +182,7 @@ def test_assigning_the_last_slot_away_makes_a_replica() -> None:
 
 def test_bits_and_slots() -> None:
     for slots in ([], [0], [SLOT_COUNT - 1], [1, 5, 9], list(range(100, 300)), list(range(SLOT_COUNT))):
-        assert slots_in(bits_of(slots)) == slots
+        assert bits_to_slots(slots_to_bits(slots)) == slots
 
 
 def test_the_table_against_a_plain_one() -> None:
@@ -193,14 +193,14 @@ def test_the_table_against_a_plain_one() -> None:
         first = random.randrange(SLOT_COUNT)
         slots = range(first, min(SLOT_COUNT, first + random.choice((1, 3, 40, 2000))))
         node = random.choice(nodes)
-        table.assign(bits_of(slots), node)
+        table.assign(slots_to_bits(slots), node)
         for slot in slots:
             plain.pop(slot, None)
             if node is not None:
                 plain[slot] = node
     assert {slot: owner for slot in range(SLOT_COUNT) if (owner := table.owner_of(slot)) is not None} == plain
-    assert table.assigned == len(plain)
+    assert table.assigned_count == len(plain)
     for owner in (ME, B, C):
         owned = sorted(slot for slot, one in plain.items() if one == owner)
         assert table.bitmap(owner) == slots_to_bitmap(owned) and table.count(owner) == len(owned)
-        assert [slot for start, end in table.slots_of(owner) for slot in range(start, end + 1)] == owned
+        assert [slot for start, end in table.ranges_of(owner) for slot in range(start, end + 1)] == owned

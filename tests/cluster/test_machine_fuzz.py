@@ -12,48 +12,48 @@ from hashslot.cluster.events import (
     LinkAccepted,
     LinkClosed,
     LinkOpened,
+    MessageReceived,
     Persist,
-    Received,
-    Send,
+    SendMessage,
     Tick,
 )
-from hashslot.cluster.machine import Cluster
+from hashslot.cluster.machine import ClusterMachine
 from hashslot.cluster.nodes_conf import format_nodes_conf, parse_nodes_conf
-from hashslot.cluster.slotmap import bits_of
+from hashslot.cluster.slotmap import slots_to_bits
 from hashslot.cluster.slots import slots_to_bitmap
 from hashslot.gossip.ids import NodeId, ShardId
 from hashslot.gossip.members import FAIL, HANDSHAKE, PFAIL, PRIMARY, REPLICA
 from hashslot.gossip.messages import (
     SLOT_COUNT,
+    BusHeader,
     Extensions,
     Fail,
     FailoverAuthAck,
     FailoverAuthRequest,
     GossipEntry,
-    Header,
     LightPublish,
     Message,
     MessageFlag,
     MessageType,
     MfStart,
-    Module,
+    ModuleMessage,
     NodeFlag,
     Ping,
     Publish,
     Update,
 )
-from tests.cluster.machines import ME, NOW, B, C, D, three
+from tests.cluster.machines import ME, NOW, B, C, D, three_shard_machine
 
 POOL = [ME, B, C, D, *(NodeId(digit * 40) for digit in "16789af")]
 IPS = ["10.0.0.11", "10.0.0.12", "10.0.0.13", "10.0.0.99", "", "::1"]
 
 
-class Chaos:
+class MachineFuzzer:
     """Draws messages and orders that no honest peer would send, beside those that one would."""
 
     def __init__(self, seed: int) -> None:
         self.random = Random(seed)
-        self.cluster = three(require_full_coverage=bool(seed % 2))
+        self.cluster = three_shard_machine(require_full_coverage=bool(seed % 2))
         self.now_ms = NOW
         self.links: list[int] = []
 
@@ -67,9 +67,9 @@ class Chaos:
         first = self.random.randrange(SLOT_COUNT)
         return slots_to_bitmap(range(first, min(SLOT_COUNT, first + self.random.choice((0, 1, 100, 6000)))))
 
-    def _header(self) -> Header:
+    def _header(self) -> BusHeader:
         random = self.random
-        return Header(
+        return BusHeader(
             self._node(), random.randrange(3), random.choice((0, 17000)), self._flags(), random.randrange(12),
             random.choice((random.randrange(12), 2**64 - 1)), random.randrange(100), self._slots(),
             random.choice((None, self._node())), random.choice(IPS), 0, True,
@@ -97,10 +97,10 @@ class Chaos:
             FailoverAuthAck(header),
             Update(header, random.randrange(20), self._node(), self._slots()),
             MfStart(header),
-            Module(header, 1, 2, b"x"),
+            ModuleMessage(header, 1, 2, b"x"),
         )[kind - 6]
 
-    def act(self) -> list[object]:
+    def random_step(self) -> list[object]:
         """One random event or order; its effects."""
         random, cluster = self.random, self.cluster
         self.now_ms += random.choice((0, 1, 50, 100, 900))
@@ -108,17 +108,17 @@ class Chaos:
         if kind < 4:
             return list(cluster.step(Tick(), self.now_ms))
         if kind == 4 or not self.links:
-            self.links.append(cluster.new_link())
+            self.links.append(cluster.new_link_id())
             return list(cluster.step(LinkAccepted(self.links[-1], random.choice(IPS), "10.0.0.5"), self.now_ms))
         if kind == 5:
             return list(cluster.step(LinkClosed(random.choice(self.links)), self.now_ms))
         if kind == 6:
             return list(cluster.step(LinkOpened(random.choice(self.links), "10.0.0.5"), self.now_ms))
         if kind == 7:
-            return self._order()
-        return list(cluster.step(Received(random.choice(self.links[-6:]), self._message()), self.now_ms))
+            return self._random_operation()
+        return list(cluster.step(MessageReceived(random.choice(self.links[-6:]), self._message()), self.now_ms))
 
-    def _order(self) -> list[object]:
+    def _random_operation(self) -> list[object]:
         random, orders, now_ms = self.random, self.cluster.operations, self.now_ms
         slot, node = random.choice((0, 1, 6000, 16383)), self._node()
         choices = (
@@ -126,7 +126,7 @@ class Chaos:
             lambda: orders.forget(node, now_ms),
             lambda: orders.replicate(node, False, now_ms),
             lambda: orders.reset(random.random() < 0.3, False, now_ms),
-            lambda: orders.add_slots([slot], now_ms) if self.cluster.owner(slot) is None else [],
+            lambda: orders.add_slots([slot], now_ms) if self.cluster.slot_owner(slot) is None else [],
             lambda: orders.del_slots([slot], now_ms),
             lambda: orders.set_slot_migrating(slot, node, now_ms),
             lambda: orders.set_slot_importing(slot, node, now_ms),
@@ -143,51 +143,51 @@ class Chaos:
             return []
 
 
-def check(cluster: Cluster) -> None:
+def check_invariants(cluster: ClusterMachine) -> None:
     """What must hold of one machine's tables."""
     table, members = cluster.slotmap, cluster.members
     assert members[cluster.myself.id] is cluster.myself
-    assert sorted(member.id for member in cluster.gossip.members.everyone) == sorted(members)
+    assert sorted(member.id for member in cluster.gossip.members.all_members) == sorted(members)
     together = 0
     for owner in table.owners():
         assert not together & table.bits(owner), "a slot with two owners"
         together |= table.bits(owner)
         assert members[owner].slot_count == table.count(owner) > 0
-    assert table.assigned == together.bit_count()
+    assert table.assigned_count == together.bit_count()
     assert {*table.migrating.values(), *table.importing.values()} <= members.keys()
-    for place, member in enumerate(cluster.gossip.members.everyone):
-        assert member.place == place
+    for place, member in enumerate(cluster.gossip.members.all_members):
+        assert member.table_index == place
         assert member.flags & (PFAIL | FAIL) != PFAIL | FAIL
         assert member.primary is None or member in member.primary.replicas
         assert all(replica.primary is member for replica in member.replicas)
         assert member.slot_count == table.count(member.id)
-        for link in (member.link, member.inbound):
+        for link in (member.link, member.inbound_link):
             assert link is None or (cluster.gossip.links[link.id] is link and link.member is member)
     myself = cluster.myself
     assert bool(myself.flags & PRIMARY) != bool(myself.flags & REPLICA)
     assert not myself.flags & (PFAIL | FAIL | HANDSHAKE)
     assert myself.is_primary or not myself.slot_count
-    served = bits_of(slot for slot, one in enumerate(cluster.served) if one)
-    at_rest = ~bits_of(table.migrating) & ~bits_of(table.importing)
+    served = slots_to_bits(slot for slot, one in enumerate(cluster.served_slots) if one)
+    at_rest = ~slots_to_bits(table.migrating) & ~slots_to_bits(table.importing)
     assert served == (table.bits(myself.id) & at_rest if cluster.ok and myself.is_primary else 0)
-    readable = bits_of(slot for slot, one in enumerate(cluster.readable) if one)
+    readable = slots_to_bits(slot for slot, one in enumerate(cluster.readable_slots) if one)
     assert readable == (table.bits(myself.primary.id) & at_rest if cluster.ok and myself.primary else 0)
 
 
 @pytest.mark.parametrize("seed", range(25))
 def test_any_message_in_any_order(seed: int) -> None:
-    chaos = Chaos(seed)
+    chaos = MachineFuzzer(seed)
     for step in range(400):
         epoch, own = chaos.cluster.current_epoch, chaos.cluster.myself.id
-        effects = chaos.act()
+        effects = chaos.random_step()
         chaos.links += [effect.link for effect in effects if isinstance(effect, Connect)]
         assert Persist() not in effects[1:], "whatever is to be saved is saved first"
         if step % 20 == 0:
-            check(chaos.cluster)
+            check_invariants(chaos.cluster)
         if chaos.cluster.myself.id == own:
             assert chaos.cluster.current_epoch >= epoch
-        if chaos.cluster.current_epoch > epoch and any(isinstance(effect, Send) for effect in effects):
+        if chaos.cluster.current_epoch > epoch and any(isinstance(effect, SendMessage) for effect in effects):
             assert effects[0] == Persist()
-    check(chaos.cluster)
+    check_invariants(chaos.cluster)
     state = chaos.cluster.saved_state()
     assert parse_nodes_conf(format_nodes_conf(state)).current_epoch >= state.current_epoch

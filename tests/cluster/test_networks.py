@@ -26,17 +26,17 @@ COMPOSE = "127.0.0.0/8 ::1/128 172.18.0.0/16 !172.18.0.1"
     ],
 )
 def test_containers_are_inside_and_the_gateway_is_not(peer: str, internal: bool) -> None:
-    assert parse_networks(COMPOSE).holds(peer) is internal
+    assert parse_networks(COMPOSE).is_internal(peer) is internal
 
 
 @pytest.mark.parametrize("peer", ["127.0.0.1", "172.18.0.7", "::1", ""])
 def test_without_the_setting_nobody_is_inside(peer: str) -> None:
-    assert not parse_networks("").holds(peer)
+    assert not parse_networks("").is_internal(peer)
 
 
 def test_exceptions_count_wherever_they_stand() -> None:
     assert parse_networks("!10.1.0.0/16 10.0.0.0/8 !10.2.0.1") == parse_networks("10.0.0.0/8 !10.1.0.0/16 !10.2.0.1")
-    assert not parse_networks("!10.1.0.0/16 10.0.0.0/8").holds("10.1.2.3")
+    assert not parse_networks("!10.1.0.0/16 10.0.0.0/8").is_internal("10.1.2.3")
 
 
 @pytest.mark.parametrize("text", ["10.0.0.1/8", "10.0.0.0/33", "node-0", "10.0.0.0/8,11.0.0.0/8", "!", "!!10.0.0.1"])

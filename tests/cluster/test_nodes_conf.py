@@ -9,9 +9,9 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from hashslot.cluster.nodes_conf import NodesConfError, format_nodes_conf, is_whole, parse_nodes_conf
+from hashslot.cluster.nodes_conf import NodesConfError, format_nodes_conf, is_complete, parse_nodes_conf
 from hashslot.cluster.saved_state import SavedNode, SavedState
-from hashslot.cluster.slotmap import Grant
+from hashslot.cluster.slotmap import SlotGrant
 from hashslot.cluster.slots import bitmap_to_ranges, ranges_to_bitmap
 from hashslot.gossip.ids import Address, ClientAddress, NodeId, ShardId
 from hashslot.gossip.messages import NodeFlag
@@ -94,7 +94,7 @@ def test_a_file_of_valkey_91_is_read_with_fields_of_its_own() -> None:
     me = nodes[NodeId("740e0034c9fb9c26483a706f9e14dc287db36694")]
     assert (me.hostname, me.shard_id) == ("v2.example", "d414cd846c6c82d6983706973320cd1ea42afca8")
     assert me.flags == NodeFlag.MYSELF | NodeFlag.REPLICA
-    assert me.for_clients == ClientAddress("127.0.0.9", "::1", 7777)
+    assert me.client_address == ClientAddress("127.0.0.9", "::1", 7777)
     assert nodes[NodeId("d31907262c3dc9f6c632b9d6956d6dda3f3ae94a")].human_nodename == "v-one"
 
 
@@ -160,7 +160,7 @@ def states(draw: st.DrawFn) -> SavedState:
             human_nodename=draw(st.none() | st.text("ab_9", min_size=1, max_size=20)),
             shard_id=draw(st.none() | ids.map(ShardId)),
             primary=None if is_primary else draw(st.sampled_from(primaries)),
-            for_clients=ClientAddress(
+            client_address=ClientAddress(
                 draw(st.none() | st.ip_addresses(v=4).map(str)), draw(st.none() | st.ip_addresses(v=6).map(str)),
                 draw(st.integers(0, 65535)), draw(st.integers(0, 65535)),
             ),
@@ -175,10 +175,10 @@ def states(draw: st.DrawFn) -> SavedState:
         migrating={slot: node for slot, node in opened.items() if slot % 2},
         importing={slot: node for slot, node in opened.items() if not slot % 2},
         grants=tuple(draw(st.lists(st.builds(
-            Grant, ids, ids, st.lists(st.sampled_from(ranges), min_size=1, max_size=3).map(tuple)), max_size=2,
+            SlotGrant, ids, ids, st.lists(st.sampled_from(ranges), min_size=1, max_size=3).map(tuple)), max_size=2,
         ))),
         unclaimed=ranges_to_bitmap(draw(st.lists(st.sampled_from(ranges), max_size=3))),
-        taken=draw(st.dictionaries(ids, st.lists(st.sampled_from(ranges), min_size=1, max_size=3).map(ranges_to_bitmap),
+        recent_imports=draw(st.dictionaries(ids, st.lists(st.sampled_from(ranges), min_size=1, max_size=3).map(ranges_to_bitmap),
                                    max_size=2)),
     )
 
@@ -196,7 +196,7 @@ def test_no_part_of_a_file_is_taken_for_the_whole() -> None:
     """It is refused, or the node votes in no epoch that it knows of."""
     for text in (OURS, REDIS_70, VALKEY_91):
         for length in range(len(text)):
-            assert not is_whole(text[:length].encode())
+            assert not is_complete(text[:length].encode())
             with suppress(NodesConfError):
                 state = parse(text[:length])
                 assert state.last_vote_epoch == state.current_epoch
@@ -229,7 +229,7 @@ def test_a_file_that_people_have_edited_may_lack_its_end(end: str) -> None:
     """It is read, and the node votes in no epoch that the file tells of: in which it has voted last may be cut."""
     text = me(" 0-5") + other(times="0 0 9") + end
     state = parse_nodes_conf(text.encode())
-    assert not is_whole(text.encode()) and is_whole((text + "\n").encode()) == bool(end)
+    assert not is_complete(text.encode()) and is_complete((text + "\n").encode()) == bool(end)
     assert [node.id for node in state.nodes] == [A, B]
     assert (state.current_epoch, state.last_vote_epoch) == (9, 9)
     assert parse_nodes_conf((me() + VARS).encode()).last_vote_epoch == 4

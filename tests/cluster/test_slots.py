@@ -17,12 +17,12 @@ from hashslot.cluster.slots import (
     format_range,
     hash_tag,
     key_slot,
+    parse_range_assignment,
     parse_slot,
-    range_slots_to_assign,
+    parse_slot_assignment,
     ranges_to_bitmap,
-    slots_to_assign,
     slots_to_bitmap,
-    to_ranges,
+    slots_to_ranges,
 )
 
 slot_sets = st.sets(st.integers(0, 16383), max_size=200)
@@ -98,8 +98,8 @@ def test_what_redis_70_does_not_take_as_a_slot(argument: bytes) -> None:
 
 
 Parser = Callable[..., list[int]]
-SLOTS: Parser = slots_to_assign
-RANGES: Parser = range_slots_to_assign
+SLOTS: Parser = parse_slot_assignment
+RANGES: Parser = parse_range_assignment
 
 
 # Every line was put to redis-server 7.0.15 and valkey-server 9.1.2, with slot 5 assigned and no other.
@@ -127,27 +127,27 @@ def test_refusals_of_assignments_in_redis_words_and_order(
 
 
 def test_assignments_that_are_taken() -> None:
-    assert slots_to_assign([b"9", b"2"], lambda slot: False, adding=True) == [9, 2]
-    assert slots_to_assign([b"9", b"2"], lambda slot: True, adding=False) == [9, 2]
-    assert range_slots_to_assign([b"4", b"6", b"1", b"1"], lambda slot: False, adding=True) == [4, 5, 6, 1]
-    assert range_slots_to_assign([], lambda slot: False, adding=True) == []
+    assert parse_slot_assignment([b"9", b"2"], lambda slot: False, adding=True) == [9, 2]
+    assert parse_slot_assignment([b"9", b"2"], lambda slot: True, adding=False) == [9, 2]
+    assert parse_range_assignment([b"4", b"6", b"1", b"1"], lambda slot: False, adding=True) == [4, 5, 6, 1]
+    assert parse_range_assignment([], lambda slot: False, adding=True) == []
 
 
 # --- ranges and bitmaps ---------------------------------------------------------------------------
 
 
 def test_ranges_are_the_fewest_that_hold_the_slots() -> None:
-    assert to_ranges([]) == []
-    assert to_ranges([0]) == [(0, 0)]
-    assert to_ranges([5, 3, 4, 4, 9, 16383]) == [(3, 5), (9, 9), (16383, 16383)]
-    assert to_ranges(range(16384)) == [(0, 16383)]
+    assert slots_to_ranges([]) == []
+    assert slots_to_ranges([0]) == [(0, 0)]
+    assert slots_to_ranges([5, 3, 4, 4, 9, 16383]) == [(3, 5), (9, 9), (16383, 16383)]
+    assert slots_to_ranges(range(16384)) == [(0, 16383)]
     assert [format_range(slots) for slots in ((3, 3), (3, 5))] == ["3", "3-5"]
 
 
 @settings(max_examples=150, deadline=None)
 @given(slot_sets)
 def test_every_spelling_holds_the_same_slots(slots: set[int]) -> None:
-    ranges = to_ranges(slots)
+    ranges = slots_to_ranges(slots)
     bitmap = slots_to_bitmap(slots)
     assert expand_ranges(ranges) == sorted(slots)
     assert len(bitmap) == 2048

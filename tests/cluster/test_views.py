@@ -11,22 +11,22 @@ from msgspec.structs import replace
 
 from hashslot.cluster.views import (
     BusCounters,
+    ClientProfile,
     ClusterView,
     EndpointType,
     LinkView,
     NodeView,
-    Viewer,
+    build_links_reply,
+    build_replicas_reply,
+    build_shards_reply,
+    build_slots_reply,
+    client_endpoint,
     client_port,
-    endpoint,
-    flag_names,
-    info_text,
-    links_list,
-    nodes_text,
-    replicas_lines,
-    shards_list,
-    slots_list,
+    format_flags,
+    format_info_reply,
+    format_nodes_reply,
 )
-from hashslot.gossip.ids import AS_FOR_NODES, Address, ClientAddress, NodeId, ShardId
+from hashslot.gossip.ids import NO_CLIENT_ADDRESS, Address, ClientAddress, NodeId, ShardId
 from hashslot.gossip.messages import MessageType, NodeFlag
 
 A, B, C = NodeId("f0" * 20), NodeId("47" * 20), NodeId("38" * 20)
@@ -44,10 +44,10 @@ NODE_C = NodeView(
     pong_received_ms=1795253953260, config_epoch=1, connected=True, offset=14,
 )
 CLUSTER = ClusterView((NODE_C, NODE_A, NODE_B), current_epoch=3, migrating={5: B})
-IP, HOSTNAME, UNKNOWN = (Viewer(kind) for kind in (EndpointType.IP, EndpointType.HOSTNAME, EndpointType.UNKNOWN))
+IP, HOSTNAME, UNKNOWN = (ClientProfile(kind) for kind in (EndpointType.IP, EndpointType.HOSTNAME, EndpointType.UNKNOWN))
 
 
-def seen(*nodes: NodeView, **fields: object) -> ClusterView:
+def make_view(*nodes: NodeView, **fields: object) -> ClusterView:
     return replace(CLUSTER, nodes=nodes, **fields)  # type: ignore[arg-type]
 
 
@@ -58,7 +58,7 @@ def nodes_of(shard: dict[bytes, object]) -> list[dict[bytes, object]]:
 
 
 def test_nodes() -> None:
-    assert nodes_text(CLUSTER, IP).decode() == (
+    assert format_nodes_reply(CLUSTER, IP).decode() == (
         f"{C} 127.0.0.1:21010@31010,c.example slave {A} 0 1795253953260 1 connected\n"
         f"{A} 127.0.0.1:24412@34412,a.example myself,master - 0 0 1 connected 0-10 20-30 40 [5->-{B}]\n"
         f"{B} 127.0.0.1:29270@39270 master - 0 1795253953461 2 connected 11-12\n"
@@ -67,17 +67,17 @@ def test_nodes() -> None:
 
 def test_a_node_that_knows_nobody_and_not_even_its_address() -> None:
     me = NodeView(A, Address("", 22808, 32808), NodeFlag.PRIMARY | NodeFlag.MYSELF, connected=True, slots=((5, 5),))
-    alone = seen(me, migrating={})
-    assert nodes_text(alone, IP) == f"{A} :22808@32808 myself,master - 0 0 0 connected 5\n".encode()
-    assert slots_list(alone, IP) == [[5, 5, [b"", 22808, A.encode(), {}]]]
-    assert slots_list(alone, HOSTNAME) == [[5, 5, [b"?", 22808, A.encode(), {b"ip": b""}]]]
-    assert slots_list(alone, UNKNOWN) == [[5, 5, [None, 22808, A.encode(), {b"ip": b""}]]]
-    assert shards_list(alone, IP)[0][b"slots"] == [5, 5]
+    alone = make_view(me, migrating={})
+    assert format_nodes_reply(alone, IP) == f"{A} :22808@32808 myself,master - 0 0 0 connected 5\n".encode()
+    assert build_slots_reply(alone, IP) == [[5, 5, [b"", 22808, A.encode(), {}]]]
+    assert build_slots_reply(alone, HOSTNAME) == [[5, 5, [b"?", 22808, A.encode(), {b"ip": b""}]]]
+    assert build_slots_reply(alone, UNKNOWN) == [[5, 5, [None, 22808, A.encode(), {b"ip": b""}]]]
+    assert build_shards_reply(alone, IP)[0][b"slots"] == [5, 5]
 
 
 def test_open_slots_are_shown_by_slot_whichever_way_they_go() -> None:
-    view = seen(NODE_A, migrating={9: B, 3: B}, importing={7: C})
-    assert nodes_text(view, IP).endswith(f" 40 [3->-{B}] [7-<-{C}] [9->-{B}]\n".encode())
+    view = make_view(NODE_A, migrating={9: B, 3: B}, importing={7: C})
+    assert format_nodes_reply(view, IP).endswith(f" 40 [3->-{B}] [7-<-{C}] [9->-{B}]\n".encode())
 
 
 @pytest.mark.parametrize(
@@ -93,14 +93,14 @@ def test_open_slots_are_shown_by_slot_whichever_way_they_go() -> None:
     ],
 )
 def test_flag_names(flags: NodeFlag, names: str) -> None:
-    assert flag_names(flags) == names
+    assert format_flags(flags) == names
 
 
 def test_replicas() -> None:
-    assert replicas_lines(CLUSTER, IP, A) == [
+    assert build_replicas_reply(CLUSTER, IP, A) == [
         f"{C} 127.0.0.1:21010@31010,c.example slave {A} 0 1795253953260 1 connected".encode()
     ]
-    assert replicas_lines(CLUSTER, IP, B) == []
+    assert build_replicas_reply(CLUSTER, IP, B) == []
 
 
 @pytest.mark.parametrize(
@@ -115,39 +115,39 @@ def test_replicas() -> None:
     ],
 )
 def test_slots(
-    viewer: Viewer, a: tuple[bytes | None, object], b: tuple[bytes | None, object], c: tuple[bytes | None, object]
+    viewer: ClientProfile, a: tuple[bytes | None, object], b: tuple[bytes | None, object], c: tuple[bytes | None, object]
 ) -> None:
     entry_a = [a[0], 24412, A.encode(), a[1]]
     entry_b = [b[0], 29270, B.encode(), b[1]]
     entry_c = [c[0], 21010, C.encode(), c[1]]
-    assert slots_list(CLUSTER, viewer) == [
+    assert build_slots_reply(CLUSTER, viewer) == [
         [0, 10, entry_a, entry_c], [11, 12, entry_b], [20, 30, entry_a, entry_c], [40, 40, entry_a, entry_c],
     ]
 
 
 def test_slots_names_replicas_that_can_serve_and_primaries_whatever_their_health() -> None:
     def ids_of(view: ClusterView) -> list[object]:
-        return [entry[2] for entry in slots_list(view, IP)[0][2:] if isinstance(entry, list)]
+        return [entry[2] for entry in build_slots_reply(view, IP)[0][2:] if isinstance(entry, list)]
 
-    assert ids_of(seen(NODE_A, NODE_C)) == [A.encode(), C.encode()]
-    assert ids_of(seen(NODE_A, replace(NODE_C, offset=0))) == [A.encode()]
-    assert ids_of(seen(NODE_A, replace(NODE_C, flags=NodeFlag.REPLICA | NodeFlag.FAIL))) == [A.encode()]
-    assert ids_of(seen(NODE_A, replace(NODE_C, flags=NodeFlag.REPLICA | NodeFlag.PFAIL))) == [A.encode(), C.encode()]
+    assert ids_of(make_view(NODE_A, NODE_C)) == [A.encode(), C.encode()]
+    assert ids_of(make_view(NODE_A, replace(NODE_C, offset=0))) == [A.encode()]
+    assert ids_of(make_view(NODE_A, replace(NODE_C, flags=NodeFlag.REPLICA | NodeFlag.FAIL))) == [A.encode()]
+    assert ids_of(make_view(NODE_A, replace(NODE_C, flags=NodeFlag.REPLICA | NodeFlag.PFAIL))) == [A.encode(), C.encode()]
     failed = replace(NODE_A, flags=NodeFlag.PRIMARY | NodeFlag.FAIL)
-    assert ids_of(seen(failed, NODE_C)) == [A.encode(), C.encode()]
+    assert ids_of(make_view(failed, NODE_C)) == [A.encode(), C.encode()]
 
 
 def test_replicas_come_in_the_same_order_whoever_tells_of_them() -> None:
     others = [replace(NODE_C, id=NodeId(letter * 40)) for letter in "e14"]
-    shown = seen(NODE_A, *others)
-    (first, *_), wanted = slots_list(shown, IP), sorted(one.id.encode() for one in others)
+    shown = make_view(NODE_A, *others)
+    (first, *_), wanted = build_slots_reply(shown, IP), sorted(one.id.encode() for one in others)
     assert [node[2] for node in first[3:]] == wanted  # type: ignore[index]
-    assert [line[:40] for line in replicas_lines(shown, IP, A)] == wanted
-    assert [node[b"id"] for node in nodes_of(shards_list(shown, IP)[0])[1:]] == wanted
+    assert [line[:40] for line in build_replicas_reply(shown, IP, A)] == wanted
+    assert [node[b"id"] for node in nodes_of(build_shards_reply(shown, IP)[0])[1:]] == wanted
 
 
 def test_shards() -> None:
-    assert shards_list(CLUSTER, IP) == [
+    assert build_shards_reply(CLUSTER, IP) == [
         {
             b"slots": [0, 10, 20, 30, 40, 40],
             b"nodes": [
@@ -165,7 +165,7 @@ def test_shards() -> None:
             ],
         },
     ]
-    assert list(nodes_of(shards_list(CLUSTER, IP)[0])[0]) == [
+    assert list(nodes_of(build_shards_reply(CLUSTER, IP)[0])[0]) == [
         b"id", b"port", b"ip", b"endpoint", b"hostname", b"role", b"replication-offset", b"health"
     ], "in RESP2 the order is seen"
 
@@ -173,60 +173,60 @@ def test_shards() -> None:
 @pytest.mark.parametrize(
     ("viewer", "endpoints"), [(HOSTNAME, [b"a.example", b"c.example", b"?"]), (UNKNOWN, [b"", b"", b""])]
 )
-def test_shards_endpoints(viewer: Viewer, endpoints: list[bytes]) -> None:
-    shown = [node[b"endpoint"] for shard in shards_list(CLUSTER, viewer) for node in nodes_of(shard)]
+def test_shards_endpoints(viewer: ClientProfile, endpoints: list[bytes]) -> None:
+    shown = [node[b"endpoint"] for shard in build_shards_reply(CLUSTER, viewer) for node in nodes_of(shard)]
     assert shown == endpoints
 
 
 def test_shards_health_and_what_is_no_member_yet() -> None:
     handshake = NodeView(NodeId("1" * 40), Address("127.0.0.1", 9, 10009), NodeFlag.HANDSHAKE)
-    view = seen(replace(NODE_A, flags=NodeFlag.PRIMARY | NodeFlag.FAIL), replace(NODE_C, offset=0), handshake)
-    (shard,) = shards_list(view, IP)
+    view = make_view(replace(NODE_A, flags=NodeFlag.PRIMARY | NodeFlag.FAIL), replace(NODE_C, offset=0), handshake)
+    (shard,) = build_shards_reply(view, IP)
     assert [node[b"health"] for node in nodes_of(shard)] == [b"fail", b"loading"]
-    assert b" handshake - 0 0 0 disconnected\n" in nodes_text(view, IP)
+    assert b" handshake - 0 0 0 disconnected\n" in format_nodes_reply(view, IP)
 
 
 def test_shards_hold_together_without_shard_ids_and_by_the_primarys_where_a_replica_lags_behind() -> None:
     for shard_a, shard_c in ((None, None), (SHARD_A, None), (SHARD_A, ShardId("cc" * 20))):
-        view = seen(replace(NODE_A, shard_id=shard_a), NODE_B, replace(NODE_C, shard_id=shard_c))
-        assert [len(nodes_of(shard)) for shard in shards_list(view, IP)] == [2, 1]
+        view = make_view(replace(NODE_A, shard_id=shard_a), NODE_B, replace(NODE_C, shard_id=shard_c))
+        assert [len(nodes_of(shard)) for shard in build_shards_reply(view, IP)] == [2, 1]
 
 
 def test_clients_get_the_address_and_port_of_their_kind() -> None:
     node = replace(
-        NODE_A, address=Address("10.0.0.5", 7000, 17000, 7443), for_clients=ClientAddress("127.0.0.1", "::1")
+        NODE_A, address=Address("10.0.0.5", 7000, 17000, 7443), client_address=ClientAddress("127.0.0.1", "::1")
     )
-    view = seen(node)
-    assert endpoint(node, Viewer()) == b"127.0.0.1"
-    assert endpoint(node, Viewer(ipv6=True)) == b"::1"
-    assert endpoint(node, Viewer(internal=True)) == endpoint(node, Viewer(internal=True, ipv6=True)) == b"10.0.0.5"
-    assert endpoint(replace(node, for_clients=AS_FOR_NODES), Viewer(ipv6=True)) == b"10.0.0.5"
-    assert (client_port(view, node, Viewer()), client_port(view, node, Viewer(tls=True))) == (7000, 7443)
-    swapped = seen(node, tls_cluster=True)
-    assert (client_port(swapped, node, Viewer()), client_port(swapped, node, Viewer(tls=True))) == (7443, 7000)
-    assert nodes_text(view, Viewer(tls=True)).startswith(f"{A} 127.0.0.1:7443@17000,a.example ".encode())
+    view = make_view(node)
+    assert client_endpoint(node, ClientProfile()) == b"127.0.0.1"
+    assert client_endpoint(node, ClientProfile(ipv6=True)) == b"::1"
+    assert client_endpoint(node, ClientProfile(internal=True)) == client_endpoint(node, ClientProfile(internal=True, ipv6=True)) == b"10.0.0.5"
+    assert client_endpoint(replace(node, client_address=NO_CLIENT_ADDRESS), ClientProfile(ipv6=True)) == b"10.0.0.5"
+    assert (client_port(view, node, ClientProfile()), client_port(view, node, ClientProfile(tls=True))) == (7000, 7443)
+    swapped = make_view(node, tls_cluster=True)
+    assert (client_port(swapped, node, ClientProfile()), client_port(swapped, node, ClientProfile(tls=True))) == (7443, 7000)
+    assert format_nodes_reply(view, ClientProfile(tls=True)).startswith(f"{A} 127.0.0.1:7443@17000,a.example ".encode())
     for cluster, ports in ((view, (7000, 7443)), (swapped, (7443, 7000))):
-        shown = nodes_of(shards_list(cluster, Viewer())[0])[0]
+        shown = nodes_of(build_shards_reply(cluster, ClientProfile())[0])[0]
         assert (shown[b"port"], shown[b"tls-port"], shown[b"ip"]) == (*ports, b"127.0.0.1")
 
 
 def test_ports_for_clients_stand_in_for_those_that_there_are() -> None:
-    node = replace(NODE_A, address=Address("10.0.0.5", 7000, 17000), for_clients=ClientAddress(port=8000, tls_port=8443))
-    view = seen(node)
-    assert (client_port(view, node, Viewer()), client_port(view, node, Viewer(tls=True))) == (8000, 0)
-    assert client_port(view, node, Viewer(internal=True)) == 7000
-    assert slots_list(view, Viewer())[0][2][:2] == [b"10.0.0.5", 8000]  # type: ignore[index]
-    assert nodes_text(view, Viewer()).startswith(f"{A} 10.0.0.5:8000@17000,a.example ".encode())
-    (shown,) = nodes_of(shards_list(view, Viewer())[0])
+    node = replace(NODE_A, address=Address("10.0.0.5", 7000, 17000), client_address=ClientAddress(port=8000, tls_port=8443))
+    view = make_view(node)
+    assert (client_port(view, node, ClientProfile()), client_port(view, node, ClientProfile(tls=True))) == (8000, 0)
+    assert client_port(view, node, ClientProfile(internal=True)) == 7000
+    assert build_slots_reply(view, ClientProfile())[0][2][:2] == [b"10.0.0.5", 8000]  # type: ignore[index]
+    assert format_nodes_reply(view, ClientProfile()).startswith(f"{A} 10.0.0.5:8000@17000,a.example ".encode())
+    (shown,) = nodes_of(build_shards_reply(view, ClientProfile())[0])
     assert shown[b"port"] == 8000 and b"tls-port" not in shown
     both = replace(node, address=Address("10.0.0.5", 7443, 17000, 7000))
-    view = seen(both, tls_cluster=True)
-    assert (client_port(view, both, Viewer()), client_port(view, both, Viewer(tls=True))) == (8000, 8443)
+    view = make_view(both, tls_cluster=True)
+    assert (client_port(view, both, ClientProfile()), client_port(view, both, ClientProfile(tls=True))) == (8000, 8443)
 
 
 def test_info_of_a_node_alone() -> None:
     me = NodeView(A, Address("", 1, 2), NodeFlag.PRIMARY | NodeFlag.MYSELF, slots=((5, 5),))
-    assert info_text(seen(me, current_epoch=0), BusCounters()).decode().split("\r\n") == [
+    assert format_info_reply(make_view(me, current_epoch=0), BusCounters()).decode().split("\r\n") == [
         "cluster_state:fail", "cluster_slots_assigned:1", "cluster_slots_ok:1", "cluster_slots_pfail:0",
         "cluster_slots_fail:0", "cluster_known_nodes:1", "cluster_size:1", "cluster_current_epoch:0",
         "cluster_my_epoch:0", "cluster_stats_messages_sent:0", "cluster_stats_messages_received:0",
@@ -242,9 +242,9 @@ def test_info_counts_messages_by_type_and_slots_by_health() -> None:
     received = {MessageType.PING: 16, MessageType.PUBLISHSHARD: 1, MessageType.FAILOVER_AUTH_REQUEST: 3}
     suspected = replace(NODE_B, flags=NodeFlag.PRIMARY | NodeFlag.PFAIL)
     dead = NodeView(NodeId("1" * 40), Address("1.1.1.1", 1, 2), NodeFlag.PRIMARY | NodeFlag.FAIL, slots=((100, 109),))
-    view = seen(NODE_A, suspected, dead, NODE_C, cluster_ok=True)
+    view = make_view(NODE_A, suspected, dead, NODE_C, cluster_ok=True)
     counters = BusCounters(sent, received, 7, {MessageType.PING: 2300}, {MessageType.PUBLISHSHARD: 70})
-    assert info_text(view, counters).decode().split("\r\n") == [
+    assert format_info_reply(view, counters).decode().split("\r\n") == [
         "cluster_state:ok", "cluster_slots_assigned:35", "cluster_slots_ok:23", "cluster_slots_pfail:2",
         "cluster_slots_fail:10", "cluster_known_nodes:4", "cluster_size:3", "cluster_current_epoch:3",
         "cluster_my_epoch:1", "cluster_stats_messages_ping_sent:14", "cluster_stats_messages_pong_sent:16",
@@ -259,7 +259,7 @@ def test_info_counts_messages_by_type_and_slots_by_health() -> None:
 
 
 def test_links_come_in_pairs() -> None:
-    shown = links_list([LinkView(B, True, 1795253948842), LinkView(C, True, 6), LinkView(C, False, 5, "rw", 48, 40)])
+    shown = build_links_reply([LinkView(B, True, 1795253948842), LinkView(C, True, 6), LinkView(C, False, 5, "rw", 48, 40)])
     assert [(one[b"node"], one[b"direction"]) for one in shown] == [
         (C.encode(), b"to"), (C.encode(), b"from"), (B.encode(), b"to"),
     ]

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from tests.commands.harness import Harness
-from tests.commands.test_strings import events
+from tests.commands.test_strings import record_events
 
 
 @pytest.fixture
@@ -36,7 +36,7 @@ def test_observers_are_told(
 ) -> None:
     redis.run("SETBIT", "k", 7, 1)
     before = redis.node.dirty
-    seen = events(redis)
+    seen = record_events(redis)
     redis.run(*request_)
     assert seen == told
     assert redis.node.dirty - before == changes

@@ -9,7 +9,7 @@ from hashslot.node.engine.client import Client
 from hashslot.node.engine.errors import CommandError
 from hashslot.node.engine.gate import Deferred
 from hashslot.node.engine.resp import NULL_ARRAY, Reply
-from tests.commands.harness import Harness, encoded
+from tests.commands.harness import Harness, encode_argument
 
 
 @pytest.fixture
@@ -17,7 +17,7 @@ def redis() -> Harness:
     return Harness()
 
 
-class Caller:
+class BlockingClient:
     """One more client, whose replies may come later."""
 
     def __init__(self, redis: Harness) -> None:
@@ -26,7 +26,7 @@ class Caller:
 
     def run(self, *args: object) -> Reply:
         """The reply, or a Deferred."""
-        return self._redis.node.run(self.client, [encoded(arg) for arg in args])
+        return self._redis.node.run(self.client, [encode_argument(arg) for arg in args])
 
     def wait(self, *args: object) -> Deferred:
         """A request that has to wait."""
@@ -38,12 +38,12 @@ class Caller:
 
 def test_an_element_that_is_there_is_taken_at_once(redis: Harness) -> None:
     redis.run("RPUSH", "b", 1, 2)
-    assert Caller(redis).run("BLPOP", "a", "b", 0) == [b"b", b"1"]
-    assert Caller(redis).run("BRPOP", "a", "b", 0) == [b"b", b"2"]
+    assert BlockingClient(redis).run("BLPOP", "a", "b", 0) == [b"b", b"1"]
+    assert BlockingClient(redis).run("BRPOP", "a", "b", 0) == [b"b", b"2"]
 
 
 def test_who_came_first_is_served_first(redis: Harness) -> None:
-    first, second = Caller(redis).wait("BLPOP", "k", 0), Caller(redis).wait("BRPOP", "k", 0)
+    first, second = BlockingClient(redis).wait("BLPOP", "k", 0), BlockingClient(redis).wait("BRPOP", "k", 0)
     redis.run("RPUSH", "k", "a", "b", "c")
     assert first.value == [b"k", b"a"]
     assert second.value == [b"k", b"c"]
@@ -52,7 +52,7 @@ def test_who_came_first_is_served_first(redis: Harness) -> None:
 
 
 def test_one_element_serves_one_client(redis: Harness) -> None:
-    first, second = Caller(redis).wait("BLPOP", "k", 0), Caller(redis).wait("BLPOP", "k", 0)
+    first, second = BlockingClient(redis).wait("BLPOP", "k", 0), BlockingClient(redis).wait("BLPOP", "k", 0)
     assert redis.run("LPUSH", "k", "a") == 1
     assert first.ready
     assert not second.ready
@@ -61,7 +61,7 @@ def test_one_element_serves_one_client(redis: Harness) -> None:
 
 
 def test_many_keys_at_once(redis: Harness) -> None:
-    waiting = Caller(redis).wait("BLPOP", "a", "b", "a", 0)
+    waiting = BlockingClient(redis).wait("BLPOP", "a", "b", "a", 0)
     redis.run("LPUSH", "b", "x")
     assert waiting.value == [b"b", b"x"]
     redis.run("LPUSH", "a", "y")
@@ -69,8 +69,8 @@ def test_many_keys_at_once(redis: Harness) -> None:
 
 
 def test_a_chain_of_moves_is_followed(redis: Harness) -> None:
-    mover = Caller(redis).wait("BLMOVE", "a", "b", "LEFT", "RIGHT", 0)
-    last = Caller(redis).wait("BLMPOP", 0, 1, "b", "LEFT", "COUNT", 5)
+    mover = BlockingClient(redis).wait("BLMOVE", "a", "b", "LEFT", "RIGHT", 0)
+    last = BlockingClient(redis).wait("BLMPOP", 0, 1, "b", "LEFT", "COUNT", 5)
     redis.run("RPUSH", "a", "x")
     assert mover.value == b"x"
     assert last.value == [b"b", [b"x"]]
@@ -78,8 +78,8 @@ def test_a_chain_of_moves_is_followed(redis: Harness) -> None:
 
 
 def test_the_time_is_up_to_the_millisecond(redis: Harness) -> None:
-    popping = Caller(redis).wait("BLPOP", "k", "0.1")
-    moving = Caller(redis).wait("BLMOVE", "k", "d", "LEFT", "LEFT", "0.1005")
+    popping = BlockingClient(redis).wait("BLPOP", "k", "0.1")
+    moving = BlockingClient(redis).wait("BLMOVE", "k", "d", "LEFT", "LEFT", "0.1005")
     redis.advance(99)
     assert not popping.ready
     redis.advance(1)
@@ -103,7 +103,7 @@ def test_bad_times(redis: Harness, seconds: str, error: str) -> None:
     assert redis.error("BLPOP", "k", seconds) == error
 
 
-def in_one_go(redis: Harness, *requests: tuple[object, ...]) -> None:
+def run_transaction(redis: Harness, *requests: tuple[object, ...]) -> None:
     """MULTI, these requests, EXEC."""
     redis.run("MULTI")
     for request in requests:
@@ -114,23 +114,23 @@ def in_one_go(redis: Harness, *requests: tuple[object, ...]) -> None:
 @pytest.mark.parametrize("command", ["BLPOP", "BZPOPMIN"])
 @pytest.mark.parametrize("other", [("SET", "k", "text"), ("SADD", "k", "member"), ("XADD", "k", "*", "f", "v")])
 def test_another_type_is_not_what_is_waited_for(redis: Harness, command: str, other: tuple[object, ...]) -> None:
-    waiting = Caller(redis).wait(command, "k", 0)
+    waiting = BlockingClient(redis).wait(command, "k", 0)
     redis.run(*other)
-    in_one_go(redis, ("DEL", "k"), ("LPUSH", "k", "a"), ("DEL", "k"), ("ZADD", "k", 1, "a"), ("DEL", "k"), other)
+    run_transaction(redis, ("DEL", "k"), ("LPUSH", "k", "a"), ("DEL", "k"), ("ZADD", "k", 1, "a"), ("DEL", "k"), other)
     assert not waiting.ready
-    in_one_go(redis, ("DEL", "k"), ("LPUSH", "k", "a") if command == "BLPOP" else ("ZADD", "k", 1, "a"))
+    run_transaction(redis, ("DEL", "k"), ("LPUSH", "k", "a") if command == "BLPOP" else ("ZADD", "k", 1, "a"))
     assert waiting.value[:2] == [b"k", b"a"]
 
 
 def test_what_has_expired_within_a_transaction_is_not_there(redis: Harness) -> None:
-    waiting = Caller(redis).wait("BLPOP", "k", 0)
+    waiting = BlockingClient(redis).wait("BLPOP", "k", 0)
 
     def now() -> int:
         redis.node.set_time(redis.node.now_ms + 200)  # So long the transaction took.
         return redis.node.now_ms
 
     redis.io.clock_ms = now  # type: ignore[method-assign]
-    in_one_go(redis, ("RPUSH", "k", "a"), ("PEXPIRE", "k", 100))
+    run_transaction(redis, ("RPUSH", "k", "a"), ("PEXPIRE", "k", 100))
     assert not waiting.ready
     redis.run("RPUSH", "k", "b")
     assert waiting.value == [b"k", b"b"]
@@ -141,7 +141,7 @@ def test_what_has_expired_within_a_transaction_is_not_there(redis: Harness) -> N
 )
 def test_a_key_that_comes_from_another(redis: Harness, making: tuple[object, ...]) -> None:
     redis.run("RPUSH", "other", "x")
-    waiting = Caller(redis).wait("BLPOP", "k", 0)
+    waiting = BlockingClient(redis).wait("BLPOP", "k", 0)
     redis.run(*making)
     assert waiting.value == [b"k", b"x"]
 
@@ -149,7 +149,7 @@ def test_a_key_that_comes_from_another(redis: Harness, making: tuple[object, ...
 def test_a_key_that_is_restored(redis: Harness) -> None:
     redis.run("RPUSH", "other", "x")
     payload = redis.run("DUMP", "other")
-    waiting = Caller(redis).wait("BLPOP", "k", 0)
+    waiting = BlockingClient(redis).wait("BLPOP", "k", 0)
     redis.run("RESTORE", "k", 0, payload)
     assert waiting.value == [b"k", b"x"]
 
@@ -157,7 +157,7 @@ def test_a_key_that_is_restored(redis: Harness) -> None:
 def test_a_database_that_is_swapped_in(redis: Harness) -> None:
     redis.run("SELECT", 1)
     redis.run("RPUSH", "k", "x")
-    waiting = Caller(redis).wait("BLPOP", "k", 0)
+    waiting = BlockingClient(redis).wait("BLPOP", "k", 0)
     redis.run("SWAPDB", 0, 1)
     assert waiting.value == [b"k", b"x"]
 
@@ -170,7 +170,7 @@ def test_in_a_transaction_nobody_waits(redis: Harness) -> None:
 
 
 def test_a_transaction_serves_when_it_is_over(redis: Harness) -> None:
-    waiting = Caller(redis).wait("BLPOP", "k", 0)
+    waiting = BlockingClient(redis).wait("BLPOP", "k", 0)
     redis.run("MULTI")
     redis.run("RPUSH", "k", "a")
     redis.run("DEL", "k")
@@ -180,7 +180,7 @@ def test_a_transaction_serves_when_it_is_over(redis: Harness) -> None:
 
 
 def test_unblocked_by_another_client(redis: Harness) -> None:
-    caller = Caller(redis)
+    caller = BlockingClient(redis)
     waiting = caller.wait("BLPOP", "k", 0)
     assert redis.run("CLIENT", "UNBLOCK", caller.client.id) == 1
     assert waiting.value is NULL_ARRAY
@@ -193,15 +193,15 @@ def test_unblocked_by_another_client(redis: Harness) -> None:
 
 
 def test_a_client_that_is_gone_takes_nothing(redis: Harness) -> None:
-    caller = Caller(redis)
+    caller = BlockingClient(redis)
     caller.wait("BLPOP", "k", 0)
-    redis.node.forget_client(caller.client)
+    redis.node.remove_client(caller.client)
     redis.run("LPUSH", "k", "x")
     assert redis.run("LLEN", "k") == 1
 
 
 def test_a_node_that_becomes_a_replica_lets_writers_go(redis: Harness) -> None:
-    waiting = Caller(redis).wait("BLPOP", "k", 0)
+    waiting = BlockingClient(redis).wait("BLPOP", "k", 0)
     redis.run("REPLICAOF", "127.0.0.1", 1)
     assert isinstance(waiting.value, CommandError)
     assert waiting.value.text == (
@@ -211,24 +211,24 @@ def test_a_node_that_becomes_a_replica_lets_writers_go(redis: Harness) -> None:
 
 def test_a_slot_that_moves_away_takes_its_clients_along() -> None:
     redis = Harness(clustered=True)
-    waiting = Caller(redis).wait("BLPOP", "k", 0)
+    waiting = BlockingClient(redis).wait("BLPOP", "k", 0)
     cluster = redis.node.cluster
     assert cluster is not None
     redis.run("CLUSTER", "DELSLOTS", redis.run("CLUSTER", "KEYSLOT", "k"))
-    redis.node.blocking.recheck()
+    redis.node.blocking.recheck_routing()
     assert isinstance(waiting.value, CommandError)
     assert waiting.value.code == "CLUSTERDOWN"
 
 
 def test_a_cluster_that_is_down_lets_nobody_wait() -> None:
     redis = Harness(clustered=True)
-    reading, popping = Caller(redis).wait("XREAD", "BLOCK", 0, "STREAMS", "s", "$"), Caller(redis).wait("BLPOP", "k", 0)
+    reading, popping = BlockingClient(redis).wait("XREAD", "BLOCK", 0, "STREAMS", "s", "$"), BlockingClient(redis).wait("BLPOP", "k", 0)
     cluster = redis.node.cluster
     assert cluster is not None
     redis.run("CLUSTER", "DELSLOTS", redis.run("CLUSTER", "KEYSLOT", "another"))
     cluster.step(Tick(), redis.node.now_ms + 1)
     assert not cluster.ok
-    redis.node.blocking.recheck()
+    redis.node.blocking.recheck_routing()
     for waiting in reading, popping:
         assert isinstance(waiting.value, CommandError)
         assert waiting.value.text == "CLUSTERDOWN The cluster is down"
@@ -253,7 +253,7 @@ LOST = "UNBLOCKED the stream key no longer exists"
 )
 def test_a_group_that_is_gone_is_not_waited_for(redis: Harness, change: tuple[object, ...], error: str) -> None:
     redis.run("XGROUP", "CREATE", "s", "g", "$", "MKSTREAM")
-    waiting = Caller(redis).wait("XREADGROUP", "GROUP", "g", "c", "BLOCK", 0, "STREAMS", "s", ">")
+    waiting = BlockingClient(redis).wait("XREADGROUP", "GROUP", "g", "c", "BLOCK", 0, "STREAMS", "s", ">")
     redis.run(*change)
     assert isinstance(waiting.value, CommandError)
     assert waiting.value.text == error
@@ -262,7 +262,7 @@ def test_a_group_that_is_gone_is_not_waited_for(redis: Harness, change: tuple[ob
 def test_a_consumer_goes_on_waiting_when_a_flush_is_made_good_in_the_same_transaction(redis: Harness) -> None:
     create = "XGROUP", "CREATE", "s", "g", "$", "MKSTREAM"
     redis.run(*create)
-    waiting = Caller(redis).wait("XREADGROUP", "GROUP", "g", "c", "BLOCK", 0, "STREAMS", "s", ">")
+    waiting = BlockingClient(redis).wait("XREADGROUP", "GROUP", "g", "c", "BLOCK", 0, "STREAMS", "s", ">")
     for request in ("MULTI",), ("FLUSHALL",), create, ("EXEC",):
         redis.run(*request)
     assert not waiting.ready
@@ -274,13 +274,13 @@ def test_a_consumer_goes_on_waiting_when_a_flush_is_made_good_in_the_same_transa
 def test_a_group_whose_stream_expires_is_not_waited_for(redis: Harness, looked_at: bool) -> None:
     redis.run("XGROUP", "CREATE", "s", "g", "$", "MKSTREAM")
     redis.run("PEXPIRE", "s", 10)
-    waiting = Caller(redis).wait("XREADGROUP", "GROUP", "g", "c", "BLOCK", 0, "STREAMS", "s", ">")
+    waiting = BlockingClient(redis).wait("XREADGROUP", "GROUP", "g", "c", "BLOCK", 0, "STREAMS", "s", ">")
     redis.advance(10)
     if looked_at:
         redis.run("GET", "s")
     else:
-        redis.node.sweep_expired(10)
-    assert redis.io.asked[-1] == ("call_later", 0)
+        redis.node.run_active_expiry(10)
+    assert redis.io.calls[-1] == ("call_later", 0)
     redis.advance(0)
     assert isinstance(waiting.value, CommandError)
     assert waiting.value.text == GONE
@@ -289,7 +289,7 @@ def test_a_group_whose_stream_expires_is_not_waited_for(redis: Harness, looked_a
 def test_a_request_that_waits_counts_once(redis: Harness) -> None:
     command, errors = redis.node.commands.resolve([b"BLPOP"]), redis.node.stats.errors
     calls, failed = command.calls, command.failed
-    caller = Caller(redis)
+    caller = BlockingClient(redis)
     caller.wait("BLPOP", "k", 0)
     redis.run("LPUSH", "k", "a")
     assert (command.calls - calls, command.failed - failed) == (1, 0)
@@ -300,9 +300,9 @@ def test_a_request_that_waits_counts_once(redis: Harness) -> None:
 
 
 def test_sorted_sets_wait_too(redis: Harness) -> None:
-    lowest = Caller(redis).wait("BZPOPMIN", "a", "z", 0)
-    highest = Caller(redis).wait("BZPOPMAX", "z", 0)
-    several = Caller(redis).wait("BZMPOP", 0, 1, "z", "MIN", "COUNT", 5)
+    lowest = BlockingClient(redis).wait("BZPOPMIN", "a", "z", 0)
+    highest = BlockingClient(redis).wait("BZPOPMAX", "z", 0)
+    several = BlockingClient(redis).wait("BZMPOP", 0, 1, "z", "MIN", "COUNT", 5)
     redis.run("ZADD", "z", 1, "one", 2, "two", 3, "three", 4, "four")
     assert lowest.value == [b"z", b"one", 1.0]
     assert highest.value == [b"z", b"four", 4.0]
@@ -311,12 +311,12 @@ def test_sorted_sets_wait_too(redis: Harness) -> None:
 
 
 def test_streams_wait_too(redis: Harness) -> None:
-    reading = Caller(redis).wait("XREAD", "BLOCK", 0, "STREAMS", "s", "$")
+    reading = BlockingClient(redis).wait("XREAD", "BLOCK", 0, "STREAMS", "s", "$")
     redis.run("XADD", "s", "1-1", "f", "v")
     assert redis.node.run(redis.client, [b"XLEN", b"s"]) == 1
     assert reading.ready
     redis.run("XGROUP", "CREATE", "s", "g", "$")
-    grouped = Caller(redis).wait("XREADGROUP", "GROUP", "g", "c", "BLOCK", 0, "STREAMS", "s", ">")
+    grouped = BlockingClient(redis).wait("XREADGROUP", "GROUP", "g", "c", "BLOCK", 0, "STREAMS", "s", ">")
     redis.run("XADD", "s", "2-1", "f", "v")
     assert grouped.ready
     assert redis.run("XPENDING", "s", "g")[0] == 1

@@ -8,7 +8,7 @@ import pytest
 
 from hashslot.node.engine.client import Client
 from hashslot.node.engine.executor import Postponed
-from hashslot.node.engine.resp import SILENCE, Verbatim
+from hashslot.node.engine.resp import NO_REPLY, Verbatim
 from tests.commands.harness import Harness
 from tests.servers import start
 
@@ -18,7 +18,7 @@ def redis() -> Harness:
     return Harness()
 
 
-def connected(redis: Harness, address: str) -> tuple[Client, list[str]]:
+def connect_client(redis: Harness, address: str) -> tuple[Client, list[str]]:
     """One more client, and what happened to it."""
     client = redis.connect()
     events: list[str] = []
@@ -28,7 +28,7 @@ def connected(redis: Harness, address: str) -> tuple[Client, list[str]]:
     return client, events
 
 
-def lines(reply: Verbatim) -> list[dict[str, str]]:
+def parse_client_list(reply: Verbatim) -> list[dict[str, str]]:
     return [dict(part.split("=", 1) for part in line.split(" ")) for line in reply.text.decode().splitlines()]
 
 
@@ -40,26 +40,26 @@ def test_list_tells_what_the_client_set(redis: Harness) -> None:
     redis.run("CLIENT", "NO-EVICT", "on")
     redis.run("CLIENT", "NO-TOUCH", "on")
     redis.advance(5000)
-    (told,) = lines(redis.run("CLIENT", "LIST"))
+    (told,) = parse_client_list(redis.run("CLIENT", "LIST"))
     assert told["name"] == "me" and told["lib-name"] == "lib" and told["lib-ver"] == "1.2"
     assert told["db"] == "3" and told["flags"] == "eT" and told["age"] == "5" and told["cmd"] == "client|list"
-    assert lines(redis.run("CLIENT", "INFO"))[0]["id"] == told["id"]
+    assert parse_client_list(redis.run("CLIENT", "INFO"))[0]["id"] == told["id"]
 
 
 def test_list_names_the_last_command(redis: Harness) -> None:
-    other, _ = connected(redis, "10.0.0.1:1000")
+    other, _ = connect_client(redis, "10.0.0.1:1000")
     for request, name in (([], "NULL"), ([b"GET", b"k"], "get"), ([b"config", b"GET"], "config|get"), ([b"x"], "NULL")):
         other.last_request = request
-        assert lines(redis.run("CLIENT", "LIST", "ID", other.id))[0]["cmd"] == name
+        assert parse_client_list(redis.run("CLIENT", "LIST", "ID", other.id))[0]["cmd"] == name
 
 
 def test_list_filters(redis: Harness) -> None:
-    other, _ = connected(redis, "10.0.0.1:1000")
-    replica, _ = connected(redis, "10.0.0.2:1000")
+    other, _ = connect_client(redis, "10.0.0.1:1000")
+    replica, _ = connect_client(redis, "10.0.0.2:1000")
     replica.is_replica = True
-    assert [one["id"] for one in lines(redis.run("CLIENT", "LIST", "TYPE", "replica"))] == [str(replica.id)]
-    assert [one["flags"] for one in lines(redis.run("CLIENT", "LIST", "TYPE", "slave"))] == ["S"]
-    ids = lines(redis.run("CLIENT", "LIST", "ID", other.id, 999, redis.client.id))
+    assert [one["id"] for one in parse_client_list(redis.run("CLIENT", "LIST", "TYPE", "replica"))] == [str(replica.id)]
+    assert [one["flags"] for one in parse_client_list(redis.run("CLIENT", "LIST", "TYPE", "slave"))] == ["S"]
+    ids = parse_client_list(redis.run("CLIENT", "LIST", "ID", other.id, 999, redis.client.id))
     assert [one["id"] for one in ids] == [str(other.id), str(redis.client.id)]
 
 
@@ -78,10 +78,10 @@ def test_list_filters(redis: Harness) -> None:
     ],
 )
 def test_kill_filters(redis: Harness, filters: tuple[str, ...], killed: set[int]) -> None:
-    _, first = connected(redis, "10.0.0.1:1")
+    _, first = connect_client(redis, "10.0.0.1:1")
     redis.advance(10_000)
     redis.client.created_ms = redis.node.now_ms
-    replica, second = connected(redis, "10.0.0.2:1")
+    replica, second = connect_client(redis, "10.0.0.2:1")
     replica.is_replica = True
     assert redis.run("CLIENT", "KILL", *filters) == len(killed)
     assert {number for number, events in ((1, first), (2, second)) if events == ["closed"]} == killed
@@ -89,7 +89,7 @@ def test_kill_filters(redis: Harness, filters: tuple[str, ...], killed: set[int]
 
 
 def test_kill_by_address_and_oneself(redis: Harness) -> None:
-    _, events = connected(redis, "10.0.0.1:1")
+    _, events = connect_client(redis, "10.0.0.1:1")
     assert redis.run("CLIENT", "KILL", "10.0.0.1:1") == "OK" and events == ["closed"]
     assert redis.error("CLIENT", "KILL", "10.0.0.1:1") == "ERR No such client"
     assert redis.run("CLIENT", "KILL", "ID", redis.client.id) == 0
@@ -108,7 +108,7 @@ def test_pause_holds_requests_until_unpause(redis: Harness) -> None:
     assert redis.node.pause.until_ms == redis.node.now_ms + 1000
     redis.run("CLIENT", "UNPAUSE")
     assert redis.run("SET", "k", "v") == "OK"
-    assert redis.io.asked == [("resume_clients",)]
+    assert redis.io.calls == [("resume_clients",)]
 
 
 def test_reply_modes(redis: Harness) -> None:
@@ -119,7 +119,7 @@ def test_reply_modes(redis: Harness) -> None:
         return client.encode(reply)
 
     assert sent("CLIENT", "REPLY", "SKIP") == b"" and sent("ECHO", 1) == b"" and sent("ECHO", 2) == b"$1\r\n2\r\n"
-    assert redis.run("CLIENT", "REPLY", "OFF") is SILENCE
+    assert redis.run("CLIENT", "REPLY", "OFF") is NO_REPLY
     assert sent("ECHO", 1) == b"" and sent("CLIENT", "REPLY", "SKIP") == b"" and sent("ECHO", 2) == b""
     assert sent("CLIENT", "REPLY", "ON") == b"+OK\r\n" and sent("ECHO", 3) == b"$1\r\n3\r\n"
 
@@ -133,11 +133,11 @@ def test_one_reply_is_left_out_of_a_pipeline(redis: Harness) -> None:
 
 def test_unblock_ends_waiting_with_the_timeout_reply_or_an_error(redis: Harness) -> None:
     for mode, expected in (((), 0), (("TIMEOUT",), 0), (("ERROR",), "UNBLOCKED client unblocked via CLIENT UNBLOCK")):
-        other, _ = connected(redis, "10.0.0.1:1")
-        other.waits_for = redis.node.gate.wait(100, lambda: 0, replicas=1)
+        other, _ = connect_client(redis, "10.0.0.1:1")
+        other.blocked_on = redis.node.reply_gate.wait(100, lambda: 0, replicas=1)
         assert redis.run("CLIENT", "UNBLOCK", other.id, *mode) == 1
-        assert other.waits_for.ready
-        assert getattr(other.waits_for.value, "text", other.waits_for.value) == expected
+        assert other.blocked_on.ready
+        assert getattr(other.blocked_on.value, "text", other.blocked_on.value) == expected
         assert redis.run("CLIENT", "UNBLOCK", other.id, "TIMEOUT") == 0
     assert redis.run("CLIENT", "UNBLOCK", redis.client.id) == 0
 

@@ -7,18 +7,18 @@ from collections.abc import Sequence
 
 import pytest
 
-from hashslot.cluster.events import LinkOpened, Persist, Received, RoleChanged, Tick
-from hashslot.cluster.machine import Cluster
+from hashslot.cluster.events import LinkOpened, MessageReceived, Persist, RoleChanged, Tick
+from hashslot.cluster.machine import ClusterMachine
 from hashslot.cluster.saved_state import SavedNode, SavedState
 from hashslot.cluster.slots import key_slot, ranges_to_bitmap
 from hashslot.gossip.ids import Address, ClientAddress, NodeId, ShardId
-from hashslot.gossip.messages import NO_SLOTS, Header, MessageType, NodeFlag, Ping
-from hashslot.node.engine.client import Client, Unusual
+from hashslot.gossip.messages import NO_SLOTS, BusHeader, MessageType, NodeFlag, Ping
+from hashslot.node.engine.client import Client, SlowPathFlags
 from hashslot.node.engine.errors import NOT_CLUSTERED, CommandError
 from hashslot.node.engine.resp import OK
 from hashslot.node.runtime.node import COMMANDS
-from tests.commands.harness import CLUSTER_SETTINGS, START_MS, Harness, RecordingObserver, encoded
-from tests.oracle.oracle import Told
+from tests.commands.harness import CLUSTER_SETTINGS, START_MS, Harness, RecordingObserver, encode_argument
+from tests.oracle.oracle import PropagationRecorder
 
 ME, OTHER, FAR = NodeId("a" * 40), NodeId("b" * 40), NodeId("c" * 40)
 HALF = 8192
@@ -26,7 +26,7 @@ HERE, THERE = "foo{2}", "bar{1}"
 """Keys of the lower half of the slots, which ME owns, and of the upper one."""
 
 
-def node_of(
+def make_saved_node(
     node: NodeId, port: int, flags: NodeFlag, slots: bytes = NO_SLOTS, primary: NodeId | None = None, epoch: int = 0
 ) -> SavedNode:
     return SavedNode(
@@ -41,69 +41,69 @@ def node_of(
     )
 
 
-def machine(nodes: Sequence[SavedNode]) -> Cluster:
+def restore_machine(nodes: Sequence[SavedNode]) -> ClusterMachine:
     """A restarted member of that cluster, long enough ago for the rejoin delay to be over, in state ok.
 
     The other owners of slots have answered its first ping: without them it would have no lease.
     """
     state = SavedState(tuple(nodes), current_epoch=5, last_vote_epoch=0)
-    cluster = Cluster.from_saved(state, CLUSTER_SETTINGS, random.Random(1), now_ms=START_MS - 8000)
+    cluster = ClusterMachine.from_saved(state, CLUSTER_SETTINGS, random.Random(1), now_ms=START_MS - 8000)
     cluster.step(Tick(), START_MS - 7900)
     for node in nodes:
         if node.slots != NO_SLOTS and not node.flags & NodeFlag.MYSELF:
-            answer(cluster, node, START_MS - 7900)
+            answer_ping(cluster, node, START_MS - 7900)
     for at in range(START_MS - 7800, START_MS + 1, 100):
         cluster.step(Tick(), at)
     assert cluster.ok
     return cluster
 
 
-def answer(cluster: Cluster, node: SavedNode, now_ms: int) -> None:
+def answer_ping(cluster: ClusterMachine, node: SavedNode, now_ms: int) -> None:
     """This member takes the link that was made to it, and answers the ping on it."""
     link = cluster.members[node.id].link
     assert link is not None
     cluster.step(LinkOpened(link.id, "127.0.0.1"), now_ms)
-    head = Header(
+    head = BusHeader(
         node.id, node.address.port, node.address.bus_port, node.flags, current_epoch=5, config_epoch=node.config_epoch,
         slots=node.slots,
     )
-    cluster.step(Received(link.id, Ping(MessageType.PONG, head)), now_ms)
+    cluster.step(MessageReceived(link.id, Ping(MessageType.PONG, head)), now_ms)
 
 
-def half_owner() -> Harness:
+def make_half_owner() -> Harness:
     """ME owns the lower half of the slots, OTHER the upper one."""
     mine, theirs = ranges_to_bitmap([(0, HALF - 1)]), ranges_to_bitmap([(HALF, 16383)])
     return Harness(
-        cluster=machine([
-            node_of(ME, 7000, NodeFlag.MYSELF | NodeFlag.PRIMARY, mine, epoch=1),
-            node_of(OTHER, 7001, NodeFlag.PRIMARY, theirs, epoch=2),
+        cluster=restore_machine([
+            make_saved_node(ME, 7000, NodeFlag.MYSELF | NodeFlag.PRIMARY, mine, epoch=1),
+            make_saved_node(OTHER, 7001, NodeFlag.PRIMARY, theirs, epoch=2),
         ])
     )
 
 
-def replica() -> Harness:
+def make_replica() -> Harness:
     """ME replicates OTHER, which owns all slots."""
     everything = ranges_to_bitmap([(0, 16383)])
     return Harness(
-        cluster=machine([
-            node_of(ME, 7000, NodeFlag.MYSELF | NodeFlag.REPLICA, primary=OTHER, epoch=2),
-            node_of(OTHER, 7001, NodeFlag.PRIMARY, everything, epoch=2),
+        cluster=restore_machine([
+            make_saved_node(ME, 7000, NodeFlag.MYSELF | NodeFlag.REPLICA, primary=OTHER, epoch=2),
+            make_saved_node(OTHER, 7001, NodeFlag.PRIMARY, everything, epoch=2),
         ])
     )
 
 
-def ask(redis: Harness, client: Client, *args: object) -> object:
+def execute_as(redis: Harness, client: Client, *args: object) -> object:
     """A reply to another client; an error as its text."""
     try:
-        return redis.node.executor.execute(client, [encoded(arg) for arg in args])
+        return redis.node.executor.execute(client, [encode_argument(arg) for arg in args])
     except CommandError as error:
         return error.text
 
 
-def saved_before_reply(redis: Harness) -> bool:
+def was_saved_before_reply(redis: Harness) -> bool:
     """Whether the last request had nodes.conf written."""
-    asked, redis.io.asked = redis.io.asked, []
-    return any(what in (("carry_out", Persist()), ("carry_out", Persist(lasting=False))) for what in asked)
+    asked, redis.io.calls = redis.io.calls, []
+    return any(what in (("carry_out", Persist()), ("carry_out", Persist(durable=False))) for what in asked)
 
 
 # Facts and replies ----------------------------------------------------------------------------------------------------
@@ -118,7 +118,7 @@ def test_keys_used_here_are_in_the_halves_they_are_said_to_be_in() -> None:
 ))
 def test_standalone_has_no_cluster(name: str) -> None:
     redis = Harness()
-    command = COMMANDS.named(name.encode())
+    command = COMMANDS.find_by_full_name(name.encode())
     assert command is not None
     words = command.full_name.split()
     words += ["1"] * (abs(command.arity) - len(words))
@@ -156,7 +156,7 @@ def test_help_tells_of_every_subcommand() -> None:
 
 
 def test_replicas_are_listed_for_primaries_only() -> None:
-    redis = replica()
+    redis = make_replica()
     (line,) = redis.run("CLUSTER", "REPLICAS", OTHER)
     assert line.startswith(ME.encode() + b" 127.0.0.1:7000@17000 myself,slave " + OTHER.encode())
     assert redis.run("CLUSTER", "SLAVES", OTHER) == [line]
@@ -168,8 +168,8 @@ def test_replicas_are_listed_for_primaries_only() -> None:
 
 
 def test_what_changes_the_cluster_is_saved_before_the_reply() -> None:
-    redis = half_owner()
-    redis.io.asked.clear()
+    redis = make_half_owner()
+    redis.io.calls.clear()
     for request in (
         ("DELSLOTS", 0, 1),
         ("DELSLOTSRANGE", 2, 4, 6, 6),
@@ -185,7 +185,7 @@ def test_what_changes_the_cluster_is_saved_before_the_reply() -> None:
         ("RESET",),
     ):
         assert redis.run("CLUSTER", *request) == OK, request
-        assert saved_before_reply(redis), request
+        assert was_saved_before_reply(redis), request
 
 
 def test_disk_full_is_told() -> None:
@@ -194,23 +194,23 @@ def test_disk_full_is_told() -> None:
     def refuse(effects: object) -> None:
         raise OSError(28, "No space left on device")
 
-    redis.io.carry_out = refuse  # type: ignore[method-assign]
+    redis.io.apply_effects = refuse  # type: ignore[method-assign]
     assert redis.error("CLUSTER", "SAVECONFIG") == (
         "ERR error saving the cluster node config: No space left on device"
     )
 
 
 def test_epochs() -> None:
-    redis = half_owner()
+    redis = make_half_owner()
     assert redis.run("CLUSTER", "BUMPEPOCH") == "BUMPED 7"
-    assert saved_before_reply(redis)
+    assert was_saved_before_reply(redis)
     assert redis.run("CLUSTER", "BUMPEPOCH") == "STILL 7"
     assert redis.error("CLUSTER", "SET-CONFIG-EPOCH", 9) == (
         "ERR The user can assign a config epoch only when the node does not know any other node."
     )
     alone = Harness(clustered=True)
     assert alone.run("CLUSTER", "SET-CONFIG-EPOCH", 9) == OK
-    assert saved_before_reply(alone)
+    assert was_saved_before_reply(alone)
     assert b"cluster_my_epoch:9\r\n" in alone.run("CLUSTER", "INFO").text
 
 
@@ -218,7 +218,7 @@ def test_epochs() -> None:
 
 
 def test_keys_stand_in_the_way() -> None:
-    redis = half_owner()
+    redis = make_half_owner()
     redis.run("SET", HERE, "v")
     slot = key_slot(HERE.encode())
     assert redis.error("CLUSTER", "REPLICATE", OTHER) == (
@@ -235,28 +235,28 @@ def test_keys_stand_in_the_way() -> None:
 
 
 def test_a_slot_is_emptied() -> None:
-    redis = half_owner()
-    told = Told(redis)
+    redis = make_half_owner()
+    told = PropagationRecorder(redis)
     for name in ("{b}1", "{b}2", HERE):
         redis.run("SET", name, 1)
     slot = key_slot(b"b")
     observer = RecordingObserver()
     redis.node.observers.append(observer)
-    ((name, *keys),) = told.of(b"CLUSTER", b"FLUSHSLOT", b"%d" % slot, b"sync")
+    ((name, *keys),) = told.capture(b"CLUSTER", b"FLUSHSLOT", b"%d" % slot, b"sync")
     assert (name, sorted(keys)) == (b"DEL", [b"{b}1", b"{b}2"])
     assert sorted(observer.seen) == [("del", b"{b}1"), ("del", b"{b}2")]
     assert redis.run("KEYS", "*") == [HERE.encode()] and redis.run("CLUSTER", "FLUSHSLOT", slot) == "OK"
 
 
 def test_replicate_an_empty_node() -> None:
-    redis = half_owner()
+    redis = make_half_owner()
     assert redis.error("CLUSTER", "REPLICATE", OTHER) == (
         "ERR To set a master the node must be empty and without assigned slots."
     )
     redis.run("CLUSTER", "FLUSHSLOTS")
-    redis.io.asked.clear()
+    redis.io.calls.clear()
     assert redis.run("CLUSTER", "REPLICATE", OTHER) == OK
-    followed = [effect for _, effect in redis.io.asked if isinstance(effect, RoleChanged)]
+    followed = [effect for _, effect in redis.io.calls if isinstance(effect, RoleChanged)]
     assert [(one.primary, one.address and one.address.port) for one in followed] == [(OTHER, 7001)]
     assert redis.error("CLUSTER", "SETSLOT", 1, "STABLE") == "ERR Please use SETSLOT only with masters."
 
@@ -265,7 +265,7 @@ def test_replicate_an_empty_node() -> None:
 
 
 def test_moved_and_crossslot() -> None:
-    redis = half_owner()
+    redis = make_half_owner()
     there = key_slot(THERE.encode())
     assert redis.run("SET", HERE, "v") == OK
     assert redis.run("GET", HERE) == b"v"
@@ -275,7 +275,7 @@ def test_moved_and_crossslot() -> None:
 
 
 def test_slots_of_nobody() -> None:
-    redis = half_owner()
+    redis = make_half_owner()
     slot = key_slot(HERE.encode())
     redis.run("CLUSTER", "DELSLOTS", slot)
     assert redis.error("GET", HERE) == "CLUSTERDOWN Hash slot not served"
@@ -286,7 +286,7 @@ def test_slots_of_nobody() -> None:
 
 
 def test_migrating_slot_asks_for_what_is_gone() -> None:
-    redis = half_owner()
+    redis = make_half_owner()
     slot = key_slot(b"2")
     redis.run("SET", "a{2}", 1)
     redis.run("SET", "b{2}", 1, "PX", 10)
@@ -300,7 +300,7 @@ def test_migrating_slot_asks_for_what_is_gone() -> None:
 
 
 def test_migrating_slot_with_some_keys_gone() -> None:
-    redis = half_owner()
+    redis = make_half_owner()
     slot = key_slot(b"2")
     redis.run("SET", "a{2}", 1)
     redis.run("SET", "b{2}", 1, "PX", 10)
@@ -312,7 +312,7 @@ def test_migrating_slot_with_some_keys_gone() -> None:
 
 
 def test_importing_slot_serves_who_asks() -> None:
-    redis = half_owner()
+    redis = make_half_owner()
     slot = key_slot(THERE.encode())
     redis.run("CLUSTER", "SETSLOT", slot, "IMPORTING", OTHER)
     moved = f"MOVED {slot} 127.0.0.1:7001"
@@ -324,18 +324,18 @@ def test_importing_slot_serves_who_asks() -> None:
     assert redis.error("EXISTS", THERE, "x{1}") == "TRYAGAIN Multiple keys request during rehashing of slot"
     redis.run("ASKING")
     other = redis.connect()
-    assert ask(redis, other, "GET", THERE) == moved, "nor for other clients"
+    assert execute_as(redis, other, "GET", THERE) == moved, "nor for other clients"
     assert redis.run("GET", THERE) == b"1"
 
 
 def test_asking_does_not_open_slots_that_are_not_imported() -> None:
-    redis = half_owner()
+    redis = make_half_owner()
     redis.run("ASKING")
     assert redis.error("GET", THERE).startswith("MOVED ")
 
 
 def test_replica_serves_reads_to_those_who_want_it() -> None:
-    redis = replica()
+    redis = make_replica()
     redis.node.databases[0].store(HERE.encode(), b"v", None)
     slot = key_slot(HERE.encode())
     moved = f"MOVED {slot} 127.0.0.1:7001"
@@ -349,7 +349,7 @@ def test_replica_serves_reads_to_those_who_want_it() -> None:
 
 
 def test_redirects_are_told_in_the_clients_own_terms() -> None:
-    redis = half_owner()
+    redis = make_half_owner()
     assert redis.node.cluster is not None
     redis.node.config.set_many({"cluster-preferred-endpoint-type": "unknown-endpoint"})
     slot = key_slot(THERE.encode())
@@ -358,9 +358,9 @@ def test_redirects_are_told_in_the_clients_own_terms() -> None:
 
 
 def test_clients_inside_are_given_the_addresses_of_the_bus() -> None:
-    redis = half_owner()
+    redis = make_half_owner()
     assert redis.node.cluster is not None
-    redis.node.cluster.members[OTHER].for_clients = ClientAddress("203.0.113.7", "2001:db8::7", 9001)
+    redis.node.cluster.members[OTHER].client_address = ClientAddress("203.0.113.7", "2001:db8::7", 9001)
     redis.node.config.set_many({"cluster-internal-networks": "10.0.0.0/8 !10.0.0.1"})
     slot = key_slot(THERE.encode())
     for ip, told, port in (
@@ -377,21 +377,21 @@ def test_clients_inside_are_given_the_addresses_of_the_bus() -> None:
 
 
 def test_refused_requests_are_counted() -> None:
-    redis = half_owner()
+    redis = make_half_owner()
     command = COMMANDS.by_name[b"get"]
     before = command.calls, command.rejected
     redis.error("GET", THERE)
     assert (command.calls, command.rejected) == (before[0], before[1] + 1)
 
 
-@pytest.mark.parametrize("state", [Unusual.LOADING, Unusual.STALE | Unusual.REPLICA, Unusual.TOO_FEW_REPLICAS,
-                                   Unusual.SAVE_FAILED])  # fmt: skip
+@pytest.mark.parametrize("state", [SlowPathFlags.LOADING, SlowPathFlags.STALE | SlowPathFlags.REPLICA, SlowPathFlags.TOO_FEW_REPLICAS,
+                                   SlowPathFlags.SAVE_FAILED])  # fmt: skip
 @pytest.mark.parametrize("line", ["GET", "SET"])
-def test_who_is_wrong_here_is_sent_on_whatever_the_state_of_this_node(state: Unusual, line: str) -> None:
+def test_who_is_wrong_here_is_sent_on_whatever_the_state_of_this_node(state: SlowPathFlags, line: str) -> None:
     """A primary that was just replaced loads its successor's data; clients that do not know yet must hear where that is."""
-    redis = half_owner()
-    redis.node.mark(state, True)
+    redis = make_half_owner()
+    redis.node.set_slow_path_flag(state, True)
     value = ["v"] if line == "SET" else []
     assert redis.error(line, THERE, *value).startswith(f"MOVED {key_slot(THERE.encode())} ")
-    if state & (Unusual.LOADING | Unusual.STALE) or line == "SET":
+    if state & (SlowPathFlags.LOADING | SlowPathFlags.STALE) or line == "SET":
         assert not redis.error(line, HERE, *value).startswith("MOVED")

@@ -14,10 +14,10 @@ from redis._parsers.base import BaseParser
 from redis.connection import Connection
 
 from hashslot.cluster.events import Tick
-from hashslot.cluster.machine import Cluster
+from hashslot.cluster.machine import ClusterMachine
 from hashslot.cluster.nodes_conf import format_nodes_conf
 from hashslot.cluster.saved_state import SavedNode, SavedState
-from hashslot.cluster.settings import ClusterSettings
+from hashslot.cluster.settings import MachineSettings
 from hashslot.cluster.slots import ranges_to_bitmap
 from hashslot.gossip.ids import Address, NodeId, ShardId
 from hashslot.gossip.messages import NodeFlag
@@ -51,7 +51,7 @@ RESET | RESET hard | BUMPEPOCH | SHARDS
 """
 """Subcommands of CLUSTER, in this order."""
 
-VALKEY_SAYS_OTHERWISE = {
+VALKEY_DIFFERS = {
     "MEET a b", "MEET 127.0.0.1 1 x", "MEET 127.0.0.1 0", "MEET 127.0.0.1 60000", "MEET 127.0.0.1 70000",
     "MEET 127.0.0.1 6000 70000", "MEET 127.0.0.1 6000 0", "MEET 127.0.0.1 -6000",
     "INFO", "SHARDS",
@@ -66,19 +66,19 @@ def real(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactor
         yield server
 
 
-def requests(text: str) -> list[str]:
+def split_requests(text: str) -> list[str]:
     """Lines of requests with bars between."""
     return [one.strip() for line in text.strip().splitlines() for one in line.split("|")]
 
 
-class Theirs:
+class ReferenceConnection:
     """A real server's replies in one protocol, as plain values."""
 
     def __init__(self, server: ServerProcess, protocol: int) -> None:
         connection: Any = Connection
         self._connection = connection(port=server.port, protocol=protocol, socket_timeout=10)
 
-    def ask(self, *words: str) -> Any:
+    def execute(self, *words: str) -> Any:
         self._connection.send_command(*words)
         try:
             return self._connection.read_response(disable_decoding=True)
@@ -86,20 +86,20 @@ class Theirs:
             return type(error).__name__, str(error)
 
 
-def from_ours(redis: Harness, protocol: int, *words: str) -> Any:
+def execute_in_process(redis: Harness, protocol: int, *words: str) -> Any:
     """The same from the node in process, by way of its bytes and redis-py's own reading of errors."""
-    reader = hiredis.Reader(replyError=lambda text: _error(text))
+    reader = hiredis.Reader(replyError=lambda text: _parse_error(text))
     reader.feed(redis.wire(*words, protocol=protocol))
     return reader.gets()
 
 
-def _error(text: str) -> Any:
+def _parse_error(text: str) -> Any:
     parser: Any = BaseParser
     error = parser.parse_error(text)
-    return _Told((type(error).__name__, str(error)))
+    return _ErrorPair((type(error).__name__, str(error)))
 
 
-class _Told(Exception):
+class _ErrorPair(Exception):
     """hiredis wants an exception where we want a pair."""
 
     def __init__(self, pair: tuple[str, str]) -> None:
@@ -110,37 +110,37 @@ class _Told(Exception):
 _BUS_BYTES = re.compile(r"cluster_stats_(?:[a-z]+_)?bytes_[a-z]+:[0-9]+\r\n")
 
 
-def plain(value: Any, me: str) -> Any:
+def normalize_reply(value: Any, me: str) -> Any:
     """A reply without what is each node's own, and without the bytes of the bus, which Redis does not count."""
-    if isinstance(value, _Told):
-        return plain(value.pair, me)
+    if isinstance(value, _ErrorPair):
+        return normalize_reply(value.pair, me)
     if isinstance(value, (list, tuple)):
-        return [plain(one, me) for one in value]
+        return [normalize_reply(one, me) for one in value]
     if isinstance(value, dict):
-        return {plain(key, me): plain(one, me) for key, one in value.items()}
+        return {normalize_reply(key, me): normalize_reply(one, me) for key, one in value.items()}
     if isinstance(value, bytes):
-        return plain(value.decode(), me)
+        return normalize_reply(value.decode(), me)
     return _BUS_BYTES.sub("", value.replace(me, "ME")) if isinstance(value, str) else value
 
 
 @pytest.mark.parametrize("protocol", [2, 3])
 def test_replies_of_a_fresh_node(real: ServerProcess, protocol: int, tmp_path: Path) -> None:
-    theirs = Theirs(real, protocol)
-    theirs.ask("CLUSTER", "RESET", "HARD")
-    settings = ClusterSettings(port=real.port, bus_port=real.port + 10000)
-    redis = Harness(cluster=Cluster(settings, random.Random(protocol), now_ms=START_MS))
-    for request in requests(REQUESTS):
-        their_id = theirs.ask("CLUSTER", "MYID").decode()
+    theirs = ReferenceConnection(real, protocol)
+    theirs.execute("CLUSTER", "RESET", "HARD")
+    settings = MachineSettings(port=real.port, bus_port=real.port + 10000)
+    redis = Harness(cluster=ClusterMachine(settings, random.Random(protocol), now_ms=START_MS))
+    for request in split_requests(REQUESTS):
+        their_id = theirs.execute("CLUSTER", "MYID").decode()
         our_id = redis.run("CLUSTER", "MYID").decode()
         words = ["CLUSTER", *request.split()]
-        expected = theirs.ask(*[{"ME": their_id, "NOBODY": NOBODY}.get(word, word) for word in words])
-        got = from_ours(redis, protocol, *[{"ME": our_id, "NOBODY": NOBODY}.get(word, word) for word in words])
-        if real.kind == "valkey" and request in VALKEY_SAYS_OTHERWISE:
+        expected = theirs.execute(*[{"ME": their_id, "NOBODY": NOBODY}.get(word, word) for word in words])
+        got = execute_in_process(redis, protocol, *[{"ME": our_id, "NOBODY": NOBODY}.get(word, word) for word in words])
+        if real.kind == "valkey" and request in VALKEY_DIFFERS:
             continue
         if request in ("RESET", "RESET hard"):
             assert resp.OK.encode() in (expected, got) and expected == got
             continue
-        assert plain(got, our_id) == plain(expected, their_id), request
+        assert normalize_reply(got, our_id) == normalize_reply(expected, their_id), request
 
 
 ME, OTHER = "a" * 40, "b" * 40
@@ -161,7 +161,7 @@ CLUSTER DELSLOTS 9842 | GET bar{1} | SET bar{1} 1
 """Requests to a node that owns the slots below 8192: 5649 is that of "2", 9842 that of "1"."""
 
 
-def two_nodes() -> SavedState:
+def make_two_node_state() -> SavedState:
     def one(node: str, port: int, flags: NodeFlag, first: int, last: int, epoch: int) -> SavedNode:
         address = Address("127.0.0.1", port, port + 10000)
         slots = ranges_to_bitmap([(first, last)])
@@ -178,19 +178,19 @@ def test_requests_are_sent_where_real_servers_send_them(kind: str, tmp_path: Pat
     port = free_port()
     folder = tmp_path / f"{kind}-{port}"
     folder.mkdir()
-    (folder / "nodes.conf").write_bytes(format_nodes_conf(two_nodes()))
-    settings = ClusterSettings(port=port, bus_port=port + 10000, node_timeout_ms=60_000)
-    cluster = Cluster.from_saved(two_nodes(), settings, random.Random(1), now_ms=START_MS - 8000)
+    (folder / "nodes.conf").write_bytes(format_nodes_conf(make_two_node_state()))
+    settings = MachineSettings(port=port, bus_port=port + 10000, node_timeout_ms=60_000)
+    cluster = ClusterMachine.from_saved(make_two_node_state(), settings, random.Random(1), now_ms=START_MS - 8000)
     for at in (START_MS - 7000, START_MS):
         cluster.step(Tick(), at)
     redis = Harness(cluster=cluster)
     options = ("--cluster-enabled", "yes", "--cluster-node-timeout", "60000")
     with start(kind, tmp_path, *options, port=port) as server:
-        theirs = Theirs(server, 2)
-        server.until(lambda: b"cluster_state:ok" in theirs.ask("CLUSTER", "INFO"), "a usable cluster")
-        for number, request in enumerate(requests(ROUTED)):
+        theirs = ReferenceConnection(server, 2)
+        server.until(lambda: b"cluster_state:ok" in theirs.execute("CLUSTER", "INFO"), "a usable cluster")
+        for number, request in enumerate(split_requests(ROUTED)):
             words = [{"ME": ME, "OTHER": OTHER}.get(word, word) for word in request.split()]
-            assert plain(from_ours(redis, 2, *words), ME) == plain(theirs.ask(*words), ME), (number, request)
+            assert normalize_reply(execute_in_process(redis, 2, *words), ME) == normalize_reply(theirs.execute(*words), ME), (number, request)
 
 
 LATER_FLAGS = {"info", "myid", "nodes", "shards", "slots"}
@@ -206,8 +206,8 @@ REDIS_8 = b"migration"
 
 
 def test_facts_of_every_subcommand(real: ServerProcess) -> None:
-    theirs = Theirs(real, 2)
-    (container,) = theirs.ask("COMMAND", "INFO", "cluster")
+    theirs = ReferenceConnection(real, 2)
+    (container,) = theirs.execute("COMMAND", "INFO", "cluster")
     told = {one[0].decode().partition("|")[2]: one for one in container[9]}
     declared = COMMANDS.by_name[b"cluster"]
     for name, command in declared.subcommands.items():
@@ -222,7 +222,7 @@ def test_facts_of_every_subcommand(real: ServerProcess) -> None:
             assert command.arity == fact[1], name
         assert flags == {one.decode() for one in fact[2]}, name
         assert list(fact[3:6]) == [0, 0, 0] and not command.keys, name
-        assert set(command.categories()) == {one.decode() for one in fact[6]}, name
+        assert set(command.get_categories()) == {one.decode() for one in fact[6]}, name
         assert list(command.hints) == [one.decode() for one in fact[7]], name
     left_out = set(told) - {name.decode() for name in declared.subcommands}
     assert left_out - {
@@ -232,11 +232,11 @@ def test_facts_of_every_subcommand(real: ServerProcess) -> None:
 
 
 def test_facts_of_connection_modes(real: ServerProcess) -> None:
-    theirs = Theirs(real, 2)
+    theirs = ReferenceConnection(real, 2)
     for name in ("asking", "readonly", "readwrite"):
-        (fact,) = theirs.ask("COMMAND", "INFO", name)
+        (fact,) = theirs.execute("COMMAND", "INFO", name)
         command = COMMANDS.by_name[name.encode()]
         flags = {one.name.lower() for one in command.flags}  # type: ignore[union-attr]
         assert (command.arity, flags) == (fact[1], {one.decode() for one in fact[2]})
-        assert set(command.categories()) == {one.decode() for one in fact[6]}
-        assert theirs.ask(name) == b"OK"
+        assert set(command.get_categories()) == {one.decode() for one in fact[6]}
+        assert theirs.execute(name) == b"OK"

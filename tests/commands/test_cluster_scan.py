@@ -9,13 +9,13 @@ import pytest
 
 from hashslot.cluster.slots import key_slot
 from hashslot.gossip.messages import SLOT_COUNT
-from hashslot.node.commands.cluster.scan import tag_of
+from hashslot.node.commands.cluster.scan import find_tag_for_slot
 from tests.clients.up import until
 from tests.commands.harness import Harness
 from tests.servers import start
 
 
-def walked(redis: Harness, *options: object) -> list[bytes]:
+def scan_all(redis: Harness, *options: object) -> list[bytes]:
     """All keys that a walk returns."""
     cursor, found, steps = b"0", list[bytes](), 0
     while steps == 0 or cursor != b"0":
@@ -27,7 +27,7 @@ def walked(redis: Harness, *options: object) -> list[bytes]:
 
 
 def test_each_slot_has_a_tag() -> None:
-    assert [key_slot(b"x{%b}y" % tag_of(slot)) for slot in range(SLOT_COUNT)] == list(range(SLOT_COUNT))
+    assert [key_slot(b"x{%b}y" % find_tag_for_slot(slot)) for slot in range(SLOT_COUNT)] == list(range(SLOT_COUNT))
 
 
 def test_a_walk_finds_every_key_once() -> None:
@@ -36,9 +36,9 @@ def test_a_walk_finds_every_key_once() -> None:
     for key in keys:
         redis.run("SET", key, 1)
     redis.run("RPUSH", "{a}list", 1)
-    assert sorted(walked(redis)) == sorted([*keys, b"{a}list"])
-    assert sorted(walked(redis, "SLOT", key_slot(b"a"), "COUNT", 7, "TYPE", "string")) == keys[-50:]
-    assert walked(redis, "TYPE", "list") == [b"{a}list"] and len(walked(redis, "MATCH", "k1*")) == 111
+    assert sorted(scan_all(redis)) == sorted([*keys, b"{a}list"])
+    assert sorted(scan_all(redis, "SLOT", key_slot(b"a"), "COUNT", 7, "TYPE", "string")) == keys[-50:]
+    assert scan_all(redis, "TYPE", "list") == [b"{a}list"] and len(scan_all(redis, "MATCH", "k1*")) == 111
 
 
 def test_another_node_begins_the_slot_anew() -> None:

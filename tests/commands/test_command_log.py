@@ -8,13 +8,13 @@ from typing import Any
 import pytest
 
 from tests.commands.harness import START_MS, Harness
-from tests.engine.connections import Served
+from tests.engine.connections import ServedNode
 from tests.servers import start
 
 EVERYTHING = {"slowlog-log-slower-than": "0"}
 
 
-def logged(redis: Harness, count: int = -1) -> list[list[bytes]]:
+def get_logged_requests(redis: Harness, count: int = -1) -> list[list[bytes]]:
     return [entry[3] for entry in redis.run("SLOWLOG", "GET", count)]
 
 
@@ -38,7 +38,7 @@ def test_the_threshold_counts_from_its_value_on() -> None:
     redis.run("SET", "k", "v")
     redis.run("CONFIG", "SET", "slowlog-log-slower-than", -1)
     redis.run("SET", "k", "v")
-    assert logged(redis) == [[b"SET", b"k", b"v"]]
+    assert get_logged_requests(redis) == [[b"SET", b"k", b"v"]]
 
 
 def test_the_oldest_go_and_numbers_go_on() -> None:
@@ -51,14 +51,14 @@ def test_the_oldest_go_and_numbers_go_on() -> None:
     redis.run("CONFIG", "SET", "slowlog-max-len", 0)
     redis.run("GET", "k")
     redis.run("CONFIG", "SET", "slowlog-max-len", 1)
-    assert len(logged(redis)) == 1
+    assert len(get_logged_requests(redis)) == 1
 
 
 def test_long_requests_are_cut() -> None:
     redis = Harness(settings=EVERYTHING)
     redis.run("RPUSH", "l", *range(40))
     redis.run("SET", "k", "x" * 200)
-    long, many = logged(redis)
+    long, many = get_logged_requests(redis)
     assert long[2] == b"x" * 128 + b"... (72 more bytes)"
     assert len(many) == 32 and many[30:] == [b"28", b"... (11 more arguments)"]
 
@@ -69,8 +69,8 @@ def test_passwords_are_not_kept() -> None:
     redis.wire("HELLO", 2, "AUTH", "user", "secret")
     redis.run("CONFIG", "SET", "requirepass", "secret", "maxclients", 10)
     redis.wire("MIGRATE", "127.0.0.1", 1, "k", 0, 1, "AUTH", "secret")
-    assert b"secret" not in b" ".join(word for args in logged(redis) for word in args)
-    assert [b"CONFIG", b"SET", b"requirepass", b"(redacted)", b"maxclients", b"10"] in logged(redis)
+    assert b"secret" not in b" ".join(word for args in get_logged_requests(redis) for word in args)
+    assert [b"CONFIG", b"SET", b"requirepass", b"(redacted)", b"maxclients", b"10"] in get_logged_requests(redis)
 
 
 def test_parts_of_transactions_and_scripts_stand_for_themselves() -> None:
@@ -78,7 +78,7 @@ def test_parts_of_transactions_and_scripts_stand_for_themselves() -> None:
     for request in ("MULTI", "INCR a", "EXEC"):
         redis.run(*request.split())
     redis.run("EVAL", "return redis.call('incr', KEYS[1])", 1, "a")
-    assert [args[0] for args in logged(redis)] == [b"EVAL", b"incr", b"INCR", b"MULTI"]
+    assert [args[0] for args in get_logged_requests(redis)] == [b"EVAL", b"incr", b"INCR", b"MULTI"]
 
 
 def test_who_waits_is_one_call() -> None:
@@ -86,9 +86,9 @@ def test_who_waits_is_one_call() -> None:
     waiting, blpop = redis.connect(), redis.node.commands.by_name[b"blpop"]
     before = blpop.calls, blpop.failed
     redis.node.run(waiting, [b"BLPOP", b"l", b"0"])
-    assert blpop.calls == before[0] and logged(redis) == []
+    assert blpop.calls == before[0] and get_logged_requests(redis) == []
     redis.run("RPUSH", "l", "x")
-    assert blpop.calls == before[0] + 1 and [b"BLPOP", b"l", b"0"] in logged(redis)
+    assert blpop.calls == before[0] + 1 and [b"BLPOP", b"l", b"0"] in get_logged_requests(redis)
     redis.node.run(waiting, [b"BLPOP", b"l", b"0"])
     assert redis.run("CLIENT", "UNBLOCK", waiting.id, "ERROR") == 1
     assert (blpop.calls, blpop.failed) == (before[0] + 2, before[1] + 1) and redis.node.stats.errors["UNBLOCKED"] == 1
@@ -99,10 +99,10 @@ def test_who_waits_is_one_call() -> None:
 @pytest.mark.parametrize("kind", ["native", "front", "plain"])
 def test_large_requests_and_replies(kind: str) -> None:
     settings = {"commandlog-request-larger-than": "1000", "commandlog-reply-larger-than": "2000"}
-    served = Served(native=kind == "native", front=kind == "front", settings=settings)
+    served = ServedNode(native=kind == "native", front=kind == "front", settings=settings)
     wire = served.connect()
-    wire.ask(["SET", "k", "x" * 1500], "APPEND k " + "y" * 600, "GET k", "GET none")
-    wire.ask(["HSET", "h", "f", "x" * 1500], "HGETALL h")  # Python serves one of these.
+    wire.execute(["SET", "k", "x" * 1500], "APPEND k " + "y" * 600, "GET k", "GET none")
+    wire.execute(["HSET", "h", "f", "x" * 1500], "HGETALL h")  # Python serves one of these.
     log = served.node.command_log
     requests = [(entry.args[0], entry.value) for entry in log.requests.entries]
     assert requests == [(b"HSET", 1500 + 37), (b"SET", 1500 + 29)]
@@ -111,9 +111,9 @@ def test_large_requests_and_replies(kind: str) -> None:
 
 
 def test_a_slow_native_request_is_seen_in_its_place() -> None:
-    served = Served(native=True, settings=EVERYTHING)
+    served = ServedNode(native=True, settings=EVERYTHING)
     wire = served.connect()
-    assert wire.ask("SET a 1", "INCR a", "GET a") == b"+OK\r\n:2\r\n$1\r\n2\r\n"
+    assert wire.execute("SET a 1", "INCR a", "GET a") == b"+OK\r\n:2\r\n$1\r\n2\r\n"
     assert [entry.args[0] for entry in served.node.command_log.slow.entries] == [b"GET", b"INCR", b"SET"]
 
 
@@ -135,15 +135,15 @@ def test_beside_real_servers(tmp_path: Path) -> None:
             for password in ("x", ""):
                 client.config_set("requirepass", password)
             for request in ("GET", "NOSUCH", "INCR a", "LPUSH a 1"):
-                refused(client, request)
+                execute_or_get_error(client, request)
             with client.pipeline() as unit:
                 unit.incr("n").get("n").execute()
             client.eval("redis.call('incr', 'n') return redis.call('get', 'n')", 0)
             client.blpop(["none"], 0.01)
             log = [entry["command"] for entry in client.slowlog_get(100)]
-            answers = [refused(client, f"SLOWLOG {one}") for one in ("GET x", "GET -2", "GET 1 2", "LEN 1", "FOO", "GET 0")]
+            answers = [execute_or_get_error(client, f"SLOWLOG {one}") for one in ("GET x", "GET -2", "GET 1 2", "LEN 1", "FOO", "GET 0")]
             if kind != "redis8":
-                answers += [refused(client, f"COMMANDLOG {line.strip()}") for line in REQUESTS.split("|")]
+                answers += [execute_or_get_error(client, f"COMMANDLOG {line.strip()}") for line in REQUESTS.split("|")]
         return [entry for entry in log if not entry.startswith(b"CLIENT SETINFO")], answers
 
     ours = found("hashslot")
@@ -152,7 +152,7 @@ def test_beside_real_servers(tmp_path: Path) -> None:
     assert ours[0] == theirs[0] and ours[1][:6] == theirs[1]
 
 
-def refused(client: Any, request: str) -> Any:
+def execute_or_get_error(client: Any, request: str) -> Any:
     """The reply or the error's text."""
     try:
         return client.execute_command(*request.split())

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from hashslot.node.settings.descriptions import MISSING
+from hashslot.node.settings.descriptions import UNSUPPORTED
 from tests.commands.harness import Harness
 
 
@@ -28,7 +28,7 @@ def test_what_is_not_there_can_not_be_set(name: str = "key-memory-histograms", v
     redis = Harness()
     shown = redis.run("CONFIG", "GET", name)
     said = redis.error("CONFIG", "SET", "timeout", "7", name, value)
-    assert said == f"ERR CONFIG SET failed (possibly related to argument '{name}') - {MISSING[name]}"
+    assert said == f"ERR CONFIG SET failed (possibly related to argument '{name}') - {UNSUPPORTED[name]}"
     assert redis.run("CONFIG", "GET", name) == shown and redis.run("CONFIG", "GET", "timeout") == {b"timeout": b"0"}
     assert redis.run("CONFIG", "SET", name, shown[name.encode()]) == "OK"
 
@@ -61,7 +61,7 @@ def test_resetstat_clears_counters_of_commands_and_errors() -> None:
     redis.run("GET", "k")
     redis.wire("nosuch")
     redis.run("CONFIG", "SET", "slowlog-log-slower-than", -1)
-    redis.node.saving.saves = redis.node.aof.rewrites = 2
+    redis.node.rdb_saver.saves = redis.node.aof.rewrites = 2
     redis.run("CONFIG", "RESETSTAT")
     assert redis.run("SLOWLOG", "LEN") == 2
     text = redis.run("INFO", "commandstats", "errorstats", "stats", "persistence").text.decode()

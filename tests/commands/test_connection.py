@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from hashslot.node.engine.client import Unusual
+from hashslot.node.engine.client import SlowPathFlags
 from tests.commands.harness import Harness
 
 
@@ -13,7 +13,7 @@ def test_a_new_client_needs_the_password_and_only_that() -> None:
     assert redis.error("HELLO").startswith("NOAUTH HELLO must be called")
     assert redis.run("AUTH", "secret") == "OK"
     assert redis.run("GET", "k") is None
-    assert redis.client.unusual == 0
+    assert redis.client.slow_path_flags == 0
     assert redis.error("AUTH", "default", "wrong").startswith("WRONGPASS")
     assert redis.run("GET", "k") is None
 
@@ -61,10 +61,10 @@ def test_reset_is_a_new_connection_but_for_its_id() -> None:
     redis.run("CLIENT", "NO-EVICT", "ON")
     redis.run("CLIENT", "REPLY", "OFF")
     redis.run("MONITOR")
-    client.mark(Unusual.READONLY, True)
+    client.set_slow_path_flag(SlowPathFlags.READONLY, True)
     assert redis.run("RESET") == "RESET"
-    assert (client.resp, client.name, client.database.index, client.no_evict, client.unusual) == (2, b"", 0, False, 0)
-    assert not redis.node.monitors and not redis.node.unusual & Unusual.MONITORED
+    assert (client.resp, client.name, client.database.index, client.no_evict, client.slow_path_flags) == (2, b"", 0, False, 0)
+    assert not redis.node.monitors and not redis.node.slow_path_flags & SlowPathFlags.MONITORED
 
 
 def test_quit_closes_once_the_reply_is_out() -> None:
@@ -75,7 +75,7 @@ def test_quit_closes_once_the_reply_is_out() -> None:
 
 def test_ping_answers_subscribers_in_resp2_with_an_array() -> None:
     redis = Harness()
-    redis.client.mark(Unusual.SUBSCRIBED, True)
+    redis.client.set_slow_path_flag(SlowPathFlags.SUBSCRIBED, True)
     assert redis.run("PING") == [b"pong", b""]
     redis.client.set_protocol(3)
     assert redis.run("PING") == "PONG"

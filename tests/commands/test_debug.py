@@ -68,9 +68,9 @@ def test_active_expiry_can_be_switched_off(redis: Harness) -> None:
     redis.run("SET", "k", "v", "PX", 1)
     redis.advance(5)
     redis.run("DEBUG", "SET-ACTIVE-EXPIRE", 0)
-    assert redis.node.sweep_expired(10) == 0
+    assert redis.node.run_active_expiry(10) == 0
     redis.run("DEBUG", "SET-ACTIVE-EXPIRE", 1)
-    assert redis.node.sweep_expired(10) == 1
+    assert redis.node.run_active_expiry(10) == 1
 
 
 def test_what_is_only_noted(redis: Harness) -> None:
@@ -97,7 +97,7 @@ def test_what_is_only_noted(redis: Harness) -> None:
 
 def test_replicate_tells_replicas_what_did_not_happen(redis: Harness) -> None:
     stream: list[list[bytes]] = []
-    redis.node.replication.feeding = True
+    redis.node.replication.is_feeding = True
     redis.node.replication.feed = lambda database, args: stream.append(list(args))  # type: ignore[method-assign]
     redis.run("DEBUG", "REPLICATE", "SET", "a", "b")
     assert stream == [[b"SET", b"a", b"b"]] and redis.run("GET", "a") is None
@@ -129,7 +129,7 @@ def test_restart_writes_the_settings_first(redis: Harness, tmp_path: Path) -> No
     redis.run("CONFIG", "SET", "hz", "44")
     assert redis.run("DEBUG", "RESTART", 20) == "OK"
     assert "hz 44" in path.read_text()
-    assert redis.io.asked == [("call_later", 20)]
+    assert redis.io.calls == [("call_later", 20)]
 
 
 def test_listpack_prints_and_object_tells(redis: Harness, capsys: pytest.CaptureFixture[str]) -> None:
@@ -171,6 +171,6 @@ def test_log_writes_to_the_log(redis: Harness, caplog: pytest.LogCaptureFixture)
 
 def test_help_names_every_subcommand(redis: Harness) -> None:
     lines = redis.run("DEBUG", "HELP")
-    for name in debug._ACTIONS:
+    for name in debug._SUBCOMMANDS:
         assert any(line.split(" ")[0] == name.decode() for line in lines), name
     assert redis.error("DEBUG", "SLEEP").startswith("ERR unknown subcommand or wrong number of arguments for 'SLEEP'.")

@@ -8,45 +8,45 @@ from collections.abc import Callable
 import pytest
 
 from hashslot.node.engine.choice import NATIVE
-from hashslot.node.engine.client import Unusual
-from hashslot.node.memory.clients import evict_clients, memory_of
-from hashslot.node.memory.limit import tenacity_ns
+from hashslot.node.engine.client import SlowPathFlags
+from hashslot.node.memory.clients import estimate_client_memory, evict_clients
+from hashslot.node.memory.limit import compute_eviction_budget_ns
 from tests.commands.harness import Harness, RecordingObserver
 
 if NATIVE:
-    from hashslot.node.engine.native.core import heap
+    from hashslot.node.engine.native.core import heap_usage
 
 PROGRAM = 50 << 20
 VALUE = "v" * 1000
-ROOM = 100_000
+HEADROOM = 100_000
 
 
-def counted(redis: Harness) -> Callable[[], int]:
+def make_resident_size_probe(redis: Harness) -> Callable[[], int]:
     """What the system would say: a program of 50 MB, and its keys."""
     if NATIVE:
-        return lambda: PROGRAM + heap()[1]
+        return lambda: PROGRAM + heap_usage()[1]
     return lambda: PROGRAM + sum(1100 * len(database) for database in redis.node.databases)
 
 
-def limited(policy: str, **settings: str) -> Harness:
+def make_limited_node(policy: str, **settings: str) -> Harness:
     """A node that has room for some 90 more keys with `VALUE`."""
     redis = Harness(settings={"maxmemory-policy": policy, **{name.replace("_", "-"): one for name, one in settings.items()}})
     gc.collect()  # What other tests have left must not go in the middle of this one.
     memory = redis.node.memory
-    memory.resident = counted(redis)
+    memory.read_resident_bytes = make_resident_size_probe(redis)
     memory.measure()
-    redis.run("CONFIG", "SET", "maxmemory", memory.used + ROOM)
+    redis.run("CONFIG", "SET", "maxmemory", memory.used + HEADROOM)
     return redis
 
 
 def write(redis: Harness, name: str, *options: object) -> None:
     """Set a key, as a client whose requests come in chunks."""
-    redis.node.memory.look()
+    redis.node.memory.check_limits()
     redis.run("SET", name, VALUE, *options)
 
 
 def test_noeviction_refuses_until_there_is_room() -> None:
-    redis = limited("noeviction")
+    redis = make_limited_node("noeviction")
     names = [f"k{number}" for number in range(200)]
     written = 0
     with pytest.raises(Exception, match="OOM command not allowed when used memory > 'maxmemory'"):
@@ -56,16 +56,16 @@ def test_noeviction_refuses_until_there_is_room() -> None:
     assert 60 < written < 120 and redis.run("DBSIZE") == written
     assert redis.run("GET", "k0") is not None and redis.run("DEL", *names[:20]) == 20
     write(redis, "again")
-    assert not redis.node.unusual & Unusual.OUT_OF_MEMORY
+    assert not redis.node.slow_path_flags & SlowPathFlags.OUT_OF_MEMORY
 
 
 @pytest.mark.parametrize("policy", ["allkeys-lru", "allkeys-lfu", "allkeys-random"])
 def test_any_key_may_go(policy: str) -> None:
-    redis = limited(policy)
+    redis = make_limited_node(policy)
     for number in range(500):
         write(redis, f"k{number}")
         redis.advance(1000)
-        redis.node.access.tick()
+        redis.node.key_access.tick()
     held = redis.run("DBSIZE")
     assert 60 < held < 120
     assert redis.node.stats.evicted_keys == 500 - held
@@ -73,19 +73,19 @@ def test_any_key_may_go(policy: str) -> None:
 
 
 def test_the_ones_used_longest_ago_go() -> None:
-    redis = limited("allkeys-lru", maxmemory_samples="10")
+    redis = make_limited_node("allkeys-lru", maxmemory_samples="10")
     for number in range(400):
         write(redis, f"k{number}")
         redis.run("GET", "k0")
         redis.advance(1000)
-        redis.node.access.tick()
+        redis.node.key_access.tick()
     assert redis.run("GET", "k0") is not None
     left = [number for number in range(1, 400) if redis.run("EXISTS", f"k{number}")]
     assert sum(left) / len(left) > 330
 
 
 def test_the_ones_used_least_go() -> None:
-    redis = limited("allkeys-lfu", maxmemory_samples="10", lfu_log_factor="0")
+    redis = make_limited_node("allkeys-lfu", maxmemory_samples="10", lfu_log_factor="0")
     for number in range(60):
         write(redis, f"hot{number}")
         for _ in range(20):
@@ -96,7 +96,7 @@ def test_the_ones_used_least_go() -> None:
 
 
 def test_the_ones_that_expire_first_go() -> None:
-    redis = limited("volatile-ttl", maxmemory_samples="10")
+    redis = make_limited_node("volatile-ttl", maxmemory_samples="10")
     write(redis, "stays")
     for number in range(300):
         write(redis, f"k{number}", "EX", 1000 + 10 * (number * 7 % 300))
@@ -107,7 +107,7 @@ def test_the_ones_that_expire_first_go() -> None:
 
 @pytest.mark.parametrize("policy", ["volatile-lru", "volatile-lfu", "volatile-random", "volatile-ttl"])
 def test_keys_without_a_deadline_stay(policy: str) -> None:
-    redis = limited(policy)
+    redis = make_limited_node(policy)
     for number in range(40):
         write(redis, f"stays{number}")
     for number in range(200):
@@ -122,7 +122,7 @@ def test_keys_without_a_deadline_stay(policy: str) -> None:
 def test_who_is_told() -> None:
     """Replicas get DEL, or UNLINK where that is set; observers the event `evicted`; who watches such a key hears of it."""
     for lazily, removal in (("no", b"DEL"), ("yes", b"UNLINK")):
-        redis = limited("allkeys-random", lazyfree_lazy_eviction=lazily)
+        redis = make_limited_node("allkeys-random", lazyfree_lazy_eviction=lazily)
         told: list[tuple[int, list[bytes]]] = []
         observer = RecordingObserver()
         redis.node.observers.append(observer)
@@ -135,27 +135,27 @@ def test_who_is_told() -> None:
 
 
 def test_a_replica_leaves_it_to_its_primary() -> None:
-    redis = limited("allkeys-random")
+    redis = make_limited_node("allkeys-random")
     for number in range(50):
         write(redis, f"k{number}")
-    redis.node.mark(Unusual.REPLICA, True)
+    redis.node.set_slow_path_flag(SlowPathFlags.REPLICA, True)
     redis.run("CONFIG", "SET", "maxmemory", 1)
     redis.node.memory.tick()
-    assert redis.run("DBSIZE") == 50 and redis.node.memory.make_room()
+    assert redis.run("DBSIZE") == 50 and redis.node.memory.evict_if_needed()
     redis.run("CONFIG", "SET", "replica-ignore-maxmemory", "no", "maxmemory-eviction-tenacity", 100)
-    assert not redis.node.memory.make_room()
+    assert not redis.node.memory.evict_if_needed()
     assert redis.run("DBSIZE") == 0
 
 
 def test_big_values_count_as_gone_while_they_are_freed() -> None:
-    redis = limited("allkeys-random")
+    redis = make_limited_node("allkeys-random")
     redis.run("RPUSH", "list", *range(20_000))
     redis.run("SADD", "set", *(f"member:{number}" for number in range(20_000)))
     gc.collect()  # What other tests have left must not go in the middle of this one.
     memory = redis.node.memory
     used = memory.used
     redis.run("CONFIG", "SET", "maxmemory", used - 1)
-    assert memory.make_room()
+    assert memory.evict_if_needed()
     assert redis.run("DBSIZE") == 1 and memory.used < used
 
 
@@ -165,25 +165,25 @@ def test_slots_that_are_not_shown_keep_their_keys() -> None:
     for name in names:
         redis.run("SET", name, "v")
     database = redis.node.databases[0]
-    hidden = {database.slot_of(name.encode()) for name in names[:10]}
+    hidden = {database.get_slot(name.encode()) for name in names[:10]}
     database.hidden |= hidden
     redis.run("CONFIG", "SET", "maxmemory", 1)
-    assert not redis.node.memory.make_room()
+    assert not redis.node.memory.evict_if_needed()
     redis.run("CONFIG", "SET", "maxmemory", 0)
     database.hidden -= hidden
     assert {name for name in names if redis.run("EXISTS", name)} == set(names[:10])
 
 
 def test_how_long_one_request_evicts() -> None:
-    assert [tenacity_ns(tenacity) for tenacity in (0, 5, 10)] == [0, 250_000, 500_000]
-    assert 1_000_000 < tenacity_ns(20) < 3_000_000 and tenacity_ns(100) > 10**15
+    assert [compute_eviction_budget_ns(tenacity) for tenacity in (0, 5, 10)] == [0, 250_000, 500_000]
+    assert 1_000_000 < compute_eviction_budget_ns(20) < 3_000_000 and compute_eviction_budget_ns(100) > 10**15
     redis = Harness(settings={"maxmemory-policy": "allkeys-random", "maxmemory-eviction-tenacity": "0"})
     redis.run("MSET", *(f"{word}{number}" for number in range(100) for word in ("k", "v")))
     redis.run("CONFIG", "SET", "maxmemory", 1)
     assert redis.run("SET", "new", 1) == "OK", "there is more to evict: nobody is refused for that"
     assert len(redis.node.databases[0]) == 100 - 16 + 1
-    assert ("call_later", 0) in redis.io.asked
-    assert redis.node.memory.exceeded_ms()[0] >= 0
+    assert ("call_later", 0) in redis.io.calls
+    assert redis.node.memory.get_exceeded_times_ms()[0] >= 0
 
 
 def test_what_clients_wait_for_counts() -> None:
@@ -192,14 +192,14 @@ def test_what_clients_wait_for_counts() -> None:
     names = [b"name:%095d" % number for number in range(1000)]
     for request in ([b"BLPOP", *names, b"0"], [b"WATCH", *names], [b"SUBSCRIBE", *names], [b"PSUBSCRIBE", *names]):
         client = redis.connect()
-        before = memory_of(client)
+        before = estimate_client_memory(client)
         redis.node.run(client, request)
-        assert 400_000 < memory_of(client) - before < 700_000, request[0]
+        assert 400_000 < estimate_client_memory(client) - before < 700_000, request[0]
         if request[0] == b"BLPOP":
             assert client.arg_bytes == sum(map(len, request)), "as argv-mem of the real servers"
             redis.run("RPUSH", names[-1], 1)
-        redis.node.forget_client(client)
-        assert memory_of(client) == before or request[0] != b"BLPOP"
+        redis.node.remove_client(client)
+        assert estimate_client_memory(client) == before or request[0] != b"BLPOP"
 
 
 def test_clients_that_take_too_much_are_closed() -> None:

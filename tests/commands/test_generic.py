@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from hashslot.node.engine.client import Unusual
+from hashslot.node.engine.client import SlowPathFlags
 from hashslot.node.persistence import payload
 from hashslot.node.types.hash import Hash
 from tests.commands.harness import START_MS, Harness
@@ -15,10 +15,10 @@ def redis() -> Harness:
     return Harness()
 
 
-def told(redis: Harness) -> list[list[bytes]]:
+def record_propagation(redis: Harness) -> list[list[bytes]]:
     """What goes to replicas from here on."""
     stream: list[list[bytes]] = []
-    redis.node.replication.feeding = True
+    redis.node.replication.is_feeding = True
     redis.node.replication.feed = lambda database, args: stream.append(list(args))  # type: ignore[method-assign]
     return stream
 
@@ -26,7 +26,7 @@ def told(redis: Harness) -> list[list[bytes]]:
 def test_a_key_is_gone_at_its_deadline_and_replicas_hear_it_once(redis: Harness) -> None:
     redis.run("SET", "k", "v")
     redis.run("PEXPIRE", "k", 20)
-    stream = told(redis)
+    stream = record_propagation(redis)
     redis.advance(19)
     assert redis.run("EXISTS", "k") == 1
     assert redis.run("PTTL", "k") == 1
@@ -80,8 +80,8 @@ def test_an_expired_target_is_free_for_renamenx_copy_move_and_restore(redis: Har
 
 def test_on_a_replica_time_only_hides(redis: Harness) -> None:
     redis.run("SET", "k", "v", "PX", 5)
-    redis.node.mark(Unusual.REPLICA, True)
-    stream = told(redis)
+    redis.node.set_slow_path_flag(SlowPathFlags.REPLICA, True)
+    stream = record_propagation(redis)
     redis.advance(5)
     assert redis.run("EXISTS", "k") == 0 and redis.run("KEYS", "*") == []
     assert len(redis.node.databases[0]) == 1
@@ -91,7 +91,7 @@ def test_on_a_replica_time_only_hides(redis: Harness) -> None:
 @pytest.mark.parametrize("command", ["EXPIRE", "PEXPIRE", "EXPIREAT", "PEXPIREAT"])
 def test_deadlines_are_told_as_unix_ms(redis: Harness, command: str) -> None:
     redis.run("SET", "k", "v")
-    stream = told(redis)
+    stream = record_propagation(redis)
     amount = {"EXPIRE": 7, "PEXPIRE": 7000, "EXPIREAT": START_MS // 1000 + 7, "PEXPIREAT": START_MS + 7000}[command]
     assert redis.run(command, "k", amount) == 1
     assert redis.run("PEXPIRETIME", "k") == START_MS + 7000
@@ -101,7 +101,7 @@ def test_deadlines_are_told_as_unix_ms(redis: Harness, command: str) -> None:
 def test_lazy_expiry_is_told_as_unlink() -> None:
     redis = Harness(settings={"lazyfree-lazy-expire": "yes"})
     redis.run("SET", "k", "v")
-    stream = told(redis)
+    stream = record_propagation(redis)
     redis.run("EXPIRE", "k", 0)
     assert stream == [[b"UNLINK", b"k"]]
 
@@ -186,7 +186,7 @@ def test_scan_by_type_and_pattern(redis: Harness) -> None:
 
 def test_idle_time_is_noted_once_somebody_asks(redis: Harness) -> None:
     redis.run("SET", "k", "v")
-    assert not redis.node.unusual & Unusual.NOTED
+    assert not redis.node.slow_path_flags & SlowPathFlags.RECORDING_ACCESS
     assert redis.run("OBJECT", "IDLETIME", "k") == 0
     redis.advance(5000)
     assert redis.run("OBJECT", "IDLETIME", "k") == 5

@@ -11,16 +11,16 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from hashslot.node.types import geohash
-from hashslot.node.types.geohash import Box, Circle, Place
+from hashslot.node.types.geohash import Box, Circle, GeoPoint
 from tests.commands.harness import Harness
 
-places = st.builds(Place, st.floats(-180, 180), st.floats(-85, 85))
+places = st.builds(GeoPoint, st.floats(-180, 180), st.floats(-85, 85))
 
 
 @given(places)
 @settings(max_examples=300, deadline=None)
-def test_a_place_comes_back(place: Place) -> None:
-    place = Place(place.longitude * 0.999, place.latitude)
+def test_a_place_comes_back(place: GeoPoint) -> None:
+    place = GeoPoint(place.longitude * 0.999, place.latitude)
     score = geohash.encode(place)
     assert 0 <= score < 1 << 52
     back = geohash.decode(float(score))
@@ -31,30 +31,30 @@ def test_a_place_comes_back(place: Place) -> None:
 
 @given(places, places)
 @settings(max_examples=200, deadline=None)
-def test_distances(one: Place, other: Place) -> None:
+def test_distances(one: GeoPoint, other: GeoPoint) -> None:
     there, back = geohash.distance_m(one, other), geohash.distance_m(other, one)
     assert math.isclose(there, back, rel_tol=1e-9, abs_tol=1e-6)
     assert 0 <= there <= math.pi * 6372797.560856 * 1.000001
 
 
 def test_known_places() -> None:
-    palermo, catania = Place(13.361389, 38.115556), Place(15.087269, 37.502669)
+    palermo, catania = GeoPoint(13.361389, 38.115556), GeoPoint(15.087269, 37.502669)
     assert geohash.encode(palermo) == 3479099956230698
-    assert geohash.to_text(3479099956230698.0) == b"sqc8b49rny0"
+    assert geohash.format_geohash(3479099956230698.0) == b"sqc8b49rny0"
     assert 166_000 < geohash.distance_m(palermo, catania) < 167_000
 
 
 @given(st.lists(places, min_size=1, max_size=40), places, st.floats(0, 4000), st.floats(0, 4000), st.booleans())
 @settings(max_examples=150, deadline=None)
 def test_a_search_misses_nothing(
-    all_places: list[Place], center: Place, width_km: float, height_km: float, box: bool
+    all_places: list[GeoPoint], center: GeoPoint, width_km: float, height_km: float, box: bool
 ) -> None:
     """Every place within the shape is in one of the ranges, away from the date line and the poles."""
-    center = Place(center.longitude / 2, center.latitude * 0.6)
+    center = GeoPoint(center.longitude / 2, center.latitude * 0.6)
     shape = Box(center, width_km, height_km, 1000.0) if box else Circle(center, width_km / 2, 1000.0)
-    ranges = list(geohash.ranges(shape))
+    ranges = list(geohash.iter_score_ranges(shape))
     for place in all_places:
-        score = geohash.encode(Place(place.longitude / 2, place.latitude * 0.6))
+        score = geohash.encode(GeoPoint(place.longitude / 2, place.latitude * 0.6))
         within = shape.distance_m(geohash.decode(float(score))) is not None
         assert not within or any(low <= score < high for low, high in ranges)
 
@@ -62,8 +62,8 @@ def test_a_search_misses_nothing(
 def test_ranges_do_not_overlap() -> None:
     source = random.Random(1)
     for _ in range(500):
-        center = Place(source.uniform(-180, 180), source.uniform(-85, 85))
-        ranges = sorted(geohash.ranges(Circle(center, 10 ** source.uniform(0, 4.5), 1000.0)))
+        center = GeoPoint(source.uniform(-180, 180), source.uniform(-85, 85))
+        ranges = sorted(geohash.iter_score_ranges(Circle(center, 10 ** source.uniform(0, 4.5), 1000.0)))
         assert 1 <= len(ranges) <= 9
         assert all(before[1] <= after[0] for before, after in itertools.pairwise(ranges))
 
@@ -96,7 +96,7 @@ def test_replicas_are_told_zadd() -> None:
     redis = Harness()
     told: list[list[bytes]] = []
     replication = redis.node.replication
-    replication.feeding = True
+    replication.is_feeding = True
     replication.feed = lambda database, args: told.append(list(args))  # type: ignore[method-assign]
     redis.run("GEOADD", "g", "NX", 13.361389, 38.115556, "Palermo")
     redis.run("GEOADD", "g", "NX", 1, 1, "Palermo")

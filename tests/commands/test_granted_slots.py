@@ -4,35 +4,35 @@ from __future__ import annotations
 
 import pytest
 
-from hashslot.cluster.migration import TAKE_MS
-from hashslot.cluster.slotmap import Grant
+from hashslot.cluster.migration import TAKEOVER_WINDOW_MS
+from hashslot.cluster.slotmap import SlotGrant
 from hashslot.cluster.slots import key_slot
 from hashslot.gossip.ids import NodeId
 from hashslot.node.engine.executor import Postponed
-from tests.commands.harness import Harness, lone_cluster
+from tests.commands.harness import Harness, make_single_node_cluster
 
 NAME, GONE = "f" * 40, NodeId("b" * 40)
 SLOT = key_slot(b"k")
 
 
 def test_writes_to_slots_that_were_granted_wait_until_nobody_can_take_them() -> None:
-    cluster = lone_cluster()
-    cluster.slotmap.grants[NAME] = Grant(NAME, GONE, ((SLOT, SLOT),))
+    cluster = make_single_node_cluster()
+    cluster.slotmap.grants[NAME] = SlotGrant(NAME, GONE, ((SLOT, SLOT),))
     node = Harness(cluster=cluster)
-    node.node.migrations.resume()
+    node.node.migrations.resume_after_restart()
     (job,) = node.node.migrations.jobs
     assert job.name == NAME and str(job.stage) == "failover-granted"
     with pytest.raises(Postponed):
         node.run("SET", "k", "v")
     assert node.run("SET", "elsewhere", "v") and node.run("GET", "k") is None
-    watched = node.node.migrations.watched
+    watched = node.node.migrations.slow_path_slots
     assert watched[SLOT] and sum(watched) == 1, "the native engine serves the other slots"
-    node.advance(2 * TAKE_MS - 1)
+    node.advance(2 * TAKEOVER_WINDOW_MS - 1)
     node.node.migrations.tick()
     assert str(job.stage) == "failover-granted", "the target may still be taking over"
     for _ in range(5):
         node.advance(500)
         node.node.migrations.tick()
-    assert str(job.stage) == "failed" and not node.node.migrations.held and not any(watched)
+    assert str(job.stage) == "failed" and not node.node.migrations.paused_slots and not any(watched)
     assert not cluster.slotmap.grants and not cluster.saved_state().grants
     assert node.run("SET", "k", "v")

@@ -13,7 +13,7 @@ from hypothesis import strategies as st
 from hashslot.node.settings.config import Config
 from hashslot.node.types.hash import Hash
 from tests.commands.harness import START_MS, Harness
-from tests.commands.test_strings import events
+from tests.commands.test_strings import record_events
 
 
 @pytest.fixture
@@ -21,10 +21,10 @@ def redis() -> Harness:
     return Harness()
 
 
-def filled(redis: Harness, size: int) -> Hash:
+def fill_hash(redis: Harness, size: int) -> Hash:
     """A hash h of fields f0 ... with their numbers as values."""
     redis.run("HSET", "h", *[text for at in range(size) for text in (f"f{at}", at)])
-    found = redis.node.databases[0].keys_of(b"h")[b"h"]
+    found = redis.node.databases[0].get_mapping(b"h")[b"h"]
     assert isinstance(found, Hash)
     return found
 
@@ -50,7 +50,7 @@ def test_observers_are_told(
 ) -> None:
     redis.run("HSET", "h", "a", 1, "b", 2)
     before = redis.node.dirty
-    seen = events(redis)
+    seen = record_events(redis)
     redis.run(*request_)
     assert seen == told
     assert redis.node.dirty - before == changes
@@ -87,7 +87,7 @@ def test_replies_do_not_change_with_the_hash(redis: Harness) -> None:
 @pytest.mark.parametrize("disturbed", [False, True])
 def test_every_field_is_drawn_equally_often(size: int, disturbed: bool) -> None:
     redis = Harness(seed=7)
-    filled(redis, size)
+    fill_hash(redis, size)
     if disturbed:
         redis.run("HRANDFIELD", "h", -1)
         redis.run("HDEL", "h", *[f"f{at}" for at in range(0, size, 3)])
@@ -105,7 +105,7 @@ def test_every_field_is_drawn_equally_often(size: int, disturbed: bool) -> None:
 @pytest.mark.parametrize("size", [10, 128, 129, 1000])
 @pytest.mark.parametrize("share", [0.01, 0.2, 0.5, 1, 2])
 def test_a_positive_count_draws_different_fields(redis: Harness, size: int, share: float) -> None:
-    filled(redis, size)
+    fill_hash(redis, size)
     count = max(1, int(size * share))
     drawn = redis.run("HRANDFIELD", "h", count)
     assert len(drawn) == len(set(drawn)) == min(count, size)
@@ -117,14 +117,14 @@ def test_drawing_from_a_million_fields_does_not_list_them_each_time() -> None:
     """Counted in draws, not in seconds: the list is made once and survives writes."""
     found = Hash({b"%d" % at: b"" for at in range(200_000)})
     source = random.Random(5)
-    found.random_fields(1, source)
-    urn = found._urn
+    found.sample_fields(1, source)
+    urn = found._sampling_index
     for at in range(1000):
         found.remove(b"%d" % at)
         assert found.put(b"new%d" % at, b"", Config())
-        (drawn,) = found.random_fields(1, source)
+        (drawn,) = found.sample_fields(1, source)
         assert drawn in found
-    assert found._urn is urn
+    assert found._sampling_index is urn
 
 
 @given(st.lists(st.tuples(st.sampled_from("ard"), st.integers(0, 200)), max_size=300), st.integers(0, 1 << 30))
@@ -140,15 +140,15 @@ def test_drawn_fields_are_there_whatever_was_added_and_removed(steps: list[tuple
         elif action == "r":
             found.remove(field)
         else:
-            assert set(found.lookup()) >= set(found.random_fields(3, source))
-    urn = found._urn
+            assert set(found.as_mapping()) >= set(found.sample_fields(3, source))
+    urn = found._sampling_index
     if urn is not None:
-        assert set(urn.names) - urn.gone == set(found.lookup())
+        assert set(urn.names) - urn.removed == set(found.as_mapping())
         assert len(urn.names) == len(set(urn.names))
 
 
 def test_a_count_without_end_is_refused(redis: Harness) -> None:
-    filled(redis, 3)
+    fill_hash(redis, 3)
     assert redis.error("HRANDFIELD", "h", -(1 << 40)) == "ERR value is out of range"
     assert redis.run("HRANDFIELD", "nothing", -(1 << 40)) == []
     assert redis.run("HRANDFIELD", "h", 1 << 40) == [b"f0", b"f1", b"f2"]
@@ -171,7 +171,7 @@ def scan_all(redis: Harness, *options: object) -> list[bytes]:
 
 
 def test_a_small_hash_comes_at_once(redis: Harness) -> None:
-    filled(redis, 512)
+    fill_hash(redis, 512)
     cursor, texts = redis.run("HSCAN", "h", 0, "COUNT", 1)
     assert cursor == b"0"
     assert len(texts) == 1024
@@ -179,7 +179,7 @@ def test_a_small_hash_comes_at_once(redis: Harness) -> None:
 
 @pytest.mark.parametrize("size", [513, 1024, 1025, 5000])
 def test_a_big_hash_comes_in_pages(redis: Harness, size: int) -> None:
-    filled(redis, size)
+    fill_hash(redis, size)
     cursor, texts = redis.run("HSCAN", "h", 0)
     assert cursor != b"0"
     assert len(texts) == 20
@@ -191,25 +191,25 @@ def test_a_big_hash_comes_in_pages(redis: Harness, size: int) -> None:
 class CountedFields(dict[bytes, bytes]):
     """Counts how often it is walked through."""
 
-    walks = 0
+    iterations = 0
 
     def __iter__(self) -> Iterator[bytes]:
-        self.walks += 1
+        self.iterations += 1
         return super().__iter__()
 
 
 def test_a_scan_walks_a_big_hash_once(redis: Harness) -> None:
-    found = filled(redis, 5000)
-    fields = found.store = CountedFields(found.lookup())
+    found = fill_hash(redis, 5000)
+    fields = found.store = CountedFields(found.as_mapping())
     assert len(scan_all(redis, "COUNT", 10)) == 5000
-    assert fields.walks == 1
+    assert fields.iterations == 1
 
 
 @given(st.lists(st.tuples(st.booleans(), st.integers(0, 1999)), max_size=400), st.integers(1, 200))
 @settings(max_examples=30, deadline=None)
 def test_what_is_there_throughout_is_returned(changes: list[tuple[bool, int]], count: int) -> None:
     redis = Harness()
-    filled(redis, 1500)
+    fill_hash(redis, 1500)
     kept = {b"f%d" % at for at in range(1500)} - {b"f%d" % at for adds, at in changes if not adds}
     cursor, left = b"0", list(changes)
     names: set[bytes] = set()
@@ -225,7 +225,7 @@ def test_what_is_there_throughout_is_returned(changes: list[tuple[bool, int]], c
 
 
 def test_two_keys_are_scanned_at_once(redis: Harness) -> None:
-    filled(redis, 3000)
+    fill_hash(redis, 3000)
     redis.run("HSET", "g", *[text for at in range(3000) for text in (f"g{at}", at)])
     cursors = {"h": b"0", "g": b"0"}
     names: dict[str, set[bytes]] = {"h": set(), "g": set()}

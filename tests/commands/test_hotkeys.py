@@ -8,15 +8,15 @@ from typing import Any
 import pytest
 
 from hashslot.cluster.slots import key_slot
-from hashslot.node.engine.resp import request
-from hashslot.node.stats.hotkeys import _KEYS_MAX, _Sums
+from hashslot.node.engine.resp import encode_request
+from hashslot.node.stats.hotkeys import _KEYS_MAX, _KeyTotals
 from tests.clients.up import until
 from tests.commands.harness import Harness
-from tests.engine.connections import Served
+from tests.engine.connections import ServedNode
 from tests.servers import start
 
 
-def told(redis: Harness) -> dict[bytes, Any]:
+def get_report(redis: Harness) -> dict[bytes, Any]:
     (found,) = redis.run("HOTKEYS", "GET")
     assert isinstance(found, dict)
     return found
@@ -31,17 +31,17 @@ def test_a_count_from_its_start_to_its_end() -> None:
     redis.run("MGET", "a", "b")
     redis.run("PING")
     redis.advance(700)
-    found = told(redis)
-    size = len(request([b"SET", b"hot", b"x" * 50])) + len(b"+OK\r\n")
-    both = len(request([b"MGET", b"a", b"b"])) + len(b"*2\r\n$-1\r\n$-1\r\n")
+    found = get_report(redis)
+    size = len(encode_request([b"SET", b"hot", b"x" * 50])) + len(b"+OK\r\n")
+    both = len(encode_request([b"MGET", b"a", b"b"])) + len(b"*2\r\n$-1\r\n$-1\r\n")
     assert found[b"by-cpu-time-us"] == [b"hot", 15, b"a", 2]
     assert found[b"by-net-bytes"] == [b"hot", 3 * size, b"a", both // 2]
     assert found[b"all-commands-all-slots-us"] == 20 and found[b"total-net-bytes"] == 3 * size + both
     assert found[b"collection-duration-ms"] == 700 and found[b"tracking-active"] == 1
     assert "in progress" in redis.error("HOTKEYS", "RESET") and "in progress" in redis.error("HOTKEYS", "START")
-    assert redis.run("HOTKEYS", "STOP") == "OK" and not redis.node.unusual
+    assert redis.run("HOTKEYS", "STOP") == "OK" and not redis.node.slow_path_flags
     redis.run("SET", "hot", "x")
-    assert told(redis)[b"by-net-bytes"][1] == 3 * size
+    assert get_report(redis)[b"by-net-bytes"][1] == 3 * size
     assert redis.run("HOTKEYS", "RESET") == "OK" and redis.run("HOTKEYS", "GET") is None
 
 
@@ -50,32 +50,32 @@ def test_the_time_may_be_bounded_and_slots_chosen() -> None:
     redis.run("HOTKEYS", "START", "METRICS", 1, "NET", "DURATION", 1, "SLOTS", 2, key_slot(b"a"), key_slot(b"a") + 1)
     redis.run("SET", "a", 1)
     redis.run("SET", "b", 1)
-    found = told(redis)
+    found = get_report(redis)
     assert found[b"selected-slots"] == [[key_slot(b"a"), key_slot(b"a") + 1]] and found[b"by-net-bytes"][::2] == [b"a"]
     assert found[b"net-bytes-all-commands-all-slots"] == 2 * found[b"net-bytes-all-commands-selected-slots"]
     redis.advance(999)
     redis.node.hotkeys.tick()
-    assert redis.node.hotkeys.counts
+    assert redis.node.hotkeys.is_active
     redis.advance(1)
     redis.node.hotkeys.tick()
-    assert not redis.node.hotkeys.counts and told(redis)[b"collection-duration-ms"] == 1000
+    assert not redis.node.hotkeys.is_active and get_report(redis)[b"collection-duration-ms"] == 1000
 
 
 def test_what_is_hot_is_found_among_many() -> None:
-    sums = _Sums()
+    sums = _KeyTotals()
     for number in range(5 * _KEYS_MAX):
         sums.add(b"%d" % number, 1)
         if number % 10 == 0:
             sums.add(b"hot", 1)
-    assert sums.greatest(1) == [(b"hot", _KEYS_MAX // 2)]
+    assert sums.get_top(1) == [(b"hot", _KEYS_MAX // 2)]
 
 
 def test_native_requests_are_counted_while_it_lasts() -> None:
-    served = Served(native=True)
+    served = ServedNode(native=True)
     wire = served.connect()
-    wire.ask("HOTKEYS START METRICS 1 NET", "SET k 1", "GET k", "HOTKEYS STOP", "GET k")
-    found = served.node.hotkeys.told()
-    size = len(request([b"SET", b"k", b"1"]) + b"+OK\r\n" + request([b"GET", b"k"]) + b"$1\r\n1\r\n")
+    wire.execute("HOTKEYS START METRICS 1 NET", "SET k 1", "GET k", "HOTKEYS STOP", "GET k")
+    found = served.node.hotkeys.build_reply()
+    size = len(encode_request([b"SET", b"k", b"1"]) + b"+OK\r\n" + encode_request([b"GET", b"k"]) + b"$1\r\n1\r\n")
     assert found is not None and found[b"by-net-bytes"] == [b"k", size]
 
 

@@ -6,7 +6,7 @@ import pytest
 
 from hashslot.node.types import hyperloglog as hll
 from tests.commands.harness import Harness
-from tests.commands.test_strings import events
+from tests.commands.test_strings import record_events
 
 
 @pytest.fixture
@@ -32,7 +32,7 @@ def test_observers_are_told(
 ) -> None:
     redis.run("PFADD", "k", "a")
     before = redis.node.dirty
-    seen = events(redis)
+    seen = record_events(redis)
     redis.run(*request_)
     assert seen == told
     assert redis.node.dirty - before == changes
@@ -55,10 +55,10 @@ def test_estimates_are_within_five_standard_errors(redis: Harness, number: int) 
 
 def test_registers_survive_packing() -> None:
     numbers = bytes(at * 7 % 64 for at in range(hll.REGISTERS))
-    buffer = hll.empty()
+    buffer = hll.create_empty()
     hll.set_dense(buffer, numbers)
     assert len(buffer) == hll.DENSE_SIZE
-    assert hll.registers(buffer) == numbers
+    assert hll.decode_registers(buffer) == numbers
     assert hll.count(buffer) == hll.count_registers(numbers)
 
 

@@ -14,26 +14,26 @@ from hashslot.gossip.ids import NodeId
 from hashslot.node.engine.client import Client
 from hashslot.node.engine.registry import Args
 from tests.commands.harness import START_MS, Harness
-from tests.engine.connections import Served
+from tests.engine.connections import ServedNode
 from tests.servers import start
 
-LOOKS = "STRLEN s | LLEN l | SCARD m | HLEN h | ZCARD z | XLEN x | HEXISTS h f | HSTRLEN h f | SISMEMBER m a"
+READ_REQUESTS = "STRLEN s | LLEN l | SCARD m | HLEN h | ZCARD z | XLEN x | HEXISTS h f | HSTRLEN h f | SISMEMBER m a"
 SECTIONS = ("server", "clients", "memory", "persistence", "stats", "replication")
 
 
-def fields(redis: Harness, *sections: str) -> dict[str, str]:
+def get_info_fields(redis: Harness, *sections: str) -> dict[str, str]:
     text = redis.run("INFO", *sections).text.decode()
     return dict(line.split(":", 1) for line in text.splitlines() if line and not line.startswith("#"))
 
 
-def listed(redis: Harness, client: Client) -> dict[str, str]:
+def get_client_fields(redis: Harness, client: Client) -> dict[str, str]:
     line = redis.run("CLIENT", "LIST", "ID", client.id).text.decode()
     return dict(part.split("=", 1) for part in line.split())
 
 
 def test_where_clients_can_connect() -> None:
     redis = Harness(settings={"port": "7000", "bind": "127.0.0.1", "unixsocket": "/run/s", "availability-zone": "a"})
-    told = fields(redis, "server")
+    told = get_info_fields(redis, "server")
     assert told["listener0"] == "name=tcp,bind=127.0.0.1,port=7000" and told["listener1"] == "name=unix,bind=/run/s"
     assert told["availability_zone"] == "a" and told["process_supervised"] == "no" and "listener2" not in told
 
@@ -44,51 +44,51 @@ def test_clients_that_listen_watch_wait_and_are_held_up() -> None:
     requests: list[Args] = [[b"SUBSCRIBE", b"c"], [b"WATCH", b"a", b"b"], [b"BLPOP", b"l", b"0"], [b"WATCH", b"b"]]
     for client, request in zip(others, requests, strict=True):
         redis.node.run(client, request)
-    others[2].waits_for = redis.node.blocking._by_client[others[2]].deferred
-    told = fields(redis, "clients")
+    others[2].blocked_on = redis.node.blocking._by_client[others[2]].deferred
+    told = get_info_fields(redis, "clients")
     assert (told["pubsub_clients"], told["watching_clients"], told["total_watched_keys"]) == ("1", "2", "2")
     assert (told["blocked_clients"], told["total_blocking_keys"], told["paused_reason"]) == ("1", "1", "none")
     redis.run("CLIENT", "PAUSE", 500, "WRITE")
     others[0].postponed = True
-    told = fields(redis, "clients")
+    told = get_info_fields(redis, "clients")
     assert (told["paused_reason"], told["paused_actions"]) == ("client_pause", "write")
     assert told["paused_timeout_milliseconds"] == "500" and told["blocked_clients"] == "2"
-    assert listed(redis, others[1])["watch"] == "2"
+    assert get_client_fields(redis, others[1])["watch"] == "2"
 
 
 def test_a_shutdown_that_waits_says_for_how_long() -> None:
     redis = Harness(settings={"shutdown-timeout": "5"})
-    assert "shutdown_in_milliseconds" not in fields(redis, "server")
-    redis.node.gate.acknowledged[99] = -1  # A replica that is behind.
+    assert "shutdown_in_milliseconds" not in get_info_fields(redis, "server")
+    redis.node.reply_gate.acknowledged[99] = -1  # A replica that is behind.
     redis.run("SHUTDOWN")
     redis.advance(1000)
-    assert fields(redis, "server")["shutdown_in_milliseconds"] == "4000"
-    assert fields(redis, "clients")["paused_reason"] == "shutdown_in_progress"
+    assert get_info_fields(redis, "server")["shutdown_in_milliseconds"] == "4000"
+    assert get_info_fields(redis, "clients")["paused_reason"] == "shutdown_in_progress"
     redis.run("SHUTDOWN", "ABORT")
-    assert "shutdown_in_milliseconds" not in fields(redis, "server")
+    assert "shutdown_in_milliseconds" not in get_info_fields(redis, "server")
 
 
 @pytest.mark.parametrize("kind", ["native", "front", "plain"])
 def test_what_a_connection_has_moved(kind: str) -> None:
-    served = Served(native=kind == "native", front=kind == "front")
+    served = ServedNode(native=kind == "native", front=kind == "front")
     wire, other = served.connect(), served.connect()
-    answer = wire.ask("SET k 1", "GET k", "CONFIG GET port")
-    (first,) = (line for line in other.ask("CLIENT LIST").decode().splitlines() if "cmd=config|get" in line)
+    answer = wire.execute("SET k 1", "GET k", "CONFIG GET port")
+    (first,) = (line for line in other.execute("CLIENT LIST").decode().splitlines() if "cmd=config|get" in line)
     told = dict(part.split("=", 1) for part in first.split())
     asked = sum(len(b"*%d\r\n" % len(words.split())) + sum(len(b"$1\r\n\r\n") + len(word) for word in words.split())
                 for words in ("SET k 1", "GET k", "CONFIG GET port"))  # fmt: skip
     assert (told["tot-net-in"], told["tot-net-out"], told["tot-cmds"]) == (str(asked), str(len(answer)), "3")
     stats = served.node.stats
-    assert (stats.turns > 0) is (kind != "plain") and (stats.turns_ns > 0) is (kind != "plain")
+    assert (stats.event_loop_cycles > 0) is (kind != "plain") and (stats.event_loop_ns > 0) is (kind != "plain")
 
 
 @pytest.mark.parametrize("kind", ["native", "front", "plain"])
 def test_who_is_paused_is_listed_with_what_has_to_wait(kind: str) -> None:
-    served = Served(native=kind == "native", front=kind == "front")
+    served = ServedNode(native=kind == "native", front=kind == "front")
     wire, other = served.connect(), served.connect()
-    other.ask("CLIENT PAUSE 1000 WRITE")
-    assert wire.ask("PING", "SET k 1", "GET k") == b"+PONG\r\n"
-    (line,) = (line for line in other.ask("CLIENT LIST").decode().splitlines() if "flags=b" in line)
+    other.execute("CLIENT PAUSE 1000 WRITE")
+    assert wire.execute("PING", "SET k 1", "GET k") == b"+PONG\r\n"
+    (line,) = (line for line in other.execute("CLIENT LIST").decode().splitlines() if "flags=b" in line)
     assert " cmd=set " in line
 
 
@@ -96,31 +96,31 @@ def test_unread_output_stands_in_the_list_of_replies() -> None:
     redis = Harness()
     other = redis.connect()
     other.output_bytes = 40_000
-    told = listed(redis, other)
+    told = get_client_fields(redis, other)
     assert (told["obl"], told["oll"], told["omem"]) == ("0", "3", "40000")
 
 
 @pytest.mark.parametrize("kind", ["native", "plain"])
-@pytest.mark.parametrize("look", LOOKS.split(" | "))
+@pytest.mark.parametrize("look", READ_REQUESTS.split(" | "))
 def test_who_looks_at_a_key_has_used_it(kind: str, look: str) -> None:
-    served = Served(native=kind == "native")
+    served = ServedNode(native=kind == "native")
     wire = served.connect()
-    wire.ask("SET s v", "RPUSH l a", "SADD m a", "HSET h f v", "ZADD z 1 a", "XADD x * f v", "OBJECT IDLETIME s")
+    wire.execute("SET s v", "RPUSH l a", "SADD m a", "HSET h f v", "ZADD z 1 a", "XADD x * f v", "OBJECT IDLETIME s")
     key = look.split()[1]
     served.now_ms += 50_000
     served.node.set_time(served.now_ms)
-    served.node.access.tick()
-    assert wire.ask(f"OBJECT IDLETIME {key}") == b":50\r\n"
-    wire.ask(look)
-    assert wire.ask(f"OBJECT IDLETIME {key}") == b":0\r\n"
+    served.node.key_access.tick()
+    assert wire.execute(f"OBJECT IDLETIME {key}") == b":50\r\n"
+    wire.execute(look)
+    assert wire.execute(f"OBJECT IDLETIME {key}") == b":0\r\n"
 
 
 def test_a_replica_sends_clients_to_its_primary_that_can_go_there() -> None:
     redis = Harness()
     other = redis.connect()
     redis.run("CLIENT", "CAPA", "redirect", "something-else")
-    assert listed(redis, redis.client)["capa"] == "r" and listed(redis, other)["capa"] == ""
-    assert redis.run("GET", "k") is None and not redis.client.unusual
+    assert get_client_fields(redis, redis.client)["capa"] == "r" and get_client_fields(redis, other)["capa"] == ""
+    assert redis.run("GET", "k") is None and not redis.client.slow_path_flags
     redis.run("REPLICAOF", "10.0.0.1", 7000)
     assert redis.error("GET", "k") == redis.error("SET", "k", 1) == "REDIRECT 10.0.0.1:7000"
     redis.run("READONLY")
@@ -155,8 +155,8 @@ def test_what_has_expired_by_itself_is_told_apart() -> None:
     redis.run("HPEXPIRE", "h", 10, "FIELDS", 1, "b")
     redis.advance(11)
     assert redis.run("GET", "k0") is None and redis.run("HLEN", "h") == 1
-    redis.node.sweep_expired(100)
-    told = fields(redis, "stats")
+    redis.node.run_active_expiry(100)
+    told = get_info_fields(redis, "stats")
     assert (told["expired_keys"], told["expired_keys_active"]) == ("3", "2")
     assert (told["expired_subkeys"], told["expired_subkeys_active"]) == ("2", "1")
 
@@ -164,18 +164,18 @@ def test_what_has_expired_by_itself_is_told_apart() -> None:
 def test_a_replica_that_takes_in_a_full_sync_says_so() -> None:
     redis = Harness(settings={"port": "7001"})
     redis.run("REPLICAOF", "10.0.0.1", 7000)
-    assert fields(redis, "persistence")["async_loading"] == "0"
-    following = redis.node.replication.following
+    assert get_info_fields(redis, "persistence")["async_loading"] == "0"
+    following = redis.node.replication.replica_side
     assert following is not None
-    following._arrival = SimpleNamespace(loading=True)  # type: ignore[assignment]
-    assert fields(redis, "persistence")["async_loading"] == "1"
+    following._disk_load = SimpleNamespace(is_loading=True)  # type: ignore[assignment]
+    assert get_info_fields(redis, "persistence")["async_loading"] == "1"
 
 
 def test_what_waits_on_links_to_other_nodes() -> None:
     redis = Harness(clustered=True)
     link = LinkView(NodeId("a" * 40), True, START_MS, "rw", 10_000_000, 10_000_000)
-    redis.io.link_views = lambda: [link, link]  # type: ignore[method-assign]
-    assert fields(redis, "memory")["mem_cluster_links"] == "20000000"
+    redis.io.list_bus_links = lambda: [link, link]  # type: ignore[method-assign]
+    assert get_info_fields(redis, "memory")["mem_cluster_links"] == "20000000"
 
 
 def test_documents_tell_keys_and_fractions_as_such() -> None:

@@ -20,7 +20,7 @@ def test_every_declaration_is_sound(command: Command) -> None:
     words = 2 if "|" in command.name else 1
     arguments = parse_syntax(command.syntax, words)
     assert command.syntax.lower().split()[:words] == command.name.split("|")
-    needed = words + sum(_least(argument) for argument in arguments)
+    needed = words + sum(_count_min_arguments(argument) for argument in arguments)
     if command.name in LOOSE:
         assert command.arity == LOOSE[command.name] and needed > abs(command.arity)
     elif not command.subcommands:
@@ -30,7 +30,7 @@ def test_every_declaration_is_sound(command: Command) -> None:
     assert command.summary.endswith(".") and command.since and command.group and command.complexity
 
 
-def _least(argument: Argument) -> int:
+def _count_min_arguments(argument: Argument) -> int:
     """The fewest words that an argument takes."""
     if argument.optional:
         return 0
@@ -38,9 +38,9 @@ def _least(argument: Argument) -> int:
         return 1
     own = 1 if argument.token else 0
     if argument.type == "oneof":
-        return own + min(_least(one) for one in argument.arguments)
+        return own + min(_count_min_arguments(one) for one in argument.arguments)
     if argument.type == "block":
-        return own + sum(_least(one) for one in argument.arguments)
+        return own + sum(_count_min_arguments(one) for one in argument.arguments)
     return own + 1
 
 

@@ -15,8 +15,8 @@ import pytest
 
 from hashslot.node.engine.resp import encode2, encode3
 from tests.commands.harness import Harness
-from tests.commands.test_strings import events
-from tests.oracle.oracle import Told
+from tests.commands.test_strings import record_events
+from tests.oracle.oracle import PropagationRecorder
 from tests.servers import ROOT
 
 DOC = '{"n":1,"f":2.5,"s":"ab","b":true,"z":null,"a":[1,2,3],"o":{"n":4,"a":["x"],"s":5}}'
@@ -30,7 +30,7 @@ def redis() -> Harness:
     return made
 
 
-def document(redis: Harness, key: str = "d") -> Any:
+def get_document(redis: Harness, key: str = "d") -> Any:
     reply = redis.run("JSON.GET", key)
     return None if reply is None else json.loads(reply)
 
@@ -287,9 +287,9 @@ ERRORS: list[tuple[str, str]] = [
 
 @pytest.mark.parametrize(("request_", "text"), ERRORS, ids=[request for request, _ in ERRORS])
 def test_errors(redis: Harness, request_: str, text: str) -> None:
-    before, changes = document(redis), redis.node.dirty
+    before, changes = get_document(redis), redis.node.dirty
     assert redis.error(*f"JSON.{request_}".split(" ")).startswith(text)
-    assert document(redis) == before
+    assert get_document(redis) == before
     assert redis.node.dirty == changes
 
 
@@ -333,13 +333,13 @@ def test_changes(redis: Harness, start: str, request_: str, result: Any) -> None
     redis.run("JSON.SET", "d", "$", start)
     name, *rest = request_.split(" ")
     redis.run(f"JSON.{name}", "d", *rest)
-    assert document(redis) == result
+    assert get_document(redis) == result
 
 
 def test_an_error_undoes_what_was_calculated(redis: Harness) -> None:
     redis.run("JSON.SET", "d", "$", "[1,9223372036854775807]")
     assert redis.error("JSON.NUMINCRBY", "d", "$[*]", 1) == "ERR numeric overflow"
-    assert document(redis) == [1, 9223372036854775807]
+    assert get_document(redis) == [1, 9223372036854775807]
 
 
 def test_values_put_at_several_places_are_not_shared(redis: Harness) -> None:
@@ -348,16 +348,16 @@ def test_values_put_at_several_places_are_not_shared(redis: Harness) -> None:
     redis.run("JSON.ARRAPPEND", "d", "$.a", "{}")
     redis.run("JSON.ARRAPPEND", "d", "$.*", '{"x":1}')
     redis.run("JSON.SET", "d", "$.a[1].x", "2")
-    assert document(redis) == {"a": [{}, {"x": 2}], "b": [{"x": 1}]}
+    assert get_document(redis) == {"a": [{}, {"x": 2}], "b": [{"x": 1}]}
 
 
 def test_mset_is_all_or_nothing(redis: Harness) -> None:
     for bad in (("d", "$.n", "{"), ("string", "$", "1"), ("none", "$.a", "1"), ("d", "$..none", "1"), ("d", "$[", "1")):
         redis.error("JSON.MSET", "d", "$.n", "9", "new", "$", "1", *bad)
-        assert document(redis) == json.loads(DOC)
+        assert get_document(redis) == json.loads(DOC)
         assert redis.run("EXISTS", "new") == 0
     redis.run("JSON.MSET", "new", "$", '{"a":1}', "d", "$.n", "2", "new", "$", '{"b":1}')
-    assert document(redis, "new") == {"b": 1}
+    assert get_document(redis, "new") == {"b": 1}
 
 
 def test_an_expiry_stays(redis: Harness) -> None:
@@ -409,7 +409,7 @@ def test_a_path_does_not_multiply_without_end(redis: Harness) -> None:
         ("JSON.GET", "d", "INDENT", "x" * 200_000, "$"),
     ):
         assert redis.error(*request).startswith("ERR string exceeds maximum allowed size")
-    assert document(redis) == [[]] * 5000
+    assert get_document(redis) == [[]] * 5000
 
 
 # Events and replicas --------------------------------------------------------------------------------------------------
@@ -439,24 +439,24 @@ def test_a_path_does_not_multiply_without_end(redis: Harness) -> None:
     ],
 )
 def test_events_and_what_replicas_are_told(redis: Harness, request_: str, told: str) -> None:
-    replicas = Told(redis)
-    seen = events(redis)
+    replicas = PropagationRecorder(redis)
+    seen = record_events(redis)
     request = f"JSON.{request_}".encode().split(b" ")
-    assert replicas.of(*request) == ([request] if told else [])
+    assert replicas.capture(*request) == ([request] if told else [])
     assert seen == ([(f"json.{told}", b"d")] if told else [])
 
 
 def test_replicas_are_not_told_of_formats(redis: Harness) -> None:
     redis.run("HELLO", 3)
-    told = Told(redis)
-    assert told.of(b"JSON.ARRPOP", b"d", b"FORMAT", b"EXPAND", b"$.a", b"0") == [[b"JSON.ARRPOP", b"d", b"$.a", b"0"]]
-    assert told.of(b"JSON.NUMINCRBY", b"d", b".s", b"1") == []
+    told = PropagationRecorder(redis)
+    assert told.capture(b"JSON.ARRPOP", b"d", b"FORMAT", b"EXPAND", b"$.a", b"0") == [[b"JSON.ARRPOP", b"d", b"$.a", b"0"]]
+    assert told.capture(b"JSON.NUMINCRBY", b"d", b".s", b"1") == []
 
 
 def test_notifications_are_of_the_class_of_modules(redis: Harness) -> None:
     redis.run("CONFIG", "SET", "notify-keyspace-events", "Ed")
     heard: list[tuple[str, bytes]] = []
-    redis.node.notifications.changed = lambda database, event, key: heard.append((event, key))  # type: ignore[method-assign]
+    redis.node.notifications.on_key_changed = lambda database, event, key: heard.append((event, key))  # type: ignore[method-assign]
     redis.run("JSON.SET", "d", "$.n", 2)
     assert ("json.set", b"d") in heard
 
@@ -470,7 +470,7 @@ def test_generic_commands(redis: Harness) -> None:
     assert redis.run("MEMORY", "USAGE", "d") > 400
     redis.run("COPY", "d", "c")
     redis.run("JSON.SET", "c", "$.a[0]", 99)
-    assert document(redis)["a"][0] == 1
+    assert get_document(redis)["a"][0] == 1
     payload = redis.run("DUMP", "d")
     redis.run("RESTORE", "r", 0, payload)
     assert redis.run("JSON.GET", "r") == DOC.encode()

@@ -9,7 +9,7 @@ import pytest
 from hashslot.node.engine.errors import CommandError
 from hashslot.node.engine.resp import encode2, encode3
 from tests.commands.harness import Harness
-from tests.oracle.oracle import Told
+from tests.oracle.oracle import PropagationRecorder
 
 _STEPS = 400
 _SEED = 20261121
@@ -34,7 +34,7 @@ _SHAPES = {
 _WEIGHTS = [6 if name in ("SET", "MERGE", "MSET", "ARRAPPEND") else 2 for name in _SHAPES]
 
 
-def generated(rng: random.Random) -> list[bytes]:
+def generate_request(rng: random.Random) -> list[bytes]:
     name = rng.choices(list(_SHAPES), _WEIGHTS)[0]
     parts = {
         "k": lambda: rng.choice(("j", "k", "string", "none")) if rng.random() < 0.2 else "j",
@@ -58,12 +58,12 @@ def test_replicas_and_payloads_hold_the_same(number: int) -> None:
     primary.run("SET", "string", "x")
     replica.run("SET", "string", "x")
     primary.run("HELLO", 2 + number % 2)
-    told = Told(primary)
+    told = PropagationRecorder(primary)
     written = 0
     for step in range(_STEPS):
-        request = generated(rng) if step % 8 else [b"JSON.SET", b"j", b"$", _RICH]
+        request = generate_request(rng) if step % 8 else [b"JSON.SET", b"j", b"$", _RICH]
         before = primary.run("DEBUG", "DIGEST-VALUE", "j", "k")
-        commands = told.of(*request)
+        commands = told.capture(*request)
         written += bool(commands)
         if not commands:
             assert primary.run("DEBUG", "DIGEST-VALUE", "j", "k") == before, request
@@ -86,7 +86,7 @@ def test_every_answer_can_be_sent() -> None:
     answers = 0
     for step in range(2000):
         try:
-            reply = redis.run(*(generated(rng) if step % 8 else [b"JSON.SET", b"j", b"$", _RICH]))
+            reply = redis.run(*(generate_request(rng) if step % 8 else [b"JSON.SET", b"j", b"$", _RICH]))
         except CommandError as error:
             assert error.text
             continue

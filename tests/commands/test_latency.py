@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from hashslot.node.engine.histogram import Spans
+from hashslot.node.engine.histogram import LatencyHistogram
 from tests.commands.harness import START_MS, Harness
 from tests.servers import start
 
@@ -19,10 +19,10 @@ NOW_S = START_MS // 1000
 def test_events_from_the_threshold_on_one_a_second() -> None:
     redis = Harness(settings=MONITORED)
     for ms in (9, 10, 30, 20):
-        redis.node.latency.note("command", ms)
+        redis.node.latency.record("command", ms)
     redis.advance(3000)
-    redis.node.latency.note("command", 12)
-    redis.node.latency.note("expire-cycle", 15)
+    redis.node.latency.record("command", 12)
+    redis.node.latency.record("expire-cycle", 15)
     assert redis.run("LATENCY", "HISTORY", "command") == [[NOW_S, 30], [NOW_S + 3, 12]]
     assert redis.run("LATENCY", "LATEST") == [[b"command", NOW_S + 3, 12, 30], [b"expire-cycle", NOW_S + 3, 15, 15]]
     assert redis.run("LATENCY", "HISTORY", "none") == []
@@ -44,7 +44,7 @@ def test_a_graph_and_a_report() -> None:
     assert redis.error("LATENCY", "GRAPH", "command") == "ERR No samples available for event 'command'"
     assert "10 ms" in redis.run("LATENCY", "DOCTOR").text.decode()
     for ms in (21, 10, 5019):
-        redis.node.latency.note("command", ms)
+        redis.node.latency.record("command", ms)
         redis.advance(3000)
     assert redis.run("LATENCY", "GRAPH", "command").text.decode() == (
         "command - high 5019 ms, low 10 ms (all time high 5019 ms)\n" + "-" * 80 + "\n  #\n  |\n  |\n__|\n   \n963\nsss\n"
@@ -58,21 +58,21 @@ def test_a_graph_and_a_report() -> None:
 def test_each_time_is_counted_where_it_belongs() -> None:
     """Beside a sorted list of the same times."""
     draw = random.Random(5)
-    spans = Spans()
+    spans = LatencyHistogram()
     times = sorted(int(2 ** draw.uniform(0, 38)) for _ in range(3000))
     for ns in times:
         spans.add(ns)
     assert spans.total == len(times)
     for percent in (0, 1, 50, 90, 99, 99.9, 100):
-        (told,) = spans.percentiles([percent])
+        (told,) = spans.compute_percentiles([percent])
         exact = min(times[max(1, int(percent / 100 * len(times) + 0.5)) - 1], (1 << 36) - 1)
         assert exact <= told <= exact * 1.04 + 1
-    levels = spans.by_level()
+    levels = spans.compute_cumulative_counts()
     assert list(levels)[:12] == [1, 2, 4, 8, 16, 33, 66, 132, 264, 528, 1056, 2113]
     assert all(count == sum(ns < 1024 << at for ns in times) for at, count in enumerate(list(levels.values())[:25]))
     assert max(levels.values()) == len(times)
     spans.clear()
-    assert spans.total == 0 and spans.percentiles([50]) == [] and spans.by_level() == {}
+    assert spans.total == 0 and spans.compute_percentiles([50]) == [] and spans.compute_cumulative_counts() == {}
 
 
 def test_what_commands_take() -> None:

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from hashslot.node.engine.lazy_free import LONG, Remains, takes_long
+from hashslot.node.engine.lazy_free import LAZY_FREE_THRESHOLD, LazyFreeQueue, is_slow_to_free
 from hashslot.node.settings.config import Config
 from hashslot.node.types import field_tables
 from hashslot.node.types.hash import Hash
@@ -19,53 +19,53 @@ from tests.commands.harness import Harness
 SIZE = 20_000
 
 
-class Counted(bytes):
+class FreeCountingBytes(bytes):
     """Bytes that say when they are freed."""
 
     freed = 0
 
     def __del__(self) -> None:
-        Counted.freed += 1
+        FreeCountingBytes.freed += 1
 
 
-def long_hash() -> Hash:
+def make_large_hash() -> Hash:
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(field_tables, "_kind", dict)  # its texts are objects, as in plain Python
-        made = Hash({Counted(b"%d" % at): b"v%d" % at for at in range(SIZE)})
-    made.random_fields(1, random.Random(1))  # with an urn beside its fields
+        patch.setattr(field_tables, "_table_class", dict)  # its texts are objects, as in plain Python
+        made = Hash({FreeCountingBytes(b"%d" % at): b"v%d" % at for at in range(SIZE)})
+    made.sample_fields(1, random.Random(1))  # with an urn beside its fields
     return made
 
 
-def long_set() -> Set:
-    return Set({Counted(b"%d" % at): None for at in range(SIZE)}, table=True)
+def make_large_set() -> Set:
+    return Set({FreeCountingBytes(b"%d" % at): None for at in range(SIZE)}, table=True)
 
 
-def long_zset() -> ZSet:
-    return ZSet.stored({Counted(b"%d" % at): float(at) for at in range(SIZE)}, Config())
+def make_large_zset() -> ZSet:
+    return ZSet.from_scores({FreeCountingBytes(b"%d" % at): float(at) for at in range(SIZE)}, Config())
 
 
-@pytest.mark.parametrize("make", [long_hash, long_set, long_zset])
+@pytest.mark.parametrize("make", [make_large_hash, make_large_set, make_large_zset])
 def test_all_of_a_value_is_freed_in_slices(make: Any) -> None:
     value = make()
-    Counted.freed = 0
-    remains = Remains()
+    FreeCountingBytes.freed = 0
+    remains = LazyFreeQueue()
     remains.add([value])
     del value
     slices = before = 0
     while remains:
         remains.free(1000)
         slices += 1
-        assert Counted.freed - before <= 2 * 1000, "a slice frees about as much as it was asked to"
-        before = Counted.freed
+        assert FreeCountingBytes.freed - before <= 2 * 1000, "a slice frees about as much as it was asked to"
+        before = FreeCountingBytes.freed
     assert before == SIZE
     assert slices >= SIZE // 1000
 
 
-@pytest.mark.parametrize("make", [long_hash, long_set, long_zset])
+@pytest.mark.parametrize("make", [make_large_hash, make_large_set, make_large_zset])
 def test_what_somebody_holds_stays_whole(make: Any) -> None:
     value = make()
-    held = value.lookup()
-    remains = Remains()
+    held = value.as_mapping()
+    remains = LazyFreeQueue()
     remains.add([value])
     del value
     while remains:
@@ -77,9 +77,9 @@ def test_what_somebody_holds_stays_whole(make: Any) -> None:
 
 def test_a_table_of_the_native_engine_is_freed_in_slices() -> None:
     core = pytest.importorskip("hashslot.node.engine.native.core", reason="the native engine is not compiled here")
-    remains = Remains()
-    value = Hash(core.Fields({b"%d" % at: b"" for at in range(SIZE)}))
-    held = value.lookup()
+    remains = LazyFreeQueue()
+    value = Hash(core.FieldTable({b"%d" % at: b"" for at in range(SIZE)}))
+    held = value.as_mapping()
     remains.add([value])
     del value
     while remains:
@@ -95,8 +95,8 @@ def test_a_table_of_the_native_engine_is_freed_in_slices() -> None:
 
 
 def test_a_value_that_is_held_is_not_touched() -> None:
-    value = long_hash()
-    remains = Remains()
+    value = make_large_hash()
+    remains = LazyFreeQueue()
     remains.add([value])
     while remains:
         remains.free(10)
@@ -107,7 +107,7 @@ def test_a_value_that_is_held_is_not_touched() -> None:
 @pytest.mark.parametrize("clustered", [False, True])
 def test_keys_of_a_database_go_with_what_they_hold(clustered: bool, monkeypatch: pytest.MonkeyPatch) -> None:
     redis = Harness(clustered=clustered)
-    remains = Remains()
+    remains = LazyFreeQueue()
     monkeypatch.setattr(redis.io, "free_later", remains.add)
     for at in range(50):
         redis.run("HSET", f"h{at}", *[word for n in range(at * 30 + 1) for word in (f"f{n}", n)])
@@ -127,7 +127,7 @@ def test_keys_of_a_database_go_with_what_they_hold(clustered: bool, monkeypatch:
 @pytest.mark.parametrize("way", ["DEL", "UNLINK", "expiry", "RENAME"])
 def test_long_values_are_left_to_the_process(way: str) -> None:
     redis = Harness()
-    redis.run("SADD", "s", *range(LONG + 1))
+    redis.run("SADD", "s", *range(LAZY_FREE_THRESHOLD + 1))
     redis.run("SADD", "few", 1, 2)
     if way == "expiry":
         redis.run("PEXPIRE", "s", 1)
@@ -139,10 +139,10 @@ def test_long_values_are_left_to_the_process(way: str) -> None:
     else:
         redis.run(way, "s")
     redis.run("DEL", "few")
-    assert redis.io.asked == [("free_later", LONG + 1)]
+    assert redis.io.calls == [("free_later", LAZY_FREE_THRESHOLD + 1)]
 
 
 def test_what_takes_long() -> None:
-    assert not takes_long(b"x" * 100_000)
-    assert not takes_long(Hash({b"%d" % at: b"" for at in range(LONG)}))
-    assert takes_long(Hash({b"%d" % at: b"" for at in range(LONG + 1)}))
+    assert not is_slow_to_free(b"x" * 100_000)
+    assert not is_slow_to_free(Hash({b"%d" % at: b"" for at in range(LAZY_FREE_THRESHOLD)}))
+    assert is_slow_to_free(Hash({b"%d" % at: b"" for at in range(LAZY_FREE_THRESHOLD + 1)}))

@@ -6,8 +6,8 @@ import pytest
 
 from hashslot.node.types.list import List
 from tests.commands.harness import START_MS, Harness
-from tests.commands.test_strings import events
-from tests.oracle.oracle import Told
+from tests.commands.test_strings import record_events
+from tests.oracle.oracle import PropagationRecorder
 
 
 @pytest.fixture
@@ -50,17 +50,17 @@ def test_observers_are_told(
     redis.run("RPUSH", "l", "a", "b", "a")
     redis.run("RPUSH", "one", 1)
     before = redis.node.dirty
-    seen = events(redis)
+    seen = record_events(redis)
     redis.run(*request_)
     assert seen == told
     assert redis.node.dirty - before == changes
 
 
 def test_nothing_trimmed_is_not_told_to_replicas(redis: Harness) -> None:
-    told = Told(redis)
-    told.of(b"RPUSH", b"l", b"a", b"b")
-    assert told.of(b"LTRIM", b"l", b"0", b"-1") == []
-    assert told.of(b"LTRIM", b"l", b"0", b"0") == [[b"LTRIM", b"l", b"0", b"0"]]
+    told = PropagationRecorder(redis)
+    told.capture(b"RPUSH", b"l", b"a", b"b")
+    assert told.capture(b"LTRIM", b"l", b"0", b"-1") == []
+    assert told.capture(b"LTRIM", b"l", b"0", b"0") == [[b"LTRIM", b"l", b"0", b"0"]]
 
 
 def test_an_empty_list_takes_its_expiry_with_it(redis: Harness) -> None:
@@ -111,7 +111,7 @@ def test_keys_of_lmpop() -> None:
 def test_a_million_elements_are_pushed_moved_and_popped_at_the_ends(redis: Harness) -> None:
     for start in range(0, 1_000_000, 50_000):
         redis.run("RPUSH", "l", *range(start, start + 50_000))
-    found = redis.node.databases[0].keys_of(b"l")[b"l"]
+    found = redis.node.databases[0].get_mapping(b"l")[b"l"]
     assert isinstance(found, List)
     blocks = len(found.blocks)
     assert redis.run("LINDEX", "l", 777_777) == b"777777"

@@ -8,46 +8,46 @@ import pytest
 
 from hashslot.cluster.events import Persist, Tick
 from hashslot.cluster.slots import key_slot
-from hashslot.node.engine.client import Client, Unusual
+from hashslot.node.engine.client import Client, SlowPathFlags
 from hashslot.node.engine.errors import CommandError
 from hashslot.node.engine.executor import Postponed
 from hashslot.node.engine.gate import Deferred
 from hashslot.node.engine.protocol import RequestParser
-from hashslot.node.migration.key_migration import Failure, Shipment
+from hashslot.node.migration.key_migration import MigrateBatch, MigrateFailure
 from hashslot.node.persistence import payload
-from hashslot.node.runtime.node import COMMANDS, without_passwords
-from tests.cluster.machines import ME, NOW, SLOTS, THIRD, B, C, three
-from tests.commands.harness import Harness, RecordingObserver, encoded
+from hashslot.node.runtime.node import COMMANDS, redact_passwords
+from tests.cluster.machines import ME, NOW, SLOTS, THIRD, B, C, three_shard_machine
+from tests.commands.harness import Harness, RecordingObserver, encode_argument
 
 TARGET = ("127.0.0.1", 7001)
 
 
-def migrate(redis: Harness, *args: object, key: object = "k", client: Client | None = None) -> tuple[Deferred, Shipment]:
+def migrate(redis: Harness, *args: object, key: object = "k", client: Client | None = None) -> tuple[Deferred, MigrateBatch]:
     """MIGRATE's reply to come and what it handed to the connection."""
-    request = [encoded(one) for one in ("MIGRATE", *TARGET, key, 0, 500, *args)]
+    request = [encode_argument(one) for one in ("MIGRATE", *TARGET, key, 0, 500, *args)]
     reply = redis.node.executor.execute(client or redis.client, request)
     assert isinstance(reply, Deferred) and not reply.ready
-    what, shipment = redis.io.asked[-1]
+    what, shipment = redis.io.calls[-1]
     assert what == "ship"
-    return reply, cast(Shipment, shipment)
+    return reply, cast(MigrateBatch, shipment)
 
 
-def sent(shipment: Shipment, selected: int = 0) -> list[list[bytes]]:
+def get_sent_requests(shipment: MigrateBatch, selected: int = 0) -> list[list[bytes]]:
     """All requests that go to the other server."""
-    return RequestParser().feed(b"".join(shipment.begin(selected)))
+    return RequestParser().feed(b"".join(shipment.encode_requests(selected)))
 
 
-def finish(shipment: Shipment, *lines: str) -> None:
+def finish(shipment: MigrateBatch, *lines: str) -> None:
     """The other server answers; the last line must be what ends it."""
-    done = [shipment.answered(line.encode()) for line in lines]
+    done = [shipment.on_reply(line.encode()) for line in lines]
     assert done == [False] * (len(lines) - 1) + [True]
-    shipment.done()
+    shipment.finish()
 
 
-def told(redis: Harness) -> list[list[bytes]]:
+def record_propagation(redis: Harness) -> list[list[bytes]]:
     """What goes to replicas from here on."""
     stream: list[list[bytes]] = []
-    redis.node.replication.feeding = True
+    redis.node.replication.is_feeding = True
     redis.node.replication.feed = lambda database, args: stream.append(list(args))  # type: ignore[method-assign]
     return stream
 
@@ -64,11 +64,11 @@ def redis() -> Harness:
 def test_the_key_goes_when_it_has_arrived(clustered: bool) -> None:
     redis = Harness(clustered=clustered)
     redis.run("SET", "k", "value", "PX", 7000)
-    stream, observer = told(redis), RecordingObserver()
+    stream, observer = record_propagation(redis), RecordingObserver()
     redis.node.observers.append(observer)
     redis.advance(1000)
     reply, shipment = migrate(redis)
-    (restore,) = sent(shipment)
+    (restore,) = get_sent_requests(shipment)
     assert restore[:3] == [b"RESTORE-ASKING" if clustered else b"RESTORE", b"k", b"6000"] and len(restore) == 4
     assert payload.restore(restore[3]) == b"value"
     assert redis.run("GET", "k") == b"value" and stream == []
@@ -76,14 +76,14 @@ def test_the_key_goes_when_it_has_arrived(clustered: bool) -> None:
     assert reply.ready and reply.value == "OK"
     assert redis.run("EXISTS", "k") == 0
     assert stream == [[b"DEL", b"k"]] and observer.seen == [("del", b"k")]
-    assert not redis.node.unusual and redis.run("MIGRATE", *TARGET, "k", 0, 500) == "NOKEY"
+    assert not redis.node.slow_path_flags and redis.run("MIGRATE", *TARGET, "k", 0, 500) == "NOKEY"
 
 
 def test_options_credentials_and_the_database(redis: Harness) -> None:
     redis.run("MSET", "a", 1, "b", 2)
     reply, shipment = migrate(redis, "copy", "REPLACE", "auth2", "me", "keys", "KEYS", "b", "nothing", "a", key="")
     assert shipment.keys == [b"b", b"a"]
-    requests = sent(shipment, selected=-1)  # The database is not known on a new connection.
+    requests = get_sent_requests(shipment, selected=-1)  # The database is not known on a new connection.
     assert requests[:2] == [[b"AUTH", b"me", b"keys"], [b"SELECT", b"0"]]
     assert [(one[1], one[-1]) for one in requests[2:]] == [(b"b", b"REPLACE"), (b"a", b"REPLACE")]
     finish(shipment, "+OK", "+OK", "+OK", "+OK")
@@ -94,7 +94,7 @@ def test_a_big_value_is_written_in_pieces(redis: Harness) -> None:
     names = [f"member:{number}" * 5 for number in range(20_000)]
     redis.run("SADD", "k", *names)
     _, shipment = migrate(redis)
-    pieces = list(shipment.begin(0))
+    pieces = list(shipment.encode_requests(0))
     assert pieces.count(b"") > 3, "the loop is not given back"
     (restore,) = RequestParser().feed(b"".join(pieces))
     value: Any = payload.restore(restore[3])
@@ -105,7 +105,7 @@ def test_what_expires_on_the_way_is_not_sent(redis: Harness) -> None:
     redis.run("SET", "a", "x", "PX", 10)
     redis.run("SET", "b", "x", "PX", 10)
     reply, shipment = migrate(redis, "KEYS", "a", "b", key="")
-    requests = shipment.begin(0)
+    requests = shipment.encode_requests(0)
     assert b"RESTORE" in next(filter(None, requests))
     redis.advance(20)
     rest = b"".join(requests)
@@ -120,18 +120,18 @@ WRONG = "-ERR DUMP payload version or checksum are wrong"
 BAD = "-ERR Bad data format"
 
 
-def versions(requests: list[list[bytes]]) -> dict[bytes, int]:
+def get_payload_versions(requests: list[list[bytes]]) -> dict[bytes, int]:
     """The RDB version of each key's payload."""
-    return {one[1]: payload.version_of(one[3]) for one in requests}
+    return {one[1]: payload.payload_version(one[3]) for one in requests}
 
 
-def again(shipment: Shipment) -> list[list[bytes]]:
+def get_retried_requests(shipment: MigrateBatch) -> list[list[bytes]]:
     """What goes to the other server when it has answered."""
-    assert shipment.wants_more and not shipment.is_complete
-    return RequestParser().feed(b"".join(shipment.go_on()))
+    assert shipment.has_retries and not shipment.is_complete
+    return RequestParser().feed(b"".join(shipment.encode_retries()))
 
 
-def with_fields_that_expire(redis: Harness, key: str) -> None:
+def create_expiring_hash(redis: Harness, key: str) -> None:
     redis.run("HSET", key, "f", "v", "g", "w")
     redis.run("HPEXPIRE", key, 10**6, "FIELDS", 1, "f")
 
@@ -140,33 +140,33 @@ def test_what_an_older_server_can_not_read_goes_in_an_older_form(redis: Harness)
     redis.run("SET", "text", "x")
     redis.run("SADD", "k", "a", "b")
     reply, shipment = migrate(redis, "KEYS", "text", "k", key="")
-    assert versions(sent(shipment)) == {b"text": 6, b"k": 11}
-    assert [shipment.answered(line.encode()) for line in ("+OK", WRONG)] == [False, False]
-    assert shipment.arrived == [b"text"]
-    (second,) = again(shipment)
-    assert versions([second])[b"k"] <= 10 and set(cast(Any, payload.restore(second[3])).members()) == {b"a", b"b"}
+    assert get_payload_versions(get_sent_requests(shipment)) == {b"text": 6, b"k": 11}
+    assert [shipment.on_reply(line.encode()) for line in ("+OK", WRONG)] == [False, False]
+    assert shipment.confirmed_keys == [b"text"]
+    (second,) = get_retried_requests(shipment)
+    assert get_payload_versions([second])[b"k"] <= 10 and set(cast(Any, payload.restore(second[3])).members()) == {b"a", b"b"}
     finish(shipment, "+OK")
     assert reply.value == "OK" and redis.run("DBSIZE") == 0
     redis.run("SADD", "next", "a", "b")
-    with_fields_that_expire(redis, "h")
+    create_expiring_hash(redis, "h")
     _, following = migrate(redis, "KEYS", "next", "h", key="")
     assert shipment.version == 10
-    found = versions(RequestParser().feed(b"".join(following.begin(0, shipment.version))))
+    found = get_payload_versions(RequestParser().feed(b"".join(following.encode_requests(0, shipment.version))))
     assert found[b"next"] <= 10 and found[b"h"] == 80, "the deadlines must not be left out"
 
 
 @pytest.mark.parametrize("known", [80, 12])
 def test_fields_that_expire_go_in_the_form_that_the_target_reads(redis: Harness, known: int) -> None:
     """Valkey 9 reads its own and no other, Redis 7.4 its own."""
-    with_fields_that_expire(redis, "k")
+    create_expiring_hash(redis, "k")
     deadlines = redis.run("HPEXPIRETIME", "k", "FIELDS", 2, "f", "g")
     reply, shipment = migrate(redis)
-    requests = sent(shipment)
-    assert versions(requests) == {b"k": 80}
+    requests = get_sent_requests(shipment)
+    assert get_payload_versions(requests) == {b"k": 80}
     if known == 12:
-        assert not shipment.answered(WRONG.encode())
-        requests = again(shipment)
-        assert versions(requests) == {b"k": 12}
+        assert not shipment.on_reply(WRONG.encode())
+        requests = get_retried_requests(shipment)
+        assert get_payload_versions(requests) == {b"k": 12}
     finish(shipment, "+OK")
     assert reply.value == "OK" and shipment.version == known
     assert redis.run("RESTORE", *requests[0][1:]) == "OK"
@@ -183,7 +183,7 @@ def test_fields_that_expire_go_in_the_form_that_the_target_reads(redis: Harness,
 def test_what_the_target_has_no_form_for_stays(redis: Harness, what: str, answers: list[str], why: str) -> None:
     match what:
         case "fields":
-            with_fields_that_expire(redis, "k")
+            create_expiring_hash(redis, "k")
         case "json":
             redis.run("JSON.SET", "k", "$", "{}")
         case "set":
@@ -191,21 +191,21 @@ def test_what_the_target_has_no_form_for_stays(redis: Harness, what: str, answer
         case _:
             redis.run("SET", "k", "x")
     reply, shipment = migrate(redis)
-    sent(shipment)
+    get_sent_requests(shipment)
     if len(answers) == 2:
-        assert not shipment.answered(answers[0].encode())
-        again(shipment)
+        assert not shipment.on_reply(answers[0].encode())
+        get_retried_requests(shipment)
     finish(shipment, answers[-1])
     assert reply.value.text == f"ERR Target instance replied with error: {answers[0][1:]} ({why})"
-    assert redis.run("EXISTS", "k") == 1 and not redis.node.unusual
+    assert redis.run("EXISTS", "k") == 1 and not redis.node.slow_path_flags
 
 
 def test_a_connection_that_is_lost_before_the_second_form(redis: Harness) -> None:
     redis.run("SADD", "k", "a", "b")
     reply, shipment = migrate(redis)
-    sent(shipment)
-    assert not shipment.answered(WRONG.encode())
-    shipment.failed()
+    get_sent_requests(shipment)
+    assert not shipment.on_reply(WRONG.encode())
+    shipment.fail()
     assert reply.value.text == "IOERR error or timeout reading to target instance" and redis.run("EXISTS", "k") == 1
 
 
@@ -214,9 +214,9 @@ def test_a_connection_that_is_lost_before_the_second_form(redis: Harness) -> Non
 
 def test_an_error_of_one_key_leaves_that_key_only(redis: Harness) -> None:
     redis.run("MSET", "a", 1, "b", 2, "c", 3)
-    stream = told(redis)
+    stream = record_propagation(redis)
     reply, shipment = migrate(redis, "KEYS", "a", "b", "c", key="")
-    sent(shipment)
+    get_sent_requests(shipment)
     finish(shipment, "+OK", "-BUSYKEY Target key name already exists.", "+OK")
     assert isinstance(reply.value, CommandError)
     assert reply.value.text == "ERR Target instance replied with error: BUSYKEY Target key name already exists."
@@ -228,7 +228,7 @@ def test_an_error_of_one_key_leaves_that_key_only(redis: Harness) -> None:
 def test_a_refused_password_or_database_moves_nothing(redis: Harness, lines: list[str]) -> None:
     redis.run("SET", "k", 1)
     reply, shipment = migrate(redis, "AUTH", "x")
-    sent(shipment, selected=-1)
+    get_sent_requests(shipment, selected=-1)
     finish(shipment, *lines)
     (refusal,) = [line[1:] for line in lines if line[0] == "-"]
     assert reply.value.text == f"ERR Target instance replied with error: {refusal}"
@@ -238,17 +238,17 @@ def test_a_refused_password_or_database_moves_nothing(redis: Harness, lines: lis
 def test_a_connection_that_breaks(redis: Harness) -> None:
     redis.run("MSET", "a", 1, "b", 2)
     reply, shipment = migrate(redis, "KEYS", "a", "b", key="")
-    shipment.failed(Failure.CONNECTING)
+    shipment.fail(MigrateFailure.CONNECTING)
     assert reply.value.text == "IOERR error or timeout connecting to the client"
     reply, shipment = migrate(redis, "KEYS", "a", "b", key="")
-    next(shipment.begin(0))
-    shipment.failed()
+    next(shipment.encode_requests(0))
+    shipment.fail()
     assert reply.value.text == "IOERR error or timeout writing to target instance"
     assert redis.run("EXISTS", "a", "b") == 2
     reply, shipment = migrate(redis, "KEYS", "a", "b", key="")
-    sent(shipment)
-    assert not shipment.answered(b"+OK")
-    shipment.failed()
+    get_sent_requests(shipment)
+    assert not shipment.on_reply(b"+OK")
+    shipment.fail()
     assert reply.value.text == "IOERR error or timeout reading to target instance"
     assert redis.run("KEYS", "*") == [b"b"], "what was confirmed has gone"
 
@@ -256,19 +256,19 @@ def test_a_connection_that_breaks(redis: Harness) -> None:
 def test_a_node_that_became_a_replica_removes_nothing(redis: Harness) -> None:
     redis.run("SET", "k", 1)
     reply, shipment = migrate(redis)
-    sent(shipment)
-    redis.node.mark(Unusual.REPLICA, True)
+    get_sent_requests(shipment)
+    redis.node.set_slow_path_flag(SlowPathFlags.REPLICA, True)
     finish(shipment, "+OK")
     assert reply.value.text.startswith("UNBLOCKED ")
-    assert redis.run("GET", "k") == b"1" and not redis.node.unusual & Unusual.IN_TRANSIT
+    assert redis.run("GET", "k") == b"1" and not redis.node.slow_path_flags & SlowPathFlags.MIGRATING_KEYS
 
 
 def test_a_client_that_left_meanwhile(redis: Harness) -> None:
     other = redis.connect()
     redis.run("SET", "k", 1)
     reply, shipment = migrate(redis, client=other)
-    sent(shipment)
-    redis.node.forget_client(other)
+    get_sent_requests(shipment)
+    redis.node.remove_client(other)
     finish(shipment, "+OK")
     assert not reply.ready and redis.run("EXISTS", "k") == 0
 
@@ -310,12 +310,12 @@ def test_who_may_change_a_key_in_transit_waits(redis: Harness, line: str) -> Non
     redis.run("MSET", "k", 1, "other", 2)
     other = redis.connect()
     reply, shipment = migrate(redis)
-    requests = sent(shipment)
+    requests = get_sent_requests(shipment)
     assert attempt(redis, other, line) == "waits"
-    assert ("resume_clients",) not in redis.io.asked
+    assert ("resume_clients",) not in redis.io.calls
     finish(shipment, "+OK")
     assert reply.value == "OK" and payload.restore(requests[0][3]) in (1, b"1")
-    assert redis.io.asked[-1] == ("resume_clients",)
+    assert redis.io.calls[-1] == ("resume_clients",)
     assert redis.run("EXISTS", "k") == 0
     if line == "RENAME k x":
         with pytest.raises(CommandError):
@@ -330,17 +330,17 @@ def test_who_may_change_a_key_in_transit_waits(redis: Harness, line: str) -> Non
 def test_who_changes_no_key_in_transit_does_not_wait(redis: Harness, line: str) -> None:
     redis.run("MSET", "k", 1, "other", 2)
     _, shipment = migrate(redis)
-    sent(shipment)
+    get_sent_requests(shipment)
     assert attempt(redis, redis.connect(), line) != "waits"
     finish(shipment, "+OK")
-    assert ("resume_clients",) not in redis.io.asked
+    assert ("resume_clients",) not in redis.io.calls
 
 
 def test_a_transaction_waits_as_a_whole(redis: Harness) -> None:
     redis.run("MSET", "k", 1, "other", 2)
     other = redis.connect()
     _, shipment = migrate(redis)
-    sent(shipment)
+    get_sent_requests(shipment)
     for line, reply in (("MULTI", "OK"), ("INCR other", "QUEUED"), ("INCR k", "QUEUED"), ("EXEC", "waits")):
         assert attempt(redis, other, line) == reply
     assert redis.run("GET", "other") == b"2"
@@ -354,7 +354,7 @@ def test_a_blocked_client_moves_nothing_into_a_key_in_transit(redis: Harness) ->
     moved = redis.node.executor.execute(waiting, [b"BLMOVE", b"source", b"k", b"LEFT", b"RIGHT", b"0"])
     assert isinstance(moved, Deferred)
     _, shipment = migrate(redis)
-    sent(shipment)
+    get_sent_requests(shipment)
     redis.run("RPUSH", "source", "x")
     assert not moved.ready and redis.run("LLEN", "source") == 1
     finish(shipment, "+OK")
@@ -365,13 +365,13 @@ def test_several_shipments_at_a_time(redis: Harness) -> None:
     redis.run("MSET", "a", 1, "b", 2)
     _, one = migrate(redis, key="a")
     _, other = migrate(redis, key="b", client=redis.connect())
-    sent(one)
-    sent(other)
+    get_sent_requests(one)
+    get_sent_requests(other)
     finish(other, "+OK")
     assert attempt(redis, redis.connect(), "SET a 2") == "waits"
     assert attempt(redis, redis.connect(), "SET b 2") == "OK"
     finish(one, "+OK")
-    assert redis.run("KEYS", "*") == [b"b"] and not redis.node.unusual
+    assert redis.run("KEYS", "*") == [b"b"] and not redis.node.slow_path_flags
 
 
 # What is told of it ---------------------------------------------------------------------------------------------------
@@ -385,45 +385,45 @@ def test_several_shipments_at_a_time(redis: Harness) -> None:
     (["h", "p", "x", "0", "0", "KEYS", "a"], []),
 ])
 def test_where_the_keys_are(redis: Harness, request_: list[str], keys: list[str]) -> None:
-    found = COMMANDS.resolve([b"migrate"]).keys_of([b"MIGRATE", *map(str.encode, request_)])
+    found = COMMANDS.resolve([b"migrate"]).get_keys([b"MIGRATE", *map(str.encode, request_)])
     assert found == [key.encode() for key in keys]
 
 
 def test_passwords_are_not_shown() -> None:
-    shown = without_passwords([b"MIGRATE", b"h", b"1", b"", b"0", b"0", b"AUTH2", b"me", b"pw", b"KEYS", b"auth", b"x"])
+    shown = redact_passwords([b"MIGRATE", b"h", b"1", b"", b"0", b"0", b"AUTH2", b"me", b"pw", b"KEYS", b"auth", b"x"])
     assert shown[6:] == [b"AUTH2", b"(redacted)", b"(redacted)", b"KEYS", b"auth", b"x"]
 
 
 # Who waits for a key of a slot that goes ------------------------------------------------------------------------------
 
 
-def in_three() -> tuple[Harness, int, str]:
+def make_three_shard_node() -> tuple[Harness, int, str]:
     """A node that owns a third of the slots; one of them, and a key in it."""
-    cluster = three()
+    cluster = three_shard_machine()
     cluster.step(Tick(), NOW)
     redis = Harness(cluster=cluster)
     redis.node.set_time(NOW)
     slot, key = next((key_slot(key.encode()), key) for key in map(str, range(1000)) if key_slot(key.encode()) < THIRD)
-    redis.node.slots_changed()
+    redis.node.on_slots_changed()
     return redis, slot, key
 
 
 @pytest.mark.parametrize("step", ["MIGRATING", "NODE"])
 def test_a_blocked_client_is_sent_after_its_slot(step: str) -> None:
-    redis, slot, key = in_three()
+    redis, slot, key = make_three_shard_node()
     other = redis.connect()
     waiting = redis.node.executor.execute(redis.client, [b"BLPOP", key.encode(), b"0"])
     elsewhere = next(one for one in map(str, range(1000)) if slot != key_slot(one.encode()) < THIRD)
     stays = redis.node.executor.execute(other, [b"BLPOP", elsewhere.encode(), b"0"])
     assert isinstance(waiting, Deferred) and isinstance(stays, Deferred)
     redis.node.executor.execute(redis.connect(), [b"CLUSTER", b"SETSLOT", b"%d" % slot, step.encode(), B.encode()])
-    redis.node.slots_changed()
+    redis.node.on_slots_changed()
     assert waiting.value.text == f"{'ASK' if step == 'MIGRATING' else 'MOVED'} {slot} 10.0.0.11:7000"
     assert not stays.ready
 
 
 def test_who_asked_for_a_slot_that_comes_goes_on_waiting() -> None:
-    redis, _, _ = in_three()
+    redis, _, _ = make_three_shard_node()
     key = next(key for key in map(str, range(1000)) if THIRD <= key_slot(key.encode()) < 2 * THIRD)
     operator = redis.connect()
     order = [b"CLUSTER", b"SETSLOT", b"%d" % key_slot(key.encode()), b"IMPORTING", B.encode()]
@@ -432,7 +432,7 @@ def test_who_asked_for_a_slot_that_comes_goes_on_waiting() -> None:
     waiting = redis.node.executor.execute(redis.client, [b"BLPOP", key.encode(), b"0"])
     assert isinstance(waiting, Deferred)
     redis.node.executor.execute(operator, [b"CLUSTER", b"SETSLOT", b"5", b"MIGRATING", B.encode()])
-    redis.node.slots_changed()
+    redis.node.on_slots_changed()
     assert not waiting.ready
     redis.node.executor.execute(operator, [b"ASKING"])
     redis.node.executor.execute(operator, [b"RPUSH", key.encode(), b"x"])
@@ -441,34 +441,34 @@ def test_who_asked_for_a_slot_that_comes_goes_on_waiting() -> None:
 
 def test_orders_in_a_row_are_saved_once() -> None:
     """They hold at once, and are answered when they are on disk."""
-    redis, slot, _ = in_three()
+    redis, slot, _ = make_three_shard_node()
     comes = SLOTS[C][0]
     orders = [(slot, "MIGRATING", B), (comes, "IMPORTING", C), (comes, "NODE", ME)]
-    redis.io.asked.clear()
+    redis.io.calls.clear()
     replies = [
         redis.node.executor.execute(redis.client, [b"CLUSTER", b"SETSLOT", b"%d" % one, step.encode(), node.encode()])
         for one, step, node in orders
     ]
     cluster = redis.node.cluster
     assert cluster is not None and cluster.slotmap.migrating == {slot: B} and cluster.slotmap.owner_of(comes) == ME
-    assert not redis.io.asked and not any(isinstance(reply, Deferred) and reply.ready for reply in replies)
-    while redis.io.soon:
-        redis.io.soon.pop(0)()
+    assert not redis.io.calls and not any(isinstance(reply, Deferred) and reply.ready for reply in replies)
+    while redis.io.pending_callbacks:
+        redis.io.pending_callbacks.pop(0)()
     assert [reply.value for reply in replies if isinstance(reply, Deferred)] == ["OK"] * 3
-    assert [effect for _, effect in redis.io.asked if isinstance(effect, Persist)] == [Persist(lasting=True)]
-    assert isinstance(redis.io.asked[0][1], Persist), "before anybody is told"
+    assert [effect for _, effect in redis.io.calls if isinstance(effect, Persist)] == [Persist(durable=True)]
+    assert isinstance(redis.io.calls[0][1], Persist), "before anybody is told"
 
 
 def test_orders_that_can_not_be_saved(monkeypatch: pytest.MonkeyPatch) -> None:
-    redis, slot, _ = in_three()
+    redis, slot, _ = make_three_shard_node()
     order = [b"CLUSTER", b"SETSLOT", b"%d" % slot, b"MIGRATING", B.encode()]
     reply = redis.node.executor.execute(redis.client, order)
 
     def full(effects: object) -> None:
         raise OSError(28, "No space left on device")
 
-    monkeypatch.setattr(redis.io, "carry_out", full)
-    while redis.io.soon:
-        redis.io.soon.pop(0)()
+    monkeypatch.setattr(redis.io, "apply_effects", full)
+    while redis.io.pending_callbacks:
+        redis.io.pending_callbacks.pop(0)()
     assert isinstance(reply, Deferred) and isinstance(reply.value, CommandError)
     assert reply.value.text == "ERR error saving the cluster node config: No space left on device"

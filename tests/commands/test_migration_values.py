@@ -18,17 +18,17 @@ from tests.commands.harness import Harness
 
 OPTIONS = SaveOptions(version=11)
 COUNT = 3000
-PIECE_BYTES = 40_000
+CHUNK_BYTES = 40_000
 
 
-def value_of(node: Harness, key: bytes = b"k") -> Any:
+def get_value(node: Harness, key: bytes = b"k") -> Any:
     return node.node.databases[0].slots[0][key]
 
 
-def made_elsewhere(value: Any) -> tuple[Harness, list[bytes]]:
+def rebuild_on_other_node(value: Any) -> tuple[Harness, list[bytes]]:
     """A node that has carried out what is sent of a value, and what was sent."""
     there = Harness()
-    sent = list(value_commands.as_commands(b"k", value, None, OPTIONS))
+    sent = list(value_commands.encode_as_commands(b"k", value, None, OPTIONS))
     reader = hiredis.Reader()
     for piece in sent:
         reader.feed(piece)
@@ -62,9 +62,9 @@ READ = {
 @pytest.mark.parametrize("kind", READ)
 def test_a_big_value_goes_in_small_pieces(kind: str) -> None:
     node = fill(kind)
-    there, sent = made_elsewhere(value_of(node))
+    there, sent = rebuild_on_other_node(get_value(node))
     assert there.run(*READ[kind]) == node.run(*READ[kind])
-    assert len(sent) > 10 and max(map(len, sent)) < PIECE_BYTES
+    assert len(sent) > 10 and max(map(len, sent)) < CHUNK_BYTES
 
 
 texts = st.text(st.sampled_from("ab\"\\'.[]$null é\n\0"), max_size=6)
@@ -83,12 +83,12 @@ def test_a_document_is_the_same_elsewhere(root: Any) -> None:
     """However small the pieces are."""
     node = Harness()
     node.run("JSON.SET", "k", "$", orjson.dumps(root))
-    with patch.object(json_commands, "_PIECE_VALUES", 3), patch.object(value_commands, "BIG", 2):
-        there, _ = made_elsewhere(value_of(node))
+    with patch.object(json_commands, "_CHUNK_VALUES", 3), patch.object(value_commands, "LARGE_VALUE_ELEMENTS", 2):
+        there, _ = rebuild_on_other_node(get_value(node))
     assert there.run("JSON.GET", "k") == node.run("JSON.GET", "k")
 
 
-def nested(depth: int) -> Any:
+def make_nested(depth: int) -> Any:
     value: Any = 1
     for _ in range(depth):
         value = [value]
@@ -105,21 +105,21 @@ def big_documents() -> Iterator[tuple[str, Any]]:
 def test_a_big_document_goes_in_small_pieces(what: str, root: Any) -> None:
     node = Harness()
     node.run("JSON.SET", "k", "$", orjson.dumps(root))
-    there, sent = made_elsewhere(value_of(node))
+    there, sent = rebuild_on_other_node(get_value(node))
     assert there.run("JSON.GET", "k") == node.run("JSON.GET", "k"), what
-    assert len(sent) > 10 and max(map(len, sent)) < PIECE_BYTES
+    assert len(sent) > 10 and max(map(len, sent)) < CHUNK_BYTES
 
 
 def test_a_document_that_is_deeper_than_a_text_may_be() -> None:
     node = Harness()
-    node.run("JSON.SET", "k", "$", orjson.dumps(nested(100)))
-    node.run("JSON.ARRAPPEND", "k", "$" + "[0]" * 99, orjson.dumps(nested(100)))
-    there, _ = made_elsewhere(value_of(node))
+    node.run("JSON.SET", "k", "$", orjson.dumps(make_nested(100)))
+    node.run("JSON.ARRAPPEND", "k", "$" + "[0]" * 99, orjson.dumps(make_nested(100)))
+    there, _ = rebuild_on_other_node(get_value(node))
     assert there.run("JSON.GET", "k") == node.run("JSON.GET", "k")
 
 
 def test_small_values_are_one_request() -> None:
     node = Harness()
     node.run("JSON.SET", "k", "$", '{"a": [1, 2, {"b": null}]}')
-    there, sent = made_elsewhere(value_of(node))
+    there, sent = rebuild_on_other_node(get_value(node))
     assert len(sent) == 1 and there.run("JSON.GET", "k") == node.run("JSON.GET", "k")

@@ -11,12 +11,12 @@ from hashslot.node.persistence.errors import PayloadError
 from hashslot.node.persistence.options import SaveOptions
 from hashslot.node.persistence.payload import dump, restore
 from hashslot.node.persistence.rdb import RdbReader, RdbWriter
-from hashslot.node.persistence.records import Key
+from hashslot.node.persistence.records import KeyRecord
 from hashslot.node.types.hash import Hash
 from hashslot.node.types.xxh3 import hex_digest
 from tests.commands.harness import START_MS, Harness
-from tests.commands.test_strings import events
-from tests.oracle.oracle import Told
+from tests.commands.test_strings import record_events
+from tests.oracle.oracle import PropagationRecorder
 
 _TEXT = bytes((at * 7 + at // 256 * 13 + 3) % 256 for at in range(5000))
 _VECTORS = [
@@ -114,18 +114,18 @@ def test_errors_of_conditions(redis: Harness) -> None:
 
 
 def test_replicas_are_told_of_strings_in_old_words(redis: Harness) -> None:
-    told = Told(redis)
+    told = PropagationRecorder(redis)
     redis.run("SET", "k", "v")
-    assert told.of(b"SET", b"k", b"w", b"IFEQ", b"v") == [[b"SET", b"k", b"w"]]
-    assert told.of(b"SET", b"k", b"w", b"IFEQ", b"x") == []
-    assert told.of(b"SET", b"k", b"w", b"IFNE", b"x", b"KEEPTTL", b"GET") == [[b"SET", b"k", b"w", b"KEEPTTL"]]
+    assert told.capture(b"SET", b"k", b"w", b"IFEQ", b"v") == [[b"SET", b"k", b"w"]]
+    assert told.capture(b"SET", b"k", b"w", b"IFEQ", b"x") == []
+    assert told.capture(b"SET", b"k", b"w", b"IFNE", b"x", b"KEEPTTL", b"GET") == [[b"SET", b"k", b"w", b"KEEPTTL"]]
     at = b"99999999999999"
-    assert told.of(b"SET", b"k", b"x", b"IFEQ", b"w", b"PXAT", at) == [[b"SET", b"k", b"x", b"PXAT", at]]
+    assert told.capture(b"SET", b"k", b"x", b"IFEQ", b"w", b"PXAT", at) == [[b"SET", b"k", b"x", b"PXAT", at]]
     sets = [[b"SET", b"a", b"1", b"PXAT", at], [b"SET", b"b", b"2", b"PXAT", at]]
-    assert [one for one in told.of(b"MSETEX", b"2", b"a", b"1", b"b", b"2", b"PXAT", at) if len(one) > 1] == sets
-    assert told.of(b"DELEX", b"k", b"IFEQ", b"x") == [[b"DEL", b"k"]]
-    assert told.of(b"DELIFEQ", b"a", b"1") == [[b"DEL", b"a"]]
-    seen = events(redis)
+    assert [one for one in told.capture(b"MSETEX", b"2", b"a", b"1", b"b", b"2", b"PXAT", at) if len(one) > 1] == sets
+    assert told.capture(b"DELEX", b"k", b"IFEQ", b"x") == [[b"DEL", b"k"]]
+    assert told.capture(b"DELIFEQ", b"a", b"1") == [[b"DEL", b"a"]]
+    seen = record_events(redis)
     redis.run("MSETEX", 2, "a", 1, "b", 2, "EX", 10)
     assert seen == [("set", b"a"), ("expire", b"a"), ("set", b"b"), ("expire", b"b")]
 
@@ -145,24 +145,24 @@ def test_fields_go_when_their_time_has_come(hash_: Harness) -> None:
     assert hash_.run("HPEXPIRE", "h", 80, "FIELDS", 1, "b") == [1]
     hash_.advance(49)
     assert hash_.run("HPTTL", "h", "FIELDS", 3, "a", "b", "c") == [1, 31, -1]
-    told = Told(hash_)
+    told = PropagationRecorder(hash_)
     hash_.advance(1)
     assert hash_.run("HGETALL", "h") == {b"b": b"2", b"c": b"3"}
     hash_.advance(1000)
     assert hash_.run("HLEN", "h") == 1
-    assert told.of(b"PING") == []
+    assert told.capture(b"PING") == []
     hash_.run("HPEXPIRE", "h", 5, "FIELDS", 1, "c")
     hash_.advance(5)
     assert hash_.run("EXISTS", "h") == 0
 
 
 def test_expiry_is_told(hash_: Harness) -> None:
-    told = Told(hash_)
+    told = PropagationRecorder(hash_)
     start = hash_.node.now_ms
     deadline = b"%d" % (start + 20)
     expected = [[b"HPEXPIREAT", b"h", deadline, b"FIELDS", b"2", b"a", b"b"]]
-    assert told.of(b"HPEXPIRE", b"h", b"20", b"FIELDS", b"2", b"a", b"b") == expected
-    seen = events(hash_)
+    assert told.capture(b"HPEXPIRE", b"h", b"20", b"FIELDS", b"2", b"a", b"b") == expected
+    seen = record_events(hash_)
     gone: list[list[bytes]] = []
     hash_.node.replication.feed = lambda database, args: gone.append(list(args))  # type: ignore[method-assign]
     hash_.advance(20)
@@ -220,7 +220,7 @@ def test_what_becomes_of_a_deadline(request_: str, left: int, entries_max: str) 
     redis.run("HSET", "h", "a", 1, "b", 2)
     redis.run("HPEXPIRE", "h", 100, "FIELDS", 1, "a")
     told: list[list[bytes]] = []
-    redis.node.replication.feeding = True
+    redis.node.replication.is_feeding = True
     redis.node.replication.feed = lambda database, args: told.append(list(args))  # type: ignore[method-assign]
     redis.run(*request_.split())
     assert redis.run("HPTTL", "h", "FIELDS", 1, "a") == [left]
@@ -354,22 +354,22 @@ def test_deadlines_in_a_full_sync(count: int, version: int) -> None:
     """Whoever reads RDB 12 gets them; the others get the fields, in an encoding that they know."""
     sent = _with_deadlines(count)
     writer = RdbWriter(SaveOptions(version=version))
-    writer.header([])
-    writer.select(0)
-    writer.key(b"h", sent)
+    writer.write_header([])
+    writer.write_select(0)
+    writer.write_key(b"h", sent)
     data = writer.finish()
     reader = RdbReader()
     records = [record for at in range(0, len(data), 7) for record in reader.feed(data[at : at + 7])]
-    got = next(record for record in records if isinstance(record, Key)).value
+    got = next(record for record in records if isinstance(record, KeyRecord)).value
     assert isinstance(got, Hash)
-    assert got.lookup() == sent.lookup()
-    expected = sent.deadlines.by_field if version == 12 and sent.deadlines is not None else None
-    assert (None if got.deadlines is None else got.deadlines.by_field) == expected
+    assert got.as_mapping() == sent.as_mapping()
+    expected = sent.expiries.by_field if version == 12 and sent.expiries is not None else None
+    assert (None if got.expiries is None else got.expiries.by_field) == expected
 
 
 def test_a_loaded_hash_expires(redis: Harness) -> None:
     redis.node.databases[0].store(b"h", _with_deadlines(4), None)
-    redis.node.sweep_expired(10)
+    redis.node.run_active_expiry(10)
     redis.advance(0)
     assert redis.run("HLEN", "h") == 3
     redis.advance(3000)

@@ -12,21 +12,21 @@ from hashslot.node.persistence.crc64 import crc64
 from hashslot.node.persistence.errors import PayloadError
 from hashslot.node.persistence.options import SaveOptions
 from hashslot.node.persistence.payload import dump, restore
-from hashslot.node.persistence.rdb import KeyPieces, encode_key
-from tests.commands.harness import START_MS, Harness, encoded
-from tests.commands.test_strings import events
-from tests.persistence.legacy_probabilistic import OLD
+from hashslot.node.persistence.rdb import KeyChunks, encode_key
+from tests.commands.harness import START_MS, Harness, encode_argument
+from tests.commands.test_strings import record_events
+from tests.persistence.legacy_probabilistic import LEGACY_PAYLOADS
 
 Request = tuple[object, ...]
 
-MAKERS: dict[str, list[Request]] = {
+SETUP_REQUESTS: dict[str, list[Request]] = {
     "MBbloom--": [("BF.RESERVE", "k", 0.01, 20), ("BF.MADD", "k", *range(50))],
     "MBbloomCF": [("CF.RESERVE", "k", 16), ("CF.INSERT", "k", "ITEMS", *range(50)), ("CF.DEL", "k", 7)],
     "CMSk-TYPE": [("CMS.INITBYDIM", "k", 20, 3), ("CMS.INCRBY", "k", "a", 5, "b", 70_000)],
     "TopK-TYPE": [("TOPK.RESERVE", "k", 3, 10, 3, 0.9), ("TOPK.ADD", "k", *"aabbccddeeff")],
     "TDIS-TYPE": [("TDIGEST.CREATE", "k", "COMPRESSION", 5), ("TDIGEST.ADD", "k", *range(100))],
 }
-ASKING: dict[str, list[str]] = {
+READ_REQUESTS: dict[str, list[str]] = {
     "MBbloom--": ["BF.EXISTS k 7", "BF.MEXISTS k 3 99", "BF.CARD k", "BF.INFO k", "BF.SCANDUMP k 0", "BF.SCANDUMP k 1"],
     "MBbloomCF": ["CF.EXISTS k 3", "CF.MEXISTS k 3 99", "CF.COUNT k 3", "CF.INFO k", "CF.SCANDUMP k 1"],
     "CMSk-TYPE": ["CMS.QUERY k a b c", "CMS.INFO k"],
@@ -44,7 +44,7 @@ ASKING: dict[str, list[str]] = {
         "TDIGEST.INFO k",
     ],
 }
-KINDS = sorted(MAKERS)
+KINDS = sorted(SETUP_REQUESTS)
 
 
 @pytest.fixture
@@ -52,15 +52,15 @@ def redis() -> Harness:
     return Harness(settings={"enable-debug-command": "yes"})
 
 
-def made(redis: Harness, kind: str) -> object:
+def create_value(redis: Harness, kind: str) -> object:
     """The value at k, of this kind, made by commands."""
-    for request in MAKERS[kind]:
+    for request in SETUP_REQUESTS[kind]:
         redis.run(*request)
-    return redis.node.databases[0].keys_of(b"k")[b"k"]
+    return redis.node.databases[0].get_mapping(b"k")[b"k"]
 
 
-def answers(redis: Harness, kind: str, key: str) -> list[object]:
-    return [redis.run(*[key if word == "k" else word for word in line.split()]) for line in ASKING[kind]]
+def run_reads(redis: Harness, kind: str, key: str) -> list[object]:
+    return [redis.run(*[key if word == "k" else word for word in line.split()]) for line in READ_REQUESTS[kind]]
 
 
 # Every type -----------------------------------------------------------------------------------------------------------
@@ -68,7 +68,7 @@ def answers(redis: Harness, kind: str, key: str) -> list[object]:
 
 @pytest.mark.parametrize("kind", KINDS)
 def test_what_works_on_any_key_works_on_these(redis: Harness, kind: str) -> None:
-    made(redis, kind)
+    create_value(redis, kind)
     assert redis.run("TYPE", "k") == kind
     assert redis.run("OBJECT", "ENCODING", "k") == b"raw"
     assert redis.run("MEMORY", "USAGE", "k") > 100
@@ -76,26 +76,26 @@ def test_what_works_on_any_key_works_on_these(redis: Harness, kind: str) -> None
     assert redis.run("RESTORE", "restored", 0, redis.run("DUMP", "k")) == "OK"
     digests = redis.run("DEBUG", "DIGEST-VALUE", "k", "copy", "restored")
     assert len(set(digests)) == 1
-    expected = answers(redis, kind, "k")
-    assert repr(answers(redis, kind, "copy")) == repr(expected)
+    expected = run_reads(redis, kind, "k")
+    assert repr(run_reads(redis, kind, "copy")) == repr(expected)
     if kind == "TDIS-TYPE":  # What waited to be joined is not told apart any more.
-        assert repr(answers(redis, kind, "restored")[:-1]) == repr(expected[:-1])
+        assert repr(run_reads(redis, kind, "restored")[:-1]) == repr(expected[:-1])
     else:
-        assert repr(answers(redis, kind, "restored")) == repr(expected)
-    redis.run(*MAKERS[kind][1])
-    assert repr(answers(redis, kind, "copy")) == repr(expected)
+        assert repr(run_reads(redis, kind, "restored")) == repr(expected)
+    redis.run(*SETUP_REQUESTS[kind][1])
+    assert repr(run_reads(redis, kind, "copy")) == repr(expected)
     assert redis.run("SCAN", 0, "TYPE", kind)[1]
     redis.run("RENAME", "copy", "again")
-    assert repr(answers(redis, kind, "again")) == repr(expected)
+    assert repr(run_reads(redis, kind, "again")) == repr(expected)
     assert redis.run("DEL", "k", "again", "restored") == 3
 
 
 @pytest.mark.parametrize("kind", KINDS)
 def test_other_types_are_refused(redis: Harness, kind: str) -> None:
-    made(redis, kind)
+    create_value(redis, kind)
     redis.run("SET", "string", "x")
     assert redis.error("GET", "k") == WRONG_TYPE
-    lines = [*ASKING[kind], *[" ".join(map(str, request)) for request in MAKERS[kind][1:]]]
+    lines = [*READ_REQUESTS[kind], *[" ".join(map(str, request)) for request in SETUP_REQUESTS[kind][1:]]]
     for line in lines:
         words = ["string" if word == "k" else word for word in line.split()]
         assert redis.error(*words) == WRONG_TYPE, line
@@ -104,9 +104,9 @@ def test_other_types_are_refused(redis: Harness, kind: str) -> None:
 
 @pytest.mark.parametrize("kind", KINDS)
 def test_payloads_are_equal_in_pieces_and_whole(redis: Harness, kind: str) -> None:
-    value = made(redis, kind)
+    value = create_value(redis, kind)
     for options in (SaveOptions(), SaveOptions(compress=False)):
-        assert b"".join(KeyPieces(b"k", value, None, options)) == encode_key(b"k", value, None, options)
+        assert b"".join(KeyChunks(b"k", value, None, options)) == encode_key(b"k", value, None, options)
         assert dump(restore(dump(value, options)), options) == dump(value, options)
 
 
@@ -115,7 +115,7 @@ def test_damaged_payloads_are_refused_or_make_a_usable_value(redis: Harness, kin
     seed = 5
     print("seed", seed)
     source = random.Random(seed)
-    payload = dump(made(redis, kind), SaveOptions(compress=False))[:-8]
+    payload = dump(create_value(redis, kind), SaveOptions(compress=False))[:-8]
     refused = 0
     for _ in range(600):
         damaged = bytearray(payload)
@@ -130,11 +130,11 @@ def test_damaged_payloads_are_refused_or_make_a_usable_value(redis: Harness, kin
         except PayloadError:
             refused += 1
             continue
-        redis.node.databases[0].keys_of(b"k")[b"k"] = value
+        redis.node.databases[0].get_mapping(b"k")[b"k"] = value
         if redis.run("TYPE", "k") == kind:
-            answers(redis, kind, "k")
-            for request in MAKERS[kind][1:]:
-                redis.node.run(redis.client, [encoded(word) for word in request])
+            run_reads(redis, kind, "k")
+            for request in SETUP_REQUESTS[kind][1:]:
+                redis.node.run(redis.client, [encode_argument(word) for word in request])
             assert redis.run("RESTORE", "k", 0, redis.run("DUMP", "k"), "REPLACE") == "OK"
     assert refused > 20
 
@@ -142,7 +142,7 @@ def test_damaged_payloads_are_refused_or_make_a_usable_value(redis: Harness, kin
 @pytest.mark.parametrize("kind", KINDS)
 def test_a_replica_that_hears_the_requests_has_the_same_value(redis: Harness, kind: str) -> None:
     """Reads on the primary alone, and a payload in the middle of the history, make no difference."""
-    made(redis, kind)
+    create_value(redis, kind)
     replica = Harness()
     replica.run("RESTORE", "k", 0, redis.run("DUMP", "k"))
     source = random.Random(3)
@@ -156,20 +156,20 @@ def test_a_replica_that_hears_the_requests_has_the_same_value(redis: Harness, ki
             "TDIS-TYPE": ("TDIGEST.ADD", "k", *items),
         }[kind]
         assert repr(redis.run(*request)) == repr(replica.run(*request))
-        answers(redis, kind, "k")
+        run_reads(redis, kind, "k")
     assert redis.run("DUMP", "k") == replica.run("DUMP", "k")
 
 
 @pytest.mark.parametrize("kind", KINDS)
 def test_values_of_before_go_on(redis: Harness, kind: str) -> None:
     """Their hashes are others than those of new values: they keep them, and the form that says so."""
-    payload, expected = OLD[kind]
+    payload, expected = LEGACY_PAYLOADS[kind]
     redis.run("RESTORE", "k", 0, payload)
     if kind == "TDIS-TYPE":  # It has no hashes, and is saved as a new one.
-        assert list(map(repr, answers(redis, kind, "k"))) == expected
+        assert list(map(repr, run_reads(redis, kind, "k"))) == expected
         assert redis.run("DUMP", "k") != payload
         return
-    assert list(map(repr, answers(redis, kind, "k"))) == expected
+    assert list(map(repr, run_reads(redis, kind, "k"))) == expected
     assert redis.run("DUMP", "k") == payload
     redis.run("COPY", "k", "copy")
     replica = Harness()
@@ -182,7 +182,7 @@ def test_values_of_before_go_on(redis: Harness, kind: str) -> None:
     }[kind]
     assert repr(redis.run(*more)) == repr(replica.run(*more))
     assert redis.run("DUMP", "k") == replica.run("DUMP", "k")
-    assert list(map(repr, answers(redis, kind, "copy"))) == expected
+    assert list(map(repr, run_reads(redis, kind, "copy"))) == expected
     if kind in ("MBbloom--", "MBbloomCF"):
         exists = "BF.MEXISTS" if kind == "MBbloom--" else "CF.MEXISTS"
         assert all(redis.run(exists, "k", *range(40, 200)))
@@ -246,7 +246,7 @@ def test_who_comes_last_wins_a_tie(redis: Harness) -> None:
 )
 def test_observers_are_told(redis: Harness, request_: Request, told: list[tuple[str, bytes]], changes: int) -> None:
     before = redis.node.dirty
-    seen = events(redis)
+    seen = record_events(redis)
     redis.run(*request_)
     assert seen == told
     assert redis.node.dirty - before == changes
@@ -407,7 +407,7 @@ def test_bloom_replies(redis: Harness) -> None:
 
 @pytest.mark.parametrize(("prefix", "kind"), [("BF", "MBbloom--"), ("CF", "MBbloomCF")])
 def test_filters_from_their_dumps(redis: Harness, prefix: str, kind: str) -> None:
-    made(redis, kind)
+    create_value(redis, kind)
     redis.run(f"{prefix}.ADD", "twin", "what was here is overwritten")
     number = 0
     while True:

@@ -6,13 +6,13 @@ from typing import Any
 
 import pytest
 
-from hashslot.cluster.machine import Cluster
+from hashslot.cluster.machine import ClusterMachine
 from hashslot.gossip.ids import Address, NodeId
 from hashslot.gossip.members import PRIMARY, Member
-from hashslot.node.clients.fault_injection import KeptKey
+from hashslot.node.clients.fault_injection import BaselineKey
 from hashslot.node.engine.errors import CommandError
 from hashslot.node.engine.executor import Postponed
-from tests.commands.harness import START_MS, Harness, lone_cluster
+from tests.commands.harness import START_MS, Harness, make_single_node_cluster
 
 ALLOWED = {"enable-rehearse-command": "yes"}
 OTHER = NodeId("b" * 40)
@@ -23,13 +23,13 @@ def redis() -> Harness:
     return Harness(settings=ALLOWED, clustered=True)
 
 
-def with_a_member() -> Harness:
-    cluster = lone_cluster()
+def make_node_with_peer() -> Harness:
+    cluster = make_single_node_cluster()
     cluster.gossip.members.add(Member(OTHER, Address("127.0.0.1", 7001, 17001), PRIMARY, START_MS))
     return Harness(settings=ALLOWED, cluster=cluster)
 
 
-def machine(redis: Harness) -> Cluster:
+def get_machine(redis: Harness) -> ClusterMachine:
     assert redis.node.cluster is not None
     return redis.node.cluster
 
@@ -62,7 +62,7 @@ def test_the_next_requests_for_a_key_get_the_answers_in_their_order(redis: Harne
         "TRYAGAIN later", "TRYAGAIN later", "LOADING soon",
     ]  # fmt: skip
     assert redis.run("INCR", "k") == 1, "none of those was run"
-    assert not redis.node.unusual, "requests take the usual way again"
+    assert not redis.node.slow_path_flags, "requests take the usual way again"
 
 
 def test_an_answer_within_a_transaction_ends_it(redis: Harness) -> None:
@@ -94,9 +94,9 @@ def test_a_delayed_request_is_run_once_its_time_is_over(redis: Harness) -> None:
     ((delay_ms, over),) = later
     assert delay_ms == 300
     over()
-    assert ("resume_clients",) in redis.io.asked
+    assert ("resume_clients",) in redis.io.calls
     assert redis.run("INCR", "k") == 2
-    assert not redis.node.unusual
+    assert not redis.node.slow_path_flags
 
 
 def test_a_client_that_goes_while_it_waits_leaves_nothing_behind(redis: Harness) -> None:
@@ -105,51 +105,51 @@ def test_a_client_that_goes_while_it_waits_leaves_nothing_behind(redis: Harness)
     redis.run("REHEARSE", "ANSWER", "k", 1, "DELAY", 300)
     with pytest.raises(Postponed):
         redis.run("INCR", "k")
-    redis.node.forget_client(redis.client)
+    redis.node.remove_client(redis.client)
     later[0]()
-    assert not redis.node.unusual
+    assert not redis.node.slow_path_flags
 
 
 # Who can be reached ---------------------------------------------------------------------------------------------------
 
 
 def test_a_node_that_is_cut_off_serves_nobody_but_who_has_done_it() -> None:
-    redis = with_a_member()
+    redis = make_node_with_peer()
     redis.run("REHEARSE", "CUT", "CLIENTS", OTHER)
-    assert ("cut_off",) in redis.io.asked
-    rehearsal = redis.node.rehearsal
-    assert rehearsal.is_cut_off_from("127.0.0.1", 7001) and rehearsal.is_cut_off_from("127.0.0.1", 17001)
-    assert not rehearsal.is_cut_off_from("127.0.0.1", 7002)
+    assert ("cut_off",) in redis.io.calls
+    rehearsal = redis.node.fault_injection
+    assert rehearsal.is_partitioned_from("127.0.0.1", 7001) and rehearsal.is_partitioned_from("127.0.0.1", 17001)
+    assert not rehearsal.is_partitioned_from("127.0.0.1", 7002)
     other = redis.connect()
     with pytest.raises(Postponed):
         redis.node.run(other, [b"PING"])
     assert redis.run("PING") == "PONG"
     redis.run("REHEARSE", "CUT", "BUS")
     assert redis.node.run(other, [b"PING"]) == "PONG"
-    assert not rehearsal.is_cut_off_from("127.0.0.1", 7001)
+    assert not rehearsal.is_partitioned_from("127.0.0.1", 7001)
 
 
 def test_members_fail_and_work_again_when_that_is_said() -> None:
-    redis = with_a_member()
+    redis = make_node_with_peer()
     redis.run("REHEARSE", "FAILED", OTHER)
-    assert machine(redis).members[OTHER].failed
+    assert get_machine(redis).members[OTHER].is_failed
     redis.run("REHEARSE", "FAILED")
-    assert not machine(redis).members[OTHER].failed
+    assert not get_machine(redis).members[OTHER].is_failed
     with pytest.raises(CommandError, match="Unknown node"):
         redis.run("REHEARSE", "FAILED", "c" * 40)
 
 
 def test_a_node_that_comes_back_need_not_wait_when_all_agree(redis: Harness) -> None:
-    cluster = machine(redis)
-    cluster.rejoining, cluster.minority_ms = True, START_MS
+    cluster = get_machine(redis)
+    cluster.rejoining, cluster.last_minority_ms = True, START_MS
     redis.run("REHEARSE", "AGREED")
-    assert (cluster.rejoining, cluster.minority_ms) == (False, None)
+    assert (cluster.rejoining, cluster.last_minority_ms) == (False, None)
 
 
 # Data -----------------------------------------------------------------------------------------------------------------
 
 
-def data(redis: Harness) -> dict[object, object]:
+def snapshot_keys(redis: Harness) -> dict[object, object]:
     """All keys with their digests and deadlines."""
     keys = redis.run("KEYS", "*")
     assert isinstance(keys, list)
@@ -172,7 +172,7 @@ def test_the_data_that_was_kept_comes_back(clustered: bool) -> None:
     redis = Harness(settings={**ALLOWED, "enable-debug-command": "yes"}, clustered=clustered)
     fill(redis)
     redis.run("REHEARSE", "KEEP")
-    before = data(redis)
+    before = snapshot_keys(redis)
     assert len(before) == 8
     for _ in range(2):
         redis.advance(100)
@@ -190,10 +190,10 @@ def test_the_data_that_was_kept_comes_back(clustered: bool) -> None:
             assert redis.run("DBSIZE") == 0
             redis.run("SELECT", 0)
         redis.run("REHEARSE", "RESET")
-        assert data(redis) == before
+        assert snapshot_keys(redis) == before
     redis.run("FLUSHALL")
     redis.run("REHEARSE", "RESET")
-    assert data(redis) == before
+    assert snapshot_keys(redis) == before
 
 
 def test_much_that_a_test_has_written_goes_too(redis: Harness) -> None:
@@ -220,8 +220,8 @@ def test_nothing_is_touched_when_nothing_has_changed(redis: Harness) -> None:
     redis.run("DEL", "short")
     redis.run("REHEARSE", "KEEP")
     redis.run("REHEARSE", "RESET")
-    taken: list[KeptKey] = []
-    for keys in redis.node.rehearsal.kept.keys.values():
+    taken: list[BaselineKey] = []
+    for keys in redis.node.fault_injection.baseline.keys.values():
         taken += keys.values()
         keys.clear()
     redis.run("REHEARSE", "RESET")

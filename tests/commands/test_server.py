@@ -7,9 +7,9 @@ from pathlib import Path
 
 import pytest
 
-from hashslot.node.engine.client import Unusual
-from hashslot.node.engine.resp import SILENCE
-from hashslot.node.stats.info import human_size
+from hashslot.node.engine.client import SlowPathFlags
+from hashslot.node.engine.resp import NO_REPLY
+from hashslot.node.stats.info import format_human_size
 from tests.commands.harness import START_MS, Harness
 
 
@@ -18,7 +18,7 @@ def redis() -> Harness:
     return Harness()
 
 
-def fields(redis: Harness, *sections: str) -> dict[str, str]:
+def get_info_fields(redis: Harness, *sections: str) -> dict[str, str]:
     text = redis.run("INFO", *sections).text.decode()
     return dict(line.split(":", 1) for line in text.splitlines() if line and not line.startswith("#"))
 
@@ -42,12 +42,12 @@ def test_flushing_frees_later_and_only_what_there_was() -> None:
     redis.run("SET", "a", 1)
     redis.run("FLUSHALL", "SYNC")
     redis.run("FLUSHDB", "ASYNC")
-    assert [asked[1] for asked in redis.io.asked if asked[0] == "free_later"] == [2, 1]
+    assert [asked[1] for asked in redis.io.calls if asked[0] == "free_later"] == [2, 1]
 
 
 def test_flushing_is_told_even_when_nothing_was_there(redis: Harness) -> None:
     stream: list[list[bytes]] = []
-    redis.node.replication.feeding = True
+    redis.node.replication.is_feeding = True
     redis.node.replication.feed = lambda database, args: stream.append(list(args))  # type: ignore[method-assign]
     redis.run("FLUSHALL")
     redis.run("FLUSHDB", "ASYNC")
@@ -80,7 +80,7 @@ def test_info_counts(redis: Harness) -> None:
     redis.wire("HSET", "b", "f", "v")
     redis.advance(61_000)
     redis.run("GET", "a")
-    told = fields(redis, "everything")
+    told = get_info_fields(redis, "everything")
     assert told["keyspace_hits"] == "1" and told["keyspace_misses"] == "2" and told["expired_keys"] == "1"
     assert told["db0"] == "keys=1,expires=0,avg_ttl=0"
     assert told["uptime_in_seconds"] == "61" and told["redis_mode"] == "standalone"
@@ -94,18 +94,18 @@ def test_info_counts(redis: Harness) -> None:
 def test_info_average_ttl(redis: Harness) -> None:
     redis.run("SET", "a", 1, "PX", 1000)
     redis.run("SET", "b", 1, "PX", 3000)
-    assert fields(redis, "keyspace") == {"db0": "keys=2,expires=2,avg_ttl=2000"}
+    assert get_info_fields(redis, "keyspace") == {"db0": "keys=2,expires=2,avg_ttl=2000"}
 
 
 def test_info_takes_sections_in_any_case_and_number(redis: Harness) -> None:
-    assert fields(redis, "nosuch") == {}
-    assert fields(redis, "CLUSTER", "keyspace") == {"cluster_enabled": "0"}
-    assert "cmdstat_info" not in fields(redis) and "cmdstat_info" in fields(redis, "all")
+    assert get_info_fields(redis, "nosuch") == {}
+    assert get_info_fields(redis, "CLUSTER", "keyspace") == {"cluster_enabled": "0"}
+    assert "cmdstat_info" not in get_info_fields(redis) and "cmdstat_info" in get_info_fields(redis, "all")
 
 
 @pytest.mark.parametrize(("size", "shown"), [(0, "0B"), (1023, "1023B"), (1024, "1.00K"), (1572864, "1.50M")])
 def test_sizes_for_people(size: int, shown: str) -> None:
-    assert human_size(size) == shown
+    assert format_human_size(size) == shown
 
 
 def test_monitor_shows_requests_quoted_and_no_passwords(redis: Harness) -> None:
@@ -125,8 +125,8 @@ def test_monitor_shows_requests_quoted_and_no_passwords(redis: Harness) -> None:
         head + b'"AUTH" "(redacted)" "(redacted)"\r\n',
         head + b'"HELLO" "2" "AUTH" "(redacted)" "(redacted)" "SETNAME" "x"\r\n',
     ]
-    redis.node.forget_client(watcher)
-    assert not redis.node.unusual & Unusual.MONITORED
+    redis.node.remove_client(watcher)
+    assert not redis.node.slow_path_flags & SlowPathFlags.MONITORED
 
 
 @pytest.mark.parametrize(
@@ -144,8 +144,8 @@ def test_shutdown_at_once_when_no_replica_lags(
     redis = Harness()
     redis.node.config.load("save", points.split() or [""])
     redis.node.config.load("dir", [str(tmp_path)])
-    assert redis.run("SHUTDOWN", *words) is SILENCE
-    assert redis.io.asked == [("shut_down", False)]
+    assert redis.run("SHUTDOWN", *words) is NO_REPLY
+    assert redis.io.calls == [("shut_down", False)]
     assert (tmp_path / "dump.rdb").exists() is saved
 
 
@@ -154,44 +154,44 @@ def test_shutdown_that_can_not_save_does_not_happen(tmp_path: Path) -> None:
     redis.node.config.load("dir", [str(tmp_path)])
     (tmp_path / "dump.rdb").mkdir()
     assert redis.error("SHUTDOWN", "SAVE") == "ERR Errors trying to SHUTDOWN. Check logs."
-    assert redis.run("SET", "k", "v") == "OK" and redis.io.asked == []
-    assert redis.run("SHUTDOWN", "SAVE", "FORCE") is SILENCE
-    assert redis.io.asked == [("shut_down", False)]
+    assert redis.run("SET", "k", "v") == "OK" and redis.io.calls == []
+    assert redis.run("SHUTDOWN", "SAVE", "FORCE") is NO_REPLY
+    assert redis.io.calls == [("shut_down", False)]
     assert [path.name for path in tmp_path.iterdir()] == ["dump.rdb"]
 
 
 def test_a_shutdown_that_the_cluster_would_notice() -> None:
     redis = Harness(clustered=True, settings={"save": ""})
     assert redis.error("SHUTDOWN", "SAFE", "FAILOVER") == "ERR Errors trying to SHUTDOWN. Check logs."
-    assert redis.io.asked == []
-    assert redis.run("SHUTDOWN", "FAILOVER") is SILENCE  # There is no replica that could take over.
-    assert redis.io.asked == [("shut_down", False)]
+    assert redis.io.calls == []
+    assert redis.run("SHUTDOWN", "FAILOVER") is NO_REPLY  # There is no replica that could take over.
+    assert redis.io.calls == [("shut_down", False)]
     assert Harness().error("SHUTDOWN", "FAILOVER") == "ERR SHUTDOWN FAILOVER is only supported in cluster mode."
-    assert Harness(clustered=True, settings={"save": ""}).run("SHUTDOWN", "SAFE", "FORCE") is SILENCE
+    assert Harness(clustered=True, settings={"save": ""}).run("SHUTDOWN", "SAFE", "FORCE") is NO_REPLY
 
 
 def test_shutdown_waits_for_replicas_and_can_be_aborted() -> None:
     redis = Harness(settings={"shutdown-timeout": "5", "save": ""})
     redis.node.replication.offset = 100
-    redis.node.gate.acknowledge(7, 50)
+    redis.node.reply_gate.acknowledge(7, 50)
     waiting = redis.run("SHUTDOWN")
-    assert not waiting.ready and redis.io.asked == []
+    assert not waiting.ready and redis.io.calls == []
     assert redis.run("SHUTDOWN", "ABORT") == "OK"
     assert waiting.value.text == "ERR Errors trying to SHUTDOWN. Check logs."
     assert redis.error("SHUTDOWN", "ABORT") == "ERR No shutdown in progress."
-    redis.io.asked.clear()
+    redis.io.calls.clear()
     redis.run("SHUTDOWN")
-    redis.node.gate.acknowledge(7, 100)
-    redis.node.closing.tick(redis.node.now_ms)
-    assert redis.io.asked == [("shut_down", False)]
+    redis.node.reply_gate.acknowledge(7, 100)
+    redis.node.shutdown.tick(redis.node.now_ms)
+    assert redis.io.calls == [("shut_down", False)]
     redis = Harness(settings={"shutdown-timeout": "5", "save": ""})
     redis.node.replication.offset = 100
-    redis.node.gate.acknowledge(7, 50)
+    redis.node.reply_gate.acknowledge(7, 50)
     redis.run("SHUTDOWN")
-    redis.node.closing.tick(redis.node.now_ms + 4999)
-    assert redis.io.asked == []
-    redis.node.closing.tick(redis.node.now_ms + 5000)
-    assert redis.io.asked == [("shut_down", False)]
+    redis.node.shutdown.tick(redis.node.now_ms + 4999)
+    assert redis.io.calls == []
+    redis.node.shutdown.tick(redis.node.now_ms + 5000)
+    assert redis.io.calls == [("shut_down", False)]
 
 
 def test_memory_usage_grows_with_the_value(redis: Harness) -> None:
@@ -229,9 +229,9 @@ def test_who_saves_right_after_a_flush_need_not_wait(tmp_path: Path) -> None:
     redis = Harness(settings={"dir": str(tmp_path)})
     redis.run("SET", "k", 1)
     redis.run("FLUSHALL")
-    assert redis.node.saving.in_progress
+    assert redis.node.rdb_saver.in_progress
     assert redis.run("SAVE") == "OK"
-    assert not redis.node.saving.in_progress
+    assert not redis.node.rdb_saver.in_progress
     redis.run("FLUSHALL")
     assert redis.run("BGSAVE") == "Background saving started"
     assert redis.error("SAVE") == redis.error("BGSAVE") == "ERR Background save already in progress"

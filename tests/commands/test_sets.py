@@ -10,8 +10,8 @@ from hypothesis import strategies as st
 
 from hashslot.node.commands.sets.commands import _RANDOM_MEMBERS_MAX
 from tests.commands.harness import START_MS, Harness
-from tests.commands.test_strings import events
-from tests.oracle.oracle import Told
+from tests.commands.test_strings import record_events
+from tests.oracle.oracle import PropagationRecorder
 
 
 @pytest.fixture
@@ -52,34 +52,34 @@ def test_observers_are_told(
     redis.run("SADD", "s", "a", "b", "c")
     redis.run("SADD", "one", "a")
     before = redis.node.dirty
-    seen = events(redis)
+    seen = record_events(redis)
     redis.run(*request_)
     assert seen == told
     assert redis.node.dirty - before == changes
 
 
 def test_spop_is_told_as_what_it_did(redis: Harness) -> None:
-    told = Told(redis)
-    told.of(b"SADD", b"s", *[b"%d" % at for at in range(3000)])
-    (removal,) = told.of(b"SPOP", b"s")
+    told = PropagationRecorder(redis)
+    told.capture(b"SADD", b"s", *[b"%d" % at for at in range(3000)])
+    (removal,) = told.capture(b"SPOP", b"s")
     assert removal[:2] == [b"SREM", b"s"]
     assert redis.run("SISMEMBER", "s", removal[2]) == 0
-    many = told.of(b"SPOP", b"s", b"2500")
+    many = told.capture(b"SPOP", b"s", b"2500")
     assert [len(one) for one in many if one[0] == b"SREM"] == [1026, 1026, 454]
-    assert told.of(b"SPOP", b"s", b"1000") == [[b"DEL", b"s"]]
+    assert told.capture(b"SPOP", b"s", b"1000") == [[b"DEL", b"s"]]
     redis.node.config.set_many({"lazyfree-lazy-server-del": "yes"})
-    told.of(b"SADD", b"s", b"a")
-    assert told.of(b"SPOP", b"s", b"1") == [[b"UNLINK", b"s"]]
+    told.capture(b"SADD", b"s", b"a")
+    assert told.capture(b"SPOP", b"s", b"1") == [[b"UNLINK", b"s"]]
 
 
 def test_a_replica_that_is_told_has_the_same_set(redis: Harness) -> None:
     replica = Harness(seed=2)
-    told = Told(redis)
+    told = PropagationRecorder(redis)
     rng = random.Random(8)
     for _ in range(300):
         members = [rng.choice((b"%d", b"m%d")) % rng.randrange(300) for _ in range(9)]
         for request in ([b"SADD", b"s", *members], [b"SPOP", b"s"], [b"SPOP", b"s", b"%d" % rng.randrange(9)]):
-            for command in told.of(*request):
+            for command in told.capture(*request):
                 if command[0] not in (b"MULTI", b"EXEC"):
                     replica.run(*command)
         assert set(replica.run("SMEMBERS", "s")) == set(redis.run("SMEMBERS", "s"))

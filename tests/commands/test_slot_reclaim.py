@@ -8,15 +8,15 @@ import random
 import pytest
 from msgspec.structs import replace
 
-from hashslot.cluster.events import LinkOpened, Received, Send, Tick
-from hashslot.cluster.machine import Cluster
+from hashslot.cluster.events import LinkOpened, MessageReceived, SendMessage, Tick
+from hashslot.cluster.machine import ClusterMachine
 from hashslot.cluster.migration import Stage
 from hashslot.cluster.saved_state import SavedNode, SavedState
-from hashslot.cluster.slotmap import Grant
+from hashslot.cluster.slotmap import SlotGrant
 from hashslot.cluster.slots import key_slot, ranges_to_bitmap
 from hashslot.gossip.ids import Address, NodeId, ShardId
 from hashslot.gossip.members import FAIL
-from hashslot.gossip.messages import Header, MessageType, NodeFlag, Ping
+from hashslot.gossip.messages import BusHeader, MessageType, NodeFlag, Ping
 from hashslot.node.engine.executor import Postponed
 from hashslot.node.engine.resp import OK
 from tests.commands.harness import CLUSTER_SETTINGS, START_MS, Harness
@@ -29,7 +29,7 @@ STEP_MS = 100
 PARTLY = replace(CLUSTER_SETTINGS, require_full_coverage=False)
 
 
-def _saved(place: int, node: NodeId) -> SavedNode:
+def _make_saved_node(place: int, node: NodeId) -> SavedNode:
     flags = NodeFlag.PRIMARY | (NodeFlag.MYSELF if node == ME else NodeFlag.NONE)
     return SavedNode(
         node, Address("127.0.0.1", 7000 + place, 17000 + place), flags, config_epoch=place + 1, shard_id=ShardId(node),
@@ -37,18 +37,18 @@ def _saved(place: int, node: NodeId) -> SavedNode:
     )
 
 
-class Comeback(Harness):
+class RestartedSource(Harness):
     """ME with what its disk has kept. OTHER answers every ping; TARGET is dead, and found failed."""
 
     def __init__(self) -> None:
-        members = tuple(_saved(place, node) for place, node in enumerate(RANGES))
-        state = SavedState(members, current_epoch=3, grants=(Grant(JOB, TARGET, ((0, 99),)),))
-        self.machine = Cluster.from_saved(state, PARTLY, random.Random(1), now_ms=START_MS)
+        members = tuple(_make_saved_node(place, node) for place, node in enumerate(RANGES))
+        state = SavedState(members, current_epoch=3, grants=(SlotGrant(JOB, TARGET, ((0, 99),)),))
+        self.machine = ClusterMachine.from_saved(state, PARTLY, random.Random(1), now_ms=START_MS)
         super().__init__(cluster=self.machine)
-        self.io.carry_out = self._carry_out  # type: ignore[method-assign]
+        self.io.apply_effects = self._carry_out  # type: ignore[method-assign]
         self.answers = True
         self.machine.members[TARGET].flags |= FAIL
-        self.node.migrations.resume()
+        self.node.migrations.resume_after_restart()
         self.machine.step(Tick(), START_MS)
         link = self.machine.members[OTHER].link
         assert link is not None
@@ -58,17 +58,17 @@ class Comeback(Harness):
     def _carry_out(self, effects: object) -> None:
         assert isinstance(effects, list)
         for effect in effects:
-            is_ping = isinstance(effect, Send) and effect.link == self.link and isinstance(effect.message, Ping)
+            is_ping = isinstance(effect, SendMessage) and effect.link == self.link and isinstance(effect.message, Ping)
             if is_ping and self.answers:
                 heard = effect.message.header.current_epoch
-                head = Header(
+                head = BusHeader(
                     OTHER, 7002, 17002, NodeFlag.PRIMARY, current_epoch=max(3, heard), config_epoch=3,
                     slots=ranges_to_bitmap([RANGES[OTHER]]),
                 )
-                self._carry_out(self.machine.step(Received(self.link, Ping(MessageType.PONG, head)), self.node.now_ms))
-        self.node.migrations.owners_changed()
+                self._carry_out(self.machine.step(MessageReceived(self.link, Ping(MessageType.PONG, head)), self.node.now_ms))
+        self.node.migrations.check_ownership()
 
-    def live(self, ms: int) -> None:
+    def run_for(self, ms: int) -> None:
         """Let time pass as the bus does, tick by tick."""
         for _ in range(ms // STEP_MS):
             self.advance(STEP_MS)
@@ -77,19 +77,19 @@ class Comeback(Harness):
 
 
 def test_what_was_granted_to_a_node_that_is_dead_is_taken_back_above_its_reach() -> None:
-    redis = Comeback()
+    redis = RestartedSource()
     (job,) = redis.node.migrations.jobs
-    assert job.stage is Stage.FAILOVER_GRANTED and redis.node.migrations.held.keys() == set(range(100))
+    assert job.stage is Stage.FAILOVER_GRANTED and redis.node.migrations.paused_slots.keys() == set(range(100))
     with pytest.raises(Postponed):
         redis.run("SET", KEY, "v")
     reach = redis.machine.current_epoch + len(RANGES) + 1
     redis.answers = False
-    redis.live(3000)
+    redis.run_for(3000)
     assert job.stage is Stage.FAILOVER_GRANTED, "a majority may know that the target has taken over"
     assert redis.machine.myself.config_epoch == 1
     redis.answers = True
-    redis.live(4000)
-    assert job.stage is Stage.FAILED and not redis.machine.slotmap.grants and not redis.node.migrations.held
+    redis.run_for(4000)
+    assert job.stage is Stage.FAILED and not redis.machine.slotmap.grants and not redis.node.migrations.paused_slots
     assert redis.machine.myself.config_epoch > reach, "whatever the target may have taken without asking is less"
     assert redis.machine.slotmap.owner_of(0) == ME
     assert redis.machine.saved_state().grants == ()

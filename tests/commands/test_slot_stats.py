@@ -9,9 +9,9 @@ from typing import Any
 import pytest
 
 from hashslot.cluster.slots import key_slot
-from hashslot.node.engine.client import Unusual
+from hashslot.node.engine.client import SlowPathFlags
 from hashslot.node.engine.errors import CommandError
-from hashslot.node.engine.resp import request
+from hashslot.node.engine.resp import encode_request
 from tests.clients.up import until
 from tests.commands.harness import Harness
 from tests.servers import start
@@ -34,11 +34,11 @@ LRANGE nothing 0 -1 | set A.b.c 12 EX 100 | TTL A.b.c | GETRANGE foo 0 1
 """
 
 
-def lines(text: str) -> list[list[str]]:
+def split_requests(text: str) -> list[list[str]]:
     return [one.split() for line in text.strip().splitlines() for one in line.split("|")]
 
 
-def facts(redis: Harness, slot: int) -> dict[bytes, int]:
+def get_slot_stats(redis: Harness, slot: int) -> dict[bytes, int]:
     ((told, found),) = redis.run("CLUSTER", "SLOT-STATS", "SLOTSRANGE", slot, slot)
     assert told == slot
     return dict(found)
@@ -52,7 +52,7 @@ def redis() -> Harness:
 def test_what_a_request_costs_its_slot(redis: Harness) -> None:
     slot = key_slot(b"k")
     redis.run("SET", "k", "value")
-    assert facts(redis, slot) == {
+    assert get_slot_stats(redis, slot) == {
         b"key-count": 1,
         b"cpu-usec": 5,
         b"network-bytes-in": len(b"*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$5\r\nvalue\r\n"),
@@ -60,41 +60,41 @@ def test_what_a_request_costs_its_slot(redis: Harness) -> None:
     }
     assert redis.wire("GET", "k") == b"$5\r\nvalue\r\n"
     assert redis.wire("INCR", "k").startswith(b"-ERR ")
-    assert facts(redis, slot)[b"cpu-usec"] == 15
-    assert set(facts(redis, slot + 1).values()) == {0}
+    assert get_slot_stats(redis, slot)[b"cpu-usec"] == 15
+    assert set(get_slot_stats(redis, slot + 1).values()) == {0}
 
 
 def test_a_transaction_counts_by_its_parts(redis: Harness) -> None:
     for words in ("MULTI", "SET k value", "GET k"):
         redis.run(*words.split())
     assert redis.wire("EXEC") == b"*2\r\n+OK\r\n$5\r\nvalue\r\n"
-    told = facts(redis, key_slot(b"k"))
+    told = get_slot_stats(redis, key_slot(b"k"))
     assert told[b"network-bytes-out"] == len(b"+OK\r\n+QUEUED\r\n+QUEUED\r\n*2\r\n+OK\r\n$5\r\nvalue\r\n")
     asked = (b"MULTI", b"SET k value", b"GET k", b"EXEC")
-    assert told[b"network-bytes-in"] == sum(len(request(words.split())) for words in asked)
+    assert told[b"network-bytes-in"] == sum(len(encode_request(words.split())) for words in asked)
     for words in ("MULTI", "PING", "EXEC"):
         redis.run(words)
-    assert facts(redis, key_slot(b"k")) == told, "without a key it is of no slot"
+    assert get_slot_stats(redis, key_slot(b"k")) == told, "without a key it is of no slot"
 
 
 def test_off_costs_nothing_and_shows_only_keys() -> None:
     redis = Harness(clustered=True)
-    redis.node.slot_stats.add = None  # type: ignore[assignment]  # Nobody should call it.
+    redis.node.slot_stats.record_request = None  # type: ignore[assignment]  # Nobody should call it.
     redis.run("SET", "k", "value")
-    assert not redis.node.unusual and facts(redis, key_slot(b"k")) == {b"key-count": 1}
+    assert not redis.node.slow_path_flags and get_slot_stats(redis, key_slot(b"k")) == {b"key-count": 1}
     assert redis.error("CLUSTER", "SLOT-STATS", "ORDERBY", "cpu-usec") == "ERR Unrecognized sort metric for ORDERBY."
-    del redis.node.slot_stats.add
+    del redis.node.slot_stats.record_request
     redis.run("CONFIG", "SET", "cluster-slot-stats-enabled", "yes")
-    assert redis.node.unusual == Unusual.MEASURED
+    assert redis.node.slow_path_flags == SlowPathFlags.MEASURED
     redis.run("GET", "k")
-    assert facts(redis, key_slot(b"k"))[b"cpu-usec"] == 5
+    assert get_slot_stats(redis, key_slot(b"k"))[b"cpu-usec"] == 5
     redis.run("CONFIG", "SET", "cluster-slot-stats-enabled", "no")
-    assert not redis.node.unusual
+    assert not redis.node.slow_path_flags
 
 
 def test_a_standalone_server_has_no_slots() -> None:
     redis = Harness(settings=ENABLED)
-    assert not redis.node.unusual
+    assert not redis.node.slow_path_flags
     assert redis.error("CLUSTER", "SLOT-STATS", "ORDERBY", "key-count") == "ERR This instance has cluster support disabled"
 
 
@@ -105,12 +105,12 @@ def test_begins_at_zero_again(redis: Harness) -> None:
     cluster = redis.node.cluster
     assert cluster is not None
     cluster.operations.del_slots([slot], redis.node.now_ms)
-    redis.node.slots_changed()
+    redis.node.on_slots_changed()
     assert redis.run("CLUSTER", "SLOT-STATS", "SLOTSRANGE", slot, slot) == []
     cluster.operations.add_slots([slot], redis.node.now_ms)
-    assert facts(redis, slot)[b"network-bytes-in"] == 0 and facts(redis, other)[b"network-bytes-in"] > 0
+    assert get_slot_stats(redis, slot)[b"network-bytes-in"] == 0 and get_slot_stats(redis, other)[b"network-bytes-in"] > 0
     redis.run("CONFIG", "RESETSTAT")
-    assert facts(redis, other)[b"network-bytes-in"] == 0
+    assert get_slot_stats(redis, other)[b"network-bytes-in"] == 0
 
 
 @pytest.mark.real
@@ -122,14 +122,14 @@ def test_beside_valkey(tmp_path: Path) -> None:
         until(lambda: client.set("ready", 1), "writable")
         client.delete("ready")
         client.config_resetstat()
-        for words in lines(LOAD):
+        for words in split_requests(LOAD):
             try:
                 client.execute_command(*words)
             except Exception as error:
                 assert "not an integer" in str(error) or "WRONGTYPE" in str(error), error
             redis.wire(*words)
-        for words in lines(REQUESTS):
-            theirs, ours = from_real(client, words), from_ours(redis, words)
+        for words in split_requests(REQUESTS):
+            theirs, ours = query_reference(client, words), query_in_process(redis, words)
             assert theirs == ours, words
 
 
@@ -152,7 +152,7 @@ def test_traffic_beside_valkey(tmp_path: Path) -> None:
             until(lambda: client.set("ready", 1), "writable")
             told()
             with socket.create_connection(("127.0.0.1", server.port)) as wire:
-                wire.sendall(request([b"BLPOP", b"foo", b"0"]))
+                wire.sendall(encode_request([b"BLPOP", b"foo", b"0"]))
                 until(lambda: client.info("clients")["blocked_clients"], "somebody waits")
                 seen.append(told())
                 client.rpush("foo", "x")
@@ -161,7 +161,7 @@ def test_traffic_beside_valkey(tmp_path: Path) -> None:
                 wire.sendall(b"SET  foo 12\r\n")
                 assert wire.recv(100) == b"+OK\r\n"
                 seen.append(told())
-                wire.sendall(request([b"SSUBSCRIBE", b"foo"]))
+                wire.sendall(encode_request([b"SSUBSCRIBE", b"foo"]))
                 assert wire.recv(100)
                 seen.append(told())
                 assert client.execute_command("SPUBLISH", "foo", "hello") == 1
@@ -171,22 +171,22 @@ def test_traffic_beside_valkey(tmp_path: Path) -> None:
     assert found("hashslot") == found("valkey")
 
 
-def from_real(client: Any, request: list[str]) -> Any:
+def query_reference(client: Any, request: list[str]) -> Any:
     try:
-        return without_time(client.execute_command("CLUSTER SLOT-STATS", *request))
+        return drop_cpu_time(client.execute_command("CLUSTER SLOT-STATS", *request))
     except Exception as error:
         return str(error).removeprefix("ERR ")
 
 
-def from_ours(redis: Harness, request: list[str]) -> Any:
+def query_in_process(redis: Harness, request: list[str]) -> Any:
     try:
         reply: Any = redis.run("CLUSTER", "SLOT-STATS", *request)
     except CommandError as error:
         return error.text.removeprefix("ERR ")
-    return without_time([[slot, [word for pair in found.items() for word in pair]] for slot, found in reply])
+    return drop_cpu_time([[slot, [word for pair in found.items() for word in pair]] for slot, found in reply])
 
 
-def without_time(reply: Any) -> Any:
+def drop_cpu_time(reply: Any) -> Any:
     """How long it took is each server's own."""
     plain = []
     for slot, found in reply:

@@ -6,7 +6,7 @@ import pytest
 
 from hashslot.node.engine.errors import CommandError
 from tests.commands.harness import Harness
-from tests.commands.test_strings import events
+from tests.commands.test_strings import record_events
 
 
 @pytest.fixture
@@ -16,7 +16,7 @@ def redis() -> Harness:
 
 def test_observers_are_told(redis: Harness) -> None:
     redis.run("RPUSH", "l", 3, 1, 2)
-    seen = events(redis)
+    seen = record_events(redis)
     before = redis.node.dirty
     redis.run("SORT", "l")
     assert (seen, redis.node.dirty) == ([], before)

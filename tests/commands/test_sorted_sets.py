@@ -11,13 +11,13 @@ from hypothesis import strategies as st
 
 from hashslot.node.persistence import listpack
 from hashslot.node.persistence.encodings import LOADERS, zsets
-from hashslot.node.persistence.errors import NeedMore, PayloadError
+from hashslot.node.persistence.errors import NeedMoreData, PayloadError
 from hashslot.node.persistence.options import SaveOptions
 from hashslot.node.persistence.payload import dump, restore
-from hashslot.node.persistence.primitives import Cursor, encode_string
+from hashslot.node.persistence.primitives import RdbCursor, encode_string
 from hashslot.node.types.zset import ZSet
 from tests.commands.harness import START_MS, Harness
-from tests.commands.test_strings import events
+from tests.commands.test_strings import record_events
 from tests.persistence import samples
 
 
@@ -62,7 +62,7 @@ def test_observers_are_told(
 ) -> None:
     redis.run("ZADD", "z", 1, "a", 2, "b", 3, "c")
     before = redis.node.dirty
-    seen = events(redis)
+    seen = record_events(redis)
     redis.run(*request_)
     assert seen == told
     assert redis.node.dirty - before == changes
@@ -148,23 +148,23 @@ def test_sets_and_sorted_sets_together(redis: Harness) -> None:
 # Payloads -------------------------------------------------------------------------------------------------------------
 
 
-def zset(size: int) -> ZSet:
-    return ZSet.loaded({b"member:%d" % at: at / 4 for at in range(size)}, listpack=size <= 128)
+def make_zset(size: int) -> ZSet:
+    return ZSet.from_loaded({b"member:%d" % at: at / 4 for at in range(size)}, listpack=size <= 128)
 
 
 @pytest.mark.parametrize("size", [1, 128, 129, 2000])
 def test_payloads_come_back(size: int) -> None:
-    value = zset(size)
+    value = make_zset(size)
     restored = restore(dump(value))
     assert isinstance(restored, ZSet)
-    assert restored.ascending() == value.ascending()
+    assert restored.list_ascending() == value.list_ascending()
     assert dump(value)[0] == (17 if size <= 128 else 5)
 
 
 @pytest.mark.parametrize("size", [1, 128, 129, 511, 512, 513, 2000])
 def test_payloads_in_pieces(size: int) -> None:
-    value = zset(size)
-    assert b"".join(zsets.save_piecewise(value, SaveOptions())) == b"".join(zsets.save(value, SaveOptions()))
+    value = make_zset(size)
+    assert b"".join(zsets.save_chunked(value, SaveOptions())) == b"".join(zsets.save(value, SaveOptions()))
 
 
 @pytest.mark.parametrize("name", ["text", "binary"])
@@ -172,13 +172,13 @@ def test_what_arrives_byte_by_byte_is_read_once(name: str) -> None:
     body = OLD[name]
     load = LOADERS[body[0]]
     assert load is not None
-    cursor = Cursor(body, 1)
+    cursor = RdbCursor(body, 1)
     for end in range(1, len(body) + 1):
         cursor.end = end
         cursor.pos = cursor.mark = max(cursor.mark, 1)
         try:
             value = load(cursor)
-        except NeedMore:
+        except NeedMoreData:
             continue
         assert end == len(body)
         assert isinstance(value, ZSet)
@@ -204,7 +204,7 @@ def test_old_encodings_are_read() -> None:
     for name, body in OLD.items():
         value = restore(samples.seal(body))
         assert isinstance(value, ZSet)
-        assert value.lookup() == expected[name]
+        assert value.as_mapping() == expected[name]
 
 
 @pytest.mark.parametrize(

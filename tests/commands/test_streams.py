@@ -9,11 +9,11 @@ import pytest
 from hashslot.node.engine.errors import CommandError
 from hashslot.node.engine.resp import NULL_ARRAY, encode2
 from hashslot.node.types.stream import Stream
-from tests.commands.harness import START_MS, Harness, encoded
-from tests.commands.test_blocking import Caller
-from tests.commands.test_strings import events
-from tests.oracle.oracle import Told
-from tests.oracle.streams import plain_stream
+from tests.commands.harness import START_MS, Harness, encode_argument
+from tests.commands.test_blocking import BlockingClient
+from tests.commands.test_strings import record_events
+from tests.oracle.oracle import PropagationRecorder
+from tests.oracle.streams import stream_to_python
 
 
 @pytest.fixture
@@ -21,13 +21,13 @@ def redis() -> Harness:
     return Harness()
 
 
-def stream_at(redis: Harness, key: str = "s") -> Stream:
-    found = redis.node.databases[0].keys_of(key.encode())[key.encode()]
+def get_stream(redis: Harness, key: str = "s") -> Stream:
+    found = redis.node.databases[0].get_mapping(key.encode())[key.encode()]
     assert isinstance(found, Stream)
     return found
 
 
-def entry(number: str, *items: str) -> bytes:
+def encode_entry(number: str, *items: str) -> bytes:
     """An entry as it is in replies."""
     return encode2([number.encode(), [item.encode() for item in items]])
 
@@ -86,7 +86,7 @@ def test_observers_are_told(
     redis.run("XGROUP", "CREATE", "s", "g", 0)
     redis.run("XREADGROUP", "GROUP", "g", "c", "COUNT", 1, "STREAMS", "s", ">")
     before = redis.node.dirty
-    seen = events(redis)
+    seen = record_events(redis)
     redis.run(*request_)
     assert seen == told
     assert redis.node.dirty - before == changes
@@ -97,13 +97,13 @@ def test_observers_are_told(
 
 def test_a_reader_waits_for_what_comes(redis: Harness) -> None:
     redis.run("XADD", "s", 1, "a", 1)
-    first, second = (Caller(redis).wait("XREAD", "BLOCK", 0, "STREAMS", "s", "t", "$", 0) for _ in range(2))
+    first, second = (BlockingClient(redis).wait("XREAD", "BLOCK", 0, "STREAMS", "s", "t", "$", 0) for _ in range(2))
     redis.run("XADD", "s", 2, "a", 2)
     assert first.value == second.value == [(b"s", encode2([[b"2-0", [b"a", b"2"]]]))]
 
 
 def test_the_end_is_where_it_was_when_the_reader_came(redis: Harness) -> None:
-    waiting = Caller(redis).wait("XREAD", "BLOCK", 0, "STREAMS", "s", "$")
+    waiting = BlockingClient(redis).wait("XREAD", "BLOCK", 0, "STREAMS", "s", "$")
     redis.run("MULTI")
     redis.run("XADD", "s", 1, "a", 1)
     redis.run("XADD", "s", 2, "a", 2)
@@ -112,7 +112,7 @@ def test_the_end_is_where_it_was_when_the_reader_came(redis: Harness) -> None:
 
 
 def test_the_time_is_up(redis: Harness) -> None:
-    waiting = Caller(redis).wait("XREAD", "BLOCK", 100, "STREAMS", "s", 0)
+    waiting = BlockingClient(redis).wait("XREAD", "BLOCK", 100, "STREAMS", "s", 0)
     redis.advance(99)
     assert not waiting.ready
     redis.advance(1)
@@ -129,8 +129,8 @@ def test_nobody_waits_in_a_transaction_or_without_block(redis: Harness) -> None:
 def test_each_entry_goes_to_one_waiting_consumer(redis: Harness) -> None:
     redis.run("XGROUP", "CREATE", "s", "g", "$", "MKSTREAM")
     request = ("XREADGROUP", "GROUP", "g")
-    first = Caller(redis).wait(*request, "c", "COUNT", 1, "BLOCK", 0, "STREAMS", "s", ">")
-    second = Caller(redis).wait(*request, "d", "COUNT", 1, "BLOCK", 0, "STREAMS", "s", ">")
+    first = BlockingClient(redis).wait(*request, "c", "COUNT", 1, "BLOCK", 0, "STREAMS", "s", ">")
+    second = BlockingClient(redis).wait(*request, "d", "COUNT", 1, "BLOCK", 0, "STREAMS", "s", ">")
     redis.run("XADD", "s", 1, "a", 1)
     assert first.value == [(b"s", encode2([[b"1-0", [b"a", b"1"]]]))]
     assert not second.ready
@@ -150,14 +150,14 @@ def test_each_entry_goes_to_one_waiting_consumer(redis: Harness) -> None:
 )
 def test_a_consumer_whose_group_is_gone(redis: Harness, change: tuple[str, ...], code: str) -> None:
     redis.run("XGROUP", "CREATE", "s", "g", "$", "MKSTREAM")
-    waiting = Caller(redis).wait("XREADGROUP", "GROUP", "g", "c", "BLOCK", 0, "STREAMS", "s", ">")
+    waiting = BlockingClient(redis).wait("XREADGROUP", "GROUP", "g", "c", "BLOCK", 0, "STREAMS", "s", ">")
     redis.run(*change)
     assert isinstance(waiting.value, CommandError)
     assert waiting.value.code == code
 
 
 def test_a_reader_does_not_mind_what_else_happens_to_the_key(redis: Harness) -> None:
-    waiting = Caller(redis).wait("XREAD", "BLOCK", 0, "STREAMS", "s", 0)
+    waiting = BlockingClient(redis).wait("XREAD", "BLOCK", 0, "STREAMS", "s", 0)
     redis.run("SET", "s", "v")
     redis.run("DEL", "s")
     redis.run("XGROUP", "CREATE", "s", "g", 0, "MKSTREAM")
@@ -169,13 +169,13 @@ def test_a_reader_does_not_mind_what_else_happens_to_the_key(redis: Harness) -> 
 
 def test_the_history_never_waits(redis: Harness) -> None:
     redis.run("XGROUP", "CREATE", "s", "g", "$", "MKSTREAM")
-    assert Caller(redis).run("XREADGROUP", "GROUP", "g", "c", "BLOCK", 0, "STREAMS", "s", 0) == [(b"s", [])]
+    assert BlockingClient(redis).run("XREADGROUP", "GROUP", "g", "c", "BLOCK", 0, "STREAMS", "s", 0) == [(b"s", [])]
 
 
 # Replicas -------------------------------------------------------------------------------------------------------------
 
 
-def _request(rng: random.Random) -> list[object]:
+def _generate_request(rng: random.Random) -> list[object]:
     consumer, number = rng.choice("cde"), rng.randrange(1, 40)
     return list(
         rng.choice(
@@ -206,15 +206,15 @@ def test_a_replica_has_the_same(seed: int) -> None:
     settings = {"stream-node-max-entries": "4"}
     primary, replica = Harness(settings=settings), Harness(settings=settings)
     replica.client.is_primary = True
-    told = Told(primary)
+    told = PropagationRecorder(primary)
     requests: list[list[object]] = [["XGROUP", "CREATE", "s", "g", "0", "MKSTREAM"]]
-    requests += [_request(rng) for _ in range(300)]
+    requests += [_generate_request(rng) for _ in range(300)]
     for request in requests:
         primary.advance(rng.choice((0, 0, 1)))
         replica.node.set_time(primary.node.now_ms)
-        for command in told.of(*map(encoded, request)):
+        for command in told.capture(*map(encode_argument, request)):
             replica.wire(*command)
-    ours, theirs = plain_stream(stream_at(primary)), plain_stream(stream_at(replica))
+    ours, theirs = stream_to_python(get_stream(primary)), stream_to_python(get_stream(replica))
     for plain in (ours, theirs):
         last_id, entries_read, pending, consumers = plain["groups"][b"g"]
         plain["groups"] = last_id, entries_read, pending, {name: ids for name, ids in consumers.items() if ids}
@@ -248,6 +248,6 @@ def test_one_entry_of_a_big_node_is_read_alone(redis: Harness) -> None:
     for number in range(1, 101):
         redis.run("XADD", "s", number, "a", number)
     assert redis.run("XRANGE", "s", 50, 50) == encode2([[b"50-0", [b"a", b"50"]]])
-    shown = stream_at(redis).nodes()[0].shown
+    shown = get_stream(redis).nodes()[0].rendered
     assert shown is not None
-    assert [text for text in shown if text is not None] == [entry("50-0", "a", "50")]
+    assert [text for text in shown if text is not None] == [encode_entry("50-0", "a", "50")]

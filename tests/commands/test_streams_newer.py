@@ -12,9 +12,9 @@ from hashslot.node.engine.gate import Deferred
 from hashslot.node.engine.resp import NULL_ARRAY
 from hashslot.node.types.stream import Stream
 from tests.commands.harness import Harness
-from tests.oracle.command_metadata import declared, plain
-from tests.oracle.replies import parse_whole
-from tests.oracle.streams import plain_stream
+from tests.oracle.command_metadata import get_declared_metadata, reply_to_python
+from tests.oracle.replies import parse_single_reply
+from tests.oracle.streams import stream_to_python
 
 
 @pytest.fixture
@@ -43,14 +43,14 @@ def ids(redis: Harness) -> list[bytes]:
 
 
 def stream(redis: Harness) -> Stream:
-    found = redis.node.databases[0].keys_of(b"s")[b"s"]
+    found = redis.node.databases[0].get_mapping(b"s")[b"s"]
     assert isinstance(found, Stream)
     return found
 
 
-def shown(redis: Harness, *request: object) -> Any:
+def run_resp3(redis: Harness, *request: object) -> Any:
     """The reply as plain data."""
-    return plain(parse_whole(redis.wire(*request, protocol=3)))
+    return reply_to_python(parse_single_reply(redis.wire(*request, protocol=3)))
 
 
 # XDELEX ---------------------------------------------------------------------------------------------------------------
@@ -94,7 +94,7 @@ def test_xdelex_and_what_is_pending(redis: Harness) -> None:
     assert redis.run("XDELEX", "s", "IDS", 2, 1, 3, "DELREF") == [-1, 1], "a reference outlived its entry"
     assert pending(redis, "a") == pending(redis, "b") == [b"2-0", b"4-0"]
     assert ids(redis) == [b"4-0"]
-    assert shown(redis, "XINFO", "STREAM", "s")["max-deleted-entry-id"] == "3-0"
+    assert run_resp3(redis, "XINFO", "STREAM", "s")["max-deleted-entry-id"] == "3-0"
 
 
 def test_xdelex_acked_waits_for_every_group(redis: Harness) -> None:
@@ -130,7 +130,7 @@ def test_xread_takes_the_last_entry(redis: Harness) -> None:
     for number in 1, 2, 3:
         redis.run("XADD", "s", f"{number}-1", "a", "b")
     redis.run("XDEL", "s", "3-1")
-    assert shown(redis, "XREAD", "COUNT", 5, "STREAMS", "s", "+") == {"s": [["2-1", ["a", "b"]]]}
+    assert run_resp3(redis, "XREAD", "COUNT", 5, "STREAMS", "s", "+") == {"s": [["2-1", ["a", "b"]]]}
     redis.run("XGROUP", "CREATE", "s", "g", 0)
     assert redis.error("XREADGROUP", "GROUP", "g", "c", "STREAMS", "s", "+").startswith("ERR The + ID is meaningless")
 
@@ -210,7 +210,7 @@ def test_without_groups_no_policy_has_an_effect(redis: Harness, policy: str) -> 
             one.run("XADD", "s", *words, "MAXLEN", 5, number, "f", "v")
         assert one.run("XTRIM", "s", "MAXLEN", 3, *words) == 2
         assert one.run("XADD", "s", *words, 9, "f", "v") == b"9-0"
-    assert plain_stream(stream(redis)) == plain_stream(stream(other))
+    assert stream_to_python(stream(redis)) == stream_to_python(stream(other))
     assert redis.error("XADD", "s", policy, policy, 10, "f", "v").startswith("ERR Invalid stream ID")
     assert redis.error("XTRIM", "s", "MAXLEN", 1, policy, "ACKED") == "ERR syntax error"
 
@@ -220,7 +220,7 @@ def test_without_groups_no_policy_has_an_effect(redis: Harness, policy: str) -> 
 
 def claim(redis: Harness, idle: object, *words: object, consumer: str = "c2") -> Any:
     """What is read of s: id, value, idle time and count of each entry; None when nothing is."""
-    reply = shown(redis, "XREADGROUP", "GROUP", "g", consumer, "CLAIM", idle, *words, "STREAMS", "s", ">")
+    reply = run_resp3(redis, "XREADGROUP", "GROUP", "g", consumer, "CLAIM", idle, *words, "STREAMS", "s", ">")
     return None if reply is None else [(one[0], one[1][1], *one[2:]) for one in reply["s"]]
 
 
@@ -266,7 +266,7 @@ def test_no_ack_is_not_for_what_is_claimed(redis: Harness) -> None:
 def test_history_knows_no_claims(redis: Harness) -> None:
     add(redis, 1)
     deliver(redis, "g")
-    reply = shown(redis, "XREADGROUP", "GROUP", "g", "of-g", "CLAIM", 0, "STREAMS", "s", 0)
+    reply = run_resp3(redis, "XREADGROUP", "GROUP", "g", "of-g", "CLAIM", 0, "STREAMS", "s", 0)
     assert reply == {"s": [["1-0", ["f", "v1"]]]}
 
 
@@ -281,7 +281,7 @@ def test_bad_claims(redis: Harness) -> None:
     assert redis.run(*head, "CLAIM", (1 << 63) - 1, "STREAMS", "s", ">") is NULL_ARRAY
 
 
-def waiting(redis: Harness, consumer: str, idle: int, block: int) -> Deferred:
+def start_blocking_claim(redis: Harness, consumer: str, idle: int, block: int) -> Deferred:
     request = ("XREADGROUP", "GROUP", "g", consumer, "BLOCK", block, "CLAIM", idle, "STREAMS", "s", ">")
     client = redis.connect()
     reply = redis.node.executor.execute(client, [str(word).encode() for word in request])
@@ -292,8 +292,8 @@ def waiting(redis: Harness, consumer: str, idle: int, block: int) -> Deferred:
 def test_who_waits_gets_what_becomes_idle(redis: Harness) -> None:
     add(redis, 1)
     deliver(redis, "g")
-    reply = waiting(redis, "c2", 1000, 5000)
-    assert ("call_later", 1001) in redis.io.asked
+    reply = start_blocking_claim(redis, "c2", 1000, 5000)
+    assert ("call_later", 1001) in redis.io.calls
     redis.advance(999)
     assert not reply.ready
     redis.advance(1)
@@ -304,7 +304,7 @@ def test_who_waits_gets_what_becomes_idle(redis: Harness) -> None:
 
 def test_of_two_that_wait_the_second_gets_what_the_first_did_not_acknowledge(redis: Harness) -> None:
     redis.run("XGROUP", "CREATE", "s", "g", 0, "MKSTREAM")
-    first, second = waiting(redis, "c1", 100, 0), waiting(redis, "c2", 100, 0)
+    first, second = start_blocking_claim(redis, "c1", 100, 0), start_blocking_claim(redis, "c2", 100, 0)
     redis.advance(70)
     add(redis, 1)
     assert first.ready
@@ -319,7 +319,7 @@ def test_of_two_that_wait_the_second_gets_what_the_first_did_not_acknowledge(red
 def test_waiting_for_claims_ends(redis: Harness) -> None:
     add(redis, 1)
     deliver(redis, "g")
-    reply = waiting(redis, "c2", 500, 100)
+    reply = start_blocking_claim(redis, "c2", 500, 100)
     redis.advance(100)
     assert reply.ready
     assert pending(redis, "g") == [b"1-0"]
@@ -341,7 +341,7 @@ def test_claiming_a_few_of_many_looks_at_few(redis: Harness) -> None:
         return True
 
     for turn in range(1, 50):
-        found = group.longest_idle(redis.node.now_ms - 10, 3, there)
+        found = group.pop_longest_idle(redis.node.now_ms - 10, 3, there)
         assert [number >> 64 for number in found] == [3 * turn - 2, 3 * turn - 1, 3 * turn]
         for number in found:
             group.assign(number, group.consumers[b"c1"], redis.node.now_ms, 2)
@@ -351,16 +351,16 @@ def test_claiming_a_few_of_many_looks_at_few(redis: Harness) -> None:
 # What is told ---------------------------------------------------------------------------------------------------------
 
 
-class Told:
+class ReplicatedPair:
     """What replicas are told, and a replica that is told it."""
 
     def __init__(self, monkeypatch: pytest.MonkeyPatch, **settings: str) -> None:
         self.primary, self.replica = Harness(settings=settings), Harness(settings=settings)
         self.names: list[str] = []
-        self.primary.node.replication.feeding = True
-        monkeypatch.setattr(self.primary.node, "propagate", self._tell)
+        self.primary.node.replication.is_feeding = True
+        monkeypatch.setattr(self.primary.node, "propagate", self._propagate)
 
-    def _tell(self, database: object, args: list[bytes]) -> None:
+    def _propagate(self, database: object, args: list[bytes]) -> None:
         self.names.append(args[0].decode().upper())
         self.replica.node.set_time(self.primary.node.now_ms)
         self.replica.run(*args)
@@ -368,7 +368,7 @@ class Told:
 
 def test_replicas_are_told_in_words_of_old(monkeypatch: pytest.MonkeyPatch) -> None:
     """Redis 7 and Valkey know XDEL, XACK and XCLAIM; what they are told leaves the same stream."""
-    told = Told(monkeypatch, **{"stream-node-max-entries": "3"})
+    told = ReplicatedPair(monkeypatch, **{"stream-node-max-entries": "3"})
     redis = told.primary
     add(redis, *range(1, 21))
     for name in "gh":
@@ -383,7 +383,7 @@ def test_replicas_are_told_in_words_of_old(monkeypatch: pytest.MonkeyPatch) -> N
         "XTRIM s MAXLEN 3 DELREF", "XADD s KEEPREF 99999999999999 f v",
     ):  # fmt: skip
         redis.run(*request.split())
-        ours, theirs = plain_stream(stream(redis)), plain_stream(stream(told.replica))
+        ours, theirs = stream_to_python(stream(redis)), stream_to_python(stream(told.replica))
         for one in (*ours["groups"].values(), *theirs["groups"].values()):
             one[3].pop(b"c2", None)  # a consumer that got nothing is not told of
         assert ours == theirs, request
@@ -405,7 +405,7 @@ def test_nothing_is_told_of_what_changed_nothing(redis: Harness) -> None:
 
 def test_facts() -> None:
     """As Redis's pages have them."""
-    commands = {one.name: declared(one) for one in deletion.group.commands}
+    commands = {one.name: get_declared_metadata(one) for one in deletion.group.commands}
     for name, arity, flags in (("xdelex", -5, ["RW", "delete"]), ("xackdel", -6, ["RW", "delete", "update"])):
         facts = commands[name]
         assert (facts["arity"], facts["since"], facts["group"]) == (arity, "8.2.0", "stream")
@@ -416,7 +416,7 @@ def test_facts() -> None:
 
 
 def test_arguments(redis: Harness) -> None:
-    docs = shown(redis, "COMMAND", "DOCS", "xdelex")["xdelex"]["arguments"]
+    docs = run_resp3(redis, "COMMAND", "DOCS", "xdelex")["xdelex"]["arguments"]
     policy, block = docs[1], docs[2]
     assert [one["token"] for one in policy["arguments"]] == ["KEEPREF", "DELREF", "ACKED"]
     assert (policy["type"], policy["flags"]) == ("oneof", ["optional"])

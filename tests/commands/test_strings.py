@@ -12,14 +12,14 @@ def redis() -> Harness:
     return Harness()
 
 
-def events(redis: Harness) -> list[tuple[str, bytes]]:
+def record_events(redis: Harness) -> list[tuple[str, bytes]]:
     """A list that fills with the keyspace events from here on."""
     observer = RecordingObserver()
     redis.node.observers.append(observer)
     return observer.seen
 
 
-def deadline(redis: Harness, key: bytes) -> int | None:
+def get_expiry_ms(redis: Harness, key: bytes) -> int | None:
     return redis.node.databases[0].expires.get(key)
 
 
@@ -36,12 +36,12 @@ def deadline(redis: Harness, key: bytes) -> int | None:
 )
 def test_a_key_lives_to_the_millisecond(redis: Harness, request_: tuple[object, ...], lives_ms: int) -> None:
     redis.run(*request_)
-    assert deadline(redis, b"k") == START_MS + lives_ms
+    assert get_expiry_ms(redis, b"k") == START_MS + lives_ms
     redis.advance(lives_ms - 1)
     assert redis.run("GET", "k") == b"v"
     redis.advance(1)
     assert redis.run("GET", "k") is None
-    assert redis.node.databases[0].keys_of(b"k") == {}
+    assert redis.node.databases[0].get_mapping(b"k") == {}
 
 
 @pytest.mark.parametrize(
@@ -58,14 +58,14 @@ def test_a_key_lives_to_the_millisecond(redis: Harness, request_: tuple[object, 
 def test_getex_moves_the_deadline(redis: Harness, request_: tuple[object, ...], lives_ms: int | None) -> None:
     redis.run("SET", "k", "v", "PX", 500)
     assert redis.run(*request_) == b"v"
-    assert deadline(redis, b"k") == (None if lives_ms is None else START_MS + lives_ms)
+    assert get_expiry_ms(redis, b"k") == (None if lives_ms is None else START_MS + lives_ms)
 
 
 def test_getex_with_a_time_that_is_past_deletes(redis: Harness) -> None:
     redis.run("SET", "k", "v")
-    seen = events(redis)
+    seen = record_events(redis)
     assert redis.run("GETEX", "k", "PXAT", START_MS) == b"v"
-    assert redis.node.databases[0].keys_of(b"k") == {}
+    assert redis.node.databases[0].get_mapping(b"k") == {}
     assert seen == [("del", b"k")]
 
 
@@ -83,7 +83,7 @@ def test_getex_with_a_time_that_is_past_deletes(redis: Harness) -> None:
 def test_the_expiry_stays(redis: Harness, request_: tuple[object, ...]) -> None:
     redis.run("SET", "k", "1", "PX", 500)
     redis.run(*request_)
-    assert deadline(redis, b"k") == START_MS + 500
+    assert get_expiry_ms(redis, b"k") == START_MS + 500
 
 
 @pytest.mark.parametrize("request_", [("SET", "k", "2"), ("GETSET", "k", "2"), ("MSET", "k", "2"), ("GETDEL", "k")])
@@ -91,7 +91,7 @@ def test_the_expiry_goes(redis: Harness, request_: tuple[object, ...]) -> None:
     redis.run("SET", "k", "1", "PX", 500)
     redis.run(*request_)
     redis.run("APPEND", "k", "")
-    assert deadline(redis, b"k") is None
+    assert get_expiry_ms(redis, b"k") is None
 
 
 @pytest.mark.parametrize(
@@ -117,10 +117,10 @@ def test_the_expiry_goes(redis: Harness, request_: tuple[object, ...]) -> None:
 def test_an_expired_key_is_not_there(redis: Harness, request_: tuple[object, ...], reply: object) -> None:
     redis.run("SET", "k", "100", "PX", 10)
     redis.advance(10)
-    seen = events(redis)
+    seen = record_events(redis)
     assert redis.run(*request_) == reply
     assert seen[0] == ("expired", b"k")
-    assert deadline(redis, b"k") is None
+    assert get_expiry_ms(redis, b"k") is None
     assert redis.node.stats.expired_keys == 1
 
 
@@ -160,7 +160,7 @@ def test_observers_are_told(redis: Harness, request_: tuple[object, ...], told: 
     redis.run("SET", "a", 10)
     redis.run("SET", "t", 10, "EX", 100)
     before = redis.node.dirty
-    seen = events(redis)
+    seen = record_events(redis)
     redis.run(*request_)
     assert seen == told
     changes = {"MSET": 2, "SETRANGE": len(told)}.get(str(request_[0]), min(len(told), 1))

@@ -7,7 +7,7 @@ import pytest
 from hashslot.node.engine.errors import CommandError
 from hashslot.node.engine.executor import Postponed
 from hashslot.node.engine.resp import NULL_ARRAY
-from tests.commands.harness import Harness, encoded
+from tests.commands.harness import Harness, encode_argument
 
 
 @pytest.fixture
@@ -15,9 +15,9 @@ def redis() -> Harness:
     return Harness()
 
 
-def elsewhere(redis: Harness, *args: object) -> None:
+def run_as_other_client(redis: Harness, *args: object) -> None:
     """A request of another client."""
-    reply = redis.node.run(redis.connect(), [encoded(arg) for arg in args])
+    reply = redis.node.run(redis.connect(), [encode_argument(arg) for arg in args])
     assert not isinstance(reply, CommandError), reply
 
 
@@ -79,7 +79,7 @@ def test_a_watch_sees(redis: Harness, change: tuple[object, ...]) -> None:
     redis.run("SET", "k", 1)
     redis.run("SET", "source", 1)
     redis.run("WATCH", "k")
-    elsewhere(redis, *change)
+    run_as_other_client(redis, *change)
     redis.run("MULTI")
     redis.run("SET", "done", 1)
     assert redis.run("EXEC") is NULL_ARRAY
@@ -91,7 +91,7 @@ def test_a_watch_sees(redis: Harness, change: tuple[object, ...]) -> None:
 def test_a_watch_does_not_mind(redis: Harness, harmless: tuple[object, ...]) -> None:
     redis.run("SET", "k", 1)
     redis.run("WATCH", "k")
-    elsewhere(redis, *harmless)
+    run_as_other_client(redis, *harmless)
     redis.run("MULTI")
     redis.run("GET", "k")
     assert redis.run("EXEC") == [b"1"]
@@ -119,7 +119,7 @@ def test_a_key_that_had_expired_already_has_not(redis: Harness) -> None:
 def test_unwatch_and_discard_forget(redis: Harness) -> None:
     for forget in (("UNWATCH",), ("MULTI", "DISCARD")):
         redis.run("WATCH", "k")
-        elsewhere(redis, "SET", "k", 1)
+        run_as_other_client(redis, "SET", "k", 1)
         for name in forget:
             redis.run(name)
         redis.run("MULTI")
@@ -181,13 +181,13 @@ def test_exec_asks_again_whether_it_may(
     for request in queued:
         redis.run(*request)
     for change in changes:
-        elsewhere(redis, *change)
+        run_as_other_client(redis, *change)
     if error is None:
         assert len(redis.run("EXEC")) == len(queued)
     else:
         assert redis.error("EXEC") == error
     assert redis.error("EXEC") == "ERR EXEC without MULTI"
-    assert not redis.node.watches.awaited
+    assert not redis.node.watches.observed_keys
 
 
 @pytest.mark.parametrize(
@@ -196,11 +196,11 @@ def test_exec_asks_again_whether_it_may(
 def test_exec_waits_while_writes_do(redis: Harness, queued: tuple[object, ...], held: bool) -> None:
     redis.run("MULTI")
     redis.run(*queued)
-    elsewhere(redis, "CLIENT", "PAUSE", 1000, "WRITE")
+    run_as_other_client(redis, "CLIENT", "PAUSE", 1000, "WRITE")
     if held:
         with pytest.raises(Postponed):
             redis.run("EXEC")
-        elsewhere(redis, "CLIENT", "UNPAUSE")
+        run_as_other_client(redis, "CLIENT", "UNPAUSE")
     assert len(redis.run("EXEC")) == 1
 
 
@@ -210,11 +210,11 @@ def test_a_missing_key_that_is_watched_and_an_expired_one_that_is_swapped_in(red
     redis.run("SELECT", 0)
     redis.run("WATCH", "k")
     redis.advance(10)
-    elsewhere(redis, "SWAPDB", 0, 1)
+    run_as_other_client(redis, "SWAPDB", 0, 1)
     redis.run("MULTI")
     assert redis.run("EXEC") == []
-    elsewhere(redis, "SWAPDB", 0, 1)
+    run_as_other_client(redis, "SWAPDB", 0, 1)
     redis.run("WATCH", "k")
-    elsewhere(redis, "SET", "k", 1)
+    run_as_other_client(redis, "SET", "k", 1)
     redis.run("MULTI")
     assert redis.run("EXEC") is NULL_ARRAY

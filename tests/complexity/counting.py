@@ -21,17 +21,17 @@ void dump(void) { CALLGRIND_DUMP_STATS; }
 _TOTAL = re.compile(rb"^(?:summary|totals): (\d+)", re.MULTILINE)
 
 
-def command(program: list[str], folder: Path) -> list[str]:
+def valgrind_command(program: list[str], folder: Path) -> list[str]:
     """How to start a program whose instructions can be counted: `folder` is what its `Counter` gets."""
     tool = ["valgrind", "--quiet", "--tool=callgrind", "--instr-atstart=no"]
     return [*tool, f"--callgrind-out-file={folder}/counted", *program]
 
 
-class Counter:
+class InstructionCounter:
     """Counts instructions in this process. Programs run some fifty times slower from its start on."""
 
     def __init__(self, folder: Path) -> None:
-        self._folder = folder
+        self._directory = folder
         with tempfile.TemporaryDirectory() as built:
             source, library = Path(built, "count.c"), Path(built, "count.so")
             source.write_text(_SOURCE)
@@ -45,7 +45,7 @@ class Counter:
         zero()
         action()
         dump()
-        [written] = self._folder.glob("counted.*")
+        [written] = self._directory.glob("counted.*")
         found = _TOTAL.search(written.read_bytes())
         assert found is not None
         written.unlink()

@@ -14,14 +14,14 @@ from itertools import islice
 from pathlib import Path
 
 from hashslot.node.engine import resp
-from tests.complexity.counting import Counter
-from tests.complexity.requests import requests
-from tests.engine.socketless import Stage, Transport
+from tests.complexity.counting import InstructionCounter
+from tests.complexity.requests import build_requests
+from tests.engine.socketless import ClientTransport, SocketlessServer
 
 _AT_A_TIME = 500
 
 
-def data(size: int) -> Iterator[list[bytes]]:
+def setup_requests(size: int) -> Iterator[list[bytes]]:
     """The requests that make the data."""
     numbers = [b"%d" % number for number in range(size)]
     yield [b"SET", b"number", b"1"]
@@ -60,45 +60,45 @@ def data(size: int) -> Iterator[list[bytes]]:
     yield [b"XREADGROUP", b"GROUP", b"g", b"c", b"COUNT", b"%d" % (size // 2), b"STREAMS", b"stream", b">"]
 
 
-class Asked:
+class PopulatedNode:
     """A node without sockets, with data of a size."""
 
     def __init__(self, size: int) -> None:
-        self._stage = Stage(None, 1_000)
-        self._client = Transport(self._stage)
-        made = data(size)
-        while chunk := b"".join(map(resp.request, islice(made, 100))):
+        self._stage = SocketlessServer(None, 1_000)
+        self._client = ClientTransport(self._stage)
+        made = setup_requests(size)
+        while chunk := b"".join(map(resp.encode_request, islice(made, 100))):
             self.send(chunk)
-            reply = self.answered()
+            reply = self.take_reply()
             assert b"-ERR" not in reply, reply[:200]
 
     def send(self, chunk: bytes) -> None:
         """What is counted."""
         self._client.protocol.data_received(chunk)
 
-    def answered(self) -> bytes:
+    def take_reply(self) -> bytes:
         """The reply; what is still to be done is done."""
-        self._stage.turns.turn()
+        self._stage.fake_loop.run_pending()
         return self._client.take()
 
 
 def main(folder: Path, sizes: list[int]) -> None:
-    asked = requests()
-    first = Asked(100)
+    asked = build_requests()
+    first = PopulatedNode(100)
     for request in asked.values():  # What a command does once in a process shall not count.
-        first.send(resp.request(request))
-        first.answered()
-    nodes = [Asked(size) for size in sizes]
+        first.send(resp.encode_request(request))
+        first.take_reply()
+    nodes = [PopulatedNode(size) for size in sizes]
     gc.collect()
     gc.disable()
-    counter = Counter(folder)
+    counter = InstructionCounter(folder)
     found = {}
     for name, request in asked.items():
-        chunk = resp.request(request)
+        chunk = resp.encode_request(request)
         costs, replies = [], []
         for node in nodes:
             costs.append(counter.count(lambda node=node, chunk=chunk: node.send(chunk)))  # type: ignore[misc]
-            replies.append(node.answered()[:200].decode("latin-1"))
+            replies.append(node.take_reply()[:200].decode("latin-1"))
         found[name] = costs, replies
     print(json.dumps(found))
 

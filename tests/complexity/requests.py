@@ -10,7 +10,7 @@ from hashslot.node.engine.registry import Command
 from hashslot.node.runtime.node import COMMANDS
 from hashslot.node.text.command_syntax import Argument, parse_syntax
 
-_WHOLE = frozenset(
+_LINEAR_COMMANDS = frozenset(
     """
     GET GETDEL GETEX GETSET MGET LCS BITCOUNT BITPOS BITOP
     LINDEX LINSERT LPOS LREM LSET SDIFF SDIFFSTORE SINTER SINTERCARD SINTERSTORE SMEMBERS SUNION SUNIONSTORE
@@ -23,18 +23,18 @@ _WHOLE = frozenset(
 )
 """Commands that go through all of a value, or of the data, or move what is behind an element: elsewhere too."""
 
-_LEFT_OUT = frozenset(
+_EXCLUDED_COMMANDS = frozenset(
     "DEL UNLINK RESTORE RESTORE-ASKING MIGRATE WAIT WAITAOF OBJECT|FREQ EVAL_RO EVAL EVALSHA EVALSHA_RO".split()  # noqa: SIM905
 )
 """What has to do with another server, with settings, or has a place in `_LAST`."""
 
-_OTHERS = ("connection", "cluster", "pubsub", "transactions", "server", "scripting")
+_DATA_INDEPENDENT_GROUPS = ("connection", "cluster", "pubsub", "transactions", "server", "scripting")
 """Groups whose commands have nothing to do with how much data there is, but for those in `_WRITTEN`."""
 
 _KEYS = {"generic": "list", "module": "", "string": "number", "geo": "sorted-set"}
 """Which key a command of a group uses, where it is not called as the group."""
 
-_WORDS = dict(
+_ARGUMENT_VALUES = dict(
     pair.split(":")
     for pair in """
     field:m7 member:m7 member1:m7 member2:m8 element:x item:m7 value:7 score:7 increment:1 decrement:1 count:1
@@ -46,7 +46,7 @@ _WORDS = dict(
     """.split()  # noqa: SIM905
 )
 
-_WRITTEN = """
+_EXPLICIT_REQUESTS = """
     SET fresh value
     SETEX fresh 100 value
     PSETEX fresh 100000 value
@@ -159,36 +159,36 @@ _LAST = """
 """What becomes of big values that are dropped."""
 
 
-def requests() -> dict[str, list[bytes]]:
+def build_requests() -> dict[str, list[bytes]]:
     """A request for each command, by the command's name, and those of `_LAST`."""
-    written = {COMMANDS.resolve(line.encode().split()).name: line.split() for line in _WRITTEN.strip().splitlines()}
+    written = {COMMANDS.resolve(line.encode().split()).name: line.split() for line in _EXPLICIT_REQUESTS.strip().splitlines()}
     found: dict[str, list[str]] = {}
     for parent in COMMANDS:
         for command in parent.subcommands.values() or [parent]:
             name = command.name.upper()
-            idle = command.group in _OTHERS or name in _WHOLE or name.endswith("|HELP")
+            idle = command.group in _DATA_INDEPENDENT_GROUPS or name in _LINEAR_COMMANDS or name.endswith("|HELP")
             if command.name in written:
                 found[name] = written[command.name]
-            elif not idle and name not in _LEFT_OUT:
-                found[name] = _made(command)
+            elif not idle and name not in _EXCLUDED_COMMANDS:
+                found[name] = _request_from_syntax(command)
     found |= {line.strip(): line.split() for line in _LAST.strip().splitlines()}
     return {name: [word.encode() for word in words] for name, words in found.items()}
 
 
-def _made(command: Command) -> list[str]:
+def _request_from_syntax(command: Command) -> list[str]:
     words = command.full_name.split()
     key = _KEYS.get(command.group, command.group) or command.name.partition(".")[0]
-    return words + [word for one in parse_syntax(command.syntax, len(words)) for word in _words(one, key)]
+    return words + [word for one in parse_syntax(command.syntax, len(words)) for word in _argument_values(one, key)]
 
 
-def _words(argument: Argument, key: str) -> list[str]:
+def _argument_values(argument: Argument, key: str) -> list[str]:
     if argument.optional:
         return []
     words = [argument.token] if argument.token else []
     if argument.type == "oneof":
-        return words + _words(argument.arguments[0], key)
+        return words + _argument_values(argument.arguments[0], key)
     if argument.arguments:
-        return words + [word for one in argument.arguments for word in _words(one, key)]
+        return words + [word for one in argument.arguments for word in _argument_values(one, key)]
     if argument.type == "pure-token":
         return words
-    return [*words, _WORDS.get(argument.name, key if argument.type == "key" else argument.name)]
+    return [*words, _ARGUMENT_VALUES.get(argument.name, key if argument.type == "key" else argument.name)]

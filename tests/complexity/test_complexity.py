@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.complexity.counting import command
+from tests.complexity.counting import valgrind_command
 from tests.servers import ROOT
 
 SIZES = [int(size) for size in os.environ.get("HASHSLOT_GROWTH_SIZES", "5000 100000").split()]
@@ -36,7 +36,7 @@ def test_nothing_grows_with_the_data(engine: str, tmp_path: Path) -> None:
     program = [sys.executable, "-m", "tests.complexity.measure", str(tmp_path), *map(str, SIZES)]
     environment = {**os.environ, "HASHSLOT_NATIVE": str(int(engine == "native")), "PYTHONHASHSEED": "1"}
     output = subprocess.run(
-        command(program, tmp_path), cwd=ROOT, env=environment, check=True, stdout=subprocess.PIPE, text=True
+        valgrind_command(program, tmp_path), cwd=ROOT, env=environment, check=True, stdout=subprocess.PIPE, text=True
     ).stdout
     found: dict[str, tuple[list[int], list[str]]] = json.loads(output)
     assert len(found) > 200

@@ -6,7 +6,7 @@ import pytest
 
 from hashslot.node.settings.compound_types import BufferLimit
 from hashslot.node.settings.config import BY_NAME, SETTINGS, Config, ConfigError
-from hashslot.node.settings.document import PAGE, help_text, page
+from hashslot.node.settings.document import PAGE, render_help_text, render_page
 
 
 def test_attributes_are_typed_plain_values() -> None:
@@ -114,10 +114,10 @@ def test_settings_of_newer_servers_are_checked(name: str, value: str, reason: st
 
 
 def test_the_page_is_up_to_date() -> None:
-    assert PAGE.read_text(encoding="utf-8") == page(), "run: python -m hashslot.node.settings.document"
+    assert PAGE.read_text(encoding="utf-8") == render_page(), "run: python -m hashslot.node.settings.document"
 
 
 def test_the_page_and_the_help_name_everything() -> None:
-    text, told = page(), help_text()
+    text, told = render_page(), render_help_text()
     assert all(f"`{name}`" in text for name in BY_NAME)
     assert all(setting.name in told for setting in SETTINGS)

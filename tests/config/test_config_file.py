@@ -12,7 +12,13 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from hashslot.node.settings.config import Config
-from hashslot.node.settings.config_file import ConfigFileError, FatalConfigError, Loader, load_command_line, words_of
+from hashslot.node.settings.config_file import (
+    ConfigFileError,
+    ConfigLoader,
+    FatalConfigError,
+    load_command_line,
+    split_config_line,
+)
 from hashslot.node.settings.setting_types import quote, to_bytes, to_text
 from tests.servers import program
 
@@ -22,20 +28,20 @@ COMMANDS = frozenset(("get", "set", "flushall", "config"))
 END = "zzz-no-such-setting"
 
 
-def loader(config: Config) -> Loader:
+def create_loader(config: Config) -> ConfigLoader:
     """Ours, with the version of the server that we compare with."""
-    return Loader(config, "7.0.15", lambda name: name in COMMANDS)
+    return ConfigLoader(config, "7.0.15", lambda name: name in COMMANDS)
 
 
 def our_error(args: list[str], stdin: bytes = b"", directory: str = "") -> str:
     """What we print for a command line that must fail."""
     config = Config(directory)
     with pytest.raises(ConfigFileError) as raised:
-        load_command_line(args, config, loader(config), io.BytesIO(stdin))
+        load_command_line(args, config, create_loader(config), io.BytesIO(stdin))
     return str(raised.value)
 
 
-def their_error(args: list[str], stdin: bytes = b"", directory: str = "") -> str:
+def redis_error(args: list[str], stdin: bytes = b"", directory: str = "") -> str:
     """What redis-server prints for it (the block, or the text of its one log line)."""
     done = subprocess.run(
         [*program("redis"), *args], input=stdin, capture_output=True, timeout=20, cwd=directory or None, check=False
@@ -70,7 +76,7 @@ BAD_LINES = [
 def test_a_bad_line_is_refused_in_the_same_words(line: str, tmp_path: Path) -> None:
     path = tmp_path / "node.conf"
     path.write_bytes(b"# comment\n\n" + to_bytes(line) + b"\n" + END.encode() + b"\n")
-    assert our_error([str(path)]) == their_error([str(path)])
+    assert our_error([str(path)]) == redis_error([str(path)])
 
 
 GOOD_LINES = [
@@ -90,7 +96,7 @@ GOOD_LINES = [
 def test_a_good_line_is_taken(line: str, tmp_path: Path) -> None:
     path = tmp_path / "node.conf"
     path.write_bytes(to_bytes(line) + b"\n" + END.encode() + b"\n")
-    assert our_error([str(path)], directory=str(tmp_path)) == their_error([str(path)], directory=str(tmp_path))
+    assert our_error([str(path)], directory=str(tmp_path)) == redis_error([str(path)], directory=str(tmp_path))
 
 
 COMMAND_LINES = [
@@ -114,7 +120,7 @@ def test_command_lines_are_joined_as_redis_joins_them(args: list[str], tmp_path:
     path.write_text("# one\nhz 20")
     args = [str(path) if arg == "FILE" else arg for arg in args]
     stdin = b"\nmaxclients x\n"
-    assert our_error(args, stdin, str(tmp_path)) == their_error(args, stdin, str(tmp_path))
+    assert our_error(args, stdin, str(tmp_path)) == redis_error(args, stdin, str(tmp_path))
 
 
 def test_options_come_after_the_file_and_win(tmp_path: Path) -> None:
@@ -140,24 +146,24 @@ def test_includes_are_relative_to_the_directory_and_take_globs(tmp_path: Path) -
     for name, text in (("b.conf", "hz 22\n"), ("a.conf", "hz 11\ntimeout 3\n"), ("one", "port 5\n")):
         (tmp_path / name).write_text(text)
     config = Config(str(tmp_path))
-    Loader(config).load_text("include *.conf\ninclude one\n")
+    ConfigLoader(config).load_text("include *.conf\ninclude one\n")
     assert (config.hz, config.timeout, config.port) == (22, 3, 5)
     with pytest.raises(FatalConfigError, match="No such file or directory"):
-        Loader(config).load_text("include two\n")
+        ConfigLoader(config).load_text("include two\n")
 
 
 def test_an_include_that_leads_back_is_refused(tmp_path: Path) -> None:
     (tmp_path / "a").write_text("include b\n")
     (tmp_path / "b").write_text("include a\n")
     with pytest.raises(ConfigFileError, match="leads back to itself"):
-        Loader(Config(str(tmp_path))).load_text("include a\n")
+        ConfigLoader(Config(str(tmp_path))).load_text("include a\n")
 
 
 def test_an_error_in_an_included_file_names_its_own_line(tmp_path: Path) -> None:
     (tmp_path / "a").write_text("\n\nport x\n")
     (tmp_path / "node.conf").write_text("include a\n")
     args = [str(tmp_path / "node.conf")]
-    assert our_error(args, directory=str(tmp_path)) == their_error(args, directory=str(tmp_path))
+    assert our_error(args, directory=str(tmp_path)) == redis_error(args, directory=str(tmp_path))
 
 
 def test_standard_input(tmp_path: Path) -> None:
@@ -170,15 +176,15 @@ def test_standard_input(tmp_path: Path) -> None:
 
 
 def test_a_zero_byte_ends_a_line() -> None:
-    assert words_of("a\0b") == ["a"]
-    assert words_of('"a\0b"') is None
+    assert split_config_line("a\0b") == ["a"]
+    assert split_config_line('"a\0b"') is None
 
 
 @settings(deadline=None)
 @given(st.lists(st.binary(max_size=20), max_size=5))
 def test_quoting_is_read_back(words: list[bytes]) -> None:
     texts = [to_text(word) for word in words]
-    assert words_of(" ".join(map(quote, texts))) == texts
+    assert split_config_line(" ".join(map(quote, texts))) == texts
 
 
 @settings(deadline=None)
@@ -186,6 +192,6 @@ def test_quoting_is_read_back(words: list[bytes]) -> None:
 def test_no_bytes_break_the_reader(raw: bytes) -> None:
     config = Config(os.sep)
     try:
-        Loader(config).load_text(to_text(raw))
+        ConfigLoader(config).load_text(to_text(raw))
     except ConfigFileError as error:
         assert "FATAL CONFIG FILE ERROR" in str(error)

@@ -8,7 +8,7 @@ import pytest
 
 from hashslot.node.settings.config import Config
 from hashslot.node.settings.config_file import load_command_line
-from hashslot.node.text.encodings import plain_text
+from hashslot.node.text.encodings import normalize_text
 
 TEXT = "# größe\nport 7001\nrequirepass grüße\n"
 
@@ -23,4 +23,4 @@ def test_the_same_settings(encoding: str, end: str) -> None:
 
 def test_other_bytes_stay() -> None:
     for data in (b"", b"a", b"\0\0", b"requirepass gr\xfc\xdfe\n", b"a\0b\0c\n", b"x\r\ny\n"):
-        assert plain_text(data) == data
+        assert normalize_text(data) == data

@@ -25,7 +25,7 @@ def keys(redis70: Client) -> Client:
     return redis70
 
 
-def matched(keys: Client, pattern: bytes) -> list[bytes]:
+def keys_matched_by_redis(keys: Client, pattern: bytes) -> list[bytes]:
     """The keys that match; KEYS itself treats ``*`` as everything, where the matcher wants one byte at least."""
     return sorted(text for text in keys.keys(pattern) if pattern != b"*" or text)
 
@@ -42,7 +42,7 @@ def matched(keys: Client, pattern: bytes) -> list[bytes]:
     ],
 )  # fmt: skip
 def test_odd_patterns(pattern: bytes, keys: Client) -> None:
-    assert sorted(text for text in TEXTS if match(pattern, text)) == matched(keys, pattern)
+    assert sorted(text for text in TEXTS if match(pattern, text)) == keys_matched_by_redis(keys, pattern)
 
 
 @settings(deadline=None, max_examples=300)
@@ -50,16 +50,16 @@ def test_odd_patterns(pattern: bytes, keys: Client) -> None:
 @example(pattern=b"*a*b*")
 def test_generated_patterns(pattern: bytes, keys: Client) -> None:
     compiled = compile_glob(pattern)
-    assert sorted(text for text in TEXTS if compiled(text)) == matched(keys, pattern)
+    assert sorted(text for text in TEXTS if compiled(text)) == keys_matched_by_redis(keys, pattern)
 
 
-def plain(pattern: bytes, text: bytes) -> bool:
+def reference_match(pattern: bytes, text: bytes) -> bool:
     """The rules of ``*``, ``?`` and letters in the plainest way; the empty text is apart (see ``compile_glob``)."""
     if not pattern:
         return not text
     if pattern[:1] == b"*":
-        return any(plain(pattern[1:], text[at:]) for at in range(len(text) + 1))
-    return bool(text) and pattern[:1] in (b"?", text[:1]) and plain(pattern[1:], text[1:])
+        return any(reference_match(pattern[1:], text[at:]) for at in range(len(text) + 1))
+    return bool(text) and pattern[:1] in (b"?", text[:1]) and reference_match(pattern[1:], text[1:])
 
 
 @settings(deadline=None, max_examples=500)
@@ -68,7 +68,7 @@ def plain(pattern: bytes, text: bytes) -> bool:
     st.lists(st.sampled_from([b"a", b"b", b"\n"]), max_size=12).map(b"".join),
 )
 def test_stars_find_every_way(pattern: bytes, text: bytes) -> None:
-    assert match(pattern, text) == (plain(pattern, text) if text else not pattern)
+    assert match(pattern, text) == (reference_match(pattern, text) if text else not pattern)
 
 
 @settings(deadline=None, max_examples=200)

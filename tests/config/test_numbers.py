@@ -39,7 +39,7 @@ ODD_TEXTS = [
 ]  # fmt: skip
 
 
-def said(client: Client, *words: str) -> str:
+def run_for_status(client: Client, *words: str) -> str:
     """An error's text, or ``ok``."""
     try:
         client.execute_command(*words)
@@ -56,8 +56,8 @@ def test_which_texts_are_floats(text: str, redis70: Client) -> None:
         expected = "value is not a valid float"
     else:
         expected = "increment would produce NaN or Infinity" if wide.is_infinite else "ok"
-    assert expected == said(redis70, "INCRBYFLOAT", "float", text)
-    assert ("value is not a valid float" if narrow is None else "ok") == said(redis70, "ZADD", "zset", text, "m")
+    assert expected == run_for_status(redis70, "INCRBYFLOAT", "float", text)
+    assert ("value is not a valid float" if narrow is None else "ok") == run_for_status(redis70, "ZADD", "zset", text, "m")
 
 
 def long_double_text(rnd: random.Random) -> str:
@@ -111,12 +111,12 @@ def test_sums_of_long_doubles(redis70: Client) -> None:
     for _ in range(1500):
         left, right = long_double_text(rnd), long_double_text(rnd)
         redis70.set("float", left)
-        answer = said(redis70, "INCRBYFLOAT", "float", right)
+        answer = run_for_status(redis70, "INCRBYFLOAT", "float", right)
         theirs = redis70.get("float") if answer == "ok" else answer
         assert our_sum(left, right) == theirs, f"HASHSLOT_FUZZ_SEED={FUZZ_SEED}: {left} + {right}"
 
 
-def some_double(rnd: random.Random) -> float:
+def random_double(rnd: random.Random) -> float:
     """A float of any size and any number of digits."""
     kind = rnd.randrange(6)
     if kind == 0:
@@ -137,7 +137,7 @@ def some_double(rnd: random.Random) -> float:
 def test_scores_are_printed_as_the_servers_print_them(redis70: Client, valkey91: Client) -> None:
     rnd = random.Random(FUZZ_SEED)
     for _ in range(1500):
-        value = some_double(rnd)
+        value = random_double(rnd)
         for server, printed in ((redis70, format_double_17g(value)), (valkey91, format_double(value))):
             server.execute_command("ZADD", "z2", repr(value), "m")
             script = "return {redis.call('ZRANGE', 'z2', 0, -1, 'WITHSCORES')[2]}"
@@ -183,7 +183,7 @@ def test_which_texts_are_integers(redis70: Client) -> None:
     for text in texts:
         redis70.set("int", "0")
         expected = "ok" if parse_int(text.encode()) is not None else "value is not an integer or out of range"
-        answer = said(redis70, "INCRBY", "int", text)
+        answer = run_for_status(redis70, "INCRBY", "int", text)
         assert (answer if "overflow" not in answer else "ok") == expected, text
         if expected == "ok":
             assert parse_int(text.encode()) == int(text)

@@ -6,7 +6,7 @@ import pytest
 import redis
 
 from hashslot.node.settings.config import BY_NAME, SETTINGS, Config, ConfigError
-from hashslot.node.settings.setting_types import Choice, Flags, Int, Memory, Text
+from hashslot.node.settings.setting_types import Choice, Int, MemorySize, MultiChoice, Text
 from hashslot.node.text.numbers import INT_MAX, LLONG_MAX, UINT_MAX
 from tests.config.conftest import Client
 
@@ -118,16 +118,16 @@ def values_for(name: str) -> list[str]:
     values = COMMON + SPECIAL.get(name, [])
     if isinstance(setting, Int):
         values = values + NUMBERS + [str(setting.low - 1), str(setting.low), str(setting.high), str(setting.high + 1)]
-    if isinstance(setting, Memory):
+    if isinstance(setting, MemorySize):
         values = values + SIZES
     if isinstance(setting, Choice):
         values = values + setting.choices + [word.upper() for word in setting.choices]
-        if isinstance(setting, Flags):
+        if isinstance(setting, MultiChoice):
             values = values + [f"{one} {other}" for one in setting.choices for other in setting.choices]
     return values
 
 
-def outcome(server: Client, name: str, value: str) -> str:
+def set_and_get_on_server(server: Client, name: str, value: str) -> str:
     """What the real server says to CONFIG SET, then to CONFIG GET."""
     try:
         answer = server.execute_command("CONFIG", "SET", name, value)
@@ -139,17 +139,17 @@ def outcome(server: Client, name: str, value: str) -> str:
     return f"{said.removeprefix('ERR ')} -> {raw.decode('utf-8', 'surrogateescape') if isinstance(raw, bytes) else raw}"
 
 
-def ours(config: Config, name: str, value: str) -> str:
+def set_and_get_on_config(config: Config, name: str, value: str) -> str:
     """What we say to the same."""
     try:
         config.set_many({name: value})
         said = "OK"
     except ConfigError as error:
         said = str(error)
-    return f"{said.removeprefix('ERR ')} -> {config.text(name)}"
+    return f"{said.removeprefix('ERR ')} -> {config.format_value(name)}"
 
 
-def skipped(name: str, value: str) -> bool:
+def is_skipped(name: str, value: str) -> bool:
     """Values that would hurt the real server, or where newer servers are meant."""
     setting = BY_NAME[name]
     if name in WIDER and value.lower() in ("nothing", "volatile-lrm", "allkeys-lrm", "", *COMMON, *NUMBERS):
@@ -157,10 +157,10 @@ def skipped(name: str, value: str) -> bool:
     if isinstance(setting, Choice) and name in WIDER:
         return False
     digits = value.lstrip("+-").rstrip("%kKmMgGbB")
-    if isinstance(setting, Memory) and digits.isdigit() and int(digits) > 1 << 63:
+    if isinstance(setting, MemorySize) and digits.isdigit() and int(digits) > 1 << 63:
         return True
     if name == "maxmemory-clients" and (
-        value in ("7", "b") or (setting.kind and value[:1].isdigit() and value[-1:] != "%")
+        value in ("7", "b") or (setting.type_description and value[:1].isdigit() and value[-1:] != "%")
     ):
         return True
     return name == "maxclients" and value.isdigit() and int(value) > 5000 and int(value) <= UINT_MAX
@@ -185,9 +185,9 @@ def test_defaults_are_printed_as_redis_prints_them(names: list[str], redis70: Cl
     shown = redis70.execute_command("CONFIG", "GET", "*")
     theirs = {key.decode(): value.decode() for key, value in shown.items()}
     different = {
-        name: (theirs[name], config.text(name))
+        name: (theirs[name], config.format_value(name))
         for name in names
-        if BY_NAME[name].name not in OTHER_DEFAULTS and theirs[name] != config.text(name)
+        if BY_NAME[name].name not in OTHER_DEFAULTS and theirs[name] != config.format_value(name)
     }
     assert different == {}
 
@@ -202,13 +202,13 @@ def test_settings_of_valkey_take_and_refuse_what_valkey_does(names: list[str], v
     shown = valkey91.execute_command("CONFIG", "GET", "*")
     newer = {key.decode(): value.decode() for key, value in shown.items() if key.decode() not in names}
     assert len(newer) > 40
-    assert {name: text for name, text in newer.items() if config.text(name) != text} == {}
+    assert {name: text for name, text in newer.items() if config.format_value(name) != text} == {}
     different = []
     for name in newer:
         if name in VALKEY_ONLY_TOUCHES or name.startswith("tls-") or BY_NAME[name].immutable:
             continue
         for value in values_for(name):
-            theirs, mine = outcome(valkey91, name, value), ours(config, name, value)
+            theirs, mine = set_and_get_on_server(valkey91, name, value), set_and_get_on_config(config, name, value)
             if theirs != mine:
                 different.append((name, value, theirs, mine))
         valkey91.execute_command("CONFIG", "SET", name, newer[name])
@@ -228,10 +228,10 @@ def test_every_setting_takes_and_refuses_what_redis_does(names: list[str], redis
         if not BY_NAME[name].immutable:
             config.set_many({name: start_value})
         for value in values_for(name):
-            if skipped(name, value):
+            if is_skipped(name, value):
                 continue
             tried += 1
-            theirs, mine = outcome(redis70, name, value), ours(config, name, value)
+            theirs, mine = set_and_get_on_server(redis70, name, value), set_and_get_on_config(config, name, value)
             if BY_NAME[name].immutable:
                 theirs, mine = theirs.partition(" -> ")[0], mine.partition(" -> ")[0]
             if theirs != mine:
@@ -258,7 +258,7 @@ def test_every_setting_takes_and_refuses_what_redis_does(names: list[str], redis
 def test_several_at_once(args: list[str], redis70: Client) -> None:
     config = Config()
     for name in ("timeout", "hz", "lfu-decay-time", "replica-priority"):
-        redis70.execute_command("CONFIG", "SET", name, config.text(name))
+        redis70.execute_command("CONFIG", "SET", name, config.format_value(name))
     try:
         theirs = redis70.execute_command("CONFIG", "SET", *args) and "OK"
     except redis.ResponseError as error:
@@ -270,7 +270,7 @@ def test_several_at_once(args: list[str], redis70: Client) -> None:
         mine = str(error)
     assert mine == theirs
     for name in ("timeout", "hz", "lfu-decay-time", "replica-priority"):
-        assert outcome(redis70, name, "").rpartition("-> ")[2] == config.text(name)
+        assert set_and_get_on_server(redis70, name, "").rpartition("-> ")[2] == config.format_value(name)
 
 
 @pytest.mark.parametrize(

@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 
 from hashslot.node.settings.config import BY_NAME, SETTINGS, Config
-from hashslot.node.settings.config_file import Loader, load_command_line
-from hashslot.node.settings.config_rewrite import SIGNATURE, rewrite, rewritten
+from hashslot.node.settings.config_file import ConfigLoader, load_command_line
+from hashslot.node.settings.config_rewrite import SIGNATURE, rewrite_config_file, rewrite_config_text
 from tests.servers import start
 
 OLD_FILE = """# top comment
@@ -75,27 +75,27 @@ def test_the_file_is_what_redis_writes(changes: dict[str, str], tmp_path: Path) 
         mine.write_text(OLD_FILE)
         config = Config(str(tmp_path))
         wanted = ["--port", str(server.port), "--bind", "127.0.0.1", "--save", "", "--dir", str(tmp_path), *options]
-        load_command_line([str(mine), *wanted], config, Loader(config, known_command=lambda name: True))
+        load_command_line([str(mine), *wanted], config, ConfigLoader(config, command_exists=lambda name: True))
         for _ in range(2):
             rest = {name: value for name, value in changes.items() if name != "requirepass"}
             if rest:
                 server.client.execute_command("CONFIG", "SET", *[word for pair in rest.items() for word in pair])
             config.set_many(rest)
             server.client.execute_command("CONFIG", "REWRITE")
-            rewrite(str(mine), config, ["default on nopass"])
+            rewrite_config_file(str(mine), config, ["default on nopass"])
             assert sorted_tail(mine.read_text()) == sorted_tail(theirs.read_text())
 
 
 def test_every_setting_is_read_back() -> None:
     config = Config("/")
     for setting in SETTINGS:
-        config.__dict__[setting.attribute] = other_value(setting.name, config)
+        config.__dict__[setting.attribute] = pick_non_default_value(setting.name, config)
     again = Config("/tmp")
-    Loader(again).load_text(rewritten("", config).replace("replicaof", "# replicaof"))
+    ConfigLoader(again).load_text(rewrite_config_text("", config).replace("replicaof", "# replicaof"))
     different = [
         setting.name
         for setting in SETTINGS
-        if setting.name != "replicaof" and config.text(setting.name) != again.text(setting.name)
+        if setting.name != "replicaof" and config.format_value(setting.name) != again.format_value(setting.name)
     ]
     assert different == []
 
@@ -107,12 +107,12 @@ CANDIDATES = [
 ]  # fmt: skip
 
 
-def other_value(name: str, config: Config) -> object:
+def pick_non_default_value(name: str, config: Config) -> object:
     """A value that is not the default, where one is easily found; it need not make sense."""
     setting = BY_NAME[name]
     for text in CANDIDATES:
         try:
-            value = setting.parse(text.split(" ") if setting.multiple else [text], setting.default)
+            value = setting.parse(text.split(" ") if setting.multi_argument else [text], setting.default)
         except ValueError:
             continue
         if value != setting.default:
@@ -123,7 +123,7 @@ def other_value(name: str, config: Config) -> object:
 def test_an_empty_file_gets_what_differs() -> None:
     config = Config("/")
     config.set_many({"maxclients": "77"})
-    lines = rewritten("", config).split("\n")
+    lines = rewrite_config_text("", config).split("\n")
     assert lines[0] == SIGNATURE
     assert set(lines[1:]) == {
         "maxclients 77", 'dir "/"', "save 3600 1", "save 300 100", "save 60 10000",
@@ -133,15 +133,15 @@ def test_an_empty_file_gets_what_differs() -> None:
 
 def test_user_lines_are_replaced_or_left() -> None:
     old = "user a on\nport 1\nuser b off\n"
-    assert "user a on\nport 6379\nuser b off\n" in rewritten(old, Config("/"))
-    assert rewritten(old, Config("/"), ["c on"]).startswith("user c on\nport 6379\n\n# Generated")
+    assert "user a on\nport 6379\nuser b off\n" in rewrite_config_text(old, Config("/"))
+    assert rewrite_config_text(old, Config("/"), ["c on"]).startswith("user c on\nport 6379\n\n# Generated")
 
 
 def test_a_rewrite_is_atomic_and_keeps_the_mode(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     path = tmp_path / "node.conf"
     path.write_text("# old\n")
     path.chmod(0o600)
-    rewrite(str(path), Config("/"))
+    rewrite_config_file(str(path), Config("/"))
     assert path.read_text().startswith("# old\n\n# Generated")
     assert stat.S_IMODE(path.stat().st_mode) == 0o600
     before = path.read_text()
@@ -153,12 +153,12 @@ def test_a_rewrite_is_atomic_and_keeps_the_mode(tmp_path: Path, monkeypatch: pyt
     config = Config("/")
     config.set_many({"hz": "99"})
     with pytest.raises(OSError, match="disk full"):
-        rewrite(str(path), config)
+        rewrite_config_file(str(path), config)
     assert path.read_text() == before
     assert sorted(entry.name for entry in tmp_path.iterdir()) == ["node.conf"]
 
 
 def test_a_missing_file_is_made(tmp_path: Path) -> None:
     path = tmp_path / "new.conf"
-    rewrite(str(path), Config("/"))
+    rewrite_config_file(str(path), Config("/"))
     assert path.read_text().startswith(SIGNATURE)

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from hashslot.node.runtime.process import read_config
-from hashslot.node.settings.config import idle_settings
+from hashslot.node.settings.config import list_ineffective_settings
 
 FIRST = """
 daemonize no
@@ -83,17 +83,17 @@ SINCE = {
 }
 
 
-def stock(version: str) -> str:
+def build_stock_config(version: str) -> str:
     """What a file of this version says; later lines replace earlier ones."""
     return FIRST + "".join(lines for since, lines in SINCE.items() if since <= version)
 
 
 @pytest.mark.parametrize("version", ["2.8", *SINCE])
 def test_a_file_of_each_version(version: str, tmp_path: Path) -> None:
-    (tmp_path / "redis.conf").write_text(stock(version))
+    (tmp_path / "redis.conf").write_text(build_stock_config(version))
     config = read_config([str(tmp_path / "redis.conf"), "--dir", str(tmp_path)])
     assert (config.port, len(config.save), config.tcp_keepalive) == (6379, 3, 0 if version == "2.8" else 300)
-    assert set(idle_settings(config)) <= {"always-show-logo", "aof-use-rdb-preamble"}, "defaults ask for nothing"
+    assert set(list_ineffective_settings(config)) <= {"always-show-logo", "aof-use-rdb-preamble"}, "defaults ask for nothing"
 
 
 def test_the_real_one_of_this_machine(tmp_path: Path) -> None:

@@ -8,19 +8,19 @@ import re
 import pytest
 
 from hashslot.node.runtime.process import read_config
-from hashslot.node.settings.config import BY_NAME, SETTINGS, Config, ConfigError, idle_settings
+from hashslot.node.settings.config import BY_NAME, SETTINGS, Config, ConfigError, list_ineffective_settings
 from hashslot.node.settings.config_file import ConfigFileError
-from hashslot.node.settings.descriptions import MISSING, NO_EFFECT, WORKS
+from hashslot.node.settings.descriptions import NO_EFFECT, SUPPORTED, UNSUPPORTED
 from hashslot.node.settings.document import PAGE
 from hashslot.node.settings.setting_types import AnySetting, Bool, Choice, Int
-from hashslot.node.settings.unsupported import answer_for
+from hashslot.node.settings.unsupported import watch_unsupported_settings
 
 SPECIAL = {"latency-tracking-info-percentiles": "50", "oom-score-adj-values": "1 2 3", "proc-title-template": "{title} x"}
 ONE_VALUE = {"rdma-bind", "rdma-port", "locale-collate"}
 """Nothing but the default can be set, or what can be means the same."""
 
 
-def another_value(setting: AnySetting) -> str:
+def pick_non_default_value(setting: AnySetting) -> str:
     """A value that is not the default."""
     if setting.name in SPECIAL:
         return SPECIAL[setting.name]
@@ -34,9 +34,9 @@ def another_value(setting: AnySetting) -> str:
 
 
 def test_each_setting_is_of_one_kind() -> None:
-    kinds = (WORKS.keys(), NO_EFFECT.keys(), MISSING.keys())
+    kinds = (SUPPORTED.keys(), NO_EFFECT.keys(), UNSUPPORTED.keys())
     assert sorted(name for kind in kinds for name in kind) == sorted(setting.name for setting in SETTINGS)
-    told = [*WORKS.values(), *NO_EFFECT.values(), *(f"{reason}." for reason in MISSING.values())]
+    told = [*SUPPORTED.values(), *NO_EFFECT.values(), *(f"{reason}." for reason in UNSUPPORTED.values())]
     assert all(meaning.endswith(".") and "|" not in meaning for meaning in told)
 
 
@@ -47,7 +47,7 @@ def test_settings_that_work_are_looked_at_and_no_others() -> None:
     looks = [path for path in files if path.parent.name != "settings" or path.name in ("config.py", "config_file.py")]
     code = "\n".join(path.read_text(encoding="utf-8") for path in looks)
     words = set(re.findall(r"[\w-]+", code)) | {"shutdown-on-sigint"}  # made of the signal's name
-    assert {name for name in WORKS if not words & {name, BY_NAME[name].attribute}} == set()
+    assert {name for name in SUPPORTED if not words & {name, BY_NAME[name].attribute}} == set()
     read = set(re.findall(r"config\.(\w+)", code))
     told = {"hz"}  # INFO shows it.
     assert {name for name in NO_EFFECT if BY_NAME[name].attribute in read} == told
@@ -55,16 +55,16 @@ def test_settings_that_work_are_looked_at_and_no_others() -> None:
 
 @pytest.mark.parametrize("name", sorted(NO_EFFECT.keys() - ONE_VALUE))
 def test_one_without_effect_is_taken_and_named(name: str) -> None:
-    value = another_value(BY_NAME[name])
-    assert idle_settings(read_config([f"--{name}", value])) == [name]
-    assert idle_settings(read_config([f"--{name}", BY_NAME[name].format(BY_NAME[name].default)])) == []
+    value = pick_non_default_value(BY_NAME[name])
+    assert list_ineffective_settings(read_config([f"--{name}", value])) == [name]
+    assert list_ineffective_settings(read_config([f"--{name}", BY_NAME[name].format(BY_NAME[name].default)])) == []
 
 
-@pytest.mark.parametrize("name", sorted(MISSING))
+@pytest.mark.parametrize("name", sorted(UNSUPPORTED))
 def test_a_start_that_relies_on_what_is_missing_is_refused(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
     """With the line and the reason. The default is what a node does anyway, and what is said last counts."""
     setting = BY_NAME[name]
-    value, default = another_value(setting), setting.format(setting.default)
+    value, default = pick_non_default_value(setting), setting.format(setting.default)
 
     def start(text: str, *options: str) -> Config:
         monkeypatch.setattr("sys.stdin", io.TextIOWrapper(io.BytesIO(text.encode())))
@@ -72,19 +72,19 @@ def test_a_start_that_relies_on_what_is_missing_is_refused(name: str, monkeypatc
 
     with pytest.raises(ConfigFileError) as refused:
         start(f"timeout 3\n{name} {value}\nhz 10\n")
-    assert f"at line 2\n>>> '{name} {value}'\n{MISSING[name]}" in str(refused.value)
+    assert f"at line 2\n>>> '{name} {value}'\n{UNSUPPORTED[name]}" in str(refused.value)
     assert start(f"{name} '{default}'\n").get(name) == setting.default
     assert start(f"{name} {value}\n", f"--{name}", default).get(name) == setting.default
-    with pytest.raises(ConfigFileError, match=re.escape(MISSING[name])):
+    with pytest.raises(ConfigFileError, match=re.escape(UNSUPPORTED[name])):
         start(f"{name} '{default}'\n", f"--{name}", value)
 
 
-@pytest.mark.parametrize("name", sorted(name for name in MISSING if not BY_NAME[name].immutable))
+@pytest.mark.parametrize("name", sorted(name for name in UNSUPPORTED if not BY_NAME[name].immutable))
 def test_so_is_config_set(name: str) -> None:
     config = Config()
-    answer_for(config)
-    with pytest.raises(ConfigError, match=re.escape(MISSING[name])):
-        config.set_many({name: another_value(BY_NAME[name])})
+    watch_unsupported_settings(config)
+    with pytest.raises(ConfigError, match=re.escape(UNSUPPORTED[name])):
+        config.set_many({name: pick_non_default_value(BY_NAME[name])})
     config.set_many({name: BY_NAME[name].format(BY_NAME[name].default)})
 
 

@@ -40,7 +40,7 @@ class ComposeProgram(DockerCompose):
 
 
 @dataclass(frozen=True, slots=True)
-class SixNodes:
+class ComposeCluster:
     """The cluster of docker-compose.yml while it runs."""
 
     engine: Engine
@@ -100,7 +100,7 @@ class SixNodes:
         return "\n".join(parts)
 
 
-def taken_ports() -> list[int]:
+def find_taken_ports() -> list[int]:
     """Those of the six ports on which something listens already."""
     taken = []
     for port in PORTS:
@@ -114,12 +114,12 @@ def taken_ports() -> list[int]:
 
 
 @contextmanager
-def six_nodes(engine: Engine, program: list[str], project: str, *, waits: bool) -> Iterator[SixNodes]:
+def six_nodes(engine: Engine, program: list[str], project: str, *, waits: bool) -> Iterator[ComposeCluster]:
     """Bring the six up until all are healthy, as on a fresh checkout, and take all of it down afterwards, volumes too.
 
     waits: the program knows `up --wait`, as the docs have it.
     """
-    if taken := taken_ports():
+    if taken := find_taken_ports():
         raise RuntimeError(f"the compose file publishes 7000-7005, and something listens on {taken} already")
     before = dict(os.environ)
     os.environ["COMPOSE_PROJECT_NAME"] = project
@@ -129,7 +129,7 @@ def six_nodes(engine: Engine, program: list[str], project: str, *, waits: bool) 
         engine.client.images.remove("hashslot", force=True, noprune=True)
     compose = ComposeProgram(str(ROOT), build=False, wait=waits)
     compose.program = program
-    nodes = SixNodes(engine, compose, project)
+    nodes = ComposeCluster(engine, compose, project)
     try:
         compose.start()
         nodes.wait_healthy()

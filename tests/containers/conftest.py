@@ -24,7 +24,7 @@ def page_commands(mark: str) -> list[list[str]]:
     return [shlex.split(line) for line in found[1].splitlines()]
 
 
-def unavailable(reason: str) -> NoReturn:
+def skip_or_fail(reason: str) -> NoReturn:
     """Skip with the reason; in CI nothing is skipped for want of a tool."""
     if IN_CI:
         pytest.fail(reason, pytrace=False)
@@ -45,7 +45,7 @@ def engine() -> Iterator[object]:
             environment.setenv("TESTCONTAINERS_RYUK_DISABLED", "true")  # Its image would have to be pulled.
             yield found
     except MissingTool as error:
-        unavailable(str(error))
+        skip_or_fail(str(error))
 
 
 @pytest.fixture(scope="session")
@@ -57,7 +57,7 @@ def base(engine: object) -> str:
     try:
         return ensure_bases(engine)
     except MissingTool as error:
-        unavailable(str(error))
+        skip_or_fail(str(error))
 
 
 @pytest.fixture(scope="session")

@@ -42,7 +42,7 @@ class Engine:
     """A reachable engine. `ours`: these tests started it and end it, so nobody else's images are in it."""
 
     url: str
-    ours: bool
+    is_owned: bool
     client: docker.DockerClient
 
 
@@ -55,7 +55,7 @@ def wait_until(what: str, limit_s: float, condition: Callable[[], bool], step_s:
         time.sleep(step_s)
 
 
-def reachable(url: str | None) -> docker.DockerClient | None:
+def try_connect(url: str | None) -> docker.DockerClient | None:
     """A client of the engine at `url` (None: where the environment says), or None when none answers there."""
     try:
         client = docker.from_env() if url is None else docker.DockerClient(base_url=url)
@@ -76,7 +76,7 @@ def running_engine() -> Iterator[Engine]:
     Raises MissingTool when there is none and none can be started, RuntimeError with the log's end when it does not
     start.
     """
-    client = reachable(None)
+    client = try_connect(None)
     if client is not None:
         yield Engine(os.environ.get("DOCKER_HOST", ""), False, client)
         client.close()
@@ -107,7 +107,7 @@ def _dockerd(directory: Path) -> Iterator[Engine]:
     with log.open("wb") as output:
         process = subprocess.Popen(command, stdout=output, stderr=subprocess.STDOUT, stdin=subprocess.DEVNULL)
     try:
-        client = _first_answer(url, process, log)
+        client = _wait_for_engine(url, process, log)
         yield Engine(url, True, client)
         client.close()
     finally:
@@ -121,10 +121,10 @@ def _dockerd(directory: Path) -> Iterator[Engine]:
             subprocess.run(["ip", "link", "delete", "docker0"], check=False, capture_output=True)
 
 
-def _first_answer(url: str, process: subprocess.Popen[bytes], log: Path) -> docker.DockerClient:
+def _wait_for_engine(url: str, process: subprocess.Popen[bytes], log: Path) -> docker.DockerClient:
     deadline = time.monotonic() + START_LIMIT_S
     while process.poll() is None and time.monotonic() < deadline:
-        client = reachable(url)
+        client = try_connect(url)
         if client is not None:
             return client
         time.sleep(0.1)
@@ -147,7 +147,7 @@ def ensure_bases(engine: Engine) -> str:
         return name
     except ImageNotFound:
         pass
-    if not engine.ours:
+    if not engine.is_owned:
         try:
             engine.client.images.pull(*name.split(":"))
             return name

@@ -15,12 +15,12 @@ from pathlib import Path
 import pytest
 import redis
 
-from tests.containers.conftest import IN_CI, unavailable
+from tests.containers.conftest import IN_CI, skip_or_fail
 
 if not IN_CI:
     pytest.importorskip("testcontainers", reason="pip install testcontainers")
 
-from tests.containers.compose import HOST, PORTS, SixNodes, six_nodes
+from tests.containers.compose import HOST, PORTS, ComposeCluster, six_nodes
 from tests.containers.engine import (
     Engine,
     compose_commands,
@@ -53,19 +53,19 @@ print(json.dumps({"same": same, "outside": outside, "moved": moved, "nodes": nod
 """
 
 
-def on_the_host() -> redis.RedisCluster[str]:
+def connect_from_host() -> redis.RedisCluster[str]:
     """The README's client."""
     return redis.RedisCluster(host=HOST, port=7000, decode_responses=True)
 
 
-def listed(nodes: SixNodes, index: int) -> list[int]:
+def list_announced_ports(nodes: ComposeCluster, index: int) -> list[int]:
     """The ports that node `index` gives to clients in CLUSTER SLOTS."""
     with nodes.node(index) as client:
         slots = client.execute_command("CLUSTER SLOTS")
     return sorted({owner[1] for _first, _last, *owners in slots for owner in owners})
 
 
-def in_a_container(nodes: SixNodes, image: str, program: str) -> str:
+def run_in_container(nodes: ComposeCluster, image: str, program: str) -> str:
     """What `program` prints in a container of its own on the six nodes' network; its last line when it fails."""
     command = ["/client/bin/python3", "-c", program]
     container = nodes.engine.client.containers.run(image, command, network=nodes.network, detach=True)
@@ -88,19 +88,19 @@ def client_image(engine: Engine, base: str) -> str:
 
 
 @pytest.fixture(scope="module", params=["v2", "v1"])
-def nodes(request: pytest.FixtureRequest, engine: Engine, base: str) -> Iterator[SixNodes]:
+def nodes(request: pytest.FixtureRequest, engine: Engine, base: str) -> Iterator[ComposeCluster]:
     version: str = request.param
     command = compose_commands().get(version)
     if command is None:
-        unavailable(INSTALL[version])
+        skip_or_fail(INSTALL[version])
     with six_nodes(engine, command, f"hashslot-test-{version}-{os.getpid()}", waits=version == "v2") as running:
         yield running
 
 
-def test_rediscluster_on_the_host_writes_and_reads_on_all_six(nodes: SixNodes) -> None:
+def test_rediscluster_on_the_host_writes_and_reads_on_all_six(nodes: ComposeCluster) -> None:
     # A node lists a replica once it has heard of its offset, which may be a ping after the replica itself is healthy.
-    wait_until("every node listing six", 15, lambda: all(listed(nodes, index) == [*PORTS] for index in range(6)))
-    with on_the_host() as cluster:
+    wait_until("every node listing six", 15, lambda: all(list_announced_ports(nodes, index) == [*PORTS] for index in range(6)))
+    with connect_from_host() as cluster:
         for number in range(200):
             cluster.set(f"host:{number}", number)
         assert [cluster.get(f"host:{number}") for number in range(200)] == [str(number) for number in range(200)]
@@ -109,11 +109,11 @@ def test_rediscluster_on_the_host_writes_and_reads_on_all_six(nodes: SixNodes) -
         assert cluster.cluster_info(target_nodes=cluster.get_random_node())["cluster_state"] == "ok"
 
 
-def test_the_same_cluster_from_another_container(nodes: SixNodes, client_image: str) -> None:
-    with on_the_host() as cluster:
+def test_the_same_cluster_from_another_container(nodes: ComposeCluster, client_image: str) -> None:
+    with connect_from_host() as cluster:
         for number in range(200):
             cluster.set(f"outside:{number}", number)
-        seen = json.loads(in_a_container(nodes, client_image, CLIENT).splitlines()[-1])
+        seen = json.loads(run_in_container(nodes, client_image, CLIENT).splitlines()[-1])
         assert seen["same"]
         assert seen["outside"] == [str(number) for number in range(200)]
         assert sorted(port for _, port, _ in seen["nodes"]) == [*PORTS]
@@ -124,13 +124,13 @@ def test_the_same_cluster_from_another_container(nodes: SixNodes, client_image: 
         assert [cluster.get(f"inside:{number}") for number in range(200)] == [str(number) for number in range(200)]
 
 
-def test_redirects_name_an_address_that_the_host_reaches(nodes: SixNodes) -> None:
+def test_redirects_name_an_address_that_the_host_reaches(nodes: ComposeCluster) -> None:
     with nodes.node(0) as client, pytest.raises(redis.exceptions.MovedError) as moved:
         client.set("foo", "1")  # slot 12182: the third primary's
     assert (moved.value.host, moved.value.port) == (HOST, 7002)
 
 
-def test_the_bus_uses_the_containers_own_addresses(nodes: SixNodes) -> None:
+def test_the_bus_uses_the_containers_own_addresses(nodes: ComposeCluster) -> None:
     code, text = nodes.container(0).exec_run(["cat", "/data/nodes.conf"])
     members = [line.split() for line in text.decode().splitlines() if not line.startswith("vars")]
     networks = [container.attrs["NetworkSettings"]["Networks"] for container in nodes.containers().values()]
@@ -138,7 +138,7 @@ def test_the_bus_uses_the_containers_own_addresses(nodes: SixNodes) -> None:
     assert {words[1].partition(":")[0] for words in members} == {one[nodes.network]["IPAddress"] for one in networks}
 
 
-def test_the_native_engine_runs_and_no_compiler_came_along(nodes: SixNodes) -> None:
+def test_the_native_engine_runs_and_no_compiler_came_along(nodes: ComposeCluster) -> None:
     with nodes.node(0) as client:
         assert client.info("server")["engine"] == "native"
     for program in ("cc", "gcc", "clang", "ld", "as"):
@@ -146,7 +146,7 @@ def test_the_native_engine_runs_and_no_compiler_came_along(nodes: SixNodes) -> N
         assert code != 0, f"the image has {text.decode().strip()}"
 
 
-def test_the_profile_tls(nodes: SixNodes, tmp_path: Path) -> None:
+def test_the_profile_tls(nodes: ComposeCluster, tmp_path: Path) -> None:
     nodes.compose.run("--profile", "tls", "up", "-d", "tls")
     container = nodes.containers()["tls"]
     try:
@@ -166,12 +166,12 @@ def test_the_profile_tls(nodes: SixNodes, tmp_path: Path) -> None:
         container.remove(force=True)
 
 
-def test_a_nodes_own_container_has_the_tools(nodes: SixNodes) -> None:
+def test_a_nodes_own_container_has_the_tools(nodes: ComposeCluster) -> None:
     code, text = nodes.container(0).exec_run(["hashslot", "cluster", "check"])
     assert code == 0 and b"No problem found." in text
 
 
-def test_nodes_are_process_one_and_not_root(nodes: SixNodes) -> None:
+def test_nodes_are_process_one_and_not_root(nodes: ComposeCluster) -> None:
     code, text = nodes.container(3).exec_run(["python3", "-c", "print(open('/proc/1/status').read())"])
     status = dict(line.split(":", 1) for line in text.decode().splitlines() if ":" in line)
     assert code == 0
@@ -180,7 +180,7 @@ def test_nodes_are_process_one_and_not_root(nodes: SixNodes) -> None:
     assert b"entrypoint.py" not in command, "the entry script did not exec the node"
 
 
-def test_stop_is_an_orderly_shutdown_and_start_brings_the_same_node_back(nodes: SixNodes) -> None:
+def test_stop_is_an_orderly_shutdown_and_start_brings_the_same_node_back(nodes: ComposeCluster) -> None:
     container = nodes.container(4)
     with nodes.node(4) as client:
         before = client.execute_command("CLUSTER MYID")
@@ -193,7 +193,7 @@ def test_stop_is_an_orderly_shutdown_and_start_brings_the_same_node_back(nodes: 
         assert client.execute_command("CLUSTER MYID") == before
 
 
-def test_a_killed_container_is_seen_as_failed_and_welcomed_back(nodes: SixNodes) -> None:
+def test_a_killed_container_is_seen_as_failed_and_welcomed_back(nodes: ComposeCluster) -> None:
     victim, others = 5, [0, 1, 2, 3, 4]
     assert all("fail" not in nodes.flags(index, victim) for index in others)
     nodes.container(victim).kill()
@@ -203,7 +203,7 @@ def test_a_killed_container_is_seen_as_failed_and_welcomed_back(nodes: SixNodes)
         lambda: all("fail" in nodes.flags(index, victim) for index in others),
     )
     # The slots of a killed replica have their primary: clients go on.
-    with on_the_host() as cluster:
+    with connect_from_host() as cluster:
         for number in range(50):
             assert cluster.set(f"after:{number}", number)
     nodes.container(victim).start()
@@ -215,7 +215,7 @@ def test_a_killed_container_is_seen_as_failed_and_welcomed_back(nodes: SixNodes)
     )
 
 
-def test_new_containers_with_new_addresses_are_the_old_cluster(nodes: SixNodes) -> None:
+def test_new_containers_with_new_addresses_are_the_old_cluster(nodes: ComposeCluster) -> None:
     """`down` and `up`: volumes stay, containers and their addresses do not."""
 
     before = {port: member["node_id"] for port, member in nodes.members(1).items()}
@@ -224,6 +224,6 @@ def test_new_containers_with_new_addresses_are_the_old_cluster(nodes: SixNodes) 
     nodes.wait_healthy()
     assert {port: member["node_id"] for port, member in nodes.members(1).items()} == before
     assert sorted(before) == [*PORTS]
-    with on_the_host() as cluster:
+    with connect_from_host() as cluster:
         for number in range(50):
             assert cluster.set(f"again:{number}", number)

@@ -15,7 +15,7 @@ from redis.backoff import ConstantBackoff
 from redis.retry import Retry
 
 from deploy import entrypoint, healthcheck
-from deploy.entrypoint import RecipeError
+from deploy.entrypoint import ContainerConfigError
 from tests.servers import program
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -29,8 +29,8 @@ eth1\t0005A8C0\t00000000\t0001\t0\t0\t0\t00FFFFFF\t0\t0\t0
 """
 
 
-def recipe(hostname: str = "node-0", **environ: str) -> entrypoint.Recipe:
-    return entrypoint.read_recipe({"HASHSLOT_MEMBERS": SIX, **environ}, hostname)
+def make_config(hostname: str = "node-0", **environ: str) -> entrypoint.ContainerConfig:
+    return entrypoint.read_container_config({"HASHSLOT_MEMBERS": SIX, **environ}, hostname)
 
 
 def free_base() -> int:
@@ -51,7 +51,7 @@ def lines_by_id(text: str) -> dict[str, list[str]]:
 
 
 def test_all_members_compute_one_topology() -> None:
-    texts = [entrypoint.first_nodes_conf(recipe(host), ADDRESSES) for host in ADDRESSES]
+    texts = [entrypoint.build_initial_nodes_conf(make_config(host), ADDRESSES) for host in ADDRESSES]
     assert len(set(texts)) == 6, "each marks itself"
     assert len({text.replace("myself,", "") for text in texts}) == 1
     for index, text in enumerate(texts):
@@ -60,7 +60,7 @@ def test_all_members_compute_one_topology() -> None:
 
 
 def test_three_primaries_share_the_slots_and_have_a_replica_each() -> None:
-    members = lines_by_id(entrypoint.first_nodes_conf(recipe(), ADDRESSES))
+    members = lines_by_id(entrypoint.build_initial_nodes_conf(make_config(), ADDRESSES))
     primaries = {name: words for name, words in members.items() if words[1].endswith("master")}
     replicas = [words for words in members.values() if words[1].endswith("slave")]
     assert [words[7] for words in primaries.values()] == ["0-5460", "5461-10922", "10923-16383"]  # as redis-cli divides
@@ -74,8 +74,8 @@ def test_three_primaries_share_the_slots_and_have_a_replica_each() -> None:
 def test_every_slot_has_one_owner_and_every_node_a_place(members: int, replicas: int, primaries: int) -> None:
     names = [f"n{index}" for index in range(members)]
     text = " ".join(f"{name}:{7000 + index}" for index, name in enumerate(names))
-    made = entrypoint.read_recipe({"HASHSLOT_MEMBERS": text, "HASHSLOT_REPLICAS": str(replicas)}, names[-1])
-    conf = lines_by_id(entrypoint.first_nodes_conf(made, dict.fromkeys(names, "10.0.0.1")))
+    made = entrypoint.read_container_config({"HASHSLOT_MEMBERS": text, "HASHSLOT_REPLICAS": str(replicas)}, names[-1])
+    conf = lines_by_id(entrypoint.build_initial_nodes_conf(made, dict.fromkeys(names, "10.0.0.1")))
     ranges = [words[7].split("-") for words in conf.values() if words[1].endswith("master")]
     owned = [slot for ends in ranges for slot in range(int(ends[0]), int(ends[-1]) + 1)]
     assert len(ranges) == primaries
@@ -84,8 +84,8 @@ def test_every_slot_has_one_owner_and_every_node_a_place(members: int, replicas:
 
 
 def test_another_cluster_name_gives_other_ids() -> None:
-    one = lines_by_id(entrypoint.first_nodes_conf(recipe(), ADDRESSES))
-    other = lines_by_id(entrypoint.first_nodes_conf(recipe(HASHSLOT_CLUSTER="other"), ADDRESSES))
+    one = lines_by_id(entrypoint.build_initial_nodes_conf(make_config(), ADDRESSES))
+    other = lines_by_id(entrypoint.build_initial_nodes_conf(make_config(HASHSLOT_CLUSTER="other"), ADDRESSES))
     assert one.keys().isdisjoint(other)
 
 
@@ -102,40 +102,40 @@ def test_another_cluster_name_gives_other_ids() -> None:
     ],
 )
 def test_a_wrong_recipe_is_one_clear_line(environ: Mapping[str, str], hostname: str, reason: str) -> None:
-    with pytest.raises(RecipeError, match=reason):
-        entrypoint.read_recipe({"HASHSLOT_MEMBERS": SIX, **environ}, hostname)
+    with pytest.raises(ContainerConfigError, match=reason):
+        entrypoint.read_container_config({"HASHSLOT_MEMBERS": SIX, **environ}, hostname)
 
 
 def test_too_few_members_for_the_replicas() -> None:
-    with pytest.raises(RecipeError, match="6 nodes are too few for 6 replicas"):
-        entrypoint.first_nodes_conf(recipe(HASHSLOT_REPLICAS="6"), ADDRESSES)
+    with pytest.raises(ContainerConfigError, match="6 nodes are too few for 6 replicas"):
+        entrypoint.build_initial_nodes_conf(make_config(HASHSLOT_REPLICAS="6"), ADDRESSES)
 
 
 def test_new_addresses_replace_old_ones_and_nothing_else_changes() -> None:
-    made = recipe()
-    before = entrypoint.first_nodes_conf(made, ADDRESSES)
+    made = make_config()
+    before = entrypoint.build_initial_nodes_conf(made, ADDRESSES)
     stranger = f"{'e' * 40} 172.18.0.3:7009@17009,,shard-id={'d' * 40} master - 0 0 9 connected\n"
     swapped = {**ADDRESSES, "node-0": "172.18.0.7", "node-5": "172.18.0.2"}
-    after = entrypoint.refreshed_nodes_conf(stranger + before, made, swapped)
-    assert after == stranger + entrypoint.first_nodes_conf(made, swapped)
+    after = entrypoint.update_member_addresses(stranger + before, made, swapped)
+    assert after == stranger + entrypoint.build_initial_nodes_conf(made, swapped)
 
 
 def test_a_member_without_an_address_keeps_its_last_one() -> None:
-    made = recipe()
-    before = entrypoint.first_nodes_conf(made, ADDRESSES)
+    made = make_config()
+    before = entrypoint.build_initial_nodes_conf(made, ADDRESSES)
     present = {host: ip for host, ip in ADDRESSES.items() if host != "node-5"}
-    assert entrypoint.refreshed_nodes_conf(before, made, present) == before
+    assert entrypoint.update_member_addresses(before, made, present) == before
 
 
 @pytest.mark.parametrize("cut", range(0, 700, 7))
 def test_a_damaged_file_is_left_for_the_node_to_report(cut: int) -> None:
-    made = recipe()
-    before = entrypoint.first_nodes_conf(made, ADDRESSES)[:cut]
-    assert entrypoint.refreshed_nodes_conf(before, made, ADDRESSES) == before
+    made = make_config()
+    before = entrypoint.build_initial_nodes_conf(made, ADDRESSES)[:cut]
+    assert entrypoint.update_member_addresses(before, made, ADDRESSES) == before
 
 
 def test_peers_of_the_containers_network_are_inside_and_its_gateway_is_not() -> None:
-    networks = entrypoint.internal_networks(ROUTES)
+    networks = entrypoint.find_internal_networks(ROUTES)
     assert networks == ["127.0.0.0/8", "::1/128", "172.18.0.0/16", "192.168.5.0/24", "!172.18.0.1", "!192.168.5.1"]
 
 
@@ -149,25 +149,25 @@ def test_the_wait_ends_when_the_slowest_name_resolves() -> None:
         now[0] += seconds
 
     hosts = list(ADDRESSES)
-    assert entrypoint.resolve(hosts, 60, find, lambda: now[0], sleep) == ADDRESSES
+    assert entrypoint.resolve_hosts(hosts, 60, find, lambda: now[0], sleep) == ADDRESSES
     assert 2 < now[0] < 2.2
     now[0] = 0.0
-    assert "node-3" not in entrypoint.resolve(hosts, 1, find, lambda: now[0], sleep)
+    assert "node-3" not in entrypoint.resolve_hosts(hosts, 1, find, lambda: now[0], sleep)
 
 
 def test_first_start_needs_everybody_and_later_ones_do_not(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     here = dict(ADDRESSES)
-    monkeypatch.setattr(entrypoint, "resolve", lambda hosts, wait_s: {one: here[one] for one in hosts if one in here})
+    monkeypatch.setattr(entrypoint, "resolve_hosts", lambda hosts, wait_s: {one: here[one] for one in hosts if one in here})
     del here["node-4"]
-    with pytest.raises(RecipeError, match="no address for node-4"):
-        entrypoint.prepare(recipe(), tmp_path)
+    with pytest.raises(ContainerConfigError, match="no address for node-4"):
+        entrypoint.prepare_nodes_conf(make_config(), tmp_path)
     assert not (tmp_path / "nodes.conf").exists()
     here["node-4"] = "172.18.0.6"
-    assert entrypoint.prepare(recipe(), tmp_path) == "172.18.0.2"
+    assert entrypoint.prepare_nodes_conf(make_config(), tmp_path) == "172.18.0.2"
     del here["node-4"]
     here["node-0"] = "172.18.0.9"
-    assert entrypoint.prepare(recipe(), tmp_path) == "172.18.0.9"
-    assert (tmp_path / "nodes.conf").read_text() == entrypoint.first_nodes_conf(recipe(), {**ADDRESSES, **here})
+    assert entrypoint.prepare_nodes_conf(make_config(), tmp_path) == "172.18.0.9"
+    assert (tmp_path / "nodes.conf").read_text() == entrypoint.build_initial_nodes_conf(make_config(), {**ADDRESSES, **here})
     assert [path.name for path in tmp_path.iterdir()] == ["nodes.conf"]
 
 
@@ -192,15 +192,15 @@ def test_a_wrong_recipe_ends_with_status_two() -> None:
 def test_a_real_valkey_starts_from_the_file(tmp_path: Path) -> None:
     base = free_base()
     members = " ".join(f"node-{index}:{base + index}" for index in range(6))
-    made = recipe("node-1", HASHSLOT_MEMBERS=members, HASHSLOT_ADDRESS="127.0.0.1")
-    (tmp_path / "nodes.conf").write_text(entrypoint.first_nodes_conf(made, dict.fromkeys(ADDRESSES, "127.0.0.1")))
+    made = make_config("node-1", HASHSLOT_MEMBERS=members, HASHSLOT_ADDRESS="127.0.0.1")
+    (tmp_path / "nodes.conf").write_text(entrypoint.build_initial_nodes_conf(made, dict.fromkeys(ADDRESSES, "127.0.0.1")))
     options = {"port": made.me.port, "cluster-enabled": "yes", "dir": tmp_path, "save": "", "bind": "127.0.0.1"}
     command = [*program("valkey"), *(word for name, value in options.items() for word in (f"--{name}", str(value)))]
     with (tmp_path / "log").open("w") as log:
         process = subprocess.Popen(command, stdout=log)
     try:
         client = redis.Redis(port=made.me.port, decode_responses=True, retry=Retry(ConstantBackoff(0.05), 100))
-        planned = entrypoint.layout(made, {})
+        planned = entrypoint.plan_members(made, {})
         assert client.execute_command("CLUSTER MYID") == planned[1].id
         seen = client.execute_command("CLUSTER NODES")
         assert {member["node_id"] for member in seen.values()} == {one.id for one in planned}
@@ -226,10 +226,10 @@ def test_a_real_valkey_starts_from_the_file(tmp_path: Path) -> None:
     ],
 )
 def test_health_is_what_a_client_needs(info: str, reason: str) -> None:
-    assert healthcheck.complaint(info) == reason
+    assert healthcheck.find_problem(info) == reason
 
 
 def test_the_health_check_asks_its_own_members_port() -> None:
-    assert healthcheck.own_port({"HASHSLOT_MEMBERS": SIX}, "node-4") == 7004
-    assert healthcheck.own_port({"HASHSLOT_MEMBERS": SIX, "HASHSLOT_PORT": "1"}, "node-4") == 1
-    assert healthcheck.own_port({}, "3f2a") == 7000
+    assert healthcheck.find_own_port({"HASHSLOT_MEMBERS": SIX}, "node-4") == 7004
+    assert healthcheck.find_own_port({"HASHSLOT_MEMBERS": SIX, "HASHSLOT_PORT": "1"}, "node-4") == 1
+    assert healthcheck.find_own_port({}, "3f2a") == 7000

@@ -17,21 +17,21 @@ from urllib.request import urlopen
 import pytest
 
 from hashslot import Cluster
-from tests.containers.conftest import unavailable
+from tests.containers.conftest import skip_or_fail
 from tests.servers import free_port
 
 pytestmark = pytest.mark.real
 METRICS = Path(__file__).parents[2] / "deploy" / "metrics"
 PANELS = json.loads((METRICS / "dashboard.json").read_text())["panels"]
 QUERIES = {(panel["title"], target["expr"]) for panel in PANELS for target in panel["targets"]}
-NONE_NOW = ("redis_memory_max_bytes > 0",)
+EMPTY_WITHOUT_LIMIT = ("redis_memory_max_bytes > 0",)
 """What has an answer only where there is a limit."""
 
 
 def program(name: str) -> str:
     found = shutil.which(name)
     if found is None:
-        unavailable(f"{name} is missing: apt-get install prometheus prometheus-redis-exporter")
+        skip_or_fail(f"{name} is missing: apt-get install prometheus prometheus-redis-exporter")
     return found
 
 
@@ -58,13 +58,13 @@ def prometheus(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
             ending.callback(process.terminate)
         url = f"http://127.0.0.1:{port}"
         deadline = time.monotonic() + 60
-        while not answer(url, "min(count_over_time(redis_up[1m])) >= 4 and sum(redis_up) == 6"):
+        while not query_prometheus(url, "min(count_over_time(redis_up[1m])) >= 4 and sum(redis_up) == 6"):
             assert time.monotonic() < deadline, "Prometheus has heard nothing of the nodes"
             time.sleep(0.1)
         yield url
 
 
-def answer(url: str, query: str) -> list[Any]:
+def query_prometheus(url: str, query: str) -> list[Any]:
     """What Prometheus answers, nothing while it starts."""
     query = query.replace("$__rate_interval", "1m").replace("$__range", "15m")
     try:
@@ -81,11 +81,11 @@ def answer(url: str, query: str) -> list[Any]:
 
 
 def test_every_panel_has_an_answer(prometheus: str) -> None:
-    empty = {query for query in QUERIES if not answer(prometheus, query[1]) and query[1] not in NONE_NOW}
+    empty = {query for query in QUERIES if not query_prometheus(prometheus, query[1]) and query[1] not in EMPTY_WITHOUT_LIMIT}
     assert not empty
 
 
 def test_it_tells_the_truth(prometheus: str) -> None:
-    told = {title: answer(prometheus, query)[0]["value"][1] for title, query in QUERIES if "redis_memory_max" not in query}
+    told = {title: query_prometheus(prometheus, query)[0]["value"][1] for title, query in QUERIES if "redis_memory_max" not in query}
     assert (told["Cluster"], told["Nodes that answer"], told["Slots served"]) == ("1", "6", "16384")
     assert (told["Keys of all primaries"], told["Failovers"]) == ("100", "0")

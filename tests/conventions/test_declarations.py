@@ -10,8 +10,8 @@ from collections.abc import Iterator
 
 import pytest
 
-from hashslot.node.commands import FOR_TESTS, GROUPS
-from hashslot.node.engine.registry import Command, Flag, Group
+from hashslot.node.commands import GROUPS, TEST_ONLY_GROUPS
+from hashslot.node.engine.registry import Command, CommandGroup, Flag
 from tests.conventions.sources import floor
 from tests.conventions.test_style import is_stub
 
@@ -23,7 +23,7 @@ VERSION = re.compile(r"\d+\.\d+\.\d+")
 
 
 def commands() -> Iterator[Command]:
-    for group in [*GROUPS, *FOR_TESTS]:
+    for group in [*GROUPS, *TEST_ONLY_GROUPS]:
         for command in group.commands:
             yield command
             yield from command.subcommands.values()
@@ -42,7 +42,7 @@ def test_every_file_of_commands_is_in_the_list() -> None:
     }
     owners = {command.handler.__module__ for command in ALL}
     assert declaring <= owners, f"no command of these is in hashslot.node.commands.GROUPS: {sorted(declaring - owners)}"
-    assert all(isinstance(group, Group) and group.commands for group in GROUPS)
+    assert all(isinstance(group, CommandGroup) and group.commands for group in GROUPS)
 
 
 @pytest.mark.parametrize("command", ALL, ids=[one.name for one in ALL])

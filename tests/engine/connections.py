@@ -22,20 +22,20 @@ import pytest
 from hashslot.node.engine.choice import NATIVE
 from hashslot.node.engine.client import Client
 from hashslot.node.engine.errors import ProtocolError
-from hashslot.node.engine.gate import Guard
-from hashslot.node.engine.resp import request
+from hashslot.node.engine.gate import LeaseGuard
+from hashslot.node.engine.resp import encode_request
 from hashslot.node.net.clock import CLOCK
-from hashslot.node.net.connection import Connection, leave_together
+from hashslot.node.net.connection import Connection, flush_delayed_replies
 from hashslot.node.settings.compound_types import BufferLimit
 from tests.commands.harness import START_MS, Harness
-from tests.protocol.test_connection import Transport
+from tests.protocol.test_connection import FakeTransport
 
 core = pytest.importorskip("hashslot.node.engine.native.core", reason="the native engine is not compiled here")
 
 _SILENCE_S = 5.0
 
 
-class Loop:
+class ManualLoop:
     """Calls what was put off when the test says so."""
 
     def __init__(self) -> None:
@@ -49,20 +49,20 @@ class Loop:
         return soon
 
 
-class Served:
+class ServedNode:
     """A node, and what its clients' connections need of the server around it."""
 
-    def __init__(self, *, native: bool, front: bool = False, guard: Guard | None = None, **options: Any) -> None:
+    def __init__(self, *, native: bool, front: bool = False, guard: LeaseGuard | None = None, **options: Any) -> None:
         if (native or front) and not NATIVE:
             pytest.skip("these tests run in plain Python")
         self.harness = Harness(**options)
         self.node = self.harness.node
         self.now_ms = START_MS
-        self.loop = Loop()
+        self.loop = ManualLoop()
         self.guard = guard
         self.connections: dict[int, Connection] = {}
         self.limit = BufferLimit(0, 0, 0)
-        self.leaving: list[Connection] = []
+        self.exporting_bitmap: list[Connection] = []
         self.before_stream: Callable[[], object] = lambda: None
         """Called when replicas are about to be told what has been written."""
         self.poller: Any = None
@@ -70,66 +70,66 @@ class Served:
         self.service: Any = None
         if native or front:
             cluster = self.node.cluster
-            tables = (bytearray(b"\x01"), bytearray(1)) if cluster is None else (cluster.served, cluster.readable)
+            tables = (bytearray(b"\x01"), bytearray(1)) if cluster is None else (cluster.served_slots, cluster.readable_slots)
             clock = time.CLOCK_MONOTONIC if CLOCK is None else CLOCK
-            self.service = core.Service(self.node, cast(Any, self.loop), guard, self._send_stream, *tables, clock)
+            self.service = core.NativeService(self.node, cast(Any, self.loop), guard, self._send_stream, *tables, clock)
         if native:
-            self.poller = core.Poller(self.service)
+            self.poller = core.SocketPoller(self.service)
 
     def _send_stream(self) -> None:
         self.before_stream()
         self.node.replication.flush()
 
-    def refusal(self, connection: Connection) -> str:
+    def find_rejection(self, connection: Connection) -> str:
         return ""
 
-    def note_bad_request(self, client: Client, error: ProtocolError) -> None:
-        self.node.stats.error("ERR")
+    def log_protocol_error(self, client: Client, error: ProtocolError) -> None:
+        self.node.stats.record_error("ERR")
 
-    def output_limit(self, client: Client) -> BufferLimit:
+    def get_output_limit(self, client: Client) -> BufferLimit:
         return self.limit
 
-    def leave_after_stream(self, connection: Connection) -> None:
-        self.leaving.append(connection)
+    def flush_after_stream(self, connection: Connection) -> None:
+        self.exporting_bitmap.append(connection)
 
-    def turn(self) -> None:
+    def run_pending(self) -> None:
         """Turns of the loop until there is nothing more to do."""
-        with self.time_stands():
-            self._turn()
+        with self.frozen_time():
+            self._run_pending()
 
-    def time_stands(self) -> AbstractContextManager[object]:
+    def frozen_time(self) -> AbstractContextManager[object]:
         """Let connections read the test's time of day."""
         if self.service is not None:
-            self.service.set_ms = self.now_ms
+            self.service.fixed_time_ms = self.now_ms
         return patch("hashslot.node.net.connection.time_ns", lambda: self.now_ms * 1_000_000)
 
-    def _turn(self) -> None:
+    def _run_pending(self) -> None:
         while self.poller is not None and select([self.poller], [], [], 0)[0]:
-            self.poller.turn()
+            self.poller.poll()
         while soon := self.loop.take():
             for action, args in soon:
                 action(*args)
         self.node.replication.flush()
-        leaving, self.leaving = self.leaving, []
-        leave_together(leaving, self.node.aof.tail)
+        leaving, self.exporting_bitmap = self.exporting_bitmap, []
+        flush_delayed_replies(leaving, self.node.aof.writer)
 
-    def connect(self) -> Wire:
+    def connect(self) -> ClientConnection:
         """One more client."""
-        return NativeWire(self) if self.poller is not None else PlainWire(self)
+        return SocketClient(self) if self.poller is not None else TransportClient(self)
 
     def protocol(self, connection: Connection) -> Any:
         """Whom a transport calls."""
-        return core.Front(self.service, connection) if self.front else connection
+        return core.TransportAdapter(self.service, connection) if self.front else connection
 
 
-class Wire:
+class ClientConnection:
     """A client: bytes that it sends, and what it is answered."""
 
-    def __init__(self, served: Served) -> None:
+    def __init__(self, served: ServedNode) -> None:
         self.served = served
         self.ended = False
         """Whether the node has closed the connection."""
-        with served.time_stands():
+        with served.frozen_time():
             self.connection = Connection(cast(Any, served))
 
     def send(self, data: bytes) -> None:
@@ -143,27 +143,27 @@ class Wire:
     def close(self) -> None:
         """Hang up."""
 
-    def ask(self, *requests: str | list[str]) -> bytes:
+    def execute(self, *requests: str | list[str]) -> bytes:
         """Requests in one chunk, in words where one of them may be empty or have a space; all that is answered."""
         words = [one.split() if isinstance(one, str) else one for one in requests]
-        self.send(b"".join(request([word.encode() for word in one]) for one in words))
+        self.send(b"".join(encode_request([word.encode() for word in one]) for one in words))
         return self.take()
 
 
-class PlainWire(Wire):
+class TransportClient(ClientConnection):
     """Served on a transport."""
 
-    def __init__(self, served: Served) -> None:
+    def __init__(self, served: ServedNode) -> None:
         super().__init__(served)
-        self.transport = Transport()
+        self.transport = FakeTransport()
         self.protocol = served.protocol(self.connection)
         self.protocol.connection_made(self.transport)
 
     def send(self, data: bytes) -> None:
         if not self.transport.ended:
-            with self.served.time_stands():
+            with self.served.frozen_time():
                 self.protocol.data_received(data)
-            self.served.turn()
+            self.served.run_pending()
 
     def take(self) -> bytes:
         written = b"".join(self.transport.writes)
@@ -174,10 +174,10 @@ class PlainWire(Wire):
         return written
 
 
-class NativeWire(Wire):
+class SocketClient(ClientConnection):
     """Served on a socket of 127.0.0.1 by the native engine."""
 
-    def __init__(self, served: Served) -> None:
+    def __init__(self, served: ServedNode) -> None:
         super().__init__(served)
         with socket.create_server(("127.0.0.1", 0)) as listener:
             self.socket = socket.create_connection(listener.getsockname())
@@ -191,7 +191,7 @@ class NativeWire(Wire):
         if not self.ended:
             with suppress(ConnectionError):  # It was closed, which `take` will find.
                 self.socket.sendall(data)
-            self.served.turn()
+            self.served.run_pending()
 
     def take(self) -> bytes:
         found = bytearray()
@@ -206,12 +206,12 @@ class NativeWire(Wire):
             found += data
         return bytes(found)
 
-    def until(self, size: int) -> bytes:
+    def read_at_least(self, size: int) -> bytes:
         """So many bytes at least, whatever number of turns they take."""
         found, end = b"", time.monotonic() + _SILENCE_S
         while len(found) < size and not self.ended:
             assert time.monotonic() < end, f"{len(found)} bytes of {size}"
-            self.served.turn()
+            self.served.run_pending()
             found += self.take()
         return found
 

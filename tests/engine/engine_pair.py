@@ -15,15 +15,15 @@ from typing import TypeVar
 from tests.engine.random_scripts import Script, Step
 
 ROOT = Path(__file__).resolve().parents[2]
-Came = tuple[list[str], list[str]]
+PlayResult = tuple[list[str], list[str]]
 """What came of each step, and the node's mistakes."""
 Part = TypeVar("Part")
 
-_AROUND = 300
+_DIFF_CONTEXT = 300
 """Characters that are shown on each side of the first one that differs."""
 
 
-class Player:
+class PlayerProcess:
     """A process that plays scripts on one of the engines. native: "0" or "1"."""
 
     def __init__(self, native: str) -> None:
@@ -33,22 +33,22 @@ class Player:
     def _start(self) -> None:
         environment = {**os.environ, "HASHSLOT_NATIVE": self._native, "PYTHONHASHSEED": "0", "PYTHONPATH": str(ROOT)}
         command = [sys.executable, "-m", "tests.engine.player"]
-        self._folder = TemporaryDirectory()  # A damaged LASTSAVE may be a SAVE.
+        self._temp_dir = TemporaryDirectory()  # A damaged LASTSAVE may be a SAVE.
         self._process = subprocess.Popen(
-            command, cwd=self._folder.name, env=environment, stdin=subprocess.PIPE, stdout=subprocess.PIPE
+            command, cwd=self._temp_dir.name, env=environment, stdin=subprocess.PIPE, stdout=subprocess.PIPE
         )
 
-    def ask(self, script: Script, *, told: bool = False) -> None:
+    def send_script(self, script: Script, *, verbose: bool = False) -> None:
         """Let it play. told: it shall say what came, and not only a digest of it."""
         assert self._process.stdin is not None
-        self._process.stdin.write(pickle.dumps((script, told)))
+        self._process.stdin.write(pickle.dumps((script, verbose)))
         self._process.stdin.flush()
 
-    def answer(self) -> Came:
+    def read_result(self) -> PlayResult:
         """What came of it. A process that has ended is replaced."""
         assert self._process.stdout is not None
         try:
-            came: Came = pickle.load(self._process.stdout)
+            came: PlayResult = pickle.load(self._process.stdout)
             return came
         except EOFError:
             self.close()
@@ -62,59 +62,59 @@ class Player:
         self._process.stdin.close()
         self._process.stdout.close()
         self._process.wait(timeout=60)
-        self._folder.cleanup()
+        self._temp_dir.cleanup()
 
 
-class Pair:
+class EnginePair:
     """A player on each engine."""
 
     def __init__(self) -> None:
-        self.players = Player("0"), Player("1")
+        self.players = PlayerProcess("0"), PlayerProcess("1")
 
-    def play(self, script: Script, *, told: bool = False) -> tuple[Came, Came]:
+    def play(self, script: Script, *, verbose: bool = False) -> tuple[PlayResult, PlayResult]:
         """What came of it in plain Python, and on the native engine."""
         for player in self.players:
-            player.ask(script, told=told)
-        return self.players[0].answer(), self.players[1].answer()
+            player.send_script(script, verbose=verbose)
+        return self.players[0].read_result(), self.players[1].read_result()
 
-    def fails(self, script: Script) -> bool:
+    def is_failing(self, script: Script) -> bool:
         """Whether they differ after this script, or both have made a mistake."""
         plain, native = self.play(script)
         return plain != native or bool(plain[1])
 
-    def story(self, script: Script) -> str:
+    def describe_failure(self, script: Script) -> str:
         """The shortest script with which they still differ, and how they do."""
-        script = self._shortest(script)
-        plain, native = self.play(script, told=True)
+        script = self._minimize_script(script)
+        plain, native = self.play(script, verbose=True)
         lines = [f"  {name} {number} {b''.join(data)!r}" for name, number, data in script]
         for one, other in zip(plain[0], native[0], strict=False):
             if one != other:
                 at = next((at for at, (a, b) in enumerate(zip(one, other, strict=False)) if a != b), 0)
-                around = slice(max(0, at - _AROUND), at + _AROUND)
+                around = slice(max(0, at - _DIFF_CONTEXT), at + _DIFF_CONTEXT)
                 lines += [f"plain:  {one[around]}", f"native: {other[around]}"]
                 break
         return "\n".join([*lines, *plain[1], *native[1]])
 
-    def _shortest(self, script: Script) -> Script:
+    def _minimize_script(self, script: Script) -> Script:
         start, *steps = script
-        script = [start, *self._needed(steps, lambda rest: [start, *rest])]
+        script = [start, *self._minimize_parts(steps, lambda rest: [start, *rest])]
         for at in range(1, len(script)):
-            script[at] = self._shorter_step(script, at)
+            script[at] = self._minimize_step(script, at)
         return script
 
-    def _shorter_step(self, script: Script, at: int) -> Step:
+    def _minimize_step(self, script: Script, at: int) -> Step:
         name, number, data = script[at]
-        data = self._needed(data, lambda rest: [*script[:at], (name, number, rest), *script[at + 1 :]])
+        data = self._minimize_parts(data, lambda rest: [*script[:at], (name, number, rest), *script[at + 1 :]])
         return name, number, data
 
-    def _needed(self, parts: list[Part], whole: Callable[[list[Part]], Script]) -> list[Part]:
+    def _minimize_parts(self, parts: list[Part], whole: Callable[[list[Part]], Script]) -> list[Part]:
         """Leave out halves, quarters, and so on, as long as the whole still fails."""
         size = len(parts)
         while size:
             at = 0
             while at < len(parts):
                 rest = parts[:at] + parts[at + size :]
-                if self.fails(whole(rest)):
+                if self.is_failing(whole(rest)):
                     parts = rest
                 else:
                     at += size
@@ -123,9 +123,9 @@ class Pair:
 
 
 @contextmanager
-def pair() -> Iterator[Pair]:
+def engine_pair() -> Iterator[EnginePair]:
     """Both processes, until the block ends."""
-    both = Pair()
+    both = EnginePair()
     try:
         yield both
     finally:

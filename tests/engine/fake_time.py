@@ -14,7 +14,7 @@ from typing import Any
 START_MS = 1_700_000_000_000
 
 
-class Clock:
+class ProcessClock:
     """What `time` says in this process once it is installed."""
 
     def __init__(self) -> None:
@@ -34,10 +34,10 @@ class Clock:
             setattr(time, name, self.seconds)
 
 
-CLOCK = Clock()
+CLOCK = ProcessClock()
 
 
-class Loop:
+class FakeClockLoop:
     """As much of an event loop as a node without sockets asks for."""
 
     def __init__(self) -> None:
@@ -55,7 +55,7 @@ class Loop:
     def add_reader(self, descriptor: int, action: Callable[[], Any]) -> None:
         """There is nothing to read here."""
 
-    def turn(self) -> None:
+    def run_pending(self) -> None:
         """Do all that is due, and what comes of it."""
         while self._soon or (self._timers and self._timers[0][0] <= CLOCK.now_ms):
             while self._timers and self._timers[0][0] <= CLOCK.now_ms:

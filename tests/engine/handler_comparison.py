@@ -10,7 +10,7 @@ import pytest
 
 from hashslot.node.engine import resp
 from tests.commands.harness import Harness
-from tests.oracle.oracle import Told
+from tests.oracle.oracle import PropagationRecorder
 from tests.seeds import FUZZ_SEED
 
 core = pytest.importorskip("hashslot.node.engine.native.core", reason="the native engine is not compiled here")
@@ -29,50 +29,50 @@ LIMITS = {
 }
 """What the native engine calls some of the settings."""
 
-Draw = Callable[[random.Random], list[bytes]]
+ArgGenerator = Callable[[random.Random], list[bytes]]
 
 
-class Twins:
+class HandlerComparison:
     """A bare native keyspace beside a node that serves in Python. limits: settings that are not the defaults, by name."""
 
     def __init__(self, limits: dict[str, int] | None = None) -> None:
         limits = limits or {}
         self.plain = Harness(settings={name: str(value) for name, value in limits.items()})
-        self.told = Told(self.plain)
+        self.propagated = PropagationRecorder(self.plain)
         self.limits = {LIMITS[name]: value for name, value in limits.items()}
         self.keyspace = core.Keyspace(1, self.plain.node.config)
 
     def run(self, *args: bytes, protocol: int = 2) -> bool:
         """Serve a request on both and compare. False when the native handler declines; then neither has served it."""
         node = self.plain.node
-        native = core.serve(self.keyspace, list(args), now_ms=node.now_ms, resp=protocol, limits=self.limits)
+        native = core.run_handler(self.keyspace, list(args), now_ms=node.now_ms, resp=protocol, limits=self.limits)
         if native is None:
             return False
         story = f"{args}, seed {FUZZ_SEED}"
         reply, changes, told, hits, misses = native
         before = node.dirty, node.stats.keyspace_hits, node.stats.keyspace_misses
-        effects = self.told.of(*args, protocol=protocol)
+        effects = self.propagated.capture(*args, protocol=protocol)
         after = node.dirty, node.stats.keyspace_hits, node.stats.keyspace_misses
-        assert reply == self.told.reply, story
+        assert reply == self.propagated.reply, story
         assert (changes, hits, misses) == tuple(map(operator.sub, after, before)), story
-        assert (told or (resp.request(list(args)) if changes else b"")) == b"".join(map(resp.request, effects)), story
+        assert (told or (resp.encode_request(list(args)) if changes else b"")) == b"".join(map(resp.encode_request, effects)), story
         return True
 
 
-def chance(salt: str) -> random.Random:
+def seeded_random(salt: str) -> random.Random:
     """What a test draws from: its own sequence for each seed."""
     return random.Random(f"{FUZZ_SEED} {salt}")
 
 
-def drawn(random: random.Random, table: str, words: dict[str, Draw]) -> list[bytes]:
+def random_request(random: random.Random, table: str, words: dict[str, ArgGenerator]) -> list[bytes]:
     """One request of a table with one a line, in which some words stand for what is drawn."""
     line = random.choice(table.strip().splitlines()).split()
     return [one for word in line for one in (words[word](random) if word in words else [word.encode()])]
 
 
-def one_of(*texts: bytes) -> Draw:
+def one_of(*texts: bytes) -> ArgGenerator:
     return lambda random: [random.choice(texts)]
 
 
-def some_of(*texts: bytes) -> Draw:
+def some_of(*texts: bytes) -> ArgGenerator:
     return lambda random: random.choices(texts, k=random.randint(1, 4))

@@ -8,27 +8,27 @@ from typing import Any
 from hashslot.node.types.list import List
 from hashslot.node.types.stream import Stream
 from hashslot.node.types.zset import ZSet
-from tests.engine.value_comparison import Collections
+from tests.engine.value_comparison import ValueComparison
 from tests.types.test_list import check as check_list
 
-_PACKS = 0.7
+_REPACK_RATE = 0.7
 """How often small collections are packed again before a request: looking at one makes it an object."""
-_NUMBERS_OF_STREAMS = ("length", "last_id", "first_id", "max_deleted_id", "entries_added")
+_STREAM_COUNTERS = ("length", "last_id", "first_id", "max_deleted_id", "entries_added")
 
 
-class Ordered(Collections):
+class OrderedValueComparison(ValueComparison):
     """See above."""
 
     def __init__(self, random: Random, limits: dict[str, int] | None = None) -> None:
         super().__init__(limits)
         self.random = random
 
-    def serve(self, *args: bytes, protocol: int = 2, look: bool = True) -> None:
-        if self.random.random() < _PACKS:
+    def serve(self, *args: bytes, protocol: int = 2, compare_value: bool = True) -> None:
+        if self.random.random() < _REPACK_RATE:
             self.keyspace.pack_all()
-        super().serve(*args, protocol=protocol, look=look)
+        super().serve(*args, protocol=protocol, compare_value=compare_value)
 
-    def of_python(self, key: bytes) -> Any:
+    def python_value(self, key: bytes) -> Any:
         """What Python's handlers left at a key."""
         return self.plain.node.databases[0].slots[0].get(key)
 
@@ -40,16 +40,16 @@ class Ordered(Collections):
         elif isinstance(native, ZSet):
             _check_zset(native)
         elif isinstance(native, Stream):
-            _check_stream(native, self.of_python(key))
+            _check_stream(native, self.python_value(key))
 
 
 def _check_zset(value: ZSet) -> None:
     """What a sorted set knows of itself is so."""
-    members, scores = value.members(0, len(value)), value.lookup()
+    members, scores = value.members(0, len(value)), value.as_mapping()
     assert len(members) == len(scores) == len(value)
     assert members == sorted(scores, key=lambda member: (scores[member], member))
     assert [value.rank(member) for member in members[::37]] == list(range(0, len(members), 37))
-    order = value._order
+    order = value._index
     if order is not None:
         assert order.size == len(members)
         assert [block[-1] for block in order._scores] == order._last_scores.tolist()
@@ -59,9 +59,9 @@ def _check_zset(value: ZSet) -> None:
 
 def _check_stream(native: Stream, plain: Stream) -> None:
     """What DUMP does not show is the same too."""
-    for name in _NUMBERS_OF_STREAMS:
+    for name in _STREAM_COUNTERS:
         assert getattr(native, name) == getattr(plain, name), name
     assert list(native.entries()) == list(plain.entries())
     for node, other in zip(native.nodes(), plain.nodes(), strict=True):
         assert (node.offsets, node.count, node.start) == (other.offsets, other.count, other.start)
-        assert node.shown is None or len(node.shown) == len(node)
+        assert node.rendered is None or len(node.rendered) == len(node)

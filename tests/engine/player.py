@@ -27,18 +27,18 @@ from typing import Any, cast
 
 import hiredis
 
-from hashslot.node.commands.common import save_options
+from hashslot.node.commands.common import build_save_options
 from hashslot.node.engine import resp
 from hashslot.node.engine.native import core
 from hashslot.node.persistence import payload
 from hashslot.node.runtime.node import COMMANDS, Node
-from hashslot.node.types import encoding_of, field_tables
+from hashslot.node.types import field_tables, get_encoding
 from hashslot.node.types.stream import Stream
 from tests.engine.random_scripts import Script
-from tests.engine.socketless import Replica, Stage, Transport, two_nodes
-from tests.oracle.oracle import plain
+from tests.engine.socketless import ClientTransport, ReplicaTransport, SocketlessServer, two_node_cluster
+from tests.oracle.oracle import value_to_python
 
-_NOT_COMPARED = ("total_writes_processed", "turns", "turns_ns")
+_NOT_COMPARED = ("total_writes_processed", "event_loop_cycles", "event_loop_ns")
 """How many writes replies take, and turns of the loop, is each engine's own affair."""
 _TRACE = 1500
 _MALLINFO = "arena ordblks smblks hblks hblkhd usmblks fsmblks uordblks fordblks keepcost"
@@ -48,12 +48,12 @@ class _MallInfo(ctypes.Structure):
     _fields_ = [(name, ctypes.c_size_t) for name in _MALLINFO.split()]
 
 
-class Play:
+class ScriptPlayer:
     """Some clients of one node, from its start to its end. Each step is a method; `_everybody` is what came of it."""
 
     def __init__(self) -> None:
         CLOCK.now_ms = START_MS
-        self.clients: dict[object, Transport] = {}
+        self.clients: dict[object, ClientTransport] = {}
         for command in COMMANDS.by_name.values():  # They are the process's, which plays many nodes.
             command.calls = command.rejected = command.failed = 0
 
@@ -62,26 +62,26 @@ class Play:
 
     def alone(self, number: int, data: list[bytes]) -> None:
         """A node without a cluster. number: its patience with clients that send much, as its native engine has it."""
-        self.stage = Stage(None, number)
+        self.stage = SocketlessServer(None, number)
 
     def cluster(self, number: int, data: list[bytes]) -> None:
-        self.stage = Stage(two_nodes(), number)
+        self.stage = SocketlessServer(two_node_cluster(), number)
 
     def replica(self, number: int, data: list[bytes]) -> object:
         """Another node follows this one. There is no data yet: what it gets from here on are the bytes of the stream."""
-        self.clients["replica"] = Replica(self.stage)
-        return self._everybody()
+        self.clients["replica"] = ReplicaTransport(self.stage)
+        return self._collect_output()
 
     def listener(self, number: int, data: list[bytes]) -> object:
         """Somebody who is told of all changes."""
         self._send("listener", [b"CONFIG", b"SET", b"notify-keyspace-events", b"AKE"], [b"PSUBSCRIBE", b"*"])
-        return self._everybody()
+        return self._collect_output()
 
     def send(self, number: int, data: list[bytes]) -> object:
         """A client sends a chunk; one whose connection has ended makes another."""
         if chunk := b"".join(data):
-            self._client(number).protocol.data_received(chunk)
-        return self._everybody()
+            self._get_client(number).protocol.data_received(chunk)
+        return self._collect_output()
 
     def look(self, number: int, data: list[bytes]) -> object:
         """The names of all keys. Their order means nothing, nor do cursors, which are not counted either."""
@@ -100,18 +100,18 @@ class Play:
             found.update(names)
             if cursor == b"0":
                 stats.net_input_bytes, stats.net_output_bytes, stats.total_reads_processed = counted
-                return sorted(found), self._everybody_in_any_order()
+                return sorted(found), self._collect_sorted_output()
 
     def end(self, number: int, data: list[bytes]) -> object:
         """What was counted, and what is left here and on the replica."""
         node = self.stage.node
-        counted = self._counted()
+        counted = self._collect_counters()
         replica = self.clients.get("replica")
-        if isinstance(replica, Replica) and not replica.ended:
-            here, there = _content(node, _seen), _content(replica.stage.node, _seen)
+        if isinstance(replica, ReplicaTransport) and not replica.ended:
+            here, there = _dump_keyspace(node, _visible_value), _dump_keyspace(replica.stage.node, _visible_value)
             assert here == there, [one for one in (*here, *there) if (one in here) != (one in there)]
-        options = save_options(node)
-        return counted, _content(node, lambda value: (encoding_of(value, node.config), payload.dump(value, options)))
+        options = build_save_options(node)
+        return counted, _dump_keyspace(node, lambda value: (get_encoding(value, node.config), payload.dump(value, options)))
 
     def memory(self, number: int, data: list[bytes]) -> object:
         """How many pieces of memory Python has given out, and how many bytes the C library. All plays before are over."""
@@ -131,7 +131,7 @@ class Play:
         # It does not see Python's stack, and takes what only that holds for lost: such as the objects of running frames.
         self.frames = list(traceback.walk_stack(inspect.currentframe()))
         leaks = check and check()
-        return {"leaks": leaks, "bytes": core.heap()[0], "objects": len(gc.get_objects())}
+        return {"leaks": leaks, "bytes": core.heap_usage()[0], "objects": len(gc.get_objects())}
 
     def lose(self, number: int, data: list[bytes]) -> None:
         """So many references to new lists and bytes are lost on purpose."""
@@ -139,25 +139,25 @@ class Play:
             for lost in [], bytes(size):
                 ctypes.pythonapi.Py_IncRef(ctypes.py_object(lost))
 
-    def _client(self, name: object) -> Transport:
+    def _get_client(self, name: object) -> ClientTransport:
         if name not in self.clients or self.clients[name].ended:
-            self.clients[name] = Transport(self.stage)
+            self.clients[name] = ClientTransport(self.stage)
         return self.clients[name]
 
     def _send(self, name: str, *requests: list[bytes]) -> None:
-        self._client(name).protocol.data_received(b"".join(map(resp.request, requests)))
-        self.stage.turns.turn()
+        self._get_client(name).protocol.data_received(b"".join(map(resp.encode_request, requests)))
+        self.stage.fake_loop.run_pending()
 
-    def _everybody(self) -> dict[object, bytes]:
+    def _collect_output(self) -> dict[object, bytes]:
         """What each client got since the last time."""
-        self.stage.turns.turn()
+        self.stage.fake_loop.run_pending()
         return {name: got for name, client in self.clients.items() if (got := client.take())}
 
-    def _everybody_in_any_order(self) -> dict[object, list[bytes]]:
+    def _collect_sorted_output(self) -> dict[object, list[bytes]]:
         """The same where keys have expired, in an order that means nothing: lines, sorted."""
-        return {name: sorted(got.split(b"\r\n")) for name, got in self._everybody().items()}
+        return {name: sorted(got.split(b"\r\n")) for name, got in self._collect_output().items()}
 
-    def _counted(self) -> object:
+    def _collect_counters(self) -> object:
         node = self.stage.node
         stats = node.stats
         names = [name for name in stats.__slots__ if isinstance(getattr(stats, name), int) and name not in _NOT_COMPARED]
@@ -171,14 +171,14 @@ class Play:
         return counted
 
 
-def _seen(value: Any) -> object:
+def _visible_value(value: Any) -> object:
     """A value as clients see it. How a stream's entries lie in memory is for each node's settings to say, and that somebody
     has looked for some, a replica need not know."""
-    shown = plain(value)
+    shown = value_to_python(value)
     return {**shown, "nodes": [], "groups": list(shown["groups"])} if isinstance(value, Stream) else shown
 
 
-def _content(node: Node, shown: Callable[[Any], object]) -> list[list[object]]:
+def _dump_keyspace(node: Node, shown: Callable[[Any], object]) -> list[list[object]]:
     """All keys that have not expired, with their values as `shown` has them."""
     found = []
     for database in node.databases:
@@ -190,22 +190,22 @@ def _content(node: Node, shown: Callable[[Any], object]) -> list[list[object]]:
     return sorted(found, key=lambda one: one[:2])
 
 
-def _pass(self: Play, number: int, data: list[bytes]) -> object:
+def _advance_time(self: ScriptPlayer, number: int, data: list[bytes]) -> object:
     """So many ms, with some turns of the node's timer."""
     for _ in range(min(number // 100, 5)):
-        self.stage.turn_clock(number // 5)
-        self.stage._turn()
-        self.stage.turns.turn()
-        if isinstance(replica := self.clients.get("replica"), Replica):
-            replica.stage._turn()
-    self.stage.turn_clock(number % 100)
-    return self._everybody_in_any_order()
+        self.stage.advance_clock(number // 5)
+        self.stage._run_periodic_tasks()
+        self.stage.fake_loop.run_pending()
+        if isinstance(replica := self.clients.get("replica"), ReplicaTransport):
+            replica.stage._run_periodic_tasks()
+    self.stage.advance_clock(number % 100)
+    return self._collect_sorted_output()
 
 
-setattr(Play, "pass", _pass)
+setattr(ScriptPlayer, "pass", _advance_time)
 
 
-class Errors(logging.Handler):
+class ErrorCollector(logging.Handler):
     """Keeps what the node says of mistakes of its own."""
 
     def __init__(self) -> None:
@@ -218,17 +218,17 @@ class Errors(logging.Handler):
 
 
 def main() -> None:
-    errors = Errors()
+    errors = ErrorCollector()
     logging.getLogger("hashslot").addHandler(errors)
     logging.getLogger("hashslot").propagate = False
-    field_tables.use(core.Fields)
+    field_tables.set_table_class(core.FieldTable)
     gc.freeze()
     while True:
         try:
             script, told = pickle.load(sys.stdin.buffer)
         except EOFError:
             return
-        play, came = Play(), []
+        play, came = ScriptPlayer(), []
         try:
             for step in cast(Script, script):
                 came.append(repr(play.run(*step)))

@@ -10,10 +10,10 @@ from random import Random
 
 from hashslot.node.engine import resp
 from tests.engine.fake_time import START_MS
-from tests.oracle.random_requests import DRAWN_AT_RANDOM, sequence
+from tests.oracle.random_requests import RANDOM_REPLY_COMMANDS, generate_sequence
 
-Words = list[bytes]
-Draw = Callable[[Random], Words]
+Args = list[bytes]
+ArgGenerator = Callable[[Random], Args]
 Step = tuple[str, int, list[bytes]]
 """What `player.py` does: the name of one of its methods, a number, and bytes."""
 Script = list[Step]
@@ -79,30 +79,30 @@ _LIMITS = (
     b"set-max-listpack-value", b"zset-max-listpack-entries", b"zset-max-listpack-value", b"list-max-listpack-size",
     b"stream-node-max-entries",
 )  # fmt: skip
-_SPOILT = (
+_BAD_ARGUMENTS = (
     b"x", b"", b"-1", b"1.5", b"0", b"9223372036854775807", b"9223372036854775808", b"nan", b"(", b"3 ", b"NX", b"GET", b"*",
 )  # fmt: skip
 """None makes a server allocate much: offsets and counts are refused or small."""
-_NOT_HERE = ("CARRY", "KEYS", "MULTI", "EXEC", "DISCARD")
+_EXCLUDED_COMMANDS = ("CARRY", "KEYS", "MULTI", "EXEC", "DISCARD")
 """CARRY is no command; of KEYS the order means nothing; transactions are drawn here."""
 
 
-def _text(random: Random) -> Words:
+def _random_text(random: Random) -> Args:
     return [_LONG[: random.randrange(len(_LONG))] if random.random() < 0.02 else random.choice(_TEXTS)]
 
 
-def _int(random: Random) -> Words:
+def _random_int(random: Random) -> Args:
     return [b"%d" % random.choice((random.randrange(-9, 30), random.randrange(300), 40000, 1 << 40, -(1 << 62)))]
 
 
-def _one_of(text: str) -> Draw:
+def _one_of(text: str) -> ArgGenerator:
     """Choices are separated by "/": each is some words, or none."""
     choices = [one.encode().split() for one in text.split("/")]
     return lambda random: random.choice(choices)
 
 
-_WORDS: dict[str, Draw] = {
-    "text": _text, "int": _int, "member": lambda random: [random.choice(_MEMBERS)],
+_GENERATORS: dict[str, ArgGenerator] = {
+    "text": _random_text, "int": _random_int, "member": lambda random: [random.choice(_MEMBERS)],
     "small": lambda random: [b"%d" % random.randrange(40)], "rank": lambda random: [b"%d" % random.randrange(-6, 9)],
     "count": _one_of("0/1/2/3/100"), "ttl": _one_of("1/2/5/60/0/-1/9000"), "ttl_ms": _one_of("1/200/1500/5000/0/-1/90000"),
     "at": lambda random: [b"%d" % (START_MS // 1000 + random.randrange(99))],
@@ -117,7 +117,7 @@ _WORDS: dict[str, Draw] = {
 }  # fmt: skip
 
 
-def _compiled(table: str) -> list[list[bytes | str]]:
+def _parse_templates(table: str) -> list[list[bytes | str]]:
     """Templates as lists: text stands for what is drawn, bytes for themselves."""
     return [
         [word[1:-1] if word[0] == "{" else word.encode() for word in one.split()]
@@ -126,114 +126,114 @@ def _compiled(table: str) -> list[list[bytes | str]]:
     ]
 
 
-_USUAL = [_compiled(_NATIVE)] * 12 + [_compiled(_OTHER)]
-_ODD_STATES = [_compiled(_STATES)]
-_IN_CLUSTER = [*_ODD_STATES, _compiled(_CLUSTER)]
-_VERY_ODD = 0.05
-_NEW_LIMITS = _compiled("CONFIG SET {limit} {count}|CONFIG SET {limit} 128")
+_COMMON_TEMPLATES = [_parse_templates(_NATIVE)] * 12 + [_parse_templates(_OTHER)]
+_STATE_TEMPLATES = [_parse_templates(_STATES)]
+_CLUSTER_TEMPLATES = [*_STATE_TEMPLATES, _parse_templates(_CLUSTER)]
+_HIGH_STATE_CHANGE_RATE = 0.05
+_LIMIT_TEMPLATES = _parse_templates("CONFIG SET {limit} {count}|CONFIG SET {limit} 128")
 
 
-class Requests:
+class RequestGenerator:
     """Draws requests. clustered: with those that only a cluster's node knows."""
 
     def __init__(self, random: Random, *, clustered: bool) -> None:
         self._random = random
-        self._states = _IN_CLUSTER if clustered else _ODD_STATES
-        self._oddity = random.choice((0.0, 0.004, 0.004, _VERY_ODD))
+        self._states = _CLUSTER_TEMPLATES if clustered else _STATE_TEMPLATES
+        self._state_change_rate = random.choice((0.0, 0.004, 0.004, _HIGH_STATE_CHANGE_RATE))
         """How many requests leave the client, or the node, in another state."""
-        self._unrest = random.choice((0.0, 0.0, 0.0, 0.05))
+        self._limit_change_rate = random.choice((0.0, 0.0, 0.0, 0.05))
         """How many change the limits of small collections under those that are there."""
         self._tags = random.choice((_TAGS[1:], _TAGS[1:2], _TAGS, _TAGS))
-        self._rare: list[Words] = []
+        self._rare: list[Args] = []
 
-    def draw(self, count: int) -> list[Words]:
+    def generate(self, count: int) -> list[Args]:
         """Requests of one client. Where few are odd, what they have changed about it does not last."""
         random, requests = self._random, []
         odd_for = 0
         for _ in range(count):
-            if random.random() < self._unrest:
-                requests.append(self._filled(_NEW_LIMITS))
-            if random.random() < self._oddity:
-                requests.append(self._filled(random.choice(self._states)))
+            if random.random() < self._limit_change_rate:
+                requests.append(self._fill_template(_LIMIT_TEMPLATES))
+            if random.random() < self._state_change_rate:
+                requests.append(self._fill_template(random.choice(self._states)))
                 odd_for = random.randrange(2, 12)
                 continue
-            requests.append(self._rarely() if random.random() < 0.02 else self._filled(random.choice(_USUAL)))
+            requests.append(self._next_oracle_request() if random.random() < 0.02 else self._fill_template(random.choice(_COMMON_TEMPLATES)))
             odd_for -= 1
-            if not odd_for and self._oddity < _VERY_ODD:
-                requests += self._usual_again()
-        return requests + self._usual_again() if odd_for > 0 and self._oddity < _VERY_ODD else requests
+            if not odd_for and self._state_change_rate < _HIGH_STATE_CHANGE_RATE:
+                requests += self._reset_requests()
+        return requests + self._reset_requests() if odd_for > 0 and self._state_change_rate < _HIGH_STATE_CHANGE_RATE else requests
 
-    def _usual_again(self) -> list[Words]:
+    def _reset_requests(self) -> list[Args]:
         again = [[b"EXEC"], [b"RESET"], [b"HELLO", self._random.choice((b"2", b"3"))]]
         return [*again, [b"CONFIG", b"SET", b"cluster-slot-stats-enabled", b"no"]]
 
-    def _filled(self, table: list[list[bytes | str]]) -> Words:
+    def _fill_template(self, table: list[list[bytes | str]]) -> Args:
         random, request = self._random, []
         tag = random.choice(self._tags) if random.random() < 0.8 else None
         for word in random.choice(table):
             if isinstance(word, bytes):
                 request.append(word)
             elif len(word) == 1:
-                request.append(self._key(word, random.choice(self._tags) if tag is None else tag))
+                request.append(self._random_key(word, random.choice(self._tags) if tag is None else tag))
             else:
-                request += _WORDS[word](random)
-        return _spoilt(random, request) if random.random() < 0.03 else request
+                request += _GENERATORS[word](random)
+        return _mutate_request(random, request) if random.random() < 0.03 else request
 
-    def _key(self, kind: str, tag: bytes) -> bytes:
+    def _random_key(self, kind: str, tag: bytes) -> bytes:
         """Mostly of the type that the command wants."""
         random = self._random
         letter = ord(kind) if kind != "k" and random.random() < 0.95 else random.choice(_KINDS)
         return b"%c%d%b" % (letter, random.randrange(5), tag)
 
-    def _rarely(self) -> Words:
+    def _next_oracle_request(self) -> Args:
         """Some of everything there is, as `tests/oracle` draws it."""
         if not self._rare:
-            drawn = [words for words in sequence(self._random, 50, newer="valkey") if words[0] not in _NOT_HERE]
+            drawn = [words for words in generate_sequence(self._random, 50, newer="valkey") if words[0] not in _EXCLUDED_COMMANDS]
             self._rare = [[one if isinstance(one, bytes) else str(one).encode() for one in words] for words in drawn]
         return self._rare.pop()
 
 
-def _spoilt(random: Random, request: Words) -> Words:
+def _mutate_request(random: Random, request: Args) -> Args:
     """One argument doubled, left out or replaced, or the name in other letters."""
     kind = random.randrange(4)
     if kind == 0 or len(request) == 1:
         return [random.choice((bytes.lower, bytes.title))(request[0]), *request[1:]]
-    if request[0].decode() in DRAWN_AT_RANDOM:  # With another count the reply would be chance.
+    if request[0].decode() in RANDOM_REPLY_COMMANDS:  # With another count the reply would be chance.
         return request
     if kind == 1:
-        return [*request, random.choice(_SPOILT)]
+        return [*request, random.choice(_BAD_ARGUMENTS)]
     at = random.randrange(1, len(request))
-    return request[:at] + ([random.choice(_SPOILT)] if kind == 2 else []) + request[at + 1 :]
+    return request[:at] + ([random.choice(_BAD_ARGUMENTS)] if kind == 2 else []) + request[at + 1 :]
 
 
 # As clients send them -------------------------------------------------------------------------------------------------
 
-_ODD = (
+_IRREGULAR_INPUT = (
     b"\r\n", b"*0\r\n", b"*-1\r\n", b"PING\r\n", b"get s1\r\n", b"SET s1 'a b'\r\n", b"*1\r\n$4\r\nPINGxy",
     b"*1\rx$4\ryPING\r\n", b"*3\r\n$3\r\nSET\r\n$2\r\ns1\r\n$1\r\nvxy",
 )  # fmt: skip
-_BROKEN = (
+_PROTOCOL_ERRORS = (
     b"*x\r\n", b"*1\r\n:1\r\n", b"*1\r\n$-1\r\n", b"ECHO 'a\r\n", b"*99999999999\r\n", b"*1\r\n$99999999999\r\n",
     b"*2\r\n$3\r\nGET\r\n$x\r\n",
 )  # fmt: skip
 
 
-def _encoded(random: Random, request: Words) -> list[bytes]:
+def _encode_with_noise(random: Random, request: Args) -> list[bytes]:
     """A request as bytes: now and then behind something odd, or before something after which nobody listens any more."""
-    data = resp.request(request)
+    data = resp.encode_request(request)
     luck = random.random()
     if luck < 0.002:
-        return [random.choice(_ODD), data]
-    return [data, random.choice(_BROKEN)] if luck < 0.0022 else [data]
+        return [random.choice(_IRREGULAR_INPUT), data]
+    return [data, random.choice(_PROTOCOL_ERRORS)] if luck < 0.0022 else [data]
 
 
-def _chunks(random: Random, draw: Callable[[int], list[Words]]) -> list[list[bytes]]:
+def _generate_chunks(random: Random, draw: Callable[[int], list[Args]]) -> list[list[bytes]]:
     """Some requests, cut at random places into what arrives together. Each chunk is a list of requests or parts of one."""
     count = random.choice((1, 1, 5, 40, 200))
     chunks: list[list[bytes]] = [[]]
     cut = random.choice((0.0, 0.0, 1 / count, 0.1))
     for request in draw(count):
-        for data in _encoded(random, request):
+        for data in _encode_with_noise(random, request):
             if random.random() < cut:
                 at = random.randrange(len(data))
                 chunks[-1].append(data[:at])
@@ -243,12 +243,12 @@ def _chunks(random: Random, draw: Callable[[int], list[Words]]) -> list[list[byt
     return chunks
 
 
-def script(seed: str) -> Script:
+def generate_script(seed: str) -> Script:
     """What some clients do, one after the other."""
     random = Random(seed)
     clustered = random.random() < 0.3
     clients = random.randint(1, 4)
-    requests = Requests(random, clustered=clustered)
+    requests = RequestGenerator(random, clustered=clustered)
     left: list[list[list[bytes]]] = [[] for _ in range(clients)]
     patience = 0 if clients == 1 and random.random() < 0.5 else 1 << 20
     steps: list[Step] = [("cluster" if clustered else "alone", patience, [])]
@@ -262,6 +262,6 @@ def script(seed: str) -> Script:
         if random.random() < 0.05:
             steps.append(("look", 0, []))
         client = random.randrange(clients)
-        left[client] = left[client] or _chunks(random, requests.draw)
+        left[client] = left[client] or _generate_chunks(random, requests.generate)
         steps.append(("send", client, left[client].pop(0)))
     return [*steps, ("pass", 100, []), ("look", 0, []), ("end", 0, [])]

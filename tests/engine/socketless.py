@@ -6,84 +6,84 @@ import asyncio
 from random import Random
 from typing import Any, cast
 
-from hashslot.cluster.machine import Cluster
+from hashslot.cluster.machine import ClusterMachine
 from hashslot.cluster.slots import ranges_to_bitmap
 from hashslot.gossip.ids import NodeId
 from hashslot.gossip.messages import NodeFlag
-from hashslot.node.net.replication_link import ReplicaLink, _Protocol
-from hashslot.node.net.server import Server
+from hashslot.node.net.replication_link import ReplicaLink, _PrimaryConnection
+from hashslot.node.net.server import NodeServer
 from hashslot.node.replication.state import _GETACK
 from hashslot.node.settings.config import Config
-from tests.commands.test_cluster import machine, node_of
-from tests.engine.fake_time import CLOCK, Loop
+from tests.commands.test_cluster import make_saved_node, restore_machine
+from tests.engine.fake_time import CLOCK, FakeClockLoop
 
 ME, OTHER = NodeId("a" * 40), NodeId("b" * 40)
 
 
-def two_nodes() -> Cluster:
+def two_node_cluster() -> ClusterMachine:
     """The machine of a node that owns most slots, beside one that has the others."""
     mine, theirs = ranges_to_bitmap([(0, 11_000), (15_001, 16_383)]), ranges_to_bitmap([(11_001, 15_000)])
-    return machine([
-        node_of(ME, 7000, NodeFlag.MYSELF | NodeFlag.PRIMARY, mine, epoch=1),
-        node_of(OTHER, 7001, NodeFlag.PRIMARY, theirs, epoch=2),
+    return restore_machine([
+        make_saved_node(ME, 7000, NodeFlag.MYSELF | NodeFlag.PRIMARY, mine, epoch=1),
+        make_saved_node(OTHER, 7001, NodeFlag.PRIMARY, theirs, epoch=2),
     ])
 
 
-class Stage(Server):
+class SocketlessServer(NodeServer):
     """A node whose bus goes nowhere."""
 
-    def __init__(self, cluster: Cluster | None, patience: int, turns: Loop | None = None) -> None:
+    def __init__(self, cluster: ClusterMachine | None, patience: int, turns: FakeClockLoop | None = None) -> None:
         config = Config()
         config.load("save", [""])
         config.load("cluster-enabled", ["no" if cluster is None else "yes"])
-        self.turns = turns or Loop()
-        super().__init__(config, cast(asyncio.AbstractEventLoop, self.turns), Random(1), cluster=cluster)
+        self.fake_loop = turns or FakeClockLoop()
+        super().__init__(config, cast(asyncio.AbstractEventLoop, self.fake_loop), Random(1), cluster=cluster)
         self.bus = None
-        self.node.replication.acknowledged = lambda peer: None
-        self.node.replication.followed = lambda: None
-        self.node.replication.request_acks = self._ask_at_once  # type: ignore[method-assign]
+        self.node.replication.on_replica_ack = lambda peer: None
+        self.node.replication.on_link_up = lambda: None
+        self.node.replication.request_acks = self._request_acks_immediately  # type: ignore[method-assign]
         if self._native is not None:
-            self._native._service.patience = patience
-        self.turn_clock(0)
+            self._native._service.time_slice_factor = patience
+        self.advance_clock(0)
 
-    def turn_clock(self, ms: int) -> None:
+    def advance_clock(self, ms: int) -> None:
         """So much time has passed."""
         CLOCK.now_ms += ms
         if self._native is not None:
-            self._native._service.set_ms = CLOCK.now_ms
+            self._native._service.fixed_time_ms = CLOCK.now_ms
 
-    def _ask_at_once(self) -> None:
+    def _request_acks_immediately(self) -> None:
         """Replicas are asked once for all who want that in a turn of the loop. Turns end where each engine lets them, so
         here everybody asks for himself."""
         stream = self.node.replication
-        if stream.feeding and stream.primary.peers:
+        if stream.is_feeding and stream.primary_side.replicas:
             stream._append(_GETACK)
 
-    def settle(self) -> None:
+    def release_unused_memory(self) -> None:
         """Memory need not return to the system after each FLUSHALL: that took a fifth of the time."""
 
-    def follow(self, host: str, port: int) -> None:
+    def connect_to_primary(self, host: str, port: int) -> None:
         """`Replica` makes the connection."""
 
 
-class Transport(asyncio.Transport):
+class ClientTransport(asyncio.Transport):
     """Keeps what a client would get."""
 
-    def __init__(self, stage: Stage) -> None:
+    def __init__(self, stage: SocketlessServer) -> None:
         super().__init__()
-        self.got = bytearray()
+        self.received = bytearray()
         self.ended = False
         self._stage = stage
-        self.protocol: Any = stage._connected()
+        self.protocol: Any = stage._create_protocol()
         self.protocol.connection_made(self)
 
     def write(self, data: Any) -> None:
-        self.got += data
+        self.received += data
 
     def close(self) -> None:
         if not self.ended:
             self.ended = True
-            self._stage.turns.call_soon(self.protocol.connection_lost, None)
+            self._stage.fake_loop.call_soon(self.protocol.connection_lost, None)
 
     abort = close
 
@@ -103,24 +103,24 @@ class Transport(asyncio.Transport):
         return {"peername": ("127.0.0.1", 5), "sockname": ("127.0.0.1", 6)}.get(name, default)
 
     def take(self) -> bytes:
-        got = bytes(self.got)
-        self.got.clear()
+        got = bytes(self.received)
+        self.received.clear()
         return got
 
 
-class Replica(Transport):
+class ReplicaTransport(ClientTransport):
     """The connection to another node that follows this one. `got`: what that is told."""
 
-    def __init__(self, stage: Stage) -> None:
+    def __init__(self, stage: SocketlessServer) -> None:
         super().__init__(stage)
-        self.stage = Stage(None, 1, stage.turns)
+        self.stage = SocketlessServer(None, 1, stage.fake_loop)
         self.stage.node.replication.follow("127.0.0.1", 1)
-        link = ReplicaLink(self.stage.node, self.stage.wires, "127.0.0.1", 1)
-        self.other = _Above(self, link)
+        link = ReplicaLink(self.stage.node, self.stage.transports, "127.0.0.1", 1)
+        self.other = _ReplicaSideTransport(self, link)
 
     def write(self, data: Any) -> None:
         super().write(data)
-        self.other.arrived(bytes(data))
+        self.other.on_data(bytes(data))
 
     def close(self) -> None:
         self.other.close()
@@ -128,41 +128,41 @@ class Replica(Transport):
     abort = close
 
 
-class _Above(asyncio.Transport):
+class _ReplicaSideTransport(asyncio.Transport):
     """The other end of it, as the following node has it."""
 
-    def __init__(self, below: Replica, link: ReplicaLink) -> None:
+    def __init__(self, below: ReplicaTransport, link: ReplicaLink) -> None:
         super().__init__()
-        self._below, self._turns = below, below.stage.turns
+        self._primary_side, self._fake_loop = below, below.stage.fake_loop
         self._waiting: list[bytes] = []
         self._reads, self._ended = True, False
         link._connect = lambda: None  # type: ignore[method-assign]
-        self.protocol = _Protocol(link)
+        self.protocol = _PrimaryConnection(link)
         self.protocol.connection_made(self)
 
-    def arrived(self, data: bytes) -> None:
+    def on_data(self, data: bytes) -> None:
         self._waiting.append(data)
-        self._turns.call_soon(self._deliver)
+        self._fake_loop.call_soon(self._deliver)
 
     def _deliver(self) -> None:
         while self._reads and self._waiting and not self._ended:
             self.protocol.data_received(self._waiting.pop(0))
 
     def write(self, data: Any) -> None:
-        self._turns.call_soon(self._below.protocol.data_received, bytes(data))
+        self._fake_loop.call_soon(self._primary_side.protocol.data_received, bytes(data))
 
     def pause_reading(self) -> None:
         self._reads = False
 
     def resume_reading(self) -> None:
         self._reads = True
-        self._turns.call_soon(self._deliver)
+        self._fake_loop.call_soon(self._deliver)
 
     def close(self) -> None:
         if not self._ended:
-            self._ended = self._below.ended = True
-            self._turns.call_soon(self._below.protocol.connection_lost, None)
-            self._turns.call_soon(self.protocol.connection_lost, None)
+            self._ended = self._primary_side.ended = True
+            self._fake_loop.call_soon(self._primary_side.protocol.connection_lost, None)
+            self._fake_loop.call_soon(self.protocol.connection_lost, None)
 
     abort = close
 

@@ -9,8 +9,8 @@ from collections import Counter
 
 import pytest
 
-from tests.engine.handler_comparison import chance, core
-from tests.engine.ordered_comparison import Ordered
+from tests.engine.handler_comparison import core, seeded_random
+from tests.engine.ordered_comparison import OrderedValueComparison
 
 failing = pytest.importorskip("_testcapi", reason="this Python can not be told to have no memory")
 
@@ -33,11 +33,11 @@ _REQUESTS = {
 }
 
 
-def _served(twins: Ordered, request: list[bytes], number: int) -> bool | None:
+def _serve_with_failed_allocation(twins: OrderedValueComparison, request: list[bytes], number: int) -> bool | None:
     """Serve a request natively that can not make the object of this number. None when that was one of the test's."""
     failing.set_nomemory(number, number + 1)
     try:
-        return core.serve(twins.keyspace, request, now_ms=twins.plain.node.now_ms) is not None
+        return core.run_handler(twins.keyspace, request, now_ms=twins.plain.node.now_ms) is not None
     except MemoryError:
         return None
     finally:
@@ -46,14 +46,14 @@ def _served(twins: Ordered, request: list[bytes], number: int) -> bool | None:
 
 @pytest.mark.parametrize("kind", _SETUPS)
 def test_all_or_nothing(kind: str) -> None:
-    twins, key, seen = Ordered(chance(kind)), b"k", Counter[bool]()
+    twins, key, seen = OrderedValueComparison(seeded_random(kind)), b"k", Counter[bool]()
     for setup in _SETUPS[kind]:
         twins.plain.run(*setup)
     for line in _REQUESTS[kind].split("|"):
         request, row = line.encode().split(), 0
         for number in range(_OBJECTS_MAX):
-            twins.copy()
-            served = _served(twins, request, number)
+            twins.copy_to_native()
+            served = _serve_with_failed_allocation(twins, request, number)
             row = row + 1 if served else 0
             if served is None:
                 continue

@@ -7,8 +7,8 @@ from random import Random
 import pytest
 
 from hashslot.node.text.numbers import LLONG_MAX
-from tests.engine.handler_comparison import chance, drawn, one_of, some_of
-from tests.engine.value_comparison import Collections
+from tests.engine.handler_comparison import one_of, random_request, seeded_random, some_of
+from tests.engine.value_comparison import ValueComparison
 
 _KEYS = (b"a", b"b")
 _TEXTS = (
@@ -73,11 +73,11 @@ DEL KEY
 
 @pytest.mark.parametrize(("entries", "rare"), [(0, 0.02), (5, 0.02), (20, 0.02), (128, 0.02), (128, 0), (LLONG_MAX, 0)])
 def test_random_requests_do_the_same(entries: int, rare: float) -> None:
-    random = chance(f"hashes {entries}")
-    twins = Collections({"hash-max-listpack-entries": entries})
+    random = seeded_random(f"hashes {entries}")
+    twins = ValueComparison({"hash-max-listpack-entries": entries})
     for _ in range(3000):
         table = _RARE if random.random() < rare else _REQUESTS
-        twins.serve(*drawn(random, table, _WORDS), protocol=random.choice((2, 3)), look=random.random() < 0.3)
+        twins.serve(*random_request(random, table, _WORDS), protocol=random.choice((2, 3)), compare_value=random.random() < 0.3)
     for key in _KEYS:
         twins.compare(key)
     if not rare:

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import random
 
-from hashslot.node.engine.resp import request
-from tests.engine.connections import NativeWire, Served, core
+from hashslot.node.engine.resp import encode_request
+from tests.engine.connections import ServedNode, SocketClient, core
 
 SIZES = (5, 40, 300, 1000, 1001, 5000, 60_000, 70_000)
 
@@ -13,14 +13,14 @@ SIZES = (5, 40, 300, 1000, 1001, 5000, 60_000, 70_000)
 def test_what_is_left_is_moved_together_and_stays_the_same() -> None:
     rng = random.Random(3)
     keys = core.Keyspace(16384)
-    fields = core.Fields({b"f%d" % number: b"%d" % number * 20 for number in range(20_000)})
-    before, _ = core.heap()
+    fields = core.FieldTable({b"f%d" % number: b"%d" % number * 20 for number in range(20_000)})
+    before, _ = core.heap_usage()
     kept: dict[bytes, bytes] = {}
     for number in range(30_000):
         key = b"k%d" % number
         kept[key] = bytes([number % 256]) * rng.choice(SIZES[:5] if number % 100 else SIZES)
         keys.store(key, number % 16384 if number % 3 else 7, kept[key], None if number % 2 else 10**13)
-    live, held = core.heap()
+    live, held = core.heap_usage()
     assert live - before > sum(map(len, kept.values()))
     for number in range(30_000):
         if number % 5:
@@ -29,40 +29,40 @@ def test_what_is_left_is_moved_together_and_stays_the_same() -> None:
             keys.by_slot[number % 16384 if number % 3 else 7].pop(key)
             if number < 20_000:
                 del fields[b"f%d" % number]
-    while core.gather(1000):
+    while core.defrag_step(1000):
         pass
-    after, gathered = core.heap()
+    after, gathered = core.heap_usage()
     assert gathered < held and gathered - after < after // 10 + (16 << 20)
     for key, value in kept.items():
         number = int(key[1:])
         assert keys.by_slot[number % 16384 if number % 3 else 7][key] == value
     assert dict(fields.items()) == {b"f%d" % number: b"%d" % number * 20 for number in range(0, 20_000, 5)}
-    assert len(keys.deadlines) == sum(int(key[1:]) % 2 == 0 for key in kept)
+    assert len(keys.expiry_times) == sum(int(key[1:]) % 2 == 0 for key in kept)
     del keys, fields
-    assert core.heap()[0] < after
+    assert core.heap_usage()[0] < after
 
 
-def full(policy: str) -> tuple[Served, NativeWire, int]:
+def start_nearly_full_node(policy: str) -> tuple[ServedNode, SocketClient, int]:
     """A node on the native way, and a client that may take a megabyte more."""
-    served = Served(native=True, settings={"maxmemory-policy": policy})
+    served = ServedNode(native=True, settings={"maxmemory-policy": policy})
     wire = served.connect()
-    assert isinstance(wire, NativeWire)
+    assert isinstance(wire, SocketClient)
     memory = served.node.memory
-    memory.resident = lambda: (50 << 20) + core.heap()[1]
-    wire.ask("SET first 1")
+    memory.read_resident_bytes = lambda: (50 << 20) + core.heap_usage()[1]
+    wire.execute("SET first 1")
     memory.measure()
     limit = memory.used + (1 << 20)
-    wire.ask(f"CONFIG SET maxmemory {limit}")
+    wire.execute(f"CONFIG SET maxmemory {limit}")
     memory.tick()
     return served, wire, limit
 
 
 def test_writes_make_room_without_python() -> None:
-    served, wire, limit = full("allkeys-lru")
+    served, wire, limit = start_nearly_full_node("allkeys-lru")
     calls = []
-    served.node.memory.make_room = lambda: calls.append(1) or True  # type: ignore[method-assign, func-returns-value]
+    served.node.memory.evict_if_needed = lambda: calls.append(1) or True  # type: ignore[method-assign, func-returns-value]
     for number in range(100):
-        wire.send(b"".join(request([b"SET", b"k%d:%d" % (number, at), b"v" * 1000]) for at in range(50)))
+        wire.send(b"".join(encode_request([b"SET", b"k%d:%d" % (number, at), b"v" * 1000]) for at in range(50)))
         assert wire.take() == b"+OK\r\n" * 50
         assert served.node.memory.used <= limit + 2000
     held = len(served.node.databases[0])
@@ -71,24 +71,24 @@ def test_writes_make_room_without_python() -> None:
 
 
 def test_a_watched_key_that_is_evicted_fails_exec() -> None:
-    served, wire, _ = full("allkeys-lru")
+    served, wire, _ = start_nearly_full_node("allkeys-lru")
     other = served.connect()
-    other.ask("WATCH first")
+    other.execute("WATCH first")
     served.now_ms += 10_000
-    wire.ask("PING x")
-    served.node.access.tick()
+    wire.execute("PING x")
+    served.node.key_access.tick()
     for number in range(2000):
-        wire.send(request([b"SET", b"k%d" % number, b"v" * 1000]))
+        wire.send(encode_request([b"SET", b"k%d" % number, b"v" * 1000]))
     assert wire.take() == b"+OK\r\n" * 2000
-    assert wire.ask("EXISTS first") == b":0\r\n"
-    assert other.ask("MULTI", "GET k", "EXEC").endswith(b"*-1\r\n")
+    assert wire.execute("EXISTS first") == b":0\r\n"
+    assert other.execute("MULTI", "GET k", "EXEC").endswith(b"*-1\r\n")
 
 
 def test_a_full_node_refuses_writes_and_serves_reads() -> None:
-    _, wire, _ = full("noeviction")
+    _, wire, _ = start_nearly_full_node("noeviction")
     for number in range(2000):
-        wire.send(request([b"SET", b"k%d" % number, b"v" * 1000]))
+        wire.send(encode_request([b"SET", b"k%d" % number, b"v" * 1000]))
     got = wire.take()
     assert 800 < got.count(b"+OK") < 1100 and got.endswith(b"'maxmemory'.\r\n")
-    assert wire.ask("GET first", "SET a b", "DEL k0", "GET k0").count(b"-OOM") == 1
-    assert wire.ask("SET a b") == b"+OK\r\n"
+    assert wire.execute("GET first", "SET a b", "DEL k0", "GET k0").count(b"-OOM") == 1
+    assert wire.execute("SET a b") == b"+OK\r\n"

@@ -10,11 +10,11 @@ import pytest
 from hashslot.cluster.slots import key_slot
 from hashslot.node.engine.choice import NATIVE
 from hashslot.node.engine.keyspace import Database
-from hashslot.node.engine.lazy_free import Remains
+from hashslot.node.engine.lazy_free import LazyFreeQueue
 from hashslot.node.persistence.options import SaveOptions
 from hashslot.node.persistence.rdb import RdbReader
-from hashslot.node.persistence.records import Key
-from hashslot.node.persistence.snapshot import SnapshotWalk
+from hashslot.node.persistence.records import KeyRecord
+from hashslot.node.persistence.snapshot import IncrementalSnapshot
 from hashslot.node.settings.config import Config
 from hashslot.node.text.numbers import INT_MAX
 from hashslot.node.types.hash import Hash
@@ -22,13 +22,13 @@ from hashslot.node.types.list import List
 from hashslot.node.types.set import Set
 from hashslot.node.types.zset import ZSet
 from tests.commands.harness import Harness
-from tests.engine.handler_comparison import chance
-from tests.replication.test_snapshot import Writer
+from tests.engine.handler_comparison import seeded_random
+from tests.replication.test_snapshot import KeyspaceMutator
 from tests.seeds import FUZZ_SEED
 
 pytestmark = pytest.mark.skipif(not NATIVE, reason="the native engine does not run")
 if NATIVE:
-    from hashslot.node.engine.native.core import Keyspace, Walk, serve
+    from hashslot.node.engine.native.core import Keyspace, KeyspaceSnapshot, run_handler
 
 CONFIG = Config()
 
@@ -36,20 +36,20 @@ CONFIG = Config()
 @pytest.fixture
 def rng(request: pytest.FixtureRequest) -> random.Random:
     print(f"HASHSLOT_FUZZ_SEED={FUZZ_SEED}")
-    return chance(request.node.name)
+    return seeded_random(request.node.name)
 
 
-def some_value(rng: random.Random) -> Any:
+def random_value(rng: random.Random) -> Any:
     return rng.choice((rng.randrange(-1 << 63, 1 << 63), 1 << 70, b"", rng.randbytes(rng.randrange(300))))
 
 
-class Twins:
+class KeyspaceModel:
     """A native keyspace and the dicts that it has to equal."""
 
     def __init__(self, slots: int, names: int, rng: random.Random) -> None:
         self.keyspace = Keyspace(slots)
         self.slots = self.keyspace.by_slot
-        self.deadlines = self.keyspace.deadlines
+        self.deadlines = self.keyspace.expiry_times
         self.clustered = slots > 1
         self.values: dict[bytes, Any] = {}
         self.times: dict[bytes, int] = {}
@@ -70,7 +70,7 @@ class Twins:
         elif what < 0.2:
             assert self.deadlines.pop(key, None) == self.times.pop(key, None)
         elif rng.random() < growth:
-            keys[key] = self.values[key] = some_value(rng)
+            keys[key] = self.values[key] = random_value(rng)
         else:
             assert keys.pop(key, None) == self.values.pop(key, None)
             self.times.pop(key, None)
@@ -83,21 +83,21 @@ class Twins:
         assert {key: value for keys in self.slots for key, value in keys.items()} == values
         count = len(values)
         places = range(count) if count < 1000 else self.rng.sample(range(count), 500)
-        picked = {keyspace.key_at(place) for place in places}  # In plain Python, places may be counted anew in between.
+        picked = {keyspace.get_key_at(place) for place in places}  # In plain Python, places may be counted anew in between.
         assert len(picked) == len(places) if NATIVE or count < 1000 else len(picked) > len(places) * 0.8
         cursor, found = keyspace.scan(0, 10)
         while cursor:
             cursor, more = keyspace.scan(cursor, self.rng.randrange(1, 2000))
             found += more
         assert sorted(found) == sorted(values)
-        assert {key for _ in range(200) for key in keyspace.expired(1 << 41, 1 << 20)} == {
+        assert {key for _ in range(200) for key in keyspace.find_expired(1 << 41, 1 << 20)} == {
             key for key, time in self.times.items() if time <= 1 << 41
         }
 
 
 @pytest.mark.parametrize(("slots", "names"), [(1, 40), (1, 50_000), (16384, 3000)])
 def test_it_equals_dicts_after_any_changes(slots: int, names: int, rng: random.Random) -> None:
-    twins = Twins(slots, names, rng)
+    twins = KeyspaceModel(slots, names, rng)
     for growth in (0.9, 0.5, 0.95, 0.03, 0.6):
         for _ in range(20_000):
             twins.change(growth)
@@ -105,7 +105,7 @@ def test_it_equals_dicts_after_any_changes(slots: int, names: int, rng: random.R
 
 
 def test_a_scan_gives_what_stays_whatever_changes(rng: random.Random) -> None:
-    twins = Twins(1, 20_000, rng)
+    twins = KeyspaceModel(1, 20_000, rng)
     staying = {b"stays:%d" % number for number in range(3000)}
     for key in staying:
         twins.slots[0][key] = b""
@@ -123,9 +123,9 @@ def test_a_scan_gives_what_stays_whatever_changes(rng: random.Random) -> None:
 def small_values() -> list[Any]:
     made = Hash({})
     made.put_all([b"field", b"value", b"\xc0", b"\xff"], CONFIG)
-    members = Set.of(b"a", 1, CONFIG)
+    members = Set.create_for(b"a", 1, CONFIG)
     members.update([b"a", b"b"], CONFIG)
-    numbers = Set.of(b"1", 1, CONFIG)
+    numbers = Set.create_for(b"1", 1, CONFIG)
     numbers.update([b"-5", b"70000"], CONFIG)
     row = List()
     row.push([b"1", b"two"], False, CONFIG)
@@ -135,12 +135,12 @@ def small_values() -> list[Any]:
     return [made, members, numbers, row, scores]
 
 
-def shown(value: Any) -> Any:
+def contents(value: Any) -> Any:
     if isinstance(value, Hash):
-        return value.flat()
+        return value.flatten()
     if isinstance(value, Set):
-        return value.members(), value.form
-    return value.elements() if isinstance(value, List) else value.ascending()
+        return value.members(), value.current_encoding
+    return value.elements() if isinstance(value, List) else value.list_ascending()
 
 
 def test_a_small_collection_is_an_object_while_somebody_has_it() -> None:
@@ -149,12 +149,12 @@ def test_a_small_collection_is_an_object_while_somebody_has_it() -> None:
     expected = []
     for number, value in enumerate(small_values()):
         keys[b"%d" % number] = value
-        expected.append(shown(value))
+        expected.append(contents(value))
         assert keys[b"%d" % number] is value
     del value
     keyspace.pack_all()
     held = [keys[b"%d" % number] for number in range(5)]
-    assert [shown(value) for value in held] == expected
+    assert [contents(value) for value in held] == expected
     held[0].put(b"more", b"text", CONFIG)
     for number in range(300):  # others are opened and packed meanwhile
         keys[b"other:%d" % number] = small_values()[number % 5]
@@ -162,20 +162,20 @@ def test_a_small_collection_is_an_object_while_somebody_has_it() -> None:
     held.clear()
     keyspace.pack_all()
     assert keys[b"0"].get(b"more") == b"text"
-    assert [shown(keys[b"%d" % number]) for number in range(1, 5)] == expected[1:]
+    assert [contents(keys[b"%d" % number]) for number in range(1, 5)] == expected[1:]
 
 
 def test_any_number_of_snapshots_go_on_at_once_and_may_break_off(rng: random.Random) -> None:
     database = Database(0, True, CONFIG)
-    writer = Writer([database])
-    walks: list[tuple[SnapshotWalk, dict[bytes, Any], list[bytes]]] = []
-    remains = Remains()
+    writer = KeyspaceMutator([database])
+    walks: list[tuple[IncrementalSnapshot, dict[bytes, Any], list[bytes]]] = []
+    remains = LazyFreeQueue()
     checked = natively = 0
     for _ in range(800):
         for _ in range(10):
             key = b"key:%d" % rng.randrange(3000)
             request = [b"SET", key, rng.randbytes(5) + b"!"] if rng.random() < 0.6 else [b"DEL", key]
-            if rng.random() < 0.5 and not database.data.walks and serve(database.data, request) is not None:
+            if rng.random() < 0.5 and not database.data.snapshot_count and run_handler(database.data, request) is not None:
                 natively += 1
             elif len(request) == 3:
                 writer.set(0, key, request[2])
@@ -183,14 +183,14 @@ def test_any_number_of_snapshots_go_on_at_once_and_may_break_off(rng: random.Ran
                 writer.delete(0, key)
         if len(walks) < 5 and rng.random() < 0.1:
             now = {key: value for keys in database.slots for key, value in keys.items()} if rng.random() < 0.5 else {}
-            walks.append((SnapshotWalk([database], SaveOptions(), free=remains.add), now, []))
+            walks.append((IncrementalSnapshot([database], SaveOptions(), free=remains.add), now, []))
         for one in list(walks):
             walk, before, data = one
             data.append(walk.step(rng.randrange(1, 200), 1 << 20))
             if walk.finished:
                 records = RdbReader().feed(b"".join(data))
                 if before:
-                    assert {record.key: record.value for record in records if type(record) is Key} == before
+                    assert {record.key: record.value for record in records if type(record) is KeyRecord} == before
                     checked += 1
             elif not before and rng.random() < 0.1:
                 walk.close()
@@ -202,18 +202,18 @@ def test_any_number_of_snapshots_go_on_at_once_and_may_break_off(rng: random.Ran
         walk.close()
     while remains:
         remains.free(1000)
-    assert all(Walk.begin(database.data) for _ in range(3))
-    assert Walk.begin(database.data) is None
+    assert all(KeyspaceSnapshot.begin(database.data) for _ in range(3))
+    assert KeyspaceSnapshot.begin(database.data) is None
 
 
 def test_native_handlers_note_what_they_use() -> None:
     redis = Harness(settings={"maxmemory-policy": "allkeys-lru"})
     redis.run("MSET", "a", 1, "b", 2)
     redis.advance(5000)
-    redis.node.access.tick()
-    assert serve(redis.node.databases[0].data, [b"GET", b"a"], redis.node.now_ms)
-    assert serve(redis.node.databases[0].data, [b"TTL", b"b"], redis.node.now_ms)
-    assert serve(redis.node.databases[0].data, [b"SET", b"c", b"3"], redis.node.now_ms)
+    redis.node.key_access.tick()
+    assert run_handler(redis.node.databases[0].data, [b"GET", b"a"], redis.node.now_ms)
+    assert run_handler(redis.node.databases[0].data, [b"TTL", b"b"], redis.node.now_ms)
+    assert run_handler(redis.node.databases[0].data, [b"SET", b"c", b"3"], redis.node.now_ms)
     redis.advance(2000)
     assert [redis.run("OBJECT", "IDLETIME", key) for key in "abc"] == [2, 7, 2]
 
@@ -222,7 +222,7 @@ def test_native_handlers_count_uses_as_python_does() -> None:
     redis = Harness(settings={"maxmemory-policy": "allkeys-lfu"})
     redis.run("SET", "k", "v")
     for _ in range(300):
-        serve(redis.node.databases[0].data, [b"GET", b"k"], redis.node.now_ms)
+        run_handler(redis.node.databases[0].data, [b"GET", b"k"], redis.node.now_ms)
     grown = redis.run("OBJECT", "FREQ", "k")
     assert 5 < grown < 40
     redis.advance(3 * 60_000)
@@ -236,5 +236,5 @@ def test_uses_are_counted_whatever_the_factor(factor: int) -> None:
     redis.run("SET", "k", "v")
     for frequency in range(256):
         redis.run("RESTORE", "k", 0, redis.run("DUMP", "k"), "REPLACE", "FREQ", frequency)
-        assert serve(redis.node.databases[0].data, [b"GET", b"k"], redis.node.now_ms)
+        assert run_handler(redis.node.databases[0].data, [b"GET", b"k"], redis.node.now_ms)
         assert redis.run("OBJECT", "FREQ", "k") in (frequency, min(frequency + 1, 255))

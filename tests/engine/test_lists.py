@@ -7,8 +7,8 @@ from random import Random
 import pytest
 
 from hashslot.node.text.numbers import INT_MAX, INT_MIN
-from tests.engine.handler_comparison import chance
-from tests.engine.ordered_comparison import Ordered
+from tests.engine.handler_comparison import seeded_random
+from tests.engine.ordered_comparison import OrderedValueComparison
 
 _KEYS = (b"a", b"b", b"c")
 _ELEMENTS = (
@@ -40,9 +40,9 @@ def _request(random: Random, key: bytes, grows: bool) -> list[bytes]:
 
 
 def test_random_requests_do_the_same() -> None:
-    random = chance("lists")
+    random = seeded_random("lists")
     for size in (-2, -2, -1, -5, INT_MIN, 0, 5, 128, INT_MAX):
-        twins = Ordered(random, {"list-max-listpack-size": size})
+        twins = OrderedValueComparison(random, {"list-max-listpack-size": size})
         grows = True
         for _ in range(1000):
             grows ^= random.random() < 0.01
@@ -51,10 +51,10 @@ def test_random_requests_do_the_same() -> None:
 
 @pytest.mark.parametrize("size", [3, 100, 2000])
 def test_a_queue_is_served_natively_while_it_grows_and_shrinks(size: int) -> None:
-    twins = Ordered(chance("queues"))
+    twins = OrderedValueComparison(seeded_random("queues"))
     for number in range(3000):
-        twins.serve(b"LPUSH", b"queue", b"%d" % number * size, look=number % 500 == 0)
+        twins.serve(b"LPUSH", b"queue", b"%d" % number * size, compare_value=number % 500 == 0)
     for number in range(2900):
-        twins.serve(b"RPOP", b"queue", look=number % 500 == 0)
-        twins.serve(b"LRANGE", b"queue", b"0", b"9", look=False)
+        twins.serve(b"RPOP", b"queue", compare_value=number % 500 == 0)
+        twins.serve(b"LRANGE", b"queue", b"0", b"9", compare_value=False)
     assert twins.declined.total() < 5

@@ -6,18 +6,18 @@ import pytest
 
 from hashslot.node.engine import resp
 from hashslot.node.engine.choice import NATIVE
-from tests.engine.socketless import Replica, Stage, Transport
+from tests.engine.socketless import ClientTransport, ReplicaTransport, SocketlessServer
 
 LONG = bytes(range(251)) * 10_000
 OTHER = LONG[::-1]
-PIECE = 200_000
+CHUNK_SIZE = 200_000
 
 
-def send(stage: Stage, client: Transport, data: bytes) -> bytes:
+def send(stage: SocketlessServer, client: ClientTransport, data: bytes) -> bytes:
     """The replies."""
-    for at in range(0, len(data), PIECE):
-        client.protocol.data_received(data[at : at + PIECE])
-    stage.turns.turn()
+    for at in range(0, len(data), CHUNK_SIZE):
+        client.protocol.data_received(data[at : at + CHUNK_SIZE])
+    stage.fake_loop.run_pending()
     return client.take()
 
 
@@ -36,16 +36,16 @@ def send(stage: Stage, client: Transport, data: bytes) -> bytes:
     ],
 )
 def test_they_are_kept_as_sent(requests: list[list[bytes]], copied: bool, follows: bool) -> None:
-    stage = Stage(None, 1_000)
-    client = Transport(stage)
-    replica = Replica(stage) if follows else None
-    stage.turns.turn()
-    replies = send(stage, client, b"".join(map(resp.request, requests)))
+    stage = SocketlessServer(None, 1_000)
+    client = ClientTransport(stage)
+    replica = ReplicaTransport(stage) if follows else None
+    stage.fake_loop.run_pending()
+    replies = send(stage, client, b"".join(map(resp.encode_request, requests)))
     assert replies.count(b"\r\n") == len(requests) and b"-" not in replies
-    value = stage.node.databases[0].keys_of(b"k")[b"k"]
+    value = stage.node.databases[0].get_mapping(b"k")[b"k"]
     if NATIVE:
         assert (value.__alloc__() == len(value) + 1) == copied, "one that was received has room for more"
     for expected in (LONG, LONG + b"more"):
         stages = [stage] if replica is None else [stage, replica.stage]
-        assert [bytes(one.node.databases[0].keys_of(b"k")[b"k"]) == expected for one in stages] == [True] * len(stages)
-        send(stage, client, resp.request([b"APPEND", b"k", b"more"]))
+        assert [bytes(one.node.databases[0].get_mapping(b"k")[b"k"]) == expected for one in stages] == [True] * len(stages)
+        send(stage, client, resp.encode_request([b"APPEND", b"k", b"more"]))

@@ -11,40 +11,40 @@ from random import Random
 import pytest
 
 from hashslot.node.engine import resp
-from tests.commands.harness import encoded
-from tests.engine.engine_pair import pair
-from tests.engine.random_scripts import Script, Step, script
+from tests.commands.harness import encode_argument
+from tests.engine.engine_pair import engine_pair
+from tests.engine.random_scripts import Script, Step, generate_script
 from tests.engine.test_engine_equivalence import REQUESTS
-from tests.oracle.random_requests import DRAWN_AT_RANDOM
+from tests.oracle.random_requests import RANDOM_REPLY_COMMANDS
 from tests.persistence.payloads import payloads
-from tests.persistence.test_restore_fuzz import USES, restoring, uses_of
+from tests.persistence.test_restore_fuzz import USES, make_restore_request, requests_for_type
 from tests.protocol.test_real_servers import ERRORS, FINE
-from tests.protocol.test_requests import BAD, BEHIND_A_BAD_LINE_BREAK, WHOLE
+from tests.protocol.test_requests import BAD, TYPE_BYTE_WITHOUT_CRLF, WHOLE
 from tests.seeds import FUZZ_SEED
 
 _CASES = 50
 """In a script."""
 _START: Script = [
     ("alone", 1 << 20, []),
-    ("send", -1, [resp.request([b"CONFIG", b"SET", b"proto-max-bulk-len", b"1048576"])]),
+    ("send", -1, [resp.encode_request([b"CONFIG", b"SET", b"proto-max-bulk-len", b"1048576"])]),
 ]
 """What is damaged must not make a server allocate much."""
 _KNOWN = [data for table in (ERRORS, FINE) for data in table.values()]
 _KNOWN += [data for data, _ in WHOLE.values()] + [data for data, _, _ in BAD.values()]
 _SIGNS = b"*$+:-~>%|(=#,_\r\n 019a\0\xff"
 
-_OWN = (*DRAWN_AT_RANDOM, "MEMORY")
+_ENGINE_SPECIFIC = (*RANDOM_REPLY_COMMANDS, "MEMORY")
 """Draws, and sizes: each engine has its own."""
 
 
 def _play(scripts: Iterable[Script]) -> None:
-    with pair() as both:
+    with engine_pair() as both:
         for steps in scripts:
-            if both.fails(steps):
-                pytest.fail(f"HASHSLOT_FUZZ_SEED={FUZZ_SEED}:\n{both.story(steps)}", pytrace=False)
+            if both.is_failing(steps):
+                pytest.fail(f"HASHSLOT_FUZZ_SEED={FUZZ_SEED}:\n{both.describe_failure(steps)}", pytrace=False)
 
 
-def _damaged(random: Random, data: bytes) -> bytes:
+def _corrupt(random: Random, data: bytes) -> bytes:
     changed = bytearray(data)
     for _ in range(random.choice((0, 1, 1, 2, 5))):
         at = random.randrange(len(changed) or 1)
@@ -63,12 +63,12 @@ def _damaged(random: Random, data: bytes) -> bytes:
 def _bad_requests(seed: str) -> Script:
     """Each case comes from a client of its own."""
     random = Random(seed)
-    usual = [step for step in script(seed) if step[0] == "send" and step[2]]
+    usual = [step for step in generate_script(seed) if step[0] == "send" and step[2]]
     steps: list[Step] = list(_START)
     for client in range(_CASES):
         parts = [random.choice(_KNOWN) for _ in range(random.randrange(3))] + random.choice(usual)[2][:5]
-        data = _damaged(random, b"".join(parts))
-        if BEHIND_A_BAD_LINE_BREAK.search(data):
+        data = _corrupt(random, b"".join(parts))
+        if TYPE_BYTE_WITHOUT_CRLF.search(data):
             continue
         cut = random.randrange(len(data) + 1) if random.random() < 0.5 else 0
         steps += [("send", client, [data[:cut]]), ("send", client, [data[cut:]])]
@@ -86,8 +86,8 @@ def test_damaged_payloads() -> None:
         random = Random(f"{FUZZ_SEED} payloads {number}")
         steps: list[Step] = []
         for _ in range(_CASES):
-            requests = [restoring(random, bodies), *uses_of(random.choice(list(USES)))]
-            steps.append(("send", 0, [resp.request(list(map(encoded, one))) for one in requests if one[0] not in _OWN]))
+            requests = [make_restore_request(random, bodies), *requests_for_type(random.choice(list(USES)))]
+            steps.append(("send", 0, [resp.encode_request(list(map(encode_argument, one))) for one in requests if one[0] not in _ENGINE_SPECIFIC]))
         return [*_START, *steps, ("end", 0, [])]
 
     _play(map(drawn, range(REQUESTS // 1000)))

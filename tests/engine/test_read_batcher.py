@@ -11,10 +11,10 @@ from hashslot.node.engine.choice import NATIVE
 pytestmark = pytest.mark.skipif(not NATIVE, reason="the native engine is not in use")
 
 NOW = 1_700_000_000_000
-IN_TURN = [*range(50)] * 4
+ROUND_ROBIN = [*range(50)] * 4
 
 
-def after(clients: list[int], *, at_once: int):
+def batcher_after_reads(clients: list[int], *, at_once: int):
     """These clients were read one after the other, and at most so many were ready at a time."""
     from hashslot.node.engine.native.core import Crowd
 
@@ -26,7 +26,7 @@ def after(clients: list[int], *, at_once: int):
 
 
 def test_a_few_of_many_clients_wait_for_others() -> None:
-    crowd = after(IN_TURN, at_once=50)
+    crowd = batcher_after_reads(ROUND_ROBIN, at_once=50)
     assert [crowd.is_worth_waiting(ready, NOW) for ready in (0, 7, 8, 50)] == [True, True, False, False]
 
 
@@ -35,16 +35,16 @@ def test_a_few_of_many_clients_wait_for_others() -> None:
     [
         pytest.param([0] * 200, 1, id="one-client"),
         pytest.param([*range(16)] * 20, 16, id="few-clients"),
-        pytest.param(IN_TURN, 4, id="few-callers-that-go-round-a-pool"),
-        pytest.param([one for other in IN_TURN for one in (other, 99)], 50, id="a-quick-client-among-many"),
+        pytest.param(ROUND_ROBIN, 4, id="few-callers-that-go-round-a-pool"),
+        pytest.param([one for other in ROUND_ROBIN for one in (other, 99)], 50, id="a-quick-client-among-many"),
     ],
 )
 def test_clients_that_wait_for_the_node_alone_are_served_at_once(clients: list[int], at_once: int) -> None:
-    assert not after(clients, at_once=at_once).is_worth_waiting(1, NOW)
+    assert not batcher_after_reads(clients, at_once=at_once).is_worth_waiting(1, NOW)
 
 
 def test_a_crowd_that_has_left_is_not_waited_for() -> None:
-    crowd = after(IN_TURN, at_once=50)
+    crowd = batcher_after_reads(ROUND_ROBIN, at_once=50)
     assert not crowd.is_worth_waiting(1, NOW + 1000)
     crowd.waited(3)
     assert crowd.is_worth_waiting(1, NOW)

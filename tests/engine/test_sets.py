@@ -8,8 +8,8 @@ from random import Random
 import pytest
 
 from hashslot.node.engine import resp
-from tests.engine.handler_comparison import chance, core, drawn, one_of
-from tests.engine.value_comparison import Collections
+from tests.engine.handler_comparison import core, one_of, random_request, seeded_random
+from tests.engine.value_comparison import ValueComparison
 
 _KEYS = (b"a", b"b")
 _NUMBERS = (
@@ -58,11 +58,11 @@ DEL KEY
     ("numbers", "entries", "rare"), [(0, 5, 0.02), (5, 20, 0.02), (20, 5, 0.02), (512, 128, 0.02), (512, 128, 0)]
 )
 def test_random_requests_do_the_same(numbers: int, entries: int, rare: float) -> None:
-    random = chance(f"sets {numbers} {entries}")
-    twins = Collections({"set-max-intset-entries": numbers, "set-max-listpack-entries": entries})
+    random = seeded_random(f"sets {numbers} {entries}")
+    twins = ValueComparison({"set-max-intset-entries": numbers, "set-max-listpack-entries": entries})
     for _ in range(3000):
         table = _RARE if random.random() < rare else _REQUESTS
-        twins.serve(*drawn(random, table, _WORDS), protocol=random.choice((2, 3)), look=random.random() < 0.3)
+        twins.serve(*random_request(random, table, _WORDS), protocol=random.choice((2, 3)), compare_value=random.random() < 0.3)
     for key in _KEYS:
         twins.compare(key)
     if not rare:
@@ -72,27 +72,27 @@ def test_random_requests_do_the_same(numbers: int, entries: int, rare: float) ->
 _SIZES = {"numbers": 100, "text": 100, "small table": 100, "big table": 500}
 
 
-def _filled(form: str) -> Collections:
+def _make_set(form: str) -> ValueComparison:
     """A set of this form at the key `k` on both."""
-    twins = Collections()
+    twins = ValueComparison()
     names = [b"%d" % number if form == "numbers" else b"member %d" % number for number in range(_SIZES[form])]
     if form.endswith("table"):
         names[0] = b"x" * 65
     twins.plain.run("SADD", "k", *names)
-    twins.copy()
+    twins.copy_to_native()
     return twins
 
 
 @pytest.mark.parametrize("form", _SIZES)
 def test_pop_takes_a_member_and_tells_which(form: str) -> None:
-    random = chance(f"pops {form}")
-    twins = _filled(form)
+    random = seeded_random(f"pops {form}")
+    twins = _make_set(form)
     plain = twins.plain.node.databases[0].slots[0]
     while b"k" in plain:
-        reply, changes, told, *_ = core.serve(twins.keyspace, [b"SPOP", b"k"])
+        reply, changes, told, *_ = core.run_handler(twins.keyspace, [b"SPOP", b"k"])
         member = reply.partition(b"\r\n")[2][:-2]
         assert member in plain[b"k"]
-        assert (changes, told) == (1, resp.request([b"SREM", b"k", member]))
+        assert (changes, told) == (1, resp.encode_request([b"SREM", b"k", member]))
         twins.plain.run("SREM", "k", member)
         if random.random() < 0.5:
             one = b"%d" % random.randrange(50)
@@ -103,17 +103,17 @@ def test_pop_takes_a_member_and_tells_which(form: str) -> None:
                 random.choice(plain[b"k"].members() if b"k" in plain else [one]),
             )
         twins.compare(b"k")
-    assert core.serve(twins.keyspace, [b"SPOP", b"k"])[0] == b"$-1\r\n"
+    assert core.run_handler(twins.keyspace, [b"SPOP", b"k"])[0] == b"$-1\r\n"
 
 
 @pytest.mark.parametrize("form", _SIZES)
 def test_each_member_is_equally_likely(form: str) -> None:
     size = _SIZES[form]
     drawn: Counter[bytes] = Counter()
-    twins = _filled(form)
+    twins = _make_set(form)
     for _ in range(100 * size):
-        member = core.serve(twins.keyspace, [b"SPOP", b"k"])[0].partition(b"\r\n")[2][:-2]
+        member = core.run_handler(twins.keyspace, [b"SPOP", b"k"])[0].partition(b"\r\n")[2][:-2]
         drawn[member] += 1
-        core.serve(twins.keyspace, [b"SADD", b"k", member])
+        core.run_handler(twins.keyspace, [b"SADD", b"k", member])
     assert len(drawn) == size
     assert 40 < min(drawn.values()) <= max(drawn.values()) < 180  # of 100; six times the usual distance

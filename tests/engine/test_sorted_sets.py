@@ -6,8 +6,8 @@ from random import Random
 
 import pytest
 
-from tests.engine.handler_comparison import chance
-from tests.engine.ordered_comparison import Ordered
+from tests.engine.handler_comparison import seeded_random
+from tests.engine.ordered_comparison import OrderedValueComparison
 
 _MEMBERS = {b"small": 20, b"odd": 140, b"big": 4000}
 """By key, how many different members it may have."""
@@ -49,9 +49,9 @@ def _request(random: Random, key: bytes) -> list[bytes]:
 
 
 def test_random_requests_do_the_same() -> None:
-    random = chance("sorted sets")
+    random = seeded_random("sorted sets")
     for entries, size in ((128, 64), (128, 64), (128, 64), (0, 64), (5, 64), (128, 1), (300, 10000), (100, 0)):
-        twins = Ordered(random, {"zset-max-listpack-entries": entries, "zset-max-listpack-value": size})
+        twins = OrderedValueComparison(random, {"zset-max-listpack-entries": entries, "zset-max-listpack-value": size})
         for _ in range(500):
             twins.serve(*_request(random, b"small"), protocol=random.choice((2, 3)))
             twins.serve(*_request(random, b"odd"), protocol=random.choice((2, 3)))
@@ -59,30 +59,30 @@ def test_random_requests_do_the_same() -> None:
 
 @pytest.mark.parametrize("scores", [1, 5, 100, 100_000])
 def test_a_big_one_stays_in_order(scores: int) -> None:
-    random = chance("big sorted sets")
-    twins = Ordered(random)
+    random = seeded_random("big sorted sets")
+    twins = OrderedValueComparison(random)
     pairs = [one for member in range(0, 4000, 3) for one in (b"%d" % random.randrange(scores), b"%d" % member)]
     for at in range(0, len(pairs), 60):
-        twins.serve(b"ZADD", b"big", *pairs[at : at + 60], look=False)
+        twins.serve(b"ZADD", b"big", *pairs[at : at + 60], compare_value=False)
     for turn in range(2000):
         request = _request(random, b"big")
         if random.random() < 0.6:
             request = [b"ZADD", b"big", b"%d" % random.randrange(scores), _member(random, b"big")]
-        twins.serve(*request, protocol=random.choice((2, 3)), look=turn % 100 == 0)
-    members = list(twins.of_python(b"big").lookup())
+        twins.serve(*request, protocol=random.choice((2, 3)), compare_value=turn % 100 == 0)
+    members = list(twins.python_value(b"big").as_mapping())
     random.shuffle(members)
     while members:
-        twins.serve(b"ZREM", b"big", *members[:9], look=len(members) % 100 == 0)
-        twins.serve(b"ZRANK", b"big", members[-1], look=False)
+        twins.serve(b"ZREM", b"big", *members[:9], compare_value=len(members) % 100 == 0)
+        twins.serve(b"ZRANK", b"big", members[-1], compare_value=False)
         del members[:9]
     twins.compare(b"big", "all are gone")
 
 
 def test_a_leaderboard_is_served_natively_while_it_grows() -> None:
-    random = chance("leaderboards")
-    twins = Ordered(random)
+    random = seeded_random("leaderboards")
+    twins = OrderedValueComparison(random)
     for turn in range(6000):
         player = b"player:%d" % random.randrange(3000)
-        twins.serve(b"ZINCRBY", b"board", b"%d" % random.randrange(50), player, look=turn % 1000 == 0)
-        twins.serve(b"ZREVRANGE", b"board", b"0", b"9", b"WITHSCORES", look=False)
+        twins.serve(b"ZINCRBY", b"board", b"%d" % random.randrange(50), player, compare_value=turn % 1000 == 0)
+        twins.serve(b"ZREVRANGE", b"board", b"0", b"9", b"WITHSCORES", compare_value=False)
     assert twins.declined.total() < 20

@@ -8,8 +8,8 @@ import pytest
 
 from hashslot.node.text.numbers import LLONG_MAX
 from tests.commands.harness import START_MS
-from tests.engine.handler_comparison import chance
-from tests.engine.ordered_comparison import Ordered
+from tests.engine.handler_comparison import seeded_random
+from tests.engine.ordered_comparison import OrderedValueComparison
 
 _KEYS = (b"a", b"b", b"c")
 _VALUES = (
@@ -43,9 +43,9 @@ _SIZES = (
 
 
 def test_random_requests_do_the_same() -> None:
-    random = chance("streams")
+    random = seeded_random("streams")
     for entries, size in _SIZES:
-        twins = Ordered(random, {"stream-node-max-entries": entries, "stream-node-max-bytes": size})
+        twins = OrderedValueComparison(random, {"stream-node-max-entries": entries, "stream-node-max-bytes": size})
         for _ in range(1000):
             twins.serve(*_request(random), protocol=random.choice((2, 3)))
             if random.random() < 0.1:
@@ -54,8 +54,8 @@ def test_random_requests_do_the_same() -> None:
 
 @pytest.mark.parametrize("options", [(), (b"MAXLEN", b"~", b"1000"), (b"MAXLEN", b"1000")])
 def test_a_log_is_served_natively_while_it_grows(options: tuple[bytes, ...]) -> None:
-    twins = Ordered(chance("logs"))
+    twins = OrderedValueComparison(seeded_random("logs"))
     for turn in range(3000):
-        twins.serve(b"XADD", b"log", *options, b"*", b"level", b"info", b"turn", b"%d" % turn, look=turn % 500 == 0)
+        twins.serve(b"XADD", b"log", *options, b"*", b"level", b"info", b"turn", b"%d" % turn, compare_value=turn % 500 == 0)
         twins.plain.advance(turn % 2)
     assert twins.declined.total() < 3

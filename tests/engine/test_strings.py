@@ -6,8 +6,8 @@ from random import Random
 
 import pytest
 
-from tests.engine.handler_comparison import Twins, chance, drawn, one_of, some_of
-from tests.engine.value_comparison import Collections
+from tests.engine.handler_comparison import HandlerComparison, one_of, random_request, seeded_random, some_of
+from tests.engine.value_comparison import ValueComparison
 
 _KEYS = (b"a", b"b", b"a longer key", b"k" * 300, b"")
 _NUMBERS = (b"0", b"1", b"-1", b"10", b"-7", b"100", b"9223372036854775807", b"-9223372036854775808", b"9223372036854775808")
@@ -78,18 +78,18 @@ PERSIST KEY
 
 
 def test_random_requests_do_the_same() -> None:
-    random = chance("strings")
+    random = seeded_random("strings")
     for _ in range(20):
-        twins = Collections()
+        twins = ValueComparison()
         for _ in range(300):
-            twins.serve(*drawn(random, _REQUESTS, _WORDS), protocol=random.choice((2, 3)))
+            twins.serve(*random_request(random, _REQUESTS, _WORDS), protocol=random.choice((2, 3)))
             if random.random() < 0.05:
                 twins.plain.advance(random.randint(1, 3000))
         for key in _KEYS:
             twins.compare(key)
 
 
-_USUAL = """
+_FAST_PATH_REQUESTS = """
 SET k v | SET k 12 | SET k v EX 10 | SET k v PX 10 NX | SET k v XX KEEPTTL | SET k v GET | SETEX k 10 v | SETNX k v | GET k
 GET none | MGET {k}1 {k}2 | MSET {k}1 v {k}2 12 | INCR n | DECR n | INCRBY n 5 | DECRBY n 5 | INCR new | APPEND k v
 APPEND long v | APPEND new v | SET long v | GET long | STRLEN k | GETRANGE k 0 -1 | EXISTS k none | DEL k none | UNLINK long
@@ -97,9 +97,9 @@ EXPIRE k 10 | EXPIRE none 10 | PEXPIRE k 10 | TTL k | PTTL k | TYPE k | TYPE lon
 """
 
 
-@pytest.mark.parametrize("request_text", _USUAL.strip().replace("\n", " | ").split(" | "))
+@pytest.mark.parametrize("request_text", _FAST_PATH_REQUESTS.strip().replace("\n", " | ").split(" | "))
 def test_usual_requests_are_served(request_text: str) -> None:
-    twins = Twins()
+    twins = HandlerComparison()
     for before in ("SET k text", "SET n 5", "SET long text", "APPEND long er"):
         assert twins.run(*before.encode().split())
     assert twins.run(*request_text.encode().split())

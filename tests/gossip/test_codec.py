@@ -16,18 +16,18 @@ from hashslot.gossip.codec import HEADER_BYTES, LIGHT_HEADER_BYTES, decode, enco
 from hashslot.gossip.fields import CodecError
 from hashslot.gossip.ids import ClientAddress, NodeId, ShardId
 from hashslot.gossip.messages import (
+    BusHeader,
     Extensions,
     Fail,
     FailoverAuthAck,
     FailoverAuthRequest,
     GossipEntry,
-    Header,
     LightPublish,
     Message,
     MessageFlag,
     MessageType,
     MfStart,
-    Module,
+    ModuleMessage,
     NodeFlag,
     Ping,
     Publish,
@@ -42,7 +42,7 @@ ips = st.one_of(st.ip_addresses(v=4).map(str), st.ip_addresses(v=6).map(str), st
 node_flags = u16.map(NodeFlag)
 bitmaps = st.binary(min_size=2048, max_size=2048)
 headers = st.builds(
-    Header, sender=ids, port=u16, bus_port=u16, flags=node_flags, current_epoch=u64, config_epoch=u64, offset=u64,
+    BusHeader, sender=ids, port=u16, bus_port=u16, flags=node_flags, current_epoch=u64, config_epoch=u64, offset=u64,
     slots=bitmaps, primary=st.none() | ids.filter(lambda node: node != "0" * 40), ip=ips, secondary_port=u16,
     cluster_ok=st.booleans(), message_flags=st.integers(0, 255).map(lambda n: MessageFlag(n) | MessageFlag.EXTENSIONS),
 )
@@ -57,7 +57,7 @@ extensions = st.builds(
     Extensions, hostname=hostnames, human_nodename=nodenames, shard_id=st.none() | ids.map(ShardId),
     forgotten=st.lists(st.tuples(ids, u64), max_size=3).map(tuple),
     unknown=st.lists(st.tuples(st.integers(8, 65535), aligned), max_size=3).map(tuple),
-    for_clients=st.builds(
+    client_address=st.builds(
         ClientAddress, ipv4=st.none() | st.ip_addresses(v=4).map(str), ipv6=st.none() | st.ip_addresses(v=6).map(str),
         port=u16, tls_port=u16,
     ),
@@ -74,16 +74,16 @@ messages = st.one_of(
     st.builds(FailoverAuthAck, header=headers),
     st.builds(Update, header=headers, config_epoch=u64, node=ids, slots=bitmaps),
     st.builds(MfStart, header=headers),
-    st.builds(Module, header=headers, module_id=u64, kind=st.integers(0, 255), payload=st.binary()),
+    st.builds(ModuleMessage, header=headers, module_id=u64, kind=st.integers(0, 255), payload=st.binary()),
 )
 
 ME = NodeId("0123456789abcdef" * 2 + "01234567")
 OTHER = NodeId("f" * 40)
 
 
-def header(**fields: object) -> Header:
+def header(**fields: object) -> BusHeader:
     base = {"sender": ME, "port": 7000, "bus_port": 17000, "flags": NodeFlag.PRIMARY | NodeFlag.MYSELF}
-    return Header(**(base | fields))  # type: ignore[arg-type]
+    return BusHeader(**(base | fields))  # type: ignore[arg-type]
 
 
 @settings(max_examples=300, deadline=None)
@@ -127,7 +127,7 @@ def test_what_valkey_91_says_in_pings() -> None:
     assert NodeFlag.LIGHT_HEADER in names.header.flags
     own = decode(FRAMES["valkey91_ping_own_extensions"])
     assert isinstance(own, Ping)
-    assert own.extensions.for_clients == ClientAddress("127.0.0.9", "::1", 7777)
+    assert own.extensions.client_address == ClientAddress("127.0.0.9", "::1", 7777)
     assert own.extensions.unknown == ((8, b"az-1" + bytes(4)),), "its zone"
     forgotten = decode(FRAMES["valkey91_ping_forgotten"])
     assert isinstance(forgotten, Ping)
@@ -174,7 +174,7 @@ def test_unknown_node_flags_are_kept() -> None:
         (Update(header(), 1, OTHER, bytes(2048)), 2256 + 2096),
         (Publish(header(), b"c", b"mm"), 2256 + 11),
         (LightPublish(b"c", b"mm"), LIGHT_HEADER_BYTES + 11),
-        (Module(header(), 1, 2, b"abc"), 2256 + 16),
+        (ModuleMessage(header(), 1, 2, b"abc"), 2256 + 16),
         (MfStart(header()), 2256),
     ],
 )
@@ -197,8 +197,8 @@ def test_lengths_are_those_of_the_format(message: Message, length: int) -> None:
         (Ping(MessageType.PING, header(), (), Extensions(hostname="a_b")), "as a name"),
         (Ping(MessageType.PING, header(), (), Extensions(human_nodename="a b")), "as a name"),
         (Ping(MessageType.PING, header(), (), Extensions(forgotten=((OTHER, 1),) * 4097)), "4097 extensions"),
-        (Ping(MessageType.PING, header(), (), Extensions(for_clients=ClientAddress("::1"))), "no IPv4 address"),
-        (Ping(MessageType.PING, header(), (), Extensions(for_clients=ClientAddress(None, "fe80::1%eth0"))), "no IPv6"),
+        (Ping(MessageType.PING, header(), (), Extensions(client_address=ClientAddress("::1"))), "no IPv4 address"),
+        (Ping(MessageType.PING, header(), (), Extensions(client_address=ClientAddress(None, "fe80::1%eth0"))), "no IPv6"),
     ],
 )
 def test_what_has_no_bytes_is_refused_with_the_reason(message: Message, reason: str) -> None:

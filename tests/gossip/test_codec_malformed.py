@@ -13,14 +13,14 @@ from hashslot.gossip.codec import MAX_FRAME_BYTES, MAX_PING_BYTES, decode, encod
 from hashslot.gossip.fields import CodecError
 from hashslot.gossip.ids import NodeId
 from hashslot.gossip.messages import (
+    BusHeader,
     Extensions,
     GossipEntry,
-    Header,
     LightPublish,
     Message,
     MessageFlag,
     MessageType,
-    Module,
+    ModuleMessage,
     NodeFlag,
     Ping,
     Publish,
@@ -28,13 +28,13 @@ from hashslot.gossip.messages import (
 
 REAL = {path.stem: bytes.fromhex(path.read_text()) for path in (Path(__file__).parent / "frames").glob("*.hex")}
 ME, OTHER = NodeId("ab" * 20), NodeId("cd" * 20)
-HEADER = Header(ME, 7000, 17000, NodeFlag.PRIMARY)
+HEADER = BusHeader(ME, 7000, 17000, NodeFlag.PRIMARY)
 PING = encode(Ping(MessageType.PING, HEADER, (GossipEntry(OTHER, 1, 2, "10.0.0.1", 1, 2, NodeFlag.NONE),)))
 NAMED = encode(
     Ping(MessageType.PING, HEADER, (), Extensions("host", "name", None, ((OTHER, 60),), ((9, b"12345678"),)))
 )
 COUNTS = st.integers(0, 65535)
-SAMPLES = REAL | {"module": encode(Module(HEADER, 1, 2, b"data")), "named": NAMED}
+SAMPLES = REAL | {"module": encode(ModuleMessage(HEADER, 1, 2, b"data")), "named": NAMED}
 
 
 def decode_or_refuse(frame: bytes) -> Message | None:

@@ -6,16 +6,16 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.interop.test_mixed_cluster import Mixed
+from tests.interop.test_mixed_cluster import MixedCluster
 
 
 @pytest.fixture(scope="package")
-def all_kinds(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Mixed]:
+def all_kinds(tmp_path_factory: pytest.TempPathFactory) -> Iterator[MixedCluster]:
     """Three primaries and four replicas of all kinds."""
-    cluster = Mixed(tmp_path_factory.mktemp("mixed"))
+    cluster = MixedCluster(tmp_path_factory.mktemp("mixed"))
     try:
         cluster.start_all()
-        cluster.link()
+        cluster.form_cluster()
         yield cluster
     finally:
         for node in cluster.nodes.values():

@@ -24,12 +24,12 @@ from tests.servers import ServerProcess, start, start_all
 BOUNDS = [(0, 5460), (5461, 10922), (10923, 16383)]
 
 
-def words(client: Any, *command: Any) -> list[list[str]]:
+def reply_fields(client: Any, *command: Any) -> list[list[str]]:
     """A reply of lines, each in words."""
     return [line.split() for line in client.execute_command(*command).decode().splitlines()]
 
 
-def key_of(shard: int, number: int = 0) -> bytes:
+def key_in_shard(shard: int, number: int = 0) -> bytes:
     """The `number`th key of a series whose slots are all that shard's."""
     first, last = BOUNDS[shard]
     tag = 0
@@ -38,7 +38,7 @@ def key_of(shard: int, number: int = 0) -> bytes:
     return b"{%d}:%d" % (tag, number)
 
 
-class Shards:
+class ProcessCluster:
     """nodes: primaries first, then replicas, each (kind, number of its primary)."""
 
     def __init__(
@@ -57,12 +57,12 @@ class Shards:
         self.nodes: list[ServerProcess] = []
         try:
             self.nodes = start_all([*primaries, *(kind for kind, _ in replicas)], folder, *self.options)
-            self._link(len(primaries))
+            self._form_cluster(len(primaries))
         except BaseException:
             self.close()
             raise
 
-    def _link(self, primaries: int) -> None:
+    def _form_cluster(self, primaries: int) -> None:
         for at, node in enumerate(self.nodes):
             node.client.execute_command("CLUSTER", "SET-CONFIG-EPOCH", at + 1)
             if at < primaries:
@@ -70,27 +70,27 @@ class Shards:
         for node in self.nodes[1:]:
             node.client.execute_command("CLUSTER", "MEET", "127.0.0.1", self.nodes[0].port)
         count = len(self.nodes)
-        until(lambda: all(self.knows(node, count) for node in self.nodes), "everyone known everywhere", 30)
+        until(lambda: all(self.knows_all(node, count) for node in self.nodes), "everyone known everywhere", 30)
         for at in range(primaries, count):
             primary = self.nodes[self.shard_of[at]]
             self.nodes[at].client.execute_command("CLUSTER", "REPLICATE", self.id_of(primary))
         self.until_healthy()
 
     @staticmethod
-    def knows(node: ServerProcess, count: int) -> bool:
-        lines = words(node.client, "CLUSTER", "NODES")
+    def knows_all(node: ServerProcess, count: int) -> bool:
+        lines = reply_fields(node.client, "CLUSTER", "NODES")
         return len(lines) == count and not any("handshake" in line[2] for line in lines)
 
     def until_healthy(self) -> None:
         """Every node says ok and no failure, replicas are in sync and have an offset."""
         for shard in range(3):
-            key = key_of(shard)
-            until(lambda key=key, shard=shard: self.writable(self.nodes[shard], key), "writable", 30)
+            key = key_in_shard(shard)
+            until(lambda key=key, shard=shard: self.is_writable(self.nodes[shard], key), "writable", 30)
         for node in self.running():
             until(lambda node=node: self._is_healthy(node), f"{node.kind} {node.port} healthy", 30)
 
     def _is_healthy(self, node: ServerProcess) -> bool:
-        lines = words(node.client, "CLUSTER", "NODES")
+        lines = reply_fields(node.client, "CLUSTER", "NODES")
         replicates = node.info()["role"] == "master" or (
             node.info()["master_link_status"] == "up" and node.info()["slave_repl_offset"] > 0
         )
@@ -105,12 +105,12 @@ class Shards:
         return str(node.client.execute_command("CLUSTER", "MYID").decode())
 
     @staticmethod
-    def direct(node: ServerProcess) -> Any:
+    def client_without_retries(node: ServerProcess) -> Any:
         """A client that tries once."""
         return node.connect(retry=Retry(NoBackoff(), 0))
 
     @staticmethod
-    def writable(node: ServerProcess, key: bytes) -> bool:
+    def is_writable(node: ServerProcess, key: bytes) -> bool:
         """Whether the node takes a write of this key."""
         try:
             return bool(node.client.set(key, b"written"))
@@ -120,14 +120,14 @@ class Shards:
     def seconds_until_writable(self, at: int, key: bytes, timeout_s: float = 30.0) -> float:
         """How long until this node takes a write of the key, from now."""
         began = time.monotonic()
-        with Shards.direct(self.nodes[at]) as client:
+        with ProcessCluster.client_without_retries(self.nodes[at]) as client:
             while time.monotonic() - began < timeout_s:
                 try:
                     if client.set(key, b"written"):
                         return time.monotonic() - began
                 except redis.RedisError:
                     time.sleep(0.005)
-        raise AssertionError(f"{self.nodes[at].kind} is not writable after {timeout_s} s:\n{self.tails()}")
+        raise AssertionError(f"{self.nodes[at].kind} is not writable after {timeout_s} s:\n{self.log_tails()}")
 
     def restart(self, at: int) -> ServerProcess:
         """Start a node again in its directory, on its port."""
@@ -136,7 +136,7 @@ class Shards:
         self.nodes[at] = start(old.kind, self.folder, *self.options, port=old.port)
         return self.nodes[at]
 
-    def tails(self) -> str:
+    def log_tails(self) -> str:
         """The ends of all logs."""
         return "\n".join(
             f"--- {node.kind} {node.port}\n" + "\n".join(node.log_text().splitlines()[-12:]) for node in self.nodes

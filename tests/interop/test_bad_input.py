@@ -24,7 +24,7 @@ from redis.retry import Retry
 
 from hashslot.gossip.codec import decode, encode
 from hashslot.gossip.messages import Ping
-from tests.clients.up import free_range, until
+from tests.clients.up import find_free_port_range, until
 from tests.servers import ServerProcess, start
 
 pytestmark = pytest.mark.real
@@ -33,7 +33,7 @@ PASSWORD = "correct horse"
 MIB = 1024 * 1024
 
 
-class Target:
+class NodeUnderTest:
     """The node under attack. `witness`: a member of its cluster that nobody attacks."""
 
     def __init__(self, server: ServerProcess, witness: ServerProcess) -> None:
@@ -75,16 +75,16 @@ def request(*args: bytes) -> bytes:
 
 
 @pytest.fixture(scope="module")
-def target(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Target]:
+def target(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NodeUnderTest]:
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (min(max(soft, 8192), hard), hard))
     folder = tmp_path_factory.mktemp("bad-input")
     options = ["--cluster-enabled", "yes", "--cluster-node-timeout", "5000", "--maxclients", "5000"]
     with (
-        start("hashslot", folder, *options, password=PASSWORD, port=free_range(1)) as server,
-        start("hashslot", folder, *options, password=PASSWORD, port=free_range(1)) as witness,
+        start("hashslot", folder, *options, password=PASSWORD, port=find_free_port_range(1)) as server,
+        start("hashslot", folder, *options, password=PASSWORD, port=find_free_port_range(1)) as witness,
     ):
-        attacked = Target(server, witness)
+        attacked = NodeUnderTest(server, witness)
         attacked.client.execute_command("CLUSTER", "ADDSLOTSRANGE", 0, 16383)
         attacked.client.execute_command("CLUSTER", "MEET", "127.0.0.1", witness.port)
         until(lambda: [line[2] for line in attacked.members()].count("master") == 1, "met the witness")
@@ -97,7 +97,7 @@ def target(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Target]:
 
 
 @pytest.fixture(autouse=True)
-def unharmed(target: Target) -> Iterator[None]:
+def unharmed(target: NodeUnderTest) -> Iterator[None]:
     """Around every test: the same process, with the same cluster and data; no clients and no much larger memory."""
     members, memory = target.members(), target.memory()
     yield
@@ -122,7 +122,7 @@ def read_all(one: socket.socket) -> bytes:
     return data
 
 
-def send_until_cut(one: socket.socket, data: bytes, limit: int) -> int:
+def send_until_closed(one: socket.socket, data: bytes, limit: int) -> int:
     """Send again and again until the other side closes; bytes sent, AssertionError at `limit`."""
     sent = 0
     try:
@@ -137,7 +137,7 @@ def send_until_cut(one: socket.socket, data: bytes, limit: int) -> int:
 # Before authentication ------------------------------------------------------------------------------------------------
 
 
-def test_commands_before_authentication(target: Target) -> None:
+def test_commands_before_authentication(target: NodeUnderTest) -> None:
     with target.connect() as one:
         one.sendall(request(b"GET", b"kept") * 3)
         expected = b"-NOAUTH Authentication required.\r\n" * 3
@@ -170,13 +170,13 @@ def receive(one: socket.socket, count: int) -> bytes:
         (b"*1\r\n$1" + b"1" * 70_000, b"-ERR Protocol error: too big bulk count string\r\n"),
     ],
 )
-def test_oversized_before_authentication(target: Target, data: bytes, answer: bytes) -> None:
+def test_oversized_before_authentication(target: NodeUnderTest, data: bytes, answer: bytes) -> None:
     with target.connect() as one:
         one.sendall(data)
         assert read_all(one).startswith(answer)
 
 
-def test_unauthenticated_floods(target: Target) -> None:
+def test_unauthenticated_floods(target: NodeUnderTest) -> None:
     """Fifty strangers send as fast as they can what they may not: none gets far, others are served meanwhile."""
     with contextlib.ExitStack() as opened:
         flood = [opened.enter_context(target.connect()) for _ in range(50)]
@@ -198,7 +198,7 @@ def test_unauthenticated_floods(target: Target) -> None:
     assert target.client.exists("stolen") == 0
 
 
-def test_wrong_passwords(target: Target) -> None:
+def test_wrong_passwords(target: NodeUnderTest) -> None:
     with target.connect() as one:
         for _ in range(200):
             one.sendall(request(b"AUTH", os.urandom(20)))
@@ -210,7 +210,7 @@ def test_wrong_passwords(target: Target) -> None:
 # Half requests, announced lengths, idle clients -----------------------------------------------------------------------
 
 
-def test_half_requests_kept_open(target: Target) -> None:
+def test_half_requests_kept_open(target: NodeUnderTest) -> None:
     """They cost what was sent, and end with their connection."""
     whole = request(b"SET", b"half", b"v" * 100)
     with contextlib.ExitStack() as opened:
@@ -222,7 +222,7 @@ def test_half_requests_kept_open(target: Target) -> None:
         assert target.connected() == len(whole)
 
 
-def test_announced_lengths_cost_nothing(target: Target) -> None:
+def test_announced_lengths_cost_nothing(target: NodeUnderTest) -> None:
     before = target.memory()
     with contextlib.ExitStack() as opened:
         for _ in range(100):
@@ -237,18 +237,18 @@ def test_announced_lengths_cost_nothing(target: Target) -> None:
         assert read_all(one) == b"-ERR Protocol error: invalid bulk length\r\n"
 
 
-def test_request_that_never_ends(target: Target) -> None:
+def test_request_that_never_ends(target: NodeUnderTest) -> None:
     """A client that has authenticated may send much, but no more than client-query-buffer-limit."""
     assert target.client.config_set("client-query-buffer-limit", 4 * MIB)
     try:
         with target.log_in() as one:
             one.sendall(b"*100\r\n$4\r\nMSET\r\n$500000000\r\n")
-            assert send_until_cut(one, b"x" * MIB, 100 * MIB) < 40 * MIB
+            assert send_until_closed(one, b"x" * MIB, 100 * MIB) < 40 * MIB
     finally:
         assert target.client.config_set("client-query-buffer-limit", 1024 * MIB)
 
 
-def test_thousand_idle_clients(target: Target) -> None:
+def test_thousand_idle_clients(target: NodeUnderTest) -> None:
     before = target.memory()
     with contextlib.ExitStack() as opened:
         idle = [opened.enter_context(target.connect()) for _ in range(1000)]
@@ -261,7 +261,7 @@ def test_thousand_idle_clients(target: Target) -> None:
             assert one.recv(100).startswith(b"-NOAUTH")
 
 
-def test_ten_thousand_quick_connects(target: Target) -> None:
+def test_ten_thousand_quick_connects(target: NodeUnderTest) -> None:
     received = target.client.info("stats")["total_connections_received"]
     for _ in range(10_000):
         with socket.socket() as one:
@@ -272,7 +272,7 @@ def test_ten_thousand_quick_connects(target: Target) -> None:
     assert target.client.info("stats")["total_connections_received"] - received > 5000
 
 
-def test_more_clients_than_allowed(target: Target) -> None:
+def test_more_clients_than_allowed(target: NodeUnderTest) -> None:
     links = 2 * (int(target.client.execute_command("CLUSTER INFO")["cluster_known_nodes"]) - 1)
     assert target.client.config_set("maxclients", 50 + links)
     try:
@@ -290,7 +290,7 @@ def test_more_clients_than_allowed(target: Target) -> None:
 # Readers that do not read ---------------------------------------------------------------------------------------------
 
 
-def test_client_that_never_reads_is_cut(target: Target) -> None:
+def test_client_that_never_reads_is_cut(target: NodeUnderTest) -> None:
     """client-output-buffer-limit normal: what it asks for and does not take is bounded."""
     assert target.client.set("large", b"x" * MIB)
     assert target.client.config_set("client-output-buffer-limit", "normal 8388608 0 0")
@@ -309,7 +309,7 @@ def test_client_that_never_reads_is_cut(target: Target) -> None:
         assert target.client.delete("large") == 1
 
 
-def test_soft_limit_needs_its_time(target: Target) -> None:
+def test_soft_limit_needs_its_time(target: NodeUnderTest) -> None:
     assert target.client.set("large", b"x" * MIB)
     assert target.client.config_set("client-output-buffer-limit", "normal 0 1048576 1")
     try:
@@ -328,7 +328,7 @@ def test_soft_limit_needs_its_time(target: Target) -> None:
 
 
 @pytest.mark.parametrize("logged_in", [False, True])
-def test_random_bytes_on_the_client_port(target: Target, logged_in: bool) -> None:
+def test_random_bytes_on_the_client_port(target: NodeUnderTest, logged_in: bool) -> None:
     seed = random.SystemRandom().randrange(1 << 32)
     print(f"seed {seed}")
     source = random.Random(seed)
@@ -344,7 +344,7 @@ def test_random_bytes_on_the_client_port(target: Target, logged_in: bool) -> Non
             read_all(one)
 
 
-def ping_frame(target: Target) -> bytes:
+def ping_frame(target: NodeUnderTest) -> bytes:
     """A real ping of a real stranger, taken off the wire: what a node that is told to MEET us sends first."""
     with socket.socket() as listener:
         listener.bind(("127.0.0.1", 0))
@@ -358,7 +358,7 @@ def ping_frame(target: Target) -> bytes:
             return head + receive(link, struct.unpack(">I", head[4:8])[0] - 8)
 
 
-def test_random_bytes_on_the_bus_port(target: Target) -> None:
+def test_random_bytes_on_the_bus_port(target: NodeUnderTest) -> None:
     seed = random.SystemRandom().randrange(1 << 32)
     print(f"seed {seed}")
     source = random.Random(seed)
@@ -372,7 +372,7 @@ def test_random_bytes_on_the_bus_port(target: Target) -> None:
             assert read_all(one) == b""
 
 
-def test_huge_frame_announced_on_the_bus_port(target: Target) -> None:
+def test_huge_frame_announced_on_the_bus_port(target: NodeUnderTest) -> None:
     before = target.memory()
     for length in (65_537, 1 << 20, (1 << 32) - 1, 0, 15):
         with target.connect(bus=True) as one:
@@ -386,7 +386,7 @@ def test_huge_frame_announced_on_the_bus_port(target: Target) -> None:
         assert (target.memory() - before) / MIB < 20
 
 
-def test_idle_and_half_links_on_the_bus_port(target: Target) -> None:
+def test_idle_and_half_links_on_the_bus_port(target: NodeUnderTest) -> None:
     frame = ping_frame(target)
     with contextlib.ExitStack() as opened:
         for cut in range(0, len(frame), 50):
@@ -395,7 +395,7 @@ def test_idle_and_half_links_on_the_bus_port(target: Target) -> None:
         assert target.client.ping()
 
 
-def test_valid_frames_of_strangers_change_nothing(target: Target) -> None:
+def test_valid_frames_of_strangers_change_nothing(target: NodeUnderTest) -> None:
     """A ping, pong, fail or update from a node that nobody has met: not one of them may touch the member table."""
     before, epoch = target.members(), target.client.cluster("INFO")["cluster_current_epoch"]
     frame = bytearray(ping_frame(target))
@@ -429,7 +429,7 @@ def test_valid_frames_of_strangers_change_nothing(target: Target) -> None:
     assert target.client.cluster("INFO")["cluster_state"] == "ok"
 
 
-def test_mutated_frames(target: Target) -> None:
+def test_mutated_frames(target: NodeUnderTest) -> None:
     """Almost valid frames of strangers, of every type: nothing crashes, no node is added, no slot changes hands."""
     seed = random.SystemRandom().randrange(1 << 32)
     print(f"seed {seed}")
@@ -445,7 +445,7 @@ def test_mutated_frames(target: Target) -> None:
         send_frames(target, bytes(changed), wait=False)
 
 
-def send_frames(target: Target, data: bytes, wait: bool = True) -> None:
+def send_frames(target: NodeUnderTest, data: bytes, wait: bool = True) -> None:
     """Give the bus these bytes on a link of their own and let it answer or close."""
     with target.connect(bus=True) as one, contextlib.suppress(ConnectionError):
         one.sendall(data)

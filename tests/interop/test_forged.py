@@ -23,10 +23,10 @@ from hashslot.gossip.codec import encode
 from hashslot.gossip.ids import NodeId
 from hashslot.gossip.messages import (
     SLOT_COUNT,
+    BusHeader,
     Fail,
     FailoverAuthAck,
     FailoverAuthRequest,
-    Header,
     Message,
     MessageFlag,
     MessageType,
@@ -36,7 +36,7 @@ from hashslot.gossip.messages import (
     Publish,
     Update,
 )
-from tests.clients.up import Up, until
+from tests.clients.up import UpProcess, until
 
 pytestmark = pytest.mark.real
 
@@ -48,8 +48,8 @@ TIMEOUT_MS = 2000
 
 
 @pytest.fixture(scope="module")
-def six() -> Iterator[Up]:
-    up = Up()
+def six() -> Iterator[UpProcess]:
+    up = UpProcess()
     try:
         for port in up.ports:
             with up.connect(port, protocol=2) as client:
@@ -60,7 +60,7 @@ def six() -> Iterator[Up]:
         up.close()
 
 
-def info(up: Up, port: int) -> str:
+def info(up: UpProcess, port: int) -> str:
     with up.connect(port, protocol=2) as client:
         return str(client.execute_command("CLUSTER", "INFO"))
 
@@ -70,7 +70,7 @@ def nodes_lines(client: Any) -> list[list[str]]:
     return [line.split() for line in client.execute_command("CLUSTER", "NODES").decode().splitlines()]
 
 
-def view(up: Up, port: int) -> list[tuple[str, ...]]:
+def view(up: UpProcess, port: int) -> list[tuple[str, ...]]:
     """What a node believes of everybody: id, address, flags, primary, config epoch, slots; and the current epoch."""
     with up.connect(port, protocol=2) as client:
         lines = nodes_lines(client)
@@ -81,7 +81,7 @@ def view(up: Up, port: int) -> list[tuple[str, ...]]:
 def forgeries(members: dict[str, NodeId], epoch: int) -> dict[str, Message]:
     """members: `primary`, `replica` (its), `victim` (another primary)."""
     primary, replica, victim = members["primary"], members["replica"], members["victim"]
-    giant = Header(primary, 1, 2, NodeFlag.PRIMARY, GIANT, GIANT, 1 << 40, EVERYTHING)
+    giant = BusHeader(primary, 1, 2, NodeFlag.PRIMARY, GIANT, GIANT, 1 << 40, EVERYTHING)
     small = replace(giant, current_epoch=epoch + 1, config_epoch=epoch + 1)
     as_replica = replace(small, sender=replica, flags=NodeFlag.REPLICA, primary=primary)
     return {
@@ -103,7 +103,7 @@ def forgeries(members: dict[str, NodeId], epoch: int) -> dict[str, Message]:
     }
 
 
-def test_forged_messages_change_nothing(six: Up) -> None:
+def test_forged_messages_change_nothing(six: UpProcess) -> None:
     before = {port: view(six, port) for port in six.ports}
     nodes = {words[0]: words for words in before[six.port][:-1]}
     mine = next(node for node, words in nodes.items() if "myself" in words[2])
@@ -137,12 +137,12 @@ def keys_of(count: int, first: int, last: int) -> list[bytes]:
     return list(itertools.islice((key for key in keys if first <= key_slot(key) <= last), count))
 
 
-def sets(keys: list[bytes]) -> bytes:
+def encode_sets(keys: list[bytes]) -> bytes:
     """A SET of each, as a client sends them in one pipeline."""
     return b"".join(b"*3\r\n$3\r\nSET\r\n$%d\r\n%b\r\n$1\r\n1\r\n" % (len(key), key) for key in keys)
 
 
-def test_what_came_while_a_primary_slept_is_not_acknowledged_and_lost(six: Up) -> None:
+def test_what_came_while_a_primary_slept_is_not_acknowledged_and_lost(six: UpProcess) -> None:
     """5,000 writes wait in the sockets of a stopped primary while its replica takes over."""
     with six.connect(protocol=2) as client:
         nodes = nodes_lines(client)
@@ -160,14 +160,14 @@ def test_what_came_while_a_primary_slept_is_not_acknowledged_and_lost(six: Up) -
         os.kill(pid, signal.SIGSTOP)
         try:
             for index, one in enumerate(clients):
-                one.sendall(sets(keys[index * 1000 : (index + 1) * 1000]))
+                one.sendall(encode_sets(keys[index * 1000 : (index + 1) * 1000]))
             until(lambda: role(six, heir_port) == "master", "taken over", 40)
             until(lambda: serves(six, heir_port, keys[0]), "the heir serves", 20)
         finally:
             os.kill(pid, signal.SIGCONT)
         acknowledged = 0
         for one in clients:
-            acknowledged += replies(one, 1000).count(b"+OK\r\n")
+            acknowledged += read_replies(one, 1000).count(b"+OK\r\n")
     until(lambda: role(six, six.port) == "slave", "the sleeper follows", 20)
     with six.connect(heir_port) as client:
         kept = sum(client.exists(key) for key in keys)
@@ -176,7 +176,7 @@ def test_what_came_while_a_primary_slept_is_not_acknowledged_and_lost(six: Up) -
     assert acknowledged == 0, "the heir had taken over long before"
 
 
-def replies(one: socket.socket, count: int) -> bytes:
+def read_replies(one: socket.socket, count: int) -> bytes:
     """So many lines, or what there is when the other end closes."""
     one.settimeout(20)
     data = b""
@@ -189,12 +189,12 @@ def replies(one: socket.socket, count: int) -> bytes:
     return data
 
 
-def role(up: Up, port: int) -> Any:
+def role(up: UpProcess, port: int) -> Any:
     with up.connect(port, protocol=2) as client:
         return client.info("replication")["role"]
 
 
-def serves(up: Up, port: int, key: bytes) -> bool:
+def serves(up: UpProcess, port: int, key: bytes) -> bool:
     with up.connect(port, protocol=2) as client:
         client.execute_command("GET", key)
     return True

@@ -67,8 +67,8 @@ def test_a_library_that_can_not_be_loaded_stops_the_start(tmp_path: Path) -> Non
     from hashslot.node.persistence.rdb import RdbWriter
 
     writer = RdbWriter()
-    writer.header()
-    writer.function(b"#!lua name=broken\nx x")
+    writer.write_header()
+    writer.write_function(b"#!lua name=broken\nx x")
     (tmp_path / "dump.rdb").write_bytes(writer.finish())
     with pytest.raises(AssertionError, match="a library of functions can not be loaded"):
         start("hashslot", tmp_path, in_place=True)

@@ -14,11 +14,11 @@ from random import Random
 import pytest
 from msgspec.structs import replace
 
-from hashslot.cluster.events import Connect, Effect, LinkAccepted, LinkOpened, Received, Send, Tick
-from hashslot.cluster.machine import Cluster
+from hashslot.cluster.events import Connect, Effect, LinkAccepted, LinkOpened, MessageReceived, SendMessage, Tick
+from hashslot.cluster.machine import ClusterMachine
 from hashslot.cluster.nodes_conf import format_nodes_conf
 from hashslot.cluster.saved_state import SavedNode, SavedState
-from hashslot.cluster.settings import ClusterSettings
+from hashslot.cluster.settings import MachineSettings
 from hashslot.cluster.slots import ranges_to_bitmap
 from hashslot.gossip.codec import decode, encode, frame_length
 from hashslot.gossip.events import GossipEvent
@@ -31,14 +31,14 @@ pytestmark = pytest.mark.real
 OURS, THEIRS = NodeId("a" * 40), NodeId("b" * 40)
 
 
-class Peer:
+class ScriptedBusPeer:
     """Our machine, connected to one other node. unsent: what it has to say, until the test lets it go."""
 
     def __init__(self, state: SavedState, port: int) -> None:
-        settings = ClusterSettings(port=port, bus_port=port + 10000)
+        settings = MachineSettings(port=port, bus_port=port + 10000)
         self.later_ms = 0
-        self.machine = Cluster.from_saved(state, settings, Random(1), now_ms=self.now_ms)
-        self.unsent: list[Send] = []
+        self.machine = ClusterMachine.from_saved(state, settings, Random(1), now_ms=self.now_ms)
+        self.unsent: list[SendMessage] = []
         self._listener = socket.create_server(("127.0.0.1", port + 10000))
         self._sockets: dict[int, socket.socket] = {}
 
@@ -51,12 +51,12 @@ class Peer:
         return time.time_ns() // 1_000_000 + self.later_ms
 
     def step(self, event: GossipEvent) -> None:
-        self.take(self.machine.step(event, self.now_ms))
+        self.apply_effects(self.machine.step(event, self.now_ms))
 
-    def take(self, effects: list[Effect]) -> None:
+    def apply_effects(self, effects: list[Effect]) -> None:
         """Connect at once, and keep what is to be said."""
         for effect in effects:
-            if isinstance(effect, Send):
+            if isinstance(effect, SendMessage):
                 self.unsent.append(effect)
             elif isinstance(effect, Connect):
                 self._sockets[effect.link] = socket.create_connection((effect.ip, effect.bus_port), 10)
@@ -65,32 +65,32 @@ class Peer:
     def accept(self) -> int:
         """The link that the other node makes."""
         self._listener.settimeout(10)
-        link = self.machine.new_link()
+        link = self.machine.new_link_id()
         self._sockets[link], _ = self._listener.accept()
         self._sockets[link].settimeout(10)
         self.step(LinkAccepted(link, "127.0.0.1", "127.0.0.1"))
         return link
 
-    def hear(self, link: int) -> None:
+    def receive(self, link: int) -> None:
         """Take in the next message that comes over a link."""
         frame = b""
         while (length := frame_length(frame)) is None or len(frame) < length:
             chunk = self._sockets[link].recv(14 - len(frame) if len(frame) < 14 else length - len(frame))
             assert chunk, "the other node has closed the link"
             frame += chunk
-        self.step(Received(link, decode(frame)))
+        self.step(MessageReceived(link, decode(frame)))
 
-    def say(self, messages: list[Send]) -> None:
+    def send(self, messages: list[SendMessage]) -> None:
         """Let these go, and take in the answers to pings."""
         for one in messages:
             self._sockets[one.link].sendall(encode(one.message))
             if isinstance(one.message, Ping) and one.message.type is MessageType.PING:
-                self.hear(one.link)
+                self.receive(one.link)
 
-    def say_all(self) -> None:
+    def send_all(self) -> None:
         """Let go what has been held back until now."""
         messages, self.unsent = self.unsent, []
-        self.say(messages)
+        self.send(messages)
 
 
 @pytest.mark.parametrize("late", [MessageType.PONG, MessageType.PING], ids=["pong", "ping"])
@@ -108,29 +108,29 @@ def test_a_late_message_of_a_new_replica(late: MessageType, tmp_path: Path) -> N
         current_epoch=5,
     )
     (tmp_path / "nodes.conf").write_bytes(format_nodes_conf(as_seen_by(THEIRS, state)))
-    peer = Peer(as_seen_by(OURS, state), port)
+    peer = ScriptedBusPeer(as_seen_by(OURS, state), port)
     try:
         with start("valkey", tmp_path, "--cluster-enabled", "yes", in_place=True, port=their_port) as valkey:
             their_link = peer.accept()
-            peer.hear(their_link)
+            peer.receive(their_link)
             if late is MessageType.PING:
-                peer.say_all()
+                peer.send_all()
                 peer.step(Tick())
             overtaken, peer.unsent = peer.unsent, []
             assert {one.message.type for one in overtaken if isinstance(one.message, Ping)} == {late}
-            peer.take(peer.machine.operations.replicate(THEIRS, False, peer.now_ms))
+            peer.apply_effects(peer.machine.operations.replicate(THEIRS, False, peer.now_ms))
             if late is MessageType.PING:
-                peer.hear(their_link)
+                peer.receive(their_link)
             else:
                 peer.step(Tick())
-            peer.say_all()
+            peer.send_all()
             valkey.until(lambda: role_of_ours(valkey) == ["slave", THEIRS], "told the new role")
-            heard = heard_by(valkey)
-            peer.say(overtaken)
-            valkey.until(lambda: heard_by(valkey) >= heard + len(overtaken), "told the old role")
+            heard = count_pings_received(valkey)
+            peer.send(overtaken)
+            valkey.until(lambda: count_pings_received(valkey) >= heard + len(overtaken), "told the old role")
             peer.later_ms += peer.machine.settings.node_timeout_ms // 2
             peer.step(Tick())
-            peer.say_all()
+            peer.send_all()
             assert role_of_ours(valkey) == ["slave", THEIRS]
     finally:
         peer.close()
@@ -144,7 +144,7 @@ def as_seen_by(node: NodeId, state: SavedState) -> SavedState:
     return replace(state, nodes=tuple(nodes))
 
 
-def heard_by(valkey: ServerProcess) -> int:
+def count_pings_received(valkey: ServerProcess) -> int:
     """How many PINGs and PONGs it has read."""
     lines = valkey.client.execute_command("CLUSTER", "INFO").decode().splitlines()
     counts = dict(line.split(":") for line in lines)

@@ -16,13 +16,13 @@ from typing import Any
 import pytest
 from redis.cluster import RedisCluster
 
-from tests.bench.migration import by_slot, fill, keys_in
+from tests.bench.migration import fill, find_migrating_keys, group_by_slot
 from tests.clients.test_admin import run
 from tests.clients.up import until
-from tests.interop.shards import Shards, key_of
-from tests.interop.test_failover import fails_over, manual, missing
+from tests.interop.shards import ProcessCluster, key_in_shard
+from tests.interop.test_failover import check_failover, check_manual_failover, count_missing
 from tests.interop.test_failover import fill as fill_shard
-from tests.interop.test_migration import TAG, trio
+from tests.interop.test_migration import TAG, three_primaries
 from tests.servers import ServerProcess, start
 
 pytestmark = pytest.mark.real
@@ -31,8 +31,8 @@ REDIS_0, OURS_1, VALKEY_2, OURS_OF_0, REDIS_OF_1, OURS_OF_2 = range(6)
 
 
 @pytest.fixture(scope="module")
-def shards(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Shards]:
-    with Shards(
+def shards(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ProcessCluster]:
+    with ProcessCluster(
         tmp_path_factory.mktemp("matrix"),
         primaries=["redis", "hashslot", "valkey"],
         replicas=[("hashslot", 0), ("redis", 1), ("hashslot", 2)],
@@ -44,32 +44,32 @@ def shards(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Shards]:
 # Failing over ---------------------------------------------------------------------------------------------------------
 
 
-def test_a_redis_server_dies_and_ours_takes_over_and_the_other_way(shards: Shards) -> None:
+def test_a_redis_server_dies_and_ours_takes_over_and_the_other_way(shards: ProcessCluster) -> None:
     """The voters are ours and Valkey's: both are needed."""
-    fails_over(shards, REDIS_0, OURS_OF_0, 0)
+    check_failover(shards, REDIS_0, OURS_OF_0, 0)
     granted = f"Failover auth granted to {shards.id_of(shards.nodes[OURS_OF_0])}"
     assert all(granted in shards.nodes[voter].log_text() for voter in (OURS_1, VALKEY_2))
-    fails_over(shards, OURS_OF_0, REDIS_0, 0)
+    check_failover(shards, OURS_OF_0, REDIS_0, 0)
     granted = f"Failover auth granted to {shards.id_of(shards.nodes[REDIS_0])}"
     assert all(granted in shards.nodes[voter].log_text() for voter in (OURS_1, VALKEY_2))
 
 
 @pytest.mark.parametrize("how", [(), ("FORCE",), ("TAKEOVER",)], ids=["agreed", "force", "takeover"])
-def test_valkey_hands_over_to_ours_and_back(shards: Shards, how: tuple[str, ...]) -> None:
-    manual(shards, OURS_OF_2, 2, *how)
-    manual(shards, VALKEY_2, 2, *how)
+def test_valkey_hands_over_to_ours_and_back(shards: ProcessCluster, how: tuple[str, ...]) -> None:
+    check_manual_failover(shards, OURS_OF_2, 2, *how)
+    check_manual_failover(shards, VALKEY_2, 2, *how)
 
 
 def test_valkey_takes_over_from_a_redis_server_by_our_votes(tmp_path: Path) -> None:
     """No way back: redis-server 7.0 does not read what Valkey writes, and stays a replica without a link."""
     primaries = ["redis", "hashslot", "hashslot"]
-    with Shards(tmp_path, primaries=primaries, replicas=[("valkey", 0)], timeout_ms=1000) as cluster:
+    with ProcessCluster(tmp_path, primaries=primaries, replicas=[("valkey", 0)], timeout_ms=1000) as cluster:
         keys = fill_shard(cluster, 0, 0)
         cluster.nodes[0].kill(signal.SIGKILL)
-        cluster.seconds_until_writable(3, key_of(0, 1))
+        cluster.seconds_until_writable(3, key_in_shard(0, 1))
         granted = f"Failover auth granted to {cluster.id_of(cluster.nodes[3])}"
         assert all(granted in cluster.nodes[voter].log_text() for voter in (1, 2))
-        assert missing(cluster, 3, keys[2:]) == 0
+        assert count_missing(cluster, 3, keys[2:]) == 0
 
 
 # Moving slots, with replicas of other kinds on both ends --------------------------------------------------------------
@@ -83,10 +83,10 @@ def owned_by(cluster: Any, at: int, key: bytes) -> bool:
     return True
 
 
-def test_slots_move_atomically_between_shards_with_replicas_of_other_kinds(shards: Shards) -> None:
+def test_slots_move_atomically_between_shards_with_replicas_of_other_kinds(shards: ProcessCluster) -> None:
     """Ours with a redis-server, which knows nothing of such a thing, to Valkey with one of ours; then back."""
     ours, valkey = shards.nodes[OURS_1], shards.nodes[VALKEY_2]
-    key = key_of(1)
+    key = key_in_shard(1)
     slot = int(ours.client.execute_command("CLUSTER", "KEYSLOT", key))
     names = [b"%b:%d" % (key, number) for number in range(300)]
     client: Any = RedisCluster(host="127.0.0.1", port=ours.port)
@@ -116,10 +116,10 @@ def test_slots_move_atomically_between_shards_with_replicas_of_other_kinds(shard
 
 def test_a_replica_of_valkey_that_comes_in_the_middle_of_an_import(tmp_path: Path) -> None:
     """Valkey tells it in the payload what it imports: ours hides those keys until they are its primary's."""
-    with trio(tmp_path, "hashslot", "valkey", "hashslot") as cluster:
+    with three_primaries(tmp_path, "hashslot", "valkey", "hashslot") as cluster:
         source, target, third = cluster.nodes
         (newcomer,) = cluster.add_nodes("hashslot")
-        slots = by_slot(keys_in(30_000))
+        slots = group_by_slot(find_migrating_keys(30_000))
         fill(source, slots)
         target.client.config_set("repl-diskless-sync-delay", 0)
         for node in cluster.nodes:
@@ -184,7 +184,7 @@ def test_field_deadlines_go_with_migrate(tmp_path: Path) -> None:
             assert fields(target) == expected and not source.client.exists("hash")
 
 
-def test_the_failover_command(shards: Shards) -> None:
+def test_the_failover_command(shards: ProcessCluster) -> None:
     """It tells what it would do, does it, and finds nothing to do for a primary."""
     valkey, ours = (f"127.0.0.1:{shards.nodes[at].port}" for at in (VALKEY_2, OURS_OF_2))
     assert f"{ours} takes the place of {valkey}" in run("failover", valkey, ours, "--dry-run").output

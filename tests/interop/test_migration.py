@@ -18,7 +18,7 @@ import redis
 from redis.cluster import RedisCluster
 from redis.crc import key_slot
 
-from tests.bench.migration import by_slot, fill, keys_in, wrong_keys
+from tests.bench.migration import count_wrong_keys, fill, find_migrating_keys, group_by_slot
 from tests.clients.up import until
 from tests.servers import ServerProcess, start_all
 
@@ -29,7 +29,7 @@ MOVED = (0, 2730)
 TAG = next(b"{t%d}" % number for number in range(1000) if key_slot(b"{t%d}" % number) <= MOVED[1])
 
 
-class Trio:
+class ThreePrimaries:
     """Three primaries, of these kinds, and replicas that follow some of them."""
 
     def __init__(self, folder: Path, kinds: list[str]) -> None:
@@ -64,7 +64,7 @@ class Trio:
     def id_of(self, number: int) -> str:
         return str(self.nodes[number].client.execute_command("CLUSTER", "MYID").decode())
 
-    def owns_first(self, number: int) -> bool:
+    def owns_moved_slots(self, number: int) -> bool:
         """Whether the slots that move are this node's, in its own eyes."""
         try:
             self.nodes[number].client.exists(TAG)
@@ -76,9 +76,9 @@ class Trio:
         words = ("SLOTSRANGE", *(slots or MOVED), "NODE", self.id_of(target))
         assert self.nodes[source].client.execute_command("CLUSTER", "MIGRATESLOTS", *words) == b"OK"
 
-    def begin_at(self, owner: int) -> None:
+    def reset_to_owner(self, owner: int) -> None:
         """No keys anywhere, and the slots that move are this node's, of the first two."""
-        if not self.owns_first(owner):
+        if not self.owns_moved_slots(owner):
             self.migrate(1 - owner, owner)
             self.until_state(1 - owner, b"success")
         for node in self.nodes:
@@ -104,8 +104,8 @@ class Trio:
 
 
 @contextlib.contextmanager
-def trio(folder: Path, *kinds: str) -> Iterator[Trio]:
-    cluster = Trio(folder, list(kinds))
+def three_primaries(folder: Path, *kinds: str) -> Iterator[ThreePrimaries]:
+    cluster = ThreePrimaries(folder, list(kinds))
     try:
         yield cluster
     finally:
@@ -113,27 +113,27 @@ def trio(folder: Path, *kinds: str) -> Iterator[Trio]:
 
 
 @pytest.fixture(scope="module")
-def shared(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Trio]:
+def shared(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ThreePrimaries]:
     """Three of our nodes, for the tests that end no process."""
-    with trio(tmp_path_factory.mktemp("migration"), "hashslot", "hashslot", "hashslot") as cluster:
+    with three_primaries(tmp_path_factory.mktemp("migration"), "hashslot", "hashslot", "hashslot") as cluster:
         yield cluster
 
 
 @pytest.fixture(scope="module")
-def mixed(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Trio]:
+def mixed(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ThreePrimaries]:
     """One of ours, one of Valkey's, one of ours."""
-    with trio(tmp_path_factory.mktemp("mixed"), "hashslot", "valkey", "hashslot") as cluster:
+    with three_primaries(tmp_path_factory.mktemp("mixed"), "hashslot", "valkey", "hashslot") as cluster:
         yield cluster
 
 
 @pytest.fixture
-def ours(shared: Trio) -> Iterator[Trio]:
+def ours(shared: ThreePrimaries) -> Iterator[ThreePrimaries]:
     """The same, with the slots where they were in the beginning and without a key."""
     yield shared
-    shared.begin_at(0)
+    shared.reset_to_owner(0)
 
 
-QUESTIONS = [
+MIGRATESLOTS_ARGS = [
     "", "SLOTSRANGE", "FOO 1 2", "SLOTSRANGE {a}", "SLOTSRANGE {a} {b}", "SLOTSRANGE x 2 NODE {other}",
     "SLOTSRANGE {b} {a} NODE {other}", "SLOTSRANGE {a} 20000 NODE {other}", "SLOTSRANGE {last} {behind} NODE {other}",
     "SLOTSRANGE {theirs} {theirs} NODE {other}", "SLOTSRANGE {a} {a} NODE {own}", "SLOTSRANGE {a} {a} NODE x",
@@ -141,7 +141,7 @@ QUESTIONS = [
     "SLOTSRANGE {a} {a} NODE {other} SLOTSRANGE {a} {a} NODE {other}", "SLOTSRANGE {a} {b} {c} NODE {other}",
 ]
 _NAME = "NAME " + "a" * 40
-SPOKEN = [
+SYNCSLOTS_ARGS = [
     "", "FOO", "PAUSED", "ACK", "SNAPSHOT-EOF", "REQUEST-PAUSE", "ESTABLISH", "ESTABLISH NAME x SLOTSRANGE {a} {a}",
     "FINISH", f"ESTABLISH SOURCE {{own}} {_NAME} SLOTSRANGE {{theirs}} {{theirs}}",
     f"ESTABLISH SOURCE {{other}} {_NAME} SLOTSRANGE {{a}} {{a}}", "ESTABLISH SOURCE {other} SLOTSRANGE {theirs} {theirs}",
@@ -150,7 +150,7 @@ SPOKEN = [
 """Without FINISH of an unknown job: Valkey 9.1 gives two replies to it, +OK and the error that is given here."""
 
 
-def test_errors_are_valkeys(mixed: Trio) -> None:
+def test_errors_are_valkeys(mixed: ThreePrimaries) -> None:
     """Before there was any job, since the lists are compared too."""
     ids = [mixed.id_of(number) for number in range(3)]
 
@@ -166,13 +166,13 @@ def test_errors_are_valkeys(mixed: Trio) -> None:
             reply = str(error)
         return re.sub(r"\b\d+\b", lambda found: str(int(found[0]) - first), reply)
 
-    asked = [("MIGRATESLOTS", *one.split()) for one in QUESTIONS] + [("SYNCSLOTS", *one.split()) for one in SPOKEN]
+    asked = [("MIGRATESLOTS", *one.split()) for one in MIGRATESLOTS_ARGS] + [("SYNCSLOTS", *one.split()) for one in SYNCSLOTS_ARGS]
     for words in [*asked, ("CANCELSLOTMIGRATIONS",), ("GETSLOTMIGRATIONS",), ("GETSLOTMIGRATIONS", "x")]:
         ours, theirs = told(0, *words), told(1, *words)
         assert ours == theirs, words
 
 
-def one_of_each(client: Any) -> dict[bytes, Any]:
+def write_every_type(client: Any) -> dict[bytes, Any]:
     """A key of every type under the tag, with and without a TTL. Returns what has to be found again."""
     client.set(TAG + b"string", "text", px=1_000_000)
     client.set(TAG + b"number", 12)
@@ -189,10 +189,10 @@ def one_of_each(client: Any) -> dict[bytes, Any]:
     client.xgroup_create(TAG + b"stream", "group", id="0")
     client.xreadgroup("group", "consumer", {TAG + b"stream": ">"}, count=2)
     client.pfadd(TAG + b"log", *range(100))
-    return described(client)
+    return read_every_type(client)
 
 
-def described(client: Any) -> dict[bytes, Any]:
+def read_every_type(client: Any) -> dict[bytes, Any]:
     stream = TAG + b"stream"
     deadlines = {
         key: client.execute_command("PEXPIRETIME", TAG + key) for key in (b"string", b"number", b"list", b"zset", b"hash")
@@ -216,17 +216,17 @@ def described(client: Any) -> dict[bytes, Any]:
 def test_slots_move_with_everything_in_them_under_load(
     cluster: str, source: int, target: int, request: pytest.FixtureRequest
 ) -> None:
-    nodes: Trio = request.getfixturevalue(cluster)
-    nodes.begin_at(source)
+    nodes: ThreePrimaries = request.getfixturevalue(cluster)
+    nodes.reset_to_owner(source)
     move_under_load(nodes, source, target, 20_000 if cluster == "ours" else 3000)
 
 
-def move_under_load(cluster: Trio, source: int, target: int, count_of_keys: int) -> None:
+def move_under_load(cluster: ThreePrimaries, source: int, target: int, count_of_keys: int) -> None:
     """With keys of every type, and a writer."""
     first, second = cluster.nodes[source], cluster.nodes[target]
-    slots = by_slot(keys_in(count_of_keys))
+    slots = group_by_slot(find_migrating_keys(count_of_keys))
     fill(first, slots)
-    expected = one_of_each(first.client)
+    expected = write_every_type(first.client)
     count = first.client.dbsize()
     stop = threading.Event()
     errors: list[str] = []
@@ -256,8 +256,8 @@ def move_under_load(cluster: Trio, source: int, target: int, count_of_keys: int)
         thread.join(20)
     assert not errors, errors[:5]
     assert job[b"slot_ranges"] == b"0-2730" and job[b"operation"] == b"EXPORT" and job[b"message"] == b""
-    assert wrong_keys(second.client, slots) == 0
-    assert described(second.client) == expected
+    assert count_wrong_keys(second.client, slots) == 0
+    assert read_every_type(second.client) == expected
     assert {key: int(second.client.get(key)) for key in acknowledged} == acknowledged
     assert second.client.dbsize() == count + len(acknowledged)
     until(lambda: first.client.dbsize() == 0, "empty")
@@ -265,7 +265,7 @@ def move_under_load(cluster: Trio, source: int, target: int, count_of_keys: int)
         first.client.get(TAG + b"string")
 
 
-def test_big_keys_and_what_is_not_yet_there(ours: Trio) -> None:
+def test_big_keys_and_what_is_not_yet_there(ours: ThreePrimaries) -> None:
     """Keys of 100,000 elements go in pieces; until it is owned, nobody sees it at the target. Then cancel, then again."""
     first, second = ours.nodes[:2]
     pipe = first.client.pipeline(transaction=False)
@@ -291,8 +291,8 @@ def test_big_keys_and_what_is_not_yet_there(ours: Trio) -> None:
     assert second.client.zcard(TAG + b"scores") == 100_000
 
 
-def test_flushall_ends_a_migration(ours: Trio) -> None:
-    fill(ours.nodes[0], by_slot(keys_in(40_000)))
+def test_flushall_ends_a_migration(ours: ThreePrimaries) -> None:
+    fill(ours.nodes[0], group_by_slot(find_migrating_keys(40_000)))
     ours.migrate(0, 1)
     until(lambda: ours.jobs(0)[0][b"state"] == b"snapshotting", "snapshotting")
     ours.nodes[0].client.flushall()
@@ -301,9 +301,9 @@ def test_flushall_ends_a_migration(ours: Trio) -> None:
     assert ours.nodes[0].client.dbsize() == ours.nodes[1].client.dbsize() == 0
 
 
-def test_import_as_redis_does(ours: Trio) -> None:
+def test_import_as_redis_does(ours: ThreePrimaries) -> None:
     first, second = ours.nodes[:2]
-    slots = by_slot(keys_in(2000))
+    slots = group_by_slot(find_migrating_keys(2000))
     fill(first, slots)
     task = second.client.execute_command("CLUSTER", "MIGRATION", "IMPORT", *MOVED)
     assert len(task) == 40
@@ -315,21 +315,21 @@ def test_import_as_redis_does(ours: Trio) -> None:
     until(lambda: status()[b"state"] == b"completed", "completed")
     told = status()
     assert (told[b"id"], told[b"slots"], told[b"operation"], told[b"last_error"]) == (task, b"0-2730", b"import", b"")
-    assert wrong_keys(second.client, slots) == 0
+    assert count_wrong_keys(second.client, slots) == 0
     assert second.client.execute_command("CLUSTER", "MIGRATION", "CANCEL", "ALL") == 0
 
 
 def test_either_side_dies_in_the_middle(tmp_path: Path) -> None:
-    with trio(tmp_path, "hashslot", "hashslot", "hashslot") as cluster:
+    with three_primaries(tmp_path, "hashslot", "hashslot", "hashslot") as cluster:
         first, second, third = cluster.nodes
         first.client.config_set("cluster-require-full-coverage", "no")  # One will be missing for as long as this takes.
-        slots = by_slot(keys_in(40_000))
+        slots = group_by_slot(find_migrating_keys(40_000))
         fill(first, slots)
         cluster.migrate(0, 1)
         until(lambda: cluster.jobs(0)[0][b"state"] == b"snapshotting", "snapshotting")
         second.kill()
         cluster.until_state(0, b"failed")
-        assert wrong_keys(first.client, slots) == 0
+        assert count_wrong_keys(first.client, slots) == 0
         assert first.client.set(next(iter(slots.values()))[0], "new")
         cluster.migrate(0, 2)
         until(lambda: cluster.jobs(0)[0][b"state"] == b"snapshotting", "snapshotting")
@@ -341,15 +341,15 @@ def test_either_side_dies_in_the_middle(tmp_path: Path) -> None:
 
 def test_replicas_follow_both_sides(tmp_path: Path) -> None:
     """The target's replicas, ours and Valkey's, get what moves, one with a full sync meanwhile; the source's lose it."""
-    names = keys_in(4000)
-    with trio(tmp_path, "hashslot", "hashslot", "hashslot") as cluster:
+    names = find_migrating_keys(4000)
+    with three_primaries(tmp_path, "hashslot", "hashslot", "hashslot") as cluster:
         leaving, *replicas = cluster.add_nodes("hashslot", "hashslot", "valkey", "hashslot")
         *early, late = replicas
         for replica, primary in ((leaving, 0), *((one, 1) for one in early)):
             replica.client.execute_command("CLUSTER", "REPLICATE", cluster.id_of(primary))
         for replica in (leaving, *early):
             replica.until_in_sync()
-        slots = by_slot(names)
+        slots = group_by_slot(names)
         fill(cluster.nodes[0], slots)
         until(lambda: leaving.client.dbsize() == len(names), "in the replica of the source")
         target = cluster.id_of(1)
@@ -360,15 +360,15 @@ def test_replicas_follow_both_sides(tmp_path: Path) -> None:
             until(lambda replica=replica: replica.client.dbsize() == len(names), "in a replica")  # type: ignore[misc]
             with replica.connect(single_connection_client=True) as reader:
                 reader.execute_command("READONLY")
-                until(lambda reader=reader: wrong_keys(reader, slots) == 0, "readable there")  # type: ignore[misc]
+                until(lambda reader=reader: count_wrong_keys(reader, slots) == 0, "readable there")  # type: ignore[misc]
         until(lambda: leaving.client.dbsize() == 0, "gone from the replica of the source")
 
 
-def test_what_valkey_has_no_module_for_stays(mixed: Trio) -> None:
+def test_what_valkey_has_no_module_for_stays(mixed: ThreePrimaries) -> None:
     """In what is there when the move begins, and in what is written meanwhile. Nothing is lost, and the reason is told."""
-    mixed.begin_at(0)
+    mixed.reset_to_owner(0)
     ours, valkey = mixed.nodes[:2]
-    slots = by_slot(keys_in(5000))
+    slots = group_by_slot(find_migrating_keys(5000))
     fill(ours, slots)
     ours.client.json().set(TAG + b"doc", "$", {})
     mixed.migrate(0, 1)
@@ -384,8 +384,8 @@ def test_what_valkey_has_no_module_for_stays(mixed: Trio) -> None:
             count += 1
     assert mixed.until_state(0, b"failed")[b"message"].endswith(why.replace(TAG + b"doc", early))
     assert count and ours.client.json().get(early) == count - 1
-    assert wrong_keys(ours.client, slots) == 0 and valkey.client.dbsize() == 0
+    assert count_wrong_keys(ours.client, slots) == 0 and valkey.client.dbsize() == 0
     assert ours.client.delete(early) == 1
     mixed.migrate(0, 1)
     mixed.until_state(0, b"success")
-    assert wrong_keys(valkey.client, slots) == 0
+    assert count_wrong_keys(valkey.client, slots) == 0

@@ -38,7 +38,7 @@ FOLLOWS = {"hashslot-of-valkey": "valkey", "hashslot-of-redis": "redis", "valkey
 FOLLOWS["redis-of-hashslot"] = "hashslot"
 
 
-class Mixed:
+class MixedCluster:
     """The cluster. Names: a kind for the primary of that kind, "ours-of-theirs" for replicas."""
 
     def __init__(self, folder: Path) -> None:
@@ -48,7 +48,7 @@ class Mixed:
     def start(self, name: str, port: int = 0) -> ServerProcess:
         """Start this node, on the port and directory that it had before, if it had."""
         node = start(name.partition("-")[0], self._folder, *OPTIONS, port=port)
-        node.client = plain(node)
+        node.client = resp2_client(node)
         self.nodes[name] = node
         return node
 
@@ -58,7 +58,7 @@ class Mixed:
         started = start_all([name.partition("-")[0] for name in names], self._folder, *OPTIONS)
         self.nodes = dict(zip(names, started, strict=True))
         for node in self.nodes.values():
-            node.client = plain(node)
+            node.client = resp2_client(node)
 
     def clients(self) -> dict[str, Any]:
         return {name: node.client for name, node in self.nodes.items()}
@@ -70,7 +70,7 @@ class Mixed:
     def id_at(node: ServerProcess) -> str:
         return str(node.client.execute_command("CLUSTER", "MYID").decode())
 
-    def link(self) -> None:
+    def form_cluster(self) -> None:
         """MEET in a chain, so that most nodes learn of each other by gossip; slots; then replicas."""
         names = list(self.nodes)
         for one, other in itertools.pairwise(names):
@@ -85,9 +85,9 @@ class Mixed:
         with client_of(self, "hashslot") as cluster:
             for number in range(50):
                 cluster.set(f"first:{number}", number)
-        until(lambda: all(self.nodes_shown(client) == 7 for client in self.clients().values()), "shown to clients")
+        until(lambda: all(self.count_nodes_in_slots_reply(client) == 7 for client in self.clients().values()), "shown to clients")
 
-    def nodes_shown(self, client: Any) -> int:
+    def count_nodes_in_slots_reply(self, client: Any) -> int:
         """How many nodes clients learn of from CLUSTER SLOTS."""
         return sum(1 + len(entry[3]) for entry in slots_view(client))
 
@@ -100,9 +100,9 @@ class Mixed:
 
     def until_healthy(self, timeout_s: float = 40.0) -> None:
         """All states ok, all views equal, all replicas in sync."""
-        until(self.healthy, "healthy", timeout_s)
+        until(self.is_healthy, "healthy", timeout_s)
 
-    def healthy(self) -> bool:
+    def is_healthy(self) -> bool:
         views = []
         for name, client in self.clients().items():
             state = cluster_info(client)["cluster_state"]
@@ -161,17 +161,17 @@ def as_dict(reply: Any) -> dict[bytes, Any]:
     return dict(reply) if isinstance(reply, dict) else dict(zip(reply[::2], reply[1::2], strict=True))
 
 
-def plain(node: ServerProcess) -> Any:
+def resp2_client(node: ServerProcess) -> Any:
     """A client of RESP2 that does not try again."""
     return node.connect(protocol=2, retry=Retry(NoBackoff(), 0))
 
 
 @pytest.fixture
-def mixed(all_kinds: Mixed) -> Mixed:
+def mixed(all_kinds: MixedCluster) -> MixedCluster:
     return all_kinds
 
 
-def client_of(mixed: Mixed, start_at: str, **options: Any) -> Any:
+def client_of(mixed: MixedCluster, start_at: str, **options: Any) -> Any:
     nodes = [ClusterNode("127.0.0.1", mixed.nodes[start_at].port)]
     return RedisCluster(startup_nodes=nodes, **options)
 
@@ -179,7 +179,7 @@ def client_of(mixed: Mixed, start_at: str, **options: Any) -> Any:
 # Agreeing -------------------------------------------------------------------------------------------------------------
 
 
-def test_all_views_are_equal(mixed: Mixed) -> None:
+def test_all_views_are_equal(mixed: MixedCluster) -> None:
     clients = mixed.clients()
     expected = members(clients["hashslot"])
     assert len(expected) == 7
@@ -187,8 +187,8 @@ def test_all_views_are_equal(mixed: Mixed) -> None:
         assert expected[mixed.id_of(name)][4:] == (f"{first}-{last}",)
     for replica, primary in FOLLOWS.items():
         assert expected[mixed.id_of(replica)][1:3] == ("slave", mixed.id_of(primary))
-    until(lambda: same({name: slots_view(client) for name, client in clients.items()}), "same CLUSTER SLOTS")
-    until(lambda: same({name: shards_view(client) for name, client in clients.items()}), "same CLUSTER SHARDS")
+    until(lambda: all_equal({name: slots_view(client) for name, client in clients.items()}), "same CLUSTER SLOTS")
+    until(lambda: all_equal({name: shards_view(client) for name, client in clients.items()}), "same CLUSTER SHARDS")
     for client in clients.values():
         info = cluster_info(client)
         assert (info["cluster_known_nodes"], info["cluster_size"], info["cluster_slots_ok"]) == ("7", "3", "16384")
@@ -198,7 +198,7 @@ def test_all_views_are_equal(mixed: Mixed) -> None:
     assert len(own_epochs) == 3, "primaries' config epochs collide"
 
 
-def same(views: dict[str, Any]) -> bool:
+def all_equal(views: dict[str, Any]) -> bool:
     """Whether all views are equal; AssertionError that tells which differ."""
     first_name, first = next(iter(views.items()))
     for name, view in views.items():
@@ -206,7 +206,7 @@ def same(views: dict[str, Any]) -> bool:
     return True
 
 
-def test_every_node_redirects_to_the_owner(mixed: Mixed) -> None:
+def test_every_node_redirects_to_the_owner(mixed: MixedCluster) -> None:
     owners = {kind: mixed.nodes[kind].port for kind in KINDS}
     keys = {}
     for number in range(1000):
@@ -224,7 +224,7 @@ def test_every_node_redirects_to_the_owner(mixed: Mixed) -> None:
 
 
 @pytest.mark.parametrize("start_at", [*KINDS, "redis-of-hashslot"])
-def test_redis_py_over_all_kinds(mixed: Mixed, start_at: str) -> None:
+def test_redis_py_over_all_kinds(mixed: MixedCluster, start_at: str) -> None:
     with client_of(mixed, start_at) as cluster:
         assert len(cluster.get_nodes()) == 7
         names = [f"{start_at}:{number}" for number in range(200)]
@@ -241,7 +241,7 @@ def test_redis_py_over_all_kinds(mixed: Mixed, start_at: str) -> None:
 # Replicating ----------------------------------------------------------------------------------------------------------
 
 
-def test_replicas_of_another_kind_follow(mixed: Mixed) -> None:
+def test_replicas_of_another_kind_follow(mixed: MixedCluster) -> None:
     with client_of(mixed, "hashslot") as cluster, cluster.pipeline() as pipe:
         for number in range(200):
             pipe.set(f"followed:{number}", "x" * number)
@@ -253,10 +253,10 @@ def test_replicas_of_another_kind_follow(mixed: Mixed) -> None:
         follower.until_caught_up(leader)
         assert follower.client.dbsize() == leader.client.dbsize() > 0
         keys = sorted(leader.client.execute_command("KEYS", "followed:*"))
-        assert len(keys) > 100 and dict(read_of(follower, keys)) == dict(read_of(leader, keys))
+        assert len(keys) > 100 and dict(read_keys(follower, keys)) == dict(read_keys(leader, keys))
 
 
-def read_of(node: ServerProcess, keys: list[bytes]) -> Iterator[tuple[bytes, Any]]:
+def read_keys(node: ServerProcess, keys: list[bytes]) -> Iterator[tuple[bytes, Any]]:
     """Values and deadlines of keys as this node has them, replicas included."""
     requests = [request for key in keys for request in (
         ("HGETALL" if key.endswith(b":hash") else "GET", key), ("PEXPIRETIME", key)
@@ -268,14 +268,14 @@ def read_of(node: ServerProcess, keys: list[bytes]) -> Iterator[tuple[bytes, Any
     yield from zip(keys, zip(replies[1::2], replies[2::2], strict=True), strict=True)
 
 
-def test_reads_from_replicas_of_another_kind(mixed: Mixed) -> None:
+def test_reads_from_replicas_of_another_kind(mixed: MixedCluster) -> None:
     with client_of(mixed, "valkey", load_balancing_strategy=LoadBalancingStrategy.RANDOM_REPLICA) as cluster:
         for number in range(60):
             cluster.set(f"spread:{number}", number)
             until(lambda number=number: cluster.get(f"spread:{number}") == b"%d" % number, "replicated")
 
 
-def test_replica_changes_its_primary(mixed: Mixed) -> None:
+def test_replica_changes_its_primary(mixed: MixedCluster) -> None:
     """Ours leaves a primary of one kind for one of another, and goes back."""
     moving = mixed.nodes["hashslot-of-valkey"]
     for primary in ("redis", "hashslot", "valkey"):
@@ -284,14 +284,14 @@ def test_replica_changes_its_primary(mixed: Mixed) -> None:
         until(lambda leader=leader: moving.info()["master_port"] == leader.port, "following")
         moving.until_caught_up(leader)
         assert moving.client.dbsize() == leader.client.dbsize()
-        until(lambda: same({name: members(client) for name, client in mixed.clients().items()}), "agreed")
+        until(lambda: all_equal({name: members(client) for name, client in mixed.clients().items()}), "agreed")
 
 
 # Moving one slot by hand ----------------------------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize(("giver", "taker"), [("hashslot", "valkey"), ("valkey", "hashslot"), ("redis", "hashslot")])
-def test_slot_changes_hands(mixed: Mixed, giver: str, taker: str) -> None:
+def test_slot_changes_hands(mixed: MixedCluster, giver: str, taker: str) -> None:
     """ASK while it moves, MOVED afterwards, in all views; and back again."""
     give, take = mixed.nodes[giver], mixed.nodes[taker]
     count = ("CLUSTER", "COUNTKEYSINSLOT")
@@ -317,7 +317,7 @@ def test_slot_changes_hands(mixed: Mixed, giver: str, taker: str) -> None:
     mixed.until_healthy()
 
 
-def owner_everywhere(mixed: Mixed, slot: int, port: int) -> bool:
+def owner_everywhere(mixed: MixedCluster, slot: int, port: int) -> bool:
     """Whether every node says that the slot belongs to the node on this port."""
     for name, client in mixed.clients().items():
         owner = next(entry[2][1] for entry in slots_view(client) if entry[0] <= slot <= entry[1])
@@ -329,9 +329,9 @@ def owner_everywhere(mixed: Mixed, slot: int, port: int) -> bool:
 
 
 @pytest.mark.parametrize("victims", [*([kind] for kind in KINDS), ["hashslot-of-redis", "redis-of-hashslot"]], ids=" ".join)
-def test_killed_nodes_are_seen_by_all_and_come_back(mixed: Mixed, victims: list[str]) -> None:
+def test_killed_nodes_are_seen_by_all_and_come_back(mixed: MixedCluster, victims: list[str]) -> None:
     dead = {name: mixed.nodes.pop(name) for name in victims}
-    ids = {name: Mixed.id_at(node) for name, node in dead.items()}
+    ids = {name: MixedCluster.id_at(node) for name, node in dead.items()}
     before = members(mixed.nodes["valkey-of-hashslot"].client)
     killed = time.monotonic()
     for node in dead.values():
@@ -340,7 +340,7 @@ def test_killed_nodes_are_seen_by_all_and_come_back(mixed: Mixed, victims: list[
     try:
         # Silence is noticed after the timeout; agreeing takes a round of gossip more.
         for name in victims:
-            until(lambda name=name: all_say(survivors, ids[name], "fail"), f"{name} seen as failed", 2 * NODE_TIMEOUT_S + 8)
+            until(lambda name=name: all_report_flag(survivors, ids[name], "fail"), f"{name} seen as failed", 2 * NODE_TIMEOUT_S + 8)
         took = time.monotonic() - killed
         assert took > NODE_TIMEOUT_S * 0.9, f"declared dead after {took:.1f} s, before the timeout"
         if victims[0] in KINDS:
@@ -362,7 +362,7 @@ def test_killed_nodes_are_seen_by_all_and_come_back(mixed: Mixed, victims: list[
             assert cluster.set(f"after:{number}", number)
 
 
-def all_say(clients: dict[str, Any], node_id: str, flag: str) -> bool:
+def all_report_flag(clients: dict[str, Any], node_id: str, flag: str) -> bool:
     """Whether all have this flag for the node."""
     for name, client in clients.items():
         flags = next(words[2] for words in nodes_lines(client) if words[0] == node_id).split(",")
@@ -377,7 +377,7 @@ def all_states(clients: dict[str, Any]) -> set[str]:
 # Coming and going -----------------------------------------------------------------------------------------------------
 
 
-def test_newcomers_are_met_and_forgotten(mixed: Mixed) -> None:
+def test_newcomers_are_met_and_forgotten(mixed: MixedCluster) -> None:
     """One of each kind, each met by one node of another kind, known to all by gossip; after FORGET on all they stay away."""
     names = {kind: f"{kind}-newcomer" for kind in KINDS}
     ids: dict[str, str] = {}

@@ -13,8 +13,8 @@ import redis
 from redis.crc import key_slot
 
 from tests.clients.up import until
-from tests.interop.test_mixed_cluster import FOLLOWS, KINDS, SLOTS, Mixed, cluster_info, owner_everywhere
-from tests.oracle.replies import Wire, parse
+from tests.interop.test_mixed_cluster import FOLLOWS, KINDS, SLOTS, MixedCluster, cluster_info, owner_everywhere
+from tests.oracle.replies import RawConnection, parse_reply
 from tests.servers import ServerProcess
 
 pytestmark = pytest.mark.real
@@ -25,37 +25,37 @@ HEADER_BYTES = 2256
 
 
 @pytest.fixture
-def cluster(all_kinds: Mixed) -> Mixed:
+def cluster(all_kinds: MixedCluster) -> MixedCluster:
     return all_kinds
 
 
-class Listener:
+class ChannelSubscriber:
     """One connection that listens to one channel. heard: (kind, message) in order, without the confirmation."""
 
     def __init__(self, node: ServerProcess, word: str, channel: bytes, protocol: int = 2) -> None:
-        self._wire = Wire(node.port, protocol)
+        self._wire = RawConnection(node.port, protocol)
         confirmed = self._wire.call(word.encode(), channel)
         assert confirmed.kind in "*>", confirmed
         assert [item.value for item in confirmed.value] == [word.lower().encode(), channel, b"1"]
         self._wire.socket.setblocking(False)
         self._data = b""
-        self.heard: list[tuple[str, bytes]] = []
+        self.received: list[tuple[str, bytes]] = []
 
-    def listen(self) -> bool:
+    def poll(self) -> bool:
         """Take in what has come."""
         with contextlib.suppress(BlockingIOError):
             while data := self._wire.socket.recv(1 << 16):
                 self._data += data
-        while (found := parse(self._data)) is not None:
+        while (found := parse_reply(self._data)) is not None:
             tree, end = found
             self._data = self._data[end:]
-            self.heard.append((tree.value[0].value.decode(), tree.value[-1].value))
+            self.received.append((tree.value[0].value.decode(), tree.value[-1].value))
         return True
 
     def messages(self) -> list[bytes]:
         """The messages, so far."""
-        self.listen()
-        return [data for _, data in self.heard]
+        self.poll()
+        return [data for _, data in self.received]
 
     def close(self) -> None:
         self._wire.close()
@@ -69,9 +69,9 @@ def channel_of(shard: str) -> bytes:
 
 @pytest.mark.parametrize("protocol", [2, 3])
 @pytest.mark.parametrize("word", ["SUBSCRIBE", "PSUBSCRIBE"])
-def test_plain_messages_reach_all_nodes_once(cluster: Mixed, word: str, protocol: int) -> None:
+def test_plain_messages_reach_all_nodes_once(cluster: MixedCluster, word: str, protocol: int) -> None:
     name = b"news*" if word == "PSUBSCRIBE" else b"news"
-    listeners = {node: Listener(cluster.nodes[node], word, name, protocol) for node in cluster.nodes}
+    listeners = {node: ChannelSubscriber(cluster.nodes[node], word, name, protocol) for node in cluster.nodes}
     texts = [f"{round_}: {name} \0\r\n".encode() for round_ in range(3) for name in cluster.nodes]
     for text in texts:
         publisher = text.split()[1].decode()
@@ -86,10 +86,10 @@ def test_plain_messages_reach_all_nodes_once(cluster: Mixed, word: str, protocol
 
 
 @pytest.mark.parametrize("shard", KINDS)
-def test_sharded_messages_stay_in_the_shard(cluster: Mixed, shard: str) -> None:
+def test_sharded_messages_stay_in_the_shard(cluster: MixedCluster, shard: str) -> None:
     channel, members = channel_of(shard), SHARDS[shard]
-    listeners = {node: Listener(cluster.nodes[node], "SSUBSCRIBE", channel) for node in members}
-    plain_listener = Listener(cluster.nodes[shard], "SUBSCRIBE", channel)
+    listeners = {node: ChannelSubscriber(cluster.nodes[node], "SSUBSCRIBE", channel) for node in members}
+    plain_listener = ChannelSubscriber(cluster.nodes[shard], "SUBSCRIBE", channel)
     texts = [f"{round_}: {name}".encode() for round_ in range(3) for name in members]
     for text in texts:
         publisher = text.split()[1].decode()
@@ -107,7 +107,7 @@ def test_sharded_messages_stay_in_the_shard(cluster: Mixed, shard: str) -> None:
             assert (moved.value.slot_id, moved.value.port) == (key_slot(channel), cluster.nodes[shard].port)
 
 
-def test_channels_of_two_slots(cluster: Mixed) -> None:
+def test_channels_of_two_slots(cluster: MixedCluster) -> None:
     for node in cluster.nodes.values():
         for word in ("SSUBSCRIBE", "SUNSUBSCRIBE"):
             with pytest.raises(redis.ResponseError, match="Keys in request don't hash to the same slot"):
@@ -115,10 +115,10 @@ def test_channels_of_two_slots(cluster: Mixed) -> None:
 
 
 @pytest.mark.parametrize(("sender", "receiver"), [("hashslot", "valkey"), ("valkey", "hashslot")])
-def test_headers_are_light(cluster: Mixed, sender: str, receiver: str) -> None:
+def test_headers_are_light(cluster: MixedCluster, sender: str, receiver: str) -> None:
     """Between our nodes and Valkey's a message costs what it is long, not the full header."""
     count = 200
-    listener = Listener(cluster.nodes[receiver], "SUBSCRIBE", b"light")
+    listener = ChannelSubscriber(cluster.nodes[receiver], "SUBSCRIBE", b"light")
     valkey = cluster.nodes["valkey"].client
     field = f"cluster_stats_pubsub_bytes_{'received' if receiver == 'valkey' else 'sent'}"
     before = int(cluster_info(valkey)[field])
@@ -134,17 +134,17 @@ def test_headers_are_light(cluster: Mixed, sender: str, receiver: str) -> None:
 
 
 @pytest.mark.parametrize(("giver", "taker"), [("hashslot", "valkey"), ("valkey", "hashslot"), ("redis", "hashslot")])
-def test_listeners_are_told_when_the_slot_leaves(cluster: Mixed, giver: str, taker: str) -> None:
+def test_listeners_are_told_when_the_slot_leaves(cluster: MixedCluster, giver: str, taker: str) -> None:
     channel = channel_of(giver)
     slot = key_slot(channel)
-    listeners = {node: Listener(cluster.nodes[node], "SSUBSCRIBE", channel) for node in SHARDS[giver]}
+    listeners = {node: ChannelSubscriber(cluster.nodes[node], "SSUBSCRIBE", channel) for node in SHARDS[giver]}
     for here, there in ((giver, taker), (taker, giver)):
         for node in (there, here):
             cluster.nodes[node].client.execute_command("CLUSTER", "SETSLOT", slot, "NODE", cluster.id_of(there))
         until(lambda: owner_everywhere(cluster, slot, cluster.nodes[there].port), "owned by the other in all views")  # noqa: B023
     for node, listener in listeners.items():
-        until(lambda one=listener: one.listen() and one.heard, f"told by {node}")
-        assert listener.heard[0][0] == "sunsubscribe", node
+        until(lambda one=listener: one.subscribe() and one.heard, f"told by {node}")
+        assert listener.received[0][0] == "sunsubscribe", node
         assert cluster.nodes[node].client.execute_command("PUBSUB", "SHARDNUMSUB", channel) == [channel, 0]
         listener.close()
     cluster.until_healthy()

@@ -17,7 +17,7 @@ pytestmark = pytest.mark.real
 MS = 4_102_444_800_000
 
 
-def deadlines(server: ServerProcess) -> list[list[int]]:
+def field_expiry_times(server: ServerProcess) -> list[list[int]]:
     """Of the fields f and g of three hashes."""
     keys = ("small hash", "big hash", "later hash")
     return [server.client.execute_command("HPEXPIRETIME", key, "FIELDS", 2, "f", "g") for key in keys]
@@ -37,8 +37,8 @@ def test_data_and_deadlines_of_fields(first: str, second: str, tmp_path: Path) -
         primary.client.hset("later hash", mapping={"f": "1", "g": "2"})
         primary.client.execute_command("HPEXPIREAT", "later hash", MS + 1, "FIELDS", 1, "g")
         replica.until_caught_up(primary)
-        assert deadlines(primary) == [[MS, -1], [MS, -1], [-1, MS + 1]]
-        assert deadlines(replica) == deadlines(primary)
+        assert field_expiry_times(primary) == [[MS, -1], [MS, -1], [-1, MS + 1]]
+        assert field_expiry_times(replica) == field_expiry_times(primary)
         assert content(replica) == content(primary)
 
 
@@ -51,11 +51,11 @@ def test_fields_that_expire_are_dumped_for_either_server(kind: str, own: str, fo
             ours.client.execute_command("HPEXPIREAT", key, MS, "FIELDS", 1, "f")
             theirs.client.restore(key, 0, ours.client.dump(key))
         expected = content(ours), [[MS, -1]] * 3
-        assert (content(theirs), deadlines(theirs)) == expected
+        assert (content(theirs), field_expiry_times(theirs)) == expected
         theirs.client.flushall()
         ours.client.config_set("dump-payload-format", foreign)
         ours.client.migrate("127.0.0.1", theirs.port, ours.client.keys(), 0, 20_000)
-        assert (content(theirs), deadlines(theirs)) == expected, "MIGRATE finds the form by itself"
+        assert (content(theirs), field_expiry_times(theirs)) == expected, "MIGRATE finds the form by itself"
 
 
 def test_an_rdb_file_of_redis_8(tmp_path: Path) -> None:
@@ -65,15 +65,15 @@ def test_an_rdb_file_of_redis_8(tmp_path: Path) -> None:
         real.client.execute_command("HPEXPIREAT", "small hash", MS, "FIELDS", 1, "f")
         before = content(real)
         run(real, NEWER)
-        added = seen(real)
+        added = read_8_8_features(real)
         assert real.client.save()
         file = real.directory / "dump.rdb"
         assert file.read_bytes().startswith(b"REDIS0014")
     with start("hashslot", real.directory, in_place=True) as ours:
-        assert seen(ours) == added
+        assert read_8_8_features(ours) == added
         ours.client.delete("array", "stream")
         assert content(ours) == before
-        assert deadlines(ours)[0] == [MS, -1]
+        assert field_expiry_times(ours)[0] == [MS, -1]
 
 
 NEWER = """
@@ -116,7 +116,7 @@ def run(server: ServerProcess, table: str) -> list[object]:
     return [server.client.execute_command(*line.split()) for line in table.strip().splitlines()]
 
 
-def seen(server: ServerProcess) -> list[object]:
+def read_8_8_features(server: ServerProcess) -> list[object]:
     """What there is of what 8.8 has added, without how long consumers are idle."""
     pending = server.client.xpending_range("stream", "g", "-", "+", 9)
     consumers = server.client.xinfo_consumers("stream", "g")
@@ -138,17 +138,17 @@ def test_what_8_8_has_added_is_replicated(first: str, second: str, tmp_path: Pat
         run(primary, NEWER)
         replica.client.replicaof("127.0.0.1", primary.port)
         replica.until_in_sync()
-        before = seen(primary)
-        assert seen(replica) == before
+        before = read_8_8_features(primary)
+        assert read_8_8_features(replica) == before
         run(primary, LATER)
         replica.until_caught_up(primary)
-        after = seen(primary)
-        assert seen(replica) == after != before
+        after = read_8_8_features(primary)
+        assert read_8_8_features(replica) == after != before
         replica.client.replicaof("NO", "ONE")
         assert replica.client.execute_command("XADD", "stream", "IDMP", "q", "m1", "*", "b", 3) in dict(after[2])  # type: ignore[call-overload]
         assert replica.client.save()
     with start("hashslot", replica.directory, in_place=True) as ours:
-        assert seen(ours)[:4] == after[:4]
+        assert read_8_8_features(ours)[:4] == after[:4]
 
 
 def test_arrays_reach_redis_8(tmp_path: Path) -> None:
@@ -174,8 +174,8 @@ def test_a_cluster_with_redis_8(tmp_path: Path) -> None:
     nodes = start_all(kinds, tmp_path, *options)
     try:
         ours, real, _, replica = (f"127.0.0.1:{node.port}" for node in nodes)
-        administer("create", ours, real, f"127.0.0.1:{nodes[2].port}")
-        administer("add-node", replica, ours, "--replica-of", ours)
+        run_admin_command("create", ours, real, f"127.0.0.1:{nodes[2].port}")
+        run_admin_command("add-node", replica, ours, "--replica-of", ours)
         with RedisCluster(host="127.0.0.1", port=nodes[0].port) as client:
             for number in range(300):
                 client.set(f"key {number}", number)
@@ -190,16 +190,16 @@ def test_a_cluster_with_redis_8(tmp_path: Path) -> None:
                     assert client.execute_command("HPEXPIRETIME", f"hash {number}", "FIELDS", 2, "f", "g") == [MS, -1]
 
             for source, target in ((ours, real), (real, ours)):
-                administer("reshard", ours, "--from", source, "--to", target, "--slots", "100")
+                run_admin_command("reshard", ours, "--from", source, "--to", target, "--slots", "100")
                 check()
             for successor in (replica, ours):
-                administer("failover", real, successor)
+                run_admin_command("failover", real, successor)
                 check()
     finally:
         for node in nodes:
             node.stop()
 
 
-def administer(*words: str) -> None:
+def run_admin_command(*words: str) -> None:
     done = CliRunner().invoke(main, ["cluster", *words, "--yes"], prog_name="hashslot")
     assert done.exit_code == 0, done.output

@@ -16,7 +16,7 @@ import pytest
 import redis
 
 from hashslot.node.persistence.rdb import RdbReader
-from hashslot.node.persistence.records import Key
+from hashslot.node.persistence.records import KeyRecord
 from tests.servers import ServerProcess, program, start
 
 pytestmark = pytest.mark.real
@@ -306,7 +306,7 @@ def test_redis_cli_takes_an_rdb(tmp_path: Path) -> None:
         )
         assert ended.returncode == 0, ended.stdout + ended.stderr
         reader = RdbReader()
-        keys = [record for record in reader.feed(target.read_bytes()) if isinstance(record, Key)]
+        keys = [record for record in reader.feed(target.read_bytes()) if isinstance(record, KeyRecord)]
         reader.close()
         assert len(keys) == sum(server.connect(db=number).dbsize() for number in (0, 3))
         server.until(lambda: server.info()["connected_slaves"] == 0, "rid of it")
@@ -319,7 +319,7 @@ def test_cluster_replicate(kinds: tuple[str, str], tmp_path: Path) -> None:
     with start(kinds[0], tmp_path, *options) as primary, start(kinds[1], tmp_path, *options) as replica:
         primary.client.execute_command("CLUSTER", "ADDSLOTSRANGE", 0, 16383)
         replica.client.execute_command("CLUSTER", "MEET", "127.0.0.1", primary.port)
-        replica.until(lambda: _owned(replica), "met")
+        replica.until(lambda: _all_slots_owned(replica), "met")
         primary.until(lambda: _cluster_ok(primary), "ok")
         for number in range(500):
             primary.client.set(f"key:{number}", number)
@@ -347,7 +347,7 @@ def _cluster_ok(server: ServerProcess) -> bool:
     return "cluster_state:ok" in str(told) or (isinstance(told, dict) and told.get("cluster_state") == "ok")
 
 
-def _owned(server: ServerProcess) -> bool:
+def _all_slots_owned(server: ServerProcess) -> bool:
     """Whether this node knows that somebody owns all slots."""
     told = server.client.execute_command("CLUSTER", "INFO")
     return "cluster_slots_ok:16384" in str(told) or (isinstance(told, dict) and told.get("cluster_slots_ok") == "16384")

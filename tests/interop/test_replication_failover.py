@@ -19,7 +19,7 @@ PAIRS = [("hashslot", "hashslot"), ("hashslot", "redis"), ("redis", "hashslot"),
          ("valkey", "hashslot")]  # fmt: skip
 
 
-def told(client: Any, *args: Any) -> str:
+def reply_or_error(client: Any, *args: Any) -> str:
     """The reply or the error."""
     try:
         reply = client.execute_command(*args)
@@ -32,7 +32,7 @@ def state(server: ServerProcess) -> str:
     return str(server.info()["master_failover_state"])
 
 
-class Writer(threading.Thread):
+class CounterWriter(threading.Thread):
     """Counts one key up as fast as it can, and remembers what was acknowledged. A refusal is no acknowledgement."""
 
     def __init__(self, server: ServerProcess) -> None:
@@ -57,11 +57,11 @@ def test_the_role_goes_over_and_nothing_is_lost(kinds: tuple[str, str], tmp_path
         replica.until_in_sync()
         replica.until_caught_up(primary)
         assert state(primary) == "no-failover"
-        writer = Writer(primary)
+        writer = CounterWriter(primary)
         writer.start()
         try:
             primary.until(lambda: writer.acknowledged > 100, "written to")
-            assert told(primary.client, "FAILOVER", "TO", "127.0.0.1", replica.port, "TIMEOUT", 10_000) in ("OK", "True")
+            assert reply_or_error(primary.client, "FAILOVER", "TO", "127.0.0.1", replica.port, "TIMEOUT", 10_000) in ("OK", "True")
             replica.until(lambda: replica.info()["role"] == "master", "primary")
             primary.until_in_sync()
             writer.join(10)
@@ -77,35 +77,35 @@ def test_the_role_goes_over_and_nothing_is_lost(kinds: tuple[str, str], tmp_path
         assert content(primary) == content(replica)
 
 
-def dialogue(server: ServerProcess, replica: ServerProcess) -> list[str]:
+def collect_failover_replies(server: ServerProcess, replica: ServerProcess) -> list[str]:
     """What FAILOVER says before, during and after."""
     client = server.client
     said = [
-        told(client, "FAILOVER", *words)
+        reply_or_error(client, "FAILOVER", *words)
         for words in (
             (), ("ABORT",), ("TIMEOUT", 0), ("TIMEOUT", "x"), ("TO", "a"), ("TO", "a", "b"), ("TO", "a", 1), ("FORCE",),
             ("WHAT",), ("ABORT", "FORCE"), ("TIMEOUT", 5, "TIMEOUT", 6), ("TO", "a", 1, "FORCE"),
         )
     ]  # fmt: skip
-    said += [told(client, "PSYNC", "?", -1, "FAILOVER"), told(client, "PSYNC", "x", "y", "FAILOVER")]
+    said += [reply_or_error(client, "PSYNC", "?", -1, "FAILOVER"), reply_or_error(client, "PSYNC", "x", "y", "FAILOVER")]
     follow(replica, server)
     replica.until_in_sync()
     replica.until_caught_up(server)
-    said.append(told(replica.client, "FAILOVER"))
-    said.append(told(replica.client, "PSYNC", "0" * 40, 1, "FAILOVER"))
+    said.append(reply_or_error(replica.client, "FAILOVER"))
+    said.append(reply_or_error(replica.client, "PSYNC", "0" * 40, 1, "FAILOVER"))
     said += [
-        told(client, "FAILOVER", *words)
+        reply_or_error(client, "FAILOVER", *words)
         for words in (("TO", "127.0.0.1", 1), ("FORCE",), ("TO", "127.0.0.1", replica.port, "FORCE"))
     ]
     replica.kill(19)  # SIGSTOP: it can not catch up
     try:
         client.set("k", "only here")
-        said += [told(client, "FAILOVER", "TIMEOUT", 60_000), state(server)]
-        said += [told(client, "FAILOVER"), told(client, "REPLICAOF", "127.0.0.1", 1), told(client, "GET", "k")]
-        said += [told(client, "FAILOVER", "ABORT"), state(server), told(client, "SET", "k", "v")]
-        said += [told(client, "FAILOVER", "TIMEOUT", 300)]
+        said += [reply_or_error(client, "FAILOVER", "TIMEOUT", 60_000), state(server)]
+        said += [reply_or_error(client, "FAILOVER"), reply_or_error(client, "REPLICAOF", "127.0.0.1", 1), reply_or_error(client, "GET", "k")]
+        said += [reply_or_error(client, "FAILOVER", "ABORT"), state(server), reply_or_error(client, "SET", "k", "v")]
+        said += [reply_or_error(client, "FAILOVER", "TIMEOUT", 300)]
         server.until(lambda: state(server) == "no-failover", "given up")
-        said += [told(client, "SET", "k", "v"), str(server.info()["role"])]
+        said += [reply_or_error(client, "SET", "k", "v"), str(server.info()["role"])]
     finally:
         replica.kill(18)
     return said
@@ -115,7 +115,7 @@ def test_the_words_are_redis_own(tmp_path: Path) -> None:
     said = []
     for kind in ("redis", "hashslot"):
         with start(kind, tmp_path, *OPTIONS) as server, start(kind, tmp_path, *OPTIONS) as replica:
-            said.append([line.replace("True", "OK") for line in dialogue(server, replica)])
+            said.append([line.replace("True", "OK") for line in collect_failover_replies(server, replica)])
     assert said[1] == said[0]
     assert "waiting-for-sync" in said[0]
 
@@ -130,10 +130,10 @@ def test_force_goes_without_the_rest_and_abort_comes_back(kind: str, tmp_path: P
         replica.kill(19)
         try:
             primary.client.set("k", "v")
-            assert told(primary.client, "FAILOVER", "TO", "127.0.0.1", replica.port, "FORCE", "TIMEOUT", 300) == "OK"
+            assert reply_or_error(primary.client, "FAILOVER", "TO", "127.0.0.1", replica.port, "FORCE", "TIMEOUT", 300) == "OK"
             primary.until(lambda: state(primary) == "failover-in-progress", "on its way")
             assert primary.info()["role"] == "slave"
-            assert told(primary.client, "FAILOVER", "ABORT") == "OK"
+            assert reply_or_error(primary.client, "FAILOVER", "ABORT") == "OK"
             assert primary.info()["role"] == "master" and state(primary) == "no-failover"
             primary.client.set("k", "v2")
         finally:

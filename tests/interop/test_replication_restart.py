@@ -20,7 +20,7 @@ pytestmark = pytest.mark.real
 SAVING = ("--save", "3600 1", "--repl-diskless-sync-delay", "0")
 
 
-def again(server: ServerProcess, directory: Path, *options: str, kind: str = "") -> ServerProcess:
+def restart_server(server: ServerProcess, directory: Path, *options: str, kind: str = "") -> ServerProcess:
     """The same server, or one of another kind with its file, at the same port."""
     server.stop()
     own = directory / f"{kind or server.kind}-{server.port}"
@@ -32,7 +32,7 @@ def again(server: ServerProcess, directory: Path, *options: str, kind: str = "")
     return started
 
 
-def counts(server: ServerProcess) -> tuple[int, int]:
+def sync_counts(server: ServerProcess) -> tuple[int, int]:
     stats = server.info("stats")
     return stats["sync_full"], stats["sync_partial_ok"]
 
@@ -50,10 +50,10 @@ def test_a_replica_that_restarts_goes_on(kinds: tuple[str, str], tmp_path: Path)
             replica.kill(signal.SIGTERM)
             primary.connect(db=3).append("elsewhere", " and after")
             primary.client.incr("counter")
-            replica = again(replica, tmp_path, "--replicaof", f"127.0.0.1 {primary.port}")
+            replica = restart_server(replica, tmp_path, "--replicaof", f"127.0.0.1 {primary.port}")
             replica.until_in_sync()
             replica.until_caught_up(primary)
-            assert counts(primary) == (1, 1), replica.log_text()
+            assert sync_counts(primary) == (1, 1), replica.log_text()
             assert content(replica) == content(primary)
             assert replica.connect(db=3).get("elsewhere") == b"before and after"
         finally:
@@ -71,11 +71,11 @@ def test_a_primary_that_restarts_in_order_is_followed_on(kinds: tuple[str, str],
             replica.until_caught_up(primary)
             primary.client.set("last", "words")
             primary.kill(signal.SIGTERM)
-            primary = again(primary, tmp_path)
+            primary = restart_server(primary, tmp_path)
             replica.until_in_sync()
             primary.client.set("first", "words")
             replica.until_caught_up(primary)
-            assert counts(primary) == (0, 1), primary.log_text()
+            assert sync_counts(primary) == (0, 1), primary.log_text()
             assert replica.client.mget("last", "first") == [b"words", b"words"]
             assert content(replica) == content(primary)
         finally:
@@ -97,10 +97,10 @@ def test_a_primary_that_comes_back_with_old_data_serves_no_partial_resync(kind: 
             primary.client.delete("saved")
             assert primary.client.wait(1, 5000) == 1
             primary.kill(signal.SIGKILL)
-            primary = again(primary, tmp_path)
+            primary = restart_server(primary, tmp_path)
             replica.until_in_sync()
             replica.until_caught_up(primary)
-            assert counts(primary)[0] == 1 and counts(primary)[1] == 0
+            assert sync_counts(primary)[0] == 1 and sync_counts(primary)[1] == 0
             assert content(replica) == content(primary)
             assert replica.client.mget("saved", "not saved") == [b"yes", None]
         finally:
@@ -119,10 +119,10 @@ def test_a_replicas_file_is_taken_over_by_another_kind_of_server(kind: str, back
             replica.until_caught_up(primary)
             replica.kill(signal.SIGTERM)
             primary.client.set("meanwhile", "written")
-            replica = again(replica, tmp_path, "--replicaof", f"127.0.0.1 {primary.port}", kind=back)
+            replica = restart_server(replica, tmp_path, "--replicaof", f"127.0.0.1 {primary.port}", kind=back)
             replica.until_in_sync()
             replica.until_caught_up(primary)
-            assert counts(primary) == (1, 1), replica.log_text()
+            assert sync_counts(primary) == (1, 1), replica.log_text()
             assert content(replica) == content(primary)
         finally:
             replica.stop()
@@ -143,7 +143,7 @@ def test_loading_is_answered_and_told(tmp_path: Path) -> None:
             patch.setattr(ServerProcess, "until", lambda *args: None)
             again_here = start("hashslot", tmp_path, *SAVING, port=port)
         with again_here as server:
-            told = _asked_at_once(port, seen)
+            told = _query_while_loading(port, seen)
             assert b"-LOADING Redis is loading the dataset in memory" in seen, seen
             assert b"loading:1" in told and b"loading_total_bytes:" in told and b"loading_loaded_perc:" in told
             server.until(lambda: server.client.info("persistence")["loading"] == 0, "loaded")
@@ -152,7 +152,7 @@ def test_loading_is_answered_and_told(tmp_path: Path) -> None:
             assert facts["rdb_last_load_keys_loaded"] == 150_000 and facts["rdb_last_load_keys_expired"] <= 1
 
 
-def _asked_at_once(port: int, seen: set[bytes]) -> bytes:
+def _query_while_loading(port: int, seen: set[bytes]) -> bytes:
     """Ask from the moment it listens. Returns the INFO it gave while loading."""
     for _ in range(100_000):
         try:
@@ -207,10 +207,10 @@ def test_a_cluster_keeps_its_data(tmp_path: Path) -> None:
         replica.until_caught_up(primary)
         replica.kill(signal.SIGTERM)
         primary.client.set("key:1", "meanwhile")
-        replica = again(replica, tmp_path, *options)
+        replica = restart_server(replica, tmp_path, *options)
         replica.until_in_sync()
         replica.until_caught_up(primary)
-        assert counts(primary) == (1, 1), replica.log_text()
+        assert sync_counts(primary) == (1, 1), replica.log_text()
         assert replica.client.dbsize() == 500
     finally:
         primary.stop()
@@ -235,11 +235,11 @@ def test_a_primary_that_restarts_empty_waits_for_its_replica_that_has_a_file(tmp
         assert replica.client.save()
         for server in (primary, replica):
             server.kill(signal.SIGKILL)
-        primary = again(primary, tmp_path, *options, "--save", "")
+        primary = restart_server(primary, tmp_path, *options, "--save", "")
         time.sleep(2.5)  # Longer than Redis's primary waits before it serves, and takes its replicas' data from them.
         with pytest.raises(redis.exceptions.ClusterDownError):
             primary.client.set("too", "early")
-        replica = again(replica, tmp_path, *options)
+        replica = restart_server(replica, tmp_path, *options)
         replica.until(lambda: replica.client.role()[0] == b"master", "the primary now")
         replica.until(lambda: b"cluster_state:ok" in replica.client.execute_command("CLUSTER", "INFO"), "serving")
         assert replica.client.set("counter", 2)  # Its predecessor has given in: a round trip after the election.

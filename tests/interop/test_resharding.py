@@ -17,7 +17,7 @@ import pytest
 import redis
 from redis.cluster import RedisCluster
 
-from tests.clients.conftest import tool
+from tests.clients.conftest import require_tool
 from tests.clients.up import until
 from tests.servers import ServerProcess, start, start_all
 
@@ -27,7 +27,7 @@ PASSWORD = "secret"
 CLUSTERED = ("--cluster-enabled", "yes", "--cluster-node-timeout", "2000", "--repl-diskless-sync-delay", "0")
 
 
-def ask(node: ServerProcess, *words: object) -> Any:
+def execute(node: ServerProcess, *words: object) -> Any:
     """The reply as it comes in RESP2; an error's text."""
     with node.connect(protocol=2) as client:
         client.response_callbacks.clear()
@@ -67,18 +67,18 @@ READS = {
 
 def fill(server: ServerProcess) -> list[bytes]:
     for line in VALUES:
-        ask(server, *["x" * 5000 if word == "{long}" else word.strip("'") for word in line.split()])
-    return sorted(ask(server, "KEYS", "*"))
+        execute(server, *["x" * 5000 if word == "{long}" else word.strip("'") for word in line.split()])
+    return sorted(execute(server, "KEYS", "*"))
 
 
 def content(server: ServerProcess) -> dict[bytes, Any]:
     """What readers see: type, value, whether it expires."""
     seen = {}
-    for key in ask(server, "KEYS", "*"):
-        kind = ask(server, "TYPE", key).decode()
+    for key in execute(server, "KEYS", "*"):
+        kind = execute(server, "TYPE", key).decode()
         command, *rest = READS[kind]
-        value = ask(server, command, key, *rest)
-        seen[key] = (kind, sorted(value) if kind in ("set", "hash") else value, ask(server, "TTL", key) > 0)
+        value = execute(server, command, key, *rest)
+        seen[key] = (kind, sorted(value) if kind in ("set", "hash") else value, execute(server, "TTL", key) > 0)
     return seen
 
 
@@ -86,14 +86,14 @@ def content(server: ServerProcess) -> dict[bytes, Any]:
 @pytest.mark.parametrize("way", [["hashslot", "redis", "hashslot", "valkey", "hashslot"]])
 def test_every_type_travels(servers: dict[str, ServerProcess], way: list[str]) -> None:
     for kind in set(way):
-        ask(servers[kind], "FLUSHALL")
+        execute(servers[kind], "FLUSHALL")
     keys = fill(servers[way[0]])
     expected = content(servers[way[0]])
     assert len(keys) == len(VALUES) == len(expected)
     for source, target in itertools.pairwise(way):
         request = ("MIGRATE", "127.0.0.1", servers[target].port, "", 0, 5000, "KEYS", *keys)
-        assert ask(servers[source], *request) == b"OK"
-        assert ask(servers[source], "DBSIZE") == 0
+        assert execute(servers[source], *request) == b"OK"
+        assert execute(servers[source], "DBSIZE") == 0
         assert content(servers[target]) == expected, f"{source} to {target}"
 
 
@@ -120,16 +120,16 @@ def test_replies_as_redis_gives_them(servers: dict[str, ServerProcess]) -> None:
     told: dict[str, list[Any]] = {}
     for kind in ("redis", "hashslot"):
         target = servers["valkey"]
-        ask(target, "FLUSHALL")
-        ask(servers["locked"], "FLUSHALL")
+        execute(target, "FLUSHALL")
+        execute(servers["locked"], "FLUSHALL")
         told[kind] = []
         for keys, line in requests:
-            ask(servers[kind], "FLUSHALL")
+            execute(servers[kind], "FLUSHALL")
             for key in keys.split():
-                ask(servers[kind], "SET", key, "value")
+                execute(servers[kind], "SET", key, "value")
             ports = {"PORT": target.port, "LOCKED": servers["locked"].port, "''": ""}
             words = [ports.get(word, word) for word in line.split()]
-            left = ask(servers[kind], *words), sorted(ask(servers[kind], "KEYS", "*"))
+            left = execute(servers[kind], *words), sorted(execute(servers[kind], "KEYS", "*"))
             told[kind].append((line, left))
     for theirs, ours in zip(told["redis"], told["hashslot"], strict=True):
         assert theirs == ours
@@ -137,58 +137,58 @@ def test_replies_as_redis_gives_them(servers: dict[str, ServerProcess]) -> None:
 
 def test_connections_are_kept_for_a_while(servers: dict[str, ServerProcess]) -> None:
     ours, target = servers["hashslot"], servers["redis"]
-    ask(target, "FLUSHALL")
+    execute(target, "FLUSHALL")
 
     def connections() -> int:
         return int(target.info("stats")["total_connections_received"])
 
-    ask(ours, "MSET", *[word for number in range(20) for word in (f"k{number}", "v")])
-    assert ask(ours, "MIGRATE", "127.0.0.1", target.port, "k0", 0, 1000) == b"OK"
+    execute(ours, "MSET", *[word for number in range(20) for word in (f"k{number}", "v")])
+    assert execute(ours, "MIGRATE", "127.0.0.1", target.port, "k0", 0, 1000) == b"OK"
     with target.connect() as client:
         before = int(client.info("stats")["total_connections_received"])
         for number in range(1, 20):
-            assert ask(ours, "MIGRATE", "127.0.0.1", target.port, f"k{number}", 0, 1000) == b"OK"
+            assert execute(ours, "MIGRATE", "127.0.0.1", target.port, f"k{number}", 0, 1000) == b"OK"
         assert int(client.info("stats")["total_connections_received"]) == before
         client.client_kill_filter(skipme=True, _type="normal")
-    ask(ours, "SET", "again", "v")
-    assert ask(ours, "MIGRATE", "127.0.0.1", target.port, "again", 0, 1000) == b"OK", "a dead connection is not the target's"
+    execute(ours, "SET", "again", "v")
+    assert execute(ours, "MIGRATE", "127.0.0.1", target.port, "again", 0, 1000) == b"OK", "a dead connection is not the target's"
     assert connections() > before
 
 
 def test_a_silent_target_holds_nobody_up(servers: dict[str, ServerProcess]) -> None:
     """It takes what it is sent and never answers: others are served, but for who would change the key."""
     ours = servers["hashslot"]
-    ask(ours, "FLUSHALL")
-    ask(ours, "MSET", "travels", "old", "stays", "1")
+    execute(ours, "FLUSHALL")
+    execute(ours, "MSET", "travels", "old", "stays", "1")
     with socket.create_server(("127.0.0.1", 0)) as silent:
         replies: dict[str, Any] = {}
         port = silent.getsockname()[1]
         began_s = time.monotonic()
         migrate = ("MIGRATE", "127.0.0.1", port, "travels", 0, 1200)
         asked = [
-            threading.Thread(target=lambda: replies.update(migrate=ask(ours, *migrate))),
-            threading.Thread(target=lambda: replies.update(write=ask(ours, "APPEND", "travels", "-new"))),
+            threading.Thread(target=lambda: replies.update(migrate=execute(ours, *migrate))),
+            threading.Thread(target=lambda: replies.update(write=execute(ours, "APPEND", "travels", "-new"))),
         ]
         asked[0].start()
-        until(lambda: b"travels" in ask(ours, "KEYS", "*") and silent.accept(), "asked")
+        until(lambda: b"travels" in execute(ours, "KEYS", "*") and silent.accept(), "asked")
         asked[1].start()
         worst_s = 0.0
         while time.monotonic() - began_s < 1.0:
             turn_s = time.monotonic()
-            assert ask(ours, "INCR", "stays") > 1 and ask(ours, "GET", "travels") == b"old"
+            assert execute(ours, "INCR", "stays") > 1 and execute(ours, "GET", "travels") == b"old"
             worst_s = max(worst_s, time.monotonic() - turn_s)
         assert not replies, "somebody was answered too early"
         for thread in asked:
             thread.join(20)
     assert replies["migrate"] == "IOERR error or timeout reading to target instance" or "IOERR" in str(replies["migrate"])
-    assert replies["write"] == len("old-new") and ask(ours, "GET", "travels") == b"old-new"
+    assert replies["write"] == len("old-new") and execute(ours, "GET", "travels") == b"old-new"
     assert worst_s < 0.5
 
 
 # In a cluster ---------------------------------------------------------------------------------------------------------
 
 
-class Shards:
+class ReshardingCluster:
     """Two shards: `giver` with a replica of ours and one of Valkey's, `taker` with one of ours."""
 
     def __init__(self, folder: Path) -> None:
@@ -198,44 +198,44 @@ class Shards:
                  "taken": "hashslot"}  # fmt: skip
         try:
             self.nodes = dict(zip(kinds, start_all(list(kinds.values()), folder, *CLUSTERED), strict=True))
-            self.link()
+            self.form_cluster()
         except BaseException:
             self.stop()
             raise
 
-    def link(self) -> None:
+    def form_cluster(self) -> None:
         first = self.nodes["giver"]
         for node in list(self.nodes.values())[1:]:
-            ask(node, "CLUSTER", "MEET", "127.0.0.1", first.port)
+            execute(node, "CLUSTER", "MEET", "127.0.0.1", first.port)
         for name, begin, end in (("giver", 0, 9000), ("taker", 9001, 12000), ("third", 12001, 16383)):
-            ask(self.nodes[name], "CLUSTER", "ADDSLOTSRANGE", begin, end)
+            execute(self.nodes[name], "CLUSTER", "ADDSLOTSRANGE", begin, end)
         count = len(self.nodes)
         until(lambda: all(len(self.view(name)) == count for name in self.nodes), "all know all", 30)
         for replica, primary in (("heir", "giver"), ("guest", "giver"), ("taken", "taker")):
-            until(lambda r=replica, p=primary: ask(self.nodes[r], "CLUSTER", "REPLICATE", self.id(p)) == b"OK", "replica")
+            until(lambda r=replica, p=primary: execute(self.nodes[r], "CLUSTER", "REPLICATE", self.id(p)) == b"OK", "replica")
         for replica in ("heir", "guest", "taken"):
             self.nodes[replica].until_in_sync()
-        until(self.agreed, "agreed", 30)
+        until(self.is_consistent, "agreed", 30)
 
     def id(self, name: str) -> str:
-        return str(ask(self.nodes[name], "CLUSTER", "MYID").decode())
+        return str(execute(self.nodes[name], "CLUSTER", "MYID").decode())
 
     def view(self, name: str) -> list[str]:
-        return [line for line in ask(self.nodes[name], "CLUSTER", "NODES").decode().splitlines() if "handshake" not in line]
+        return [line for line in execute(self.nodes[name], "CLUSTER", "NODES").decode().splitlines() if "handshake" not in line]
 
-    def opened(self, name: str) -> list[str]:
+    def open_slots(self, name: str) -> list[str]:
         """What a node says of open slots."""
         return [word for line in self.view(name) if "myself" in line for word in line.split()[8:] if word[0] == "["]
 
-    def agreed(self) -> bool:
+    def is_consistent(self) -> bool:
         for name, node in self.nodes.items():
-            info = ask(node, "CLUSTER", "INFO").decode()
+            info = execute(node, "CLUSTER", "INFO").decode()
             assert "cluster_state:ok" in info, name
         self.cli("check")
         return True
 
     def cli(self, what: str) -> str:
-        command = [tool("redis-cli", "redis-tools"), "--cluster", what, f"127.0.0.1:{self.nodes['third'].port}"]
+        command = [require_tool("redis-cli", "redis-tools"), "--cluster", what, f"127.0.0.1:{self.nodes['third'].port}"]
         done = subprocess.run(command, capture_output=True, text=True, timeout=60)
         assert done.returncode == 0, done.stdout + done.stderr
         return done.stdout
@@ -246,51 +246,51 @@ class Shards:
 
 
 @pytest.fixture(scope="module")
-def shards(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Shards]:
-    found = Shards(tmp_path_factory.mktemp("shards"))
+def shards(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ReshardingCluster]:
+    found = ReshardingCluster(tmp_path_factory.mktemp("shards"))
     yield found
     found.stop()
 
 
-def test_replicas_note_open_slots(shards: Shards) -> None:
+def test_replicas_note_open_slots(shards: ReshardingCluster) -> None:
     giver, taker = shards.nodes["giver"], shards.nodes["taker"]
-    assert ask(taker, "CLUSTER", "SETSLOT", 7, "IMPORTING", shards.id("giver")) == b"OK"
-    assert ask(giver, "CLUSTER", "SETSLOT", 7, "MIGRATING", shards.id("taker")) == b"OK"
+    assert execute(taker, "CLUSTER", "SETSLOT", 7, "IMPORTING", shards.id("giver")) == b"OK"
+    assert execute(giver, "CLUSTER", "SETSLOT", 7, "MIGRATING", shards.id("taker")) == b"OK"
     leaves, comes = [f"[7->-{shards.id('taker')}]"], [f"[7-<-{shards.id('giver')}]"]
-    assert [shards.opened(name) for name in ("giver", "heir", "guest")] == [leaves] * 3
-    assert [shards.opened(name) for name in ("taker", "taken")] == [comes] * 2
+    assert [shards.open_slots(name) for name in ("giver", "heir", "guest")] == [leaves] * 3
+    assert [shards.open_slots(name) for name in ("taker", "taken")] == [comes] * 2
     for node in (taker, giver):
-        assert ask(node, "CLUSTER", "SETSLOT", 7, "NODE", shards.id("taker"), "TIMEOUT", 3000) == b"OK"
-    assert not any(shards.opened(name) for name in shards.nodes)
-    assert ask(giver, "CLUSTER", "SETSLOT", 7, "IMPORTING", shards.id("taker")) == b"OK"
-    assert shards.opened("guest") == [f"[7-<-{shards.id('taker')}]"]
-    assert ask(giver, "CLUSTER", "SETSLOT", 7, "STABLE") == b"OK"
-    assert not any(shards.opened(name) for name in shards.nodes)
-    until(shards.agreed, "agreed")
+        assert execute(node, "CLUSTER", "SETSLOT", 7, "NODE", shards.id("taker"), "TIMEOUT", 3000) == b"OK"
+    assert not any(shards.open_slots(name) for name in shards.nodes)
+    assert execute(giver, "CLUSTER", "SETSLOT", 7, "IMPORTING", shards.id("taker")) == b"OK"
+    assert shards.open_slots("guest") == [f"[7-<-{shards.id('taker')}]"]
+    assert execute(giver, "CLUSTER", "SETSLOT", 7, "STABLE") == b"OK"
+    assert not any(shards.open_slots(name) for name in shards.nodes)
+    until(shards.is_consistent, "agreed")
 
 
-def test_a_replica_that_does_not_answer(shards: Shards) -> None:
+def test_a_replica_that_does_not_answer(shards: ReshardingCluster) -> None:
     """Nothing is changed then, as in Valkey 8."""
     heir, taker = shards.nodes["heir"], shards.id("taker")
     heir.process.send_signal(signal.SIGSTOP)
     try:
         began_s = time.monotonic()
-        refused = ask(shards.nodes["giver"], "CLUSTER", "SETSLOT", 8, "MIGRATING", taker, "TIMEOUT", 300)
+        refused = execute(shards.nodes["giver"], "CLUSTER", "SETSLOT", 8, "MIGRATING", taker, "TIMEOUT", 300)
         assert "Not enough good replicas to write" in str(refused)
-        assert 0.25 < time.monotonic() - began_s < 2 and not shards.opened("giver")
+        assert 0.25 < time.monotonic() - began_s < 2 and not shards.open_slots("giver")
     finally:
         heir.process.send_signal(signal.SIGCONT)
-    until(lambda: ask(shards.nodes["giver"], "CLUSTER", "SETSLOT", 8, "STABLE") == b"OK", "noted")
-    until(lambda: not shards.opened("heir"), "closed")
+    until(lambda: execute(shards.nodes["giver"], "CLUSTER", "SETSLOT", 8, "STABLE") == b"OK", "noted")
+    until(lambda: not shards.open_slots("heir"), "closed")
 
 
-def test_readers_of_a_replica_are_asked_on(shards: Shards) -> None:
+def test_readers_of_a_replica_are_asked_on(shards: ReshardingCluster) -> None:
     giver, taker, heir = (shards.nodes[name] for name in ("giver", "taker", "heir"))
-    slot = ask(giver, "CLUSTER", "KEYSLOT", "{b}")
+    slot = execute(giver, "CLUSTER", "KEYSLOT", "{b}")
     assert slot < 9000
-    ask(giver, "SET", "{b}here", "x")
-    ask(taker, "CLUSTER", "SETSLOT", slot, "IMPORTING", shards.id("giver"))
-    ask(giver, "CLUSTER", "SETSLOT", slot, "MIGRATING", shards.id("taker"))
+    execute(giver, "SET", "{b}here", "x")
+    execute(taker, "CLUSTER", "SETSLOT", slot, "IMPORTING", shards.id("giver"))
+    execute(giver, "CLUSTER", "SETSLOT", slot, "MIGRATING", shards.id("taker"))
     heir.until_caught_up(giver)
     with heir.connect(protocol=2, single_connection_client=True) as client:
         client.execute_command("READONLY")
@@ -298,32 +298,32 @@ def test_readers_of_a_replica_are_asked_on(shards: Shards) -> None:
         with pytest.raises(redis.exceptions.AskError):
             client.get("{b}gone")
     for node in (giver, taker):
-        ask(node, "CLUSTER", "SETSLOT", slot, "STABLE")
-    ask(giver, "DEL", "{b}here")
+        execute(node, "CLUSTER", "SETSLOT", slot, "STABLE")
+    execute(giver, "DEL", "{b}here")
 
 
-def test_a_failover_in_the_middle_of_a_move(shards: Shards) -> None:
+def test_a_failover_in_the_middle_of_a_move(shards: ReshardingCluster) -> None:
     """The giver dies when half of the keys have gone: its heir goes on giving, and `fix` finds every key."""
     giver, taker, heir = (shards.nodes[name] for name in ("giver", "taker", "heir"))
-    slot = ask(giver, "CLUSTER", "KEYSLOT", "{b}")
+    slot = execute(giver, "CLUSTER", "KEYSLOT", "{b}")
     keys = [f"{{b}}{number}" for number in range(40)]
     for key in keys:
-        ask(giver, "SET", key, key)
-    ask(taker, "CLUSTER", "SETSLOT", slot, "IMPORTING", shards.id("giver"))
-    ask(giver, "CLUSTER", "SETSLOT", slot, "MIGRATING", shards.id("taker"))
-    assert ask(giver, "MIGRATE", "127.0.0.1", taker.port, "", 0, 2000, "KEYS", *keys[:20]) == b"OK"
+        execute(giver, "SET", key, key)
+    execute(taker, "CLUSTER", "SETSLOT", slot, "IMPORTING", shards.id("giver"))
+    execute(giver, "CLUSTER", "SETSLOT", slot, "MIGRATING", shards.id("taker"))
+    assert execute(giver, "MIGRATE", "127.0.0.1", taker.port, "", 0, 2000, "KEYS", *keys[:20]) == b"OK"
     for name in ("heir", "guest"):
         shards.nodes[name].until_caught_up(giver)
     giver.kill()
-    assert ask(heir, "CLUSTER", "FAILOVER", "TAKEOVER") == b"OK"
-    until(lambda: shards.opened("heir") == [f"[{slot}->-{shards.id('taker')}]"], "the heir goes on")
-    until(lambda: shards.opened("taker") == [f"[{slot}-<-{shards.id('heir')}]"], "the taker takes from the heir", 30)
+    assert execute(heir, "CLUSTER", "FAILOVER", "TAKEOVER") == b"OK"
+    until(lambda: shards.open_slots("heir") == [f"[{slot}->-{shards.id('taker')}]"], "the heir goes on")
+    until(lambda: shards.open_slots("taker") == [f"[{slot}-<-{shards.id('heir')}]"], "the taker takes from the heir", 30)
     # redis-cli mends nothing while a primary is away: the giver comes back, as a replica.
     giver.stop()
     shards.nodes["giver"] = start("hashslot", shards.folder, *CLUSTERED, port=giver.port)
     until(lambda: shards.nodes["giver"].info()["role"] == "slave", "a replica", 30)
-    until(lambda: shards.cli("fix") and shards.agreed(), "mended", 40)
-    assert not any(shards.opened(name) for name in ("heir", "taker"))
+    until(lambda: shards.cli("fix") and shards.is_consistent(), "mended", 40)
+    assert not any(shards.open_slots(name) for name in ("heir", "taker"))
     cluster: Any = RedisCluster(host="127.0.0.1", port=heir.port)
     with cluster:
         assert [cluster.get(key) for key in keys] == [key.encode() for key in keys]

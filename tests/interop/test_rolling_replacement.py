@@ -28,7 +28,7 @@ import pytest
 import redis
 from redis.cluster import RedisCluster
 
-from tests.clients.up import Up, alive, until
+from tests.clients.up import UpProcess, is_alive, until
 from tests.forked import fork
 from tests.servers import ROOT, program
 
@@ -39,14 +39,14 @@ STEP = 10
 """Between the first ports of the three generations of nodes, as on the page."""
 
 
-def commands() -> str:
+def documented_commands() -> str:
     """The shell lines of the page."""
     found = re.search(r"<!-- commands: outgrow -->\n```sh\n(.*?)```", PAGE.read_text(), re.DOTALL)
     assert found is not None, f"{PAGE} has no such commands"
     return found[1]
 
 
-def free_decades() -> int:
+def find_free_port_block() -> int:
     """A port that ends in 0 with three times six free ports, and their buses, in the decades from there."""
     source = random.SystemRandom()
     while True:
@@ -63,7 +63,7 @@ def free_decades() -> int:
 # --- load -------------------------------------------------------------------------------------------------------------
 
 
-def cluster_of(port: int) -> Any:
+def connect_cluster(port: int) -> Any:
     """A client that begins at this port."""
     return RedisCluster(host="127.0.0.1", port=port, socket_timeout=10)
 
@@ -106,7 +106,7 @@ def content(cluster: Any) -> dict[str, Any]:
     return found
 
 
-class Load:
+class BackgroundLoad:
     """Threads, each with a client of its own: unique values, counters, lists and readers of what has been acknowledged."""
 
     def __init__(self, port: int) -> None:
@@ -123,7 +123,7 @@ class Load:
             thread.start()
 
     def _run(self, work: Any) -> None:
-        with cluster_of(self._port) as cluster:
+        with connect_cluster(self._port) as cluster:
             for number in itertools.count():
                 if self._ends.wait(0.01):
                     return
@@ -189,7 +189,7 @@ sys.exit(status)
 """`hashslot` as the shell finds it: it has the command run by a process that has the program loaded."""
 
 
-class _Command(socketserver.StreamRequestHandler):
+class _CommandHandler(socketserver.StreamRequestHandler):
     """One call of the script."""
 
     def handle(self) -> None:
@@ -199,7 +199,7 @@ class _Command(socketserver.StreamRequestHandler):
             self.wfile.write(json.dumps([status, output.read().decode()]).encode())
 
 
-class Machine:
+class ShellSandbox:
     """A folder with the programs that the page calls, and what they start."""
 
     def __init__(self, folder: Path) -> None:
@@ -210,7 +210,7 @@ class Machine:
         script = programs / "hashslot"
         script.write_text(f"#!{sys.executable} -SE\n{SCRIPT.format(path=str(programs / 'socket'))}")
         script.chmod(0o755)
-        self._commands = socketserver.ThreadingUnixStreamServer(str(programs / "socket"), _Command)
+        self._commands = socketserver.ThreadingUnixStreamServer(str(programs / "socket"), _CommandHandler)
         threading.Thread(target=self._commands.serve_forever, daemon=True).start()
         self._environment = {**os.environ, "PATH": f"{programs}:{os.environ['PATH']}", "COLUMNS": "120"}
 
@@ -235,41 +235,41 @@ class Machine:
             with contextlib.suppress(psutil.Error):
                 if Path(process.cwd()).is_relative_to(self.folder):
                     process.kill()
-                    until(lambda pid=process.pid: not alive(pid), "ended")
+                    until(lambda pid=process.pid: not is_alive(pid), "ended")
 
 
 @pytest.fixture
-def machine(tmp_path: Path) -> Iterator[Machine]:
-    found = Machine(tmp_path)
+def machine(tmp_path: Path) -> Iterator[ShellSandbox]:
+    found = ShellSandbox(tmp_path)
     try:
         yield found
     finally:
         found.end()
 
 
-def members(port: int) -> list[str]:
+def server_names(port: int) -> list[str]:
     """What the members that clients are told of call themselves."""
-    with cluster_of(port) as cluster:
+    with connect_cluster(port) as cluster:
         infos = cluster.info("server", target_nodes=RedisCluster.ALL_NODES)
         return [info.get("server_name", "redis") for info in infos.values()]
 
 
 @pytest.mark.timeout(900)
-def test_every_node_is_replaced_under_load_and_back(machine: Machine) -> None:
-    first = free_decades()
+def test_every_node_is_replaced_under_load_and_back(machine: ShellSandbox) -> None:
+    first = find_free_port_block()
     ours, valkeys, ours_again = (str((first + decade * STEP) // 10) for decade in range(3))
-    there = commands().replace("701", valkeys).replace("700", ours)
-    back = commands().replace("701", ours_again).replace("700", valkeys).replace("valkey-server", "hashslot node")
+    there = documented_commands().replace("701", valkeys).replace("700", ours)
+    back = documented_commands().replace("701", ours_again).replace("700", valkeys).replace("valkey-server", "hashslot node")
     assert there.count("valkey-server") == 1 and there.count("hashslot cluster failover") == 1
-    with Up("--cluster-node-timeout", "5000", "--repl-diskless-sync-delay", "0", port=first) as up:
-        with cluster_of(first) as cluster:
+    with UpProcess("--cluster-node-timeout", "5000", "--repl-diskless-sync-delay", "0", port=first) as up:
+        with connect_cluster(first) as cluster:
             expected = fill(cluster)
-        load = Load(first)
+        load = BackgroundLoad(first)
         try:
             until(lambda: load.reads > 50, "under load")
             print(machine.run(there))
-            until(lambda: members(first + STEP) == ["valkey"] * 6, "six of Valkey's")
-            with cluster_of(first + STEP) as cluster:
+            until(lambda: server_names(first + STEP) == ["valkey"] * 6, "six of Valkey's")
+            with connect_cluster(first + STEP) as cluster:
                 assert content(cluster) == expected
             for port in up.ports:
                 with up.connect(port) as alone, pytest.raises(redis.ResponseError, match="Hash slot not served"):
@@ -280,8 +280,8 @@ def test_every_node_is_replaced_under_load_and_back(machine: Machine) -> None:
             load.end()
         assert not load.errors, f"{len(load.errors)}: {load.errors[:10]}"
         assert min(len(load.values), sum(load.counts.values()), load.reads) > 1000
-        until(lambda: members(first + 2 * STEP) == ["hashslot"] * 6, "six of ours")
-        with cluster_of(first + 2 * STEP) as cluster:
+        until(lambda: server_names(first + 2 * STEP) == ["hashslot"] * 6, "six of ours")
+        with connect_cluster(first + 2 * STEP) as cluster:
             assert content(cluster) == expected
             load.assert_all_is_there(cluster)
         print(f"{len(load.values)} values, {sum(load.counts.values())} increments, {load.reads} reads")

@@ -11,13 +11,13 @@ from typing import Any
 import pytest
 import redis
 
-from hashslot.node.replication.compatibility import Needs, needs
+from hashslot.node.replication.compatibility import FeatureLevel, required_level
 from tests.servers import ServerProcess, start
 
 pytestmark = pytest.mark.real
 
-OF_EFFECTS = {"delex", "xackdel", "xdelex", "hsetex", "hgetex", "hgetdel", "delifeq", "msetex"}
-OF_EFFECTS |= {"increx", "xnack", "trimslots"}
+PROPAGATED_AS_EFFECTS = {"delex", "xackdel", "xdelex", "hsetex", "hgetex", "hgetdel", "delifeq", "msetex"}
+PROPAGATED_AS_EFFECTS |= {"increx", "xnack", "trimslots"}
 """Newer commands that no replica is sent: it is told what they did."""
 
 
@@ -28,20 +28,20 @@ def servers(tmp_path_factory: pytest.TempPathFactory) -> Iterator[dict[str, Serv
         yield {kind: stack.enter_context(start(kind, folder, *options)) for kind in ("hashslot", "valkey", "redis")}
 
 
-def names(server: ServerProcess, *, writing: bool = False) -> set[str]:
+def command_names(server: ServerProcess, *, writing: bool = False) -> set[str]:
     with server.connect(protocol=2) as client:
         client.response_callbacks.clear()
         return {one[0].decode() for one in client.execute_command("COMMAND") if b"write" in one[2] or not writing}
 
 
 def test_what_each_kind_knows_is_what_we_believe(servers: dict[str, ServerProcess]) -> None:
-    ours = names(servers["hashslot"], writing=True)
-    for kind, known in (("valkey", Needs.NEWER), ("redis", Needs.NOTHING)):
+    ours = command_names(servers["hashslot"], writing=True)
+    for kind, known in (("valkey", FeatureLevel.NEWER_COMMANDS), ("redis", FeatureLevel.BASIC)):
         # What streams remember of producers is told to all: who does not know it leaves that out.
-        found = {name: needs([name.encode()]) for name in ours}
-        told = {name for name, need in found.items() if need <= known and need is not Needs.PRODUCERS} - OF_EFFECTS
-        assert told <= names(servers[kind]), kind
-        assert {name for name in ours if needs([name.encode()]) is Needs.MODULES}.isdisjoint(names(servers[kind]))
+        found = {name: required_level([name.encode()]) for name in ours}
+        told = {name for name, need in found.items() if need <= known and need is not FeatureLevel.PRODUCERS} - PROPAGATED_AS_EFFECTS
+        assert told <= command_names(servers[kind]), kind
+        assert {name for name in ours if required_level([name.encode()]) is FeatureLevel.MODULES}.isdisjoint(command_names(servers[kind]))
 
 
 def test_replicas_get_nothing_that_they_would_lose(servers: dict[str, ServerProcess]) -> None:
@@ -59,7 +59,7 @@ def test_replicas_get_nothing_that_they_would_lose(servers: dict[str, ServerProc
     for one in (valkey, old):
         one.until_in_sync()
         assert one.client.keys() == [b"plain"]
-    everything(ours)
+    write_newer_data(ours)
     for one in (valkey, old):
         one.until_caught_up(ours)
         assert content(one, deadlines=one is valkey) == content(ours, deadlines=one is valkey)
@@ -75,7 +75,7 @@ def test_replicas_get_nothing_that_they_would_lose(servers: dict[str, ServerProc
         one.client.replicaof("NO", "ONE")
 
 
-def everything(ours: ServerProcess) -> None:
+def write_newer_data(ours: ServerProcess) -> None:
     """Newer commands, in transactions too, and values as they come from elsewhere."""
     client = ours.client
     with client.pipeline(transaction=True) as unit:

@@ -21,15 +21,15 @@ from pathlib import Path
 import redis
 
 from tests.clients.up import until
-from tests.interop.shards import Shards, key_of
+from tests.interop.shards import ProcessCluster, key_in_shard
 
 
-def write_all_the_time(cluster: Shards, over: threading.Event, shard: int) -> None:
+def write_continuously(cluster: ProcessCluster, over: threading.Event, shard: int) -> None:
     """A writer of one shard, which goes to whichever of its nodes takes writes."""
     at = shard
-    batch = [key_of(shard, number) for number in range(1000, 1100)]
+    batch = [key_in_shard(shard, number) for number in range(1000, 1100)]
     while not over.is_set():
-        with contextlib.suppress(redis.RedisError, OSError), Shards.direct(cluster.nodes[at]) as client:
+        with contextlib.suppress(redis.RedisError, OSError), ProcessCluster.client_without_retries(cluster.nodes[at]) as client:
             while not over.is_set():
                 with client.pipeline(transaction=False) as pipe:
                     for key in batch:
@@ -39,20 +39,20 @@ def write_all_the_time(cluster: Shards, over: threading.Event, shard: int) -> No
         over.wait(0.05)
 
 
-def rounds(count: int, kind: str, candidate: str) -> list[float]:
+def measure_rounds(count: int, kind: str, candidate: str) -> list[float]:
     """Seconds of each round."""
     results = []
     with tempfile.TemporaryDirectory(prefix="hashslot-failover-") as folder:
         replicas = [(candidate, 0), (kind, 1), (kind, 2)]
-        with Shards(Path(folder), primaries=[kind] * 3, replicas=replicas) as cluster:
+        with ProcessCluster(Path(folder), primaries=[kind] * 3, replicas=replicas) as cluster:
             primary, replica = 0, 3
             over = threading.Event()
-            writers = [threading.Thread(target=write_all_the_time, args=(cluster, over, shard)) for shard in range(3)]
+            writers = [threading.Thread(target=write_continuously, args=(cluster, over, shard)) for shard in range(3)]
             for writer in writers:
                 writer.start()
             for number in range(count):
                 cluster.nodes[primary].kill(signal.SIGKILL)
-                results.append(cluster.seconds_until_writable(replica, key_of(0, number)))
+                results.append(cluster.seconds_until_writable(replica, key_in_shard(0, number)))
                 print(f"{number + 1:3}  {results[-1]:.2f} s", flush=True)
                 back = cluster.restart(primary)
                 until(lambda node=back: node.info().get("master_link_status") == "up", "a replica again", 30)
@@ -72,7 +72,7 @@ def rounds(count: int, kind: str, candidate: str) -> list[float]:
 def main() -> None:
     given = dict(enumerate(sys.argv[1:]))
     kind = given.get(1, "hashslot")
-    results = rounds(int(given.get(0, 10)), kind, given.get(2, kind))
+    results = measure_rounds(int(given.get(0, 10)), kind, given.get(2, kind))
     print(f"median {statistics.median(results):.2f} s, longest {max(results):.2f} s of {len(results)}")
 
 

@@ -22,10 +22,10 @@ from statistics import median
 import click
 import psutil
 
-from hashslot.admin.connection import Access
-from hashslot.lab.connections import Wires
-from hashslot.lab.load import WORKERS, Client, parse_load
-from tests.clients.up import Up
+from hashslot.admin.connection import ConnectOptions
+from hashslot.lab.connections import LabConnectionPool
+from hashslot.lab.load import WORKERS, LoadGenerator, parse_load
+from tests.clients.up import UpProcess
 from tests.servers import ROOT
 
 LAB = [sys.executable, "-m", "hashslot", "lab", "--no-open"]
@@ -33,18 +33,18 @@ SETTLES_S = 3.0
 
 
 @contextmanager
-def loaded(port: int, load: str) -> Iterator[None]:
+def generate_load(port: int, load: str) -> Iterator[None]:
     """A load from this process, while the context lasts."""
     ends = threading.Event()
 
     async def run() -> None:
-        wires = Wires(Access(), WORKERS)
-        client = Client(wires, parse_load(load), random.Random(1))
-        client.know({(0, 16_383): ("127.0.0.1", port)})
-        client.change(client.load)
+        wires = LabConnectionPool(ConnectOptions(), WORKERS)
+        client = LoadGenerator(wires, parse_load(load), random.Random(1))
+        client.set_slot_owners({(0, 16_383): ("127.0.0.1", port)})
+        client.set_load(client.load)
         while not ends.is_set():
             await asyncio.sleep(0.1)
-            client.next_second()
+            client.finish_interval()
         await client.close()
         wires.close()
 
@@ -57,30 +57,30 @@ def loaded(port: int, load: str) -> Iterator[None]:
         thread.join()
 
 
-def spent_s(pids: list[int]) -> float:
+def read_cpu_seconds(pids: list[int]) -> float:
     return sum(sum(psutil.Process(pid).cpu_times()[:2]) for pid in pids)
 
 
-def part(pids: list[int], seconds: float) -> float:
+def measure_cpu_fraction(pids: list[int], seconds: float) -> float:
     """Of a processor, that these processes take together."""
     time.sleep(SETTLES_S)
-    before, began = spent_s(pids), time.monotonic()
+    before, began = read_cpu_seconds(pids), time.monotonic()
     time.sleep(seconds)
-    return (spent_s(pids) - before) / (time.monotonic() - began)
+    return (read_cpu_seconds(pids) - before) / (time.monotonic() - began)
 
 
-def cost(rounds: int, seconds: float, load: str) -> None:
+def measure_node_overhead(rounds: int, seconds: float, load: str) -> None:
     """Print what the nodes take with a lab and without one."""
     alone, watched = [], []
-    with Up("--cluster-slot-stats-enabled", "yes") as cluster, loaded(cluster.port, load):
+    with UpProcess("--cluster-slot-stats-enabled", "yes") as cluster, generate_load(cluster.port, load):
         for _ in range(rounds):
-            alone.append(part(cluster.node_pids, seconds))
+            alone.append(measure_cpu_fraction(cluster.node_pids, seconds))
             with subprocess.Popen([*LAB, "--json", f"127.0.0.1:{cluster.port}"], cwd=ROOT, stdout=subprocess.PIPE) as lab:
                 assert lab.stdout is not None
                 lab.stdout.readline()
                 reading = threading.Thread(target=lab.stdout.read)
                 reading.start()
-                watched.append(part(cluster.node_pids, seconds))
+                watched.append(measure_cpu_fraction(cluster.node_pids, seconds))
                 lab.terminate()
                 reading.join()
     before, more = median(alone), median(watched) - median(alone)
@@ -88,7 +88,7 @@ def cost(rounds: int, seconds: float, load: str) -> None:
     click.echo(f"the lab costs {more / before:.1%} of the cluster's CPU")
 
 
-def page(minutes: int) -> None:
+def measure_page_growth(minutes: int) -> None:
     """Print, once a minute, how much there is in the page."""
     from playwright.sync_api import sync_playwright
 
@@ -118,9 +118,9 @@ def page(minutes: int) -> None:
 @click.option("--load", default="zipf:1.1,rate=2000", show_default=True)
 def main(minutes: int, rounds: int, seconds: float, load: str) -> None:
     if rounds:
-        cost(rounds, seconds, load)
+        measure_node_overhead(rounds, seconds, load)
     if minutes:
-        page(minutes)
+        measure_page_growth(minutes)
 
 
 if __name__ == "__main__":

@@ -16,7 +16,7 @@ from typing import Any
 import pytest
 import redis
 
-from hashslot.lab.web import Frames, Site
+from hashslot.lab.web import FrameBroadcaster, LabHttpServer
 from tests.forked import fork
 from tests.lab.test_timeline import FIRST
 from tests.servers import start
@@ -42,7 +42,7 @@ def browser() -> Iterator[Any]:
         running.close()
 
 
-def opened(browser: Any, url: str, **how: Any) -> Any:
+def open_page(browser: Any, url: str, **how: Any) -> Any:
     page = browser.new_page(**how)
     page.wrong = []
     page.on("pageerror", page.wrong.append)
@@ -52,7 +52,7 @@ def opened(browser: Any, url: str, **how: Any) -> Any:
     return page
 
 
-def colours(page: Any) -> list[tuple[int, ...]]:
+def read_slot_colors(page: Any) -> list[tuple[int, ...]]:
     """Of slots 0, 8191 and 16383."""
     page.evaluate("() => new Promise((done) => requestAnimationFrame(() => requestAnimationFrame(done)))")
     script = """() => [[0, 0], [127, 63], [127, 127]].map(([x, y]) =>
@@ -65,9 +65,9 @@ def test_a_kill_a_failover_and_a_move(browser: Any) -> None:
         try:
             assert lab.stdout is not None
             url = next(found[0] for line in lab.stdout if (found := re.search(r"http://\S+", line)))
-            page = opened(browser, url)
+            page = open_page(browser, url)
             told = page.locator("#events")
-            assert len(set(colours(page))) == 3 and page.locator("#nodes tr").count() == 6
+            assert len(set(read_slot_colors(page))) == 3 and page.locator("#nodes tr").count() == 6
             victim = page.locator("#chosen").input_value()
 
             page.locator("#map").focus()
@@ -87,13 +87,13 @@ def test_a_kill_a_failover_and_a_move(browser: Any) -> None:
             page.click("[data-action=start]")
             page.locator(f"tr[data-id='{victim}']", has_text="replica of").wait_for(timeout=60_000)
 
-            before = colours(page)
+            before = read_slot_colors(page)
             page.fill("[name=slots]", "0-199")
             page.select_option("#move-form select", index=1)
             page.click("#move-form button")
             page.locator("#command", has_text="hashslot cluster reshard").wait_for(timeout=60_000)
             told.get_by_text("slots 0-199 (200) went from").or_(told.get_by_text("slots 0-199 (200) on")).first.wait_for()
-            assert colours(page)[1:] == before[1:] or len(set(colours(page))) >= 2
+            assert read_slot_colors(page)[1:] == before[1:] or len(set(read_slot_colors(page))) >= 2
             assert not page.wrong
         finally:
             lab.terminate()
@@ -104,26 +104,26 @@ def test_ten_minutes_do_not_make_the_page_grow(browser: Any) -> None:
     """As many frames as ten minutes bring, with an event in each; and people who do not see it can use it."""
     from axe_playwright_python.sync_playwright import Axe
 
-    from hashslot.lab.metrics import Figures
-    from hashslot.lab.timeline import Event
+    from hashslot.lab.metrics import LabMetrics
+    from hashslot.lab.timeline import TimelineEvent
 
-    figures = Figures()
+    figures = LabMetrics()
     client = {"p50": 1.0, "p99": 2.0, "requests": 50, "errors": 1}
     load = {"load": {"text": "zipf"}, "client": client}
 
     def frame(at: int) -> dict[str, Any]:
-        figures.hear_slot(at, at, None)
-        return figures.frame(FIRST, [Event(at / 5, "votes", f"event {at}")], at % 15 == 0) | load | {"t": at / 5}
+        figures.on_slot_stats(at, at, None)
+        return figures.build_frame(FIRST, [TimelineEvent(at / 5, "votes", f"event {at}")], at % 15 == 0) | load | {"t": at / 5}
 
-    site = Site(("127.0.0.1", 0), "", Frames(), lambda: frame(0) | {"whole": True, "actions": ACTIONS}, lambda asked: {})
+    site = LabHttpServer(("127.0.0.1", 0), "", FrameBroadcaster(), lambda: frame(0) | {"whole": True, "actions": ACTIONS}, lambda asked: {})
     threading.Thread(target=site.serve_forever, args=(0.05,), daemon=True).start()
     try:
-        page = opened(browser, f"http://127.0.0.1:{site.port}/", color_scheme="dark")
+        page = open_page(browser, f"http://127.0.0.1:{site.port}/", color_scheme="dark")
         tools = page.context.new_cdp_session(page)
 
         def size(first: int, last: int) -> tuple[int, int]:
             for at in range(first, last):
-                site.frames.tell(frame(at))
+                site.frames.publish(frame(at))
                 if at % 50 == 49:
                     page.locator("#events").get_by_text(f"event {at}", exact=True).wait_for()
             tools.send("HeapProfiler.collectGarbage")

@@ -10,22 +10,22 @@ from typing import Any
 import pytest
 
 from hashslot.cluster.slots import key_slot
-from hashslot.lab.connections import Address, Refused
-from hashslot.lab.load import BadLoad, Client, Drawer, Load, parse_load
+from hashslot.lab.connections import Address, NodeReplyError
+from hashslot.lab.load import InvalidLoadError, LoadGenerator, LoadSpec, RequestSampler, parse_load
 
 
 @pytest.mark.parametrize(
     ("text", "load"),
     [
-        ("zipf:1.4", Load(skew=1.4)),
-        ("Zipf:1.4 , rate=2000,", Load(skew=1.4, rate=2000)),
-        ("uniform,keys=50,size=0", Load(skew=0.0, keys=50, size=0)),
-        ("skew=0.9,reads=1,tags=0.5,split=8", Load(skew=0.9, reads=1.0, tags=0.5, split=8)),
-        ("none", Load(rate=0)),
-        ("", Load()),
+        ("zipf:1.4", LoadSpec(skew=1.4)),
+        ("Zipf:1.4 , rate=2000,", LoadSpec(skew=1.4, rate=2000)),
+        ("uniform,keys=50,size=0", LoadSpec(skew=0.0, keys=50, size=0)),
+        ("skew=0.9,reads=1,tags=0.5,split=8", LoadSpec(skew=0.9, reads=1.0, tags=0.5, split=8)),
+        ("none", LoadSpec(rate=0)),
+        ("", LoadSpec()),
     ],
 )
-def test_texts(text: str, load: Load) -> None:
+def test_texts(text: str, load: LoadSpec) -> None:
     assert parse_load(text) == load
     assert parse_load(str(load)).rate == load.rate
     assert not load.rate or parse_load(str(load)) == load
@@ -42,60 +42,60 @@ def test_texts(text: str, load: Load) -> None:
     ],
 )
 def test_what_is_no_load(text: str, cause: str) -> None:
-    with pytest.raises(BadLoad, match=cause):
+    with pytest.raises(InvalidLoadError, match=cause):
         parse_load(text)
 
 
 def test_keys_are_drawn_as_often_as_the_law_says() -> None:
-    drawer = Drawer(Load(skew=1.0, keys=100, reads=0.5), random.Random(1))
-    drawn = [drawer.draw() for _ in range(20_000)]
+    drawer = RequestSampler(LoadSpec(skew=1.0, keys=100, reads=0.5), random.Random(1))
+    drawn = [drawer.next_request() for _ in range(20_000)]
     keys = Counter(str(one[1]) for one in drawn)
     assert 1.8 < keys["lab:0"] / keys["lab:1"] < 2.2 and len(keys) == 100
     assert 0.48 < sum(one[0] == "GET" for one in drawn) / len(drawn) < 0.52
 
 
 def test_a_hot_key_in_parts_and_keys_with_tags() -> None:
-    drawer = Drawer(Load(split=3, tags=0.5), random.Random(1))
-    assert {drawer.key(0) for _ in range(50)} == {"lab:0#0", "lab:0#1", "lab:0#2"}
-    tagged = [rank for rank in range(1, 101) if "{" in drawer.key(rank)]
+    drawer = RequestSampler(LoadSpec(split=3, tags=0.5), random.Random(1))
+    assert {drawer.make_key(0) for _ in range(50)} == {"lab:0#0", "lab:0#1", "lab:0#2"}
+    tagged = [rank for rank in range(1, 101) if "{" in drawer.make_key(rank)]
     assert len(tagged) == 50
 
 
-class Nodes:
+class FakeConnectionPool:
     """Two nodes in the place of `Wires`: the second has all slots, the first knows it."""
 
     OWNER = ("127.0.0.1", 2)
 
     def __init__(self) -> None:
         self.address: Address = ("127.0.0.1", 1)
-        self.asked: list[tuple[int, str]] = []
+        self.requests_seen: list[tuple[int, str]] = []
 
-    def to(self, address: Address) -> Nodes:
+    def get_connection(self, address: Address) -> FakeConnectionPool:
         self.address = address
         return self
 
-    async def ask(self, requests: Any, timeout_s: float) -> Any:
+    async def execute(self, requests: Any, timeout_s: float) -> Any:
         address, words = self.address, requests[-1]
-        self.asked.append((address[1], str(words[0])))
+        self.requests_seen.append((address[1], str(words[0])))
         await asyncio.sleep(0)
         if words[0] == "CLUSTER":
             return [[0, 16_383, [b"", 2, b"id"], [b"127.0.0.1", 1, b"other", []]]]
         if address != self.OWNER:
-            raise Refused(f"MOVED {key_slot(str(words[1]).encode())} :2")
+            raise NodeReplyError(f"MOVED {key_slot(str(words[1]).encode())} :2")
         return b"OK"
 
 
 def test_after_a_move_the_client_asks_who_has_which_slots() -> None:
-    nodes = Nodes()
+    nodes = FakeConnectionPool()
 
-    async def run() -> Client:
-        client = Client(nodes, Load(), random.Random(1))  # type: ignore[arg-type]
-        client.know({(0, 16_383): ("127.0.0.1", 1)})
+    async def run() -> LoadGenerator:
+        client = LoadGenerator(nodes, LoadSpec(), random.Random(1))  # type: ignore[arg-type]
+        client.set_slot_owners({(0, 16_383): ("127.0.0.1", 1)})
         for key in ("a", "b", "c"):
             await client._send(("GET", key))
             await asyncio.sleep(0.001)
         return client
 
     client = asyncio.run(run())
-    assert (client.moved, client.asked, client.errors) == (1, 0, 0)
-    assert sorted(nodes.asked) == [(1, "GET"), (2, "CLUSTER"), (2, "GET"), (2, "GET"), (2, "GET")]
+    assert (client.moved_count, client.ask_count, client.error_count) == (1, 0, 0)
+    assert sorted(nodes.requests_seen) == [(1, "GET"), (2, "CLUSTER"), (2, "GET"), (2, "GET"), (2, "GET")]

@@ -8,59 +8,59 @@ from collections import Counter
 from collections.abc import Sequence
 from typing import Any
 
-from hashslot.admin.connection import Access
+from hashslot.admin.connection import ConnectOptions
 from hashslot.lab import monitor
-from hashslot.lab.connections import Address, Lost, Refused, Wires
-from hashslot.lab.load import Client, parse_load
-from hashslot.lab.monitor import Watcher
-from tests.lab.test_timeline import WHOLE, view
+from hashslot.lab.connections import Address, LabConnectionPool, NodeReplyError, NoReplyError
+from hashslot.lab.load import LoadGenerator, parse_load
+from hashslot.lab.monitor import ClusterMonitor
+from tests.lab.test_timeline import HEALTHY, format_cluster_nodes
 
-QUICKER = 20
+SPEEDUP = 20
 """Looks come so many times faster than with real nodes."""
 
 
-class Nodes:
+class FakeNodes:
     """Stands in for the connections to three nodes. silent: ports that do not answer."""
 
     def __init__(self) -> None:
-        self.asked: Counter[str] = Counter()
+        self.request_counts: Counter[str] = Counter()
         self.silent: set[int] = set()
 
-    def to(self, address: Address) -> _Wire:
-        return _Wire(self, address[1])
+    def get_connection(self, address: Address) -> _FakeConnection:
+        return _FakeConnection(self, address[1])
 
 
-class _Wire:
-    def __init__(self, nodes: Nodes, port: int) -> None:
+class _FakeConnection:
+    def __init__(self, nodes: FakeNodes, port: int) -> None:
         self._nodes, self._port = nodes, port
 
-    async def ask(self, requests: Sequence[Sequence[Any]], timeout_s: float) -> Any:
-        raise Refused("ERR not known here")
+    async def execute(self, requests: Sequence[Sequence[Any]], timeout_s: float) -> Any:
+        raise NodeReplyError("ERR not known here")
 
-    async def ask_all(self, requests: Sequence[Sequence[Any]], timeout_s: float) -> list[Any]:
+    async def execute_all(self, requests: Sequence[Sequence[Any]], timeout_s: float) -> list[Any]:
         if self._port in self._nodes.silent:
-            raise Lost("no answer")
+            raise NoReplyError("no answer")
         return [self._reply(" ".join(words)) for words in requests]
 
     def _reply(self, words: str) -> bytes:
-        self._nodes.asked[words] += 1
-        myself = list(WHOLE)[self._port - 7000]
-        return {"CLUSTER NODES": view(myself, WHOLE).encode(), "CLUSTER INFO": b"cluster_state:ok\r\n"}.get(words, b"")
+        self._nodes.request_counts[words] += 1
+        myself = list(HEALTHY)[self._port - 7000]
+        return {"CLUSTER NODES": format_cluster_nodes(myself, HEALTHY).encode(), "CLUSTER INFO": b"cluster_state:ok\r\n"}.get(words, b"")
 
 
-async def _watched(nodes: Nodes) -> None:
+async def _check_polling(nodes: FakeNodes) -> None:
     frames: list[dict[str, Any]] = []
-    client = Client(Wires(Access()), parse_load("none"), random.Random(1))
-    watcher = Watcher(("127.0.0.1", 7000), nodes, client, frames.append)
-    await watcher.begin()
+    client = LoadGenerator(LabConnectionPool(ConnectOptions()), parse_load("none"), random.Random(1))
+    watcher = ClusterMonitor(("127.0.0.1", 7000), nodes, client, frames.append)
+    await watcher.connect()
     task = asyncio.create_task(watcher.run())
 
     async def looks(count: int) -> Counter[str]:
         """What is asked during so many."""
-        end, before = len(frames) + count, nodes.asked.copy()
+        end, before = len(frames) + count, nodes.request_counts.copy()
         while len(frames) < end:
             await asyncio.sleep(0.001)
-        return nodes.asked - before
+        return nodes.request_counts - before
 
     while (await looks(5))["PING"] == 0:
         pass
@@ -75,6 +75,6 @@ async def _watched(nodes: Nodes) -> None:
 
 
 def test_a_calm_cluster_is_left_alone(monkeypatch: Any) -> None:
-    monkeypatch.setattr(monitor, "_LOOK_S", monitor._LOOK_S / QUICKER)
-    monkeypatch.setattr(monitor, "_CALM_S", monitor._CALM_S / QUICKER)
-    asyncio.run(_watched(Nodes()))
+    monkeypatch.setattr(monitor, "_SAMPLE_INTERVAL_S", monitor._SAMPLE_INTERVAL_S / SPEEDUP)
+    monkeypatch.setattr(monitor, "_IDLE_AFTER_S", monitor._IDLE_AFTER_S / SPEEDUP)
+    asyncio.run(_check_polling(FakeNodes()))

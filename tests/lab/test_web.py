@@ -11,15 +11,15 @@ from typing import Any
 
 import pytest
 
-from hashslot.lab.web import Frames, Site
-from hashslot.node.runtime.process import FLOORS, own_command
+from hashslot.lab.web import FrameBroadcaster, LabHttpServer
+from hashslot.node.runtime.process import IMPORT_ROOT, build_hashslot_command
 
-OURS = {"X-Lab-Token": "none", "Content-Type": "application/json"}
+PAGE_HEADERS = {"X-Lab-Token": "none", "Content-Type": "application/json"}
 
 
 @pytest.fixture(params=["", "secret"])
-def site(request: pytest.FixtureRequest) -> Iterator[Site]:
-    site = Site(("127.0.0.1", 0), request.param, Frames(), lambda: {"t": 0.0}, lambda asked: {"echo": asked})
+def site(request: pytest.FixtureRequest) -> Iterator[LabHttpServer]:
+    site = LabHttpServer(("127.0.0.1", 0), request.param, FrameBroadcaster(), lambda: {"t": 0.0}, lambda asked: {"echo": asked})
     thread = threading.Thread(target=site.serve_forever, args=(0.01,))
     thread.start()
     yield site
@@ -29,7 +29,7 @@ def site(request: pytest.FixtureRequest) -> Iterator[Site]:
     thread.join()
 
 
-def ask(site: Site, method: str, path: str, headers: dict[str, str], body: bytes = b"") -> tuple[int, bytes]:
+def send_request(site: LabHttpServer, method: str, path: str, headers: dict[str, str], body: bytes = b"") -> tuple[int, bytes]:
     link = http.client.HTTPConnection("127.0.0.1", site.port, timeout=10)
     link.request(method, path, body, {"Host": f"127.0.0.1:{site.port}", **headers})
     reply = link.getresponse()
@@ -38,41 +38,41 @@ def ask(site: Site, method: str, path: str, headers: dict[str, str], body: bytes
     return found
 
 
-def headers(site: Site, **more: str) -> dict[str, str]:
-    return {**OURS, "X-Lab-Token": site.token or "none", **more}
+def headers(site: LabHttpServer, **more: str) -> dict[str, str]:
+    return {**PAGE_HEADERS, "X-Lab-Token": site.token or "none", **more}
 
 
-def test_the_page_and_what_it_asks(site: Site) -> None:
-    status, page = ask(site, "GET", "/", {})
+def test_the_page_and_what_it_asks(site: LabHttpServer) -> None:
+    status, page = send_request(site, "GET", "/", {})
     assert status == 200 and b"hashslot lab" in page
-    assert ask(site, "POST", "/ask", headers(site), b'{"key": "a"}') == (200, b'{"echo": {"key": "a"}}')
-    assert ask(site, "GET", "/frames", headers(site))[0] == 200
+    assert send_request(site, "POST", "/ask", headers(site), b'{"key": "a"}') == (200, b'{"echo": {"key": "a"}}')
+    assert send_request(site, "GET", "/frames", headers(site))[0] == 200
 
 
-def test_other_pages_are_refused(site: Site) -> None:
+def test_other_pages_are_refused(site: LabHttpServer) -> None:
     """A page of another origin can not send our header without being asked first, which this server does not answer."""
-    assert ask(site, "POST", "/ask", {"Content-Type": "text/plain"}, b"{}")[0] == 403
-    assert ask(site, "GET", "/frames", {})[0] == 403
-    assert ask(site, "OPTIONS", "/ask", {"Origin": "http://other.example"})[0] == 501
+    assert send_request(site, "POST", "/ask", {"Content-Type": "text/plain"}, b"{}")[0] == 403
+    assert send_request(site, "GET", "/frames", {})[0] == 403
+    assert send_request(site, "OPTIONS", "/ask", {"Origin": "http://other.example"})[0] == 501
 
 
-def test_another_name_for_this_address_is_refused(site: Site) -> None:
-    status, said = ask(site, "GET", "/", {"Host": f"other.example:{site.port}"})
+def test_another_name_for_this_address_is_refused(site: LabHttpServer) -> None:
+    status, said = send_request(site, "GET", "/", {"Host": f"other.example:{site.port}"})
     assert (status, said) == ((200, said) if site.token else (421, f"open the lab at http://127.0.0.1:{site.port}/\n".encode()))
     for host in (f"LOCALHOST:{site.port}", "[::1]:8080", "[::1]", "127.0.0.1"):
-        assert ask(site, "GET", "/", {"Host": host})[0] == 200, f"{host}, as at the other end of a tunnel"
+        assert send_request(site, "GET", "/", {"Host": host})[0] == 200, f"{host}, as at the other end of a tunnel"
 
 
 @pytest.mark.parametrize(("body", "status"), [(b"[]", 400), (b"{", 400), (b"\xff", 400), (b" " * 100_001, 413)])
-def test_what_no_page_sends(site: Site, body: bytes, status: int) -> None:
-    assert ask(site, "POST", "/ask", headers(site), body)[0] == status
+def test_what_no_page_sends(site: LabHttpServer, body: bytes, status: int) -> None:
+    assert send_request(site, "POST", "/ask", headers(site), body)[0] == status
 
 
-def test_nothing_but_the_page_is_there(site: Site) -> None:
-    assert [ask(site, "GET", path, headers(site))[0] for path in ("/../web.py", "/lab")] == [404] * 2
+def test_nothing_but_the_page_is_there(site: LabHttpServer) -> None:
+    assert [send_request(site, "GET", path, headers(site))[0] for path in ("/../web.py", "/lab")] == [404] * 2
 
 
-def read_frames(site: Site, count: int, between: Any) -> list[dict[str, Any]]:
+def read_frames(site: LabHttpServer, count: int, between: Any) -> list[dict[str, Any]]:
     link = http.client.HTTPConnection("127.0.0.1", site.port, timeout=10)
     link.request("GET", "/frames", headers={"Host": f"127.0.0.1:{site.port}", **headers(site)})
     reply = link.getresponse()
@@ -83,32 +83,32 @@ def read_frames(site: Site, count: int, between: Any) -> list[dict[str, Any]]:
     return frames
 
 
-def test_frames_come_as_lines(site: Site) -> None:
+def test_frames_come_as_lines(site: LabHttpServer) -> None:
     later = [{"t": 1.0}, {"t": 2.0}]
-    assert read_frames(site, 3, lambda: [site.frames.tell(one) for one in later]) == [{"t": 0.0}, *later]
+    assert read_frames(site, 3, lambda: [site.frames.publish(one) for one in later]) == [{"t": 0.0}, *later]
 
 
 def test_processes_of_the_lab_find_packages_where_this_one_does(monkeypatch: pytest.MonkeyPatch) -> None:
-    for given, found in (("/a:/b", [FLOORS, "/a", "/b"]), ("", [FLOORS])):
+    for given, found in (("/a:/b", [IMPORT_ROOT, "/a", "/b"]), ("", [IMPORT_ROOT])):
         monkeypatch.setenv("PYTHONPATH", given)
-        assert own_command([])[1]["PYTHONPATH"].split(":") == found
+        assert build_hashslot_command([])[1]["PYTHONPATH"].split(":") == found
 
 
 def test_one_that_does_not_read_is_let_go() -> None:
-    frames = Frames()
-    slow, quick = frames.listen(), frames.listen()
+    frames = FrameBroadcaster()
+    slow, quick = frames.subscribe(), frames.subscribe()
     assert slow is not None and quick is not None
     for at in range(150):
-        frames.tell({"t": at})
+        frames.publish({"t": at})
         assert quick.get() == {"t": at}
-    assert not frames.is_heard(slow) and frames.is_heard(quick)
+    assert not frames.is_subscribed(slow) and frames.is_subscribed(quick)
 
 
 @pytest.mark.skipif(not socket.has_ipv6, reason="this system has no IPv6")
 def test_a_page_on_ipv6() -> None:
     try:
-        site = Site(("::1", 0), "", Frames(), dict, lambda asked: asked)
+        site = LabHttpServer(("::1", 0), "", FrameBroadcaster(), dict, lambda asked: asked)
     except OSError as error:
         pytest.skip(f"no IPv6 here: {error}")
-    assert "[::1]" in site.names()
+    assert "[::1]" in site.get_allowed_hosts()
     site.server_close()

@@ -9,78 +9,78 @@ from __future__ import annotations
 import re
 from typing import Any
 
-from hashslot.node.commands.server.introspection import key_range
+from hashslot.node.commands.server.introspection import compute_legacy_key_range
 from hashslot.node.engine.registry import Command, Flag, KeySpec
 from tests.commands.harness import Harness
-from tests.oracle.replies import Tree, Wire, parse_whole
+from tests.oracle.replies import RawConnection, ReplyTree, parse_single_reply
 
-_ORDER = re.compile(r"O\((?:[^()]|\([^()]*\))*\)")
-_NAMED = re.compile(r"`([^`]+)`")
+_BIG_O_TERM = re.compile(r"O\((?:[^()]|\([^()]*\))*\)")
+_BACKTICKED = re.compile(r"`([^`]+)`")
 
 
-def orders(complexity: str) -> list[str]:
+def extract_big_o_terms(complexity: str) -> list[str]:
     """The O(...) terms in a sentence on complexity."""
-    return sorted(set(_ORDER.findall(complexity)))
+    return sorted(set(_BIG_O_TERM.findall(complexity)))
 
 
-def changes(history: list[list[str]] | tuple[tuple[str, str], ...]) -> list[tuple[str, list[str]]]:
+def summarize_history(history: list[list[str]] | tuple[tuple[str, str], ...]) -> list[tuple[str, list[str]]]:
     """Each version in a command's history, with the options and fields that its sentence names."""
-    return [(version, sorted(set(_NAMED.findall(change)))) for version, change in history]
+    return [(version, sorted(set(_BACKTICKED.findall(change)))) for version, change in history]
 
 
-def plain(tree: Tree) -> Any:
+def reply_to_python(tree: ReplyTree) -> Any:
     """A reply in RESP3 as plain data: texts as str, sets and arrays as lists, maps as dicts."""
     if tree.kind in "+$=":
         return tree.value.decode()
     if tree.kind == ":":
         return int(tree.value)
     if tree.kind in "*~":
-        return [plain(item) for item in tree.value]
+        return [reply_to_python(item) for item in tree.value]
     if tree.kind == "%":
-        return {plain(name): plain(value) for name, value in tree.value}
+        return {reply_to_python(name): reply_to_python(value) for name, value in tree.value}
     assert tree.kind == "_", tree
     return None
 
 
-def told(wire: Wire, name: str) -> dict[str, Any] | None:
+def fetch_metadata(wire: RawConnection, name: str) -> dict[str, Any] | None:
     """The facts that a server tells of a command ("get", "client|kill") over RESP3; None when it does not know it."""
-    info = plain(wire.call(b"COMMAND", b"INFO", name.encode()))[0]
+    info = reply_to_python(wire.call(b"COMMAND", b"INFO", name.encode()))[0]
     if info is None:
         return None
-    docs = plain(wire.call(b"COMMAND", b"DOCS", name.encode()))[name]
+    docs = reply_to_python(wire.call(b"COMMAND", b"DOCS", name.encode()))[name]
     return {
         "arity": info[1],
         "flags": sorted(info[2]),
         "range": tuple(info[3:6]),
         "categories": sorted(info[6]),
         "tips": info[7],
-        "keys": [_spec_told(spec) for spec in info[8]],
+        "keys": [_normalize_reported_key_spec(spec) for spec in info[8]],
         "group": docs["group"],
         "since": docs["since"],
-        "complexity": orders(docs.get("complexity", "")),
-        "history": changes(docs.get("history", [])),
+        "complexity": extract_big_o_terms(docs.get("complexity", "")),
+        "history": summarize_history(docs.get("history", [])),
         "deprecated": (docs.get("deprecated_since", ""), docs.get("replaced_by", "")),
     }
 
 
-def declared(command: Command) -> dict[str, Any]:
+def get_declared_metadata(command: Command) -> dict[str, Any]:
     """The same facts as we declare them."""
     return {
         "arity": command.arity,
         "flags": sorted(str(flag.name).lower() for flag in Flag if flag and command.flags & flag),
-        "range": key_range(command),
-        "categories": sorted(command.categories()),
+        "range": compute_legacy_key_range(command),
+        "categories": sorted(command.get_categories()),
         "tips": list(command.hints),
-        "keys": [_spec_declared(spec) for spec in command.keys],
+        "keys": [_normalize_declared_key_spec(spec) for spec in command.keys],
         "group": command.group,
         "since": command.since,
-        "complexity": orders(command.complexity),
-        "history": changes(command.history),
+        "complexity": extract_big_o_terms(command.complexity),
+        "history": summarize_history(command.history),
         "deprecated": (command.deprecated_since, command.replaced_by),
     }
 
 
-def shape(arguments: list[dict[str, Any]]) -> list[tuple[Any, ...]]:
+def normalize_arguments(arguments: list[dict[str, Any]]) -> list[tuple[Any, ...]]:
     """The arguments of COMMAND DOCS: name, type, token, flags and what is inside; groups have names of our own."""
     return [
         (
@@ -88,29 +88,29 @@ def shape(arguments: list[dict[str, Any]]) -> list[tuple[Any, ...]]:
             one["type"],
             one.get("token", ""),
             sorted(one.get("flags", [])),
-            shape(one.get("arguments", [])),
+            normalize_arguments(one.get("arguments", [])),
         )
         for one in arguments
     ]
 
 
-def arguments_told(wire: Wire, name: str) -> list[tuple[Any, ...]]:
+def fetch_arguments(wire: RawConnection, name: str) -> list[tuple[Any, ...]]:
     """The shape of a command's arguments as a server tells it over RESP3."""
-    return shape(plain(wire.call(b"COMMAND", b"DOCS", name.encode()))[name].get("arguments", []))
+    return normalize_arguments(reply_to_python(wire.call(b"COMMAND", b"DOCS", name.encode()))[name].get("arguments", []))
 
 
-def arguments_declared(name: str) -> list[tuple[Any, ...]]:
+def get_declared_arguments(name: str) -> list[tuple[Any, ...]]:
     """The same as we tell it."""
-    reply = plain(parse_whole(Harness().wire("COMMAND", "DOCS", name, protocol=3)))
-    return shape(reply[name].get("arguments", []))
+    reply = reply_to_python(parse_single_reply(Harness().wire("COMMAND", "DOCS", name, protocol=3)))
+    return normalize_arguments(reply[name].get("arguments", []))
 
 
-def _spec_told(spec: dict[str, Any]) -> tuple[Any, ...]:
+def _normalize_reported_key_spec(spec: dict[str, Any]) -> tuple[Any, ...]:
     begin, find = spec["begin_search"], spec["find_keys"]
     return sorted(spec["flags"]), "notes" in spec, begin["type"], begin["spec"], find["type"], find["spec"]
 
 
-def _spec_declared(spec: KeySpec) -> tuple[Any, ...]:
+def _normalize_declared_key_spec(spec: KeySpec) -> tuple[Any, ...]:
     flags = sorted(spec.flags.split() + (["incomplete"] if spec.incomplete else []))
     if spec.unknown:
         return flags, bool(spec.notes), "unknown", {}, "unknown", {}

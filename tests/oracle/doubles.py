@@ -5,39 +5,39 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from hashslot.node.text.numbers import format_double, parse_double
-from tests.oracle.oracle import Judge, Unlike, words
-from tests.oracle.replies import Tree
+from tests.oracle.oracle import KnownDifference, Oracle, split_arguments
+from tests.oracle.replies import ReplyTree
 
 
-def shortened(tree: Tree) -> Tree:
+def shorten_doubles(tree: ReplyTree) -> ReplyTree:
     """With every double in the words of 7.2: 7.0 prints 17 digits."""
     if tree.value is None:
         return tree
     if tree.kind in "*~":
-        return Tree(tree.kind, [shortened(item) for item in tree.value])
+        return ReplyTree(tree.kind, [shorten_doubles(item) for item in tree.value])
     if tree.kind in "$," and (b"." in tree.value or b"e" in tree.value):
         number = parse_double(tree.value)
-        return tree if number is None else Tree(tree.kind, format_double(number))
+        return tree if number is None else ReplyTree(tree.kind, format_double(number))
     return tree
 
 
-def check(
-    judge: Judge, *request: object, order: Callable[[Tree], Tree] | None = None, unlike: Unlike | None = None
-) -> Tree:
+def check_with_doubles(
+    judge: Oracle, *request: object, order: Callable[[ReplyTree], ReplyTree] | None = None, unlike: KnownDifference | None = None
+) -> ReplyTree:
     """`Judge.check` with numbers as 7.2 prints them."""
 
-    def alike(tree: Tree) -> Tree:
+    def alike(tree: ReplyTree) -> ReplyTree:
         if judge.kind == "redis":
-            tree = shortened(tree)
+            tree = shorten_doubles(tree)
         return tree if order is None else order(tree)
 
     return judge.check(*request, order=alike, unlike=unlike)
 
 
-def check_all(judge: Judge, table: str, unlike: dict[str, Unlike]) -> None:
+def check_table_with_doubles(judge: Oracle, table: str, unlike: dict[str, KnownDifference]) -> None:
     """`Judge.check_all` with numbers as 7.2 prints them."""
     for line in table.splitlines():
-        request = words(line)
+        request = split_arguments(line)
         if request:
-            check(judge, *request, unlike=unlike.get(line.strip()))
-    judge.same_state()
+            check_with_doubles(judge, *request, unlike=unlike.get(line.strip()))
+    judge.check_same_state()

@@ -12,7 +12,7 @@ from tests.oracle.oracle import EXAMPLES, SEED
 Test = TypeVar("Test", bound=Callable[..., Any])
 
 
-def drawn(examples: int = EXAMPLES, *, shrink: bool = True) -> Callable[[Test], Test]:
+def seeded_settings(examples: int = EXAMPLES, *, shrink: bool = True) -> Callable[[Test], Test]:
     """Stands above hypothesis's `given`. shrink: whether the shortest of those that fail is looked for."""
     limits = settings(
         max_examples=examples,

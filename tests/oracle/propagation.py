@@ -5,15 +5,15 @@ from __future__ import annotations
 import time
 
 from tests.commands.harness import Harness
-from tests.oracle.conftest import Servers
-from tests.oracle.oracle import Stream, Told, words
+from tests.oracle.conftest import ReferenceServers
+from tests.oracle.oracle import PropagationRecorder, ReplicationStreamReader, split_arguments
 
 _SLACK_MS = 1500
-_UNIT = (b"MULTI", b"EXEC")
+_TRANSACTION_COMMANDS = (b"MULTI", b"EXEC")
 """Around several commands; `Stream` leaves them out as well."""
 
 
-def _same(theirs: bytes, ours: bytes) -> bool:
+def _is_same_argument(theirs: bytes, ours: bytes) -> bool:
     """Equal, or two deadlines of nearly the same time."""
     if theirs == ours:
         return True
@@ -21,23 +21,23 @@ def _same(theirs: bytes, ours: bytes) -> bool:
     return both_numbers and abs(int(theirs) - int(ours)) <= _SLACK_MS
 
 
-def compare_told(servers: Servers, table: str, kind: str = "redis") -> None:
+def check_propagation(servers: ReferenceServers, table: str, kind: str = "redis") -> None:
     """Each line of a table (see `Judge.check_all`) is told to replicas in the same words."""
-    stream = Stream(servers.server(kind))
+    stream = ReplicationStreamReader(servers.get_server(kind))
     try:
-        stream.of(b"FLUSHALL")
+        stream.capture(b"FLUSHALL")
         redis = Harness()
-        told = Told(redis)
+        told = PropagationRecorder(redis)
         for line in table.splitlines():
-            request = words(line)
+            request = split_arguments(line)
             if request:
                 redis.node.set_time(time.time_ns() // 1_000_000)
-                theirs = stream.of(*request)
-                ours = [command for command in told.of(*request) if command[0] not in _UNIT]
+                theirs = stream.capture(*request)
+                ours = [command for command in told.capture(*request) if command[0] not in _TRANSACTION_COMMANDS]
                 story = f"{line.strip()}\ntheirs: {theirs}\nours:   {ours}"
                 assert len(theirs) == len(ours), story
                 for one, other in zip(theirs, ours, strict=True):
-                    assert len(one) == len(other) and all(map(_same, one, other)), story
-        stream.of(b"FLUSHALL")
+                    assert len(one) == len(other) and all(map(_is_same_argument, one, other)), story
+        stream.capture(b"FLUSHALL")
     finally:
         stream.close()

@@ -15,28 +15,28 @@ _CHANNELS = ("a", "n:1", "n:2", "x")
 _PATTERNS = ("~a*", "~b*", "~c:?", "~a", "~[ab]", "~{t}*", "%R~*", "%R~a*", "%R~a", "%W~*", "%W~b*", "%RW~*", "%RW~b")
 _CHANNEL_PATTERNS = ("&a", "&n:*", "&n:1", "&x*")
 DATABASES = ("db=0", "db=1", "db=0,1", "db=1,2,15", "resetdbs", "alldbs")
-_WHOLE = ("allkeys", "resetkeys", "allchannels", "resetchannels", "allcommands", "nocommands", "+@all", "-@all")
-_WILD = (
+_ALL_OR_NOTHING_RULES = ("allkeys", "resetkeys", "allchannels", "resetchannels", "allcommands", "nocommands", "+@all", "-@all")
+_MAYBE_INVALID_RULES = (
     "on", "off", "nopass", "resetpass", ">a", ">b", "<a", "<b", "clearselectors", "reset", "", "#12", "(on)", "(+get", "~x)",
     "#" + "0a" * 32, "!" + "0a" * 32, "foo", "+foo", "-@foo", "+config|", "+config|get|x", "+get|", "-get|x", "%Q~a",
-    "%RR~a", "%R~a b", "~a b", "%R", "%~a", "(+get ~a)", "()", *_WHOLE,
+    "%RR~a", "%R~a b", "~a b", "%R", "%~a", "(+get ~a)", "()", *_ALL_OR_NOTHING_RULES,
 )  # fmt: skip
 
 
-def user_rules(source: random.Random, names: Sequence[str], databases: Sequence[str] = ()) -> list[str]:
+def generate_user_rules(source: random.Random, names: Sequence[str], databases: Sequence[str] = ()) -> list[str]:
     """Rules that are right, of a user who may do a part of everything. names: of commands, "config|get" for a part.
     databases: rules for these, where the server has any."""
-    drawn = ["on", "nopass", *_selector(source, names, databases)]
+    drawn = ["on", "nopass", *_generate_selector(source, names, databases)]
     while source.random() < 0.25:
-        drawn.append(f"({' '.join(_selector(source, names, databases))})")
+        drawn.append(f"({' '.join(_generate_selector(source, names, databases))})")
     return drawn
 
 
-def _selector(source: random.Random, names: Sequence[str], databases: Sequence[str] = ()) -> list[str]:
+def _generate_selector(source: random.Random, names: Sequence[str], databases: Sequence[str] = ()) -> list[str]:
     drawn = [source.choice(("+@all", "-@all", "+@read", "+@write"))]
     if databases and source.random() < 0.4:
         drawn.append(source.choice(databases))
-    drawn += [_command_rule(source, names) for _ in range(source.randrange(8))]
+    drawn += [_generate_command_rule(source, names) for _ in range(source.randrange(8))]
     if source.random() < 0.2:
         drawn.append("~*")
     else:
@@ -46,7 +46,7 @@ def _selector(source: random.Random, names: Sequence[str], databases: Sequence[s
     return [*drawn, *source.choices(_CHANNEL_PATTERNS, k=source.randrange(3))]
 
 
-def _command_rule(source: random.Random, names: Sequence[str]) -> str:
+def _generate_command_rule(source: random.Random, names: Sequence[str]) -> str:
     if source.random() < 0.5:
         return f"{source.choice('+-')}@{source.choice(CATEGORIES)}"
     name = source.choice(names)
@@ -55,17 +55,17 @@ def _command_rule(source: random.Random, names: Sequence[str]) -> str:
     return source.choice("+-") + (name.upper() if source.random() < 0.1 else name)
 
 
-def wild_rules(source: random.Random, names: Sequence[str]) -> list[str]:
+def generate_maybe_invalid_rules(source: random.Random, names: Sequence[str]) -> list[str]:
     """Rules of which some may be wrong."""
-    right = _selector(source, names)
-    return [source.choice(_WILD) if source.random() < 0.5 else source.choice(right) for _ in range(source.randrange(1, 9))]
+    right = _generate_selector(source, names)
+    return [source.choice(_MAYBE_INVALID_RULES) if source.random() < 0.5 else source.choice(right) for _ in range(source.randrange(1, 9))]
 
 
-def request(source: random.Random, command: Command) -> list[str]:
+def generate_request(source: random.Random, command: Command) -> list[str]:
     """A request of this command, mostly as it should be."""
     words = command.name.split("|")
     numbers: list[int] = []
-    drawn = [word for one in parse_syntax(command.syntax, len(words)) for word in _words(source, one, numbers)]
+    drawn = [word for one in parse_syntax(command.syntax, len(words)) for word in _generate_tokens(source, one, numbers)]
     if source.random() < 0.1 and drawn:
         at = source.randrange(len(drawn))
         drawn[at : at + source.randrange(2)] = source.choice(([], ["a"], ["3"], ["STORE", "b"], ["GET"]))
@@ -75,7 +75,7 @@ def request(source: random.Random, command: Command) -> list[str]:
     return [*words, *drawn]
 
 
-def _words(source: random.Random, argument: Argument, numbers: list[int]) -> Iterator[str]:
+def _generate_tokens(source: random.Random, argument: Argument, numbers: list[int]) -> Iterator[str]:
     """What stands for an argument. numbers: how many keys were announced, until they come."""
     if argument.optional and source.random() < 0.6:
         return
@@ -88,15 +88,15 @@ def _words(source: random.Random, argument: Argument, numbers: list[int]) -> Ite
         if argument.token and argument.multiple_token:
             yield argument.token
         if argument.type == "oneof":
-            yield from _words(source, source.choice(argument.arguments), numbers)
+            yield from _generate_tokens(source, source.choice(argument.arguments), numbers)
         elif argument.type == "block":
             for one in argument.arguments:
-                yield from _words(source, one, numbers)
+                yield from _generate_tokens(source, one, numbers)
         elif argument.type != "pure-token":
-            yield _value(source, argument, numbers)
+            yield _generate_value(source, argument, numbers)
 
 
-def _value(source: random.Random, argument: Argument, numbers: list[int]) -> str:
+def _generate_value(source: random.Random, argument: Argument, numbers: list[int]) -> str:
     if argument.name == "numkeys":
         numbers.append(source.randrange(1, 4))
         return str(numbers[-1])

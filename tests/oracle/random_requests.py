@@ -16,7 +16,7 @@ _KEYS = {
     "stream": "x w", "array": "r",
 }  # fmt: skip
 _ALL_KEYS = " ".join(_KEYS.values()).split()
-_SPOILT = ("x", "", "-1", "1.5", "0", "9223372036854775807", "9223372036854775808", "nan", "(", "3 ", "LIMIT", "GET")
+_INVALID_ARGUMENTS = ("x", "", "-1", "1.5", "0", "9223372036854775807", "9223372036854775808", "nan", "(", "3 ", "LIMIT", "GET")
 """None makes a server allocate much: offsets and counts are refused or small."""
 
 _TEMPLATES: dict[str, str] = {
@@ -106,7 +106,7 @@ _TEMPLATES: dict[str, str] = {
 }  # fmt: skip
 """CARRY stands for RESTORE under the second key of what DUMP of the real server's first one gave."""
 
-_NEWER = """
+_VALKEY_9_TEMPLATES = """
     HEXPIREAT {hash} {at} {expopt} FIELDS 2 {member} {member}|HPEXPIREAT {hash} {at_ms} FIELDS 1 {member}
     HEXPIREAT {hash} 33333333333 FIELDS 1 {member}|HEXPIRETIME {hash} FIELDS 2 {member} {member}
     HPEXPIRETIME {hash} FIELDS 1 {member}|HPERSIST {hash} FIELDS 2 {member} {member}|HGETDEL {hash} FIELDS 1 {member}
@@ -117,7 +117,7 @@ _NEWER = """
 """
 """Since 8.0; Valkey has them too."""
 
-_NEWEST = """
+_REDIS_8_TEMPLATES = """
     HEXPIREAT {hash} {at} {expopt} FIELDS 2 {member} {member}|HPEXPIREAT {hash} {at_ms} {expopt} FIELDS 1 {member}
     HPEXPIREAT {hash} {at_ms} FIELDS 3 {member} {member} {member}|HEXPIRETIME {hash} FIELDS 2 {member} {member}
     HPEXPIRETIME {hash} FIELDS 1 {member}|HPERSIST {hash} FIELDS 2 {member} {member}|HGETDEL {hash} FIELDS 1 {member}
@@ -143,7 +143,7 @@ _NEWEST = """
 """
 """Since 7.4, as Redis 8.8 has them."""
 
-_IN_MULTI = """
+_BLOCKING_TEMPLATES = """
     BLPOP {list} {list} 0|BRPOP {list} 0.1|BLMOVE {list} {list} {end} {end} 0|BRPOPLPUSH {list} {list} 0
     BLMPOP 0 2 {list} {list} {end} COUNT {count}|BZPOPMIN {zset} {zset} 0|BZPOPMAX {zset} 0
     BZMPOP 0 1 {zset} {minmax} COUNT {count}|XREAD BLOCK 0 STREAMS {stream} $
@@ -151,83 +151,83 @@ _IN_MULTI = """
 """
 
 
-def _split(table: str) -> list[str]:
+def _split_templates(table: str) -> list[str]:
     return [one.strip() for line in table.splitlines() for one in line.split("|") if one.strip()]
 
 
-_BY_TYPE = {kind: _split(table) for kind, table in _TEMPLATES.items()}
-_BLOCKING = _split(_IN_MULTI)
+_BY_TYPE = {kind: _split_templates(table) for kind, table in _TEMPLATES.items()}
+_BLOCKING = _split_templates(_BLOCKING_TEMPLATES)
 _BY_SERVER = {
     "": _BY_TYPE,
-    "valkey": {**_BY_TYPE, "newer": _split(_NEWER)},
-    "redis8": {**_BY_TYPE, "newer": _split(_NEWEST), "newest": _split(_NEWEST)},
+    "valkey": {**_BY_TYPE, "newer": _split_templates(_VALKEY_9_TEMPLATES)},
+    "redis8": {**_BY_TYPE, "newer": _split_templates(_REDIS_8_TEMPLATES), "newest": _split_templates(_REDIS_8_TEMPLATES)},
 }
 
 BLOCKING = frozenset(one.split()[0] for one in _BLOCKING if one[0] == "B")
 """Commands that wait for a key to be filled."""
 
-DRAWN_AT_RANDOM = ("SPOP", "SRANDMEMBER", "HRANDFIELD", "ZRANDMEMBER", "VRANDMEMBER")
+RANDOM_REPLY_COMMANDS = ("SPOP", "SRANDMEMBER", "HRANDFIELD", "ZRANDMEMBER", "VRANDMEMBER")
 """Commands whose reply is chance, unless they ask for all or for nothing: no two servers need give the same."""
 
-Draw = Callable[[random.Random], str]
+ArgumentGenerator = Callable[[random.Random], str]
 
 
-def _one_of(text: str) -> Draw:
+def _make_choice_generator(text: str) -> ArgumentGenerator:
     """Choices are separated by "/": each is some words, or none."""
     choices = text.split("/")
     return lambda rng: rng.choice(choices)
 
 
-def _id(rng: random.Random) -> str:
+def _generate_stream_id(rng: random.Random) -> str:
     return f"{rng.randrange(1, 14)}-{rng.randrange(3)}" if rng.random() < 0.8 else rng.choice(("0", "7", "0-0", "99-1"))
 
 
-def _rank(rng: random.Random) -> str:
+def _generate_rank(rng: random.Random) -> str:
     return str(rng.randrange(-6, 9))
 
 
-def _bound(rng: random.Random) -> str:
+def _generate_score_bound(rng: random.Random) -> str:
     return rng.choice(("", "", "(")) + rng.choice((str(rng.randrange(-5, 9)), "-inf", "+inf", "2.5"))
 
 
 _TEXTS = ("", "a", "b", "abc", "12", "-7", "3.5", "0012", "x" * 44, "x" * 45, "y" * 70, "\0\xff", "9223372036854775807")
 _MEMBERS = ("m1", "m2", "m3", "m4", "m5", "", "5", "17", "\0", "z" * 65)
 
-_WORDS: dict[str, Draw] = {
+_PLACEHOLDERS: dict[str, ArgumentGenerator] = {
     "int": lambda rng: str(rng.choice((rng.randrange(-9, 30), rng.randrange(-9, 30), 40000, 1 << 40, -(1 << 62)))),
     "small": lambda rng: str(rng.choice((rng.randrange(40), rng.randrange(600)))),
-    "rank": _rank, "id": _id, "bound": _bound, "seconds": _one_of("1000/5000/-1/0"), "far": _one_of("1/100/900/5000"),
-    "auto": lambda rng: f"{rng.randrange(1, 20)}-*", "bit": _one_of("0/1"), "unit": _one_of("/BYTE/BIT"),
-    "count": _one_of("0/1/2/3/7/100"), "side": _one_of("BEFORE/AFTER"), "end": _one_of("LEFT/RIGHT"),
+    "rank": _generate_rank, "id": _generate_stream_id, "bound": _generate_score_bound, "seconds": _make_choice_generator("1000/5000/-1/0"), "far": _make_choice_generator("1/100/900/5000"),
+    "auto": lambda rng: f"{rng.randrange(1, 20)}-*", "bit": _make_choice_generator("0/1"), "unit": _make_choice_generator("/BYTE/BIT"),
+    "count": _make_choice_generator("0/1/2/3/7/100"), "side": _make_choice_generator("BEFORE/AFTER"), "end": _make_choice_generator("LEFT/RIGHT"),
     "score": lambda rng: str(rng.choice((rng.randrange(-5, 9), rng.randrange(-5, 9), 2.5, "inf", "-inf", 1e20, -0.1))),
-    "lex": _one_of("-/+/[m1/[m3/(m2/(m4/[/(z"), "withscores": _one_of("//WITHSCORES"), "rev": _one_of("//REV"),
-    "limit": _one_of("///LIMIT 0 3/LIMIT 1 2/LIMIT 2 -1"), "weights": _one_of("//WEIGHTS 2 -1/WEIGHTS 0.5 inf"),
-    "aggregate": _one_of("//AGGREGATE MIN/AGGREGATE MAX/AGGREGATE SUM"), "minmax": _one_of("MIN/MAX"),
-    "zaddopt": _one_of("NX/XX/GT/LT/CH/INCR/XX CH/GT CH"), "lon": _one_of("13.36/15.08/-122.4/0/2.35/179.9"),
-    "lat": _one_of("38.11/37.5/37.77/0/48.85/-85"), "metre": _one_of("/m/km/ft/mi"), "storedist": _one_of("/STOREDIST"),
-    "geoopt": _one_of("/WITHDIST/WITHCOORD WITHDIST/WITHHASH/COUNT 2/COUNT 1 WITHDIST"),
-    "setopt": _one_of("/NX/XX/GET/KEEPTTL/EX 1000/PX 5000000/PXAT 99999999999999/XX KEEPTTL/EX 1000 XX"),
-    "getexopt": _one_of("/PERSIST/EX 1000/PXAT 99999999999999"), "lcs": _one_of("/LEN/IDX/IDX WITHMATCHLEN"),
-    "bitop": _one_of("AND/OR/XOR"), "lposopt": _one_of("/RANK -1/RANK 2 COUNT 0/COUNT 2 MAXLEN 3/RANK -2 MAXLEN 5"),
-    "bitfield": _one_of("SET u8 0 300/OVERFLOW SAT INCRBY i5 3 40/OVERFLOW FAIL INCRBY u2 #7 3/GET i64 1/SET i13 #3 -9"),
-    "sortopt": _one_of("/DESC/LIMIT 1 2/DESC LIMIT 0 3"), "approx": _one_of("/=/~"), "from": _one_of("-/3/(4-1/0/+"),
-    "to": _one_of("+/9/(8-0/-"), "xcount": _one_of("//COUNT 2/COUNT 1"), "from0": _one_of("0/$/5/0/0"),
-    "mkstream": _one_of("MKSTREAM/MKSTREAM/"), "group": _one_of("g1/g1/g1/g2"), "who": _one_of("ann/bob"),
-    "noack": _one_of("///NOACK"), "claimopt": _one_of("/FORCE/RETRYCOUNT 4/FORCE LASTID 4-0"),
-    "msetexopt": _one_of("/NX/XX/EXAT 99999999999/KEEPTTL"),
-    "hgetexopt": _one_of("/PERSIST/EXAT 44444444444"), "at_ms": _one_of("33333333333000/44444444444000/1"),
-    "at": _one_of("33333333333/44444444444/1"), "setexopt": _one_of("//EXAT 33333333333/FNX/FXX/KEEPTTL"),
-    "compare": _one_of("IFEQ a/IFNE a/IFEQ 12/IFDEQ e6c632b61e964e1f/IFDNE e6c632b61e964e1f"),
-    "expiry": _one_of("GET/KEEPTTL/EX 1000/GET PXAT 99999999999999"),
-    "increx": _one_of("BYINT 3/BYINT -7/SATURATE/LBOUND 0/UBOUND 20/EXAT 99999999999/PERSIST/BYFLOAT 0.5/UBOUND 2.5"),
-    "newbitop": _one_of("DIFF/DIFF1/ANDOR/ONE"), "refs": _one_of("/KEEPREF/DELREF/ACKED"),
-    "nack": _one_of("SILENT/FAIL/FATAL"), "nackopt": _one_of("//FORCE/RETRYCOUNT 3"),
-    "arop": _one_of("SUM/MIN/MAX/AND/OR/XOR/USED/MATCH a"),
-    "replace": _one_of("REPLACE/"), "expopt": _one_of("//NX/XX/GT/LT"),
+    "lex": _make_choice_generator("-/+/[m1/[m3/(m2/(m4/[/(z"), "withscores": _make_choice_generator("//WITHSCORES"), "rev": _make_choice_generator("//REV"),
+    "limit": _make_choice_generator("///LIMIT 0 3/LIMIT 1 2/LIMIT 2 -1"), "weights": _make_choice_generator("//WEIGHTS 2 -1/WEIGHTS 0.5 inf"),
+    "aggregate": _make_choice_generator("//AGGREGATE MIN/AGGREGATE MAX/AGGREGATE SUM"), "minmax": _make_choice_generator("MIN/MAX"),
+    "zaddopt": _make_choice_generator("NX/XX/GT/LT/CH/INCR/XX CH/GT CH"), "lon": _make_choice_generator("13.36/15.08/-122.4/0/2.35/179.9"),
+    "lat": _make_choice_generator("38.11/37.5/37.77/0/48.85/-85"), "metre": _make_choice_generator("/m/km/ft/mi"), "storedist": _make_choice_generator("/STOREDIST"),
+    "geoopt": _make_choice_generator("/WITHDIST/WITHCOORD WITHDIST/WITHHASH/COUNT 2/COUNT 1 WITHDIST"),
+    "setopt": _make_choice_generator("/NX/XX/GET/KEEPTTL/EX 1000/PX 5000000/PXAT 99999999999999/XX KEEPTTL/EX 1000 XX"),
+    "getexopt": _make_choice_generator("/PERSIST/EX 1000/PXAT 99999999999999"), "lcs": _make_choice_generator("/LEN/IDX/IDX WITHMATCHLEN"),
+    "bitop": _make_choice_generator("AND/OR/XOR"), "lposopt": _make_choice_generator("/RANK -1/RANK 2 COUNT 0/COUNT 2 MAXLEN 3/RANK -2 MAXLEN 5"),
+    "bitfield": _make_choice_generator("SET u8 0 300/OVERFLOW SAT INCRBY i5 3 40/OVERFLOW FAIL INCRBY u2 #7 3/GET i64 1/SET i13 #3 -9"),
+    "sortopt": _make_choice_generator("/DESC/LIMIT 1 2/DESC LIMIT 0 3"), "approx": _make_choice_generator("/=/~"), "from": _make_choice_generator("-/3/(4-1/0/+"),
+    "to": _make_choice_generator("+/9/(8-0/-"), "xcount": _make_choice_generator("//COUNT 2/COUNT 1"), "from0": _make_choice_generator("0/$/5/0/0"),
+    "mkstream": _make_choice_generator("MKSTREAM/MKSTREAM/"), "group": _make_choice_generator("g1/g1/g1/g2"), "who": _make_choice_generator("ann/bob"),
+    "noack": _make_choice_generator("///NOACK"), "claimopt": _make_choice_generator("/FORCE/RETRYCOUNT 4/FORCE LASTID 4-0"),
+    "msetexopt": _make_choice_generator("/NX/XX/EXAT 99999999999/KEEPTTL"),
+    "hgetexopt": _make_choice_generator("/PERSIST/EXAT 44444444444"), "at_ms": _make_choice_generator("33333333333000/44444444444000/1"),
+    "at": _make_choice_generator("33333333333/44444444444/1"), "setexopt": _make_choice_generator("//EXAT 33333333333/FNX/FXX/KEEPTTL"),
+    "compare": _make_choice_generator("IFEQ a/IFNE a/IFEQ 12/IFDEQ e6c632b61e964e1f/IFDNE e6c632b61e964e1f"),
+    "expiry": _make_choice_generator("GET/KEEPTTL/EX 1000/GET PXAT 99999999999999"),
+    "increx": _make_choice_generator("BYINT 3/BYINT -7/SATURATE/LBOUND 0/UBOUND 20/EXAT 99999999999/PERSIST/BYFLOAT 0.5/UBOUND 2.5"),
+    "newbitop": _make_choice_generator("DIFF/DIFF1/ANDOR/ONE"), "refs": _make_choice_generator("/KEEPREF/DELREF/ACKED"),
+    "nack": _make_choice_generator("SILENT/FAIL/FATAL"), "nackopt": _make_choice_generator("//FORCE/RETRYCOUNT 3"),
+    "arop": _make_choice_generator("SUM/MIN/MAX/AND/OR/XOR/USED/MATCH a"),
+    "replace": _make_choice_generator("REPLACE/"), "expopt": _make_choice_generator("//NX/XX/GT/LT"),
 }  # fmt: skip
 
 
-def _draw(rng: random.Random, name: str) -> list[object]:
+def _expand_placeholder(rng: random.Random, name: str) -> list[object]:
     if name in _KEYS:
         return [rng.choice(_KEYS[name].split() if rng.random() < 0.94 else _ALL_KEYS)]
     if name == "any":
@@ -236,34 +236,34 @@ def _draw(rng: random.Random, name: str) -> list[object]:
         return [rng.choice(_TEXTS).encode("latin-1")]
     if name == "member":
         return [rng.choice(_MEMBERS).encode("latin-1")]
-    return list(_WORDS[name](rng).split())
+    return list(_PLACEHOLDERS[name](rng).split())
 
 
-def _short(word: object) -> object:
+def _truncate_argument(word: object) -> object:
     return word[:9] if isinstance(word, bytes) else word
 
 
-def _filled(rng: random.Random, template: str, spoil: float) -> Request:
+def _fill_template(rng: random.Random, template: str, spoil: float) -> Request:
     request: Request = []
     for word in template.split():
-        request += _draw(rng, word[1:-1]) if word[0] == "{" else [word]
+        request += _expand_placeholder(rng, word[1:-1]) if word[0] == "{" else [word]
     if request[0] in ("ZADD", "GEOADD") and "XX" in request:
-        request = list(map(_short, request))  # a long member that XX keeps out makes Valkey leave the listpack
+        request = list(map(_truncate_argument, request))  # a long member that XX keeps out makes Valkey leave the listpack
     if rng.random() < spoil:
         at = rng.randrange(1, len(request)) if len(request) > 1 else 0
         kind = rng.randrange(4)
         if at == 0 or kind == 0:
-            request.append(rng.choice(_SPOILT))
-        elif request[0] in DRAWN_AT_RANDOM:
+            request.append(rng.choice(_INVALID_ARGUMENTS))
+        elif request[0] in RANDOM_REPLY_COMMANDS:
             return request  # with another count the reply would be chance
         elif kind == 1:
             del request[at]
         else:
-            request[at] = rng.choice(_SPOILT)
+            request[at] = rng.choice(_INVALID_ARGUMENTS)
     return request
 
 
-def sequence(rng: random.Random, steps: int, newer: str) -> list[Request]:
+def generate_sequence(rng: random.Random, steps: int, newer: str) -> list[Request]:
     """So many requests, some of them within MULTI and EXEC. Types take turns in being touched more often.
 
     newer: the server whose commands are among them that came after Redis 7.2, "" for none.
@@ -275,10 +275,10 @@ def sequence(rng: random.Random, steps: int, newer: str) -> list[Request]:
         favourite = rng.choice(kinds)
         for _ in range(rng.randrange(5, 30)):
             kind = favourite if rng.random() < 0.6 else rng.choice(kinds)
-            found.append(_filled(rng, rng.choice(templates[kind]), spoil=0.05))
+            found.append(_fill_template(rng, rng.choice(templates[kind]), spoil=0.05))
         if rng.random() < 0.5:
             found.append(["MULTI"])
             for _ in range(rng.randrange(1, 5)):
-                found.append(_filled(rng, rng.choice(_BLOCKING + templates[favourite]), spoil=0.01))
+                found.append(_fill_template(rng, rng.choice(_BLOCKING + templates[favourite]), spoil=0.01))
             found.append([rng.choice(("EXEC", "EXEC", "EXEC", "DISCARD"))])
     return found

@@ -7,21 +7,21 @@ from typing import Any
 from hashslot.node.persistence import payload
 from hashslot.node.persistence.options import SaveOptions
 from hashslot.node.types.stream import Stream
-from tests.oracle.replies import Tree
+from tests.oracle.replies import ReplyTree
 
 _FOOTER = 10
 _NOW_MS = 10**12
 """Whatever is as big is a time."""
 _SINCE_7_2 = (b"inactive", b"active-time")
 _DURATIONS = (b"idle", b"inactive")
-_TIME = Tree(":", b"a time")
+_TIME = ReplyTree(":", b"a time")
 
 
-def plain_stream(stream: Stream) -> dict[str, Any]:
+def stream_to_python(stream: Stream) -> dict[str, Any]:
     """What a stream holds, without times."""
     return {
         "entries": list(stream.entries()),
-        "nodes": [(node.first, node.count, node.deleted, node.listpack()) for node in stream.nodes()],
+        "nodes": [(node.first, node.count, node.deleted, node.to_listpack()) for node in stream.nodes()],
         "length": stream.length,
         "ids": (stream.first_id, stream.last_id, stream.max_deleted_id),
         "added": stream.entries_added,
@@ -29,19 +29,19 @@ def plain_stream(stream: Stream) -> dict[str, Any]:
             name: (
                 group.last_id,
                 group.entries_read,
-                [(number, one.consumer.name, one.count) for number, one in _deliveries(group.pending)],
-                {one.name: [number for number, _ in _deliveries(one.pending)] for one in group.consumers.values()},
+                [(number, one.consumer.name, one.count) for number, one in _list_deliveries(group.pending)],
+                {one.name: [number for number, _ in _list_deliveries(one.pending)] for one in group.consumers.values()},
             )
             for name, group in stream.groups.items()
         },
     }
 
 
-def _deliveries(pending: Any) -> list[tuple[int, Any]]:
-    return [(number, pending.entries[number]) for number in pending.ids_from(0)]
+def _list_deliveries(pending: Any) -> list[tuple[int, Any]]:
+    return [(number, pending.entries[number]) for number in pending.iter_ids_from(0)]
 
 
-def same_bytes(theirs: bytes, ours: Stream, kind: str) -> bool:
+def has_same_payload(theirs: bytes, ours: Stream, kind: str) -> bool:
     """Whether their payload is what we write: for `ours`, or where times are in it, for what it loads as."""
     if kind == "redis8":
         return True  # It writes all there can be, always.
@@ -52,21 +52,21 @@ def same_bytes(theirs: bytes, ours: Stream, kind: str) -> bool:
     return theirs[1:-_FOOTER] == again[1:-_FOOTER]
 
 
-def timeless(tree: Tree) -> Tree:
+def mask_times(tree: ReplyTree) -> ReplyTree:
     """Without what depends on the time at which it is asked, and without what Redis 7.0 does not tell yet."""
     if tree.kind == ":":
         return _TIME if int(tree.value) >= _NOW_MS else tree
     if tree.value is None or tree.kind not in "*%~":
         return tree
     if tree.kind == "%":
-        return Tree("%", [(name, _value(name, value)) for name, value in tree.value if name.value not in _SINCE_7_2])
-    items: list[Tree] = tree.value
+        return ReplyTree("%", [(name, _mask_field_value(name, value)) for name, value in tree.value if name.value not in _SINCE_7_2])
+    items: list[ReplyTree] = tree.value
     if len(items) == 4 and "".join(item.kind for item in items) in ("$$::", "$*::") and b"-" in items[0].value:
-        return Tree("*", [*items[:2], _TIME, items[3]])
+        return ReplyTree("*", [*items[:2], _TIME, items[3]])
     if len(items) % 2 == 0 and len(items) >= 6 and items[0].kind == "$" and items[0].value in (b"name", b"length"):
         pairs = zip(items[::2], items[1::2], strict=True)
-        return Tree("*", [(name, _value(name, value)) for name, value in pairs if name.value not in _SINCE_7_2])
-    return Tree(tree.kind, [timeless(item) for item in items])
+        return ReplyTree("*", [(name, _mask_field_value(name, value)) for name, value in pairs if name.value not in _SINCE_7_2])
+    return ReplyTree(tree.kind, [mask_times(item) for item in items])
 
 
 _ALWAYS_IN_8_8 = frozenset(
@@ -74,18 +74,18 @@ _ALWAYS_IN_8_8 = frozenset(
 )
 
 
-def as_before_8_8(tree: Tree) -> Tree:
+def drop_redis_8_8_fields(tree: ReplyTree) -> ReplyTree:
     """Without what Redis 8.8 tells of every stream, and we of those that have it."""
     if tree.value is None or tree.kind not in "*%":
         return tree
     pairs = tree.value if tree.kind == "%" else list(zip(tree.value[::2], tree.value[1::2], strict=False))
     if len(tree.value) > 1 and any(name.value in _ALWAYS_IN_8_8 for name, _ in pairs if name.kind == "$"):
-        pairs = [(name, as_before_8_8(value)) for name, value in pairs if name.value not in _ALWAYS_IN_8_8]
-        return Tree(tree.kind, pairs if tree.kind == "%" else [part for pair in pairs for part in pair])
+        pairs = [(name, drop_redis_8_8_fields(value)) for name, value in pairs if name.value not in _ALWAYS_IN_8_8]
+        return ReplyTree(tree.kind, pairs if tree.kind == "%" else [part for pair in pairs for part in pair])
     if tree.kind == "%":
-        return Tree("%", [(name, as_before_8_8(value)) for name, value in pairs])
-    return Tree("*", [as_before_8_8(item) for item in tree.value])
+        return ReplyTree("%", [(name, drop_redis_8_8_fields(value)) for name, value in pairs])
+    return ReplyTree("*", [drop_redis_8_8_fields(item) for item in tree.value])
 
 
-def _value(name: Tree, value: Tree) -> Tree:
-    return _TIME if name.value in _DURATIONS and int(value.value) >= 0 else timeless(value)
+def _mask_field_value(name: ReplyTree, value: ReplyTree) -> ReplyTree:
+    return _TIME if name.value in _DURATIONS and int(value.value) >= 0 else mask_times(value)

@@ -10,11 +10,11 @@ from hashslot.node.commands.arrays import commands as arrays
 from hashslot.node.commands.arrays import ranges
 from hashslot.node.persistence.payload import restore
 from hashslot.node.types.array import Array
-from tests.oracle.command_metadata import arguments_declared, arguments_told, declared, told
-from tests.oracle.conftest import Servers
-from tests.oracle.oracle import EXAMPLES, SEED, Judge
-from tests.oracle.propagation import compare_told
-from tests.oracle.test_redis_8 import check, redis8
+from tests.oracle.command_metadata import fetch_arguments, fetch_metadata, get_declared_arguments, get_declared_metadata
+from tests.oracle.conftest import ReferenceServers
+from tests.oracle.oracle import EXAMPLES, SEED, Oracle
+from tests.oracle.propagation import check_propagation
+from tests.oracle.test_redis_8 import check_replies, redis8
 
 __all__ = ["redis8"]
 
@@ -22,18 +22,18 @@ COMMANDS = {one.name: one for group in (arrays.group, ranges.group) for one in g
 
 
 @pytest.mark.parametrize("name", COMMANDS)
-def test_facts(servers: Servers, name: str) -> None:
-    wire = servers.wire("redis8", 3)
-    facts, ours = told(wire, name), declared(COMMANDS[name])
+def test_facts(servers: ReferenceServers, name: str) -> None:
+    wire = servers.get_connection("redis8", 3)
+    facts, ours = fetch_metadata(wire, name), get_declared_metadata(COMMANDS[name])
     assert facts is not None
     assert {fact: facts[fact] for fact in facts if fact != "complexity"} == {
         fact: ours[fact] for fact in ours if fact != "complexity"
     }
     if name not in ("argrep", "arop"):  # There a word and what follows it is told as two arguments.
-        assert arguments_declared(name) == arguments_told(wire, name)
+        assert get_declared_arguments(name) == fetch_arguments(wire, name)
 
 
-PLACES = r"""
+INDEXES = r"""
     ARSET a 0 x y z
     ARSET a 2 q r
     ARLEN a
@@ -105,7 +105,7 @@ PLACES = r"""
     ARSEEK a 4
     ARSEEK a x
 """
-FAR_AWAY = r"""
+HUGE_INDEXES = r"""
     ARSET big 18446744073709551614 x
     ARLEN big
     ARSCAN big 0 18446744073709551614
@@ -347,23 +347,23 @@ EXPRESSIONS = r"""
 """
 
 
-@pytest.mark.parametrize("table", [PLACES, FAR_AWAY, RINGS, SUMS, SEARCHES, EXPRESSIONS])
-def test_replies(redis8: Judge, table: str) -> None:
-    check(redis8, table)
+@pytest.mark.parametrize("table", [INDEXES, HUGE_INDEXES, RINGS, SUMS, SEARCHES, EXPRESSIONS])
+def test_replies(redis8: Oracle, table: str) -> None:
+    check_replies(redis8, table)
 
 
-def test_payloads_are_the_same(redis8: Judge) -> None:
+def test_payloads_are_the_same(redis8: Oracle) -> None:
     texts = "1 2 3.5 x 1.0 -0.5 .5 5. 0.1 2305843009213693951 2305843009213693952 -2305843009213693953 1234567 12345678"
-    redis8.both("ARSET", "a", 7, *texts.split(), "", "1.5e3", "-0", "-0.0", "00.5", "0.25", "1e22", "x" * 5)
-    redis8.both("ARSET", "a", 5000, "far away")
+    redis8.send_to_both("ARSET", "a", 7, *texts.split(), "", "1.5e3", "-0", "-0.0", "00.5", "0.25", "1e22", "x" * 5)
+    redis8.send_to_both("ARSET", "a", 5000, "far away")
     for _ in range(2):
-        theirs, ours = redis8.both("DUMP", "a")
+        theirs, ours = redis8.send_to_both("DUMP", "a")
         assert theirs == ours
         assert isinstance(restore(theirs.value), Array)
-        redis8.both("ARINSERT", "a", "behind the cursor")
+        redis8.send_to_both("ARINSERT", "a", "behind the cursor")
 
 
-TOLD = """
+PROPAGATED = """
     ARSET a 0 x y z
     ARMSET a 5 x 7 y
     ARINSERT a q r
@@ -377,11 +377,11 @@ TOLD = """
 """
 
 
-def test_what_replicas_are_told(servers: Servers) -> None:
-    compare_told(servers, TOLD, "redis8")
+def test_what_replicas_are_told(servers: ReferenceServers) -> None:
+    check_propagation(servers, PROPAGATED, "redis8")
 
 
-def _request(rng: random.Random) -> list[object]:
+def _generate_request(rng: random.Random) -> list[object]:
     place = lambda: rng.choice([rng.randrange(12), rng.randrange(12), rng.randrange(4090, 4100), 9_000_000])  # noqa: E731
     texts = [rng.choice(["1", "2.5", "x", "abc", "-3", "7"]) for _ in range(rng.randint(1, 4))]
     return rng.choice([
@@ -395,11 +395,11 @@ def _request(rng: random.Random) -> list[object]:
     ])  # fmt: skip
 
 
-def test_sequences(redis8: Judge) -> None:
+def test_sequences(redis8: Oracle) -> None:
     for example in range(EXAMPLES // 2):
         rng = random.Random(f"{SEED} arrays {example}")
-        redis8.begin()
+        redis8.reset()
         for _ in range(100):
-            redis8.check(*_request(rng))
-        theirs, ours = redis8.both("DUMP", "a")
-        assert theirs == ours, redis8.story(theirs, ours)
+            redis8.check(*_generate_request(rng))
+        theirs, ours = redis8.send_to_both("DUMP", "a")
+        assert theirs == ours, redis8.format_failure(theirs, ours)

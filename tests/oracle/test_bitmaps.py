@@ -8,11 +8,11 @@ from hypothesis import strategies as st
 
 from hashslot.node.commands.bitmaps import bitfields
 from hashslot.node.commands.bitmaps import commands as bitmaps
-from tests.oracle.command_metadata import declared, told
-from tests.oracle.conftest import Servers
-from tests.oracle.hypothesis_settings import drawn
-from tests.oracle.oracle import Judge, Unlike
-from tests.oracle.propagation import compare_told
+from tests.oracle.command_metadata import fetch_metadata, get_declared_metadata
+from tests.oracle.conftest import ReferenceServers
+from tests.oracle.hypothesis_settings import seeded_settings
+from tests.oracle.oracle import KnownDifference, Oracle
+from tests.oracle.propagation import check_propagation
 
 _ARGUMENTS_FIRST = "from 7.2 on arguments are looked at before the key"
 _VALKEY_END = "Valkey 8 made the end of BITCOUNT's range optional"
@@ -292,21 +292,21 @@ TABLES = {
 
 
 @pytest.mark.parametrize("name", TABLES)
-def test_table(judge: Judge, name: str) -> None:
-    judge.check_all(TABLES[name])
+def test_table(judge: Oracle, name: str) -> None:
+    judge.check_table(TABLES[name])
 
 
-def test_arguments_are_read_before_the_key(judge: Judge) -> None:
-    unlike = Unlike("redis", _ARGUMENTS_FIRST, b"-ERR value is not an integer or out of range\r\n")
+def test_arguments_are_read_before_the_key(judge: Oracle) -> None:
+    unlike = KnownDifference("redis", _ARGUMENTS_FIRST, b"-ERR value is not an integer or out of range\r\n")
     judge.check("BITCOUNT", "nothing", "x", "1", unlike=unlike)
     judge.check("BITPOS", "nothing", "1", "x", unlike=unlike)
-    unlike = Unlike("redis", _ARGUMENTS_FIRST, b"-ERR syntax error\r\n")
+    unlike = KnownDifference("redis", _ARGUMENTS_FIRST, b"-ERR syntax error\r\n")
     judge.check("BITCOUNT", "nothing", "0", "1", "x", unlike=unlike)
     judge.check("SET", "k", "foobar")
-    judge.check("BITCOUNT", "k", "0", unlike=Unlike("valkey", _VALKEY_END, b"-ERR syntax error\r\n"))
+    judge.check("BITCOUNT", "k", "0", unlike=KnownDifference("valkey", _VALKEY_END, b"-ERR syntax error\r\n"))
 
 
-def test_operations_of_redis_8(judge: Judge) -> None:
+def test_operations_of_redis_8(judge: Oracle) -> None:
     """The examples of https://redis.io/docs/data-types/bitmaps/ and what follows from their definitions."""
     ours = judge.ours
     for key, text in (("a", b"\xff\x0f\xaa"), ("b", b"\x0f\xf0"), ("c", b"\x03\x05\x0f\x80")):
@@ -328,7 +328,7 @@ def test_operations_of_redis_8(judge: Judge) -> None:
 
 _keys = st.sampled_from(["a", "a", "b", "b", "c", "n"])
 _bits = st.one_of(st.integers(-3, 80), st.sampled_from([1000, 8192, 2**32]))
-_places = st.one_of(st.integers(-30, 30), st.integers(-(2**63), 2**63 - 1))
+_positions = st.one_of(st.integers(-30, 30), st.integers(-(2**63), 2**63 - 1))
 _types = st.tuples(st.sampled_from("iu"), st.one_of(st.integers(1, 64), st.integers(-1, 66))).map(
     lambda one: f"{one[0]}{one[1]}"
 )
@@ -346,17 +346,17 @@ _field_operations = st.lists(
     max_size=6,
 ).map(lambda many: tuple(word for one in many for word in one))
 _ranges = st.one_of(
-    st.just(()), st.tuples(_places, _places), st.tuples(_places, _places, st.sampled_from(["BIT", "BYTE"]))
+    st.just(()), st.tuples(_positions, _positions), st.tuples(_positions, _positions, st.sampled_from(["BIT", "BYTE"]))
 )
-_long_pieces = st.sampled_from([b"\0", b"\xff", b"\0" * 70000, b"\xff" * 70000, b"\x10"])
+_long_chunks = st.sampled_from([b"\0", b"\xff", b"\0" * 70000, b"\xff" * 70000, b"\x10"])
 _requests = st.one_of(
     st.tuples(st.just("SETBIT"), _keys, _bits, st.integers(0, 1)),
     st.tuples(st.just("GETBIT"), _keys, _bits),
     st.tuples(st.just("SET"), _keys, st.binary(max_size=20)),
-    st.tuples(st.just("SET"), _keys, st.lists(_long_pieces, max_size=4).map(b"".join)),
+    st.tuples(st.just("SET"), _keys, st.lists(_long_chunks, max_size=4).map(b"".join)),
     st.tuples(st.just("SET"), _keys, st.integers(-(2**63), 2**63 - 1)),
     st.tuples(st.just(("BITCOUNT",)), st.tuples(_keys), _ranges).map(lambda parts: sum(parts, ())),
-    st.tuples(st.tuples(st.just("BITPOS"), _keys, st.integers(0, 1)), st.one_of(_ranges, st.tuples(_places))).map(
+    st.tuples(st.tuples(st.just("BITPOS"), _keys, st.integers(0, 1)), st.one_of(_ranges, st.tuples(_positions))).map(
         lambda parts: sum(parts, ())
     ),
     st.tuples(
@@ -369,30 +369,30 @@ _requests = st.one_of(
 )
 
 
-def test_sequences(judge: Judge) -> None:
-    @drawn()
+def test_sequences(judge: Oracle) -> None:
+    @seeded_settings()
     @given(st.lists(_requests, min_size=25, max_size=50))
     def run(sequence: list[tuple[object, ...]]) -> None:
-        judge.begin()
+        judge.reset()
         for request in sequence:
             judge.check(*request)
-        judge.same_state()
+        judge.check_same_state()
 
     run()
 
 
 COMMANDS = {one.name: one for group in (bitmaps.group, bitfields.group) for one in group.commands}
-_NEWER = {"bitop": ("history",)}
+_NEWER_METADATA = {"bitop": ("history",)}
 """Facts of ours that neither server knows yet."""
 
 
 @pytest.mark.parametrize("kind", ["redis", "valkey"])
 @pytest.mark.parametrize("name", COMMANDS)
-def test_facts(servers: Servers, kind: str, name: str) -> None:
-    facts = told(servers.wire(kind, 3), name)
+def test_facts(servers: ReferenceServers, kind: str, name: str) -> None:
+    facts = fetch_metadata(servers.get_connection(kind, 3), name)
     assert facts is not None
-    ours = declared(COMMANDS[name])
-    skipped = set(_NEWER.get(name, ()))
+    ours = get_declared_metadata(COMMANDS[name])
+    skipped = set(_NEWER_METADATA.get(name, ()))
     if (kind, name) == ("valkey", "bitcount"):
         skipped.add("history")  # 8.0 made the end optional
     assert {fact: facts[fact] for fact in facts if fact not in skipped} == {
@@ -400,7 +400,7 @@ def test_facts(servers: Servers, kind: str, name: str) -> None:
     }
 
 
-TOLD = """
+PROPAGATED = """
     SETBIT k 7 1
     SETBIT k 7 1
     SETBIT k 90 0
@@ -418,5 +418,5 @@ TOLD = """
 """
 
 
-def test_told_as_redis_tells(servers: Servers) -> None:
-    compare_told(servers, TOLD)
+def test_told_as_redis_tells(servers: ReferenceServers) -> None:
+    check_propagation(servers, PROPAGATED)

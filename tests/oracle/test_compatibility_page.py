@@ -6,5 +6,5 @@ from tests.oracle import compatibility_page
 
 
 def test_the_page_is_up_to_date() -> None:
-    _, made, _ = compatibility_page.parts()
-    assert made == compatibility_page.section(), f"run `{compatibility_page.COMMAND}`"
+    _, made, _ = compatibility_page.split_page()
+    assert made == compatibility_page.build_section(), f"run `{compatibility_page.COMMAND}`"

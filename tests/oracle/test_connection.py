@@ -8,11 +8,11 @@ from pathlib import Path
 import pytest
 
 from hashslot.node.engine import resp
-from hashslot.node.engine.client import Unusual
+from hashslot.node.engine.client import SlowPathFlags
 from hashslot.node.engine.errors import CommandError
 from tests.commands.harness import Harness
-from tests.oracle.oracle import Judge, Unlike, start_real
-from tests.oracle.replies import Wire, parse_whole
+from tests.oracle.oracle import KnownDifference, Oracle, start_reference_server
+from tests.oracle.replies import RawConnection, parse_single_reply
 from tests.servers import start
 
 TABLES = {
@@ -103,17 +103,17 @@ TABLES = {
 
 @pytest.mark.real
 @pytest.mark.parametrize("name", TABLES)
-def test_table(judge: Judge, name: str) -> None:
-    several = Unlike("valkey", "Valkey takes several ids, and says less about a wrong one")
+def test_table(judge: Oracle, name: str) -> None:
+    several = KnownDifference("valkey", "Valkey takes several ids, and says less about a wrong one")
     unlike = {"CLIENT KILL ID x": several, "CLIENT LIST ID x": several}
-    judge.check_all(TABLES[name], unlike)
+    judge.check_table(TABLES[name], unlike)
 
 
 @pytest.mark.real
-def test_new_in_redis_72(judge: Judge) -> None:
+def test_new_in_redis_72(judge: Oracle) -> None:
     if judge.kind == "redis":
         pytest.skip("redis-server 7.0 has none of these")
-    judge.check_all("""
+    judge.check_table("""
         CLIENT SETINFO LIB-NAME lib
         CLIENT SETINFO lib-ver 1.2
         CLIENT SETINFO LIB-NAME "a b"
@@ -130,26 +130,26 @@ def test_new_in_redis_72(judge: Judge) -> None:
 
 
 @pytest.mark.real
-def test_hello_map(judge: Judge) -> None:
+def test_hello_map(judge: Oracle) -> None:
     """The same fields in the same order, and in the protocol that is spoken from now on."""
     for version in (3, 2, judge.protocol):
-        theirs = judge._real(b"HELLO", b"%d" % version)
+        theirs = judge._call_real(b"HELLO", b"%d" % version)
         judge.ours.wire("HELLO", version)
-        ours = parse_whole(judge.ours.client.encode(judge.ours.run("HELLO", version)))
+        ours = parse_single_reply(judge.ours.client.encode(judge.ours.run("HELLO", version)))
         assert theirs.kind == ours.kind
-        assert _names(theirs) == _names(ours) == [b"server", b"version", b"proto", b"id", b"mode", b"role", b"modules"]
+        assert _get_field_names(theirs) == _get_field_names(ours) == [b"server", b"version", b"proto", b"id", b"mode", b"role", b"modules"]
 
 
-def _names(tree: object) -> list[bytes]:
+def _get_field_names(tree: object) -> list[bytes]:
     value = tree.value  # type: ignore[attr-defined]
     items = [pair[0] for pair in value] if tree.kind == "%" else value[::2]  # type: ignore[attr-defined]
     return [item.value for item in items]
 
 
 @pytest.mark.real
-def test_client_list_fields(judge: Judge) -> None:
+def test_client_list_fields(judge: Oracle) -> None:
     """As Valkey has them: Redis 7.2 has two more than 7.0 at the end, 7.4 one in between, 8.0 those of the traffic."""
-    theirs, ours = judge.both("CLIENT", "LIST")
+    theirs, ours = judge.send_to_both("CLIENT", "LIST")
     assert theirs.kind == ours.kind
     expected = re.findall(rb"(\S+?)=", theirs.value.split(b"\n")[0])
     found = re.findall(rb"(\S+?)=", ours.value.split(b"\n")[0])
@@ -191,16 +191,16 @@ def test_passwords(kind: str) -> None:
         ("AUTH", "secret"),
     ]
     ours = Harness(settings={"requirepass": "secret"})
-    with start_real(kind) as server:
-        first = Wire(server.port)
+    with start_reference_server(kind) as server:
+        first = RawConnection(server.port)
         first.call(b"CONFIG", b"SET", b"requirepass", b"secret")
-        theirs = Wire(server.port)
+        theirs = RawConnection(server.port)
         for request in requests:
             if kind == "valkey" and request in (("SET", "k"), ("nosuch",)):
                 continue  # Valkey asks for the password before it looks at the request.
             real = theirs.call(*(word.encode() for word in request))
-            reply = _reply(ours, request)
-            mine = parse_whole(ours.client.encode(reply))
+            reply = _execute(ours, request)
+            mine = parse_single_reply(ours.client.encode(reply))
             if kind == "redis" and request[0] == "HELLO" and b"must be called" in real.value:
                 real = real._replace(value=real.value.replace(b"HELLO AUTH", b"HELLO <proto> AUTH"))  # as of 7.2
             assert mine == real, request
@@ -208,7 +208,7 @@ def test_passwords(kind: str) -> None:
         first.close()
 
 
-def _reply(ours: Harness, request: tuple[str, ...]) -> resp.Reply:
+def _execute(ours: Harness, request: tuple[str, ...]) -> resp.Reply:
     return ours.node.run(ours.client, [word.encode() for word in request])
 
 
@@ -241,11 +241,11 @@ def test_reply_off_and_skip(kind: str) -> None:
     ours = Harness()
     mine = b""
     for line in requests:
-        reply = _reply(ours, tuple(line.split()))
-        if not (isinstance(reply, CommandError) and ours.client.unusual & Unusual.REPLY_OFF):
+        reply = _execute(ours, tuple(line.split()))
+        if not (isinstance(reply, CommandError) and ours.client.slow_path_flags & SlowPathFlags.REPLY_OFF):
             mine += ours.client.encode(reply)
-    with start_real(kind) as server:
-        wire = Wire(server.port)
+    with start_reference_server(kind) as server:
+        wire = RawConnection(server.port)
         wire.socket.sendall("".join(line + "\r\n" for line in requests).encode())
         theirs = b""
         while not theirs.endswith(b"$1\r\n9\r\n"):
@@ -258,7 +258,7 @@ def test_reply_off_and_skip(kind: str) -> None:
 @pytest.mark.parametrize("kind", ["hashslot", "redis", "valkey"])
 def test_who_wants_no_replies_waits_all_the_same(kind: str, tmp_path: Path) -> None:
     with start(kind, tmp_path) as server:
-        wire = Wire(server.port)
+        wire = RawConnection(server.port)
         requests = "CLIENT REPLY OFF", "BLPOP list 0", "INCR n", "BLPOP list 0.01", "CLIENT REPLY ON", "ECHO end"
         wire.socket.sendall("\r\n".join([*requests, ""]).encode())
         server.until(lambda: server.info("clients")["blocked_clients"], "a client that waits")

@@ -9,10 +9,10 @@ from textwrap import dedent
 import pytest
 
 from tests.commands.harness import Harness
-from tests.oracle.conftest import Servers
-from tests.oracle.oracle import words
-from tests.oracle.replies import Tree, Wire, parse
-from tests.scripts.debug_client import Debugged
+from tests.oracle.conftest import ReferenceServers
+from tests.oracle.oracle import split_arguments
+from tests.oracle.replies import RawConnection, ReplyTree, parse_reply
+from tests.scripts.debug_client import DebugClient
 
 LOOP = r"""
     local a = 1
@@ -145,12 +145,12 @@ SESSIONS = {
 """A script, and what its client says. Once it has no more to say, it lets the script go on to its end."""
 
 _ADDRESS = re.compile(rb"0x[0-9a-f]+")
-_END = Tree("+", b"<endsession>")
+_END = ReplyTree("+", b"<endsession>")
 
 
-def real_session(port: int, request: list[bytes], said: list[list[bytes]]) -> list[Tree]:
+def run_real_session(port: int, request: list[bytes], said: list[list[bytes]]) -> list[ReplyTree]:
     """What redis-server says."""
-    with closing(Wire(port)) as wire:
+    with closing(RawConnection(port)) as wire:
         assert wire.call(b"SCRIPT", b"DEBUG", b"YES").value == b"OK"
         heard = [wire.call(*request)]
         while heard[-1].value[-1:] != [_END]:
@@ -158,29 +158,29 @@ def real_session(port: int, request: list[bytes], said: list[list[bytes]]) -> li
         return [*heard, wire.read()]
 
 
-def all_of(data: bytes) -> list[Tree]:
+def parse_replies(data: bytes) -> list[ReplyTree]:
     """The replies in these bytes."""
     replies, at = [], 0
     while at < len(data):
-        found = parse(data, at)
+        found = parse_reply(data, at)
         assert found is not None
         replies.append(found[0])
         at = found[1]
     return replies
 
 
-def plain(replies: list[Tree]) -> list[object]:
+def mask_addresses(replies: list[ReplyTree]) -> list[object]:
     """Without the addresses of functions, which no two processes have in common."""
     return [
-        plain(one.value) if one.kind == "*" else (one.kind, one.value and _ADDRESS.sub(b"", one.value)) for one in replies
+        mask_addresses(one.value) if one.kind == "*" else (one.kind, one.value and _ADDRESS.sub(b"", one.value)) for one in replies
     ]
 
 
 @pytest.mark.parametrize("name", SESSIONS)
 @pytest.mark.parametrize("kind", ["redis", "redis8"])
-def test_sessions(servers: Servers, kind: str, name: str) -> None:
+def test_sessions(servers: ReferenceServers, kind: str, name: str) -> None:
     script, talk = SESSIONS[name]
     request = [b"EVAL", dedent(script).removeprefix("\n").encode(), b"2", b"k1", b"k2", b"v"]
-    said = [*map(words, talk.split(" | ") if talk else ()), *[[b"c"]] * 20]
-    ours = Debugged(Harness()).talk(said, *request)
-    assert plain(all_of(ours)) == plain(real_session(servers.server(kind).port, request, said))
+    said = [*map(split_arguments, talk.split(" | ") if talk else ()), *[[b"c"]] * 20]
+    ours = DebugClient(Harness()).run_session(said, *request)
+    assert mask_addresses(parse_replies(ours)) == mask_addresses(run_real_session(servers.get_server(kind).port, request, said))

@@ -4,17 +4,17 @@ from __future__ import annotations
 
 import pytest
 
-from tests.oracle.oracle import Judge
-from tests.oracle.test_scripts import WORDS, check
+from tests.oracle.oracle import Oracle
+from tests.oracle.test_scripts import ERROR_REPLACEMENTS, check_script_reply
 
-WORDS |= {
+ERROR_REPLACEMENTS |= {
     "Function names can only": "Library names can only",
     "ERR Error registering functions: ERR Library": "ERR Library",
     "ERR Error registering functions: ERR Function": "ERR Function",
 }
 
 
-def library(name: str, body: str) -> str:
+def make_library(name: str, body: str) -> str:
     return f"#!lua name={name}\n{body}"
 
 
@@ -81,55 +81,55 @@ REFUSED = [
 
 
 @pytest.fixture(autouse=True)
-def no_functions(judge: Judge) -> None:
-    check(judge, "FUNCTION", "FLUSH")
+def no_functions(judge: Oracle) -> None:
+    check_script_reply(judge, "FUNCTION", "FLUSH")
 
 
-def test_libraries_that_are_refused(judge: Judge) -> None:
+def test_libraries_that_are_refused(judge: Oracle) -> None:
     for body in REFUSED:
-        check(judge, "FUNCTION", "LOAD", library("b", body))
+        check_script_reply(judge, "FUNCTION", "LOAD", make_library("b", body))
     for name in ("b-c", "", "a b"):
-        check(judge, "FUNCTION", "LOAD", library(name, ONE))
+        check_script_reply(judge, "FUNCTION", "LOAD", make_library(name, ONE))
     for code in ("#!lua\nreturn 1", "#!lua foo=1\n", "#!lua name=a name=b\n", "#!lua name=a", "#!js name=a\nx", "x", ""):
-        check(judge, "FUNCTION", "LOAD", code)
+        check_script_reply(judge, "FUNCTION", "LOAD", code)
     for words in ([], ["x", "y"], ["REPLACE", "x", "y"], ["REPLACE"]):
-        check(judge, "FUNCTION", "LOAD", *words)
-    check(judge, "FUNCTION", "LIST")
+        check_script_reply(judge, "FUNCTION", "LOAD", *words)
+    check_script_reply(judge, "FUNCTION", "LIST")
 
 
-def test_names(judge: Judge) -> None:
+def test_names(judge: Oracle) -> None:
     """A function's name is taken whatever its case, a library's is not."""
-    check(judge, "FUNCTION", "LOAD", library("a", ONE))
-    check(judge, "FUNCTION", "LOAD", library("a", ONE))
-    check(judge, "FUNCTION", "LOAD", "REPLACE", library("a", ONE))
-    check(judge, "FUNCTION", "LOAD", library("b", ONE))
-    check(judge, "FUNCTION", "LOAD", library("A", f"{REGISTER}('F', function() end)"))
-    check(judge, "FUNCTION", "LOAD", library("A", f"{REGISTER}('h', function() end)"))
-    check(judge, "FUNCTION", "LOAD", "REPLACE", library("A", ONE))
-    check(judge, "FUNCTION", "LOAD", "REPLACE", library("A", "x x"))
-    check(judge, "FCALL", "h", 0)
-    check(judge, "FCALL", "F", 1, "k", "a", "b")
-    check(judge, "FUNCTION", "DELETE", "nope")
-    check(judge, "FUNCTION", "DELETE", "A")
-    check(judge, "FCALL", "h", 0)
-    check(judge, "FUNCTION", "LIST", "LIBRARYNAME", "A*", "WITHCODE")
+    check_script_reply(judge, "FUNCTION", "LOAD", make_library("a", ONE))
+    check_script_reply(judge, "FUNCTION", "LOAD", make_library("a", ONE))
+    check_script_reply(judge, "FUNCTION", "LOAD", "REPLACE", make_library("a", ONE))
+    check_script_reply(judge, "FUNCTION", "LOAD", make_library("b", ONE))
+    check_script_reply(judge, "FUNCTION", "LOAD", make_library("A", f"{REGISTER}('F', function() end)"))
+    check_script_reply(judge, "FUNCTION", "LOAD", make_library("A", f"{REGISTER}('h', function() end)"))
+    check_script_reply(judge, "FUNCTION", "LOAD", "REPLACE", make_library("A", ONE))
+    check_script_reply(judge, "FUNCTION", "LOAD", "REPLACE", make_library("A", "x x"))
+    check_script_reply(judge, "FCALL", "h", 0)
+    check_script_reply(judge, "FCALL", "F", 1, "k", "a", "b")
+    check_script_reply(judge, "FUNCTION", "DELETE", "nope")
+    check_script_reply(judge, "FUNCTION", "DELETE", "A")
+    check_script_reply(judge, "FCALL", "h", 0)
+    check_script_reply(judge, "FUNCTION", "LIST", "LIBRARYNAME", "A*", "WITHCODE")
 
 
-def test_calls(judge: Judge) -> None:
-    check(judge, "FUNCTION", "LOAD", library("a", ONE))
-    check(judge, "FUNCTION", "LOAD", library("many", MANY))
+def test_calls(judge: Oracle) -> None:
+    check_script_reply(judge, "FUNCTION", "LOAD", make_library("a", ONE))
+    check_script_reply(judge, "FUNCTION", "LOAD", make_library("many", MANY))
     for keys in ([0], [1, "k", "a", "b"], ["x"], [-1], [3, "a"], [2, "a", "b"]):
-        check(judge, "FCALL", "f", *keys)
+        check_script_reply(judge, "FCALL", "f", *keys)
     for name in CALLS:
-        check(judge, "FCALL", name, 0)
+        check_script_reply(judge, "FCALL", name, 0)
     for name in ("reads", "fails", "lies", "nope"):
-        check(judge, "FCALL_RO", name, 0)
-    check(judge, "FUNCTION", "STATS")
-    judge.same_state()
+        check_script_reply(judge, "FCALL_RO", name, 0)
+    check_script_reply(judge, "FUNCTION", "STATS")
+    judge.check_same_state()
 
 
-def test_what_is_told(judge: Judge) -> None:
-    check(judge, "FUNCTION", "LOAD", library("a", ONE))
+def test_what_is_told(judge: Oracle) -> None:
+    check_script_reply(judge, "FUNCTION", "LOAD", make_library("a", ONE))
     for words in (
         ["WITHCODE"],
         ["LIBRARYNAME", "a", "WITHCODE"],
@@ -140,23 +140,23 @@ def test_what_is_told(judge: Judge) -> None:
         ["LIBRARYNAME", "a", "LIBRARYNAME", "a"],
         ["x"],
     ):
-        check(judge, "FUNCTION", "LIST", *words)
+        check_script_reply(judge, "FUNCTION", "LIST", *words)
     for line in ("KILL", "FLUSH x", "FLUSH ASYNC x", "nope", "RESTORE x", "FLUSH SYNC", "LIST"):
-        check(judge, "FUNCTION", *line.split())
+        check_script_reply(judge, "FUNCTION", *line.split())
 
 
-def test_dumped_and_restored(judge: Judge) -> None:
+def test_dumped_and_restored(judge: Oracle) -> None:
     """The payload of each is taken by the other, and by itself."""
-    check(judge, "FUNCTION", "LOAD", library("many", MANY))
-    theirs, ours = judge.both("FUNCTION", "DUMP")
+    check_script_reply(judge, "FUNCTION", "LOAD", make_library("many", MANY))
+    theirs, ours = judge.send_to_both("FUNCTION", "DUMP")
     for payload in (theirs.value, ours.value) if judge.kind == "redis" else (ours.value,):
-        check(judge, "FUNCTION", "RESTORE", payload)
-        check(judge, "FUNCTION", "RESTORE", payload, "REPLACE")
-        check(judge, "FUNCTION", "FLUSH")
-        check(judge, "FUNCTION", "RESTORE", payload, "append")
-        check(judge, "FUNCTION", "RESTORE", payload, "FLUSH")
-        check(judge, "FCALL", "counts", 0)
-        check(judge, "FUNCTION", "RESTORE", payload, "x")
-        check(judge, "FUNCTION", "RESTORE", payload[:-1] + b"\0")
+        check_script_reply(judge, "FUNCTION", "RESTORE", payload)
+        check_script_reply(judge, "FUNCTION", "RESTORE", payload, "REPLACE")
+        check_script_reply(judge, "FUNCTION", "FLUSH")
+        check_script_reply(judge, "FUNCTION", "RESTORE", payload, "append")
+        check_script_reply(judge, "FUNCTION", "RESTORE", payload, "FLUSH")
+        check_script_reply(judge, "FCALL", "counts", 0)
+        check_script_reply(judge, "FUNCTION", "RESTORE", payload, "x")
+        check_script_reply(judge, "FUNCTION", "RESTORE", payload[:-1] + b"\0")
     judge.ours.run("FUNCTION", "RESTORE", theirs.value, "FLUSH")
     assert judge.ours.run("FCALL", "counts", 0) == 1

@@ -10,7 +10,15 @@ import pytest
 from hashslot.node.persistence import payload
 from hashslot.node.types.hash import Hash
 from tests.commands.harness import Harness
-from tests.oracle.oracle import SEED, Judge, Stream, Told, Unlike, unordered, words
+from tests.oracle.oracle import (
+    SEED,
+    KnownDifference,
+    Oracle,
+    PropagationRecorder,
+    ReplicationStreamReader,
+    sort_reply,
+    split_arguments,
+)
 from tests.servers import ServerProcess
 
 FAR_S = int(time.time()) + 1000
@@ -262,27 +270,27 @@ TABLES = {
     """,
 }
 
-VALKEY_OTHERWISE = {
-    "OBJECT REFCOUNT n": Unlike("valkey", "Valkey shares no integers"),
+VALKEY_DIFFERENCES = {
+    "OBJECT REFCOUNT n": KnownDifference("valkey", "Valkey shares no integers"),
 }
 
 
 @pytest.mark.real
 @pytest.mark.parametrize("name", TABLES)
-def test_table(judge: Judge, name: str) -> None:
-    judge.check_all(TABLES[name], VALKEY_OTHERWISE if name == "object" else None)
+def test_table(judge: Oracle, name: str) -> None:
+    judge.check_table(TABLES[name], VALKEY_DIFFERENCES if name == "object" else None)
 
 
 @pytest.mark.real
-def test_keys_patterns(judge: Judge) -> None:
+def test_keys_patterns(judge: Oracle) -> None:
     for key in ("a", "ab", "abc", "b", "[x]", "a*", "é", "a\nb"):
         judge.check("SET", key, 1)
     for pattern in ("*", "a*", "?", "[ab]", "[^a]", "\\[x\\]", "a\\*", "*b*", "", "[a-b]?", "nothing"):
-        judge.check("KEYS", pattern, order=unordered)
+        judge.check("KEYS", pattern, order=sort_reply)
 
 
 @pytest.mark.real
-def test_relative_times(judge: Judge) -> None:
+def test_relative_times(judge: Oracle) -> None:
     for command, amount in (("EXPIRE", 100), ("PEXPIRE", 100_000)):
         judge.check("SET", "k", "v")
         judge.check(command, "k", amount)
@@ -292,19 +300,19 @@ def test_relative_times(judge: Judge) -> None:
 
 
 @pytest.mark.real
-def test_dump_is_equal(judge: Judge) -> None:
+def test_dump_is_equal(judge: Oracle) -> None:
     """But for the version in the footer: ours is the lowest that can read it."""
     for command in ("SET k value", "SET k 12", "SET k -70000", "SET k ''", "HSET h f v g 12"):
-        args = words(command)
+        args = split_arguments(command)
         judge.check(*args)
-        theirs, _ = judge.both("DUMP", args[1])
+        theirs, _ = judge.send_to_both("DUMP", args[1])
         judge.ours.node.config.set_many({"rdbcompression": "no"})
-        _, ours = judge.both("DUMP", args[1])
+        _, ours = judge.send_to_both("DUMP", args[1])
         assert theirs.value[:-10] == ours.value[:-10], command
 
 
 @pytest.mark.real
-def test_restore(judge: Judge) -> None:
+def test_restore(judge: Oracle) -> None:
     for value in (b"text", 12, Hash({b"f": b"v"})):
         data = payload.dump(value)
         judge.check("DEL", "k")
@@ -324,7 +332,7 @@ def test_restore(judge: Judge) -> None:
         judge.check("RESTORE", "k", 0, data[:-1] + bytes([data[-1] ^ 1]))
 
 
-TOLD = f"""
+PROPAGATED = f"""
     SET k v
     EXPIREAT k {FAR_S}
     PEXPIREAT k {FAR_S}123
@@ -363,15 +371,15 @@ TOLD = f"""
 
 @pytest.mark.real
 def test_what_replicas_are_told(redis70: ServerProcess) -> None:
-    stream = Stream(redis70)
-    told = Told(Harness())
+    stream = ReplicationStreamReader(redis70)
+    told = PropagationRecorder(Harness())
     try:
-        stream.of(b"FLUSHALL")
-        for line in TOLD.splitlines():
-            request = words(line)
+        stream.capture(b"FLUSHALL")
+        for line in PROPAGATED.splitlines():
+            request = split_arguments(line)
             if request:
                 told.redis.node.set_time(time.time_ns() // 1_000_000)
-                assert told.of(*request) == stream.of(*request), line
+                assert told.capture(*request) == stream.capture(*request), line
         for value in (b"text", Hash({b"f": b"v"})):
             data = payload.dump(value)
             for tail in (
@@ -382,18 +390,18 @@ def test_what_replicas_are_told(redis70: ServerProcess) -> None:
                 [b"5", data, b"REPLACE", b"ABSTTL"],
             ):
                 request = [b"RESTORE", b"r", *tail]
-                assert told.of(*request) == stream.of(*request), request
+                assert told.capture(*request) == stream.capture(*request), request
     finally:
         stream.close()
 
 
 @pytest.mark.real
 def test_relative_deadlines_are_told_as_absolute_ones(redis70: ServerProcess) -> None:
-    stream = Stream(redis70)
-    told = Told(Harness())
+    stream = ReplicationStreamReader(redis70)
+    told = PropagationRecorder(Harness())
     data = payload.dump(b"v")
     try:
-        stream.of(b"FLUSHALL")
+        stream.capture(b"FLUSHALL")
         for request in (
             [b"SET", b"k", b"v"],
             [b"EXPIRE", b"k", b"100"],
@@ -401,14 +409,14 @@ def test_relative_deadlines_are_told_as_absolute_ones(redis70: ServerProcess) ->
             [b"RESTORE", b"r", b"5000", data, b"FREQ", b"3"],
         ):
             told.redis.node.set_time(time.time_ns() // 1_000_000)
-            ours, theirs = told.of(*request), stream.of(*request)
+            ours, theirs = told.capture(*request), stream.capture(*request)
             assert len(ours) == len(theirs) == 1
-            assert [_no_time(arg) for arg in ours[0]] == [_no_time(arg) for arg in theirs[0]]
+            assert [_mask_unix_time(arg) for arg in ours[0]] == [_mask_unix_time(arg) for arg in theirs[0]]
     finally:
         stream.close()
 
 
-def _no_time(arg: bytes) -> bytes:
+def _mask_unix_time(arg: bytes) -> bytes:
     return b"<unix time>" if arg.isdigit() and len(arg) == 13 else arg
 
 
@@ -417,7 +425,7 @@ def _no_time(arg: bytes) -> bytes:
 _STEPS = 200
 
 
-def _request(rng: random.Random) -> list[object]:
+def _generate_request(rng: random.Random) -> list[object]:
     """A key command with arguments that mostly fit, on few keys, so that they meet."""
     keys = [rng.choice("abcd") for _ in range(3)]
     deadline = rng.choice((FAR_S - 3, FAR_S, FAR_S + 3, FAR_S, 1, -7, 2**63 - 1, "x"))
@@ -453,16 +461,16 @@ def _request(rng: random.Random) -> list[object]:
 
 
 @pytest.mark.real
-def test_generated(judge: Judge) -> None:
+def test_generated(judge: Oracle) -> None:
     print(f"HASHSLOT_ORACLE_SEED={SEED}")
     rng = random.Random(SEED)
     judge.check("SELECT", 0)
     for _ in range(_STEPS):
-        request = _request(rng)
+        request = _generate_request(rng)
         if request[:2] == ["OBJECT", "ENCODING"] and judge.kind == "valkey":
             continue  # Valkey embeds strings by the size of key and value together.
         judge.check(*request)
     for number in range(3):
         judge.check("SELECT", number)
-        judge.same_state()
+        judge.check_same_state()
     judge.check("SELECT", 0)

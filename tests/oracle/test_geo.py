@@ -6,9 +6,9 @@ import random
 
 import pytest
 
-from tests.oracle.doubles import check, check_all
-from tests.oracle.oracle import SEED, Judge, Unlike
-from tests.oracle.replies import Tree
+from tests.oracle.doubles import check_table_with_doubles, check_with_doubles
+from tests.oracle.oracle import SEED, KnownDifference, Oracle
+from tests.oracle.replies import ReplyTree
 
 SICILY = "GEOADD g 13.361389 38.115556 Palermo 15.087269 37.502669 Catania 13.583333 37.316667 Agrigento"
 
@@ -233,34 +233,34 @@ TABLES = {
     """,
 }
 
-_OTHER_WORDS = "Valkey 9 names the member that is missing"
+_DIFFERENT_ERROR_TEXT = "Valkey 9 names the member that is missing"
 _POLYGONS = "Valkey 9 names BYPOLYGON too"
-UNLIKE = {
-    "GEOSEARCH g FROMMEMBER Palermo ASC DESC WITHDIST": Unlike("valkey", _POLYGONS),
-    "geosearch g FROMMEMBER Palermo ASC DESC WITHDIST": Unlike("valkey", _POLYGONS),
-    "GEOSEARCHSTORE d g FROMMEMBER Palermo ASC ASC ASC": Unlike("valkey", _POLYGONS),
-    "GEOSEARCH g FROMMEMBER nobody BYRADIUS 200 km": Unlike("valkey", _OTHER_WORDS),
-    "GEORADIUSBYMEMBER g nobody 100 km": Unlike("valkey", _OTHER_WORDS),
+KNOWN_DIFFERENCES = {
+    "GEOSEARCH g FROMMEMBER Palermo ASC DESC WITHDIST": KnownDifference("valkey", _POLYGONS),
+    "geosearch g FROMMEMBER Palermo ASC DESC WITHDIST": KnownDifference("valkey", _POLYGONS),
+    "GEOSEARCHSTORE d g FROMMEMBER Palermo ASC ASC ASC": KnownDifference("valkey", _POLYGONS),
+    "GEOSEARCH g FROMMEMBER nobody BYRADIUS 200 km": KnownDifference("valkey", _DIFFERENT_ERROR_TEXT),
+    "GEORADIUSBYMEMBER g nobody 100 km": KnownDifference("valkey", _DIFFERENT_ERROR_TEXT),
 }
 
 
 @pytest.mark.parametrize("name", TABLES)
-def test_geo(judge: Judge, name: str) -> None:
-    check_all(judge, TABLES[name], UNLIKE)
+def test_geo(judge: Oracle, name: str) -> None:
+    check_table_with_doubles(judge, TABLES[name], KNOWN_DIFFERENCES)
 
 
-def _coordinate(source: random.Random, limit: float, around: float | None) -> float:
+def _generate_coordinate(source: random.Random, limit: float, around: float | None) -> float:
     value = source.uniform(-limit, limit) if around is None else source.gauss(around, limit / 60)
     return max(-limit, min(value, limit))
 
 
 @pytest.mark.parametrize("spread", ["everywhere", "town"])
-def test_searches_over_random_maps(judge: Judge, spread: str) -> None:
+def test_searches_over_random_maps(judge: Oracle, spread: str) -> None:
     """Which places are found and in which order, for shapes of all sizes, near the poles and the date line too."""
     source = random.Random(SEED)
     middle = (None, None) if spread == "everywhere" else (source.uniform(-180, 180), source.uniform(-80, 80))
     places = [
-        (_coordinate(source, 180, middle[0]), _coordinate(source, 85, middle[1]), f"m{number}") for number in range(400)
+        (_generate_coordinate(source, 180, middle[0]), _generate_coordinate(source, 85, middle[1]), f"m{number}") for number in range(400)
     ]
     judge.check("GEOADD", "g", *[text for place in places for text in place])
     judge.check("ZRANGE", "g", 0, -1, "WITHSCORES")
@@ -284,17 +284,17 @@ def test_searches_over_random_maps(judge: Judge, spread: str) -> None:
         judge.check("GEODIST", "g", one[2], other[2])
 
 
-def test_any_scores_are_places(judge: Judge) -> None:
+def test_any_scores_are_places(judge: Oracle) -> None:
     """A sorted set that GEOADD did not make."""
     judge.check("ZADD", "z", 0, "a", 1, "b", 2.75, "c", 2**52 - 1, "d", 123456789012345, "e")
-    check(judge, "GEOPOS", "z", *"abcde")
-    check(judge, "GEOHASH", "z", *"abcde")
-    check(judge, "GEOSEARCH", "z", "FROMMEMBER", "a", "BYRADIUS", 30000, "km", "WITHDIST", "WITHHASH", "ASC")
+    check_with_doubles(judge, "GEOPOS", "z", *"abcde")
+    check_with_doubles(judge, "GEOHASH", "z", *"abcde")
+    check_with_doubles(judge, "GEOSEARCH", "z", "FROMMEMBER", "a", "BYRADIUS", 30000, "km", "WITHDIST", "WITHHASH", "ASC")
 
 
-def test_distances_are_texts(judge: Judge) -> None:
+def test_distances_are_texts(judge: Oracle) -> None:
     judge.check("GEOADD", "g", 13.361389, 38.115556, "Palermo", 15.087269, 37.502669, "Catania")
-    assert judge.check("GEODIST", "g", "Palermo", "Catania", "km") == Tree("$", b"166.2742")
+    assert judge.check("GEODIST", "g", "Palermo", "Catania", "km") == ReplyTree("$", b"166.2742")
 
 
 # Polygons, which Redis 7.0 does not know -------------------------------------------------------------------------------
@@ -353,25 +353,25 @@ POLYGONS = """
 
 
 @pytest.fixture
-def valkey(judge: Judge) -> Judge:
+def valkey(judge: Oracle) -> Oracle:
     if judge.kind != "valkey":
         pytest.skip("Redis 7.0 has no polygons")
     return judge
 
 
-def test_polygons(valkey: Judge) -> None:
-    check_all(valkey, POLYGONS, {})
+def test_polygons(valkey: Oracle) -> None:
+    check_table_with_doubles(valkey, POLYGONS, {})
 
 
 @pytest.mark.parametrize("reach", [0.5, 20.0, 80.0])
-def test_random_polygons(valkey: Judge, reach: float) -> None:
+def test_random_polygons(valkey: Oracle, reach: float) -> None:
     """Stars and knots of up to nine vertices, over a town, a country and a quarter of the earth. (Of one that goes around
     a pole Valkey finds nothing: its center lies beyond what Mercator shows.)"""
     source = random.Random(SEED)
     longitude, latitude = source.uniform(-180, 180), source.uniform(-30, 30)
 
     def place() -> tuple[float, float]:
-        return _near(source, longitude, 180, reach), _near(source, latitude, 85, reach / 2)
+        return _generate_nearby_coordinate(source, longitude, 180, reach), _generate_nearby_coordinate(source, latitude, 85, reach / 2)
 
     valkey.check("GEOADD", "g", *[text for number in range(400) for text in (*place(), f"m{number}")])
     for _ in range(60):
@@ -380,5 +380,5 @@ def test_random_polygons(valkey: Judge, reach: float) -> None:
         valkey.check("GEOSEARCH", "g", "BYPOLYGON", len(vertices), *[one for two in vertices for one in two], *extra)
 
 
-def _near(source: random.Random, middle: float, limit: float, reach: float) -> float:
+def _generate_nearby_coordinate(source: random.Random, middle: float, limit: float, reach: float) -> float:
     return max(-limit, min(source.uniform(middle - reach, middle + reach), limit))

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from tests.oracle.conftest import Servers
-from tests.oracle.oracle import Judge
+from tests.oracle.conftest import ReferenceServers
+from tests.oracle.oracle import Oracle
 
 WAITAOF = """
     WAITAOF 0 0 0
@@ -82,18 +82,18 @@ STRINGS = """
 
 
 @pytest.fixture
-def valkey(judge: Judge) -> Judge:
+def valkey(judge: Oracle) -> Oracle:
     if judge.kind != "valkey":
         pytest.skip("Redis 7.0 has none of these")
     return judge
 
 
-def test_who_waits_for_a_disk(valkey: Judge) -> None:
-    valkey.check_all(WAITAOF)
+def test_who_waits_for_a_disk(valkey: Oracle) -> None:
+    valkey.check_table(WAITAOF)
 
 
-def test_strings(valkey: Judge) -> None:
-    valkey.check_all(STRINGS)
+def test_strings(valkey: Oracle) -> None:
+    valkey.check_table(STRINGS)
 
 
 FIELDS = """
@@ -162,25 +162,25 @@ FIELDS = """
 """
 
 
-def test_fields(valkey: Judge) -> None:
+def test_fields(valkey: Oracle) -> None:
     for line in FIELDS.splitlines():
         if line.strip():
             valkey.check(*line.split(), within=2)
 
 
 @pytest.mark.parametrize("protocol", [2, 3])
-def test_fields_beside_redis_8(servers: Servers, protocol: int) -> None:
-    judge = Judge(servers.server("redis8"), servers.wire("redis8", protocol), protocol)
+def test_fields_beside_redis_8(servers: ReferenceServers, protocol: int) -> None:
+    judge = Oracle(servers.get_server("redis8"), servers.get_connection("redis8", protocol), protocol)
     for line in FIELDS.splitlines():
         if line.strip():
             judge.check(*line.split(), within=2)
 
 
-def test_valkeys_payload_is_read(valkey: Judge) -> None:
+def test_valkeys_payload_is_read(valkey: Oracle) -> None:
     """Valkey's own encoding of a hash with deadlines, which has a number that Redis once used for something else."""
     for request in (("HSET", "h", "a", 1, "b", 2), ("HPEXPIREAT", "h", 9999999999999, "FIELDS", 1, "b")):
         valkey.check(*request)
-    theirs, _ = valkey.both("DUMP", "h")
+    theirs, _ = valkey.send_to_both("DUMP", "h")
     assert theirs.value[0] == 22
     ours = valkey.ours
     assert ours.run("RESTORE", "copy", 0, theirs.value) == "OK"
@@ -188,7 +188,7 @@ def test_valkeys_payload_is_read(valkey: Judge) -> None:
     assert ours.run("HPEXPIRETIME", "copy", "FIELDS", 2, "a", "b") == [-1, 9999999999999]
 
 
-def test_a_digest_knows_nothing_of_deadlines(valkey: Judge) -> None:
+def test_a_digest_knows_nothing_of_deadlines(valkey: Oracle) -> None:
     """As in Valkey; Redis 7.4 and later mix in that a field has one."""
     valkey.ours.node.config.load("enable-debug-command", ["yes"])
     valkey.check("HSET", "h", "a", 1, "b", 2)

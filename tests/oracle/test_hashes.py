@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from hashslot.node.types import encoding_of
-from tests.oracle.oracle import Judge, Unlike, unordered_pairs
-from tests.oracle.replies import Tree
+from hashslot.node.types import get_encoding
+from tests.oracle.oracle import KnownDifference, Oracle, sort_reply_pairs
+from tests.oracle.replies import ReplyTree
 
 TABLES = {
     "set and get": """
@@ -259,39 +259,39 @@ TABLES = {
 }
 
 _SCAN = "Valkey 9 reads a cursor as an integer, Redis up to 7.2 by strtoul"
-UNLIKE = {
-    "HSCAN h -1": Unlike("valkey", _SCAN),
-    "HSCAN h ''": Unlike("valkey", _SCAN),
-    'HSCAN h " 1"': Unlike("valkey", _SCAN),
+KNOWN_DIFFERENCES = {
+    "HSCAN h -1": KnownDifference("valkey", _SCAN),
+    "HSCAN h ''": KnownDifference("valkey", _SCAN),
+    'HSCAN h " 1"': KnownDifference("valkey", _SCAN),
 }
 
 
 @pytest.mark.parametrize("name", TABLES)
-def test_hashes(judge: Judge, name: str) -> None:
-    judge.check_all(TABLES[name], UNLIKE)
+def test_hashes(judge: Oracle, name: str) -> None:
+    judge.check_table(TABLES[name], KNOWN_DIFFERENCES)
 
 
-def test_listpack_ends_at_the_number_of_entries(judge: Judge) -> None:
-    judge.begin(hash_max_listpack_entries="4")
-    judge.check_all("HSET h a 1 b 2 c 3\nHSET h d 4\nHSET g a 1 b 2 c 3 d 4\nHSETNX g e 5\nHDEL g a b c")
+def test_listpack_ends_at_the_number_of_entries(judge: Oracle) -> None:
+    judge.reset(hash_max_listpack_entries="4")
+    judge.check_table("HSET h a 1 b 2 c 3\nHSET h d 4\nHSET g a 1 b 2 c 3 d 4\nHSETNX g e 5\nHDEL g a b c")
     judge.check("HSET", "h", "d", 5)
     judge.check("HINCRBY", "h", "e", 5)
-    judge.same_state()
+    judge.check_same_state()
 
 
-def test_more_pairs_than_entries_make_a_table_at_once(judge: Judge) -> None:
-    judge.begin(hash_max_listpack_entries="4")
+def test_more_pairs_than_entries_make_a_table_at_once(judge: Oracle) -> None:
+    judge.reset(hash_max_listpack_entries="4")
     judge.check("HSET", "h", *"a1a2a3a4")
-    judge.same_state()
+    judge.check_same_state()
     judge.check("HSET", "h", *"a1a2a3a4a5")
     if judge.kind == "valkey":  # Redis 7.0 counts the fields afterwards, 7.2 and Valkey the pairs before
-        judge.same_state()
-    assert encoding_of(judge.ours.client.database.keys_of(b"h")[b"h"], judge.ours.node.config) == "hashtable"
+        judge.check_same_state()
+    assert get_encoding(judge.ours.client.database.get_mapping(b"h")[b"h"], judge.ours.node.config) == "hashtable"
 
 
-def test_listpack_ends_at_the_length_of_a_value(judge: Judge) -> None:
-    judge.begin(hash_max_listpack_value="10")
-    judge.check_all(
+def test_listpack_ends_at_the_length_of_a_value(judge: Oracle) -> None:
+    judge.reset(hash_max_listpack_value="10")
+    judge.check_table(
         """
         HSET h a 0123456789
         HSET g a 0123456789x
@@ -304,30 +304,30 @@ def test_listpack_ends_at_the_length_of_a_value(judge: Judge) -> None:
     )
 
 
-def test_a_hash_stays_a_table(judge: Judge) -> None:
+def test_a_hash_stays_a_table(judge: Oracle) -> None:
     pairs = [text for at in range(600) for text in (f"f{at}", at)]
     judge.check("HSET", "h", *pairs)
-    judge.same_state()
+    judge.check_same_state()
     judge.check("HDEL", "h", *pairs[20::2])
-    judge.check("HGETALL", "h", order=unordered_pairs)
-    judge.same_state()
+    judge.check("HGETALL", "h", order=sort_reply_pairs)
+    judge.check_same_state()
 
 
-def _texts(tree: Tree) -> list[bytes]:
+def _flatten_strings(tree: ReplyTree) -> list[bytes]:
     """The texts of a reply, nested pairs flattened."""
-    return [text for item in tree.value for text in (_texts(item) if item.kind == "*" else [item.value])]
+    return [text for item in tree.value for text in (_flatten_strings(item) if item.kind == "*" else [item.value])]
 
 
 @pytest.mark.parametrize("size", [3, 100, 600, 5000])
-def test_hscan_returns_the_whole_hash(judge: Judge, size: int) -> None:
+def test_hscan_returns_the_whole_hash(judge: Oracle, size: int) -> None:
     judge.check("HSET", "h", *[text for at in range(size) for text in (f"field:{at}", at)])
     for options in ((), ("COUNT", 100), ("MATCH", "field:?*")):
         found: list[set[tuple[bytes, bytes]]] = []
         for side in (0, 1):
             cursor, pairs = b"0", set()
             while True:
-                reply = judge.both("HSCAN", "h", cursor, *options)[side]
-                cursor, texts = reply.value[0].value, _texts(reply.value[1])
+                reply = judge.send_to_both("HSCAN", "h", cursor, *options)[side]
+                cursor, texts = reply.value[0].value, _flatten_strings(reply.value[1])
                 pairs |= set(zip(texts[::2], texts[1::2], strict=True))
                 if cursor == b"0":
                     break
@@ -337,22 +337,22 @@ def test_hscan_returns_the_whole_hash(judge: Judge, size: int) -> None:
 
 
 @pytest.mark.parametrize("size", [3, 100, 600])
-def test_hrandfield_draws_as_they_do(judge: Judge, size: int) -> None:
+def test_hrandfield_draws_as_they_do(judge: Oracle, size: int) -> None:
     judge.check("HSET", "h", *[text for at in range(size) for text in (f"f{at}", at)])
     for args in ((size,), (size + 1,), (size, "WITHVALUES"), (size + 1, "WITHVALUES")):
-        order = unordered_pairs if args[1:] and judge.protocol == 2 else None
-        theirs, ours = judge.both("HRANDFIELD", "h", *args)
-        assert sorted(map(repr, _texts(theirs))) == sorted(map(repr, _texts(ours)))
+        order = sort_reply_pairs if args[1:] and judge.protocol == 2 else None
+        theirs, ours = judge.send_to_both("HRANDFIELD", "h", *args)
+        assert sorted(map(repr, _flatten_strings(theirs))) == sorted(map(repr, _flatten_strings(ours)))
         assert order is None or order(theirs) == order(ours)
     for count in (1, 2, size // 2, -1, -5, -2 * size):
         for extra in ((), ("WITHVALUES",)):
-            theirs, ours = judge.both("HRANDFIELD", "h", count, *extra)
+            theirs, ours = judge.send_to_both("HRANDFIELD", "h", count, *extra)
             assert [item.kind for item in theirs.value] == [item.kind for item in ours.value]
-            fields = _texts(ours)[:: 2 if extra else 1]
-            assert len(fields) == len(_texts(theirs)) // (2 if extra else 1)
+            fields = _flatten_strings(ours)[:: 2 if extra else 1]
+            assert len(fields) == len(_flatten_strings(theirs)) // (2 if extra else 1)
             assert count < 0 or len(set(fields)) == count
             if extra:
                 assert (
-                    dict(zip(fields, _texts(ours)[1::2], strict=True)).items()
+                    dict(zip(fields, _flatten_strings(ours)[1::2], strict=True)).items()
                     <= {b"f%d" % at: b"%d" % at for at in range(size)}.items()
                 )

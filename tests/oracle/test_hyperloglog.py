@@ -10,11 +10,11 @@ from hypothesis import strategies as st
 
 from hashslot.node.commands.hyperloglog import commands as hyperloglog
 from hashslot.node.types import hyperloglog as hll
-from tests.oracle.command_metadata import declared, told
-from tests.oracle.conftest import Servers
-from tests.oracle.hypothesis_settings import drawn
-from tests.oracle.oracle import SEED, Judge
-from tests.oracle.propagation import compare_told
+from tests.oracle.command_metadata import fetch_metadata, get_declared_metadata
+from tests.oracle.conftest import ReferenceServers
+from tests.oracle.hypothesis_settings import seeded_settings
+from tests.oracle.oracle import SEED, Oracle
+from tests.oracle.propagation import check_propagation
 
 TABLES = {
     "few elements": """
@@ -138,14 +138,14 @@ TABLES = {
 
 
 @pytest.mark.parametrize("name", TABLES)
-def test_table(judge: Judge, name: str) -> None:
-    judge.check_all(TABLES[name])
+def test_table(judge: Oracle, name: str) -> None:
+    judge.check_table(TABLES[name])
 
 
 @pytest.mark.parametrize("sparse_max", ["3000", "300", "0", "16000"])
-def test_growing(judge: Judge, sparse_max: str) -> None:
+def test_growing(judge: Oracle, sparse_max: str) -> None:
     """From nothing to dense, in steps of several sizes, with every setting; the bytes are compared at each step."""
-    judge.begin(hll_sparse_max_bytes=sparse_max)
+    judge.reset(hll_sparse_max_bytes=sparse_max)
     source = random.Random(SEED)
     for step in range(60):
         elements = [source.randbytes(source.randrange(20)) for _ in range(source.choice((1, 3, 50)))]
@@ -159,28 +159,28 @@ def test_growing(judge: Judge, sparse_max: str) -> None:
             judge.check("PFCOUNT", "k0", "k1", "k2")
             judge.check("PFMERGE", f"{step}", f"k{source.randrange(3)}")
             judge.check("GET", f"{step}")
-    judge.same_state()
+    judge.check_same_state()
 
 
-def test_many(judge: Judge) -> None:
+def test_many(judge: Oracle) -> None:
     """Counts of big ones, dense, where every register counts."""
     for step in range(12):
         judge.check("PFADD", "k", *[f"{step}:{at}" for at in range(2000)])
         judge.check("PFCOUNT", "k")
         judge.check("PFCOUNT", "k", "nothing")
     judge.check("PFDEBUG", "GETREG", "k")
-    judge.same_state()
+    judge.check_same_state()
 
 
-def test_high_registers(judge: Judge) -> None:
+def test_high_registers(judge: Oracle) -> None:
     """Registers that no sparse one can hold, and the highest of all, which no hash of ours reaches in time."""
     for height in (31, 32, 33, 50, 51, 63):
         numbers = bytearray(16384)
         numbers[7] = height
         numbers[16383] = 5
-        text = hll.empty()
+        text = hll.create_empty()
         hll.set_dense(text, bytes(numbers))
-        hll.forget_count(text)
+        hll.invalidate_cached_count(text)
         judge.check("SET", "high", bytes(text))
         judge.check("PFCOUNT", "high")
         judge.check("PFCOUNT", "high", "nothing")
@@ -197,16 +197,16 @@ _runs = st.one_of(
 )
 
 
-def _covering(runs: list[bytes]) -> bytes:
+def _pad_to_all_registers(runs: list[bytes]) -> bytes:
     """The runs, made to cover all registers with zeros behind, if they do not cover more."""
     text = b"HYLL\x01\0\0\0" + bytes(7) + b"\x80" + b"".join(runs)
-    missing = hll.REGISTERS - sum(length for _, length, _ in hll.opcodes(text))
+    missing = hll.REGISTERS - sum(length for _, length, _ in hll.decode_opcodes(text))
     return text + (bytes((0x40 | missing - 1 >> 8, missing - 1 & 255)) if missing > 0 else b"")
 
 
 _damaged = st.lists(_runs, max_size=30).map(lambda runs: b"HYLL\x01\0\0\0" + bytes(7) + b"\x80" + b"".join(runs))
 _value_runs = st.integers(0x80, 0xFF).map(lambda code: bytes((code,)))
-_whole = st.lists(st.one_of(_runs, _value_runs), max_size=60).map(_covering)
+_whole = st.lists(st.one_of(_runs, _value_runs), max_size=60).map(_pad_to_all_registers)
 _keys = st.sampled_from(["a", "b", "c"])
 _elements = st.lists(st.binary(max_size=12), max_size=30)
 _requests = st.one_of(
@@ -221,14 +221,14 @@ _requests = st.one_of(
 )
 
 
-def test_sequences(judge: Judge) -> None:
-    @drawn()
+def test_sequences(judge: Oracle) -> None:
+    @seeded_settings()
     @given(st.sampled_from(["3000", "60"]), st.lists(_requests, min_size=15, max_size=30))
     def run(sparse_max: str, sequence: list[tuple[object, ...]]) -> None:
-        judge.begin(hll_sparse_max_bytes=sparse_max)
+        judge.reset(hll_sparse_max_bytes=sparse_max)
         for request in sequence:
             judge.check(*request)
-        judge.same_state()
+        judge.check_same_state()
 
     run()
 
@@ -243,7 +243,7 @@ def test_damage_is_an_error_or_an_answer(text: bytes, elements: list[bytes]) -> 
             hll.add(buffer, element, 3000)
         except hll.CorruptedError:
             break
-    for look in (hll.count, hll.registers):
+    for look in (hll.count, hll.decode_registers):
         try:
             look(buffer)
         except hll.CorruptedError:
@@ -256,14 +256,14 @@ COMMANDS = {command.name: command for command in hyperloglog.group.commands}
 
 @pytest.mark.parametrize("kind", ["redis", "valkey"])
 @pytest.mark.parametrize("name", COMMANDS)
-def test_facts(servers: Servers, kind: str, name: str) -> None:
-    facts = told(servers.wire(kind, 3), name)
+def test_facts(servers: ReferenceServers, kind: str, name: str) -> None:
+    facts = fetch_metadata(servers.get_connection(kind, 3), name)
     assert facts is not None
-    ours = declared(COMMANDS[name])
+    ours = get_declared_metadata(COMMANDS[name])
     assert facts == {fact: ours[fact] for fact in facts}
 
 
-TOLD = """
+PROPAGATED = """
     PFADD k a b
     PFADD k a
     PFCOUNT k
@@ -280,5 +280,5 @@ TOLD = """
 """
 
 
-def test_told_as_redis_tells(servers: Servers) -> None:
-    compare_told(servers, TOLD)
+def test_told_as_redis_tells(servers: ReferenceServers) -> None:
+    check_propagation(servers, PROPAGATED)

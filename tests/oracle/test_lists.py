@@ -9,10 +9,10 @@ import pytest
 from hashslot.node.commands.lists import commands as lists
 from hashslot.node.commands.lists import reading
 from hashslot.node.engine.registry import Command
-from tests.oracle.command_metadata import arguments_declared, arguments_told, declared, told
-from tests.oracle.conftest import Servers
-from tests.oracle.oracle import EXAMPLES, SEED, Judge, Unlike
-from tests.oracle.propagation import compare_told
+from tests.oracle.command_metadata import fetch_arguments, fetch_metadata, get_declared_arguments, get_declared_metadata
+from tests.oracle.conftest import ReferenceServers
+from tests.oracle.oracle import EXAMPLES, SEED, KnownDifference, Oracle
+from tests.oracle.propagation import check_propagation
 
 TABLES = {
     "push and pop": """
@@ -338,8 +338,8 @@ TABLES = {
 }
 
 _LONGEST = "Redis 7.0 does not refuse the number that has no opposite; 7.2 does"
-UNLIKE = {
-    line: Unlike("redis", _LONGEST)
+KNOWN_DIFFERENCES = {
+    line: KnownDifference("redis", _LONGEST)
     for line in ("LREM l -9223372036854775808 a", "LPOS l c RANK -9223372036854775808")
 }
 
@@ -347,31 +347,31 @@ SIZES = (1, 62, 63, 64, 65, 125, 126, 127, 1000, 4093, 4094, 4095, 4096, 8100)
 
 
 @pytest.mark.parametrize("name", TABLES)
-def test_lists(judge: Judge, name: str) -> None:
-    judge.check_all(TABLES[name], UNLIKE)
+def test_lists(judge: Oracle, name: str) -> None:
+    judge.check_table(TABLES[name], KNOWN_DIFFERENCES)
 
 
 @pytest.mark.parametrize("size", SIZES)
-def test_sizes_of_elements(judge: Judge, size: int) -> None:
+def test_sizes_of_elements(judge: Oracle, size: int) -> None:
     for at in range(12):
         judge.check("RPUSH" if at % 2 else "LPUSH", "l", "x" * size)
         judge.check("RPUSH", "n", "y" * size, at, -at * 1000, at << 20, at << 40)
-        judge.same_state()
+        judge.check_same_state()
 
 
 @pytest.mark.parametrize("fill", [-5, -1, 0, 1, 4, 128])
-def test_where_listpacks_end_and_come_back(judge: Judge, fill: int) -> None:
-    judge.begin(list_max_listpack_size=str(fill))
+def test_where_listpacks_end_and_come_back(judge: Oracle, fill: int) -> None:
+    judge.reset(list_max_listpack_size=str(fill))
     rng = random.Random(f"{SEED} {fill}")
     for _ in range(60):
         judge.check("RPUSH", "l", *rng.choices(("a", "b" * 60, "c" * 700, 12, 100000), k=rng.randrange(1, 9)))
-    judge.same_state()
+    judge.check_same_state()
     while judge.check("EXISTS", "l").value == b"1":
         judge.check(rng.choice(("LPOP", "RPOP")), "l", rng.randrange(1, 30))
-        judge.same_state()
+        judge.check_same_state()
 
 
-def _request(rng: random.Random) -> list[object]:
+def _generate_request(rng: random.Random) -> list[object]:
     """A request on a few lists; elements of all sizes, so that nodes fill, split and merge."""
 
     def element() -> object:
@@ -409,18 +409,18 @@ def _request(rng: random.Random) -> list[object]:
 
 
 @pytest.mark.parametrize("fill", [-2, -1, 16])
-def test_generated(judge: Judge, fill: int) -> None:
+def test_generated(judge: Oracle, fill: int) -> None:
     """200 steps and more on the same three lists, the state compared again and again."""
     for example in range(max(1, EXAMPLES // 20)):
-        judge.begin(list_max_listpack_size=str(fill))
+        judge.reset(list_max_listpack_size=str(fill))
         rng = random.Random(f"{SEED} {fill} {example}")
         for step in range(300):
-            judge.check(*_request(rng))
+            judge.check(*_generate_request(rng))
             if step % 10 == 9:
-                judge.same_state()
+                judge.check_same_state()
 
 
-TOLD = """
+PROPAGATED = """
     RPUSH l a b c d e f
     LPUSHX nothing a
     LPUSHX l z y
@@ -448,15 +448,15 @@ TOLD = """
 """
 
 
-def test_what_replicas_are_told(servers: Servers) -> None:
-    compare_told(servers, TOLD)
+def test_what_replicas_are_told(servers: ReferenceServers) -> None:
+    check_propagation(servers, PROPAGATED)
 
 
 @pytest.mark.parametrize("size", [100, 400])
-def test_memory_of_a_small_list(judge: Judge, size: int) -> None:
+def test_memory_of_a_small_list(judge: Oracle, size: int) -> None:
     """At most twice what the real server says."""
     judge.check("RPUSH", "l", *[f"element-{at:08d}" for at in range(size)])
-    theirs, ours = judge.both("MEMORY", "USAGE", "l", "SAMPLES", 0)
+    theirs, ours = judge.send_to_both("MEMORY", "USAGE", "l", "SAMPLES", 0)
     assert int(ours.value) < 2.0 * int(theirs.value)
 
 
@@ -465,12 +465,12 @@ _GROUPS = (lists.group, reading.group)
 
 @pytest.mark.parametrize("kind", ["redis", "valkey"])
 @pytest.mark.parametrize("command", [one for group in _GROUPS for one in group.commands], ids=lambda command: command.name)
-def test_facts(servers: Servers, kind: str, command: Command) -> None:
-    theirs = told(servers.wire(kind, 3), command.name)
-    ours = declared(command)
+def test_facts(servers: ReferenceServers, kind: str, command: Command) -> None:
+    theirs = fetch_metadata(servers.get_connection(kind, 3), command.name)
+    ours = get_declared_metadata(command)
     assert theirs is not None
     if kind == "valkey":  # 7.0 has other names for some
-        assert arguments_declared(command.name) == arguments_told(servers.wire(kind, 3), command.name)
+        assert get_declared_arguments(command.name) == fetch_arguments(servers.get_connection(kind, 3), command.name)
     for fact in theirs:
         if (kind, fact) != ("valkey", "deprecated"):  # Valkey deprecates none of these
             assert ours[fact] == theirs[fact], fact

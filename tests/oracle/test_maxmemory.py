@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.oracle.oracle import Judge
+from tests.oracle.oracle import Oracle
 
 REFUSED = """
     SET k v
@@ -50,26 +50,26 @@ SCRIPTS = r"""
 
 
 @pytest.mark.real
-def test_a_full_server_refuses_what_may_grow(judge: Judge) -> None:
-    judge.begin(maxmemory="0")
+def test_a_full_server_refuses_what_may_grow(judge: Oracle) -> None:
+    judge.reset(maxmemory="0")
     judge.check("MSET", "old", "value", "number", 5)
     judge.check("CONFIG", "SET", "maxmemory", 1)
-    judge.check_all(REFUSED)
+    judge.check_table(REFUSED)
 
 
 @pytest.mark.real
-def test_scripts_on_a_full_server(judge: Judge) -> None:
+def test_scripts_on_a_full_server(judge: Oracle) -> None:
     if judge.kind != "redis":
         pytest.skip("Valkey words the places of errors in another way")
-    judge.begin(maxmemory="0")
+    judge.reset(maxmemory="0")
     judge.check("MSET", "old", "value", "number", 5)
     judge.check("CONFIG", "SET", "maxmemory", 1)
-    judge.check_all(SCRIPTS)
+    judge.check_table(SCRIPTS)
 
 
 @pytest.mark.real
-def test_a_transaction_that_was_queued_before_memory_was_full(judge: Judge) -> None:
-    judge.begin(maxmemory="0")
+def test_a_transaction_that_was_queued_before_memory_was_full(judge: Oracle) -> None:
+    judge.reset(maxmemory="0")
     for command in (("SET", "k", "v"), ("GET", "k"), ("DEL", "k")):
         judge.check("CONFIG", "SET", "maxmemory", 0)
         judge.check("MULTI")
@@ -77,14 +77,14 @@ def test_a_transaction_that_was_queued_before_memory_was_full(judge: Judge) -> N
         judge.check("CONFIG", "SET", "maxmemory", 1)
         judge.check("EXEC")
     judge.check("CONFIG", "SET", "maxmemory", 0)
-    judge.same_state()
+    judge.check_same_state()
 
 
 @pytest.mark.real
 @pytest.mark.parametrize("policy", ["volatile-lru", "volatile-lfu", "volatile-ttl", "volatile-random", "allkeys-lfu"])
-def test_what_a_policy_spares(judge: Judge, policy: str) -> None:
+def test_what_a_policy_spares(judge: Oracle, policy: str) -> None:
     """With no room at all everything goes that may."""
-    judge.begin(maxmemory="0", maxmemory_policy=policy, maxmemory_eviction_tenacity="100")
+    judge.reset(maxmemory="0", maxmemory_policy=policy, maxmemory_eviction_tenacity="100")
     judge.check("SET", "stays", 1)
     judge.check("SET", "goes", 1, "EX", 100)
     judge.check("SELECT", 3)

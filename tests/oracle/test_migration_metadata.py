@@ -8,11 +8,11 @@ from __future__ import annotations
 import pytest
 
 from hashslot.node.runtime.node import COMMANDS
-from tests.oracle.command_metadata import arguments_declared, arguments_told, declared, told
-from tests.oracle.conftest import Servers
-from tests.oracle.oracle import Judge
+from tests.oracle.command_metadata import fetch_arguments, fetch_metadata, get_declared_arguments, get_declared_metadata
+from tests.oracle.conftest import ReferenceServers
+from tests.oracle.oracle import Oracle
 
-UNLIKE = {
+KNOWN_DIFFERENCES = {
     ("redis", "cluster|setslot", "history"): "TIMEOUT came with Valkey 8",
 }
 """By server, command and fact: why ours may differ."""
@@ -20,28 +20,28 @@ UNLIKE = {
 
 @pytest.mark.parametrize("kind", ["redis", "valkey"])
 @pytest.mark.parametrize("name", ["migrate", "cluster|setslot", "cluster|slot-stats", "restore-asking"])
-def test_facts(servers: Servers, kind: str, name: str) -> None:
-    facts = told(servers.wire(kind, 3), name)
+def test_facts(servers: ReferenceServers, kind: str, name: str) -> None:
+    facts = fetch_metadata(servers.get_connection(kind, 3), name)
     if (kind, name) == ("redis", "cluster|slot-stats"):
         assert facts is None
         return
     assert facts is not None
-    command = COMMANDS.named(name.encode())
+    command = COMMANDS.find_by_full_name(name.encode())
     assert command is not None
-    ours = declared(command)
+    ours = get_declared_metadata(command)
     differences = {fact: (theirs, ours[fact]) for fact, theirs in facts.items() if theirs != ours[fact]}
-    assert {fact: both for fact, both in differences.items() if (kind, name, fact) not in UNLIKE} == {}
+    assert {fact: both for fact, both in differences.items() if (kind, name, fact) not in KNOWN_DIFFERENCES} == {}
 
 
-def test_arguments(servers: Servers) -> None:
-    assert arguments_declared("migrate") == arguments_told(servers.wire("valkey", 3), "migrate")
+def test_arguments(servers: ReferenceServers) -> None:
+    assert get_declared_arguments("migrate") == fetch_arguments(servers.get_connection("valkey", 3), "migrate")
 
 
 @pytest.mark.parametrize("request_", [
     "h p k 0 0", "h p k 0 0 COPY REPLACE", "h p '' 0 0 KEYS a b", "h p '' 0 0 COPY keys a", "h p '' 0 0 AUTH keys KEYS a b",
     "h p '' 0 0 AUTH2 KEYS a KEYS b", "h p x 0 0 KEYS a", "h p '' 0 0", "h p '' 0 0 AUTH", "h p k 0",
 ])
-def test_where_the_keys_are(judge: Judge, request_: str) -> None:
+def test_where_the_keys_are(judge: Oracle, request_: str) -> None:
     words = [word.strip("'") for word in request_.split()]
     judge.check("COMMAND", "GETKEYS", "MIGRATE", *words)
     judge.check("COMMAND", "GETKEYSANDFLAGS", "MIGRATE", *words)

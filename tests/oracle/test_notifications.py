@@ -15,26 +15,26 @@ import pytest
 from hashslot.node.persistence import payload
 from hashslot.node.persistence.options import EncodingLimits, SaveOptions
 from tests.commands.harness import Harness
-from tests.oracle.conftest import Servers
-from tests.oracle.oracle import EXAMPLES, SEED, words
-from tests.oracle.replies import Tree, Wire, parse
+from tests.oracle.conftest import ReferenceServers
+from tests.oracle.oracle import EXAMPLES, SEED, split_arguments
+from tests.oracle.replies import RawConnection, ReplyTree, parse_reply
 from tests.servers import ServerProcess
 
-Heard = list[tuple[bytes, bytes]]
+Events = list[tuple[bytes, bytes]]
 """Channels and messages."""
 
 MARK = b"__keymark__:"
 
 
-class Listeners:
+class EventSubscribers:
     """A subscriber to all events of a real server and one of ours."""
 
     def __init__(self, server: ServerProcess, events: str = "AKEnm") -> None:
         self.kind, port = server.kind, server.port
-        self.wire, self._subscriber, self._marker = Wire(port), Wire(port), Wire(port)
-        self.real("FLUSHALL")
-        self.real("CONFIG", "SET", "notify-keyspace-events", events)
-        self.real("DEBUG", "SET-ACTIVE-EXPIRE", "0")
+        self.wire, self._subscriber, self._marker = RawConnection(port), RawConnection(port), RawConnection(port)
+        self.call_real("FLUSHALL")
+        self.call_real("CONFIG", "SET", "notify-keyspace-events", events)
+        self.call_real("DEBUG", "SET-ACTIVE-EXPIRE", "0")
         self._subscriber.call(b"PSUBSCRIBE", b"__*key*__:*")
         self.ours = Harness(settings={"notify-keyspace-events": events})
         self.ours.node.set_time(time.time_ns() // 1_000_000)
@@ -43,45 +43,45 @@ class Listeners:
         listener.send = self._got.append
         self.ours.node.run(listener, [b"PSUBSCRIBE", b"__*key*__:*"])
 
-    def real(self, *args: object) -> Tree:
+    def call_real(self, *args: object) -> ReplyTree:
         return self.wire.call(*[arg if isinstance(arg, bytes) else str(arg).encode() for arg in args])
 
-    def has(self, name: bytes) -> bool:
+    def has_command(self, name: bytes) -> bool:
         return self.ours.node.commands.find(name) is not None
 
-    def after(self, request: list[bytes]) -> tuple[Heard, Heard, Tree, bytes]:
+    def capture_events(self, request: list[bytes]) -> tuple[Events, Events, ReplyTree, bytes]:
         """What the real server's subscriber and ours heard of one request, and the replies to it."""
         theirs = self.wire.call(*request)
         self._marker.call(b"PUBLISH", MARK, b"")
-        heard: Heard = []
+        heard: Events = []
         while (message := self._subscriber.read()).value[2].value != MARK:
             heard.append((message.value[2].value, message.value[3].value))
         self._got.clear()
         self.ours.node.set_time(time.time_ns() // 1_000_000)
         ours = self.ours.wire(*request)
         data, at, here = b"".join(self._got), 0, []
-        while (found := parse(data, at)) is not None:
+        while (found := parse_reply(data, at)) is not None:
             tree, at = found
             here.append((tree.value[2].value, tree.value[3].value))
         return heard, here, theirs, ours
 
     def close(self) -> None:
-        self.real("CONFIG", "SET", "notify-keyspace-events", "")
-        self.real("DEBUG", "SET-ACTIVE-EXPIRE", "1")
-        self.real("FLUSHALL")
+        self.call_real("CONFIG", "SET", "notify-keyspace-events", "")
+        self.call_real("DEBUG", "SET-ACTIVE-EXPIRE", "1")
+        self.call_real("FLUSHALL")
         self.wire.close()
         self._subscriber.close()
         self._marker.close()
 
 
 @pytest.fixture(params=["redis", "valkey"])
-def listeners(request: pytest.FixtureRequest, servers: Servers) -> Iterator[Listeners]:
-    both = Listeners(servers.server(request.param))
+def listeners(request: pytest.FixtureRequest, servers: ReferenceServers) -> Iterator[EventSubscribers]:
+    both = EventSubscribers(servers.get_server(request.param))
     yield both
     both.close()
 
 
-STORIES: dict[str, str] = {
+SCENARIOS: dict[str, str] = {
     "strings": """
         SET k v
         SET k v2 EX 100
@@ -564,7 +564,7 @@ STORIES: dict[str, str] = {
 
 _PASSED = "Valkey 9 calls a key whose new deadline has passed expired, Redis calls it deleted, or tells of SET first"
 _CONSUMERS = "Redis 7.2 makes the consumer also when there is nothing to read"
-UNLIKE: dict[tuple[str, str], str] = {
+KNOWN_DIFFERENCES: dict[tuple[str, str], str] = {
     **dict.fromkeys([("valkey", f"{command} a {ms}") for command, ms in (("EXPIRE", -1), ("EXPIRE", 0))], _PASSED),
     **dict.fromkeys([("valkey", f"{command} a 1") for command in ("EXPIREAT", "PEXPIREAT")], _PASSED),
     **dict.fromkeys([("valkey", line) for line in ("SET gone v EXAT 1", "GET gone", "GETEX k PXAT 1")], _PASSED),
@@ -573,20 +573,20 @@ UNLIKE: dict[tuple[str, str], str] = {
 """By server and line: where other events are told than by Redis 7.2, and why."""
 
 
-@pytest.mark.parametrize("story", STORIES)
-def test_events_of(listeners: Listeners, story: str) -> None:
+@pytest.mark.parametrize("story", SCENARIOS)
+def test_events_of(listeners: EventSubscribers, story: str) -> None:
     run = 0
     wrong = []
-    for line in STORIES[story].splitlines():
-        request = words(line)
+    for line in SCENARIOS[story].splitlines():
+        request = split_arguments(line)
         if not request:
             continue
         if request[0] == b"WAIT_MS":
             time.sleep(int(request[1]) / 1000)
-        elif listeners.has(request[0]):
-            theirs, ours, their_reply, our_reply = listeners.after(request)
+        elif listeners.has_command(request[0]):
+            theirs, ours, their_reply, our_reply = listeners.capture_events(request)
             run += 1
-            if (listeners.kind, line.strip()) in UNLIKE:
+            if (listeners.kind, line.strip()) in KNOWN_DIFFERENCES:
                 assert theirs != ours, f"no longer so: {line}"
             elif theirs != ours:
                 wrong.append(f"{line.strip()}\n  theirs: {theirs}\n  ours:   {ours}\n  {their_reply} {our_reply!r}")
@@ -596,8 +596,8 @@ def test_events_of(listeners: Listeners, story: str) -> None:
 
 
 @pytest.mark.parametrize("events", ["", "K", "KA", "Kg$", "El", "KEx", "Em", "Kn", "KEA", "KEmn", "Ksz", "Eht", "A"])
-def test_only_what_is_asked_for(servers: Servers, events: str) -> None:
-    listeners = Listeners(servers.server("redis"), events)
+def test_only_what_is_asked_for(servers: ReferenceServers, events: str) -> None:
+    listeners = EventSubscribers(servers.get_server("redis"), events)
     story = """
         SET a 1 EX 100
         GET none
@@ -612,24 +612,24 @@ def test_only_what_is_asked_for(servers: Servers, events: str) -> None:
         DEL a h l s z x
     """
     for line in story.splitlines():
-        request = words(line)
+        request = split_arguments(line)
         if request[:1] == [b"WAIT_MS"]:
             time.sleep(int(request[1]) / 1000)
         elif request:
-            theirs, ours, *_ = listeners.after(request)
+            theirs, ours, *_ = listeners.capture_events(request)
             assert theirs == ours, line
     listeners.close()
 
 
-def test_set_while_running(listeners: Listeners) -> None:
+def test_set_while_running(listeners: EventSubscribers) -> None:
     """CONFIG SET takes effect with the next command, on keys that were there before too."""
     for events in ("", "KEA", "Kh", "", "En"):
-        told = [listeners.after([b"CONFIG", b"SET", b"notify-keyspace-events", events.encode()])]
-        told += [listeners.after(words(line)) for line in ("SET k v", "HSET h f v", "DEL k h", "CONFIG GET notify*")]
+        told = [listeners.capture_events([b"CONFIG", b"SET", b"notify-keyspace-events", events.encode()])]
+        told += [listeners.capture_events(split_arguments(line)) for line in ("SET k v", "HSET h f v", "DEL k h", "CONFIG GET notify*")]
         assert [one[0] for one in told] == [one[1] for one in told]
 
 
-def test_restore(listeners: Listeners) -> None:
+def test_restore(listeners: EventSubscribers) -> None:
     value = payload.dump(b"value", SaveOptions(EncodingLimits(128, 64)))
     for args in (
         [b"k", b"0", value],
@@ -640,7 +640,7 @@ def test_restore(listeners: Listeners) -> None:
         [b"k", b"1", value, b"ABSTTL"],
         [b"k", b"0", b"damaged"],
     ):
-        theirs, ours, *replies = listeners.after([b"RESTORE", *args])
+        theirs, ours, *replies = listeners.capture_events([b"RESTORE", *args])
         assert theirs == ours, (args, replies)
 
 
@@ -648,9 +648,9 @@ _UNPREDICTABLE = (b"WAIT_MS", b"SPOP", b"MULTI", b"EXEC", b"WATCH", b"DISCARD", 
 """What may come out differently by time or chance, or holds back what comes after it."""
 
 
-def test_generated(listeners: Listeners) -> None:
+def test_generated(listeners: EventSubscribers) -> None:
     """The lines of all stories in any order: keys then are of other types than the commands expect, or gone."""
-    lines = [words(line) for story in STORIES.values() for line in story.splitlines()]
+    lines = [split_arguments(line) for story in SCENARIOS.values() for line in story.splitlines()]
     requests = [
         request
         for request in lines
@@ -659,15 +659,15 @@ def test_generated(listeners: Listeners) -> None:
         and not request[0].startswith((b"B", b"XAUTOCLAIM", b"XCLAIM", b"XREADGROUP"))
         and request[-1] not in (b"GT", b"LT")
         and request[-2:] not in ([b"PX", b"1"], [b"h", b"1"], [b"EXAT", b"1"])
-        and (listeners.kind, b" ".join(request).decode()) not in UNLIKE
-        and listeners.has(request[0])
+        and (listeners.kind, b" ".join(request).decode()) not in KNOWN_DIFFERENCES
+        and listeners.has_command(request[0])
     ]
     source = random.Random(SEED)
     for number in range(EXAMPLES):
         story = source.choices(requests, k=60)
-        listeners.after([b"FLUSHALL"])
+        listeners.capture_events([b"FLUSHALL"])
         for at, request in enumerate(story):
-            theirs, ours, *replies = listeners.after(request)
+            theirs, ours, *replies = listeners.capture_events(request)
             assert theirs == ours, f"seed {SEED}, sequence {number}: {story[: at + 1]}, {replies}"
 
 
@@ -742,10 +742,10 @@ FIELDS = """
     ("E$lshztgaocn", REPLACED), ("Eo", REPLACED), ("Kc", REPLACED), ("KESTIVh", FIELDS), ("Ih", FIELDS), ("SVsE", FIELDS),
     ("TAK", FIELDS),
 ])  # fmt: skip
-def test_newer_classes(servers: Servers, events: str, story: str) -> None:
+def test_newer_classes(servers: ReferenceServers, events: str, story: str) -> None:
     """What Redis 8.8 tells beyond 7.2: values that are replaced, and which fields of hashes an event is about."""
-    listeners = Listeners(servers.server("redis8"), events)
+    listeners = EventSubscribers(servers.get_server("redis8"), events)
     for line in filter(None, map(str.strip, story.splitlines())):
-        theirs, ours, *_ = listeners.after(words(line))
+        theirs, ours, *_ = listeners.capture_events(split_arguments(line))
         assert theirs == ours, line
     listeners.close()

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 import pytest
 
 from tests.commands.harness import Harness
-from tests.oracle.oracle import Stream, Told, words
+from tests.oracle.oracle import PropagationRecorder, ReplicationStreamReader, split_arguments
 from tests.servers import ServerProcess
 
 TABLES = {
@@ -106,14 +106,14 @@ _SLACK_MS = 1500
 
 
 @pytest.fixture(scope="module")
-def stream(request: pytest.FixtureRequest) -> Iterator[Stream]:
+def stream(request: pytest.FixtureRequest) -> Iterator[ReplicationStreamReader]:
     server: ServerProcess = request.getfixturevalue("servers").server("redis")
-    stream = Stream(server)
+    stream = ReplicationStreamReader(server)
     yield stream
     stream.close()
 
 
-def _same(theirs: bytes, ours: bytes) -> bool:
+def _is_same_argument(theirs: bytes, ours: bytes) -> bool:
     """Equal, or two deadlines of nearly the same time."""
     if theirs == ours:
         return True
@@ -122,17 +122,17 @@ def _same(theirs: bytes, ours: bytes) -> bool:
 
 
 @pytest.mark.parametrize("name", TABLES)
-def test_told_as_redis_tells(stream: Stream, name: str) -> None:
-    stream.of(b"FLUSHALL")
+def test_told_as_redis_tells(stream: ReplicationStreamReader, name: str) -> None:
+    stream.capture(b"FLUSHALL")
     redis = Harness()
-    told = Told(redis)
+    told = PropagationRecorder(redis)
     for line in TABLES[name].splitlines():
-        request = words(line)
+        request = split_arguments(line)
         if not request:
             continue
         redis.node.set_time(time.time_ns() // 1_000_000)
-        theirs, ours = stream.of(*request), told.of(*request)
+        theirs, ours = stream.capture(*request), told.capture(*request)
         assert len(theirs) == len(ours), f"{line.strip()}\ntheirs: {theirs}\nours:   {ours}"
         for one, other in zip(theirs, ours, strict=True):
-            equal = len(one) == len(other) and all(map(_same, one, other))
+            equal = len(one) == len(other) and all(map(_is_same_argument, one, other))
             assert equal, f"{line.strip()}\ntheirs: {theirs}\nours:   {ours}"

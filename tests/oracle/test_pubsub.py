@@ -15,13 +15,13 @@ import pytest
 from hashslot.node.commands.pubsub import commands as pubsub
 from hashslot.node.engine import resp
 from hashslot.node.engine.registry import Command
-from tests.oracle.command_metadata import declared, told
-from tests.oracle.conftest import Servers
-from tests.oracle.oracle import words
-from tests.oracle.replies import Tree, Wire
+from tests.oracle.command_metadata import fetch_metadata, get_declared_metadata
+from tests.oracle.conftest import ReferenceServers
+from tests.oracle.oracle import split_arguments
+from tests.oracle.replies import RawConnection, ReplyTree
 from tests.servers import ServerProcess, start
 
-STORIES = {
+SCENARIOS = {
     "channels": """
         A2: SUBSCRIBE a b a
         B3: SUBSCRIBE a c
@@ -109,7 +109,7 @@ STORIES = {
     """,
 }
 _MESSAGE_FIRST = "Redis 7.0 sends a client's own message before its reply, 7.2 behind it"
-UNLIKE = {
+KNOWN_DIFFERENCES = {
     ("redis", "A3: SUBSCRIBE a | PUBLISH a 1 | GET x | PUBLISH a 2 | PUBLISH a 3 | UNSUBSCRIBE a | PUBLISH a 4"):
         _MESSAGE_FIRST,
     ("redis", "A3: PSUBSCRIBE * | SUBSCRIBE b | PUBLISH b 1 | SUBSCRIBE c"): _MESSAGE_FIRST,
@@ -121,60 +121,60 @@ UNLIKE = {
 """By server and line: what is not as in Redis 7.2."""
 
 
-class Room:
+class ClientGroup:
     """The clients of one server."""
 
     def __init__(self, port: int) -> None:
         self._port = port
-        self._clients: dict[str, Wire] = {}
+        self._clients: dict[str, RawConnection] = {}
         self._ids: dict[str, str] = {}
         self._marks = 0
-        self._wire = Wire(port)
+        self._wire = RawConnection(port)
         self._wire.call(b"FLUSHALL")
 
-    def say(self, name: str, requests: str) -> dict[str, list[Tree]]:
+    def send(self, name: str, requests: str) -> dict[str, list[ReplyTree]]:
         """Send requests as a client; what every client has received then."""
         if name not in self._clients:
-            self._clients[name] = Wire(self._port, int(name[1]))
+            self._clients[name] = RawConnection(self._port, int(name[1]))
             self._ids[name] = self._clients[name].call(b"CLIENT", b"ID").value.decode()
         for other, number in self._ids.items():
             requests = requests.replace(f"${other}", number)
-        chunk = b"".join(resp.request(words(one)) for one in requests.split(" | "))
+        chunk = b"".join(resp.encode_request(split_arguments(one)) for one in requests.split(" | "))
         self._clients[name].socket.sendall(chunk)
-        first = self._heard(name) + self._heard(name)  # Some messages leave at the end of a loop turn, behind a reply.
-        return {name: first} | {other: self._heard(other) for other in list(self._clients) if other != name}
+        first = self._receive_pending(name) + self._receive_pending(name)  # Some messages leave at the end of a loop turn, behind a reply.
+        return {name: first} | {other: self._receive_pending(other) for other in list(self._clients) if other != name}
 
-    def _heard(self, name: str) -> list[Tree]:
+    def _receive_pending(self, name: str) -> list[ReplyTree]:
         """Everything up to the reply to a PING that says what no other message does."""
         client = self._clients[name]
         self._marks += 1
         mark = b"mark %d" % self._marks
-        heard: list[Tree] = []
+        heard: list[ReplyTree] = []
         try:
-            client.socket.sendall(resp.request([b"PING", mark]))
-            self._read(client, mark, heard)
+            client.socket.sendall(resp.encode_request([b"PING", mark]))
+            self._read_until_mark(client, mark, heard)
         except ConnectionError:
             del self._clients[name]
-            heard.append(Tree("gone", None))
-        return _without_order_of_patterns(heard)
+            heard.append(ReplyTree("gone", None))
+        return _sort_pattern_messages(heard)
 
-    def _read(self, client: Wire, mark: bytes, heard: list[Tree]) -> None:
+    def _read_until_mark(self, client: RawConnection, mark: bytes, heard: list[ReplyTree]) -> None:
         while not _ends_with(tree := client.read(), mark):
             is_greeting = tree.kind == "*" and bool(tree.value) and tree.value[0].value == b"server"
-            heard.append(Tree("HELLO", None) if is_greeting else self._without_ids(tree))
+            heard.append(ReplyTree("HELLO", None) if is_greeting else self._mask_client_ids(tree))
 
-    def _without_ids(self, tree: Tree) -> Tree:
+    def _mask_client_ids(self, tree: ReplyTree) -> ReplyTree:
         """A client's number is another on each server: its name stands for it. That everything is out of date is told with
         the null of the receiver's protocol, where real servers write that of the client which it stands in for."""
         names = {number.encode(): name for name, number in self._ids.items()}
         if tree.kind == ">" and tree.value[0].value == b"tracking-redir-broken":
-            return Tree(">", [tree.value[0], names[tree.value[1].value]])
+            return ReplyTree(">", [tree.value[0], names[tree.value[1].value]])
         if tree.kind == "%":
-            return Tree("%", [(name, names.get(one.value, one) if one.kind == ":" else one) for name, one in tree.value])
+            return ReplyTree("%", [(name, names.get(one.value, one) if one.kind == ":" else one) for name, one in tree.value])
         if tree.kind == "*" and tree.value and any(one.kind == "%" for one in tree.value):
-            return Tree("*", [self._without_ids(one) for one in tree.value])
+            return ReplyTree("*", [self._mask_client_ids(one) for one in tree.value])
         if tree.kind == "*" and len(tree.value or ()) == 3 and tree.value[1].value == b"__redis__:invalidate":
-            return Tree("*", [*tree.value[:2], tree.value[2].value or None])
+            return ReplyTree("*", [*tree.value[:2], tree.value[2].value or None])
         return tree
 
     def close(self) -> None:
@@ -182,17 +182,17 @@ class Room:
             client.close()
 
 
-def _without_order_of_patterns(heard: list[Tree]) -> list[Tree]:
+def _sort_pattern_messages(heard: list[ReplyTree]) -> list[ReplyTree]:
     """The same message for several patterns comes in no order."""
     groups = groupby(heard, lambda tree: _is_pmessage(tree) and (tree.value[2], tree.value[3]))
     return [tree for key, group in groups for tree in (sorted(group) if key else group)]
 
 
-def _is_pmessage(tree: Tree) -> bool:
+def _is_pmessage(tree: ReplyTree) -> bool:
     return tree.kind in "*>" and bool(tree.value) and tree.value[0].value == b"pmessage"
 
 
-def _ends_with(tree: Tree, mark: bytes) -> bool:
+def _ends_with(tree: ReplyTree, mark: bytes) -> bool:
     return tree.value == mark or (tree.kind == "*" and bool(tree.value) and tree.value[-1].value == mark)
 
 
@@ -203,17 +203,17 @@ def ours() -> Iterator[ServerProcess]:
 
 
 @pytest.mark.parametrize("kind", ["redis", "valkey"])
-@pytest.mark.parametrize("story", STORIES)
-def test_story(servers: Servers, ours: ServerProcess, story: str, kind: str) -> None:
-    tell(STORIES[story], kind, Room(servers.server(kind).port), Room(ours.port), UNLIKE)
+@pytest.mark.parametrize("story", SCENARIOS)
+def test_story(servers: ReferenceServers, ours: ServerProcess, story: str, kind: str) -> None:
+    check_scenario(SCENARIOS[story], kind, ClientGroup(servers.get_server(kind).port), ClientGroup(ours.port), KNOWN_DIFFERENCES)
 
 
-def tell(story: str, kind: str, real: Room, here: Room, unlike: Container[tuple[str, str]]) -> None:
+def check_scenario(story: str, kind: str, real: ClientGroup, here: ClientGroup, unlike: Container[tuple[str, str]]) -> None:
     """Tell a story to both servers. `$A2` stands for the number of the client A2. AssertionError with what differs."""
     wrong = []
     for line in filter(None, map(str.strip, story.splitlines())):
         name, _, requests = line.partition(": ")
-        theirs, us = real.say(name, requests), here.say(name, requests)
+        theirs, us = real.send(name, requests), here.send(name, requests)
         if (kind, line) in unlike:
             assert theirs != us, f"no longer so: {line}"
         elif theirs != us:
@@ -230,29 +230,29 @@ COMMANDS = {
 }
 
 
-def _facts(command: Command) -> dict[str, Any]:
-    facts = declared(command)
+def _get_visible_metadata(command: Command) -> dict[str, Any]:
+    facts = get_declared_metadata(command)
     return facts | {"flags": [flag for flag in facts["flags"] if flag != "may_replicate"]}  # COMMAND does not tell it.
 
 
 @pytest.mark.parametrize("kind", ["redis", "valkey"])
 @pytest.mark.parametrize("name", COMMANDS)
-def test_facts(servers: Servers, kind: str, name: str) -> None:
-    facts = told(servers.wire(kind, 3), name)
+def test_facts(servers: ReferenceServers, kind: str, name: str) -> None:
+    facts = fetch_metadata(servers.get_connection(kind, 3), name)
     if facts is None:
         parent = name.partition("|")[0]
-        facts = told(servers.wire(kind, 3), parent)
+        facts = fetch_metadata(servers.get_connection(kind, 3), parent)
     assert facts is not None
-    ours = _facts(COMMANDS[name])
+    ours = _get_visible_metadata(COMMANDS[name])
     if (kind, name) == ("redis", "punsubscribe"):
         ours["complexity"] = ["O(N+M)"]  # 7.2 counts the patterns of this client only
     assert facts == ours
 
 
-def test_getkeys_finds_no_keys(servers: Servers, ours: ServerProcess) -> None:
-    wire = Wire(ours.port)
+def test_getkeys_finds_no_keys(servers: ReferenceServers, ours: ServerProcess) -> None:
+    wire = RawConnection(ours.port)
     for request in ([b"SPUBLISH", b"a", b"b"], [b"SSUBSCRIBE", b"a"], [b"PUBLISH", b"a", b"b"]):
         for word in (b"GETKEYS", b"GETKEYSANDFLAGS"):
             asked = b"COMMAND", word, *request
-            assert servers.wire("redis", 2).call(*asked) == wire.call(*asked)
+            assert servers.get_connection("redis", 2).call(*asked) == wire.call(*asked)
     wire.close()

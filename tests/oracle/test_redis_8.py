@@ -12,23 +12,23 @@ from hashslot.node.commands.hashes import field_expiry
 from hashslot.node.commands.streams import claims, deletion, idempotency
 from hashslot.node.commands.strings import conditional, increx
 from tests.commands.harness import Harness
-from tests.oracle.command_metadata import arguments_declared, arguments_told, declared, told
-from tests.oracle.conftest import Servers
-from tests.oracle.oracle import Judge, words
-from tests.oracle.replies import Tree
-from tests.oracle.streams import timeless
+from tests.oracle.command_metadata import fetch_arguments, fetch_metadata, get_declared_arguments, get_declared_metadata
+from tests.oracle.conftest import ReferenceServers
+from tests.oracle.oracle import Oracle, split_arguments
+from tests.oracle.replies import ReplyTree
+from tests.oracle.streams import mask_times
 
 
 @pytest.fixture(params=[2, 3], ids=["resp2", "resp3"])
-def redis8(request: pytest.FixtureRequest, servers: Servers) -> Iterator[Judge]:
-    judge = Judge(servers.server("redis8"), servers.wire("redis8", request.param), request.param)
+def redis8(request: pytest.FixtureRequest, servers: ReferenceServers) -> Iterator[Oracle]:
+    judge = Oracle(servers.get_server("redis8"), servers.get_connection("redis8", request.param), request.param)
     yield judge
-    judge.end()
+    judge.restore_server()
 
 
-def check(judge: Judge, table: str, order: Callable[[Tree], Tree] | None = None) -> None:
+def check_replies(judge: Oracle, table: str, order: Callable[[ReplyTree], ReplyTree] | None = None) -> None:
     for line in table.splitlines():
-        if request := words(line):
+        if request := split_arguments(line):
             judge.check(*request, order=order)
 
 
@@ -40,16 +40,16 @@ COMMANDS = {one.name: one for group in GROUPS for one in group.commands if one.s
 
 
 @pytest.mark.parametrize("name", COMMANDS)
-def test_facts(servers: Servers, name: str) -> None:
-    wire = servers.wire("redis8", 3)
-    facts = told(wire, name)
+def test_facts(servers: ReferenceServers, name: str) -> None:
+    wire = servers.get_connection("redis8", 3)
+    facts = fetch_metadata(wire, name)
     if facts is None:
         assert name == "delifeq", "only Valkey has it"
         return
-    ours = declared(COMMANDS[name])
+    ours = get_declared_metadata(COMMANDS[name])
     same = facts.keys() - {"complexity", "history"}
     assert {fact: facts[fact] for fact in same} == {fact: ours[fact] for fact in same}
-    assert arguments_declared(name) == arguments_told(wire, name)
+    assert get_declared_arguments(name) == fetch_arguments(wire, name)
 
 
 INCREX = """
@@ -119,9 +119,9 @@ INCREX = """
 """
 
 
-def test_increx(redis8: Judge) -> None:
-    check(redis8, INCREX)
-    redis8.same_state(["k", "new"])
+def test_increx(redis8: Oracle) -> None:
+    check_replies(redis8, INCREX)
+    redis8.check_same_state(["k", "new"])
 
 
 COUNTS = """
@@ -139,11 +139,11 @@ COUNTS = """
 """
 
 
-def test_how_many_sorted_sets_have_a_member(redis8: Judge) -> None:
-    check(redis8, COUNTS)
+def test_how_many_sorted_sets_have_a_member(redis8: Oracle) -> None:
+    check_replies(redis8, COUNTS)
 
 
-GIVEN_BACK = """
+NACKED = """
     XADD s 1-1 a 1
     XADD s 2-1 a 2
     XADD s 3-1 a 3
@@ -191,8 +191,8 @@ GIVEN_BACK = """
 """
 
 
-def test_entries_that_are_given_back(redis8: Judge) -> None:
-    check(redis8, GIVEN_BACK, timeless)
+def test_entries_that_are_given_back(redis8: Oracle) -> None:
+    check_replies(redis8, NACKED, mask_times)
 
 
 PRODUCERS = """
@@ -245,35 +245,35 @@ PRODUCERS = """
 """
 
 
-class _Numbered:
+class _IdNumberer:
     """The ids of entries, which come of the time, as numbers in the order in which they were met."""
 
     def __init__(self) -> None:
         self._ids: dict[bytes, int] = {}
 
-    def __call__(self, tree: Tree) -> Tree:
+    def __call__(self, tree: ReplyTree) -> ReplyTree:
         if tree.kind != "$" or tree.value is None or b"-" not in tree.value:
             return tree
-        return Tree("$", self._ids.setdefault(tree.value, len(self._ids)))
+        return ReplyTree("$", self._ids.setdefault(tree.value, len(self._ids)))
 
 
-def test_messages_that_are_sent_again(redis8: Judge) -> None:
-    theirs_in_order, ours_in_order = _Numbered(), _Numbered()
+def test_messages_that_are_sent_again(redis8: Oracle) -> None:
+    theirs_in_order, ours_in_order = _IdNumberer(), _IdNumberer()
     for line in PRODUCERS.splitlines():
-        if request := words(line):
-            theirs, ours = redis8.both(*request)
-            assert theirs_in_order(theirs) == ours_in_order(ours), redis8.story(theirs, ours)
-    told_by_both = [timeless(reply) for reply in redis8.both("XINFO", "STREAM", "s")]
+        if request := split_arguments(line):
+            theirs, ours = redis8.send_to_both(*request)
+            assert theirs_in_order(theirs) == ours_in_order(ours), redis8.format_failure(theirs, ours)
+    told_by_both = [mask_times(reply) for reply in redis8.send_to_both("XINFO", "STREAM", "s")]
     assert told_by_both[0] == told_by_both[1]
 
 
-def test_a_message_is_known_by_its_fields_on_both(redis8: Judge) -> None:
+def test_a_message_is_known_by_its_fields_on_both(redis8: Oracle) -> None:
     """A stream that comes from a real server goes on to know what was sent there."""
     sizes = (0, 1, 5, 20, 100, 300)
     messages = [[*("a" * size, "b" * other), "x", str(size)] for size in sizes for other in sizes]
     for message in messages:
-        redis8.both("XADD", "s", "IDMPAUTO", "p", "*", *message)
-    theirs, _ = redis8.both("DUMP", "s")
+        redis8.send_to_both("XADD", "s", "IDMPAUTO", "p", "*", *message)
+    theirs, _ = redis8.send_to_both("DUMP", "s")
     ours = Harness()
     ours.node.set_time(time.time_ns() // 1_000_000)
     assert ours.run("RESTORE", "s", 0, theirs.value) == "OK"

@@ -10,8 +10,8 @@ import re
 
 import pytest
 
-from tests.oracle.oracle import EXAMPLES, SEED, Judge
-from tests.oracle.replies import Tree
+from tests.oracle.oracle import EXAMPLES, SEED, Oracle
+from tests.oracle.replies import ReplyTree
 
 SCRIPTS = {
     "values": r"""
@@ -329,7 +329,7 @@ SCRIPTS = {
     """,
 }
 
-WORDS = {
+ERROR_REPLACEMENTS = {
     "Unknown command called": "Unknown Redis command called",
     "Wrong number of args calling command": "Wrong number of args calling Redis command",
     "server.": "redis.",
@@ -337,32 +337,32 @@ WORDS = {
 }
 
 
-def plain(tree: Tree) -> object:
+def normalize_error(tree: ReplyTree) -> object:
     """A reply with what only one of the servers says taken out."""
     if tree.kind != "-":
         return tree
     text = re.sub(r" script: (?:\w+, )?on @", " script: on @", tree.value.decode())
-    for theirs, ours in WORDS.items():
+    for theirs, ours in ERROR_REPLACEMENTS.items():
         text = text.replace(theirs, ours)
     return text
 
 
-def check(judge: Judge, *request: object) -> None:
+def check_script_reply(judge: Oracle, *request: object) -> None:
     judge.ours.client.set_protocol(judge.protocol)
-    theirs, ours = judge.both(*request)
-    assert plain(theirs) == plain(ours), judge.story(theirs, ours)
+    theirs, ours = judge.send_to_both(*request)
+    assert normalize_error(theirs) == normalize_error(ours), judge.format_failure(theirs, ours)
 
 
 @pytest.mark.parametrize("table", SCRIPTS)
-def test_scripts(judge: Judge, table: str) -> None:
+def test_scripts(judge: Oracle, table: str) -> None:
     for line in SCRIPTS[table].splitlines():
         script = line.strip()
         if script:
-            check(judge, "EVAL", script.replace("\\n", "\n", 2) if script.startswith("#!") else script, 1, "k", "v", "w")
-    judge.same_state()
+            check_script_reply(judge, "EVAL", script.replace("\\n", "\n", 2) if script.startswith("#!") else script, 1, "k", "v", "w")
+    judge.check_same_state()
 
 
-def test_script_command(judge: Judge) -> None:
+def test_script_command(judge: Oracle) -> None:
     for words in (
         ["LOAD", "return 1"],
         ["LOAD", "x x"],
@@ -375,22 +375,22 @@ def test_script_command(judge: Judge) -> None:
         ["FLUSH", "SYNC", "x"],
         ["nope"],
     ):
-        check(judge, "SCRIPT", *words)
+        check_script_reply(judge, "SCRIPT", *words)
 
 
 @pytest.mark.parametrize("keys", ["a", "-1", "3", "1.5", "", "9999999999999999999999"])
-def test_number_of_keys(judge: Judge, keys: str) -> None:
-    check(judge, "EVAL", "return 1", keys, "a")
+def test_number_of_keys(judge: Oracle, keys: str) -> None:
+    check_script_reply(judge, "EVAL", "return 1", keys, "a")
 
 
-def test_scripts_that_read(judge: Judge) -> None:
-    check(judge, "EVAL_RO", "return redis.call('set', 'x', 1)", 0)
-    check(judge, "EVAL_RO", "return redis.call('get', 'x')", 0)
-    check(judge, "EVAL_RO", "#!lua\nreturn 1", 0)
-    check(judge, "EVAL_RO", "#!lua flags=no-writes\nreturn 1", 0)
+def test_scripts_that_read(judge: Oracle) -> None:
+    check_script_reply(judge, "EVAL_RO", "return redis.call('set', 'x', 1)", 0)
+    check_script_reply(judge, "EVAL_RO", "return redis.call('get', 'x')", 0)
+    check_script_reply(judge, "EVAL_RO", "#!lua\nreturn 1", 0)
+    check_script_reply(judge, "EVAL_RO", "#!lua flags=no-writes\nreturn 1", 0)
 
 
-def drawn(source: random.Random, depth: int = 0) -> str:
+def generate_lua_value(source: random.Random, depth: int = 0) -> str:
     """A value as Lua writes it."""
     kind = source.randrange(10 if depth < 3 else 6)
     if kind < 2:
@@ -399,13 +399,13 @@ def drawn(source: random.Random, depth: int = 0) -> str:
         return source.choice(["''", "'x'", "'12'", r"'\r\n'", "'" + "y" * 70 + "'"])
     if kind < 6:
         return source.choice(["true", "false", "nil", "1/0"])
-    items = [drawn(source, depth + 1) for _ in range(source.randrange(4))]
+    items = [generate_lua_value(source, depth + 1) for _ in range(source.randrange(4))]
     if kind == 9:
-        items.append(source.choice(["double=%s", "ok=%s", "err=%s", "map={a=%s}", "set={a=%s}", "x=%s"]) % drawn(source, 9))
+        items.append(source.choice(["double=%s", "ok=%s", "err=%s", "map={a=%s}", "set={a=%s}", "x=%s"]) % generate_lua_value(source, 9))
     return "{" + ", ".join(items) + "}"
 
 
-def test_drawn_values(judge: Judge) -> None:
+def test_drawn_values(judge: Oracle) -> None:
     source = random.Random(f"scripts {SEED}")
     for _ in range(EXAMPLES * 5):
-        check(judge, "EVAL", f"{source.choice(['', 'redis.setresp(3) '])}return {drawn(source)}", 0)
+        check_script_reply(judge, "EVAL", f"{source.choice(['', 'redis.setresp(3) '])}return {generate_lua_value(source)}", 0)

@@ -9,13 +9,13 @@ from typing import Any
 
 import pytest
 
-from hashslot.node.commands.server.debug import dataset_digest
-from hashslot.node.commands.server.introspection import described, documented
+from hashslot.node.commands.server.debug import compute_dataset_digest
+from hashslot.node.commands.server.introspection import build_command_docs, describe_command
 from hashslot.node.runtime.node import COMMANDS
-from hashslot.node.stats.info import info
+from hashslot.node.stats.info import format_info
 from tests.commands.harness import Harness
-from tests.oracle.oracle import SEED, Judge, Unlike
-from tests.oracle.replies import Tree, Wire
+from tests.oracle.oracle import SEED, KnownDifference, Oracle
+from tests.oracle.replies import RawConnection, ReplyTree
 from tests.servers import ServerProcess
 
 TABLES = {
@@ -129,11 +129,11 @@ TABLES = {
 
 @pytest.mark.real
 @pytest.mark.parametrize("name", TABLES)
-def test_table(judge: Judge, name: str) -> None:
-    judge.check_all(TABLES[name], UNLIKE)
+def test_table(judge: Oracle, name: str) -> None:
+    judge.check_table(TABLES[name], KNOWN_DIFFERENCES)
 
 
-UNLIKE: dict[str, Unlike] = {}
+KNOWN_DIFFERENCES: dict[str, KnownDifference] = {}
 
 
 # DEBUG ----------------------------------------------------------------------------------------------------------------
@@ -144,7 +144,7 @@ def test_digests(real: ServerProcess) -> None:
     """Strings, hashes, integers and deadlines in several databases: equal data has equal digests."""
     print(f"HASHSLOT_ORACLE_SEED={SEED}")
     rng = random.Random(SEED)
-    wire = Wire(real.port)
+    wire = RawConnection(real.port)
     wire.call(b"FLUSHALL")
     ours = Harness(settings={"enable-debug-command": "yes"})
     ours.node.set_time(time.time_ns() // 1_000_000)
@@ -174,7 +174,7 @@ def test_digests(real: ServerProcess) -> None:
         assert ours.run(*values) == [item.value.decode() for item in wire.call(*values).value]
     assert ours.run("DEBUG", "DIGEST") == wire.call(b"DEBUG", b"DIGEST").value.decode()
     both(b"FLUSHALL")
-    assert dataset_digest(ours.node.databases) == bytes(20)
+    assert compute_dataset_digest(ours.node.databases) == bytes(20)
     wire.close()
 
 
@@ -221,7 +221,7 @@ DEBUG_CASES = """
 
 
 @pytest.mark.real
-def test_debug(judge: Judge) -> None:
+def test_debug(judge: Oracle) -> None:
     judge.check("SET", "string", "text")
     judge.ours.node.config.load("enable-debug-command", ["yes"])
     for line in DEBUG_CASES.split("\n"):
@@ -232,13 +232,13 @@ def test_debug(judge: Judge) -> None:
 
 
 @pytest.mark.real
-def test_debug_object(judge: Judge) -> None:
+def test_debug_object(judge: Oracle) -> None:
     """All but the address, the clock and the references of strings."""
     judge.ours.node.config.load("enable-debug-command", ["yes"])
     judge.ours.node.config.set_many({"rdbcompression": "no"})
     for args in (("SET", "k", "text"), ("SET", "k", "7"), ("SET", "k", "x" * 100), ("HSET", "h", "f", "v")):
         judge.check(*args)
-        theirs, ours = judge.both("DEBUG", "OBJECT", args[1])
+        theirs, ours = judge.send_to_both("DEBUG", "OBJECT", args[1])
         wanted = dict(re.findall(rb"(\w+):(\S+)", theirs.value))
         found = dict(re.findall(rb"(\w+):(\S+)", ours.value))
         fields = [b"encoding", b"serializedlength"] if judge.kind == "redis" else [b"serializedlength"]
@@ -249,9 +249,9 @@ def test_debug_object(judge: Judge) -> None:
 # COMMAND --------------------------------------------------------------------------------------------------------------
 
 
-def _tree(wire: Wire, *args: bytes) -> dict[str, list[Tree]]:
+def _fetch_command_info(wire: RawConnection, *args: bytes) -> dict[str, list[ReplyTree]]:
     """COMMAND INFO by full name."""
-    found: dict[str, list[Tree]] = {}
+    found: dict[str, list[ReplyTree]] = {}
     for item in wire.call(*args).value:
         if item.value is not None:
             for one in (item, *item.value[9].value):
@@ -272,59 +272,59 @@ _SINCE_7_0 = {
 }
 """Flags that commands got after 7.0."""
 _OTHER_ARITY = {"command|getkeys", "command|getkeysandflags"}
-MINE = {"generic", "connection", "server"}
-_NOT_MINE = {"replicaof", "slaveof", "psync", "replconf", "role", "sync", "wait"}
+CHECKED_GROUPS = {"generic", "connection", "server"}
+_SKIPPED_COMMANDS = {"replicaof", "slaveof", "psync", "replconf", "role", "sync", "wait"}
 
 
 @pytest.mark.real
 def test_command_info(redis70: ServerProcess) -> None:
     """Arity, flags, keys and ACL categories of each key, connection and server command."""
-    wire = Wire(redis70.port)
-    theirs = _tree(wire, b"COMMAND")
+    wire = RawConnection(redis70.port)
+    theirs = _fetch_command_info(wire, b"COMMAND")
     wire.close()
     seen = 0
     for parent in COMMANDS:
         for command in (parent, *parent.subcommands.values()):
-            if command.group not in MINE or command.name not in theirs or command.name in _NOT_MINE:
+            if command.group not in CHECKED_GROUPS or command.name not in theirs or command.name in _SKIPPED_COMMANDS:
                 continue
             seen += 1
-            real, ours = theirs[command.name], described(command)
+            real, ours = theirs[command.name], describe_command(command)
             if command.name not in _OTHER_ARITY:
                 assert int(real[1].value) == ours[1], command.name
             flags = {flag.value.decode() for flag in real[2].value} | {_SINCE_7_0.get(command.name, "")} - {""}
             assert flags == set(ours[2]), command.name  # type: ignore[call-overload]
             assert [int(part.value) for part in real[3:6]] == ours[3:6], command.name
             assert {name.value.decode() for name in real[6].value} == set(ours[6]), command.name  # type: ignore[call-overload]
-            assert _wordless(_plain(real[8])) == _wordless(_spec(ours[8])), command.name
+            assert _strip_key_spec_notes(_reply_to_python(real[8])) == _strip_key_spec_notes(_flatten_as_resp2(ours[8])), command.name
     assert seen > 80
 
 
-def _wordless(specs: Any) -> list[list[object]]:
+def _strip_key_spec_notes(specs: Any) -> list[list[object]]:
     """Key specs without the text of their notes, which is in words of our own."""
     return [["" if name == "notes" else part for name, part in zip(["", *spec], spec, strict=False)] for spec in specs]
 
 
-def _plain(tree: Tree) -> object:
+def _reply_to_python(tree: ReplyTree) -> object:
     if tree.kind in "*~":
-        flat = [_plain(item) for item in tree.value]
+        flat = [_reply_to_python(item) for item in tree.value]
         return flat
     return int(tree.value) if tree.kind == ":" else tree.value.decode()
 
 
-def _spec(value: object) -> object:
+def _flatten_as_resp2(value: object) -> object:
     """A value of ours as RESP2 would nest it."""
     if isinstance(value, dict):
-        return [_spec(part) for pair in value.items() for part in pair]
+        return [_flatten_as_resp2(part) for pair in value.items() for part in pair]
     if isinstance(value, list):
-        return [_spec(part) for part in value]
+        return [_flatten_as_resp2(part) for part in value]
     return value.decode() if isinstance(value, bytes) else value
 
 
 @pytest.mark.real
 def test_command_docs_arguments(redis70: ServerProcess) -> None:
     """The shape of each command's arguments: types, tokens, flags and nesting, read from its syntax line."""
-    wire = Wire(redis70.port, 3)
-    theirs: dict[str, dict[str, Tree]] = {}
+    wire = RawConnection(redis70.port, 3)
+    theirs: dict[str, dict[str, ReplyTree]] = {}
     for name, docs in wire.call(b"COMMAND", b"DOCS").value:
         fields = {key.value.decode(): value for key, value in docs.value}
         theirs[name.value.decode()] = fields
@@ -335,12 +335,12 @@ def test_command_docs_arguments(redis70: ServerProcess) -> None:
     seen = 0
     for parent in COMMANDS:
         for command in (parent, *parent.subcommands.values()):
-            if command.group not in MINE or command.name not in theirs or command.name in _NOT_MINE:
+            if command.group not in CHECKED_GROUPS or command.name not in theirs or command.name in _SKIPPED_COMMANDS:
                 continue
             docs = theirs[command.name]
-            ours = documented(command)
-            real = [_shape(item) for item in docs["arguments"].value] if "arguments" in docs else []
-            if [_our_shape(item) for item in ours.get(b"arguments", [])] != real:  # type: ignore[attr-defined]
+            ours = build_command_docs(command)
+            real = [_normalize_real_argument(item) for item in docs["arguments"].value] if "arguments" in docs else []
+            if [_normalize_our_argument(item) for item in ours.get(b"arguments", [])] != real:  # type: ignore[attr-defined]
                 unlike.append(command.name)
             assert docs["since"].value == ours[b"since"] or command.name in _OTHER_SINCE, command.name
             assert docs["group"].value == ours[b"group"], command.name
@@ -359,23 +359,23 @@ argument a block."""
 _OTHER_SINCE = {"client|pause"}
 
 
-def _shape(tree: Tree) -> tuple[object, ...]:
+def _normalize_real_argument(tree: ReplyTree) -> tuple[object, ...]:
     fields = {key.value.decode(): value for key, value in tree.value}
-    nested = tuple(_shape(item) for item in fields["arguments"].value) if "arguments" in fields else ()
+    nested = tuple(_normalize_real_argument(item) for item in fields["arguments"].value) if "arguments" in fields else ()
     flags = tuple(flag.value.decode() for flag in fields["flags"].value) if "flags" in fields else ()
     token = fields["token"].value if "token" in fields else b""
     return fields["type"].value, token, flags, nested
 
 
-def _our_shape(fields: dict[bytes, object]) -> tuple[object, ...]:
-    nested = tuple(_our_shape(item) for item in fields.get(b"arguments", ()))  # type: ignore[attr-defined]
+def _normalize_our_argument(fields: dict[bytes, object]) -> tuple[object, ...]:
+    nested = tuple(_normalize_our_argument(item) for item in fields.get(b"arguments", ()))  # type: ignore[attr-defined]
     return fields[b"type"], fields.get(b"token", b""), tuple(fields.get(b"flags", ())), nested  # type: ignore[arg-type]
 
 
 # INFO -----------------------------------------------------------------------------------------------------------------
 
 
-def _fields(text: str) -> dict[str, list[str]]:
+def _parse_info_fields(text: str) -> dict[str, list[str]]:
     found: dict[str, list[str]] = {}
     section = ""
     for line in text.splitlines():
@@ -393,13 +393,13 @@ _BY_COUNT = {"Commandstats", "Errorstats", "Latencystats", "Keyspace"}
 @pytest.mark.real
 def test_info_has_the_fields_of_the_real_server(redis70: ServerProcess) -> None:
     """Every section and field of 7.0 is there, in its order; ours has more."""
-    wire = Wire(redis70.port)
+    wire = RawConnection(redis70.port)
     wire.call(b"SET", b"k", b"v")
-    theirs = _fields(wire.call(b"INFO", b"everything").value.decode())
+    theirs = _parse_info_fields(wire.call(b"INFO", b"everything").value.decode())
     wire.close()
     ours = Harness()
     ours.run("SET", "k", "v")
-    mine = _fields(info(ours.node, ["everything"]))
+    mine = _parse_info_fields(format_info(ours.node, ["everything"]))
     assert list(theirs) == list(mine)
     for section, names in theirs.items():
         if section not in _BY_COUNT:
@@ -407,19 +407,19 @@ def test_info_has_the_fields_of_the_real_server(redis70: ServerProcess) -> None:
 
 
 @pytest.mark.real
-def test_info_sections(judge: Judge) -> None:
+def test_info_sections(judge: Oracle) -> None:
     """Which sections come for which arguments."""
     for asked in ((), ("default",), ("all",), ("everything",), ("server", "CPU"), ("nosuch",), ("nosuch", "server")):
-        theirs, ours = judge.both("INFO", *asked)
+        theirs, ours = judge.send_to_both("INFO", *asked)
         assert theirs.kind == ours.kind
         skipped = {"TLS", "Cluster Info", "Scripting Engines"}
-        wanted = [name for name in _fields(theirs.value.decode().replace("txt:", "", 1)) if name not in skipped]
-        assert list(_fields(ours.value.decode().replace("txt:", "", 1))) == wanted, asked
+        wanted = [name for name in _parse_info_fields(theirs.value.decode().replace("txt:", "", 1)) if name not in skipped]
+        assert list(_parse_info_fields(ours.value.decode().replace("txt:", "", 1))) == wanted, asked
 
 
 # MONITOR --------------------------------------------------------------------------------------------------------------
 
-WATCHED = [
+MONITORED = [
     (b"PING",),
     (b"SET", b"k", bytes(range(256))),
     (b"set", b"", b"'\"\\"),
@@ -436,7 +436,7 @@ WATCHED = [
 @pytest.mark.real
 def test_monitor_lines(real: ServerProcess) -> None:
     """All but the time and the address."""
-    watcher, wire = Wire(real.port), Wire(real.port)
+    watcher, wire = RawConnection(real.port), RawConnection(real.port)
     watcher.call(b"MONITOR")
     ours = Harness()
     seen: list[bytes] = []
@@ -444,7 +444,7 @@ def test_monitor_lines(real: ServerProcess) -> None:
     mine.send = seen.append
     ours.node.run(mine, [b"MONITOR"])
     shown = 0
-    for request in WATCHED:
+    for request in MONITORED:
         wire.call(*request)
         ours.node.run(ours.client, list(request))
         if request[0] == b"CONFIG" or request[1:2] == (b"LIST",):

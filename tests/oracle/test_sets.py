@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from tests.oracle.oracle import Judge, Unlike, unordered, words
-from tests.oracle.replies import Tree
+from tests.oracle.oracle import KnownDifference, Oracle, sort_reply, split_arguments
+from tests.oracle.replies import ReplyTree
 
 TABLES = {
     "add and remove": """
@@ -320,24 +320,24 @@ TABLES = {
     """,
 }
 
-def _unordered_scan(tree: Tree) -> Tree:
-    return Tree(tree.kind, [tree.value[0], unordered(tree.value[1])]) if tree.kind == "*" else tree
+def _sort_scan_reply(tree: ReplyTree) -> ReplyTree:
+    return ReplyTree(tree.kind, [tree.value[0], sort_reply(tree.value[1])]) if tree.kind == "*" else tree
 
 
-ORDERS = dict.fromkeys(("SMEMBERS", "SINTER", "SUNION", "SDIFF", "SPOP", "SRANDMEMBER"), unordered)
-ORDERS["SSCAN"] = _unordered_scan
+ORDERS = dict.fromkeys(("SMEMBERS", "SINTER", "SUNION", "SDIFF", "SPOP", "SRANDMEMBER"), sort_reply)
+ORDERS["SSCAN"] = _sort_scan_reply
 
 
 @pytest.mark.parametrize("name", TABLES)
-def test_sets(judge: Judge, name: str) -> None:
+def test_sets(judge: Oracle, name: str) -> None:
     for line in TABLES[name].splitlines():
-        request = words(line)
+        request = split_arguments(line)
         if request:
             judge.check(*request, order=ORDERS.get(request[0].decode()))
-    judge.same_state()
+    judge.check_same_state()
 
 
-def test_members_of_small_sets_come_in_their_order(judge: Judge) -> None:
+def test_members_of_small_sets_come_in_their_order(judge: Oracle) -> None:
     judge.check("SADD", "n", 5, 3, -7, 100000, 4)
     judge.check("SMEMBERS", "n")
     judge.check("SADD", "m", 9, 4, 5, 3)
@@ -353,11 +353,11 @@ def test_members_of_small_sets_come_in_their_order(judge: Judge) -> None:
         judge.check("SSCAN", "n", 0, "COUNT", 1)
 
 
-def test_where_intsets_end(judge: Judge) -> None:
+def test_where_intsets_end(judge: Oracle) -> None:
     if judge.kind == "redis":  # 7.0 has no listpacks in sets
-        judge.begin(set_max_intset_entries="4")
+        judge.reset(set_max_intset_entries="4")
     else:
-        judge.begin(set_max_intset_entries="4", set_max_listpack_entries="3", set_max_listpack_value="5")
+        judge.reset(set_max_intset_entries="4", set_max_listpack_entries="3", set_max_listpack_value="5")
     requests = """
         SADD a 1 2 3 4
         SADD a 4
@@ -401,15 +401,15 @@ def test_where_intsets_end(judge: Judge) -> None:
         SDIFFSTORE t4 g2 a b c d e
     """
     for line in requests.splitlines():
-        request = words(line)
+        request = split_arguments(line)
         if request:
             judge.check(*request)
             if judge.kind == "valkey":  # 7.0 has other rules
-                judge.same_state()
+                judge.check_same_state()
 
 
 @pytest.mark.parametrize("size", [127, 128, 129, 511, 512, 513])
-def test_sizes(judge: Judge, size: int) -> None:
+def test_sizes(judge: Oracle, size: int) -> None:
     for start in (0, 100000):
         judge.check("SADD", f"once{start}", *range(start, start + size))
         judge.check("SADD", f"text{start}", *[f"m{at}" for at in range(start, start + size)])
@@ -418,23 +418,23 @@ def test_sizes(judge: Judge, size: int) -> None:
         judge.check("SUNIONSTORE", f"u{start}", f"once{start}", f"text{start}")
         judge.check("SINTERSTORE", f"i{start}", f"once{start}", f"u{start}")
         judge.check("SDIFFSTORE", f"d{start}", f"u{start}", f"once{start}")
-    judge.same_state(None if judge.kind == "valkey" else ["once0", "once100000", "each0", "each100000"])
+    judge.check_same_state(None if judge.kind == "valkey" else ["once0", "once100000", "each0", "each100000"])
 
 
 @pytest.mark.parametrize("size", [3, 100, 700])
 @pytest.mark.parametrize("kind", ["", "text"])
-def test_drawing_takes_as_many_as_they_do(judge: Judge, size: int, kind: str) -> None:
+def test_drawing_takes_as_many_as_they_do(judge: Oracle, size: int, kind: str) -> None:
     every = {f"{kind}{at}".encode() for at in range(size)}
     judge.check("SADD", "s", *every)
     for count in (1, 2, size // 2, size - 1, size, size + 1, -1, -5, -2 * size):
-        theirs, ours = judge.both("SRANDMEMBER", "s", count)
+        theirs, ours = judge.send_to_both("SRANDMEMBER", "s", count)
         assert (theirs.kind, len(theirs.value)) == (ours.kind, len(ours.value))
         drawn = [item.value for item in ours.value]
         assert set(drawn) <= every
         assert count < 0 or len(set(drawn)) == len(drawn)
     left = set(every)
     for count in (1, size // 3, 1, size):
-        theirs, ours = judge.both("SPOP", "s", count)
+        theirs, ours = judge.send_to_both("SPOP", "s", count)
         assert (theirs.kind, len(theirs.value)) == (ours.kind, len(ours.value))
         taken = {item.value for item in ours.value}
         assert len(taken) == len(ours.value)
@@ -445,14 +445,14 @@ def test_drawing_takes_as_many_as_they_do(judge: Judge, size: int, kind: str) ->
 
 
 @pytest.mark.parametrize("size", [5, 300, 3000])
-def test_sscan_returns_the_whole_set(judge: Judge, size: int) -> None:
+def test_sscan_returns_the_whole_set(judge: Oracle, size: int) -> None:
     judge.check("SADD", "s", *[f"member:{at}" for at in range(size)])
     for options in ((), ("COUNT", 100), ("MATCH", "member:?*")):
         found: list[set[bytes]] = []
         for side in (0, 1):
             cursor, members = b"0", set()
             while True:
-                reply = judge.both("SSCAN", "s", cursor, *options)[side]
+                reply = judge.send_to_both("SSCAN", "s", cursor, *options)[side]
                 cursor = reply.value[0].value
                 members |= {item.value for item in reply.value[1].value}
                 if cursor == b"0":
@@ -462,7 +462,7 @@ def test_sscan_returns_the_whole_set(judge: Judge, size: int) -> None:
         assert len(found[1]) == size
 
 
-def test_novalues_is_for_hashes(judge: Judge) -> None:
+def test_novalues_is_for_hashes(judge: Oracle) -> None:
     judge.check("SADD", "s", "a")
     words_of_7_4 = b"-ERR NOVALUES option can only be used in HSCAN\r\n"
-    judge.check("SSCAN", "s", 0, "NOVALUES", unlike=Unlike("redis", "7.0 does not know it", ours=words_of_7_4))
+    judge.check("SSCAN", "s", 0, "NOVALUES", unlike=KnownDifference("redis", "7.0 does not know it", ours=words_of_7_4))

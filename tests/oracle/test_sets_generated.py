@@ -9,14 +9,14 @@ import pytest
 from hashslot.node.commands.sets import commands as sets
 from hashslot.node.engine.registry import Command
 from tests.commands.harness import Harness
-from tests.oracle.command_metadata import arguments_declared, arguments_told, declared, told
-from tests.oracle.conftest import Servers
-from tests.oracle.oracle import EXAMPLES, SEED, Judge, Stream, Told
-from tests.oracle.propagation import compare_told
+from tests.oracle.command_metadata import fetch_arguments, fetch_metadata, get_declared_arguments, get_declared_metadata
+from tests.oracle.conftest import ReferenceServers
+from tests.oracle.oracle import EXAMPLES, SEED, Oracle, PropagationRecorder, ReplicationStreamReader
+from tests.oracle.propagation import check_propagation
 from tests.oracle.test_sets import ORDERS
 
 
-def _request(rng: random.Random) -> list[object]:
+def _generate_request(rng: random.Random) -> list[object]:
     def member() -> object:
         number = rng.choice((rng.randrange(30), rng.randrange(30), rng.randrange(-(1 << 40), 1 << 40)))
         return rng.choice((number, number, rng.choice("abcdefgh"), "z\0", "long" * rng.randrange(3, 20)))
@@ -47,7 +47,7 @@ def _request(rng: random.Random) -> list[object]:
 
 
 @pytest.mark.parametrize("limits", [(512, 128, 64), (10, 6, 12), (20, 20, 64), (20, 0, 64), (0, 8, 8)])
-def test_generated(judge: Judge, limits: tuple[int, int, int]) -> None:
+def test_generated(judge: Oracle, limits: tuple[int, int, int]) -> None:
     """200 steps and more on the same four sets, the state compared again and again.
 
     The limits are such that the order in which a union is built, which no two servers share, does not show.
@@ -55,16 +55,16 @@ def test_generated(judge: Judge, limits: tuple[int, int, int]) -> None:
     names = ("set_max_intset_entries", "set_max_listpack_entries", "set_max_listpack_value")
     for example in range(max(1, EXAMPLES // 20)):
         known = names if judge.kind == "valkey" else names[:1]
-        judge.begin(**{name: str(limit) for name, limit in zip(known, limits, strict=False)})
+        judge.reset(**{name: str(limit) for name, limit in zip(known, limits, strict=False)})
         rng = random.Random(f"{SEED} {limits} {example}")
         for step in range(250):
-            request = _request(rng)
+            request = _generate_request(rng)
             judge.check(*request, order=ORDERS.get(str(request[0])))
             if step % 10 == 9 and judge.kind == "valkey":
-                judge.same_state()
+                judge.check_same_state()
 
 
-TOLD = """
+PROPAGATED = """
     SADD s a b c
     SADD s a
     SADD s a d
@@ -93,22 +93,22 @@ TOLD = """
 """
 
 
-def test_what_replicas_are_told(servers: Servers) -> None:
-    compare_told(servers, TOLD)
+def test_what_replicas_are_told(servers: ReferenceServers) -> None:
+    check_propagation(servers, PROPAGATED)
 
 
 @pytest.mark.parametrize("kind", ["redis", "valkey"])
 @pytest.mark.parametrize("count", [1, 4, 7, 1030, 2900])
-def test_replicas_are_told_what_was_popped(servers: Servers, kind: str, count: int) -> None:
+def test_replicas_are_told_what_was_popped(servers: ReferenceServers, kind: str, count: int) -> None:
     """Redis 7.0 tells an SREM for each member, later versions one for up to 1024 of them."""
-    stream = Stream(servers.server(kind))
-    ours = Told(Harness())
+    stream = ReplicationStreamReader(servers.get_server(kind))
+    ours = PropagationRecorder(Harness())
     members = [b"m%d" % at for at in range(3000 if count > 10 else 8)]
     try:
         for side in (stream, ours):
-            side.of(b"FLUSHALL")
-            side.of(b"SADD", b"s", *members)
-            told_of = side.of(b"SPOP", b"s", b"%d" % count)
+            side.capture(b"FLUSHALL")
+            side.capture(b"SADD", b"s", *members)
+            told_of = side.capture(b"SPOP", b"s", b"%d" % count)
             if side is ours and len(told_of) > 1:
                 assert [told_of.pop(0), told_of.pop()] == [[b"MULTI"], [b"EXEC"]]
             assert {tuple(command[:2]) for command in told_of} == {(b"SREM", b"s")}
@@ -123,21 +123,21 @@ def test_replicas_are_told_what_was_popped(servers: Servers, kind: str, count: i
 
 
 @pytest.mark.parametrize(("prefix", "size"), [("", 500), ("member-", 100)])
-def test_memory_of_a_small_set(judge: Judge, prefix: str, size: int) -> None:
+def test_memory_of_a_small_set(judge: Oracle, prefix: str, size: int) -> None:
     """At most twice what the real server says."""
     judge.check("SADD", "s", *[f"{prefix}{at}" for at in range(size)])
-    theirs, ours = judge.both("MEMORY", "USAGE", "s", "SAMPLES", 0)
+    theirs, ours = judge.send_to_both("MEMORY", "USAGE", "s", "SAMPLES", 0)
     assert int(ours.value) < 2.0 * int(theirs.value)
 
 
 @pytest.mark.parametrize("kind", ["redis", "valkey"])
 @pytest.mark.parametrize("command", sets.group.commands, ids=lambda command: command.name)
-def test_facts(servers: Servers, kind: str, command: Command) -> None:
-    theirs = told(servers.wire(kind, 3), command.name)
-    ours = declared(command)
+def test_facts(servers: ReferenceServers, kind: str, command: Command) -> None:
+    theirs = fetch_metadata(servers.get_connection(kind, 3), command.name)
+    ours = get_declared_metadata(command)
     assert theirs is not None
     if kind == "valkey":  # 7.0 has other names for some
-        assert arguments_declared(command.name) == arguments_told(servers.wire(kind, 3), command.name)
+        assert get_declared_arguments(command.name) == fetch_arguments(servers.get_connection(kind, 3), command.name)
     for fact in theirs:
         if (kind, command.name, fact) == ("redis", "sinterstore", "keys"):  # RW by mistake, OW since 7.2
             continue

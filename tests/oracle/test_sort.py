@@ -7,11 +7,11 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from hashslot.node.commands.generic import sorting
-from tests.oracle.command_metadata import declared, told
-from tests.oracle.conftest import Servers
-from tests.oracle.hypothesis_settings import drawn
-from tests.oracle.oracle import Judge, Unlike, unordered
-from tests.oracle.propagation import compare_told
+from tests.oracle.command_metadata import fetch_metadata, get_declared_metadata
+from tests.oracle.conftest import ReferenceServers
+from tests.oracle.hypothesis_settings import seeded_settings
+from tests.oracle.oracle import KnownDifference, Oracle, sort_reply
+from tests.oracle.propagation import check_propagation
 
 DATA = """
     RPUSH l 3 1 2 10 -5 1.5 1e2
@@ -144,27 +144,27 @@ CASES = """
 """
 
 
-def test_table(judge: Judge) -> None:
-    judge.check_all(DATA)
-    judge.check_all(CASES)
+def test_table(judge: Oracle) -> None:
+    judge.check_table(DATA)
+    judge.check_table(CASES)
 
 
-def test_weights_are_what_strtod_reads(judge: Judge) -> None:
+def test_weights_are_what_strtod_reads(judge: Oracle) -> None:
     """No number beyond a double is in here: redis-server 7.0 never clears errno, and every later SORT would fail."""
     judge.check("RPUSH", "l", "1", " 2", "\t3", "inf", "-inf", "+5", "0x10", "")
-    judge.check("SORT", "l", unlike=Unlike("valkey", "Valkey reads numbers with a library that knows no spaces or hex"))
+    judge.check("SORT", "l", unlike=KnownDifference("valkey", "Valkey reads numbers with a library that knows no spaces or hex"))
 
 
-def test_a_set_in_its_own_order(judge: Judge) -> None:
-    judge.check_all(DATA)
-    judge.check("SORT", "names", "BY", "nosort", order=unordered)
-    judge.check("SORT_RO", "names", "BY", "nosort", "DESC", order=unordered)
+def test_a_set_in_its_own_order(judge: Oracle) -> None:
+    judge.check_table(DATA)
+    judge.check("SORT", "names", "BY", "nosort", order=sort_reply)
+    judge.check("SORT_RO", "names", "BY", "nosort", "DESC", order=sort_reply)
 
 
 _elements = st.one_of(st.integers(-20, 20).map(str), st.sampled_from(["1.5", "x", "inf", "-0", "0", "1e1", "10"]))
 _patterns = st.sampled_from(["w_*", "h_*->f", "#", "nosort", "*", "x*y", "h_*->"])
 _sources = st.sampled_from(["l", "z", "n"])
-_words = st.lists(
+_options = st.lists(
     st.one_of(
         st.sampled_from([("ALPHA",), ("DESC",), ("ASC",)]),
         st.tuples(st.just("LIMIT"), st.integers(-3, 12), st.integers(-3, 12)),
@@ -175,16 +175,16 @@ _words = st.lists(
 ).map(lambda words: tuple(part for word in words for part in word))
 
 
-def _ties(request: tuple[object, ...]) -> bool:
+def _has_no_unordered_ties(request: tuple[object, ...]) -> bool:
     """Equal weights with ALPHA and BY are in no order; nor can a set be told apart there."""
     return not ("ALPHA" in request and "BY" in request)
 
 
 _requests = st.one_of(
-    st.tuples(st.just(("SORT",)), st.tuples(_sources), _words).map(lambda parts: sum(parts, ())).filter(_ties),
-    st.tuples(st.just(("SORT",)), st.tuples(_sources), _words, st.just(("STORE", "r")))
+    st.tuples(st.just(("SORT",)), st.tuples(_sources), _options).map(lambda parts: sum(parts, ())).filter(_has_no_unordered_ties),
+    st.tuples(st.just(("SORT",)), st.tuples(_sources), _options, st.just(("STORE", "r")))
     .map(lambda parts: sum(parts, ()))
-    .filter(_ties),
+    .filter(_has_no_unordered_ties),
     st.tuples(st.tuples(st.just("RPUSH"), _sources), st.lists(_elements, min_size=1, max_size=6)).map(
         lambda parts: (*parts[0], *parts[1])
     ),
@@ -197,20 +197,20 @@ _requests = st.one_of(
 )
 
 
-def _is_in_order(judge: Judge, request: tuple[object, ...]) -> bool:
+def _has_defined_order(judge: Oracle, request: tuple[object, ...]) -> bool:
     """A set that is not sorted comes in any order."""
     return not ("nosort" in request or "BY" in request) or judge.ours.run("TYPE", str(request[1])) != "set"
 
 
-def test_sequences(judge: Judge) -> None:
-    @drawn()
+def test_sequences(judge: Oracle) -> None:
+    @seeded_settings()
     @given(st.lists(_requests, min_size=25, max_size=50))
     def run(sequence: list[tuple[object, ...]]) -> None:
-        judge.begin()
+        judge.reset()
         for request in sequence:
-            if request[0] != "SORT" or _is_in_order(judge, request):
+            if request[0] != "SORT" or _has_defined_order(judge, request):
                 judge.check(*request)
-        judge.same_state()
+        judge.check_same_state()
 
     run()
 
@@ -220,15 +220,15 @@ COMMANDS = {command.name: command for command in sorting.group.commands}
 
 @pytest.mark.parametrize("kind", ["redis", "valkey"])
 @pytest.mark.parametrize("name", COMMANDS)
-def test_facts(servers: Servers, kind: str, name: str) -> None:
-    facts = told(servers.wire(kind, 3), name)
+def test_facts(servers: ReferenceServers, kind: str, name: str) -> None:
+    facts = fetch_metadata(servers.get_connection(kind, 3), name)
     assert facts is not None
-    ours = declared(COMMANDS[name])
+    ours = get_declared_metadata(COMMANDS[name])
     facts["range"] = ours["range"]  # compared as COMMAND INFO prints it in test_introspection
     assert facts == {fact: ours[fact] for fact in facts}
 
 
-TOLD = """
+PROPAGATED = """
     RPUSH l 3 1 2
     SORT l
     SORT l STORE r
@@ -239,5 +239,5 @@ TOLD = """
 """
 
 
-def test_told_as_redis_tells(servers: Servers) -> None:
-    compare_told(servers, TOLD)
+def test_told_as_redis_tells(servers: ReferenceServers) -> None:
+    check_propagation(servers, PROPAGATED)

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from tests.oracle.doubles import check, check_all
-from tests.oracle.oracle import Judge, Unlike, unordered
-from tests.oracle.replies import Tree
+from tests.oracle.doubles import check_table_with_doubles, check_with_doubles
+from tests.oracle.oracle import KnownDifference, Oracle, sort_reply
+from tests.oracle.replies import ReplyTree
 
 TABLES = {
     "zadd": """
@@ -387,9 +387,9 @@ TABLES = {
     """,
 }
 
-_NEWER = "WITHSCORE is of 7.2"
-UNLIKE = {
-    line: Unlike("redis", _NEWER)
+_WITHSCORE_IS_NEWER = "WITHSCORE is of 7.2"
+KNOWN_DIFFERENCES = {
+    line: KnownDifference("redis", _WITHSCORE_IS_NEWER)
     for line in (
         "ZRANK z a WITHSCORE",
         "ZREVRANK z c withscore",
@@ -402,20 +402,20 @@ UNLIKE = {
 
 
 @pytest.mark.parametrize("name", TABLES)
-def test_sorted_sets(judge: Judge, name: str) -> None:
+def test_sorted_sets(judge: Oracle, name: str) -> None:
     if name == "texts that C reads" and judge.kind == "valkey":
         pytest.skip("Valkey 9 reads doubles in a way of its own")
-    check_all(judge, TABLES[name], UNLIKE)
+    check_table_with_doubles(judge, TABLES[name], KNOWN_DIFFERENCES)
 
 
 @pytest.mark.parametrize("name", ["zpop", "look", "zrem", "zincrby"])
-def test_skiplists_answer_alike(judge: Judge, name: str) -> None:
-    judge.begin(zset_max_listpack_entries="0")
-    check_all(judge, TABLES[name], UNLIKE)
+def test_skiplists_answer_alike(judge: Oracle, name: str) -> None:
+    judge.reset(zset_max_listpack_entries="0")
+    check_table_with_doubles(judge, TABLES[name], KNOWN_DIFFERENCES)
 
 
-def test_listpack_ends_at_the_number_of_entries(judge: Judge) -> None:
-    judge.begin(zset_max_listpack_entries="4")
+def test_listpack_ends_at_the_number_of_entries(judge: Oracle) -> None:
+    judge.reset(zset_max_listpack_entries="4")
     table = """
         ZADD z 1 a 2 b 3 c
         ZADD z 4 d
@@ -435,13 +435,13 @@ def test_listpack_ends_at_the_number_of_entries(judge: Judge) -> None:
         GEOADD g 5 5 e
         GEOSEARCHSTORE gs g FROMLONLAT 1 1 BYRADIUS 10000 km
     """
-    check_all(judge, table, {})
+    check_table_with_doubles(judge, table, {})
     if judge.kind == "valkey":  # 7.0 counts the members afterwards, 7.2 and Valkey the pairs before
-        check_all(judge, "ZADD k 1 a 2 a 3 a 4 a 5 a\nZADD h XX 1 a 2 a 3 a 4 a 5 a", {})
+        check_table_with_doubles(judge, "ZADD k 1 a 2 a 3 a 4 a 5 a\nZADD h XX 1 a 2 a 3 a 4 a 5 a", {})
 
 
-def test_listpack_ends_at_the_length_of_a_member(judge: Judge) -> None:
-    judge.begin(zset_max_listpack_value="5")
+def test_listpack_ends_at_the_length_of_a_member(judge: Oracle) -> None:
+    judge.reset(zset_max_listpack_value="5")
     table = """
         ZADD z 1 abcde
         ZADD z 1 abcdef
@@ -452,15 +452,15 @@ def test_listpack_ends_at_the_length_of_a_member(judge: Judge) -> None:
         ZUNIONSTORE v 1 y
         ZINCRBY i 123456.5 a
     """
-    check_all(judge, table, {})
+    check_table_with_doubles(judge, table, {})
 
 
 @pytest.mark.parametrize("size", [127, 128, 129, 700, 3000])
-def test_sizes(judge: Judge, size: int) -> None:
+def test_sizes(judge: Oracle, size: int) -> None:
     """Around the limit of listpacks, and with several blocks: every kind of range, then shrinking again."""
     pairs = [text for at in range(size) for text in ((at * 37 % 101) / 4, f"m{at * 7919 % size}")]
     judge.check("ZADD", "z", *pairs)
-    judge.same_state()
+    judge.check_same_state()
     for request in (
         ("ZRANGE", "z", 0, -1, "WITHSCORES"),
         ("ZRANGE", "z", size // 3, size // 3 + 40),
@@ -483,12 +483,12 @@ def test_sizes(judge: Judge, size: int) -> None:
         ("DEBUG", "DIGEST-VALUE", "z"),
     ):
         judge.ours.node.config.load("enable-debug-command", ["yes"])
-        check(judge, *request)
-    judge.same_state()
+        check_with_doubles(judge, *request)
+    judge.check_same_state()
 
 
-def test_digests(judge: Judge) -> None:
-    judge.begin(zset_max_listpack_entries="3")
+def test_digests(judge: Oracle) -> None:
+    judge.reset(zset_max_listpack_entries="3")
     judge.ours.node.config.load("enable-debug-command", ["yes"])
     judge.check("ZADD", "small", 1, "a", "inf", "b", "-2.5", "c")
     judge.check("ZADD", "big", 1, "a", "-inf", "b", "-2.5", "c", 100, "d", 123456.75, "e")
@@ -502,14 +502,14 @@ def test_digests(judge: Judge) -> None:
 
 
 @pytest.mark.parametrize("size", [3, 100, 600, 5000])
-def test_zscan_returns_the_whole_set(judge: Judge, size: int) -> None:
+def test_zscan_returns_the_whole_set(judge: Oracle, size: int) -> None:
     judge.check("ZADD", "z", *[text for at in range(size) for text in (at / 8, f"member:{at}")])
     for options in ((), ("COUNT", 100), ("MATCH", "member:?*")):
         found: list[set[tuple[bytes, bytes]]] = []
         for side in (0, 1):
             cursor, pairs = b"0", set()
             while True:
-                reply = judge.both("ZSCAN", "z", cursor, *options)[side]
+                reply = judge.send_to_both("ZSCAN", "z", cursor, *options)[side]
                 cursor = reply.value[0].value
                 texts = [item.value for item in reply.value[1].value]
                 pairs |= set(zip(texts[::2], texts[1::2], strict=True))
@@ -521,17 +521,17 @@ def test_zscan_returns_the_whole_set(judge: Judge, size: int) -> None:
 
 
 @pytest.mark.parametrize("size", [3, 100, 600])
-def test_zrandmember_draws_as_they_do(judge: Judge, size: int) -> None:
+def test_zrandmember_draws_as_they_do(judge: Oracle, size: int) -> None:
     judge.check("ZADD", "z", *[text for at in range(size) for text in (at, f"m{at}")])
     for args in ((size,), (size + 1,), (size, "WITHSCORES"), (size + 1, "WITHSCORES")):
-        judge.check("ZRANDMEMBER", "z", *args, order=unordered)
+        judge.check("ZRANDMEMBER", "z", *args, order=sort_reply)
     for count in (1, 2, size // 2, -1, -5, -2 * size):
         for extra in ((), ("WITHSCORES",)):
-            theirs, ours = judge.both("ZRANDMEMBER", "z", count, *extra)
+            theirs, ours = judge.send_to_both("ZRANDMEMBER", "z", count, *extra)
             assert [item.kind for item in theirs.value] == [item.kind for item in ours.value]
             if extra and judge.protocol == 3:
                 drawn = [pair.value[0].value for pair in ours.value]
-                assert all(pair.value[1] == Tree(",", pair.value[0].value[1:]) for pair in ours.value)
+                assert all(pair.value[1] == ReplyTree(",", pair.value[0].value[1:]) for pair in ours.value)
             else:
                 drawn = [item.value for item in ours.value][:: 2 if extra else 1]
             assert len(drawn) == abs(count)
@@ -539,7 +539,7 @@ def test_zrandmember_draws_as_they_do(judge: Judge, size: int) -> None:
 
 
 @pytest.mark.parametrize("size", [1, 5, 128, 129, 1500])
-def test_payloads_are_taken_there(judge: Judge, size: int) -> None:
+def test_payloads_are_taken_there(judge: Oracle, size: int) -> None:
     """Our DUMP restored by the real server: the same data in the same encoding."""
     judge.ours.node.config.load("enable-debug-command", ["yes"])
     judge.check("ZADD", "z", *[text for at in range(size) for text in (at / 4 - 50, f"member:{at}")])
@@ -548,9 +548,9 @@ def test_payloads_are_taken_there(judge: Judge, size: int) -> None:
         ours = judge.ours.run("DUMP", name)
         assert isinstance(ours, bytes)
         there = [b"RESTORE", b"copy:" + name, b"0", ours]
-        assert judge._real(*there) == Tree("+", b"OK")
-        assert judge._real(b"DEBUG", b"DIGEST-VALUE", name) == judge._real(b"DEBUG", b"DIGEST-VALUE", b"copy:" + name)
-        assert judge._real(b"OBJECT", b"ENCODING", name) == judge._real(b"OBJECT", b"ENCODING", b"copy:" + name)
-        theirs = judge._real(b"DUMP", b"copy:" + name).value
+        assert judge._call_real(*there) == ReplyTree("+", b"OK")
+        assert judge._call_real(b"DEBUG", b"DIGEST-VALUE", name) == judge._call_real(b"DEBUG", b"DIGEST-VALUE", b"copy:" + name)
+        assert judge._call_real(b"OBJECT", b"ENCODING", name) == judge._call_real(b"OBJECT", b"ENCODING", b"copy:" + name)
+        theirs = judge._call_real(b"DUMP", b"copy:" + name).value
         assert judge.ours.run("RESTORE", b"copy:" + name, 0, theirs) == "OK"
-    judge.same_state()
+    judge.check_same_state()

@@ -7,9 +7,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from hashslot.node.types.zset import ZSet
-from tests.oracle.doubles import check
-from tests.oracle.hypothesis_settings import drawn
-from tests.oracle.oracle import Judge
+from tests.oracle.doubles import check_with_doubles
+from tests.oracle.hypothesis_settings import seeded_settings
+from tests.oracle.oracle import Oracle
 
 STEPS_MAX = 60
 
@@ -32,7 +32,7 @@ counts = st.sampled_from(["0", "1", "2", "5", "-1", "x"])
 several = st.lists(keys, min_size=1, max_size=3)
 
 
-def _counted(extra: st.SearchStrategy[tuple[object, ...]]) -> st.SearchStrategy[tuple[object, ...]]:
+def _numkeys_strategy(extra: st.SearchStrategy[tuple[object, ...]]) -> st.SearchStrategy[tuple[object, ...]]:
     return st.tuples(several, extra).map(lambda parts: (len(parts[0]), *parts[0], *parts[1]))
 
 
@@ -45,7 +45,7 @@ by_text = st.tuples(texts, texts, st.just("BYLEX"), st.sampled_from([(), ("REV",
 by_rank = st.tuples(ranks, ranks, st.sampled_from([(), ("REV",)]), with_scores)
 
 
-def _command(name: str, *parts: st.SearchStrategy[object]) -> st.SearchStrategy[tuple[object, ...]]:
+def _command_strategy(name: str, *parts: st.SearchStrategy[object]) -> st.SearchStrategy[tuple[object, ...]]:
     """Requests of one command; tuples among its parts are spliced in."""
 
     def join(values: tuple[object, ...]) -> tuple[object, ...]:
@@ -58,64 +58,64 @@ def _command(name: str, *parts: st.SearchStrategy[object]) -> st.SearchStrategy[
 
 
 REQUESTS = [
-    _command("ZADD", keys, entries),
-    _command("ZADD", keys, plain_scores, members),
-    _command("ZADD", keys, options, entries),
-    _command("ZINCRBY", keys, scores, members),
-    _command("ZREM", keys, members, members),
-    _command("ZCARD", keys),
-    _command("ZSCORE", keys, members),
-    _command("ZMSCORE", keys, members, members),
-    _command("ZRANK", keys, members),
-    _command("ZREVRANK", keys, members),
-    _command("ZCOUNT", keys, bounds, bounds),
-    _command("ZLEXCOUNT", keys, texts, texts),
-    _command("ZRANGE", keys, by_rank),
-    _command("ZRANGE", keys, by_score),
-    _command("ZRANGE", keys, by_text),
-    _command("ZREVRANGE", keys, ranks, ranks, with_scores),
-    _command("ZRANGEBYSCORE", keys, bounds, bounds, with_scores, limits),
-    _command("ZREVRANGEBYSCORE", keys, bounds, bounds, limits, with_scores),
-    _command("ZRANGEBYLEX", keys, texts, texts, limits),
-    _command("ZREVRANGEBYLEX", keys, texts, texts, limits),
-    _command("ZRANGESTORE", keys, keys, by_score),
-    _command("ZRANGESTORE", keys, keys, st.tuples(ranks, ranks)),
-    _command("ZREMRANGEBYRANK", keys, ranks, ranks),
-    _command("ZREMRANGEBYSCORE", keys, bounds, bounds),
-    _command("ZREMRANGEBYLEX", keys, texts, texts),
-    _command("ZPOPMIN", keys, st.one_of(st.just(()), counts)),
-    _command("ZPOPMAX", keys, st.one_of(st.just(()), counts)),
-    _command("ZMPOP", _counted(st.tuples(st.sampled_from(["MIN", "MAX", "x"]), st.just("COUNT"), counts))),
-    _command("ZUNION", _counted(combined)),
-    _command("ZINTER", _counted(combined)),
-    _command("ZDIFF", _counted(with_scores)),
-    _command("ZINTERCARD", _counted(st.one_of(st.just(()), st.tuples(st.just("LIMIT"), counts)))),
-    _command("ZUNIONSTORE", keys, _counted(combined_stored)),
-    _command("ZINTERSTORE", keys, _counted(combined_stored)),
-    _command("ZDIFFSTORE", keys, _counted(st.just(()))),
-    _command("ZADD", keys, plain_scores, st.integers(0, 200)),
-    _command("SADD", keys, members),
-    _command("SET", keys, st.just("v")),
-    _command("DEL", keys),
-    _command("COPY", keys, keys),
+    _command_strategy("ZADD", keys, entries),
+    _command_strategy("ZADD", keys, plain_scores, members),
+    _command_strategy("ZADD", keys, options, entries),
+    _command_strategy("ZINCRBY", keys, scores, members),
+    _command_strategy("ZREM", keys, members, members),
+    _command_strategy("ZCARD", keys),
+    _command_strategy("ZSCORE", keys, members),
+    _command_strategy("ZMSCORE", keys, members, members),
+    _command_strategy("ZRANK", keys, members),
+    _command_strategy("ZREVRANK", keys, members),
+    _command_strategy("ZCOUNT", keys, bounds, bounds),
+    _command_strategy("ZLEXCOUNT", keys, texts, texts),
+    _command_strategy("ZRANGE", keys, by_rank),
+    _command_strategy("ZRANGE", keys, by_score),
+    _command_strategy("ZRANGE", keys, by_text),
+    _command_strategy("ZREVRANGE", keys, ranks, ranks, with_scores),
+    _command_strategy("ZRANGEBYSCORE", keys, bounds, bounds, with_scores, limits),
+    _command_strategy("ZREVRANGEBYSCORE", keys, bounds, bounds, limits, with_scores),
+    _command_strategy("ZRANGEBYLEX", keys, texts, texts, limits),
+    _command_strategy("ZREVRANGEBYLEX", keys, texts, texts, limits),
+    _command_strategy("ZRANGESTORE", keys, keys, by_score),
+    _command_strategy("ZRANGESTORE", keys, keys, st.tuples(ranks, ranks)),
+    _command_strategy("ZREMRANGEBYRANK", keys, ranks, ranks),
+    _command_strategy("ZREMRANGEBYSCORE", keys, bounds, bounds),
+    _command_strategy("ZREMRANGEBYLEX", keys, texts, texts),
+    _command_strategy("ZPOPMIN", keys, st.one_of(st.just(()), counts)),
+    _command_strategy("ZPOPMAX", keys, st.one_of(st.just(()), counts)),
+    _command_strategy("ZMPOP", _numkeys_strategy(st.tuples(st.sampled_from(["MIN", "MAX", "x"]), st.just("COUNT"), counts))),
+    _command_strategy("ZUNION", _numkeys_strategy(combined)),
+    _command_strategy("ZINTER", _numkeys_strategy(combined)),
+    _command_strategy("ZDIFF", _numkeys_strategy(with_scores)),
+    _command_strategy("ZINTERCARD", _numkeys_strategy(st.one_of(st.just(()), st.tuples(st.just("LIMIT"), counts)))),
+    _command_strategy("ZUNIONSTORE", keys, _numkeys_strategy(combined_stored)),
+    _command_strategy("ZINTERSTORE", keys, _numkeys_strategy(combined_stored)),
+    _command_strategy("ZDIFFSTORE", keys, _numkeys_strategy(st.just(()))),
+    _command_strategy("ZADD", keys, plain_scores, st.integers(0, 200)),
+    _command_strategy("SADD", keys, members),
+    _command_strategy("SET", keys, st.just("v")),
+    _command_strategy("DEL", keys),
+    _command_strategy("COPY", keys, keys),
 ]
 
 
-def _is_disordered(judge: Judge, key: str) -> bool:
+def _has_undefined_lex_order(judge: Oracle, key: str) -> bool:
     """Whether it is a skiplist of several scores: where ranges by bytes begin is a matter of its random heights."""
-    value = judge.ours.client.database.keys_of(key.encode()).get(key.encode())
-    return isinstance(value, ZSet) and bool(value.skiplist) and len(set(value.lookup().values())) > 1
+    value = judge.ours.client.database.get_mapping(key.encode()).get(key.encode())
+    return isinstance(value, ZSet) and bool(value.skiplist) and len(set(value.as_mapping().values())) > 1
 
 
 @pytest.mark.parametrize("entries_max", ["128", "4"])
-def test_sequences(judge: Judge, entries_max: str) -> None:
-    @drawn()
+def test_sequences(judge: Oracle, entries_max: str) -> None:
+    @seeded_settings()
     @given(st.lists(st.one_of(REQUESTS), min_size=STEPS_MAX // 2, max_size=STEPS_MAX))
     def run(sequence: list[tuple[object, ...]]) -> None:
-        judge.begin(zset_max_listpack_entries=entries_max)
+        judge.reset(zset_max_listpack_entries=entries_max)
         for request in sequence:
-            if not ("LEX" in str(request) and _is_disordered(judge, str(request[1]))):
-                check(judge, *request)
-        judge.same_state()
+            if not ("LEX" in str(request) and _has_undefined_lex_order(judge, str(request[1]))):
+                check_with_doubles(judge, *request)
+        judge.check_same_state()
 
     run()

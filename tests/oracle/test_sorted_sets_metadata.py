@@ -14,9 +14,9 @@ from hashslot.node.commands.sorted_sets import commands as sorted_sets
 from hashslot.node.commands.sorted_sets import ranges, set_operations
 from hashslot.node.engine.registry import Command
 from tests.commands.harness import Harness
-from tests.oracle.command_metadata import declared, told
-from tests.oracle.conftest import Servers
-from tests.oracle.oracle import Stream, Told, words
+from tests.oracle.command_metadata import fetch_metadata, get_declared_metadata
+from tests.oracle.conftest import ReferenceServers
+from tests.oracle.oracle import PropagationRecorder, ReplicationStreamReader, split_arguments
 
 GROUPS = (sorted_sets.group, ranges.group, set_operations.group, geo.group, search.group)
 COMMANDS = {command.name: command for group in GROUPS for command in group.commands}
@@ -25,7 +25,7 @@ _POLYGONS = "Valkey 9.0 added BYPOLYGON"
 _WITHSCORE = "WITHSCORE came with 7.2"
 _ORDER = "7.0 names another order than 7.2"
 _UNITS = "7.0 forgets to tell of the units here"
-UNLIKE: dict[tuple[str, str, str], str] = {
+KNOWN_DIFFERENCES: dict[tuple[str, str, str], str] = {
     ("redis", "zrank", "arity"): _WITHSCORE,
     ("redis", "zrank", "history"): _WITHSCORE,
     ("redis", "zrevrank", "arity"): _WITHSCORE,
@@ -49,33 +49,33 @@ UNLIKE: dict[tuple[str, str, str], str] = {
 """By server, command and fact: why ours differs."""
 
 
-def _declared(command: Command) -> dict[str, Any]:
-    return declared(command) | {"range": introspection.key_range(command)}
+def _get_metadata_with_key_range(command: Command) -> dict[str, Any]:
+    return get_declared_metadata(command) | {"range": introspection.compute_legacy_key_range(command)}
 
 
 @pytest.mark.parametrize("kind", ["redis", "valkey"])
 @pytest.mark.parametrize("name", COMMANDS)
-def test_command(servers: Servers, kind: str, name: str) -> None:
-    facts = told(servers.wire(kind, 3), name)
+def test_command(servers: ReferenceServers, kind: str, name: str) -> None:
+    facts = fetch_metadata(servers.get_connection(kind, 3), name)
     assert facts is not None
-    ours = _declared(COMMANDS[name])
+    ours = _get_metadata_with_key_range(COMMANDS[name])
     for fact, theirs in facts.items():
-        if {(kind, name, fact), (kind, "*", fact)} & UNLIKE.keys():
+        if {(kind, name, fact), (kind, "*", fact)} & KNOWN_DIFFERENCES.keys():
             continue
         assert theirs == ours[fact], fact
 
 
-def test_no_exception_is_idle(servers: Servers) -> None:
-    for (kind, name, fact), reason in UNLIKE.items():
+def test_no_exception_is_idle(servers: ReferenceServers) -> None:
+    for (kind, name, fact), reason in KNOWN_DIFFERENCES.items():
         names = COMMANDS if name == "*" else [name]
-        facts = {one: told(servers.wire(kind, 3), one) or {} for one in names}
-        assert any(facts[one].get(fact) != _declared(COMMANDS[one])[fact] for one in names), f"{kind} {name}: {reason}"
+        facts = {one: fetch_metadata(servers.get_connection(kind, 3), one) or {} for one in names}
+        assert any(facts[one].get(fact) != _get_metadata_with_key_range(COMMANDS[one])[fact] for one in names), f"{kind} {name}: {reason}"
 
 
 @pytest.mark.parametrize("group", ["sorted-set", "geo"])
-def test_every_command_of_the_group_is_there(servers: Servers, group: str) -> None:
+def test_every_command_of_the_group_is_there(servers: ReferenceServers, group: str) -> None:
     """COMMAND DOCS of redis-server 7.0 lists no command of the group that we lack, but the blocking ones."""
-    every = servers.wire("redis", 3).call(b"COMMAND", b"DOCS")
+    every = servers.get_connection("redis", 3).call(b"COMMAND", b"DOCS")
     names = [
         name.value.decode()
         for name, facts in every.value
@@ -140,17 +140,17 @@ TABLES = {
 
 
 @pytest.fixture(scope="module")
-def stream(servers: Servers) -> Iterator[Stream]:
-    stream = Stream(servers.server("redis"))
+def stream(servers: ReferenceServers) -> Iterator[ReplicationStreamReader]:
+    stream = ReplicationStreamReader(servers.get_server("redis"))
     yield stream
     stream.close()
 
 
 @pytest.mark.parametrize("name", TABLES)
-def test_told_as_redis_tells(stream: Stream, name: str) -> None:
-    stream.of(b"FLUSHALL")
-    ours = Told(Harness())
+def test_told_as_redis_tells(stream: ReplicationStreamReader, name: str) -> None:
+    stream.capture(b"FLUSHALL")
+    ours = PropagationRecorder(Harness())
     for line in TABLES[name].splitlines():
-        request = words(line)
+        request = split_arguments(line)
         if request:
-            assert ours.of(*request) == stream.of(*request), line
+            assert ours.capture(*request) == stream.capture(*request), line

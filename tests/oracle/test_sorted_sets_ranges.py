@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from tests.oracle.doubles import check_all
-from tests.oracle.oracle import Judge, Unlike
+from tests.oracle.doubles import check_table_with_doubles
+from tests.oracle.oracle import KnownDifference, Oracle
 
 TABLES = {
     "zrange": """
@@ -327,12 +327,12 @@ TABLES = {
 
 _STRICT = "Valkey 9 reads bounds of scores more strictly than strtod"
 _FROM_END = "in a skiplist Valkey 9 (and Redis 7.4) counts a negative offset from the end"
-UNLIKE = {
-    'ZCOUNT z " 1" 2': Unlike("valkey", _STRICT),
-    "ZCOUNT z 0x1 2": Unlike("valkey", _STRICT),
+KNOWN_DIFFERENCES = {
+    'ZCOUNT z " 1" 2': KnownDifference("valkey", _STRICT),
+    "ZCOUNT z 0x1 2": KnownDifference("valkey", _STRICT),
 }
-UNLIKE_SKIPLISTS = UNLIKE | {
-    line: Unlike("valkey", _FROM_END)
+SKIPLIST_DIFFERENCES = KNOWN_DIFFERENCES | {
+    line: KnownDifference("valkey", _FROM_END)
     for line in (
         "ZRANGE z -inf inf BYSCORE LIMIT -1 1",
         "ZRANGE z inf -inf BYSCORE REV LIMIT -1 -1",
@@ -342,12 +342,12 @@ UNLIKE_SKIPLISTS = UNLIKE | {
 
 
 @pytest.mark.parametrize("name", TABLES)
-def test_ranges(judge: Judge, name: str) -> None:
-    check_all(judge, TABLES[name], UNLIKE)
+def test_ranges(judge: Oracle, name: str) -> None:
+    check_table_with_doubles(judge, TABLES[name], KNOWN_DIFFERENCES)
 
 
 @pytest.mark.parametrize("name", ["zrange", "by score", "by bytes", "zremrange", "zrangestore", "algebra"])
-def test_skiplists_answer_alike(judge: Judge, name: str) -> None:
-    judge.begin(zset_max_listpack_entries="0")
+def test_skiplists_answer_alike(judge: Oracle, name: str) -> None:
+    judge.reset(zset_max_listpack_entries="0")
     lines = [line for line in TABLES[name].splitlines() if " mixed " not in line]
-    check_all(judge, "\n".join(lines), UNLIKE_SKIPLISTS)
+    check_table_with_doubles(judge, "\n".join(lines), SKIPLIST_DIFFERENCES)

@@ -12,14 +12,14 @@ from hypothesis import strategies as st
 
 from hashslot.node.commands import GROUPS
 from tests.commands.harness import Harness
-from tests.oracle.command_metadata import declared, told
-from tests.oracle.command_metadata import plain as facts_in
-from tests.oracle.conftest import Servers
-from tests.oracle.hypothesis_settings import drawn
-from tests.oracle.oracle import EXAMPLES, SEED, Judge, Unlike, words
-from tests.oracle.propagation import compare_told
-from tests.oracle.replies import Tree, parse_whole
-from tests.oracle.streams import timeless
+from tests.oracle.command_metadata import fetch_metadata, get_declared_metadata
+from tests.oracle.command_metadata import reply_to_python as facts_in
+from tests.oracle.conftest import ReferenceServers
+from tests.oracle.hypothesis_settings import seeded_settings
+from tests.oracle.oracle import EXAMPLES, SEED, KnownDifference, Oracle, split_arguments
+from tests.oracle.propagation import check_propagation
+from tests.oracle.replies import ReplyTree, parse_single_reply
+from tests.oracle.streams import mask_times
 
 TABLES = {
     "add": """
@@ -760,39 +760,39 @@ CONSUMERS_OF_7_2 = """
 """
 
 _BEFORE_7_2 = "so since 7.2"
-UNLIKE = {
-    "XADD s 11-* a 1": Unlike("redis", "7.0 gives the wrong error"),
-    "XSETID s 6-5": Unlike("redis", "7.0 lets the last id fall below a deleted one"),
-    "XREAD BLOCK 9223372036854775807 STREAMS s 0": Unlike("redis", "7.0 does not see the overflow"),
-    "XREAD STREAMS s r 0": Unlike("redis", _BEFORE_7_2),
-    "XREADGROUP GROUP g c STREAMS s r >": Unlike("redis", _BEFORE_7_2),
+KNOWN_DIFFERENCES = {
+    "XADD s 11-* a 1": KnownDifference("redis", "7.0 gives the wrong error"),
+    "XSETID s 6-5": KnownDifference("redis", "7.0 lets the last id fall below a deleted one"),
+    "XREAD BLOCK 9223372036854775807 STREAMS s 0": KnownDifference("redis", "7.0 does not see the overflow"),
+    "XREAD STREAMS s r 0": KnownDifference("redis", _BEFORE_7_2),
+    "XREADGROUP GROUP g c STREAMS s r >": KnownDifference("redis", _BEFORE_7_2),
 }
 
 
-def run(judge: Judge, table: str) -> None:
+def check_stream_table(judge: Oracle, table: str) -> None:
     """Check each line, times apart, and the state in the end."""
     for line in table.splitlines():
-        request = words(line)
+        request = split_arguments(line)
         if request:
-            judge.check(*request, order=timeless, unlike=UNLIKE.get(line.strip()))
-    judge.same_state()
+            judge.check(*request, order=mask_times, unlike=KNOWN_DIFFERENCES.get(line.strip()))
+    judge.check_same_state()
 
 
 @pytest.mark.parametrize("name", TABLES)
-def test_table(judge: Judge, name: str) -> None:
-    run(judge, TABLES[name])
+def test_table(judge: Oracle, name: str) -> None:
+    check_stream_table(judge, TABLES[name])
 
 
-def test_lag(judge: Judge) -> None:
+def test_lag(judge: Oracle) -> None:
     """As Redis calculates it since 7.2.6 and Valkey does: 7.0 counts on over entries that were trimmed unread."""
     if judge.kind == "valkey":
-        run(judge, LAG)
+        check_stream_table(judge, LAG)
         return
-    judge.check_all("XADD s 1 a 1\nXGROUP CREATE s g 0\nXINFO GROUPS s\nXREADGROUP GROUP g c NOACK STREAMS s >")
+    judge.check_table("XADD s 1 a 1\nXGROUP CREATE s g 0\nXINFO GROUPS s\nXREADGROUP GROUP g c NOACK STREAMS s >")
     judge.check("XLEN", "s")
 
 
-def test_lag_of_generated_groups(judge: Judge) -> None:
+def test_lag_of_generated_groups(judge: Oracle) -> None:
     """Groups that are made, moved and read anywhere, while entries are added, deleted and trimmed."""
     if judge.kind != "valkey":
         pytest.skip("7.0 counts otherwise")
@@ -802,14 +802,14 @@ def test_lag_of_generated_groups(judge: Judge) -> None:
         if not step % 30:
             judge.check("DEL", "s")
             added = 0
-        request = _step(source, added)
+        request = _generate_lag_request(source, added)
         if request[0] == "XADD":
             added = int(str(request[-3]))
-        judge.check(*request, order=timeless)
-        judge.check("XINFO", "GROUPS", "s", order=timeless)
+        judge.check(*request, order=mask_times)
+        judge.check("XINFO", "GROUPS", "s", order=mask_times)
 
 
-def _step(source: Random, added: int) -> tuple[object, ...]:
+def _generate_lag_request(source: Random, added: int) -> tuple[object, ...]:
     """One request about a stream whose last id is `added`."""
     name, place, below = source.choice("gh"), source.choice(("0", "$", source.randrange(added + 3))), added + 2
     read = () if source.random() < 0.4 else ("ENTRIESREAD", source.randrange(-1, 7))
@@ -828,14 +828,14 @@ def _step(source: Random, added: int) -> tuple[object, ...]:
     return "XTRIM", "s", *source.choice((("MAXLEN", source.randrange(4)), ("MINID", source.randrange(below))))
 
 
-def test_consumers_that_got_nothing(judge: Judge) -> None:
+def test_consumers_that_got_nothing(judge: Oracle) -> None:
     """Since 7.2 a consumer is there as soon as it asked, and INFO tells when it last got something."""
     if judge.kind == "valkey":
-        run(judge, CONSUMERS_OF_7_2)
+        check_stream_table(judge, CONSUMERS_OF_7_2)
     else:
-        judge.check_all("XADD s 1 a 1\nXGROUP CREATE s g 0")
+        judge.check_table("XADD s 1 a 1\nXGROUP CREATE s g 0")
         judge.check("XCLAIM", "s", "g", "new", 0, 9)
-        theirs, ours = judge.both("XINFO", "CONSUMERS", "s", "g")
+        theirs, ours = judge.send_to_both("XINFO", "CONSUMERS", "s", "g")
         assert len(theirs.value) == 0, "7.0 has it now too"
         assert len(ours.value) == 1
 
@@ -846,8 +846,8 @@ def test_consumers_that_got_nothing(judge: Judge) -> None:
 @pytest.mark.parametrize(
     ("entries", "size"), [(5, 4096), (100, 4096), (0, 200), (0, 0), (1, 4096), (3, 60), (300, 100_000)]
 )
-def test_nodes_are_cut_in_the_same_places(judge: Judge, entries: int, size: int) -> None:
-    judge.begin(stream_node_max_entries=str(entries), stream_node_max_bytes=str(size))
+def test_nodes_are_cut_in_the_same_places(judge: Oracle, entries: int, size: int) -> None:
+    judge.reset(stream_node_max_entries=str(entries), stream_node_max_bytes=str(size))
     random = Random(SEED + entries)
     ms = 0
     for number in range(450):
@@ -856,7 +856,7 @@ def test_nodes_are_cut_in_the_same_places(judge: Judge, entries: int, size: int)
         values = [random.choice((number, "x" * random.randrange(90), -number, 1 << number % 64, "")) for _ in fields]
         pairs = [text for pair in zip(fields, values, strict=True) for text in pair]
         judge.check("XADD", "s", f"{ms}-{number}", *pairs)
-    judge.same_state()
+    judge.check_same_state()
     judge.check("XINFO", "STREAM", "s")
     for low, high, count in ((0, ms, 10), (ms // 3, ms // 2, 1000), (0, ms // 2, 120), (ms - 5, ms, 3)):
         judge.check("XRANGE", "s", low, high, "COUNT", count)
@@ -864,7 +864,7 @@ def test_nodes_are_cut_in_the_same_places(judge: Judge, entries: int, size: int)
     everything = [entry.value[0].value for entry in judge.check("XRANGE", "s", "-", "+").value]
     for gone in random.sample(everything, 200):
         judge.check("XDEL", "s", gone)
-    judge.same_state()
+    judge.check_same_state()
     judge.check("XINFO", "STREAM", "s")
     judge.check("XREVRANGE", "s", "+", "-", "COUNT", 90)
     for limit in ([], ["LIMIT", 1], ["LIMIT", 20], ["LIMIT", 0]):
@@ -876,10 +876,10 @@ def test_nodes_are_cut_in_the_same_places(judge: Judge, entries: int, size: int)
     judge.check("XADD", "s", "MAXLEN", "~", 20, f"{ms + 1}-*", "a", 1)
     judge.check("XINFO", "STREAM", "s")
     judge.check("XRANGE", "s", "-", "+")
-    judge.same_state()
+    judge.check_same_state()
 
 
-def test_digest(judge: Judge) -> None:
+def test_digest(judge: Oracle) -> None:
     judge.ours.node.config.load("enable-debug-command", ["yes"])
     for line in ("XADD s 1 a 1 b 2", "XADD s 2-5 a 1", "XADD s 3 a 1", "XDEL s 2-5", "XADD t 1 a 1", "EXPIRE t 100"):
         judge.check(*line.split())
@@ -890,18 +890,18 @@ def test_digest(judge: Judge) -> None:
 # Payloads -------------------------------------------------------------------------------------------------------------
 
 
-def test_payloads_are_taken_by_the_real_server(judge: Judge) -> None:
+def test_payloads_are_taken_by_the_real_server(judge: Oracle) -> None:
     for at in range(1, 250):
         judge.check("XADD", "s", at, "field", f"value {at % 7}")
     for line in ("XDEL s 7 200", "XGROUP CREATE s g 0", "XREADGROUP GROUP g c COUNT 20 STREAMS s >", "XACK s g 3"):
         judge.check(*line.split())
     judge.check("XREADGROUP", "GROUP", "g", "other", "COUNT", 1, "NOACK", "STREAMS", "s", ">")
     ours = judge.ours.run("DUMP", "s")
-    theirs = judge.both("DUMP", "s")[0].value
-    assert judge._real(b"RESTORE", b"s", b"0", ours, b"REPLACE").value == b"OK"
+    theirs = judge.send_to_both("DUMP", "s")[0].value
+    assert judge._call_real(b"RESTORE", b"s", b"0", ours, b"REPLACE").value == b"OK"
     assert judge.ours.run("RESTORE", "s", 0, theirs, "REPLACE") == "OK"
-    judge.same_state()
-    judge.check("XINFO", "STREAM", "s", "FULL", order=timeless)
+    judge.check_same_state()
+    judge.check("XINFO", "STREAM", "s", "FULL", order=mask_times)
     judge.check("XREADGROUP", "GROUP", "g", "c", "STREAMS", "s", 0)
 
 
@@ -927,7 +927,7 @@ _trims = st.one_of(
 )
 
 
-def _command(name: str, *parts: st.SearchStrategy[object]) -> st.SearchStrategy[tuple[object, ...]]:
+def _command_strategy(name: str, *parts: st.SearchStrategy[object]) -> st.SearchStrategy[tuple[object, ...]]:
     """Requests of one command; a tuple among its parts is spliced in, as are the words of its name."""
 
     def join(values: Sequence[object]) -> tuple[object, ...]:
@@ -939,75 +939,75 @@ def _command(name: str, *parts: st.SearchStrategy[object]) -> st.SearchStrategy[
     return st.tuples(*parts).map(join)
 
 
-def _maybe(*words_: object) -> st.SearchStrategy[tuple[object, ...]]:
+def _optional_strategy(*words_: object) -> st.SearchStrategy[tuple[object, ...]]:
     return st.sampled_from([(), tuple(words_)])
 
 
 _unread = st.just(">")
 _new = st.integers(1, 30).map(lambda ms: f"{ms}-*")
 REQUESTS = st.one_of(
-    _command("XADD", _keys, st.one_of(st.just(()), _trims), st.one_of(_new, _new, _ids), _pairs),
-    _command("XADD", st.just("s"), _new, _pairs),
-    _command("XADD", st.just("s"), _new, _pairs),
-    _command("XDEL", _keys, _ids, _maybe("3-0", "5-1")),
-    _command("XTRIM", _keys, _trims),
-    _command("XLEN", _keys),
-    _command("XRANGE", _keys, _bounds, _bounds, _maybe("COUNT", 2)),
-    _command("XREVRANGE", _keys, _bounds, _bounds, _maybe("COUNT", 3)),
-    _command("XREAD", _maybe("COUNT", 2), st.just("STREAMS"), _keys, _keys, _ids, _ids),
-    _command("XGROUP CREATE", _keys, _groups, _ids, _maybe("MKSTREAM"), _maybe("ENTRIESREAD", 2)),
-    _command("XGROUP SETID", _keys, _groups, _ids),
-    _command("XGROUP DESTROY", _keys, st.just("h")),
-    _command("XGROUP CREATECONSUMER", _keys, _groups, _names),
-    _command("XGROUP DELCONSUMER", _keys, _groups, _names),
-    _command("XREADGROUP GROUP", _groups, _names, _maybe("COUNT", 2), _maybe("NOACK"), st.just("STREAMS"), _keys, _ids),
-    _command("XREADGROUP GROUP g", _names, _maybe("COUNT", 2), _maybe("NOACK"), st.just("STREAMS"), _keys, _unread),
-    _command("XACK", _keys, _groups, _ids, _maybe("2-0", "4-0")),
-    _command("XPENDING", _keys, _groups),
-    _command("XPENDING", _keys, _groups, _bounds, _bounds, _counts, st.one_of(st.just(()), _names)),
-    _command("XCLAIM", _keys, _groups, _names, st.sampled_from(["0", "0", "100000"]), _ids, _ids, _maybe("FORCE"),
-             _maybe("RETRYCOUNT", 4), _maybe("JUSTID"), _maybe("LASTID", "7-0")),
-    _command("XAUTOCLAIM", _keys, _groups, _names, st.just("0"), _bounds, _maybe("COUNT", 2), _maybe("JUSTID")),
-    _command("XINFO STREAM", _keys),
-    _command("XINFO STREAM", _keys, st.just("FULL")),
-    _command("XINFO GROUPS", _keys),
-    _command("XSETID", _keys, _ids),
-    _command("COPY", st.just("s"), st.just("r"), st.just("REPLACE")),
-    _command("DEL", st.just("r")),
+    _command_strategy("XADD", _keys, st.one_of(st.just(()), _trims), st.one_of(_new, _new, _ids), _pairs),
+    _command_strategy("XADD", st.just("s"), _new, _pairs),
+    _command_strategy("XADD", st.just("s"), _new, _pairs),
+    _command_strategy("XDEL", _keys, _ids, _optional_strategy("3-0", "5-1")),
+    _command_strategy("XTRIM", _keys, _trims),
+    _command_strategy("XLEN", _keys),
+    _command_strategy("XRANGE", _keys, _bounds, _bounds, _optional_strategy("COUNT", 2)),
+    _command_strategy("XREVRANGE", _keys, _bounds, _bounds, _optional_strategy("COUNT", 3)),
+    _command_strategy("XREAD", _optional_strategy("COUNT", 2), st.just("STREAMS"), _keys, _keys, _ids, _ids),
+    _command_strategy("XGROUP CREATE", _keys, _groups, _ids, _optional_strategy("MKSTREAM"), _optional_strategy("ENTRIESREAD", 2)),
+    _command_strategy("XGROUP SETID", _keys, _groups, _ids),
+    _command_strategy("XGROUP DESTROY", _keys, st.just("h")),
+    _command_strategy("XGROUP CREATECONSUMER", _keys, _groups, _names),
+    _command_strategy("XGROUP DELCONSUMER", _keys, _groups, _names),
+    _command_strategy("XREADGROUP GROUP", _groups, _names, _optional_strategy("COUNT", 2), _optional_strategy("NOACK"), st.just("STREAMS"), _keys, _ids),
+    _command_strategy("XREADGROUP GROUP g", _names, _optional_strategy("COUNT", 2), _optional_strategy("NOACK"), st.just("STREAMS"), _keys, _unread),
+    _command_strategy("XACK", _keys, _groups, _ids, _optional_strategy("2-0", "4-0")),
+    _command_strategy("XPENDING", _keys, _groups),
+    _command_strategy("XPENDING", _keys, _groups, _bounds, _bounds, _counts, st.one_of(st.just(()), _names)),
+    _command_strategy("XCLAIM", _keys, _groups, _names, st.sampled_from(["0", "0", "100000"]), _ids, _ids, _optional_strategy("FORCE"),
+             _optional_strategy("RETRYCOUNT", 4), _optional_strategy("JUSTID"), _optional_strategy("LASTID", "7-0")),
+    _command_strategy("XAUTOCLAIM", _keys, _groups, _names, st.just("0"), _bounds, _optional_strategy("COUNT", 2), _optional_strategy("JUSTID")),
+    _command_strategy("XINFO STREAM", _keys),
+    _command_strategy("XINFO STREAM", _keys, st.just("FULL")),
+    _command_strategy("XINFO GROUPS", _keys),
+    _command_strategy("XSETID", _keys, _ids),
+    _command_strategy("COPY", st.just("s"), st.just("r"), st.just("REPLACE")),
+    _command_strategy("DEL", st.just("r")),
 )  # fmt: skip
 
 
-_UNSURE = (b"lag", b"entries-read", b"consumers")
+_UNCOMPARED_FIELDS = (b"lag", b"entries-read", b"consumers")
 """Valkey's lags are not Redis 7.2's, and Redis 7.0 has fewer consumers; their deliveries are compared."""
 
 
-def _sure(tree: Tree) -> Tree:
+def _normalize_reply(tree: ReplyTree) -> ReplyTree:
     """Without times and without `_UNSURE`."""
-    return _without_unsure(timeless(tree))
+    return _drop_uncompared_fields(mask_times(tree))
 
 
-def _without_unsure(tree: Tree) -> Tree:
+def _drop_uncompared_fields(tree: ReplyTree) -> ReplyTree:
     if tree.value is None or tree.kind not in "*%":
         return tree
     items: list[Any] = tree.value
-    if items and not isinstance(items[0], Tree):
-        return Tree(tree.kind, [(name, _without_unsure(value)) for name, value in items if name.value not in _UNSURE])
-    return Tree(tree.kind, [_without_unsure(item) for item in items])
+    if items and not isinstance(items[0], ReplyTree):
+        return ReplyTree(tree.kind, [(name, _drop_uncompared_fields(value)) for name, value in items if name.value not in _UNCOMPARED_FIELDS])
+    return ReplyTree(tree.kind, [_drop_uncompared_fields(item) for item in items])
 
 
 @pytest.mark.parametrize("entries", [3, 100])
-def test_sequences(judge: Judge, entries: int) -> None:
-    @drawn(max(1, EXAMPLES // 4), shrink=False)
+def test_sequences(judge: Oracle, entries: int) -> None:
+    @seeded_settings(max(1, EXAMPLES // 4), shrink=False)
     @given(st.lists(REQUESTS, min_size=100, max_size=200))
     def sequence(requests: list[tuple[object, ...]]) -> None:
-        judge.begin(stream_node_max_entries=str(entries))
+        judge.reset(stream_node_max_entries=str(entries))
         for request in requests:
             if judge.kind == "redis" and request[0] == "XSETID":
                 continue  # 7.0 does not look at deleted ids
             if judge.kind == "redis" and request[1] == "CREATECONSUMER":
-                judge.both(*request)  # 7.0 has no consumer yet that asked and got nothing
+                judge.send_to_both(*request)  # 7.0 has no consumer yet that asked and got nothing
             else:
-                judge.check(*request, order=_sure)
+                judge.check(*request, order=_normalize_reply)
         for key in ("s", "r", "t"):
             judge.check("XRANGE", key, "-", "+")
 
@@ -1016,7 +1016,7 @@ def test_sequences(judge: Judge, entries: int) -> None:
 
 # Propagation ----------------------------------------------------------------------------------------------------------
 
-TOLD = """
+PROPAGATED = """
     XADD s 1-1 a 1
     XADD s 2-* a 1
     XADD s MAXLEN 10 3-* a 1
@@ -1078,11 +1078,11 @@ TOLD = """
 """
 
 
-def test_replicas_are_told_the_same(servers: Servers) -> None:
-    compare_told(servers, TOLD)
+def test_replicas_are_told_the_same(servers: ReferenceServers) -> None:
+    check_propagation(servers, PROPAGATED)
 
 
-TOLD_SINCE_7_2_5 = """
+PROPAGATED_SINCE_7_2_5 = """
     XADD s 1 a 1
     XADD s 2 a 1
     XADD s 3 a 1
@@ -1099,9 +1099,9 @@ TOLD_SINCE_7_2_5 = """
 """
 
 
-def test_replicas_are_told_how_far_a_group_has_come(servers: Servers) -> None:
+def test_replicas_are_told_how_far_a_group_has_come(servers: ReferenceServers) -> None:
     """Redis 7.0 tells it only with NOACK, so that its replicas lose count."""
-    compare_told(servers, TOLD_SINCE_7_2_5, "valkey")
+    check_propagation(servers, PROPAGATED_SINCE_7_2_5, "valkey")
 
 
 # Facts ----------------------------------------------------------------------------------------------------------------
@@ -1113,9 +1113,9 @@ COMMANDS = {
     for parent in group.commands
     for command in (parent, *parent.subcommands.values())
 }
-_NEWER = {"xdelex", "xackdel", "xnack", "xcfgset", "xidmprecord"}
+_REDIS_8_COMMANDS = {"xdelex", "xackdel", "xnack", "xcfgset", "xidmprecord"}
 """Neither server knows these: redis-server 8.8 judges them in `test_redis_8.py`."""
-_DIFFERENT_FACTS = {
+_METADATA_DIFFERENCES = {
     *((server, name, "history") for server in ("redis", "valkey") for name in ("xadd", "xtrim", "xinfo|stream")),
     ("redis", "xinfo|consumers", "history"),
     ("valkey", "xread", "complexity"),
@@ -1124,17 +1124,17 @@ _DIFFERENT_FACTS = {
 
 
 @pytest.mark.parametrize("kind", ["redis", "valkey"])
-@pytest.mark.parametrize("name", sorted(COMMANDS.keys() - _NEWER))
-def test_facts(servers: Servers, kind: str, name: str) -> None:
-    facts = told(servers.wire(kind, 3), name)
+@pytest.mark.parametrize("name", sorted(COMMANDS.keys() - _REDIS_8_COMMANDS))
+def test_facts(servers: ReferenceServers, kind: str, name: str) -> None:
+    facts = fetch_metadata(servers.get_connection(kind, 3), name)
     assert facts is not None
-    ours = declared(COMMANDS[name])
+    ours = get_declared_metadata(COMMANDS[name])
     differences = {fact for fact, theirs in facts.items() if theirs != ours[fact]}
-    assert differences == {fact for server, one, fact in _DIFFERENT_FACTS if (server, one) == (kind, name)}
+    assert differences == {fact for server, one, fact in _METADATA_DIFFERENCES if (server, one) == (kind, name)}
 
 
-def test_keys_of_requests(judge: Judge) -> None:
-    judge.check_all("""
+def test_keys_of_requests(judge: Oracle) -> None:
+    judge.check_table("""
         COMMAND GETKEYS XADD k * a 1
         COMMAND GETKEYS XREAD STREAMS a b 0 0
         COMMAND GETKEYS XREAD COUNT 5 BLOCK 0 STREAMS STREAMS b 0 0
@@ -1151,10 +1151,10 @@ def test_keys_of_requests(judge: Judge) -> None:
     """)
 
 
-def _shape(argument: Any) -> tuple[Any, ...]:
+def _normalize_argument(argument: Any) -> tuple[Any, ...]:
     """An argument of COMMAND DOCS without its name."""
     flags = tuple(sorted(argument.get("flags", [])))
-    return argument["type"], argument.get("token", ""), flags, tuple(map(_shape, argument.get("arguments", [])))
+    return argument["type"], argument.get("token", ""), flags, tuple(map(_normalize_argument, argument.get("arguments", [])))
 
 
 _ADDED = {
@@ -1163,12 +1163,12 @@ _ADDED = {
 """What Redis 8 has added."""
 
 
-@pytest.mark.parametrize("name", sorted(COMMANDS.keys() - _NEWER - {"xpending"}))
-def test_arguments(servers: Servers, name: str) -> None:
+@pytest.mark.parametrize("name", sorted(COMMANDS.keys() - _REDIS_8_COMMANDS - {"xpending"}))
+def test_arguments(servers: ReferenceServers, name: str) -> None:
     """As Valkey describes them (XPENDING's and XCLAIM's min-idle-time are of two types there)."""
     request = [b"COMMAND", b"DOCS", name.encode()]
-    theirs = facts_in(servers.wire("valkey", 3).call(*request))[name].get("arguments", [])
-    ours = facts_in(parse_whole(Harness().wire(*request, protocol=3)))[name].get("arguments", [])
-    shapes = [shape for shape in map(_shape, ours) if not ({shape, *shape[3]} & _ADDED)]
-    assert shapes == list(map(_shape, theirs))
+    theirs = facts_in(servers.get_connection("valkey", 3).call(*request))[name].get("arguments", [])
+    ours = facts_in(parse_single_reply(Harness().wire(*request, protocol=3)))[name].get("arguments", [])
+    shapes = [shape for shape in map(_normalize_argument, ours) if not ({shape, *shape[3]} & _ADDED)]
+    assert shapes == list(map(_normalize_argument, theirs))
     assert (len(shapes) < len(ours)) == (name in ("xadd", "xtrim", "xreadgroup"))

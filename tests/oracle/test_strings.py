@@ -6,7 +6,7 @@ import time
 
 import pytest
 
-from tests.oracle.oracle import Judge, Unlike
+from tests.oracle.oracle import KnownDifference, Oracle
 
 LONG = "x" * 45
 
@@ -271,25 +271,25 @@ TABLES = {
 
 
 _CHECKED_EARLY = "Valkey 9 looks at the expiry before the key, Redis up to 7.2 after it"
-UNLIKE = {
-    "GETEX nothing EX 0": Unlike("valkey", _CHECKED_EARLY),
-    "GETEX nothing EX abc": Unlike("valkey", _CHECKED_EARLY),
-    "GETEX h EX 0": Unlike("valkey", _CHECKED_EARLY),
+KNOWN_DIFFERENCES = {
+    "GETEX nothing EX 0": KnownDifference("valkey", _CHECKED_EARLY),
+    "GETEX nothing EX abc": KnownDifference("valkey", _CHECKED_EARLY),
+    "GETEX h EX 0": KnownDifference("valkey", _CHECKED_EARLY),
 }
 
 
 @pytest.mark.parametrize("name", TABLES)
-def test_strings(judge: Judge, name: str) -> None:
-    judge.check_all(TABLES[name], UNLIKE)
+def test_strings(judge: Oracle, name: str) -> None:
+    judge.check_table(TABLES[name], KNOWN_DIFFERENCES)
 
 
-def test_expiry_passes(judge: Judge) -> None:
+def test_expiry_passes(judge: Oracle) -> None:
     for args in (("SET", "a", "v", "PX", 1), ("PSETEX", "b", 1, "v"), ("SET", "d", 5, "PX", 1)):
         judge.check(*args)
     judge.check("SET", "c", "v")
     judge.check("GETEX", "c", "PX", 1)
     time.sleep(0.003)
-    judge.check_all(
+    judge.check_table(
         """
         GET a
         STRLEN b

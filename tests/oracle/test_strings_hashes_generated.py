@@ -11,8 +11,8 @@ from collections.abc import Sequence
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tests.oracle.hypothesis_settings import drawn
-from tests.oracle.oracle import Judge, unordered, unordered_pairs
+from tests.oracle.hypothesis_settings import seeded_settings
+from tests.oracle.oracle import Oracle, sort_reply, sort_reply_pairs
 
 STEPS_MAX = 60
 
@@ -66,7 +66,7 @@ key_texts = st.lists(st.tuples(string_keys, texts), min_size=1, max_size=3)
 field_texts = st.lists(st.tuples(fields, texts), min_size=1, max_size=4)
 
 
-def _command(name: str, *parts: st.SearchStrategy[object]) -> st.SearchStrategy[tuple[object, ...]]:
+def _command_strategy(name: str, *parts: st.SearchStrategy[object]) -> st.SearchStrategy[tuple[object, ...]]:
     """Requests of one command; a tuple among its parts is spliced in."""
 
     def join(values: Sequence[object]) -> tuple[object, ...]:
@@ -84,53 +84,53 @@ _key_texts = key_texts.map(lambda pairs: tuple(text for pair in pairs for text i
 _field_texts = field_texts.map(lambda pairs: tuple(text for pair in pairs for text in pair))
 
 STRINGS = [
-    _command("GET", string_keys),
-    _command("SET", string_keys, texts, set_options),
-    _command("SET", string_keys, texts),
-    _command("SETEX", string_keys, far_seconds, texts),
-    _command("PSETEX", string_keys, far_ms, texts),
-    _command("SETNX", string_keys, texts),
-    _command("GETSET", string_keys, texts),
-    _command("GETDEL", string_keys),
-    _command("GETEX", string_keys, getex_options),
-    _command("MGET", _several_keys),
-    _command("MSET", _key_texts),
-    _command("MSETNX", _key_texts),
-    _command("APPEND", string_keys, texts),
-    _command("STRLEN", string_keys),
-    _command("GETRANGE", string_keys, offsets, offsets),
-    _command("SUBSTR", string_keys, offsets, offsets),
-    _command("SETRANGE", string_keys, offsets.filter(lambda offset: not 100 < int(offset) < 2**29), texts),
-    _command("LCS", string_keys, string_keys, lcs_options),
-    _command("INCR", string_keys),
-    _command("DECR", string_keys),
-    _command("INCRBY", string_keys, integers),
-    _command("DECRBY", string_keys, integers),
-    _command("INCRBYFLOAT", string_keys, floats),
+    _command_strategy("GET", string_keys),
+    _command_strategy("SET", string_keys, texts, set_options),
+    _command_strategy("SET", string_keys, texts),
+    _command_strategy("SETEX", string_keys, far_seconds, texts),
+    _command_strategy("PSETEX", string_keys, far_ms, texts),
+    _command_strategy("SETNX", string_keys, texts),
+    _command_strategy("GETSET", string_keys, texts),
+    _command_strategy("GETDEL", string_keys),
+    _command_strategy("GETEX", string_keys, getex_options),
+    _command_strategy("MGET", _several_keys),
+    _command_strategy("MSET", _key_texts),
+    _command_strategy("MSETNX", _key_texts),
+    _command_strategy("APPEND", string_keys, texts),
+    _command_strategy("STRLEN", string_keys),
+    _command_strategy("GETRANGE", string_keys, offsets, offsets),
+    _command_strategy("SUBSTR", string_keys, offsets, offsets),
+    _command_strategy("SETRANGE", string_keys, offsets.filter(lambda offset: not 100 < int(offset) < 2**29), texts),
+    _command_strategy("LCS", string_keys, string_keys, lcs_options),
+    _command_strategy("INCR", string_keys),
+    _command_strategy("DECR", string_keys),
+    _command_strategy("INCRBY", string_keys, integers),
+    _command_strategy("DECRBY", string_keys, integers),
+    _command_strategy("INCRBYFLOAT", string_keys, floats),
 ]
 HASHES = [
-    _command("HSET", hash_keys, _field_texts),
-    _command("HSET", hash_keys, fields, texts),
-    _command("HMSET", hash_keys, _field_texts),
-    _command("HSETNX", hash_keys, fields, texts),
-    _command("HGET", hash_keys, fields),
-    _command("HMGET", hash_keys, _several_fields),
-    _command("HGETALL", hash_keys),
-    _command("HKEYS", hash_keys),
-    _command("HVALS", hash_keys),
-    _command("HLEN", hash_keys),
-    _command("HEXISTS", hash_keys, fields),
-    _command("HSTRLEN", hash_keys, fields),
-    _command("HDEL", hash_keys, _several_fields),
-    _command("HINCRBY", hash_keys, fields, integers),
-    _command("HINCRBYFLOAT", hash_keys, fields, floats),
+    _command_strategy("HSET", hash_keys, _field_texts),
+    _command_strategy("HSET", hash_keys, fields, texts),
+    _command_strategy("HMSET", hash_keys, _field_texts),
+    _command_strategy("HSETNX", hash_keys, fields, texts),
+    _command_strategy("HGET", hash_keys, fields),
+    _command_strategy("HMGET", hash_keys, _several_fields),
+    _command_strategy("HGETALL", hash_keys),
+    _command_strategy("HKEYS", hash_keys),
+    _command_strategy("HVALS", hash_keys),
+    _command_strategy("HLEN", hash_keys),
+    _command_strategy("HEXISTS", hash_keys, fields),
+    _command_strategy("HSTRLEN", hash_keys, fields),
+    _command_strategy("HDEL", hash_keys, _several_fields),
+    _command_strategy("HINCRBY", hash_keys, fields, integers),
+    _command_strategy("HINCRBYFLOAT", hash_keys, fields, floats),
 ]
-IN_NO_ORDER = {"HGETALL": unordered_pairs, "HKEYS": unordered, "HVALS": unordered}
+UNORDERED_REPLIES = {"HGETALL": sort_reply_pairs, "HKEYS": sort_reply, "HVALS": sort_reply}
 
 _REFUSED = frozenset(("0", "-1", "x", "", "1.5", "9223372036854775807"))
 
 
-def _has_one_answer(request: tuple[object, ...]) -> bool:
+def _has_same_reply_on_all_servers(request: tuple[object, ...]) -> bool:
     """GETEX with a bad expiry has none: Valkey 9 looks at it before it looks at the key, Redis up to 7.2 after."""
     return request[0] != "GETEX" or not _REFUSED.intersection(map(str, request[2:]))
 
@@ -138,16 +138,16 @@ def _has_one_answer(request: tuple[object, ...]) -> bool:
 longest = st.sampled_from(["64", "64", "4", "20"])
 """Where a listpack ends, so that hashes cross it often."""
 
-requests = st.one_of([*STRINGS, *HASHES]).filter(_has_one_answer)
+requests = st.one_of([*STRINGS, *HASHES]).filter(_has_same_reply_on_all_servers)
 
 
-def test_sequences(judge: Judge) -> None:
-    @drawn()
+def test_sequences(judge: Oracle) -> None:
+    @seeded_settings()
     @given(longest, st.lists(requests, min_size=STEPS_MAX // 2, max_size=STEPS_MAX))
     def run(longest: str, sequence: list[tuple[object, ...]]) -> None:
-        judge.begin(hash_max_listpack_value=longest)
+        judge.reset(hash_max_listpack_value=longest)
         for request in sequence:
-            judge.check(*request, order=IN_NO_ORDER.get(str(request[0])))
-        judge.same_state()
+            judge.check(*request, order=UNORDERED_REPLIES.get(str(request[0])))
+        judge.check_same_state()
 
     run()

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.oracle.oracle import Judge
+from tests.oracle.oracle import Oracle
 
 TABLES = {
     "append strlen": """
@@ -244,13 +244,13 @@ TABLES = {
 
 
 @pytest.mark.parametrize("name", TABLES)
-def test_strings(judge: Judge, name: str) -> None:
-    judge.check_all(TABLES[name])
+def test_strings(judge: Oracle, name: str) -> None:
+    judge.check_table(TABLES[name])
 
 
-def test_small_bulk_limit(judge: Judge) -> None:
-    judge.begin(proto_max_bulk_len="1mb")
-    judge.check_all(
+def test_small_bulk_limit(judge: Oracle) -> None:
+    judge.reset(proto_max_bulk_len="1mb")
+    judge.check_table(
         """
         SETRANGE k 1048575 x
         SETRANGE k 1048576 x

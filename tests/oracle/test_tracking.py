@@ -8,15 +8,15 @@ from pathlib import Path
 
 import pytest
 
-from tests.oracle.conftest import Servers
+from tests.oracle.conftest import ReferenceServers
 from tests.oracle.oracle import EXAMPLES, SEED
-from tests.oracle.replies import Tree, Wire
-from tests.oracle.test_pubsub import Room, ours, tell
+from tests.oracle.replies import RawConnection, ReplyTree
+from tests.oracle.test_pubsub import ClientGroup, check_scenario, ours
 from tests.servers import ServerProcess, start
 
 __all__ = ["ours"]
 
-STORIES = {
+SCENARIOS = {
     "reads": """
         W2: MSET a 1 b 2 c 3 | LPUSH l x | HSET h f v
         A3: CLIENT TRACKING ON | GET a | MGET b c none | CLIENT TRACKINGINFO | CLIENT GETREDIR
@@ -143,55 +143,55 @@ STORIES = {
         W2: PFADD p a | PFADD p a | SETBIT c 1 1 | SADD s 5 | XADD x 9-1 f v
     """,
 }
-UNLIKE = {("redis", "Q3: SET a 2"): "Redis 7.0 sends it before the reply, Valkey behind it"}
+KNOWN_DIFFERENCES = {("redis", "Q3: SET a 2"): "Redis 7.0 sends it before the reply, Valkey behind it"}
 """By server and line: what is not as in the other one, and here."""
 
 
 @pytest.mark.parametrize("kind", ["redis", "valkey"])
-@pytest.mark.parametrize("story", STORIES)
-def test_story(servers: Servers, ours: ServerProcess, story: str, kind: str) -> None:
-    tell(STORIES[story], kind, Room(servers.server(kind).port), Room(ours.port), UNLIKE)
+@pytest.mark.parametrize("story", SCENARIOS)
+def test_story(servers: ReferenceServers, ours: ServerProcess, story: str, kind: str) -> None:
+    check_scenario(SCENARIOS[story], kind, ClientGroup(servers.get_server(kind).port), ClientGroup(ours.port), KNOWN_DIFFERENCES)
 
 
-def _shown(server: ServerProcess) -> list[tuple[str, str]]:
+def _list_tracking_clients(server: ServerProcess) -> list[tuple[str, str]]:
     """What CLIENT LIST tells of clients that cache: the flags, and who hears in their place."""
     return sorted((one["flags"], one["redir"]) for one in server.client.client_list() if one["redir"] != "-1")
 
 
-def _fields(server: ServerProcess) -> dict[str, int]:
+def _get_tracking_info(server: ServerProcess) -> dict[str, int]:
     """What INFO tells of clients that cache."""
     return {name: value for name, value in server.client.info().items() if name.startswith("tracking_")}
 
 
 @pytest.mark.parametrize("kind", ["redis", "valkey"])
-def test_info_counts_them(servers: Servers, ours: ServerProcess, kind: str) -> None:
-    real = servers.server(kind)
+def test_info_counts_them(servers: ReferenceServers, ours: ServerProcess, kind: str) -> None:
+    real = servers.get_server(kind)
     for server in (real, ours):
         server.client.flushall()
-    with closing(Wire(real.port, 3)) as one, closing(Wire(ours.port, 3)) as other:
+    with closing(RawConnection(real.port, 3)) as one, closing(RawConnection(ours.port, 3)) as other:
         for request in ("CLIENT TRACKING ON", "GET a", "MGET a b c", "SET b 1", "DEL a c", "GET a"):
             assert one.call(*request.encode().split()) == other.call(*request.encode().split())
-            assert _fields(real) == _fields(ours)
-            assert _shown(real) == _shown(ours)
+            assert _get_tracking_info(real) == _get_tracking_info(ours)
+            assert _list_tracking_clients(real) == _list_tracking_clients(ours)
 
 
 @pytest.mark.parametrize("kind", ["redis", "valkey", "hashslot"])
-def test_what_expires_or_is_evicted_is_out_of_date(servers: Servers, ours: ServerProcess, kind: str) -> None:
-    server = ours if kind == "hashslot" else servers.server(kind)
+def test_what_expires_or_is_evicted_is_out_of_date(servers: ReferenceServers, ours: ServerProcess, kind: str) -> None:
+    server = ours if kind == "hashslot" else servers.get_server(kind)
     client = server.client
     client.flushall()
-    with closing(Wire(server.port, 3)) as wire:
+    with closing(RawConnection(server.port, 3)) as wire:
         wire.call(b"CLIENT", b"TRACKING", b"ON", b"NOLOOP")
         client.set("short", 1, px=30)
         wire.call(b"GET", b"short")
-        assert wire.read() == _invalid(b"short")
+        assert wire.read() == _make_invalidation(b"short")
         client.set("long", "x" * 1000)
         wire.call(b"GET", b"long")
         limits = {name: client.config_get(name) for name in ("maxmemory", "maxmemory-policy")}
         try:
             client.config_set("maxmemory-policy", "allkeys-random")
             client.config_set("maxmemory", 1)
-            assert wire.read() == _invalid(b"long")
+            assert wire.read() == _make_invalidation(b"long")
         finally:
             client.config_set("maxmemory", 0)
             for values in limits.values():
@@ -199,21 +199,21 @@ def test_what_expires_or_is_evicted_is_out_of_date(servers: Servers, ours: Serve
                     client.config_set(name, value)
 
 
-def _invalid(key: bytes) -> Tree:
-    return Tree(">", [Tree("$", b"invalidate"), Tree("*", [Tree("$", key)])])
+def _make_invalidation(key: bytes) -> ReplyTree:
+    return ReplyTree(">", [ReplyTree("$", b"invalidate"), ReplyTree("*", [ReplyTree("$", key)])])
 
 
 @pytest.mark.parametrize("kind", ["redis", "valkey", "hashslot"])
 def test_a_replica_tells_what_its_primary_changes(kind: str, tmp_path: Path) -> None:
-    with start(kind, tmp_path) as primary, start(kind, tmp_path) as replica, closing(Wire(replica.port, 3)) as wire:
+    with start(kind, tmp_path) as primary, start(kind, tmp_path) as replica, closing(RawConnection(replica.port, 3)) as wire:
         wire.call(b"CLIENT", b"TRACKING", b"ON")
         wire.call(b"GET", b"a")
         replica.client.replicaof("127.0.0.1", primary.port)
         replica.until_in_sync()
-        assert wire.read() == Tree(">", [Tree("$", b"invalidate"), Tree("_", b"")])
+        assert wire.read() == ReplyTree(">", [ReplyTree("$", b"invalidate"), ReplyTree("_", b"")])
         wire.call(b"GET", b"a")
         primary.client.set("a", 1)
-        assert wire.read() == _invalid(b"a")
+        assert wire.read() == _make_invalidation(b"a")
 
 
 # Drawn stories --------------------------------------------------------------------------------------------------------
@@ -238,7 +238,7 @@ _MODES = (
 )  # fmt: skip
 
 
-def _drawn(chance: random.Random) -> str:
+def _generate_scenario(chance: random.Random) -> str:
     """A story of clients that cache, read and write. One caches all along: with the last one ours forgets what was read."""
     lines = ["P2: SUBSCRIBE __redis__:invalidate", "Q3: PING", "K3: CLIENT TRACKING ON"]
     for _ in range(60):
@@ -263,6 +263,6 @@ def _drawn(chance: random.Random) -> str:
 
 @pytest.mark.parametrize("kind", ["redis", "valkey"])
 @pytest.mark.parametrize("number", range(EXAMPLES // 8))
-def test_drawn_story(servers: Servers, ours: ServerProcess, number: int, kind: str) -> None:
-    story = _drawn(random.Random(f"{SEED} {number}"))
-    tell(story, kind, Room(servers.server(kind).port), Room(ours.port), ())
+def test_drawn_story(servers: ReferenceServers, ours: ServerProcess, number: int, kind: str) -> None:
+    story = _generate_scenario(random.Random(f"{SEED} {number}"))
+    check_scenario(story, kind, ClientGroup(servers.get_server(kind).port), ClientGroup(ours.port), ())

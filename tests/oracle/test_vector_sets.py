@@ -11,20 +11,20 @@ from hashslot.node.commands.vector_sets import commands as vectors
 from hashslot.node.engine.choice import NATIVE
 from hashslot.node.persistence.payload import restore
 from hashslot.node.types.vector_set import VectorSet
-from tests.oracle.command_metadata import told
-from tests.oracle.conftest import Servers
-from tests.oracle.oracle import SEED, Judge
-from tests.oracle.replies import Tree
-from tests.oracle.test_redis_8 import check, redis8
+from tests.oracle.command_metadata import fetch_metadata
+from tests.oracle.conftest import ReferenceServers
+from tests.oracle.oracle import SEED, Oracle
+from tests.oracle.replies import ReplyTree
+from tests.oracle.test_redis_8 import check_replies, redis8
 
 __all__ = ["redis8"]
 
 
 @pytest.mark.parametrize("name", [one.name for one in vectors.group.commands])
-def test_facts(servers: Servers, name: str) -> None:
+def test_facts(servers: ReferenceServers, name: str) -> None:
     """Redis says less of a module's commands than of its own, so only this."""
     facts, ours = (
-        told(servers.wire("redis8", 3), name.upper()),
+        fetch_metadata(servers.get_connection("redis8", 3), name.upper()),
         next(one for one in vectors.group.commands if one.name == name),
     )
     assert facts is not None
@@ -168,9 +168,9 @@ ALL = r"""
 
 
 @pytest.mark.skipif(not NATIVE, reason="scores differ in their last digit")
-def test_replies(redis8: Judge) -> None:
+def test_replies(redis8: Oracle) -> None:
     redis8.ours.client.protocol = redis8.protocol
-    check(redis8, ALL)
+    check_replies(redis8, ALL)
 
 
 ATTRIBUTES = (
@@ -190,19 +190,19 @@ FILTERS = r"""
 """
 
 
-def test_filters(redis8: Judge) -> None:
-    check(redis8, f'VADD k VALUES 2 1 0 a SETATTR "{ATTRIBUTES}"')
+def test_filters(redis8: Oracle) -> None:
+    check_replies(redis8, f'VADD k VALUES 2 1 0 a SETATTR "{ATTRIBUTES}"')
     for condition in (one.strip() for line in FILTERS.splitlines() for one in line.split(" | ") if one.strip()):
         redis8.check("VSIM", "k", "ELE", "a", "FILTER", condition.replace("\\\\", "\\"))
 
 
 @pytest.mark.parametrize("kind", ["Q8", "NOQUANT", "BIN"])
-def test_values_go_both_ways(servers: Servers, redis8: Judge, kind: str) -> None:
+def test_values_go_both_ways(servers: ReferenceServers, redis8: Oracle, kind: str) -> None:
     """What either saved is searched by the other with the same result."""
     if redis8.protocol == 3:
         pytest.skip("the same payloads")
     draw = random.Random(SEED)
-    wire = servers.wire("redis8", 2)
+    wire = servers.get_connection("redis8", 2)
     ours = redis8.ours
     for at in range(300):
         floats = array("f", [draw.uniform(-1, 1) for _ in range(24)]).tobytes()
@@ -215,7 +215,7 @@ def test_values_go_both_ways(servers: Servers, redis8: Judge, kind: str) -> None
     payload = wire.call(b"DUMP", b"theirs").value
     assert isinstance(restore(payload), VectorSet)
     ours.run("RESTORE", "theirs", 0, payload)
-    assert wire.call(b"RESTORE", b"ours", b"0", ours.run("DUMP", "ours")) == Tree("+", b"OK")
+    assert wire.call(b"RESTORE", b"ours", b"0", ours.run("DUMP", "ours")) == ReplyTree("+", b"OK")
     for key in ("theirs", "ours"):
         for at in range(1, 300, 50):
             for more in ([], ["FILTER", ".at > 100"]):

@@ -28,9 +28,9 @@ from typing import IO, Any, Literal, Self
 
 import pytest
 
-Kind = Literal["error", "full", "short", "crash"]
-KINDS: tuple[Kind, ...] = ("error", "full", "short", "crash")
-_ONLY_WRITES: tuple[Kind, ...] = ("full", "short")
+FaultKind = Literal["error", "full", "short", "crash"]
+KINDS: tuple[FaultKind, ...] = ("error", "full", "short", "crash")
+_ONLY_WRITES: tuple[FaultKind, ...] = ("full", "short")
 _CALLS = ("open", "write", "fsync", "fdatasync", "ftruncate", "truncate")
 _CALLS += ("replace", "rename", "unlink", "remove", "mkdir", "rmdir", "link")
 _CHANGES = os.O_WRONLY | os.O_RDWR
@@ -41,7 +41,7 @@ class Crash(BaseException):
 
 
 @dataclass
-class _Forced:
+class _DurableState:
     """What is on the disk for certain. data: by inode. names: by folder, the inode that each name leads to."""
 
     data: dict[int, bytes] = field(default_factory=dict)
@@ -54,33 +54,33 @@ class FaultyDisk:
     lasting: every later call of that name fails too, until `heal`.
     """
 
-    def __init__(self, folder: Path, at: int = -1, kind: Kind = "error", *, lasting: bool = False) -> None:
-        self.folder = folder
-        self.at, self.kind, self.lasting = at, kind, lasting
+    def __init__(self, folder: Path, at: int = -1, kind: FaultKind = "error", *, persistent: bool = False) -> None:
+        self.directory = folder
+        self.at, self.kind, self.persistent = at, kind, persistent
         self.calls: list[str] = []
         """What was called, in order: the names of system calls."""
         self.crashed = False
         self._broken = ""
         self._handles: set[int] = set()
-        self._kept: list[IO[bytes]] = []
+        self._synced_files: list[IO[bytes]] = []
         """Every file that was forced, open, so that no other one gets its inode."""
-        self._forced = _Forced()
+        self._durable = _DurableState()
         self._real = {name: getattr(os, name) for name in _CALLS}
         self._real_open = io.open
         self._patch = pytest.MonkeyPatch()
 
     def __enter__(self) -> Self:
-        for path in [self.folder, *self.folder.rglob("*")]:
-            self._force(path)
+        for path in [self.directory, *self.directory.rglob("*")]:
+            self._mark_durable(path)
         for name in _CALLS:
-            self._patch.setattr(os, name, self._replacement(name))
+            self._patch.setattr(os, name, self._make_replacement(name))
         self._patch.setattr(io, "open", self._open)
         self._patch.setattr(builtins, "open", self._open)
         return self
 
     def __exit__(self, *_: object) -> None:
         self._patch.undo()
-        for file in self._kept:
+        for file in self._synced_files:
             file.close()
 
     def heal(self) -> None:
@@ -89,16 +89,16 @@ class FaultyDisk:
 
     # Calls ----------------------------------------------------------------------------------------------------------
 
-    def _is_ours(self, first: Any) -> bool:
+    def _is_watched(self, first: Any) -> bool:
         if isinstance(first, int):
             return first in self._handles
-        return Path(os.fsdecode(first)).absolute().is_relative_to(self.folder)
+        return Path(os.fsdecode(first)).absolute().is_relative_to(self.directory)
 
-    def _replacement(self, name: str) -> Callable[..., Any]:
+    def _make_replacement(self, name: str) -> Callable[..., Any]:
         real = self._real[name]
 
         def called(first: Any, *more: Any, **options: Any) -> Any:
-            if not self._is_ours(first):
+            if not self._is_watched(first):
                 return real(first, *more, **options)
             if name == "open" and not (more and more[0] & _CHANGES):
                 if self.crashed:
@@ -107,20 +107,20 @@ class FaultyDisk:
                 self._handles.add(handle)
                 return handle
             data = more[0] if name == "write" else b""
-            size = self._pass(name, len(data))
+            size = self._inject_fault(name, len(data))
             if name == "write":
-                return self._wrote(real(first, data[:size]), len(data))
+                return self._after_write(real(first, data[:size]), len(data))
             found = None if "sync" in name else real(first, *more, **options)  # `left` knows what was forced.
             if name == "open":
                 self._handles.add(found)
             elif name in ("fsync", "fdatasync"):
-                for path in self._paths_of(first):
-                    self._force(path)
+                for path in self._find_paths(first):
+                    self._mark_durable(path)
             return found
 
         return called
 
-    def _pass(self, name: str, size: int = 0) -> int:
+    def _inject_fault(self, name: str, size: int = 0) -> int:
         """One more call. How many bytes of a write are taken; what ends it in another way is raised."""
         if self.crashed:
             raise Crash
@@ -130,36 +130,36 @@ class FaultyDisk:
             return size
         if self.kind == "crash":
             if name != "write":
-                self._die()
+                self._crash()
             return size // 2
-        if self.lasting:
+        if self.persistent:
             self._broken = name
         if self.kind == "error":
             raise OSError(errno.EIO, os.strerror(errno.EIO))
         return (size + 1) // 2 if self.kind == "short" else size // 2
 
-    def _wrote(self, done: int, asked: int) -> int:
+    def _after_write(self, done: int, asked: int) -> int:
         """A write took `done` bytes of what was asked."""
         if done < asked:
             if self.kind == "crash":
-                self._die()
+                self._crash()
             if self.kind == "full":
                 raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
         return done
 
-    def _die(self) -> None:
+    def _crash(self) -> None:
         self.crashed = True
         raise Crash
 
     def _open(self, file: Any, mode: str = "r", buffering: int = -1, *texts: Any, **options: Any) -> IO[Any]:
         """`open`: what is written to our files goes through `_Raw`."""
         changes = any(letter in mode for letter in "wax+")
-        ours = file in self._handles if isinstance(file, int) else self._is_ours(file)
+        ours = file in self._handles if isinstance(file, int) else self._is_watched(file)
         if not ours or not changes:
             return self._real_open(file, mode, buffering, *texts, **options)
         if not isinstance(file, int):
-            self._pass("open")
-        raw = _Raw(self, file, mode.replace("b", "").replace("t", ""), options.pop("closefd", True))
+            self._inject_fault("open")
+        raw = _FaultyRawFile(self, file, mode.replace("b", "").replace("t", ""), options.pop("closefd", True))
         self._handles.add(raw.fileno())
         if buffering == 0:
             return raw  # type: ignore[return-value]
@@ -169,49 +169,49 @@ class FaultyDisk:
     def write(self, take: Callable[[memoryview], int], data: Any) -> int:
         """A write of a file object."""
         view = memoryview(data).cast("B")
-        return self._wrote(take(view[: self._pass("write", len(view))]), len(view))
+        return self._after_write(take(view[: self._inject_fault("write", len(view))]), len(view))
 
     def truncate(self) -> None:
         """A file object is about to be cut."""
-        self._pass("ftruncate")
+        self._inject_fault("ftruncate")
 
     # What lasts -----------------------------------------------------------------------------------------------------
 
-    def _paths_of(self, handle: int) -> list[Path]:
+    def _find_paths(self, handle: int) -> list[Path]:
         """Where an open file is: nowhere when it was removed."""
         wanted = os.fstat(handle).st_ino
-        return [path for path in [self.folder, *self.folder.rglob("*")] if path.lstat().st_ino == wanted]
+        return [path for path in [self.directory, *self.directory.rglob("*")] if path.lstat().st_ino == wanted]
 
-    def _force(self, path: Path) -> None:
+    def _mark_durable(self, path: Path) -> None:
         status = path.lstat()
         if stat.S_ISDIR(status.st_mode):
-            self._forced.names[path] = {one.name: one.lstat().st_ino for one in path.iterdir()}
+            self._durable.names[path] = {one.name: one.lstat().st_ino for one in path.iterdir()}
         elif stat.S_ISREG(status.st_mode):
-            if status.st_ino not in self._forced.data:
-                self._kept.append(self._real_open(path, "rb"))
+            if status.st_ino not in self._durable.data:
+                self._synced_files.append(self._real_open(path, "rb"))
             with self._real_open(path, "rb") as file:
-                self._forced.data[status.st_ino] = file.read()
+                self._durable.data[status.st_ino] = file.read()
 
-    def left(self, names_last: bool) -> dict[Path, bytes]:
+    def files_after_power_loss(self, names_last: bool) -> dict[Path, bytes]:
         """The files after a loss of power, of whose bytes only what was forced is there. names_last: names are as they were
         given last, and not as they were when their folder was forced."""
         found: dict[Path, bytes] = {}
-        folders = [self.folder]
+        folders = [self.directory]
         for folder in folders:
             names = {one.name: one.lstat().st_ino for one in folder.iterdir()} if folder.exists() else {}
             if not names_last or not folder.exists():
-                names = self._forced.names.get(folder, {})
+                names = self._durable.names.get(folder, {})
             for name, inode in names.items():
-                if inode in self._forced.data:
-                    found[folder / name] = self._forced.data[inode]
-                elif folder / name in self._forced.names or (folder / name).is_dir():
+                if inode in self._durable.data:
+                    found[folder / name] = self._durable.data[inode]
+                elif folder / name in self._durable.names or (folder / name).is_dir():
                     folders.append(folder / name)
                 else:
                     found[folder / name] = b""
         return found
 
 
-class _Raw(io.FileIO):
+class _FaultyRawFile(io.FileIO):
     """A file that is written without a buffer, through the disk that may fail."""
 
     def __init__(self, disk: FaultyDisk, file: Any, mode: str, closefd: bool) -> None:
@@ -219,7 +219,7 @@ class _Raw(io.FileIO):
         super().__init__(file, mode, closefd)
 
     def write(self, data: Any) -> int:
-        return self._disk.write(lambda view: super(_Raw, self).write(view) or 0, data)
+        return self._disk.write(lambda view: super(_FaultyRawFile, self).write(view) or 0, data)
 
     def truncate(self, size: int | None = None) -> int:
         self._disk.truncate()
@@ -230,7 +230,7 @@ class _Raw(io.FileIO):
 
 
 @dataclass
-class Case:
+class FaultCase:
     """One run with one fault. notes: whatever the scenario noted before it ended."""
 
     disk: FaultyDisk
@@ -238,14 +238,14 @@ class Case:
     call: str
     """Which call failed: its number, its name, and how."""
 
-    def left(self) -> Iterator[tuple[str, Path]]:
+    def directories_after_restart(self) -> Iterator[tuple[str, Path]]:
         """Folders as a restart would find them, each with a name for messages. After an error the process lives, and may be
         killed or lose its power later: so these are looked at for every kind of fault."""
-        folder = self.disk.folder
+        folder = self.disk.directory
         for name, names_last in (("power lost", False), ("power lost, names kept", True)):
             other = folder.with_name(f"{folder.name}-{'names' if names_last else 'power'}")
             other.mkdir()
-            for path, data in self.disk.left(names_last).items():
+            for path, data in self.disk.files_after_power_loss(names_last).items():
                 place = other / path.relative_to(folder)
                 place.parent.mkdir(parents=True, exist_ok=True)
                 place.write_bytes(data)
@@ -259,16 +259,16 @@ def every_fault(
     scenario: Callable[[FaultyDisk, Any], None],
     new_notes: Callable[[], Any],
     *,
-    lasting: bool = False,
+    persistent: bool = False,
     before: Path | None = None,
-) -> Iterator[Case]:
+) -> Iterator[FaultCase]:
     """Run a scenario once for each call that it makes to its disk and each way in which that can fail.
 
     scenario(disk, notes): works below `disk.folder`, and notes what it was told. A fault may end it with Crash, and with no
     other exception. new_notes: makes the notes of one run. before: the folder is a copy of this one; else it is empty.
     """
     folder = place / "whole"
-    _begin(folder, before)
+    _prepare_directory(folder, before)
     with FaultyDisk(folder) as disk:
         scenario(disk, new_notes())
     calls = disk.calls
@@ -278,19 +278,19 @@ def every_fault(
             if kind in _ONLY_WRITES and name != "write":
                 continue
             folder = place / f"{number}-{kind}"
-            _begin(folder, before)
+            _prepare_directory(folder, before)
             notes = new_notes()
-            with FaultyDisk(folder, number, kind, lasting=lasting) as disk:
+            with FaultyDisk(folder, number, kind, persistent=persistent) as disk:
                 try:
                     scenario(disk, notes)
                 except Crash:
                     assert disk.crashed
             assert disk.calls[number] == name, "the scenario does not do the same each time"
-            yield Case(disk, notes, f"call {number} ({name}): {kind}")
+            yield FaultCase(disk, notes, f"call {number} ({name}): {kind}")
             shutil.rmtree(folder)
 
 
-def _begin(folder: Path, before: Path | None) -> None:
+def _prepare_directory(folder: Path, before: Path | None) -> None:
     if before is None:
         folder.mkdir()
     else:

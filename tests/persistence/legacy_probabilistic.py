@@ -5,7 +5,7 @@ from __future__ import annotations
 
 from base64 import b85decode
 
-OLD: dict[str, tuple[bytes, list[str]]] = {
+LEGACY_PAYLOADS: dict[str, tuple[bytes, list[str]]] = {
     "MBbloom--": (
         b85decode(
             "2Z1ma<)Vqc`TzyPJwROsNK-;aF#-U90Kf+T6o3xk00#+s6s||%dUQVk0U#70000Oe0{|!>13&-(9zX;j0DvO_WIw<}00|%y1t8#+h4"

@@ -28,7 +28,7 @@ _MODULES = [
 ]  # fmt: skip
 
 
-def _made(config: dict[str, str]) -> list[bytes]:
+def _dump_all_types(config: dict[str, str]) -> list[bytes]:
     """Payloads of every type as a node with these settings writes them."""
     node = Harness(settings=config)
     words = [b"a", b"12", b"-70000", b"x" * 30, b"y" * 100, b"", b"9223372036854775807", noise(70), b"z" * 5000]
@@ -69,7 +69,7 @@ def _made(config: dict[str, str]) -> list[bytes]:
     return found
 
 
-def made() -> list[bytes]:
+def build_payloads() -> list[bytes]:
     """All types in every encoding, those included that no server writes any more, without footers."""
     large = {
         "hash-max-listpack-entries": "2", "zset-max-listpack-entries": "2", "set-max-intset-entries": "2",
@@ -79,13 +79,13 @@ def made() -> list[bytes]:
     items = [b"a", b"12", b"-70000", b"x" * 70, b"300", b"f"]
     numbers = [b"a", b"1", b"b", b"2.5"]
     listed = ziplist(items)
-    old = [b"\x0a" + _text(listed), b"\x0e\x02" + _text(listed) * 2, b"\x0d" + _text(listed)]
-    old += [b"\x0c" + _text(ziplist(numbers))]
-    old += [b"\x09" + _text(zipmap({b"a": b"1", b"b": b"2" * 60})), b"\x01\x02\x01a\xc0\x07", b"\x03\x01\x01a\x032.5"]
-    return [one[:-10] for one in _made({}) + _made(large)] + old
+    old = [b"\x0a" + _encode_long_string(listed), b"\x0e\x02" + _encode_long_string(listed) * 2, b"\x0d" + _encode_long_string(listed)]
+    old += [b"\x0c" + _encode_long_string(ziplist(numbers))]
+    old += [b"\x09" + _encode_long_string(zipmap({b"a": b"1", b"b": b"2" * 60})), b"\x01\x02\x01a\xc0\x07", b"\x03\x01\x01a\x032.5"]
+    return [one[:-10] for one in _dump_all_types({}) + _dump_all_types(large)] + old
 
 
-def _text(data: bytes) -> bytes:
+def _encode_long_string(data: bytes) -> bytes:
     return b"\x80" + len(data).to_bytes(4, "big") + data
 
 
@@ -99,4 +99,4 @@ def payloads() -> list[bytes]:
 
 
 if __name__ == "__main__":
-    sys.stdout.buffer.write(pickle.dumps(made()))
+    sys.stdout.buffer.write(pickle.dumps(build_payloads()))

@@ -11,11 +11,11 @@ from hashslot.node.engine.choice import NATIVE
 from hashslot.node.persistence.options import SaveOptions
 from hashslot.node.persistence.payload import dump
 from hashslot.node.persistence.rdb import RdbReader
-from hashslot.node.persistence.records import Key
-from hashslot.node.persistence.snapshot import SnapshotWalk
+from hashslot.node.persistence.records import KeyRecord
+from hashslot.node.persistence.snapshot import IncrementalSnapshot
 from hashslot.node.types.hash import Hash
 from hashslot.node.types.set import Set
-from tests.engine.socketless import Stage, Transport
+from tests.engine.socketless import ClientTransport, SocketlessServer
 
 if NATIVE:
     from hashslot.node.engine.native import core
@@ -55,24 +55,24 @@ CASES: dict[str, tuple[list[str], list[str]]] = {
 def content(value: Any) -> object:
     """What is in a value, in an order that does not depend on when it came."""
     if isinstance(value, Hash):
-        return dict(value.lookup().items())
+        return dict(value.as_mapping().items())
     return set(value.members()) if isinstance(value, Set) else dump(value, OPTIONS)
 
 
-def run(client: Transport, requests: list[str]) -> None:
+def run(client: ClientTransport, requests: list[str]) -> None:
     for request in requests:
-        client.protocol.data_received(resp.request([word.encode() for word in request.split()]))
+        client.protocol.data_received(resp.encode_request([word.encode() for word in request.split()]))
         assert client.take()[:1] in (b":", b"$", b"+", b"*")
 
 
 @pytest.mark.parametrize("what", CASES)
 def test_it_is_written_as_it_was(what: str) -> None:
-    stage = Stage(None, 1_000)
-    client, (making, changes) = Transport(stage), CASES[what]
+    stage = SocketlessServer(None, 1_000)
+    client, (making, changes) = ClientTransport(stage), CASES[what]
     run(client, making)
     database = stage.node.databases[0]
-    before = content(database.keys_of(b"k")[b"k"])
-    walk = SnapshotWalk([database], OPTIONS)
+    before = content(database.get_mapping(b"k")[b"k"])
+    walk = IncrementalSnapshot([database], OPTIONS)
     data = walk.step(1, 1)
     while len(data) < 100 and not walk.finished:
         data += walk.step(1, 1)
@@ -81,17 +81,17 @@ def test_it_is_written_as_it_was(what: str) -> None:
     while not walk.finished:
         data += walk.step(100, 10_000)
     reader = RdbReader()
-    [key] = [record for record in reader.feed(data) if isinstance(record, Key)]
+    [key] = [record for record in reader.feed(data) if isinstance(record, KeyRecord)]
     reader.close()
     assert content(key.value) == before
-    assert content(database.keys_of(b"k")[b"k"]) != before
+    assert content(database.get_mapping(b"k")[b"k"]) != before
 
 
 @pytest.mark.skipif(not NATIVE, reason="it is about tables of the native engine")
 def test_a_table_is_read_by_three_at_a_time_and_by_nobody_who_has_gone() -> None:
-    fields = core.Fields({b"%d" % at: b"old" for at in range(1000)})
-    walks = [core.FieldsWalk.begin(fields, bool(at)) for at in range(3)]
-    assert core.FieldsWalk.begin(fields, True) is None
+    fields = core.FieldTable({b"%d" % at: b"old" for at in range(1000)})
+    walks = [core.FieldTableSnapshot.begin(fields, bool(at)) for at in range(3)]
+    assert core.FieldTableSnapshot.begin(fields, True) is None
     found = [walk.take(10 * at) for at, walk in enumerate(walks) if walk is not None]
     for at in range(0, 1000, 2):
         fields[b"%d" % at] = b"new" * (at % 3)
@@ -105,10 +105,10 @@ def test_a_table_is_read_by_three_at_a_time_and_by_nobody_who_has_gone() -> None
     assert [dict(some) for some in found[1:]] == [dict.fromkeys(found[0], b"old")] * 2
     assert [len(some) for some in found] == [1000] * 3
     for _ in range(5):
-        walk = core.FieldsWalk.begin(fields, False)
+        walk = core.FieldTableSnapshot.begin(fields, False)
         assert walk is not None and len(walk.take(2000)) == 1000 and not walk.take(1)
     for _ in range(3):
-        walk = core.FieldsWalk.begin(fields, False)
+        walk = core.FieldTableSnapshot.begin(fields, False)
         assert walk is not None and walk.take(1)
         del walk
-    assert core.FieldsWalk.begin(fields, False) is None, "marks that were left half way are not used again"
+    assert core.FieldTableSnapshot.begin(fields, False) is None, "marks that were left half way are not used again"

@@ -14,10 +14,10 @@ from hashslot.node.persistence import snapshot
 from hashslot.node.persistence.encodings import json as json_encoding
 from hashslot.node.persistence.encodings import streams
 from hashslot.node.persistence.options import SaveOptions
-from hashslot.node.persistence.payload import dump, dump_pieces, restore
+from hashslot.node.persistence.payload import dump, dump_chunks, restore
 from hashslot.node.persistence.rdb import RdbReader
-from hashslot.node.persistence.records import Key
-from hashslot.node.persistence.snapshot import SnapshotWalk
+from hashslot.node.persistence.records import KeyRecord
+from hashslot.node.persistence.snapshot import IncrementalSnapshot
 from hashslot.node.types import json as json_types
 from tests.commands.harness import Harness
 
@@ -28,7 +28,7 @@ DOCUMENT = {
 }
 
 
-def a_stream() -> tuple[Harness, Any]:
+def make_stream() -> tuple[Harness, Any]:
     node = Harness(settings={"stream-node-max-entries": "10"})
     for number in range(1, 300):
         node.run("XADD", "k", f"{number}-1", "f", f"value {number}")
@@ -38,29 +38,29 @@ def a_stream() -> tuple[Harness, Any]:
     return node, node.node.databases[0].slots[0][b"k"]
 
 
-def a_document() -> tuple[Harness, Any]:
+def make_document() -> tuple[Harness, Any]:
     node = Harness()
     node.run("JSON.SET", "k", "$", orjson.dumps(DOCUMENT))
     return node, node.node.databases[0].slots[0][b"k"]
 
 
-def loaded(data: bytes) -> Any:
+def load_single_value(data: bytes) -> Any:
     """The one value in an RDB."""
     reader = RdbReader()
     records = reader.feed(data)
     reader.close()
-    (value,) = [record.value for record in records if isinstance(record, Key)]
+    (value,) = [record.value for record in records if isinstance(record, KeyRecord)]
     return value
 
 
 CHANGES: dict[str, tuple[Callable[[], tuple[Harness, Any]], list[tuple[object, ...]], tuple[object, ...]]] = {
     "stream": (
-        a_stream,
+        make_stream,
         [("XADD", "k", "*", "f", "new"), ("XDEL", "k", "250-1"), ("XTRIM", "k", "MAXLEN", "20"), ("XACK", "k", "g", "3-1")],
         ("XRANGE", "k", "-", "+"),
     ),
     "document": (
-        a_document, [("JSON.SET", "k", "$.last", "1"), ("JSON.DEL", "k", "$.numbers"), ("JSON.SET", "k", "$", "[]")],
+        make_document, [("JSON.SET", "k", "$.last", "1"), ("JSON.DEL", "k", "$.numbers"), ("JSON.SET", "k", "$", "[]")],
         ("JSON.GET", "k"),
     ),
 }
@@ -69,9 +69,9 @@ CHANGES: dict[str, tuple[Callable[[], tuple[Harness, Any]], list[tuple[object, .
 @pytest.fixture(autouse=True)
 def small_pieces() -> Any:
     with (
-        patch.object(json_types, "_PIECE_VALUES", 7), patch.object(json_encoding, "_PLAIN_VALUES", 10),
-        patch.object(json_encoding, "_HELD_BYTES", 500), patch.object(snapshot, "_BIG", 30),
-        patch.object(streams, "_PIECE_BYTES", 300),
+        patch.object(json_types, "_CHUNK_VALUES", 7), patch.object(json_encoding, "_PLAIN_VALUES", 10),
+        patch.object(json_encoding, "_HELD_BYTES", 500), patch.object(snapshot, "_LARGE_ELEMENTS", 30),
+        patch.object(streams, "_CHUNK_BYTES", 300),
     ):
         yield
 
@@ -85,7 +85,7 @@ def test_what_changes_in_the_middle_is_written_as_it_was(what: str, steps: int) 
     if steps > 1000:
         changes = []
     database: Database = node.node.databases[0]
-    walk = SnapshotWalk([database], OPTIONS)
+    walk = IncrementalSnapshot([database], OPTIONS)
     data = b""
     sizes: list[int] = []
     while len(sizes) < steps and not walk.finished:
@@ -97,7 +97,7 @@ def test_what_changes_in_the_middle_is_written_as_it_was(what: str, steps: int) 
     while not walk.finished:
         sizes.append(len(part := walk.step(1, 1)))
         data += part
-    assert dump(loaded(data), OPTIONS) == before
+    assert dump(load_single_value(data), OPTIONS) == before
     assert len(sizes) > 10 and max(sizes) < 3000
 
 
@@ -105,10 +105,10 @@ def test_what_changes_in_the_middle_is_written_as_it_was(what: str, steps: int) 
 def test_a_payload_in_pieces_is_the_value(what: str) -> None:
     """What MIGRATE sends; a document's text is not compressed there."""
     _, value = CHANGES[what][0]()
-    assert dump(restore(b"".join(dump_pieces(value, OPTIONS))), OPTIONS) == dump(value, OPTIONS)
+    assert dump(restore(b"".join(dump_chunks(value, OPTIONS))), OPTIONS) == dump(value, OPTIONS)
 
 
 def test_the_text_of_a_document_in_pieces_is_its_text() -> None:
-    _, value = a_document()
-    pieces = list(json_types.text_pieces(value.root))
-    assert b"".join(pieces) == json_types.to_text(value.root) and len(pieces) > 100
+    _, value = make_document()
+    pieces = list(json_types.serialize_chunks(value.root))
+    assert b"".join(pieces) == json_types.serialize(value.root) and len(pieces) > 100

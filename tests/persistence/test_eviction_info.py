@@ -8,18 +8,18 @@ from pathlib import Path
 import pytest
 
 from hashslot.node.persistence.rdb import RdbReader
-from hashslot.node.persistence.records import Key
+from hashslot.node.persistence.records import KeyRecord
 from tests.commands.harness import Harness
 from tests.servers import start
 
 MINUTE_MS = 60_000
 
 
-def filled(policy: str, folder: Path) -> Harness:
+def make_filled_node(policy: str, folder: Path) -> Harness:
     """A node with a string, a big list and a key with a deadline, used one after the other."""
     redis = Harness(settings={"maxmemory-policy": policy, "dir": str(folder), "save": ""})
     redis.node.set_time(time.time_ns() // 1_000_000 - 10 * MINUTE_MS)
-    redis.node.access.tick()
+    redis.node.key_access.tick()
     redis.run("SET", "text", "x")
     redis.run("RPUSH", "list", *range(6000))
     redis.advance(5 * MINUTE_MS)
@@ -27,38 +27,38 @@ def filled(policy: str, folder: Path) -> Harness:
     for _ in range(100):
         redis.run("GET", "text") if policy.endswith("lfu") else None
     redis.advance(5 * MINUTE_MS)
-    redis.node.access.tick()
+    redis.node.key_access.tick()
     return redis
 
 
-def keys_in(path: Path) -> dict[bytes, Key]:
-    return {record.key: record for record in RdbReader().feed(path.read_bytes()) if type(record) is Key}
+def read_key_records(path: Path) -> dict[bytes, KeyRecord]:
+    return {record.key: record for record in RdbReader().feed(path.read_bytes()) if type(record) is KeyRecord}
 
 
 def test_idle_times_are_written_and_read(tmp_path: Path) -> None:
-    redis = filled("allkeys-lru", tmp_path)
+    redis = make_filled_node("allkeys-lru", tmp_path)
     assert redis.run("SAVE") == "OK"
-    found = keys_in(tmp_path / "dump.rdb")
+    found = read_key_records(tmp_path / "dump.rdb")
     assert {key: record.idle_s for key, record in found.items()} == {b"text": 600, b"list": 600, b"due": 300}
     assert all(record.freq is None for record in found.values())
     again = Harness(settings={"maxmemory-policy": "allkeys-lru"})
     again.node.set_time(redis.node.now_ms)
     for record in found.values():
-        again.node.access.store(again.node.databases[0], record)
+        again.node.key_access.store_loaded_key(again.node.databases[0], record)
     assert [again.run("OBJECT", "IDLETIME", key) for key in ("text", "list", "due")] == [600, 600, 300]
 
 
 def test_without_such_a_policy_there_are_none(tmp_path: Path) -> None:
-    redis = filled("noeviction", tmp_path)
+    redis = make_filled_node("noeviction", tmp_path)
     assert redis.run("SAVE") == "OK"
-    assert all(record.idle_s is None and record.freq is None for record in keys_in(tmp_path / "dump.rdb").values())
+    assert all(record.idle_s is None and record.freq is None for record in read_key_records(tmp_path / "dump.rdb").values())
 
 
 @pytest.mark.real
 @pytest.mark.parametrize("policy", ["allkeys-lru", "allkeys-lfu"])
 def test_a_real_server_reads_ours_and_we_its(tmp_path: Path, policy: str) -> None:
     ask = ("OBJECT", "IDLETIME" if policy.endswith("lru") else "FREQ")
-    redis = filled(policy, tmp_path)
+    redis = make_filled_node(policy, tmp_path)
     ours = [redis.run(*ask, key) for key in ("text", "list", "due")]
     redis.run("SAVE")
     options = ("--maxmemory-policy", policy, "--dbfilename", "dump.rdb")

@@ -13,9 +13,9 @@ from hashslot.cluster.nodes_conf import format_nodes_conf, parse_nodes_conf
 from hashslot.node.engine.errors import CommandError
 from hashslot.node.persistence.files import write_atomically
 from hashslot.node.persistence.snapshot_file import SnapshotFile
-from tests.commands.harness import START_MS, lone_cluster
-from tests.persistence.faults import Case, Crash, FaultyDisk, every_fault
-from tests.persistence.test_rdb_files import info, let_it_save, saving_node
+from tests.commands.harness import START_MS, make_single_node_cluster
+from tests.persistence.faults import Crash, FaultCase, FaultyDisk, every_fault
+from tests.persistence.test_rdb_files import info, saving_node, wait_for_save
 from tests.replication.world import World, load
 
 pytestmark = pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning")
@@ -25,7 +25,7 @@ CONTENTS = [{b"k%d" % number: b"%d of %d" % (number, version) for number in rang
 
 
 @dataclass
-class Notes:
+class SaveProgress:
     """acknowledged: the newest version of CONTENTS that was said to be on disk, -1 for none; tried: the last one."""
 
     acknowledged: int = -1
@@ -33,15 +33,15 @@ class Notes:
     refused: list[str] = field(default_factory=list)
 
 
-def loaded(folder: Path) -> dict[bytes, Any]:
+def load_dataset(folder: Path) -> dict[bytes, Any]:
     """What a node that starts in this folder has."""
     return {key: value for (_, key), (value, _) in load(folder / "dump.rdb").content().items()}
 
 
-def save_some(disk: FaultyDisk, notes: Notes) -> None:
+def save_versions(disk: FaultyDisk, notes: SaveProgress) -> None:
     """SAVE and BGSAVE in turn, each of more data. What can not be saved is tried again when the disk is well."""
     world = World()
-    member = saving_node(world, disk.folder, "3600", "1")
+    member = saving_node(world, disk.directory, "3600", "1")
     for version, content in enumerate(CONTENTS):
         for key, value in content.items():
             member.run("SET", key, value)
@@ -49,7 +49,7 @@ def save_some(disk: FaultyDisk, notes: Notes) -> None:
         for _ in range(2):
             if version % 2:
                 member.run("BGSAVE")
-                let_it_save(world, member)
+                wait_for_save(world, member)
             else:
                 try:
                     member.run("SAVE")
@@ -65,50 +65,50 @@ def save_some(disk: FaultyDisk, notes: Notes) -> None:
         assert member.run("SET", "k0", content[b"k0"]) == "OK"
 
 
-def assert_whole(case: Case) -> None:
+def assert_snapshot_intact(case: FaultCase) -> None:
     """Of a snapshot: the version that was acknowledged, or the one that was being written when the process ended."""
-    notes: Notes = case.notes
-    for name, folder in case.left():
-        found = loaded(folder)
+    notes: SaveProgress = case.notes
+    for name, folder in case.directories_after_restart():
+        found = load_dataset(folder)
         allowed = [CONTENTS[at] if at >= 0 else {} for at in {notes.acknowledged, notes.tried}]
         assert found in allowed, f"{name}: {notes}, found {found}"
 
 
 def test_snapshots(tmp_path: Path) -> None:
     cases = 0
-    for case in every_fault(tmp_path, save_some, Notes, lasting=True):
+    for case in every_fault(tmp_path, save_versions, SaveProgress, persistent=True):
         cases += 1
-        assert_whole(case)
-        notes: Notes = case.notes
+        assert_snapshot_intact(case)
+        notes: SaveProgress = case.notes
         if not case.disk.crashed:
             assert notes.acknowledged == len(CONTENTS) - 1
             assert all(text.startswith("MISCONF") for text in notes.refused)
             assert bool(notes.refused) == (case.disk.kind != "short"), case.call
-            assert [path.name for path in case.disk.folder.iterdir()] == ["dump.rdb"], f"{case.call}: something is left"
+            assert [path.name for path in case.disk.directory.iterdir()] == ["dump.rdb"], f"{case.call}: something is left"
     assert cases > 40
 
 
 def test_nodes_conf(tmp_path: Path) -> None:
     """The first state, then one with another epoch. The caller goes on only when the file is there (`Bus.carry_out`)."""
-    cluster = lone_cluster()
+    cluster = make_single_node_cluster()
     states = [cluster.saved_state()]
     cluster.operations.bump_epoch(START_MS)
     states.append(cluster.saved_state())
     texts = [format_nodes_conf(state) for state in states]
     assert texts[0] != texts[1]
 
-    def save(disk: FaultyDisk, notes: Notes) -> None:
+    def save(disk: FaultyDisk, notes: SaveProgress) -> None:
         for version, text in enumerate(texts):
             notes.tried = version
             try:
-                write_atomically(disk.folder / "nodes.conf", text)
+                write_atomically(disk.directory / "nodes.conf", text)
             except OSError:
                 return
             notes.acknowledged = version
 
-    for case in every_fault(tmp_path, save, Notes):
-        notes: Notes = case.notes
-        for name, folder in case.left():
+    for case in every_fault(tmp_path, save, SaveProgress):
+        notes: SaveProgress = case.notes
+        for name, folder in case.directories_after_restart():
             path = folder / "nodes.conf"
             found = path.read_bytes() if path.exists() else b""
             allowed = [texts[at] if at >= 0 else b"" for at in {notes.acknowledged, notes.tried}]
@@ -120,20 +120,20 @@ def test_nodes_conf(tmp_path: Path) -> None:
 def test_the_disk_finds_what_is_written_carelessly(tmp_path: Path) -> None:
     """Without forcing the file, or its name, something is lost: the harness has to see that."""
 
-    def careless(disk: FaultyDisk, notes: Notes) -> None:
-        path = disk.folder / "file"
+    def careless(disk: FaultyDisk, notes: SaveProgress) -> None:
+        path = disk.directory / "file"
         for version in range(2):
             notes.tried = version
             with suppress(OSError):
-                (disk.folder / "new").write_bytes(b"version %d" % version)
-                (disk.folder / "new").replace(path)
+                (disk.directory / "new").write_bytes(b"version %d" % version)
+                (disk.directory / "new").replace(path)
                 notes.acknowledged = version
 
     found = {
         (name.split(", ", 1)[1], (folder / "file").read_bytes() if (folder / "file").exists() else None)
-        for case in every_fault(tmp_path, careless, Notes)
+        for case in every_fault(tmp_path, careless, SaveProgress)
         if case.disk.crashed
-        for name, folder in case.left()
+        for name, folder in case.directories_after_restart()
     }
     assert ("power lost, names kept", b"") in found, "a name without its bytes"
     assert ("power lost", None) in found, "acknowledged, and gone"
@@ -161,10 +161,10 @@ def test_what_a_thread_could_not_write_is_heard_of(tmp_path: Path) -> None:
     """However much still waits for it."""
     file = SnapshotFile(tmp_path / "dump.rdb")
     file._file.close()
-    file.write_soon(b"data")
+    file.write_in_background(b"data")
     assert file._thread is not None
     file._thread.join()
     with pytest.raises(ValueError, match="closed"):
-        print(file.behind)
-    file.drop()
+        print(file.unwritten_bytes)
+    file.abort()
     assert not list(tmp_path.iterdir())

@@ -7,9 +7,9 @@ import pytest
 from hashslot.node.persistence.errors import RdbError
 from hashslot.node.persistence.options import SaveOptions
 from hashslot.node.persistence.primitives import encode_length, encode_string
-from hashslot.node.persistence.rdb import KeyPieces, RdbReader, RdbWriter
-from hashslot.node.persistence.records import Key, SlotImport
-from hashslot.node.types.hash import FieldDeadlines, Hash
+from hashslot.node.persistence.rdb import KeyChunks, RdbReader, RdbWriter
+from hashslot.node.persistence.records import KeyRecord, SlotImport
+from hashslot.node.types.hash import FieldExpiries, Hash
 
 
 @pytest.mark.parametrize("fields", [1, 3, 5000])
@@ -17,24 +17,24 @@ def test_deadlines_of_fields_in_each_version(fields: int) -> None:
     """Whole and in pieces; versions before 12 have none."""
     names = [b"field%d" % number for number in range(fields)]
     value = Hash({name: b"value" * (at % 9) for at, name in enumerate(names)})
-    value.deadlines = FieldDeadlines({name: 4102444800000 + at for at, name in enumerate(names) if at % 2 == 0})
-    expected = dict(value.deadlines.by_field)
+    value.expiries = FieldExpiries({name: 4102444800000 + at for at, name in enumerate(names) if at % 2 == 0})
+    expected = dict(value.expiries.by_field)
     for version in (10, 11, 12, 80):
         writer = RdbWriter(SaveOptions(version=version))
-        writer.header()
-        writer.select(0)
-        writer.key(b"whole", value)
-        for piece in KeyPieces(b"pieces", value, None, writer.options):
-            writer.raw(piece)
+        writer.write_header()
+        writer.write_select(0)
+        writer.write_key(b"whole", value)
+        for piece in KeyChunks(b"pieces", value, None, writer.options):
+            writer.write_raw(piece)
         blob = writer.finish()
         assert blob.startswith(b"VALKEY080" if version == 80 else b"REDIS00%d" % version)
         reader = RdbReader()
-        read = [record.value for record in reader.feed(blob) if isinstance(record, Key)]
+        read = [record.value for record in reader.feed(blob) if isinstance(record, KeyRecord)]
         reader.close()
         assert len(read) == 2
         for one in read:
-            assert isinstance(one, Hash) and dict(one.lookup()) == dict(value.lookup())
-            found = {} if one.deadlines is None else dict(one.deadlines.by_field)
+            assert isinstance(one, Hash) and dict(one.as_mapping()) == dict(value.as_mapping())
+            found = {} if one.expiries is None else dict(one.expiries.by_field)
             assert found == (expected if version >= 12 else {})
 
 

@@ -12,9 +12,9 @@ from hypothesis import strategies as st
 
 from hashslot.node.persistence import intset, listpack, lzf, ziplist
 from hashslot.node.persistence.crc64 import crc64
-from hashslot.node.persistence.errors import NeedMore, RdbError
+from hashslot.node.persistence.errors import NeedMoreData, RdbError
 from hashslot.node.persistence.options import rdb_version_for_replica
-from hashslot.node.persistence.primitives import Cursor, canonical_int, encode_int, encode_length, encode_string
+from hashslot.node.persistence.primitives import RdbCursor, encode_int, encode_length, encode_string, parse_canonical_int
 from tests.persistence import samples
 
 
@@ -25,49 +25,49 @@ def test_checksum_is_the_one_of_the_format() -> None:
 
 @pytest.mark.parametrize("text", samples.NEARLY_INTS)
 def test_nearly_integers_stay_text(text: bytes) -> None:
-    assert canonical_int(text) is None
+    assert parse_canonical_int(text) is None
 
 
 @given(st.integers(-(1 << 64), 1 << 64))
 def test_canonical_integers(value: int) -> None:
     expected = value if -(1 << 63) <= value < 1 << 63 else None
-    assert canonical_int(b"%d" % value) == expected
+    assert parse_canonical_int(b"%d" % value) == expected
 
 
 @pytest.mark.parametrize("value", samples.EDGE_INTS)
 def test_integers_come_back(value: int) -> None:
-    assert Cursor(encode_int(value)).string_value() == value
-    assert Cursor(encode_string(b"%d" % value, True)).string_value() == value
-    assert Cursor(encode_string(b"%d" % value, True)).string() == b"%d" % value
+    assert RdbCursor(encode_int(value)).read_string_or_int() == value
+    assert RdbCursor(encode_string(b"%d" % value, True)).read_string_or_int() == value
+    assert RdbCursor(encode_string(b"%d" % value, True)).read_string() == b"%d" % value
 
 
 @pytest.mark.parametrize("compress", [True, False])
 def test_texts_come_back(compress: bool) -> None:
     for text in samples.texts():
-        cursor = Cursor(encode_string(text, compress))
-        assert cursor.string() == text
+        cursor = RdbCursor(encode_string(text, compress))
+        assert cursor.read_string() == text
         assert cursor.pos == cursor.end
 
 
 @pytest.mark.parametrize("n", [0, 63, 64, 16383, 16384, (1 << 32) - 1, 1 << 32, (1 << 64) - 1])
 def test_lengths_come_back(n: int) -> None:
     encoded = encode_length(n)
-    assert Cursor(encoded).length() == n
+    assert RdbCursor(encoded).read_length() == n
     for cut in range(len(encoded)):
-        with pytest.raises(NeedMore) as info:
-            Cursor(encoded[:cut]).length()
+        with pytest.raises(NeedMoreData) as info:
+            RdbCursor(encoded[:cut]).read_length()
         assert cut < info.value.need <= len(encoded)
 
 
 @pytest.mark.parametrize("claim", [b"\x81" + b"\x10" + bytes(7), b"\xc3\x03\x81\x10" + bytes(7), b"\xc3\x81\x10" + bytes(7)])
 def test_a_claim_of_2_to_the_60_bytes_is_refused(claim: bytes) -> None:
     with pytest.raises(RdbError):
-        Cursor(claim + bytes(20)).string()
+        RdbCursor(claim + bytes(20)).read_string()
 
 
 def test_lzf_bomb_is_refused_before_memory_is_taken() -> None:
     with pytest.raises(RdbError, match="cannot decompress"):
-        Cursor(b"\xc3\x05" + encode_length(1 << 31) + bytes(5)).string()
+        RdbCursor(b"\xc3\x05" + encode_length(1 << 31) + bytes(5)).read_string()
 
 
 @settings(max_examples=200)

@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 
 from hashslot.node.persistence.options import SaveOptions, rdb_version_for_replica
-from hashslot.node.persistence.rdb import RdbReader, RdbWriter, standard_aux
-from hashslot.node.persistence.records import Header, Key, Record
+from hashslot.node.persistence.rdb import RdbReader, RdbWriter, build_aux_fields
+from hashslot.node.persistence.records import KeyRecord, RdbHeader, RdbRecord
 from hashslot.node.types.hash import Hash
 from tests.persistence.conftest import start_real
 from tests.servers import ServerProcess
@@ -18,7 +18,7 @@ from tests.servers import ServerProcess
 REPLID = "0123456789abcdef0123456789abcdef01234567"
 
 
-def sync_from(server: ServerProcess, handshake: bytes, chunk: int) -> tuple[list[Record], RdbReader, bytes]:
+def sync_from(server: ServerProcess, handshake: bytes, chunk: int) -> tuple[list[RdbRecord], RdbReader, bytes]:
     """Ask `server` for a full sync; the records, the reader, and the line that announced the payload."""
     port = server.client.connection_pool.connection_kwargs["port"]
     with socket.create_connection(("127.0.0.1", port), timeout=10) as link:
@@ -32,7 +32,7 @@ def sync_from(server: ServerProcess, handshake: bytes, chunk: int) -> tuple[list
         while line == b"\n":
             line = stream.readline()
         reader = RdbReader()
-        records: list[Record] = []
+        records: list[RdbRecord] = []
         expected = len(line) - 7 if line.startswith(b"$EOF:") else 0
         while not reader.finished or len(reader.leftover) < expected:
             records += reader.feed(stream.read1(chunk))
@@ -52,12 +52,12 @@ def test_their_stream_is_read(real: ServerProcess, capability: bytes, announce: 
     client.mset(expected)
     client.hset("h", mapping={"f": "1"})
     records, reader, line = sync_from(real, announce + b"REPLCONF capa " + capability + b"\r\n", 100)
-    keys = {r.key: r.value for r in records if isinstance(r, Key)}
+    keys = {r.key: r.value for r in records if isinstance(r, KeyRecord)}
     table = keys.pop(b"h")
     assert isinstance(table, Hash)
-    assert table.lookup() == {b"f": b"1"}
+    assert table.as_mapping() == {b"f": b"1"}
     assert keys == expected
-    assert isinstance(records[0], Header)
+    assert isinstance(records[0], RdbHeader)
     if capability == b"eof":
         assert line.startswith(b"$EOF:")
         assert reader.leftover[:40] == line[5:]
@@ -86,11 +86,11 @@ def serve(listener: socket.socket, seen: list[str | None]) -> None:
             link.sendall(b"+PONG\r\n" if words[0].upper() == b"PING" else b"+OK\r\n")
         seen.append(version)
         writer = RdbWriter(SaveOptions(version=rdb_version_for_replica(version)))
-        writer.header(standard_aux("7.2.4", 1700000000, 1 << 20, False, (0, REPLID, 0)))
-        writer.select(0)
+        writer.write_header(build_aux_fields("7.2.4", 1700000000, 1 << 20, False, (0, REPLID, 0)))
+        writer.write_select(0)
         for i in range(500):
-            writer.key(b"k%d" % i, i if i % 2 else b"v" * i, 4102444800000 if i % 5 == 0 else None)
-        writer.key(b"h", Hash({b"f": b"1", b"g": b"long" * 30}))
+            writer.write_key(b"k%d" % i, i if i % 2 else b"v" * i, 4102444800000 if i % 5 == 0 else None)
+        writer.write_key(b"h", Hash({b"f": b"1", b"g": b"long" * 30}))
         mark = b"e" * 40
         link.sendall(b"+FULLRESYNC " + REPLID.encode() + b" 0\r\n$EOF:" + mark + b"\r\n" + writer.finish() + mark)
         stream.read(1)  # The first REPLCONF ACK: until then a replica may look for the mark at the end of what it reads.

@@ -13,25 +13,25 @@ from hypothesis import given, settings
 
 from hashslot.node.persistence.crc64 import crc64
 from hashslot.node.persistence.encodings import LOADERS
-from hashslot.node.persistence.encodings.json import TYPE_NAME, module_id, module_name
-from hashslot.node.persistence.errors import NeedMore, PayloadError
+from hashslot.node.persistence.encodings.json import TYPE_NAME, decode_module_id, encode_module_id
+from hashslot.node.persistence.errors import NeedMoreData, PayloadError
 from hashslot.node.persistence.payload import dump, restore
-from hashslot.node.persistence.primitives import Cursor, encode_length, encode_string
-from hashslot.node.types.json import DOCUMENT_DEPTH_MAX, Json, same
+from hashslot.node.persistence.primitives import RdbCursor, encode_length, encode_string
+from hashslot.node.types.json import DOCUMENT_DEPTH_MAX, Json, is_equal
 from tests.persistence.samples import seal
 from tests.servers import start
 from tests.types.test_json import VALUES
 
 
-def framed(name: str, version: int, *items: bytes) -> bytes:
-    return seal(b"\x07" + encode_length(module_id(name, version)) + b"".join(items), 9)
+def module_payload(name: str, version: int, *items: bytes) -> bytes:
+    return seal(b"\x07" + encode_length(encode_module_id(name, version)) + b"".join(items), 9)
 
 
 def text_item(text: bytes) -> bytes:
     return b"\x05" + encode_string(text, False)
 
 
-def restored(payload: bytes) -> object:
+def restore_document(payload: bytes) -> object:
     value = restore(payload)
     assert isinstance(value, Json)
     return value.root
@@ -39,18 +39,18 @@ def restored(payload: bytes) -> object:
 
 def test_the_id() -> None:
     """Nine characters of six bits, and ten bits for the version: worked out by hand for the first and last."""
-    number = module_id(TYPE_NAME, 3)
+    number = encode_module_id(TYPE_NAME, 3)
     assert number >> 58 == 17  # R
     assert number >> 10 & 63 == 11  # L
     assert number & 1023 == 3
-    assert module_name(number) == ("ReJSON-RL", 3)
+    assert decode_module_id(number) == ("ReJSON-RL", 3)
     assert dump(Json(1))[:10] == b"\x07\x81" + number.to_bytes(8, "big")
 
 
 @given(VALUES)
 @settings(max_examples=200, deadline=None)
 def test_there_and_back(value: object) -> None:
-    assert same(restored(dump(Json(value))), value)
+    assert is_equal(restore_document(dump(Json(value))), value)
 
 
 def test_the_bytes() -> None:
@@ -60,28 +60,28 @@ def test_the_bytes() -> None:
 
 
 def test_an_older_version_has_an_index_behind_it() -> None:
-    assert restored(framed(TYPE_NAME, 2, text_item(b"[1]"), b"\x02\x00", b"\x00")) == [1]
+    assert restore_document(module_payload(TYPE_NAME, 2, text_item(b"[1]"), b"\x02\x00", b"\x00")) == [1]
     index = text_item(b"index") + text_item(b"path")
-    assert restored(framed(TYPE_NAME, 2, text_item(b"[1]"), b"\x02\x01", index, b"\x00")) == [1]
+    assert restore_document(module_payload(TYPE_NAME, 2, text_item(b"[1]"), b"\x02\x01", index, b"\x00")) == [1]
 
 
 @pytest.mark.parametrize(
     "payload",
     [
-        framed(TYPE_NAME, 0, text_item(b"1"), b"\x00"),
-        framed(TYPE_NAME, 6, text_item(b"1"), b"\x00"),
-        framed("ReJSON-RX", 3, text_item(b"1"), b"\x00"),
-        framed(TYPE_NAME, 3, text_item(b"{"), b"\x00"),
-        framed(TYPE_NAME, 3, text_item(b""), b"\x00"),
-        framed(TYPE_NAME, 3, text_item(b"[" * 1000 + b"]" * 1000), b"\x00"),
-        framed(TYPE_NAME, 3, text_item(b"[" * (DOCUMENT_DEPTH_MAX + 1) + b"]" * (DOCUMENT_DEPTH_MAX + 1)), b"\x00"),
-        framed(TYPE_NAME, 3, text_item(b"1")),
-        framed(TYPE_NAME, 3, text_item(b"1"), b"\x05"),
-        framed(TYPE_NAME, 3, text_item(b"1"), text_item(b"1"), b"\x00"),
-        framed(TYPE_NAME, 3, b"\x02\x01", b"\x00"),
-        framed(TYPE_NAME, 3, text_item(b"1"), b"\x00", b"\x00"),
-        framed(TYPE_NAME, 3, b"\x05\x81\xff\xff\xff\xff\xff\xff\xff\xff", b"\x00"),
-        framed(TYPE_NAME, 3, b"\x05\xc3\x05\x80\xff\xff\xff\xff12345", b"\x00"),
+        module_payload(TYPE_NAME, 0, text_item(b"1"), b"\x00"),
+        module_payload(TYPE_NAME, 6, text_item(b"1"), b"\x00"),
+        module_payload("ReJSON-RX", 3, text_item(b"1"), b"\x00"),
+        module_payload(TYPE_NAME, 3, text_item(b"{"), b"\x00"),
+        module_payload(TYPE_NAME, 3, text_item(b""), b"\x00"),
+        module_payload(TYPE_NAME, 3, text_item(b"[" * 1000 + b"]" * 1000), b"\x00"),
+        module_payload(TYPE_NAME, 3, text_item(b"[" * (DOCUMENT_DEPTH_MAX + 1) + b"]" * (DOCUMENT_DEPTH_MAX + 1)), b"\x00"),
+        module_payload(TYPE_NAME, 3, text_item(b"1")),
+        module_payload(TYPE_NAME, 3, text_item(b"1"), b"\x05"),
+        module_payload(TYPE_NAME, 3, text_item(b"1"), text_item(b"1"), b"\x00"),
+        module_payload(TYPE_NAME, 3, b"\x02\x01", b"\x00"),
+        module_payload(TYPE_NAME, 3, text_item(b"1"), b"\x00", b"\x00"),
+        module_payload(TYPE_NAME, 3, b"\x05\x81\xff\xff\xff\xff\xff\xff\xff\xff", b"\x00"),
+        module_payload(TYPE_NAME, 3, b"\x05\xc3\x05\x80\xff\xff\xff\xff12345", b"\x00"),
     ],
 )
 def test_what_is_refused(payload: bytes) -> None:
@@ -110,9 +110,9 @@ def test_it_arrives_in_pieces() -> None:
     load = LOADERS[7]
     assert load is not None
     for size in range(len(body)):
-        with pytest.raises(NeedMore):
-            load(Cursor(body, size))
-    value = load(Cursor(body))
+        with pytest.raises(NeedMoreData):
+            load(RdbCursor(body, size))
+    value = load(RdbCursor(body))
     assert isinstance(value, Json) and value.root == {"a": "x" * 300}
 
 

@@ -14,10 +14,10 @@ from hashslot.node.persistence.errors import PayloadError
 from hashslot.node.persistence.options import SaveOptions
 from hashslot.node.persistence.payload import BAD_DATA, dump, restore
 from hashslot.node.persistence.primitives import encode_length, encode_string
-from hashslot.node.persistence.rdb import RdbReader, RdbWriter, standard_aux
-from hashslot.node.persistence.records import Key
+from hashslot.node.persistence.rdb import RdbReader, RdbWriter, build_aux_fields
+from hashslot.node.persistence.records import KeyRecord
 from hashslot.node.types.list import List
-from hashslot.node.types.list_blocks import PLAIN, Block
+from hashslot.node.types.list_blocks import PLAIN, ListBlock
 from hashslot.node.types.set import Set
 from tests.commands.harness import Harness
 from tests.persistence import samples
@@ -26,14 +26,14 @@ from tests.servers import ServerProcess
 LIMITS = Harness().node.config
 
 
-def a_list(elements: list[bytes]) -> List:
+def make_list(elements: list[bytes]) -> List:
     made = List()
     made.push(elements, False, LIMITS)
     return made
 
 
-def a_set(members: list[bytes]) -> Set:
-    made = Set.of(members[0], len(members), LIMITS)
+def make_set(members: list[bytes]) -> Set:
+    made = Set.create_for(members[0], len(members), LIMITS)
     made.update(members, LIMITS)
     return made
 
@@ -41,24 +41,24 @@ def a_set(members: list[bytes]) -> Set:
 EDGES = [b"%d" % number for number in samples.EDGE_INTS]
 SHORT = [text for text in samples.texts() if len(text) <= 64]
 LISTS: list[Any] = [
-    a_list([b""]),
-    a_list(EDGES),
-    a_list(samples.texts()),
-    a_list([b"a\0b", b"\0"]),
-    a_list([b"%d" % at for at in range(20_000)]),
-    a_list([samples.noise(300, at) for at in range(100)]),
+    make_list([b""]),
+    make_list(EDGES),
+    make_list(samples.texts()),
+    make_list([b"a\0b", b"\0"]),
+    make_list([b"%d" % at for at in range(20_000)]),
+    make_list([samples.noise(300, at) for at in range(100)]),
 ]
 SETS: list[Any] = [
-    a_set([b""]),
-    a_set([b"1"]),
-    a_set([b"-32768", b"32767"]),
-    a_set([b"70000", b"1"]),
-    a_set(EDGES),
-    a_set(SHORT[:100]),
-    a_set([b"a\0b", b"\0", b"5"]),
-    a_set([b"member%d" % at for at in range(1000)]),
-    a_set([samples.noise(300, at) for at in range(20)]),
-    a_set([b"%d" % at for at in range(2000)]),
+    make_set([b""]),
+    make_set([b"1"]),
+    make_set([b"-32768", b"32767"]),
+    make_set([b"70000", b"1"]),
+    make_set(EDGES),
+    make_set(SHORT[:100]),
+    make_set([b"a\0b", b"\0", b"5"]),
+    make_set([b"member%d" % at for at in range(1000)]),
+    make_set([samples.noise(300, at) for at in range(20)]),
+    make_set([b"%d" % at for at in range(2000)]),
 ]
 
 
@@ -83,7 +83,7 @@ def test_types_and_versions() -> None:
     assert [(dump(value)[0], dump(value)[-10]) for value in (SETS[1], SETS[0], SETS[7])] == [(11, 6), (20, 11), (2, 6)]
     old = SaveOptions(version=10)
     assert [dump(value, old)[0] for value in (SETS[1], SETS[0], SETS[7])] == [11, 2, 2]
-    wide = a_set([b"1", b"70000"])
+    wide = make_set([b"1", b"70000"])
     wide.remove(b"70000", LIMITS)
     assert dump(wide)[1:-10] == encode_string(pack("<IIi", 4, 1, 1), False)
 
@@ -230,25 +230,25 @@ def our_digest(value: Any) -> str:
 @pytest.mark.parametrize("step", [1, 777, 1 << 20])
 def test_a_file_that_arrives_in_pieces(step: int) -> None:
     writer = RdbWriter(SaveOptions())
-    writer.header(standard_aux("7.2.4", 1700000000, 1 << 20, False, (0, "0123456789" * 4, 1234)))
-    writer.select(0)
+    writer.write_header(build_aux_fields("7.2.4", 1700000000, 1 << 20, False, (0, "0123456789" * 4, 1234)))
+    writer.write_select(0)
     values = [one for one in [*LISTS, *SETS] if step > 1 or len(one) < 200]
     for number, value in enumerate(values):
-        writer.key(b"%d" % number, value, None)
+        writer.write_key(b"%d" % number, value, None)
     data = writer.finish()
     reader = RdbReader()
     keys = [
         record
         for at in range(0, len(data), step)
         for record in reader.feed(data[at : at + step])
-        if isinstance(record, Key)
+        if isinstance(record, KeyRecord)
     ]
     assert [plain(record.value) for record in keys] == [plain(value) for value in values]
 
 
 def test_a_full_sync_has_them_as_they_were() -> None:
     """A command changes each of them while the walk is under way; the walk has them as they were when it began."""
-    from hashslot.node.persistence.snapshot import SnapshotWalk
+    from hashslot.node.persistence.snapshot import IncrementalSnapshot
 
     redis = Harness()
     expected: dict[bytes, Any] = {}
@@ -258,9 +258,9 @@ def test_a_full_sync_has_them_as_they_were() -> None:
             redis.run("RPUSH", name, *range(number * 40))
         else:
             redis.run("SADD", name, *(f"m{at}" if number % 4 else at for at in range(number * 30 + 1)))
-        value: Any = redis.node.databases[0].keys_of(name)[name]
+        value: Any = redis.node.databases[0].get_mapping(name)[name]
         expected[name] = plain(value)
-    walk = SnapshotWalk(redis.node.databases, SaveOptions())
+    walk = IncrementalSnapshot(redis.node.databases, SaveOptions())
     data = b""
     number = 59
     while not walk.finished:
@@ -270,12 +270,12 @@ def test_a_full_sync_has_them_as_they_were() -> None:
         redis.run(*(("LREM", key, 0, 3) if number % 2 else ("SPOP", key)))
         number -= 1
     reader = RdbReader()
-    keys = {record.key: plain(record.value) for record in reader.feed(data) if isinstance(record, Key)}
+    keys = {record.key: plain(record.value) for record in reader.feed(data) if isinstance(record, KeyRecord)}
     assert keys == expected
 
 
 def test_plain_nodes_stay_plain() -> None:
-    value = List.from_nodes([Block([b"p"], PLAIN), Block([b"q"])])
+    value = List.from_nodes([ListBlock([b"p"], PLAIN), ListBlock([b"q"])])
     assert value.encoding(LIMITS) == "quicklist"
     assert dump(value)[:6] == b"\x12\x02\x01\x01p\x02"
-    assert isinstance(a_set([b"5"]).store, array)
+    assert isinstance(make_set([b"5"]).store, array)

@@ -11,14 +11,14 @@ import pytest
 from hashslot.node.engine.choice import NATIVE
 from hashslot.node.persistence.options import SaveOptions
 from hashslot.node.persistence.rdb import RdbReader, encode_key
-from hashslot.node.persistence.records import Key
-from hashslot.node.persistence.snapshot import SnapshotWalk
+from hashslot.node.persistence.records import KeyRecord
+from hashslot.node.persistence.snapshot import IncrementalSnapshot
 from tests.commands.harness import START_MS, Harness
 from tests.persistence.samples import EDGE_INTS, NEARLY_INTS, noise
 from tests.seeds import FUZZ_SEED
 
 if NATIVE:
-    from hashslot.node.engine.native.core import read_keys
+    from hashslot.node.engine.native.core import load_rdb_keys
 
 pytestmark = pytest.mark.skipif(not NATIVE, reason="it is about the native engine")
 
@@ -51,7 +51,7 @@ def requests() -> Iterator[list[object]]:
     yield ["XDEL", "stream:1", "2-1", "9-1"]
 
 
-def filled(**settings: str) -> Harness:
+def make_filled_node(**settings: str) -> Harness:
     redis = Harness(settings={name.replace("_", "-"): value for name, value in settings.items()})
     for request in requests():
         redis.run(*request)
@@ -60,8 +60,8 @@ def filled(**settings: str) -> Harness:
     return redis
 
 
-def saved(redis: Harness, options: SaveOptions) -> bytes:
-    walk = SnapshotWalk(redis.node.databases, options)
+def save_to_bytes(redis: Harness, options: SaveOptions) -> bytes:
+    walk = IncrementalSnapshot(redis.node.databases, options)
     data = b""
     while not walk.finished:
         data += walk.step(100, 10_000)
@@ -71,17 +71,17 @@ def saved(redis: Harness, options: SaveOptions) -> bytes:
 @pytest.mark.parametrize("version", [10, 11, 12, 80])
 @pytest.mark.parametrize("compress", [True, False])
 def test_what_is_written(version: int, compress: bool) -> None:
-    redis = filled()
+    redis = make_filled_node()
     options = SaveOptions(version=version, compress=compress)
-    data = saved(redis, options)
+    data = save_to_bytes(redis, options)
     reader = RdbReader()
-    keys = [one.key for one in reader.feed(data) if isinstance(one, Key)]
+    keys = [one.key for one in reader.feed(data) if isinstance(one, KeyRecord)]
     reader.close()
     database = redis.node.databases[0]
     assert sorted(keys) == sorted(database.data.keys())
     at = data.index(b"\xfb") + 1
     for key in keys:
-        value = database.keys_of(key).get(key)
+        value = database.get_mapping(key).get(key)
         expected = encode_key(key, value, database.expires.get(key), options)
         at = data.find(expected, at)
         assert at >= 0, f"{key!r} is not there as {expected[:80]!r}"
@@ -92,7 +92,7 @@ def test_what_is_written(version: int, compress: bool) -> None:
 @pytest.mark.parametrize("settings", [{}, {"set_max_listpack_entries": "2", "list_max_listpack_size": "3"}])
 def test_what_is_read(settings: dict[str, str]) -> None:
     """By the native engine as far as it goes, and the rest in Python; beside all of it in Python."""
-    data = saved(filled(), SaveOptions())
+    data = save_to_bytes(make_filled_node(), SaveOptions())
     both = []
     for native in (True, False):
         redis = Harness(settings={name.replace("_", "-"): value for name, value in settings.items()})
@@ -100,18 +100,18 @@ def test_what_is_read(settings: dict[str, str]) -> None:
 
         def take(data: bytes, at: int, end: int, number: int, database=database) -> int:  # type: ignore[no-untyped-def]
             nonlocal taken
-            stopped, keys = read_keys(database.data, data, at, end, START_MS)
+            stopped, keys = load_rdb_keys(database.data, data, at, end, START_MS)
             taken += keys
             return stopped
 
         if native:
-            reader.take_keys = take
+            reader.bulk_loader = take
         source = random.Random(1)
         at = 0
         while at < len(data):
             size = source.choice((10, 1000, 30_000))
             for one in reader.feed(data[at : at + size]):
-                if isinstance(one, Key):
+                if isinstance(one, KeyRecord):
                     database.store(one.key, one.value, one.expire_ms)
             at += size
         reader.close()
@@ -127,20 +127,20 @@ def test_a_key_that_is_there_or_expired_is_left_to_python() -> None:
     redis.run("SET", "there", 1)
     keyspace = redis.node.databases[0].data
     new, there = encode_key(b"new", b"value", None), encode_key(b"there", b"value", None)
-    assert read_keys(keyspace, new + there + new, 0, len(new + there), START_MS) == (len(new), 1)
+    assert load_rdb_keys(keyspace, new + there + new, 0, len(new + there), START_MS) == (len(new), 1)
     due = encode_key(b"due", b"value", START_MS)
-    assert read_keys(keyspace, due, 0, len(due), START_MS) == (0, 0)
-    assert read_keys(keyspace, due, 0, len(due), None) == (len(due), 1), "on a replica nothing expires by itself"
+    assert load_rdb_keys(keyspace, due, 0, len(due), START_MS) == (0, 0)
+    assert load_rdb_keys(keyspace, due, 0, len(due), None) == (len(due), 1), "on a replica nothing expires by itself"
     for size in range(len(due)):
-        assert read_keys(keyspace, encode_key(b"half", b"value", START_MS), 0, size, None) == (0, 0)
+        assert load_rdb_keys(keyspace, encode_key(b"half", b"value", START_MS), 0, size, None) == (0, 0)
 
 
 def test_damaged_bytes_break_nothing() -> None:
     """They are refused, or make keys that can be used. HASHSLOT_FUZZ_ROUNDS: how many of them."""
-    redis = filled()
+    redis = make_filled_node()
     redis.run("DEL", *[key for key in redis.run("KEYS", "*") if len(redis.run("DUMP", key)) > 2000])  # type: ignore
-    data = bytearray(saved(redis, SaveOptions(compress=False)))
-    data += saved(redis, SaveOptions())[9:]
+    data = bytearray(save_to_bytes(redis, SaveOptions(compress=False)))
+    data += save_to_bytes(redis, SaveOptions())[9:]
     source = random.Random(FUZZ_SEED)
     print(f"HASHSLOT_FUZZ_SEED={FUZZ_SEED}")
     for _ in range(int(os.environ.get("HASHSLOT_FUZZ_ROUNDS", "5"))):
@@ -152,7 +152,7 @@ def test_damaged_bytes_break_nothing() -> None:
         at, text = 0, bytes(damaged)
         while at < len(text):
             end = min(len(text), at + source.choice((20, 500, 100_000)))
-            stopped, _ = read_keys(keyspace, text, at, end, None)
+            stopped, _ = load_rdb_keys(keyspace, text, at, end, None)
             assert at <= stopped <= end
             at = stopped + source.randrange(1, 40)
         for key in list(keyspace.keys()):

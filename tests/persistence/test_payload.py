@@ -28,7 +28,7 @@ def test_values_come_back(compress: bool) -> None:
     for value in samples.hashes():
         restored = restore(dump(value, options))
         assert isinstance(restored, Hash)
-        assert list(restored.lookup().items()) == list(value.lookup().items())
+        assert list(restored.as_mapping().items()) == list(value.as_mapping().items())
 
 
 def test_encoding_follows_the_limits() -> None:

@@ -9,11 +9,11 @@ import pytest
 from hashslot.node.engine.errors import CommandError
 from hashslot.node.engine.resp import Verbatim
 from hashslot.node.persistence.rdb import RdbReader
-from hashslot.node.persistence.records import Aux, Key
-from tests.replication.world import Member, World, follow
+from hashslot.node.persistence.records import AuxField, KeyRecord
+from tests.replication.world import World, WorldNode, follow
 
 
-def saving_node(world: World, folder: Path, *points: str, port: int = 7000) -> Member:
+def saving_node(world: World, folder: Path, *points: str, port: int = 7000) -> WorldNode:
     member = world.node(port)
     member.node.config.load("dir", [str(folder)])
     member.node.config.load("save", list(points) or [""])
@@ -25,17 +25,17 @@ def records(path: Path) -> tuple[dict[bytes, bytes], dict[bytes, object]]:
     reader = RdbReader()
     found = reader.feed(path.read_bytes())
     reader.close()
-    facts = {one.name: one.value for one in found if isinstance(one, Aux)}
-    return facts, {one.key: one.value for one in found if isinstance(one, Key)}
+    facts = {one.name: one.value for one in found if isinstance(one, AuxField)}
+    return facts, {one.key: one.value for one in found if isinstance(one, KeyRecord)}
 
 
-def let_it_save(world: World, member: Member) -> None:
+def wait_for_save(world: World, member: WorldNode) -> None:
     """The disk is real: wait for its thread as well as for the world's clock."""
     for _ in range(20_000):
-        if not member.node.saving.in_progress:
+        if not member.node.rdb_saver.in_progress:
             return
-        save = member.node.saving._save
-        if save is not None and save.walk is not None and save.walk.finished and save.file is not None:
+        save = member.node.rdb_saver._save
+        if save is not None and save.snapshot is not None and save.snapshot.finished and save.file is not None:
             thread = save.file._thread
             assert thread is not None
             thread.join()
@@ -43,7 +43,7 @@ def let_it_save(world: World, member: Member) -> None:
     raise AssertionError("the save does not end")
 
 
-def info(member: Member) -> dict[str, str]:
+def info(member: WorldNode) -> dict[str, str]:
     told = member.run("INFO", "persistence")
     assert isinstance(told, Verbatim)
     text = told.text.decode()
@@ -62,7 +62,7 @@ def test_a_background_save_is_of_the_moment_it_began(tmp_path: Path) -> None:
     for number in range(3000):
         member.run("SET", f"k{number}", "later")
     member.run("SET", "new", 1)
-    let_it_save(world, member)
+    wait_for_save(world, member)
     facts, keys = records(tmp_path / "dump.rdb")
     assert keys == {b"k%d" % number: number for number in range(3000)}
     assert b"repl-id" not in facts, "no replica has ever followed: there is no history to speak of"
@@ -75,7 +75,7 @@ def test_a_background_save_is_of_the_moment_it_began(tmp_path: Path) -> None:
 def test_save_points(tmp_path: Path) -> None:
     world = World()
     member = saving_node(world, tmp_path, "10", "5")
-    saving = member.node.saving
+    saving = member.node.rdb_saver
     for number in range(4):
         member.run("SET", "k", number)
     world.advance(60_000)
@@ -85,7 +85,7 @@ def test_save_points(tmp_path: Path) -> None:
     saving.tick(world.now_ms)
     assert saving.in_progress
     began_s = world.now_ms // 1000
-    let_it_save(world, member)
+    wait_for_save(world, member)
     assert member.run("LASTSAVE") >= began_s
     assert info(member)["rdb_changes_since_last_save"] == "0"
     for number in range(9):
@@ -106,19 +106,19 @@ def test_writes_stop_when_a_save_fails_and_go_on_when_one_succeeds(tmp_path: Pat
     (tmp_path / "dump.rdb").mkdir()
     member.run("SET", "k", 1)
     member.run("BGSAVE")
-    let_it_save(world, member)
+    wait_for_save(world, member)
     assert info(member)["rdb_last_bgsave_status"] == "err"
     assert member.error("SET", "k", 2).startswith("MISCONF Redis is configured to save RDB snapshots, but")
     assert member.error("PING").startswith("MISCONF")
     assert member.run("GET", "k") == b"1"
     world.advance(20_000)
-    member.node.saving.tick(world.now_ms)
-    assert member.node.saving.in_progress, "the save points try again"
-    let_it_save(world, member)
+    member.node.rdb_saver.tick(world.now_ms)
+    assert member.node.rdb_saver.in_progress, "the save points try again"
+    wait_for_save(world, member)
     assert info(member)["rdb_saves_consecutive_failures"] == "2"
     world.advance(4000)
-    member.node.saving.tick(world.now_ms)
-    assert not member.node.saving.in_progress, "but not more often than every five seconds"
+    member.node.rdb_saver.tick(world.now_ms)
+    assert not member.node.rdb_saver.in_progress, "but not more often than every five seconds"
     member.run("CONFIG", "SET", "stop-writes-on-bgsave-error", "no")
     assert member.run("SET", "k", 3) == "OK"
     member.run("CONFIG", "SET", "stop-writes-on-bgsave-error", "yes")
@@ -138,7 +138,7 @@ def test_a_save_can_be_cancelled(tmp_path: Path) -> None:
         member.run("SET", f"k{number}", number)
     member.run("BGSAVE", "SCHEDULE")
     world.step()
-    save = member.node.saving._save
+    save = member.node.rdb_saver._save
     assert save is not None and save.file is not None
     assert member.run("BGSAVE", "CANCEL") == "Background saving cancelled"
     assert member.error("BGSAVE", "CANCEL") == missing
@@ -168,7 +168,7 @@ def test_flushall_does_not_leave_the_old_data_in_the_file(tmp_path: Path) -> Non
     member.run("SET", "k", 1)
     assert member.run("SAVE") == "OK"
     member.run("FLUSHALL")
-    let_it_save(world, member)
+    wait_for_save(world, member)
     assert records(tmp_path / "dump.rdb")[1] == {}
 
 
@@ -200,7 +200,7 @@ def test_the_file_says_which_point_of_which_history_it_is(who: str, tmp_path: Pa
 
 def _lists(path: Path) -> list[list[bytes]]:
     reader = RdbReader()
-    return [list(one.value) for one in reader.feed(path.read_bytes()) if isinstance(one, Key)]  # type: ignore[call-overload]
+    return [list(one.value) for one in reader.feed(path.read_bytes()) if isinstance(one, KeyRecord)]  # type: ignore[call-overload]
 
 
 def test_a_replica_that_has_lost_its_data_saves_none(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -211,13 +211,13 @@ def test_a_replica_that_has_lost_its_data_saves_none(tmp_path: Path, monkeypatch
     assert replica.run("SAVE") == "OK"
     replica.run("SET", "k", 2)
     follow(replica, 7001)
-    replica.node.replication.lose_data()
+    replica.node.replication.discard_data()
     world.advance(5000)
-    replica.node.saving.tick(world.now_ms)
-    assert not replica.node.saving.in_progress
+    replica.node.rdb_saver.tick(world.now_ms)
+    assert not replica.node.rdb_saver.in_progress
     monkeypatch.setattr(replica, "shut_down", lambda restart=False, exit_status=0: None)
     replica.run("SHUTDOWN")
-    assert replica.node.closing.ended and records(tmp_path / "dump.rdb")[1] == {b"k": 1}
+    assert replica.node.shutdown.is_exiting and records(tmp_path / "dump.rdb")[1] == {b"k": 1}
 
 
 def test_shutdown_refuses_while_the_file_can_not_be_written(tmp_path: Path) -> None:
@@ -226,4 +226,4 @@ def test_shutdown_refuses_while_the_file_can_not_be_written(tmp_path: Path) -> N
     (tmp_path / "dump.rdb").mkdir()
     with pytest.raises(CommandError, match="Errors trying to SHUTDOWN"):
         member.run("SHUTDOWN", "SAVE")
-    assert not member.node.closing.ended and member.run("SET", "k", 1) == "OK"
+    assert not member.node.shutdown.is_exiting and member.run("SET", "k", 1) == "OK"

@@ -13,8 +13,18 @@ from hashslot.node.persistence.crc64 import crc64
 from hashslot.node.persistence.errors import RdbError
 from hashslot.node.persistence.options import EncodingLimits, SaveOptions
 from hashslot.node.persistence.primitives import encode_length, encode_string
-from hashslot.node.persistence.rdb import KeyPieces, RdbReader, RdbWriter, encode_key, standard_aux
-from hashslot.node.persistence.records import Aux, End, Function, Header, Key, Record, Resize, SelectDb, SlotInfo
+from hashslot.node.persistence.rdb import KeyChunks, RdbReader, RdbWriter, build_aux_fields, encode_key
+from hashslot.node.persistence.records import (
+    AuxField,
+    EndOfFile,
+    FunctionRecord,
+    KeyRecord,
+    RdbHeader,
+    RdbRecord,
+    ResizeDb,
+    SelectDb,
+    SlotInfo,
+)
 from hashslot.node.types.hash import Hash
 from tests.persistence import samples
 from tests.seeds import FUZZ_SEED
@@ -22,13 +32,13 @@ from tests.seeds import FUZZ_SEED
 
 def plain(value: object) -> object:
     """A value in a form that compares."""
-    return ("hash", value.lookup()) if isinstance(value, Hash) else value
+    return ("hash", value.as_mapping()) if isinstance(value, Hash) else value
 
 
-def content(records: list[Record]) -> list[object]:
+def content(records: list[RdbRecord]) -> list[object]:
     """The records in a form that compares."""
     return [
-        (r.db, r.key, plain(r.value), r.expire_ms, r.idle_s, r.freq) if isinstance(r, Key) else r for r in records
+        (r.db, r.key, plain(r.value), r.expire_ms, r.idle_s, r.freq) if isinstance(r, KeyRecord) else r for r in records
     ]
 
 
@@ -37,9 +47,9 @@ def sealed(body: bytes, version: int = 11) -> bytes:
     return data + crc64(data).to_bytes(8, "little")
 
 
-def read(data: bytes, step: int | None = None) -> list[Record]:
+def read(data: bytes, step: int | None = None) -> list[RdbRecord]:
     reader = RdbReader()
-    records: list[Record] = []
+    records: list[RdbRecord] = []
     step = step or max(len(data), 1)
     for at in range(0, len(data), step):
         records += reader.feed(data[at : at + step])
@@ -53,40 +63,40 @@ def small_file() -> bytes:
     pairs = {b"a": b"1", b"bc": b"x" * 30, b"": b"-70000"}
     flat = [text for pair in pairs.items() for text in pair]
     writer = RdbWriter(SaveOptions(limits=EncodingLimits(hash_max_listpack_entries=2)))
-    writer.header(standard_aux("7.2.4", 1700000000, 123456, False, (0, "ab" * 20, 5)))
-    writer.raw(b"\xf7" + b"\x81" + bytes(8) + b"\x02\x01" + b"\x01\x05\x02\x06\x03abcd\x04abcdefgh\x05\x03xyz\x00")
-    writer.function(b"#!lua name=f\n")
-    writer.select(0)
-    writer.resize(3, 1)
-    writer.raw(b"\xf4\x05\x02\x01")
-    writer.key(b"s", b"hello")
-    writer.key(b"expires", 12, 1893456000123)
-    writer.raw(b"\xfd" + (1893456000).to_bytes(4, "little") + encode_key(b"seconds", 70000, None))
-    writer.raw(b"\xf8\x07" + encode_key(b"idle", b"y" * 40, None))
-    writer.raw(b"\xf9\x09" + encode_key(b"freq", bytearray(b"z"), None))
-    writer.key(b"table", Hash(pairs))
-    writer.key(b"listpack", Hash({b"f": b"1000"}))
-    writer.raw(b"\x0d\x07ziplist" + encode_string(samples.ziplist(flat), False))
-    writer.raw(b"\x09\x06zipmap" + encode_string(samples.zipmap(pairs), True))
-    writer.raw(b"\x04\x05empty\x00")
-    writer.select(3)
-    writer.key(b"s", -5)
+    writer.write_header(build_aux_fields("7.2.4", 1700000000, 123456, False, (0, "ab" * 20, 5)))
+    writer.write_raw(b"\xf7" + b"\x81" + bytes(8) + b"\x02\x01" + b"\x01\x05\x02\x06\x03abcd\x04abcdefgh\x05\x03xyz\x00")
+    writer.write_function(b"#!lua name=f\n")
+    writer.write_select(0)
+    writer.write_resize(3, 1)
+    writer.write_raw(b"\xf4\x05\x02\x01")
+    writer.write_key(b"s", b"hello")
+    writer.write_key(b"expires", 12, 1893456000123)
+    writer.write_raw(b"\xfd" + (1893456000).to_bytes(4, "little") + encode_key(b"seconds", 70000, None))
+    writer.write_raw(b"\xf8\x07" + encode_key(b"idle", b"y" * 40, None))
+    writer.write_raw(b"\xf9\x09" + encode_key(b"freq", bytearray(b"z"), None))
+    writer.write_key(b"table", Hash(pairs))
+    writer.write_key(b"listpack", Hash({b"f": b"1000"}))
+    writer.write_raw(b"\x0d\x07ziplist" + encode_string(samples.ziplist(flat), False))
+    writer.write_raw(b"\x09\x06zipmap" + encode_string(samples.zipmap(pairs), True))
+    writer.write_raw(b"\x04\x05empty\x00")
+    writer.write_select(3)
+    writer.write_key(b"s", -5)
     return writer.finish()
 
 
 def test_every_record() -> None:
     records = read(small_file())
-    assert records[0] == Header("REDIS", 11)
-    assert records[1] == Aux(b"redis-ver", b"7.2.4")
-    assert [r.name for r in records if isinstance(r, Aux)] == (
+    assert records[0] == RdbHeader("REDIS", 11)
+    assert records[1] == AuxField(b"redis-ver", b"7.2.4")
+    assert [r.name for r in records if isinstance(r, AuxField)] == (
         b"redis-ver redis-bits ctime used-mem repl-stream-db repl-id repl-offset aof-base".split()
     )
-    assert Function(b"#!lua name=f\n") in records
-    assert Resize(3, 1) in records
+    assert FunctionRecord(b"#!lua name=f\n") in records
+    assert ResizeDb(3, 1) in records
     assert SlotInfo(5, 2, 1) in records
     assert [r for r in records if isinstance(r, SelectDb)] == [SelectDb(0), SelectDb(3)]
     pairs = ("hash", {b"a": b"1", b"bc": b"x" * 30, b"": b"-70000"})
-    assert content([r for r in records if isinstance(r, Key)]) == [
+    assert content([r for r in records if isinstance(r, KeyRecord)]) == [
         (0, b"s", b"hello", None, None, None),
         (0, b"expires", 12, 1893456000123, None, None),
         (0, b"seconds", 70000, 1893456000000, None, None),
@@ -98,7 +108,7 @@ def test_every_record() -> None:
         (0, b"zipmap", pairs, None, None, None),
         (3, b"s", -5, None, None, None),
     ]
-    assert records[-1] == End(checked=True)
+    assert records[-1] == EndOfFile(checksum_verified=True)
 
 
 def test_any_split_gives_the_same_records() -> None:
@@ -149,7 +159,7 @@ def test_every_changed_byte_is_an_error_or_a_value(fix_checksum: bool) -> None:
                 reader.close()
                 accepted += 1
                 # Without a right checksum only an older version, or an end mark before zeros, is believed.
-                assert fix_checksum or records[-1] == End(checked=False)
+                assert fix_checksum or records[-1] == EndOfFile(checksum_verified=False)
             except RdbError as error:
                 assert error.offset is not None
                 assert 0 <= error.offset <= len(damaged)
@@ -205,8 +215,8 @@ def test_random_damage_under_a_right_checksum() -> None:
 
 def test_a_file_without_checksum_is_taken_and_says_so() -> None:
     data = small_file()[:-8] + bytes(8)
-    assert read(data)[-1] == End(checked=False)
-    assert read(b"REDIS0003\xfe\x00\x00\x01a\x01b\xff")[-1] == End(checked=False)
+    assert read(data)[-1] == EndOfFile(checksum_verified=False)
+    assert read(b"REDIS0003\xfe\x00\x00\x01a\x01b\xff")[-1] == EndOfFile(checksum_verified=False)
 
 
 @pytest.mark.parametrize("magic", [b"REDIS0001", b"REDIS0010", b"REDIS0012", b"VALKEY080"])
@@ -214,7 +224,7 @@ def test_known_versions(magic: bytes) -> None:
     reader = RdbReader()
     records = reader.feed(magic + b"\xfe\x00\x00\x01a\x01b\xff" + bytes(8))
     assert reader.finished
-    assert isinstance(records[2], Key)
+    assert isinstance(records[2], KeyRecord)
 
 
 @pytest.mark.parametrize(
@@ -262,7 +272,7 @@ def test_empty_hashes_are_passed_over_with_their_expiry() -> None:
     empty = b"\x10\x01k" + encode_string(listpack.encode([]), False)
     records = reader.feed(sealed(b"\xfc" + bytes(8) + empty + b"\x04\x01k\x00" + encode_key(b"k", 1, None)))
     assert reader.empty_keys == 2
-    assert [r.expire_ms for r in records if isinstance(r, Key)] == [None]
+    assert [r.expire_ms for r in records if isinstance(r, KeyRecord)] == [None]
 
 
 @pytest.mark.parametrize(
@@ -295,11 +305,11 @@ def test_a_big_hash_is_read_once_and_its_bytes_are_let_go() -> None:
     data = sealed(encode_key(b"big", Hash(fields), None))
     reader = RdbReader()
     held = 0
-    records: list[Record] = []
+    records: list[RdbRecord] = []
     for at in range(0, len(data), 1000):
         records += reader.feed(data[at : at + 1000])
-        held = max(held, reader._held)
-    assert plain(records[1].value) == ("hash", fields) if isinstance(records[1], Key) else pytest.fail("no key")
+        held = max(held, reader._buffered)
+    assert plain(records[1].value) == ("hash", fields) if isinstance(records[1], KeyRecord) else pytest.fail("no key")
     assert held < 1100
 
 
@@ -307,23 +317,23 @@ def test_a_big_string_is_put_together_once() -> None:
     text = samples.noise(8 << 20)
     data = sealed(encode_key(b"big", text, None))
     reader = RdbReader()
-    records: list[Record] = []
+    records: list[RdbRecord] = []
     for at in range(0, len(data), 1 << 14):
         records += reader.feed(data[at : at + (1 << 14)])
-    assert isinstance(records[1], Key)
+    assert isinstance(records[1], KeyRecord)
     assert records[1].value == text
 
 
 @pytest.mark.parametrize("value", [*samples.hashes(), b"x" * 100, 5], ids=lambda v: type(v).__name__)
 def test_pieces_are_the_whole(value: object) -> None:
-    pieces = list(KeyPieces(b"key", value, 1893456000123))
+    pieces = list(KeyChunks(b"key", value, 1893456000123))
     assert b"".join(pieces) == encode_key(b"key", value, 1893456000123)
-    assert next(KeyPieces(b"key", value, None))[:1] != b"\xfc"
+    assert next(KeyChunks(b"key", value, None))[:1] != b"\xfc"
 
 
 def test_a_big_hash_comes_in_many_pieces() -> None:
     value = Hash({b"field:%06d" % i: b"value:%06d" % i for i in range(30000)})
-    pieces = list(KeyPieces(b"key", value, None))
+    pieces = list(KeyChunks(b"key", value, None))
     assert len(pieces) > 10
     assert max(map(len, pieces)) < 40000
     assert b"".join(pieces) == encode_key(b"key", value, None)
@@ -331,19 +341,19 @@ def test_a_big_hash_comes_in_many_pieces() -> None:
 
 def test_slices_of_the_writer_are_one_file() -> None:
     writer = RdbWriter(SaveOptions(version=10, compress=False))
-    writer.header()
-    taken = [writer.take()]
+    writer.write_header()
+    taken = [writer.take_output()]
     for i in range(100):
-        writer.key(b"k%d" % i, i)
+        writer.write_key(b"k%d" % i, i)
         if i % 7 == 0:
             assert writer.pending
-            taken.append(writer.take())
+            taken.append(writer.take_output())
             assert not writer.pending
     data = b"".join(taken) + writer.finish()
     assert data.startswith(b"REDIS0010")
     records = read(data)
-    assert [r.value for r in records if isinstance(r, Key)] == list(range(100))
-    assert records[-1] == End(checked=True)
+    assert [r.value for r in records if isinstance(r, KeyRecord)] == list(range(100))
+    assert records[-1] == EndOfFile(checksum_verified=True)
 
 
 def test_a_class_without_encoding_is_refused() -> None:

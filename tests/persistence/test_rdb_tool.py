@@ -17,7 +17,7 @@ from hashslot.cli.main import main
 from hashslot.node.persistence.options import SaveOptions
 from tests.commands.harness import Harness
 from tests.persistence.conftest import start_real
-from tests.persistence.test_native_keys import filled, saved
+from tests.persistence.test_native_keys import make_filled_node, save_to_bytes
 
 
 def run(*words: object, stdin: bytes | None = None) -> Result:
@@ -46,7 +46,7 @@ def sample() -> Harness:
 
 def test_json_is_valid_whatever_keys_hold(tmp_path: Path) -> None:
     path = tmp_path / "dump.rdb"
-    path.write_bytes(saved(sample(), SaveOptions(version=12)))
+    path.write_bytes(save_to_bytes(sample(), SaveOptions(version=12)))
     result = run("json", path)
     assert result.exit_code == 0, result.output
     found: dict[Any, Any] = {str(one["key"]): one for one in json.loads(result.stdout_bytes)}
@@ -66,15 +66,15 @@ def test_json_is_valid_whatever_keys_hold(tmp_path: Path) -> None:
 
 
 def test_everything_at_the_edges_is_json_too(tmp_path: Path) -> None:
-    redis = filled()
+    redis = make_filled_node()
     path = tmp_path / "dump.rdb"
-    path.write_bytes(saved(redis, SaveOptions()))
+    path.write_bytes(save_to_bytes(redis, SaveOptions()))
     assert len(json.loads(run("json", path).stdout_bytes)) == redis.run("DBSIZE")
 
 
 def test_info_names_types_and_the_biggest_keys(tmp_path: Path) -> None:
     path = tmp_path / "dump.rdb"
-    path.write_bytes(saved(sample(), SaveOptions(version=12, compress=False)))
+    path.write_bytes(save_to_bytes(sample(), SaveOptions(version=12, compress=False)))
     result = run("info", "--biggest", 2, path)
     assert result.exit_code == 0 and "REDIS 12, 11 keys" in result.output
     rows = [[cell.strip() for cell in line.split(" | ")] for line in result.output.splitlines()]
@@ -84,7 +84,7 @@ def test_info_names_types_and_the_biggest_keys(tmp_path: Path) -> None:
 @pytest.mark.parametrize("pack", [bytes, gzip.compress, bz2.compress, lzma.compress])
 def test_compressed_files_and_standard_input(pack: Any, tmp_path: Path) -> None:
     """What a file is called says nothing, and its name may be any."""
-    data = pack(saved(sample(), SaveOptions()))
+    data = pack(save_to_bytes(sample(), SaveOptions()))
     odd = tmp_path / "d\u00fcmp of\n[red]today .gz.rdb"
     odd.write_bytes(data)
     for result in (run("check", odd), run("check", "-", stdin=data)):
@@ -95,7 +95,7 @@ def test_compressed_files_and_standard_input(pack: Any, tmp_path: Path) -> None:
 
 
 def test_every_damage_is_told_with_its_place(tmp_path: Path) -> None:
-    data = saved(sample(), SaveOptions())
+    data = save_to_bytes(sample(), SaveOptions())
     path = tmp_path / "dump.rdb"
     for at in range(0, len(data), 7):
         damaged = data[:at] + bytes((data[at] ^ 0x55,)) + data[at + 1 :]

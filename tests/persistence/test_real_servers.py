@@ -12,10 +12,10 @@ import redis
 from hashslot.node.persistence import lzf
 from hashslot.node.persistence.errors import PayloadError
 from hashslot.node.persistence.options import SaveOptions
-from hashslot.node.persistence.payload import dump, dump_pieces, restore
+from hashslot.node.persistence.payload import dump, dump_chunks, restore
 from hashslot.node.persistence.primitives import encode_string
-from hashslot.node.persistence.rdb import RdbReader, RdbWriter, standard_aux
-from hashslot.node.persistence.records import Aux, End, Key, Record, Resize
+from hashslot.node.persistence.rdb import RdbReader, RdbWriter, build_aux_fields
+from hashslot.node.persistence.records import AuxField, EndOfFile, KeyRecord, RdbRecord, ResizeDb
 from hashslot.node.types.hash import Hash
 from tests.persistence import samples
 from tests.persistence.conftest import start_real
@@ -27,7 +27,7 @@ PLAIN_VERSION = {"redis": b"\x0a\x00", "valkey": b"\x50\x00"}
 
 def put(client: Any, key: bytes, value: object) -> None:
     if isinstance(value, Hash):
-        for field, text in value.lookup().items():
+        for field, text in value.as_mapping().items():
             client.hset(key, field, text)
     elif isinstance(value, int):
         client.set(key, b"%d" % value)
@@ -45,7 +45,7 @@ def get(client: Any, key: bytes) -> object:
 
 def plain(value: object) -> object:
     if isinstance(value, Hash):
-        return value.lookup()
+        return value.as_mapping()
     return b"%d" % value if isinstance(value, int) else value
 
 
@@ -59,7 +59,7 @@ def test_long_strings_written_in_pieces(real: ServerProcess, compress: bool) -> 
     real.client.flushall()
     random_text = random.Random(1).randbytes(300_000)
     for text in (b"some text " * 100_000, random_text * 3, b"x" * 200_000 + random_text + b"y" * 300_001):
-        payload = b"".join(dump_pieces(text, SaveOptions(compress=compress)))
+        payload = b"".join(dump_chunks(text, SaveOptions(compress=compress)))
         assert (len(payload) < len(text) * 2 // 3) == (compress and text[:1] != random_text[:1])
         real.client.restore(b"k", 0, payload, replace=True)
         assert real.client.get(b"k") == text == restore(payload)
@@ -168,9 +168,9 @@ def test_damaged_payloads_are_judged_alike(real: ServerProcess) -> None:
     assert taken > 200
 
 
-def read(data: bytes, step: int) -> list[Record]:
+def read(data: bytes, step: int) -> list[RdbRecord]:
     reader = RdbReader()
-    records: list[Record] = []
+    records: list[RdbRecord] = []
     for at in range(0, len(data), step):
         records += reader.feed(data[at : at + step])
     reader.close()
@@ -195,13 +195,13 @@ def test_their_file_is_read(real: ServerProcess) -> None:
     data = (real.directory / "dump.rdb").read_bytes()
     for step in (777, 1 << 16):
         records = read(data, step)
-        keys = {(r.db, r.key): (plain(r.value), r.expire_ms) for r in records if isinstance(r, Key) and r.db == 0}
+        keys = {(r.db, r.key): (plain(r.value), r.expire_ms) for r in records if isinstance(r, KeyRecord) and r.db == 0}
         assert keys == expected
-        assert Resize(len(expected), sum(e is not None for _, e in expected.values())) in records
-        assert [(r.db, r.key, r.value) for r in records if isinstance(r, Key) and r.db] == [(5, b"other", b"db")]
-        assert records[-1] == End(checked=True)
-        assert any(type(r).__name__ == "Function" for r in records)
-        assert any(isinstance(r, Aux) and r.name == b"redis-bits" and r.value == b"64" for r in records)
+        assert ResizeDb(len(expected), sum(e is not None for _, e in expected.values())) in records
+        assert [(r.db, r.key, r.value) for r in records if isinstance(r, KeyRecord) and r.db] == [(5, b"other", b"db")]
+        assert records[-1] == EndOfFile(checksum_verified=True)
+        assert any(type(r).__name__ == "FunctionRecord" for r in records)
+        assert any(isinstance(r, AuxField) and r.name == b"redis-bits" and r.value == b"64" for r in records)
 
 
 @pytest.mark.parametrize("version", [10, 11])
@@ -242,14 +242,14 @@ def test_our_file_is_loaded(name: str, version: int, tmp_path: Path) -> None:
 
 def _file(directory: Path, version: int) -> list[str]:
     writer = RdbWriter(SaveOptions(version=version))
-    writer.header(standard_aux("7.2.4", 1700000000, 1 << 20, False, (0, "0123456789" * 4, 1234)))
-    writer.function(b"#!lua name=lib\nredis.register_function('f', function() return 1 end)")
-    writer.select(0)
-    writer.resize(len(VALUES), (len(VALUES) + 2) // 3)
+    writer.write_header(build_aux_fields("7.2.4", 1700000000, 1 << 20, False, (0, "0123456789" * 4, 1234)))
+    writer.write_function(b"#!lua name=lib\nredis.register_function('f', function() return 1 end)")
+    writer.write_select(0)
+    writer.write_resize(len(VALUES), (len(VALUES) + 2) // 3)
     for number, value in enumerate(VALUES):
-        writer.key(b"key:%d" % number, value, 4102444800000 if number % 3 == 0 else None)
-    writer.select(2)
-    writer.resize(1, 0)
-    writer.key(b"other", b"db")
+        writer.write_key(b"key:%d" % number, value, 4102444800000 if number % 3 == 0 else None)
+    writer.write_select(2)
+    writer.write_resize(1, 0)
+    writer.write_key(b"other", b"db")
     (directory / "ours.rdb").write_bytes(writer.finish())
     return ["--dbfilename", "ours.rdb"]

@@ -8,13 +8,13 @@ import pytest
 
 from hashslot.node.persistence import listpack
 from hashslot.node.persistence.crc64 import crc64
-from hashslot.node.persistence.encodings.json import TYPE_NAME, module_id
+from hashslot.node.persistence.encodings.json import TYPE_NAME, encode_module_id
 from hashslot.node.persistence.errors import PayloadError, RdbError
 from hashslot.node.persistence.options import RDB_VERSION_OLDEST_WRITTEN, SaveOptions
 from hashslot.node.persistence.payload import dump, restore
 from hashslot.node.persistence.primitives import encode_length, encode_string
 from hashslot.node.persistence.rdb import RdbReader
-from hashslot.node.persistence.records import Key
+from hashslot.node.persistence.records import KeyRecord
 from hashslot.node.types.hash import Hash
 from hashslot.node.types.json import Json
 from hashslot.node.types.stream import Stream
@@ -42,12 +42,12 @@ def values(data: bytes, step: int = 1 << 20, relaxed: bool = False) -> dict[byte
     reader = RdbReader(relaxed=relaxed)
     records = [record for at in range(0, len(data), step) for record in reader.feed(data[at : at + step])]
     reader.close()
-    return {record.key: record.value for record in records if isinstance(record, Key)}
+    return {record.key: record.value for record in records if isinstance(record, KeyRecord)}
 
 
 def content(value: object) -> object:
     if isinstance(value, Hash):
-        return dict(value.lookup()), {} if value.deadlines is None else dict(value.deadlines.by_field)
+        return dict(value.as_mapping()), {} if value.expiries is None else dict(value.expiries.by_field)
     return value.root if isinstance(value, Json) else value
 
 
@@ -140,7 +140,7 @@ def test_streams_with_producers(step: int) -> None:
     body = stream(26)
     found = values(rdb(body[:1] + text(b"k") + body[1:]), step)[b"k"]
     assert isinstance(found, Stream) and found.length == 2
-    assert list(found.groups[b"g"].consumers[b"c"].pending.ids_from(0)) == [1 << 64, 2 << 64]
+    assert list(found.groups[b"g"].consumers[b"c"].pending.iter_ids_from(0)) == [1 << 64, 2 << 64]
 
 
 def test_an_entry_that_was_given_back_is_nobodys() -> None:
@@ -148,9 +148,9 @@ def test_an_entry_that_was_given_back_is_nobodys() -> None:
     for again in (found, restore(dump(found)), restore(dump(found, SaveOptions(version=RDB_VERSION_OLDEST_WRITTEN)))):
         assert isinstance(again, Stream)
         group = again.groups[b"g"]
-        assert group.consumers.keys() == {b"c"} and group.given_back() == [1 << 64]
-        assert (group.pending.entries[1 << 64].shown_ms, group.pending.entries[1 << 64].count) == (0, 3)
-        assert list(group.consumers[b"c"].pending.ids_from(0)) == [2 << 64]
+        assert group.consumers.keys() == {b"c"} and group.list_nacked_ids() == [1 << 64]
+        assert (group.pending.entries[1 << 64].reported_ms, group.pending.entries[1 << 64].count) == (0, 3)
+        assert list(group.consumers[b"c"].pending.iter_ids_from(0)) == [2 << 64]
 
 
 def test_producers_are_kept_where_the_reader_knows_them() -> None:
@@ -160,7 +160,7 @@ def test_producers_are_kept_where_the_reader_knows_them() -> None:
         kept = again.producers
         assert (kept.duration_s, kept.messages_max, kept.added, kept.duplicates) == (10, 20, 5, 6)
         assert kept.by_name == {b"p": {b"i": 1 << 64}}
-    older = dump(found, SaveOptions(old=False))
+    older = dump(found, SaveOptions(legacy_values=False))
     assert older[0] < 26 and restore(older).producers is None  # type: ignore[attr-defined]
 
 
@@ -168,7 +168,7 @@ def test_producers_are_kept_where_the_reader_knows_them() -> None:
 
 
 def document(data: bytes, version: int) -> bytes:
-    return b"\x07\x81" + module_id(TYPE_NAME, version).to_bytes(8, "big") + b"\x05" + text(data) + b"\x00"
+    return b"\x07\x81" + encode_module_id(TYPE_NAME, version).to_bytes(8, "big") + b"\x05" + text(data) + b"\x00"
 
 
 DOCUMENTS = [

@@ -21,7 +21,7 @@ import pytest
 
 from hashslot.node.engine import resp
 from tests.commands.harness import Harness
-from tests.oracle.replies import Wire
+from tests.oracle.replies import RawConnection
 from tests.persistence.payloads import payloads
 from tests.persistence.samples import seal
 from tests.servers import start
@@ -95,7 +95,7 @@ _LENGTHS = [
 _NUMBERS = [0, 1, 127, 128, 255, 0xFFFF, 0x7FFFFFFF, 0xFFFFFFFF]
 
 
-def damaged(rng: random.Random, bodies: list[bytes]) -> bytes:
+def make_damaged_payload(rng: random.Random, bodies: list[bytes]) -> bytes:
     """One payload of `bodies`, damaged in one or a few places, or made up; sealed."""
     if rng.random() < 0.02:
         return seal(rng.randbytes(rng.randrange(1, 60)))
@@ -129,15 +129,15 @@ def damaged(rng: random.Random, bodies: list[bytes]) -> bytes:
     return seal(bytes(body), rng.choice((6, 9, 10, 11, 12, 80)))
 
 
-def uses_of(kind: str) -> list[list[object]]:
+def requests_for_type(kind: str) -> list[list[object]]:
     """Requests that read and change a value of this type under the key k."""
     return USES.get(kind, []) + _AFTER
 
 
-def restoring(rng: random.Random, bodies: list[bytes]) -> list[object]:
+def make_restore_request(rng: random.Random, bodies: list[bytes]) -> list[object]:
     """A RESTORE of one of these payloads, damaged."""
     options: list[object] = rng.choice(([], [], ["IDLETIME", 5], ["FREQ", 7]))
-    return ["RESTORE", "k", rng.choice((0, 0, 100000)), damaged(rng, bodies), "REPLACE", *options]
+    return ["RESTORE", "k", rng.choice((0, 0, 100000)), make_damaged_payload(rng, bodies), "REPLACE", *options]
 
 
 def test_in_process() -> None:
@@ -147,11 +147,11 @@ def test_in_process() -> None:
     deadline = time.monotonic() + SECONDS * 0.6
     while time.monotonic() < deadline:
         case = sum(seen.values())
-        request = restoring(random.Random(f"{SEED} {case}"), bodies)
+        request = make_restore_request(random.Random(f"{SEED} {case}"), bodies)
         story = f"HASHSLOT_FUZZ_SEED={SEED}, case {case}: {request[3]!r}"
         began = time.monotonic()
         try:
-            seen[_one_case(node, request)] += 1
+            seen[_run_case(node, request)] += 1
         except Exception as error:
             raise AssertionError(story) from error
         assert time.monotonic() - began < CASE_SECONDS_MAX, f"slow: {story}"
@@ -159,7 +159,7 @@ def test_in_process() -> None:
     assert seen["refused"] > 100 and len(seen) > 6, f"what is it that is tested? {seen}"
 
 
-def _one_case(node: Harness, request: list[object]) -> str:
+def _run_case(node: Harness, request: list[object]) -> str:
     """What came of it: "refused" or the type that was restored and then used."""
     reply = node.wire(*request)
     if reply != b"+OK\r\n":
@@ -167,7 +167,7 @@ def _one_case(node: Harness, request: list[object]) -> str:
         return "refused"
     kind = node.run("TYPE", "k")
     name = str(kind) if not isinstance(kind, bytes) else kind.decode()
-    for use in uses_of(name):
+    for use in requests_for_type(name):
         node.wire(*use)
     assert node.wire("EXISTS", "k") == b":0\r\n"
     return name
@@ -179,13 +179,13 @@ def test_a_node_that_runs(tmp_path: Path) -> None:
     rng = random.Random(f"{SEED} node")
     cases = 0
     with start("hashslot", tmp_path) as node:
-        wire = Wire(node.port)
+        wire = RawConnection(node.port)
         before = _peak_bytes(node.process.pid)
         deadline = time.monotonic() + SECONDS * 0.3
         while time.monotonic() < deadline:
-            sent = [restoring(rng, bodies) for _ in range(20)]
-            uses = [use for restore in sent for use in (restore, *uses_of(rng.choice(list(USES))))]
-            wire.socket.sendall(b"".join(resp.request([_bytes(word) for word in use]) for use in uses))
+            sent = [make_restore_request(rng, bodies) for _ in range(20)]
+            uses = [use for restore in sent for use in (restore, *requests_for_type(rng.choice(list(USES))))]
+            wire.socket.sendall(b"".join(resp.encode_request([_bytes(word) for word in use]) for use in uses))
             for use in uses:
                 reply = wire.read()
                 assert b"internal error" not in repr(reply).encode(), f"HASHSLOT_FUZZ_SEED={SEED}: {use}: {reply}"

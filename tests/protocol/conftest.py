@@ -17,7 +17,7 @@ PASSWORD = "secret"
 
 
 @dataclass
-class Peer:
+class RawServer:
     """A running server."""
 
     name: str
@@ -26,7 +26,7 @@ class Peer:
     def connect(self) -> socket.socket:
         return socket.create_connection(("127.0.0.1", self.port), timeout=TIMEOUT_S)
 
-    def talk(self, *chunks: bytes) -> bytes:
+    def exchange(self, *chunks: bytes) -> bytes:
         """Send chunks on a new connection; everything that comes back until the server closes it.
 
         TimeoutError when it stays open.
@@ -39,10 +39,10 @@ class Peer:
                     if number:
                         time.sleep(0.01)
                     plain.sendall(chunk)
-            return self.read(plain)
+            return self.read_until_closed(plain)
 
     @staticmethod
-    def read(plain: socket.socket) -> bytes:
+    def read_until_closed(plain: socket.socket) -> bytes:
         answer = bytearray()
         with contextlib.suppress(ConnectionError):
             while chunk := plain.recv(65_536):
@@ -51,31 +51,31 @@ class Peer:
 
 
 @contextlib.contextmanager
-def running(kind: str, password: str = "") -> Iterator[Peer]:
+def run_server(kind: str, password: str = "") -> Iterator[RawServer]:
     """A server until the block ends."""
     with start(kind, password=password) as server:
-        yield Peer(kind, server.port)
+        yield RawServer(kind, server.port)
 
 
 @pytest.fixture(scope="module")
-def redis70() -> Iterator[Peer]:
-    with running("redis") as peer:
+def redis70() -> Iterator[RawServer]:
+    with run_server("redis") as peer:
         yield peer
 
 
 @pytest.fixture(scope="module")
-def ours() -> Iterator[Peer]:
-    with running("hashslot") as peer:
+def ours() -> Iterator[RawServer]:
+    with run_server("hashslot") as peer:
         yield peer
 
 
 @pytest.fixture(scope="module")
-def locked_redis70() -> Iterator[Peer]:
-    with running("redis", PASSWORD) as peer:
+def locked_redis70() -> Iterator[RawServer]:
+    with run_server("redis", PASSWORD) as peer:
         yield peer
 
 
 @pytest.fixture(scope="module")
-def locked_ours() -> Iterator[Peer]:
-    with running("hashslot", PASSWORD) as peer:
+def locked_ours() -> Iterator[RawServer]:
+    with run_server("hashslot", PASSWORD) as peer:
         yield peer

@@ -12,19 +12,19 @@ from typing import Any, cast
 import pytest
 
 from hashslot.node.engine import gate
-from hashslot.node.engine.client import Client, Unusual
+from hashslot.node.engine.client import Client, SlowPathFlags
 from hashslot.node.engine.errors import CommandError, ProtocolError
 from hashslot.node.engine.executor import Executor, Postponed
-from hashslot.node.engine.gate import FOREVER_NS, Deferred, Guard, ReplyGate
+from hashslot.node.engine.gate import FOREVER_NS, Deferred, LeaseGuard, ReplyGate
 from hashslot.node.engine.keyspace import Database
-from hashslot.node.engine.resp import SILENCE, request
+from hashslot.node.engine.resp import NO_REPLY, encode_request
 from hashslot.node.engine.stats import Stats
 from hashslot.node.net.clock import ticks_ns
 from hashslot.node.net.connection import Connection
-from hashslot.node.net.server import Server as NodeServer
+from hashslot.node.net.server import NodeServer as NodeServer
 
 
-class Transport(asyncio.Transport):
+class FakeTransport(asyncio.Transport):
     """Keeps what was written. `unread` is what the peer has not taken yet."""
 
     def __init__(self) -> None:
@@ -63,7 +63,7 @@ class Transport(asyncio.Transport):
         return {"peername": ("127.0.0.1", 5), "sockname": ("127.0.0.1", 6)}.get(name, default)
 
 
-class Loop:
+class FakeLoop:
     """Calls what was put off when the test says so."""
 
     def __init__(self) -> None:
@@ -72,43 +72,43 @@ class Loop:
     def call_soon(self, action: Callable[[], None]) -> None:
         self.soon.append(action)
 
-    def turn(self) -> None:
+    def run_pending(self) -> None:
         while self.soon:
             self.soon.pop(0)()
 
 
-class Requests(Executor):
+class FakeExecutor(Executor):
     """The real one as far as it goes over requests; it knows no command, so each comes to `execute`."""
 
     def __init__(self, node: Any) -> None:
         self._node, self._context, self._spellings = node, node.context, {}
         self._served, self._slot_mask = bytearray(1), 0
-        self._replication, self._ready = node.replication, deque()
-        self._ticks_ns, self._log = int, SimpleNamespace(together=1)
+        self._replication, self._ready_keys = node.replication, deque()
+        self._ticks_ns, self._command_log = int, SimpleNamespace(timing_batch_size=1)
 
     def execute(self, client: Client, args: list[bytes]) -> Any:
         return cast(Any, self._node).execute(client, args)
 
 
-class Node:
+class FakeNode:
     """Runs a few commands of its own: ECHO answers its argument, LATER and BLOCK a Deferred that the test resolves,
     FAIL with an error, CRASH with a bug, QUIET with nothing, AUTH authenticates, QUIT closes; all wait while
     `paused`."""
 
     def __init__(self) -> None:
         self.stats = Stats()
-        self.fields_due_ms = 1 << 62
+        self.next_field_expiry_ms = 1 << 62
         self.dirty = 0
-        self.context = SimpleNamespace(now_ms=0, dirty=0, abandon=lambda: self.ran.append("abandoned"))
+        self.context = SimpleNamespace(now_ms=0, dirty=0, discard_effects=lambda: self.ran.append("abandoned"))
         self.config = SimpleNamespace(
             proto_max_bulk_len=1 << 29, client_query_buffer_limit=1 << 20, timeout=0, tcp_keepalive=0, unixsocket="/s",
             repl_disable_tcp_nodelay=False, tls_auth_clients_user="off",
         )
-        self.gate = ReplyGate()
-        self.replication = SimpleNamespace(feeding=False, is_behind=False, client_gone=self.gone)
-        self.memory = SimpleNamespace(looks_at=1 << 62)
+        self.reply_gate = ReplyGate()
+        self.replication = SimpleNamespace(is_feeding=False, has_unflushed_data=False, on_client_closed=self.gone)
+        self.memory = SimpleNamespace(next_check_at_bytes=1 << 62)
         self.command_log = SimpleNamespace(request_bytes=1 << 62, reply_bytes=1 << 62)
-        self.executor = Requests(self)
+        self.executor = FakeExecutor(self)
         self.ran: list[str] = []
         self.deferred: dict[str, Deferred] = {}
         self.paused = False
@@ -128,7 +128,7 @@ class Node:
         client.authenticated = not self.password
         return client
 
-    def forget_client(self, client: Client) -> None:
+    def remove_client(self, client: Client) -> None:
         self.forgotten.append(client)
 
     def execute(self, client: Client, args: list[bytes]) -> Any:
@@ -137,15 +137,15 @@ class Node:
         name = args[0].decode().upper()
         self.ran.append(b" ".join(args).decode())
         if name in ("LATER", "BLOCK"):
-            deferred = self.deferred[args[1].decode()] = Deferred(pauses=name == "BLOCK")
+            deferred = self.deferred[args[1].decode()] = Deferred(blocks_client=name == "BLOCK")
             return deferred
         if name == "READY":
-            deferred = Deferred(pauses=True)
+            deferred = Deferred(blocks_client=True)
             deferred.resolve(args[1])
             return deferred
-        return self._plain(name, client, args)
+        return self._execute_simple(name, client, args)
 
-    def _plain(self, name: str, client: Client, args: list[bytes]) -> Any:
+    def _execute_simple(self, name: str, client: Client, args: list[bytes]) -> Any:
         if name == "FAIL":
             raise CommandError("WRONG something")
         if name == "CRASH":
@@ -153,7 +153,7 @@ class Node:
         if name == "STRANGE":
             return object()
         if name == "QUIET":
-            return SILENCE
+            return NO_REPLY
         if name == "AUTH":
             client.authenticated = True
         if name == "QUIT":
@@ -165,51 +165,51 @@ class Node:
         return args[1] if name == "ECHO" else "OK"
 
 
-class Server:
+class FakeServer:
     def __init__(self) -> None:
-        self.node = Node()
-        self.loop = Loop()
+        self.node = FakeNode()
+        self.loop = FakeLoop()
         self.connections: dict[int, Connection] = {}
         self.refuses = ""
         self.limit = SimpleNamespace(hard=0, soft=0, soft_seconds=0)
-        self.guard: Guard | None = None
-        self.leaving: list[Connection] = []
+        self.guard: LeaseGuard | None = None
+        self.exporting_bitmap: list[Connection] = []
 
-    def leave_after_stream(self, connection: Connection) -> None:
-        self.leaving.append(connection)
+    def flush_after_stream(self, connection: Connection) -> None:
+        self.exporting_bitmap.append(connection)
 
-    def end_turn(self) -> None:
-        while self.leaving:
-            self.leaving.pop().leave()
+    def end_iteration(self) -> None:
+        while self.exporting_bitmap:
+            self.exporting_bitmap.pop().flush_delayed_output()
 
-    def refusal(self, connection: Connection) -> str:
+    def find_rejection(self, connection: Connection) -> str:
         return self.refuses
 
-    def output_limit(self, client: Client) -> Any:
+    def get_output_limit(self, client: Client) -> Any:
         return self.limit
 
-    def note_bad_request(self, client: Client, error: ProtocolError) -> None:
-        NodeServer.note_bad_request(cast(Any, self), client, error)
+    def log_protocol_error(self, client: Client, error: ProtocolError) -> None:
+        NodeServer.log_protocol_error(cast(Any, self), client, error)
 
 
-class Wire:
+class ClientHarness:
     """A connected client."""
 
-    def __init__(self, server: Server | None = None) -> None:
-        self.server = server or Server()
+    def __init__(self, server: FakeServer | None = None) -> None:
+        self.server = server or FakeServer()
         self.node = self.server.node
-        self.transport = Transport()
+        self.transport = FakeTransport()
         self.connection = Connection(cast(Any, self.server))
         self.connection.connection_made(self.transport)
 
     def send(self, *requests: str | bytes) -> None:
         """All in one chunk: text as a request's words, bytes as they are."""
         chunks = [
-            one if isinstance(one, bytes) else request([word.encode() for word in one.split()]) for one in requests
+            one if isinstance(one, bytes) else encode_request([word.encode() for word in one.split()]) for one in requests
         ]
         self.connection.data_received(b"".join(chunks))
 
-    def take(self) -> bytes:
+    def take_output(self) -> bytes:
         """What was written since the last time."""
         written = b"".join(self.transport.writes)
         self.transport.writes.clear()
@@ -221,166 +221,166 @@ class Wire:
 
     def resolve(self, name: str, value: object = "OK") -> None:
         self.node.deferred[name].resolve(value)
-        self.server.loop.turn()
+        self.server.loop.run_pending()
 
 
-def bulks(words: Iterable[str]) -> bytes:
+def encode_bulks(words: Iterable[str]) -> bytes:
     return b"".join(b"$%d\r\n%b\r\n" % (len(word), word.encode()) for word in words)
 
 
 @pytest.fixture
-def wire() -> Wire:
-    return Wire()
+def wire() -> ClientHarness:
+    return ClientHarness()
 
 
-def locked() -> Wire:
+def connect_unauthenticated() -> ClientHarness:
     """A client that has not authenticated."""
-    server = Server()
+    server = FakeServer()
     server.node.password = True
-    return Wire(server)
+    return ClientHarness(server)
 
 
 # One chunk in, one write out ------------------------------------------------------------------------------------------
 
 
-def test_a_chunk_is_answered_in_one_write(wire: Wire) -> None:
+def test_a_chunk_is_answered_in_one_write(wire: ClientHarness) -> None:
     wire.send("ECHO a", "ECHO b", "FAIL", "ECHO c")
     assert wire.transport.writes == [b"$1\r\na\r\n$1\r\nb\r\n-WRONG something\r\n$1\r\nc\r\n"]
     assert wire.node.stats.errors == {"WRONG": 1}
     assert len(wire.node.ran) == 4
 
 
-def test_others_have_their_turn_before_the_end_of_a_long_pipeline(wire: Wire) -> None:
+def test_others_have_their_turn_before_the_end_of_a_long_pipeline(wire: ClientHarness) -> None:
     words = [f"ECHO {number}" for number in range(1000)]
     wire.send(*words[:100], "BLOCK x", *words[100:])
-    assert wire.take() == bulks(map(str, range(100))) and not wire.transport.reading
+    assert wire.take_output() == encode_bulks(map(str, range(100))) and not wire.transport.reading
     wire.resolve("x", b"x")
-    assert wire.take() == bulks(["x", *map(str, range(100, 1000))]) and wire.transport.reading
+    assert wire.take_output() == encode_bulks(["x", *map(str, range(100, 1000))]) and wire.transport.reading
     wire.send(*words)
-    assert 0 < len(wire.take()) < len(bulks(map(str, range(500))))
+    assert 0 < len(wire.take()) < len(encode_bulks(map(str, range(500))))
     wire.server.loop.turn()
-    assert wire.take().endswith(bulks(["998", "999"])) and wire.transport.reading
+    assert wire.take().endswith(encode_bulks(["998", "999"])) and wire.transport.reading
 
 
-def test_of_long_replies_only_some_are_made_in_a_turn(wire: Wire) -> None:
+def test_of_long_replies_only_some_are_made_in_a_turn(wire: ClientHarness) -> None:
     text = "x" * 100_000
     wire.send(*[f"ECHO {text}"] * 200)
-    assert len(wire.take()) < 5_000_000
-    wire.server.loop.turn()
-    assert wire.take().count(text.encode()) > 100
+    assert len(wire.take_output()) < 5_000_000
+    wire.server.loop.run_pending()
+    assert wire.take_output().count(text.encode()) > 100
 
 
-def test_half_a_request_is_not_answered(wire: Wire) -> None:
-    data = request([b"ECHO", b"abc"])
+def test_half_a_request_is_not_answered(wire: ClientHarness) -> None:
+    data = encode_request([b"ECHO", b"abc"])
     wire.send(data[:10])
-    assert wire.take() == b""
+    assert wire.take_output() == b""
     wire.send(data[10:] + data[:3])
-    assert wire.take() == b"$3\r\nabc\r\n"
+    assert wire.take_output() == b"$3\r\nabc\r\n"
     wire.send(data[3:])
-    assert wire.take() == b"$3\r\nabc\r\n"
+    assert wire.take_output() == b"$3\r\nabc\r\n"
 
 
-class Lease:
+class FakeLeaseCluster:
     """A cluster that says whether clients may be served, behind a real guard."""
 
     def __init__(self) -> None:
         self.serves_until_ms: int | None = None
-        self.answers_until_ms: int | None = None
-        self.asks_at_ms: int | None = None
+        self.reply_deadline_ms: int | None = None
+        self.next_confirmation_request_ms: int | None = None
         self.ok = True
         self.owned = 1
-        self.slotmap = SimpleNamespace(bits=lambda node: self.owned)
+        self.slotmap = SimpleNamespace(slot_bitmap=lambda node: self.owned)
         self.myself = SimpleNamespace(id="me", is_primary=True)
         self.again: list[Callable[[], None]] = []
-        self.guard = Guard(
+        self.guard = LeaseGuard(
             cast(Any, self), ticks_ns, lambda: self.guard.refresh(), lambda seconds, action: self.again.append(action)
         )
         self.guard.refresh()
 
-    def end(self) -> None:
+    def expire_lease(self) -> None:
         """The node slept past its lease."""
         self.serves_until_ms = 0
-        self.guard.until_ns = self.guard.answers_ns = 0
+        self.guard.lease_end_ns = self.guard.reply_until_ns = 0
 
-    def decide(self, owned: int) -> None:
+    def renew_lease(self, owned: int) -> None:
         self.serves_until_ms, self.owned = None, owned
         self.guard.refresh()
-        assert self.guard.until_ns == FOREVER_NS
+        assert self.guard.lease_end_ns == FOREVER_NS
 
-    def doubt(self) -> None:
+    def lose_confirmation(self) -> None:
         """What was written is not covered."""
-        self.answers_until_ms = 0
+        self.reply_deadline_ms = 0
         self.guard.refresh()
 
 
 @pytest.mark.parametrize("end", ["it has left", "it takes too long"])
 def test_replies_of_writes_wait_until_the_stream_has_left(end: str, monkeypatch: pytest.MonkeyPatch) -> None:
     """A replica does not read: what is still here would be lost with this process, and nobody has been told of it."""
-    lease, server = Lease(), Server()
+    lease, server = FakeLeaseCluster(), FakeServer()
     server.guard = lease.guard
-    wire = Wire(server)
-    wire.node.replication.feeding = wire.node.replication.is_behind = True
+    wire = ClientHarness(server)
+    wire.node.replication.is_feeding = wire.node.replication.has_unflushed_data = True
     wire.send("ECHO a")
-    lease.guard.note_stream(left=False)
-    server.end_turn()
-    assert wire.take() == b""
+    lease.guard.set_stream_sent(sent=False)
+    server.end_iteration()
+    assert wire.take_output() == b""
     if end == "it has left":
-        lease.guard.note_stream(left=True)
+        lease.guard.set_stream_sent(sent=True)
     else:
-        monkeypatch.setattr(gate, "BEHIND_MOST_NS", 0)
+        monkeypatch.setattr(gate, "UNSENT_STREAM_WAIT_MAX_NS", 0)
         lease.guard.refresh()
-    server.end_turn()
-    assert wire.take() == bulks("a")
+    server.end_iteration()
+    assert wire.take_output() == encode_bulks("a")
 
 
 @pytest.mark.parametrize("replaced", [False, True])
 def test_replies_that_wait_for_the_stream_do_not_leave_after_a_sleep(replaced: bool) -> None:
     """SIGSTOP between a write and the end of its loop turn: what was written may be lost."""
-    lease, server = Lease(), Server()
+    lease, server = FakeLeaseCluster(), FakeServer()
     server.guard = lease.guard
-    wire = Wire(server)
-    wire.node.replication.feeding = wire.node.replication.is_behind = True
+    wire = ClientHarness(server)
+    wire.node.replication.is_feeding = wire.node.replication.has_unflushed_data = True
     wire.send("ECHO a", "LATER x", "ECHO b")
-    lease.end()
-    server.end_turn()
-    assert wire.take() == b"" and not wire.transport.reading
+    lease.expire_lease()
+    server.end_iteration()
+    assert wire.take_output() == b"" and not wire.transport.reading
     wire.resolve("x", b"x")
-    assert wire.take() == b""
-    lease.decide(owned=0 if replaced else 1)
+    assert wire.take_output() == b""
+    lease.renew_lease(owned=0 if replaced else 1)
     assert wire.ended() == ("aborted" if replaced else "")
-    server.end_turn()
-    assert wire.take() == (b"" if replaced else bulks("axb"))
+    server.end_iteration()
+    assert wire.take_output() == (b"" if replaced else encode_bulks("axb"))
     assert wire.transport.reading is not replaced
 
 
 @pytest.mark.parametrize("replaced", [False, True])
 def test_replies_of_writes_that_are_not_covered_wait_in_their_order(replaced: bool) -> None:
-    lease, server = Lease(), Server()
+    lease, server = FakeLeaseCluster(), FakeServer()
     server.guard = lease.guard
-    wire, reader = Wire(server), Wire(server)
-    lease.doubt()
+    wire, reader = ClientHarness(server), ClientHarness(server)
+    lease.lose_confirmation()
     reader.send("ECHO r")
-    assert reader.take() == bulks("r"), "reads are served, and cost nothing"
-    wire.node.replication.feeding = wire.node.replication.is_behind = True
+    assert reader.take_output() == encode_bulks("r"), "reads are served, and cost nothing"
+    wire.node.replication.is_feeding = wire.node.replication.has_unflushed_data = True
     wire.send("ECHO a", "LATER x", "ECHO b")
-    server.end_turn()
+    server.end_iteration()
     wire.send("ECHO c")
-    server.end_turn()
+    server.end_iteration()
     wire.resolve("x", b"x")
-    assert wire.take() == b"" and not wire.transport.reading, "and no more is read from who waits"
+    assert wire.take_output() == b"" and not wire.transport.reading, "and no more is read from who waits"
     wire.connection.client.send(b">message")
     assert len(lease.again) == 1
     lease.again.pop()()
-    assert wire.take() == b"" and len(lease.again) == 1, "it is looked at again and again"
-    lease.answers_until_ms = None
+    assert wire.take_output() == b"" and len(lease.again) == 1, "it is looked at again and again"
+    lease.reply_deadline_ms = None
     lease.myself.is_primary = not replaced
     lease.guard.refresh()
-    server.end_turn()
-    assert wire.take() == (b"" if replaced else bulks("axbc") + b">message")
+    server.end_iteration()
+    assert wire.take_output() == (b"" if replaced else encode_bulks("axbc") + b">message")
     if not replaced:
         wire.connection.client.send(b">another")
-        server.end_turn()
-        assert wire.take() == b">another"
+        server.end_iteration()
+        assert wire.take_output() == b">another"
     assert wire.ended() == ("aborted" if replaced else "") and wire.transport.reading is not replaced
     lease.again.pop()()
     assert not lease.again
@@ -388,195 +388,195 @@ def test_replies_of_writes_that_are_not_covered_wait_in_their_order(replaced: bo
 
 def test_a_look_may_show_that_writes_are_covered_or_the_lease_is_over() -> None:
     for ok in (True, False):
-        lease, server = Lease(), Server()
+        lease, server = FakeLeaseCluster(), FakeServer()
         server.guard = lease.guard
-        wire = Wire(server)
-        lease.doubt()
-        lease.answers_until_ms, lease.ok = None, ok
-        wire.node.replication.feeding = wire.node.replication.is_behind = True
+        wire = ClientHarness(server)
+        lease.lose_confirmation()
+        lease.reply_deadline_ms, lease.ok = None, ok
+        wire.node.replication.is_feeding = wire.node.replication.has_unflushed_data = True
         wire.send("ECHO a")
-        server.end_turn()
-        assert wire.take() == (bulks("a") if ok else b"") and wire.ended() == ("" if ok else "aborted")
+        server.end_iteration()
+        assert wire.take_output() == (encode_bulks("a") if ok else b"") and wire.ended() == ("" if ok else "aborted")
         assert not lease.again
 
 
 def test_a_replica_gets_the_stream_while_writes_are_not_covered() -> None:
-    lease, server = Lease(), Server()
+    lease, server = FakeLeaseCluster(), FakeServer()
     server.guard = lease.guard
-    replica = Wire(server)
+    replica = ClientHarness(server)
     replica.connection.client.is_replica = True
-    lease.doubt()
-    replica.node.replication.feeding = replica.node.replication.is_behind = True
+    lease.lose_confirmation()
+    replica.node.replication.is_feeding = replica.node.replication.has_unflushed_data = True
     replica.send("ECHO a")
     replica.connection.client.send(b"stream")
-    server.end_turn()
-    assert replica.take() == bulks("a") + b"stream"
+    server.end_iteration()
+    assert replica.take_output() == encode_bulks("a") + b"stream"
 
 
-def test_a_silent_reply_writes_nothing(wire: Wire) -> None:
+def test_a_silent_reply_writes_nothing(wire: ClientHarness) -> None:
     wire.send("QUIET")
     assert wire.transport.writes == []
     wire.send("ECHO a", "QUIET", "ECHO b")
-    assert wire.take() == bulks("ab")
+    assert wire.take_output() == encode_bulks("ab")
 
 
-def test_errors_are_not_written_while_replies_are_off(wire: Wire) -> None:
-    wire.connection.client.mark(Unusual.REPLY_OFF, True)
+def test_errors_are_not_written_while_replies_are_off(wire: ClientHarness) -> None:
+    wire.connection.client.set_slow_path_flag(SlowPathFlags.REPLY_OFF, True)
     wire.send("FAIL")
     assert wire.transport.writes == []
     assert wire.node.stats.total_error_replies == 1
 
 
 @pytest.mark.parametrize("name", ["CRASH", "STRANGE"])
-def test_a_bug_answers_an_error_and_the_next_request_runs(wire: Wire, name: str) -> None:
+def test_a_bug_answers_an_error_and_the_next_request_runs(wire: ClientHarness, name: str) -> None:
     wire.send("ECHO a", name, "ECHO b")
-    assert wire.take() == b"$1\r\na\r\n-ERR internal error, see the log of this node\r\n$1\r\nb\r\n"
+    assert wire.take_output() == b"$1\r\na\r\n-ERR internal error, see the log of this node\r\n$1\r\nb\r\n"
     assert wire.node.ran[-2:] == ["abandoned", "ECHO b"]
     assert not wire.ended()
 
 
-def test_protocol_may_change_within_a_chunk(wire: Wire) -> None:
+def test_protocol_may_change_within_a_chunk(wire: ClientHarness) -> None:
     wire.send("NOTHING", "RESP3", "NOTHING")
-    assert wire.take() == b"$-1\r\n+OK\r\n_\r\n"
+    assert wire.take_output() == b"$-1\r\n+OK\r\n_\r\n"
 
 
-def test_replies_leave_behind_the_stream_that_they_acknowledge(wire: Wire) -> None:
+def test_replies_leave_behind_the_stream_that_they_acknowledge(wire: ClientHarness) -> None:
     replication = wire.node.replication
-    replication.feeding = True
+    replication.is_feeding = True
     wire.send("ECHO a")
-    assert wire.take() == b"$1\r\na\r\n"
-    replication.is_behind = True
+    assert wire.take_output() == b"$1\r\na\r\n"
+    replication.has_unflushed_data = True
     wire.send("ECHO a", "ECHO b")
     wire.send("ECHO c")
     wire.connection.client.send(b">message")
-    assert wire.take() == b"" and wire.server.leaving == [wire.connection]
-    wire.server.end_turn()
-    assert wire.take() == bulks("abc") + b">message"
+    assert wire.take_output() == b"" and wire.server.exporting_bitmap == [wire.connection]
+    wire.server.end_iteration()
+    assert wire.take_output() == encode_bulks("abc") + b">message"
 
 
-def test_what_stands_before_a_late_reply_leaves_behind_the_stream_too(wire: Wire) -> None:
+def test_what_stands_before_a_late_reply_leaves_behind_the_stream_too(wire: ClientHarness) -> None:
     """SET and WAIT in one chunk."""
-    wire.node.replication.feeding = wire.node.replication.is_behind = True
+    wire.node.replication.is_feeding = wire.node.replication.has_unflushed_data = True
     wire.send("ECHO a", "BLOCK x", "ECHO b")
-    assert wire.take() == b""
-    wire.server.end_turn()
-    assert wire.take() == b"$1\r\na\r\n"
+    assert wire.take_output() == b""
+    wire.server.end_iteration()
+    assert wire.take_output() == b"$1\r\na\r\n"
     wire.resolve("x", b"x")
-    wire.server.end_turn()
-    assert wire.take() == bulks("xb")
+    wire.server.end_iteration()
+    assert wire.take_output() == encode_bulks("xb")
 
 
-def test_a_blocked_client_is_answered_behind_the_stream_that_its_request_has_added_to(wire: Wire) -> None:
+def test_a_blocked_client_is_answered_behind_the_stream_that_its_request_has_added_to(wire: ClientHarness) -> None:
     """BLPOP, served by another's push: its pop is in the stream of this turn."""
-    wire.node.replication.feeding = True
+    wire.node.replication.is_feeding = True
     wire.send("BLOCK x")
-    wire.node.replication.is_behind = True
+    wire.node.replication.has_unflushed_data = True
     wire.node.deferred["x"].resolve(b"x")
-    assert wire.take() == b"" and wire.server.leaving == [wire.connection]
-    wire.server.end_turn()
-    assert wire.take() == b"$1\r\nx\r\n"
+    assert wire.take_output() == b"" and wire.server.exporting_bitmap == [wire.connection]
+    wire.server.end_iteration()
+    assert wire.take_output() == b"$1\r\nx\r\n"
 
 
 @pytest.mark.parametrize("how", ["aborted", "lost"])
-def test_nothing_leaves_for_a_connection_that_ended_in_the_same_turn(wire: Wire, how: str) -> None:
-    wire.node.replication.feeding = wire.node.replication.is_behind = True
+def test_nothing_leaves_for_a_connection_that_ended_in_the_same_turn(wire: ClientHarness, how: str) -> None:
+    wire.node.replication.is_feeding = wire.node.replication.has_unflushed_data = True
     wire.send("ECHO a")
     if how == "aborted":
         wire.connection.abort()
     else:
         wire.connection.connection_lost(None)
-    wire.server.end_turn()
-    assert wire.take() == b""
+    wire.server.end_iteration()
+    assert wire.take_output() == b""
 
 
-def test_a_connection_is_closed_behind_the_stream_too(wire: Wire) -> None:
-    wire.node.replication.feeding = wire.node.replication.is_behind = True
+def test_a_connection_is_closed_behind_the_stream_too(wire: ClientHarness) -> None:
+    wire.node.replication.is_feeding = wire.node.replication.has_unflushed_data = True
     wire.send("ECHO a", "QUIT")
     assert not wire.ended()
-    wire.server.end_turn()
-    assert wire.take() == b"$1\r\na\r\n+OK\r\n" and wire.ended() == "closed"
+    wire.server.end_iteration()
+    assert wire.take_output() == b"$1\r\na\r\n+OK\r\n" and wire.ended() == "closed"
 
 
-def test_bytes_are_counted(wire: Wire) -> None:
-    data = request([b"ECHO", b"abc"])
+def test_bytes_are_counted(wire: ClientHarness) -> None:
+    data = encode_request([b"ECHO", b"abc"])
     wire.send(data)
     stats = wire.node.stats
     assert stats.net_input_bytes == len(data)
-    assert stats.net_output_bytes == len(wire.take())
+    assert stats.net_output_bytes == len(wire.take_output())
 
 
 # Replies that come later ----------------------------------------------------------------------------------------------
 
 
-def test_replies_keep_their_order_behind_one_that_is_late(wire: Wire) -> None:
+def test_replies_keep_their_order_behind_one_that_is_late(wire: ClientHarness) -> None:
     wire.send("ECHO a", "LATER x", "ECHO b")
     wire.send("ECHO c")
-    assert wire.take() == bulks("a")
+    assert wire.take_output() == encode_bulks("a")
     wire.resolve("x", b"x")
-    assert wire.take() == bulks("xbc")
+    assert wire.take_output() == encode_bulks("xbc")
     wire.send("ECHO d")
-    assert wire.take() == bulks("d")
+    assert wire.take_output() == encode_bulks("d")
 
 
-def test_two_late_replies_resolved_the_wrong_way_round(wire: Wire) -> None:
+def test_two_late_replies_resolved_the_wrong_way_round(wire: ClientHarness) -> None:
     wire.send("LATER x", "ECHO a", "LATER y", "ECHO b")
     wire.resolve("y", b"y")
-    assert wire.take() == b""
+    assert wire.take_output() == b""
     wire.resolve("x", b"x")
-    assert wire.take() == bulks("xayb")
+    assert wire.take_output() == encode_bulks("xayb")
 
 
-def test_a_blocking_request_holds_up_those_behind_it(wire: Wire) -> None:
+def test_a_blocking_request_holds_up_those_behind_it(wire: ClientHarness) -> None:
     wire.send("ECHO a", "BLOCK x", "ECHO b")
     wire.send("ECHO c")
     assert wire.node.ran == ["ECHO a", "BLOCK x"]
-    assert wire.take() == bulks("a")
+    assert wire.take_output() == encode_bulks("a")
     wire.resolve("x", b"x")
-    assert wire.take() == bulks("xbc")
+    assert wire.take_output() == encode_bulks("xbc")
     assert len(wire.node.ran) == 4
 
 
-def test_one_blocking_request_after_another(wire: Wire) -> None:
+def test_one_blocking_request_after_another(wire: ClientHarness) -> None:
     wire.send("BLOCK x", "BLOCK y", "ECHO a")
     wire.resolve("x", b"x")
-    assert wire.take() == bulks("x")
+    assert wire.take_output() == encode_bulks("x")
     wire.resolve("y", b"y")
-    assert wire.take() == bulks("ya")
+    assert wire.take_output() == encode_bulks("ya")
 
 
-def test_a_blocking_request_behind_a_late_reply(wire: Wire) -> None:
+def test_a_blocking_request_behind_a_late_reply(wire: ClientHarness) -> None:
     wire.send("LATER x", "BLOCK y", "ECHO a")
     wire.resolve("y", b"y")
-    assert wire.take() == b""
+    assert wire.take_output() == b""
     wire.resolve("x", b"x")
-    assert wire.take() == bulks("xya")
+    assert wire.take_output() == encode_bulks("xya")
 
 
-def test_a_reply_that_is_ready_at_once_holds_nothing_up(wire: Wire) -> None:
+def test_a_reply_that_is_ready_at_once_holds_nothing_up(wire: ClientHarness) -> None:
     wire.send("ECHO a", "READY b", "ECHO c")
-    assert wire.take() == bulks("abc")
+    assert wire.take_output() == encode_bulks("abc")
 
 
-def test_a_late_error(wire: Wire) -> None:
+def test_a_late_error(wire: ClientHarness) -> None:
     wire.send("BLOCK x")
     wire.resolve("x", CommandError("UNBLOCKED client unblocked"))
-    assert wire.take() == b"-UNBLOCKED client unblocked\r\n"
+    assert wire.take_output() == b"-UNBLOCKED client unblocked\r\n"
 
 
-def test_the_second_answer_to_a_late_reply_is_not_written(wire: Wire) -> None:
+def test_the_second_answer_to_a_late_reply_is_not_written(wire: ClientHarness) -> None:
     wire.send("BLOCK x")
     wire.resolve("x", b"1")
     wire.resolve("x", b"2")
-    assert wire.take() == bulks("1")
+    assert wire.take_output() == encode_bulks("1")
 
 
-def test_bytes_sent_past_the_replies_do_not_wait(wire: Wire) -> None:
+def test_bytes_sent_past_the_replies_do_not_wait(wire: ClientHarness) -> None:
     wire.send("BLOCK x")
     wire.connection.client.send(b">1\r\n+now\r\n")
-    assert wire.take() == b">1\r\n+now\r\n"
+    assert wire.take_output() == b">1\r\n+now\r\n"
 
 
-def test_a_reply_that_comes_after_the_client_has_gone(wire: Wire) -> None:
+def test_a_reply_that_comes_after_the_client_has_gone(wire: ClientHarness) -> None:
     wire.send("BLOCK x", "ECHO a")
     wire.connection.connection_lost(None)
     wire.resolve("x")
@@ -589,21 +589,21 @@ def test_a_reply_that_comes_after_the_client_has_gone(wire: Wire) -> None:
 # Paused ---------------------------------------------------------------------------------------------------------------
 
 
-def test_paused_requests_run_in_order_when_the_pause_is_over(wire: Wire) -> None:
+def test_paused_requests_run_in_order_when_the_pause_is_over(wire: ClientHarness) -> None:
     wire.node.paused = True
     wire.send("ECHO a", "ECHO b")
     wire.send("ECHO c")
-    assert wire.node.ran == [] and wire.take() == b""
+    assert wire.node.ran == [] and wire.take_output() == b""
     wire.connection.resume()
     assert wire.node.ran == [] and wire.connection.client.postponed
     wire.node.paused = False
     wire.connection.resume()
     assert not wire.connection.client.postponed
-    assert wire.take() == bulks("abc")
+    assert wire.take() == encode_bulks("abc")
     assert len(wire.node.ran) == 3
 
 
-def test_resuming_what_was_not_paused_does_nothing(wire: Wire) -> None:
+def test_resuming_what_was_not_paused_does_nothing(wire: ClientHarness) -> None:
     wire.connection.resume()
     wire.send("BLOCK x", "ECHO a")
     wire.connection.resume()
@@ -615,50 +615,50 @@ def test_resuming_what_was_not_paused_does_nothing(wire: Wire) -> None:
 _WORDS = b"-ERR Protocol error: invalid multibulk length\r\n"
 
 
-def test_an_error_is_told_and_the_connection_closed(wire: Wire) -> None:
+def test_an_error_is_told_and_the_connection_closed(wire: ClientHarness) -> None:
     wire.send(b"*x\r\n")
-    assert wire.take() == _WORDS
+    assert wire.take_output() == _WORDS
     assert wire.ended() == "closed"
     assert wire.node.stats.errors == {"ERR": 1}
 
 
-def test_requests_before_an_error_are_answered_and_none_after_it(wire: Wire) -> None:
+def test_requests_before_an_error_are_answered_and_none_after_it(wire: ClientHarness) -> None:
     wire.send("ECHO a", b"*x\r\n", "ECHO b")
-    assert wire.take() == bulks("a") + _WORDS
+    assert wire.take_output() == encode_bulks("a") + _WORDS
     assert wire.node.ran == ["ECHO a"]
 
 
-def test_an_error_waits_for_the_reply_before_it(wire: Wire) -> None:
+def test_an_error_waits_for_the_reply_before_it(wire: ClientHarness) -> None:
     wire.send("BLOCK x", b"*x\r\n")
-    assert wire.take() == b"" and not wire.ended()
+    assert wire.take_output() == b"" and not wire.ended()
     wire.send("ECHO never")
     wire.resolve("x", b"x")
-    assert wire.take() == bulks("x") + _WORDS
+    assert wire.take_output() == encode_bulks("x") + _WORDS
     assert wire.ended() == "closed"
     assert wire.node.ran == ["BLOCK x"]
 
 
-def test_an_error_behind_a_late_reply_closes_when_that_is_out(wire: Wire) -> None:
+def test_an_error_behind_a_late_reply_closes_when_that_is_out(wire: ClientHarness) -> None:
     wire.send("LATER x", b"*x\r\n")
     assert not wire.ended() and not wire.transport.reading
     wire.resolve("x", b"x")
-    assert wire.take() == bulks("x") + _WORDS
+    assert wire.take_output() == encode_bulks("x") + _WORDS
     assert wire.ended() == "closed"
 
 
-def test_an_error_behind_paused_requests(wire: Wire) -> None:
+def test_an_error_behind_paused_requests(wire: ClientHarness) -> None:
     wire.node.paused = True
     wire.send("ECHO a", b"*x\r\n")
-    assert wire.take() == b"" and not wire.ended()
+    assert wire.take_output() == b"" and not wire.ended()
     wire.node.paused = False
     wire.connection.resume()
-    assert wire.take() == bulks("a") + _WORDS
+    assert wire.take_output() == encode_bulks("a") + _WORDS
     assert wire.ended() == "closed"
 
 
-def test_quit_before_an_error(wire: Wire) -> None:
+def test_quit_before_an_error(wire: ClientHarness) -> None:
     wire.send("QUIT", b"*x\r\n")
-    assert wire.take() == b"+OK\r\n"
+    assert wire.take_output() == b"+OK\r\n"
     assert wire.ended() == "closed"
 
 
@@ -666,36 +666,36 @@ def test_quit_before_an_error(wire: Wire) -> None:
 
 
 def test_requests_behind_auth_are_under_the_limits_of_who_has_authenticated() -> None:
-    wire = locked()
+    wire = connect_unauthenticated()
     many = "ECHO " + " ".join("abcdefghijklmnop")
     wire.send("AUTH x", many, "ECHO b", b"*1\r\n$4\r\nQU")
-    assert wire.take() == b"+OK\r\n" + bulks("ab")
+    assert wire.take_output() == b"+OK\r\n" + encode_bulks("ab")
     wire.send(b"IT\r\n")
-    assert wire.take() == b"+OK\r\n"
+    assert wire.take_output() == b"+OK\r\n"
 
 
 def test_small_limits_without_authentication() -> None:
-    wire = locked()
+    wire = connect_unauthenticated()
     wire.send("ECHO a", "ECHO " + " ".join("abcdefghijklmnop"), "ECHO b")
-    assert wire.take() == bulks("a") + b"-ERR Protocol error: unauthenticated multibulk length\r\n"
+    assert wire.take_output() == encode_bulks("a") + b"-ERR Protocol error: unauthenticated multibulk length\r\n"
     assert wire.ended() == "closed"
 
 
 def test_auth_that_was_paused_lets_the_rest_of_its_chunk_run() -> None:
-    wire = locked()
+    wire = connect_unauthenticated()
     wire.node.paused = True
     wire.send("AUTH x", "ECHO a", "ECHO b")
     wire.node.paused = False
     wire.connection.resume()
-    assert wire.take() == b"+OK\r\n" + bulks("ab")
+    assert wire.take_output() == b"+OK\r\n" + encode_bulks("ab")
     wire.send("ECHO c")
-    assert wire.take() == bulks("c")
+    assert wire.take_output() == encode_bulks("c")
 
 
 # Limits and endings ---------------------------------------------------------------------------------------------------
 
 
-def test_a_request_that_grows_beyond_the_query_buffer_limit(wire: Wire) -> None:
+def test_a_request_that_grows_beyond_the_query_buffer_limit(wire: ClientHarness) -> None:
     wire.send(b"*2\r\n$4\r\nECHO\r\n$300000000\r\n")
     for _ in range(15):
         wire.send(b"x" * 65_536)
@@ -705,9 +705,9 @@ def test_a_request_that_grows_beyond_the_query_buffer_limit(wire: Wire) -> None:
     assert wire.node.stats.query_buffer_limit_disconnections == 1
 
 
-def test_requests_kept_behind_a_blocking_one_count_against_the_query_buffer_limit(wire: Wire) -> None:
+def test_requests_kept_behind_a_blocking_one_count_against_the_query_buffer_limit(wire: ClientHarness) -> None:
     wire.send("BLOCK x")
-    big = request([b"ECHO", b"v" * 65_536])
+    big = encode_request([b"ECHO", b"v" * 65_536])
     for _ in range(15):
         wire.send(big)
     assert not wire.ended()
@@ -716,8 +716,8 @@ def test_requests_kept_behind_a_blocking_one_count_against_the_query_buffer_limi
     assert wire.node.stats.query_buffer_limit_disconnections == 1
 
 
-def test_kept_requests_that_have_run_count_no_more(wire: Wire) -> None:
-    big = request([b"ECHO", b"v" * 65_536])
+def test_kept_requests_that_have_run_count_no_more(wire: ClientHarness) -> None:
+    big = encode_request([b"ECHO", b"v" * 65_536])
     for _ in range(4):
         wire.send("BLOCK x")
         for _ in range(10):
@@ -726,7 +726,7 @@ def test_kept_requests_that_have_run_count_no_more(wire: Wire) -> None:
     assert not wire.ended()
 
 
-def test_unread_output_above_the_hard_limit(wire: Wire) -> None:
+def test_unread_output_above_the_hard_limit(wire: ClientHarness) -> None:
     wire.server.limit.hard = 1000
     wire.connection.pause_writing()
     wire.transport.unread = 1000
@@ -738,83 +738,83 @@ def test_unread_output_above_the_hard_limit(wire: Wire) -> None:
     assert wire.node.stats.output_buffer_limit_disconnections == 1
 
 
-def test_unread_output_above_the_soft_limit_for_too_long(wire: Wire) -> None:
+def test_unread_output_above_the_soft_limit_for_too_long(wire: ClientHarness) -> None:
     wire.server.limit.soft, wire.server.limit.soft_seconds = 100, 10
     wire.connection.pause_writing()
     wire.transport.unread = 101
     start_ms = 1_000_000
     wire.node.set_time(start_ms)
-    wire.connection.check(start_ms)
+    wire.connection.tick(start_ms)
     wire.node.set_time(start_ms + 10_000)
-    wire.connection.check(start_ms + 10_000)
+    wire.connection.tick(start_ms + 10_000)
     assert not wire.ended()
     wire.node.set_time(start_ms + 10_001)
-    wire.connection.check(start_ms + 10_001)
+    wire.connection.tick(start_ms + 10_001)
     assert wire.ended() == "aborted"
 
 
-def test_output_that_falls_below_the_soft_limit_starts_anew(wire: Wire) -> None:
+def test_output_that_falls_below_the_soft_limit_starts_anew(wire: ClientHarness) -> None:
     wire.server.limit.soft, wire.server.limit.soft_seconds = 100, 10
     wire.connection.pause_writing()
     for now_ms, unread in ((1_000, 101), (9_000, 99), (12_000, 101), (21_000, 101)):
         wire.transport.unread = unread
         wire.node.set_time(now_ms)
-        wire.connection.check(now_ms)
+        wire.connection.tick(now_ms)
     assert not wire.ended()
 
 
-def test_idle_clients_are_closed_after_timeout(wire: Wire) -> None:
+def test_idle_clients_are_closed_after_timeout(wire: ClientHarness) -> None:
     wire.node.config.timeout = 10
     seen_ms = wire.connection.client.last_seen_ms
-    wire.connection.check(seen_ms + 10_000)
+    wire.connection.tick(seen_ms + 10_000)
     assert not wire.ended()
-    wire.connection.check(seen_ms + 10_001)
+    wire.connection.tick(seen_ms + 10_001)
     assert wire.ended()
 
 
 @pytest.mark.parametrize("why", ["blocked", "replica", "no timeout"])
-def test_who_may_be_idle(wire: Wire, why: str) -> None:
+def test_who_may_be_idle(wire: ClientHarness, why: str) -> None:
     wire.node.config.timeout = 0 if why == "no timeout" else 10
     if why == "blocked":
         wire.send("BLOCK x")
     wire.connection.client.is_replica = why == "replica"
-    wire.connection.check(wire.connection.client.last_seen_ms + 10_000_000)
+    wire.connection.tick(wire.connection.client.last_seen_ms + 10_000_000)
     assert not wire.ended()
 
 
 def test_a_refused_connection_is_told_why() -> None:
-    server = Server()
+    server = FakeServer()
     server.refuses = "ERR max number of clients reached"
-    wire = Wire(server)
-    assert wire.take() == b"-ERR max number of clients reached\r\n"
+    wire = ClientHarness(server)
+    assert wire.take_output() == b"-ERR max number of clients reached\r\n"
     assert wire.ended() == "closed"
     assert server.connections == {}
     assert server.node.stats.rejected_connections == 1
 
 
-def test_quit_is_answered_and_what_follows_is_not_run(wire: Wire) -> None:
+def test_quit_is_answered_and_what_follows_is_not_run(wire: ClientHarness) -> None:
     wire.send("ECHO a", "QUIT", "ECHO b")
-    assert wire.take() == bulks("a") + b"+OK\r\n"
+    assert wire.take_output() == encode_bulks("a") + b"+OK\r\n"
     assert wire.ended() == "closed"
     assert wire.node.ran == ["ECHO a", "QUIT"]
 
 
-def test_quit_behind_a_late_reply_waits_for_it(wire: Wire) -> None:
+def test_quit_behind_a_late_reply_waits_for_it(wire: ClientHarness) -> None:
     wire.send("LATER x", "QUIT")
     assert not wire.ended() and not wire.transport.reading
     wire.resolve("x", b"x")
-    assert wire.take() == bulks("x") + b"+OK\r\n"
+    assert wire.take_output() == encode_bulks("x") + b"+OK\r\n"
     assert wire.ended() == "closed"
 
 
-def test_quit_behind_a_blocking_request(wire: Wire) -> None:
+def test_quit_behind_a_blocking_request(wire: ClientHarness) -> None:
     wire.send("BLOCK x", "QUIT", "ECHO a")
     wire.resolve("x", b"x")
-    assert wire.take() == bulks("x") + b"+OK\r\n"
+    assert wire.take_output() == encode_bulks("x") + b"+OK\r\n"
     assert wire.ended() == "closed"
 
 
-def test_killed_while_it_waits(wire: Wire) -> None:
+def test_killed_while_it_waits(wire: ClientHarness) -> None:
     wire.send("BLOCK x", "ECHO a")
     wire.connection.client.close()
     assert wire.ended() == "aborted"
@@ -823,7 +823,7 @@ def test_killed_while_it_waits(wire: Wire) -> None:
     assert wire.node.ran == ["BLOCK x", "gone"]
 
 
-def test_who_is_killed_sees_it_before_the_loop_turn_is_over(wire: Wire) -> None:
+def test_who_is_killed_sees_it_before_the_loop_turn_is_over(wire: ClientHarness) -> None:
     ours, peers = socket.socketpair()
     with ours, peers:
         peers.settimeout(5)
@@ -832,16 +832,16 @@ def test_who_is_killed_sees_it_before_the_loop_turn_is_over(wire: Wire) -> None:
         assert peers.recv(1) == b""
 
 
-def test_the_end_of_the_server_waits_for_nobody(wire: Wire) -> None:
+def test_the_end_of_the_server_waits_for_nobody(wire: ClientHarness) -> None:
     wire.send("BLOCK x")
-    wire.connection.close_in_order()
+    wire.connection.close_gracefully()
     assert wire.ended() == "closed"
 
 
 def test_an_error_that_names_a_byte_which_is_no_text_can_be_logged(
-    wire: Wire, caplog: pytest.LogCaptureFixture
+    wire: ClientHarness, caplog: pytest.LogCaptureFixture
 ) -> None:
     with caplog.at_level("INFO", "hashslot"):
         wire.send(b"*1\r\n\xff\r\n")
-    assert wire.take() == b"-ERR Protocol error: expected '$', got '\xff'\r\n"
+    assert wire.take_output() == b"-ERR Protocol error: expected '$', got '\xff'\r\n"
     caplog.records[-1].getMessage().encode()

@@ -8,15 +8,15 @@ from typing import Any, cast
 
 from hashslot.gossip.codec import decode, encode
 from hashslot.gossip.ids import NodeId
-from hashslot.gossip.messages import Header, MessageType, NodeFlag, Ping
-from hashslot.node.net.bus import Bus
+from hashslot.gossip.messages import BusHeader, MessageType, NodeFlag, Ping
+from hashslot.node.net.bus import ClusterBus
 from hashslot.node.net.replication_link import ReplicaLink
 
-NO_NAME = "a..b"
+INVALID_HOSTNAME = "a..b"
 
 
 def test_the_bus_lets_such_an_address_through() -> None:
-    meet = Ping(MessageType.MEET, Header(NodeId("a" * 40), 7000, 17000, NodeFlag.PRIMARY, ip=NO_NAME))
+    meet = Ping(MessageType.MEET, BusHeader(NodeId("a" * 40), 7000, 17000, NodeFlag.PRIMARY, ip=INVALID_HOSTNAME))
     assert decode(encode(meet)) == meet
 
 
@@ -32,10 +32,10 @@ def test_a_bus_link_that_can_not_be_made_is_lost() -> None:
     async def connect() -> None:
         bus = SimpleNamespace(
             _cluster=SimpleNamespace(settings=SimpleNamespace(node_timeout_ms=1000)),
-            _node=SimpleNamespace(config=SimpleNamespace(tls_cluster=False)), _wires=SimpleNamespace(connect=connect_plain),
-            _connecting={7: None}, link_lost=lost.append,
+            _node=SimpleNamespace(config=SimpleNamespace(tls_cluster=False)), _transports=SimpleNamespace(connect=connect_plain),
+            _connecting={7: None}, on_link_lost=lost.append,
         )
-        await Bus._open(cast(Any, bus), cast(Any, SimpleNamespace(id=7)), NO_NAME, 17000)
+        await ClusterBus._open_link(cast(Any, bus), cast(Any, SimpleNamespace(id=7)), INVALID_HOSTNAME, 17000)
         assert not bus._connecting
 
     asyncio.run(connect())
@@ -46,13 +46,13 @@ def test_a_replicas_link_that_can_not_be_made_is_tried_again() -> None:
     lost: list[str] = []
 
     async def connect() -> None:
-        rehearsal = SimpleNamespace(is_cut_off_from=lambda host, port: False)
-        node = SimpleNamespace(config=SimpleNamespace(repl_timeout=1, tls_replication=False), rehearsal=rehearsal)
+        rehearsal = SimpleNamespace(is_partitioned_from=lambda host, port: False)
+        node = SimpleNamespace(config=SimpleNamespace(repl_timeout=1, tls_replication=False), fault_injection=rehearsal)
         link = SimpleNamespace(
-            following=SimpleNamespace(connecting=lambda: None), node=node, _wires=SimpleNamespace(connect=connect_plain),
-            _host=NO_NAME, _port=1, lost=lambda: lost.append("again"),
+            replica_side=SimpleNamespace(on_connecting=lambda: None), node=node, _transports=SimpleNamespace(connect=connect_plain),
+            _host=INVALID_HOSTNAME, _port=1, on_disconnected=lambda: lost.append("again"),
         )
-        await ReplicaLink._attempt(cast(Any, link))
+        await ReplicaLink._try_connect(cast(Any, link))
 
     asyncio.run(connect())
     assert lost == ["again"]

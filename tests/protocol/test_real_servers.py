@@ -6,15 +6,15 @@ import time
 
 import pytest
 
-from hashslot.node.engine.resp import request
-from tests.protocol.conftest import PASSWORD, Peer
+from hashslot.node.engine.resp import encode_request
+from tests.protocol.conftest import PASSWORD, RawServer
 from tests.protocol.test_requests import BAD, WHOLE
 
 pytestmark = pytest.mark.real
 
-QUIT = request([b"QUIT"])
-PING = request([b"PING"])
-AUTH = request([b"AUTH", PASSWORD.encode()])
+QUIT = encode_request([b"QUIT"])
+PING = encode_request([b"PING"])
+AUTH = encode_request([b"AUTH", PASSWORD.encode()])
 
 ELSEWHERE = {"too many arguments"}
 """redis-server 7.0 lets who has authenticated name 2**31 - 1 arguments; we refuse more than 1,048,576."""
@@ -39,10 +39,10 @@ ERRORS: dict[str, bytes] = {
 FINE: dict[str, bytes] = {
     **{name: data for name, (data, _) in WHOLE.items()},
     "unknown command": b"NOPE a b\r\n",
-    "unknown command in an array": request([b"no\r\npe", b"a\nb"]),
-    "unknown command with a long name": request([b"x" * 200, b"y" * 200, b"z"]),
-    "unknown command with bytes": request([b"\xff\x00", b"\xfe"]),
-    "unknown subcommand": request([b"CLIENT", b"no\r\npe"]),
+    "unknown command in an array": encode_request([b"no\r\npe", b"a\nb"]),
+    "unknown command with a long name": encode_request([b"x" * 200, b"y" * 200, b"z"]),
+    "unknown command with bytes": encode_request([b"\xff\x00", b"\xfe"]),
+    "unknown subcommand": encode_request([b"CLIENT", b"no\r\npe"]),
     "wrong number of arguments": b"ECHO\r\nECHO a b\r\nCLIENT\r\n",
     "names in any case": b"pInG\r\nEcHo Hi\r\n",
     "an empty name": b"*1\r\n$0\r\n\r\n" + PING,
@@ -51,72 +51,72 @@ FINE: dict[str, bytes] = {
     "value longer than its length": b"*2\r\n$4\r\nECHO\r\n$1\r\nabcdef\r\n",
     "bytes above ASCII in an inline request": b"ECHO \xff\xfe\r\n",
     "a thousand requests": PING * 1000,
-    "a value of a megabyte": request([b"ECHO", b"v" * (1 << 20)]),
-    "RESP3": request([b"CLIENT", b"SETNAME", b"x"]) + request([b"CLIENT", b"GETNAME"]),
+    "a value of a megabyte": encode_request([b"ECHO", b"v" * (1 << 20)]),
+    "RESP3": encode_request([b"CLIENT", b"SETNAME", b"x"]) + encode_request([b"CLIENT", b"GETNAME"]),
     "reply types for requests": b"~1\r\n>1\r\n%1\r\n(1\r\n+OK\r\n:1\r\n$4\r\n",
 }
 
 
 @pytest.mark.parametrize("name", ERRORS)
-def test_errors(name: str, ours: Peer, redis70: Peer) -> None:
+def test_errors(name: str, ours: RawServer, redis70: RawServer) -> None:
     data = ERRORS[name]
-    answer = ours.talk(data)
-    assert answer == redis70.talk(data)
+    answer = ours.exchange(data)
+    assert answer == redis70.exchange(data)
     assert answer.endswith(b"\r\n") and b"-ERR Protocol error: " in answer
 
 
 @pytest.mark.parametrize("name", FINE)
-def test_requests(name: str, ours: Peer, redis70: Peer) -> None:
+def test_requests(name: str, ours: RawServer, redis70: RawServer) -> None:
     data = FINE[name] + QUIT
-    answer = ours.talk(data)
-    assert answer == redis70.talk(data)
+    answer = ours.exchange(data)
+    assert answer == redis70.exchange(data)
     assert answer.endswith(b"+OK\r\n")
 
 
 @pytest.mark.parametrize("name", ["pipeline", "inline and arrays", "a request within a value", "all bytes"])
-def test_requests_that_come_byte_by_byte(name: str, ours: Peer, redis70: Peer) -> None:
+def test_requests_that_come_byte_by_byte(name: str, ours: RawServer, redis70: RawServer) -> None:
     data = FINE[name] + QUIT
     step = max(1, len(data) // 20)
     chunks = [data[at : at + step] for at in range(0, len(data), step)]
-    assert ours.talk(*chunks) == redis70.talk(data)
+    assert ours.exchange(*chunks) == redis70.exchange(data)
 
 
 LOCKED: dict[str, bytes] = {
-    "ten arguments": request([b"DEL", *[b"k"] * 9]) + QUIT,
-    "eleven arguments": request([b"DEL", *[b"k"] * 10]),
-    "a value at the limit": request([b"ECHO", b"v" * 16_384]) + QUIT,
+    "ten arguments": encode_request([b"DEL", *[b"k"] * 9]) + QUIT,
+    "eleven arguments": encode_request([b"DEL", *[b"k"] * 10]),
+    "a value at the limit": encode_request([b"ECHO", b"v" * 16_384]) + QUIT,
     "a value above the limit": b"*2\r\n$4\r\nECHO\r\n$16385\r\n",
-    "requests and then too many arguments": PING + PING + request([b"DEL", *[b"k"] * 10]),
-    "auth and then what only others may send": AUTH + request([b"DEL", *[b"k"] * 20]) + QUIT,
-    "auth and then a great value": AUTH + request([b"ECHO", b"v" * 20_000]) + PING + QUIT,
-    "the wrong password and then too many arguments": request([b"AUTH", b"no"]) + request([b"DEL", *[b"k"] * 10]),
+    "requests and then too many arguments": PING + PING + encode_request([b"DEL", *[b"k"] * 10]),
+    "auth and then what only others may send": AUTH + encode_request([b"DEL", *[b"k"] * 20]) + QUIT,
+    "auth and then a great value": AUTH + encode_request([b"ECHO", b"v" * 20_000]) + PING + QUIT,
+    "the wrong password and then too many arguments": encode_request([b"AUTH", b"no"]) + encode_request([b"DEL", *[b"k"] * 10]),
     "inline": b"PING\r\nAUTH " + PASSWORD.encode() + b"\r\nPING\r\nQUIT\r\n",
     "auth and then an error": AUTH + PING + b"*x\r\n",
-    "no password": PING + request([b"GET", b"k"]) + request([b"NOPE"]) + request([b"ECHO"]) + QUIT,
+    "no password": PING + encode_request([b"GET", b"k"]) + encode_request([b"NOPE"]) + encode_request([b"ECHO"]) + QUIT,
 }
 
 
 @pytest.mark.parametrize("name", LOCKED)
-def test_without_authentication(name: str, locked_ours: Peer, locked_redis70: Peer) -> None:
-    assert locked_ours.talk(LOCKED[name]) == locked_redis70.talk(LOCKED[name])
+def test_without_authentication(name: str, locked_ours: RawServer, locked_redis70: RawServer) -> None:
+    assert locked_ours.exchange(LOCKED[name]) == locked_redis70.exchange(LOCKED[name])
 
 
-def test_a_paused_client_is_answered_in_order_after_the_pause(ours: Peer, redis70: Peer) -> None:
-    data = request([b"CLIENT", b"PAUSE", b"150", b"ALL"]) + PING + request([b"ECHO", b"a"]) + b"*x\r\n"
+def test_a_paused_client_is_answered_in_order_after_the_pause(ours: RawServer, redis70: RawServer) -> None:
+    data = encode_request([b"CLIENT", b"PAUSE", b"150", b"ALL"]) + PING + encode_request([b"ECHO", b"a"]) + b"*x\r\n"
     answers = []
     for peer in (ours, redis70):
         began = time.monotonic()
-        answers.append(peer.talk(data))
+        answers.append(peer.exchange(data))
         assert time.monotonic() - began > 0.1, peer.name
     assert answers[0] == answers[1]
     assert answers[0].endswith(b"-ERR Protocol error: invalid multibulk length\r\n")
 
 
-def test_many_half_requests_do_no_harm(ours: Peer) -> None:
+def test_many_half_requests_do_no_harm(ours: RawServer) -> None:
     halves = [ours.connect() for _ in range(200)]
     for number, plain in enumerate(halves):
         plain.sendall(PING[: number % (len(PING) - 1) + 1])
-    assert ours.talk(PING + QUIT) == b"+PONG\r\n+OK\r\n"
+    assert ours.exchange(PING + QUIT) == b"+PONG\r\n+OK\r\n"
     for plain in halves:
         plain.close()
-    assert ours.talk(PING + QUIT) == b"+PONG\r\n+OK\r\n"
+    assert ours.exchange(PING + QUIT) == b"+PONG\r\n+OK\r\n"

@@ -18,14 +18,14 @@ from hashslot.node.engine.protocol import (
     UNAUTHENTICATED_BULK_MAX,
     RequestParser,
 )
-from hashslot.node.engine.resp import request
-from hashslot.node.text.quoting import split_words
+from hashslot.node.engine.resp import encode_request
+from hashslot.node.text.quoting import split_arguments
 
 Outcome = tuple[list[list[bytes]], str]
 """The requests that were read, and the error after them ("" for none)."""
 
 
-def read(chunks: Iterable[bytes], parser: RequestParser | None = None) -> Outcome:
+def parse_chunks(chunks: Iterable[bytes], parser: RequestParser | None = None) -> Outcome:
     """What a parser makes of these chunks, fed one after the other as a connection does."""
     parser = parser or RequestParser()
     requests: list[list[bytes]] = []
@@ -36,53 +36,53 @@ def read(chunks: Iterable[bytes], parser: RequestParser | None = None) -> Outcom
     return requests, parser.error.text if parser.error else ""
 
 
-def in_two(data: bytes) -> Iterable[list[bytes]]:
+def split_in_two(data: bytes) -> Iterable[list[bytes]]:
     """`data` cut in two at every place."""
     return ([data[:at], data[at:]] for at in range(1, len(data)))
 
 
-def by_bytes(data: bytes) -> list[bytes]:
+def split_into_bytes(data: bytes) -> list[bytes]:
     return [data[at : at + 1] for at in range(len(data))]
 
 
 WHOLE: dict[str, tuple[bytes, list[list[bytes]]]] = {
     "one": (b"*1\r\n$4\r\nPING\r\n", [[b"PING"]]),
-    "pipeline": (request([b"SET", b"k", b"v"]) + request([b"GET", b"k"]), [[b"SET", b"k", b"v"], [b"GET", b"k"]]),
+    "pipeline": (encode_request([b"SET", b"k", b"v"]) + encode_request([b"GET", b"k"]), [[b"SET", b"k", b"v"], [b"GET", b"k"]]),
     "empty value": (b"*2\r\n$4\r\nECHO\r\n$0\r\n\r\n", [[b"ECHO", b""]]),
     "only an empty name": (b"*1\r\n$0\r\n\r\n", [[b""]]),
-    "value of line breaks": (request([b"ECHO", b"\r\n\r\n"]) * 2, [[b"ECHO", b"\r\n\r\n"]] * 2),
+    "value of line breaks": (encode_request([b"ECHO", b"\r\n\r\n"]) * 2, [[b"ECHO", b"\r\n\r\n"]] * 2),
     "a request within a value": (
-        request([b"SET", b"k", request([b"DEL", b"k"])]) + request([b"GET", b"k"]),
+        encode_request([b"SET", b"k", encode_request([b"DEL", b"k"])]) + encode_request([b"GET", b"k"]),
         [[b"SET", b"k", b"*2\r\n$3\r\nDEL\r\n$1\r\nk\r\n"], [b"GET", b"k"]],
     ),
-    "half a request within a value": (request([b"ECHO", b"x\r\n*3\r\n$3\r\nSE"]), [[b"ECHO", b"x\r\n*3\r\n$3\r\nSE"]]),
-    "replies within a value": (request([b"ECHO", b"\r\n+OK\r\n:1\r\n=3\r\n"]), [[b"ECHO", b"\r\n+OK\r\n:1\r\n=3\r\n"]]),
-    "sets and numbers within a value": (request([b"ECHO", b"\r\n~1\r\n(1\r\n>1"]), [[b"ECHO", b"\r\n~1\r\n(1\r\n>1"]]),
+    "half a request within a value": (encode_request([b"ECHO", b"x\r\n*3\r\n$3\r\nSE"]), [[b"ECHO", b"x\r\n*3\r\n$3\r\nSE"]]),
+    "replies within a value": (encode_request([b"ECHO", b"\r\n+OK\r\n:1\r\n=3\r\n"]), [[b"ECHO", b"\r\n+OK\r\n:1\r\n=3\r\n"]]),
+    "sets and numbers within a value": (encode_request([b"ECHO", b"\r\n~1\r\n(1\r\n>1"]), [[b"ECHO", b"\r\n~1\r\n(1\r\n>1"]]),
     "great counts within a value": (
-        request([b"ECHO", b"*1234567~1234567>1234567"]),
+        encode_request([b"ECHO", b"*1234567~1234567>1234567"]),
         [[b"ECHO", b"*1234567~1234567>1234567"]],
     ),
     "signs as values": (
-        request([b"XRANGE", b"s", b"-", b"+"]) + request([b"XTRIM", b"s", b"MAXLEN", b"~", b"=", b"+", b"+", b"(1"]),
+        encode_request([b"XRANGE", b"s", b"-", b"+"]) + encode_request([b"XTRIM", b"s", b"MAXLEN", b"~", b"=", b"+", b"+", b"(1"]),
         [[b"XRANGE", b"s", b"-", b"+"], [b"XTRIM", b"s", b"MAXLEN", b"~", b"=", b"+", b"+", b"(1"]],
     ),
-    "the end mark as a value": (request([b"ECHO", b"+\r\n"]) + request([b"PING"]), [[b"ECHO", b"+\r\n"], [b"PING"]]),
-    "all bytes": (request([b"ECHO", bytes(range(256))]), [[b"ECHO", bytes(range(256))]]),
+    "the end mark as a value": (encode_request([b"ECHO", b"+\r\n"]) + encode_request([b"PING"]), [[b"ECHO", b"+\r\n"], [b"PING"]]),
+    "all bytes": (encode_request([b"ECHO", bytes(range(256))]), [[b"ECHO", bytes(range(256))]]),
     "inline": (b"PING\r\nECHO hi\r\n", [[b"PING"], [b"ECHO", b"hi"]]),
     "inline ended by a line feed only": (b"PING\nECHO hi\n", [[b"PING"], [b"ECHO", b"hi"]]),
     "inline with quotes": (b'SET "a b" \'c\\\'d\' "\\x41\\n\\t\\q"\r\n', [[b"SET", b"a b", b"c'd", b"A\n\tq"]]),
     "inline and arrays": (
-        b"PING\r\n" + request([b"ECHO", b"a"]) + b"ECHO b\r\n" + request([b"PING"]),
+        b"PING\r\n" + encode_request([b"ECHO", b"a"]) + b"ECHO b\r\n" + encode_request([b"PING"]),
         [[b"PING"], [b"ECHO", b"a"], [b"ECHO", b"b"], [b"PING"]],
     ),
     "an empty bulk string between requests": (
-        request([b"PING"]) + b"$0\r\n\r\n" + request([b"ECHO", b"a"]),
+        encode_request([b"PING"]) + b"$0\r\n\r\n" + encode_request([b"ECHO", b"a"]),
         [[b"PING"], [b"$0"], [b"ECHO", b"a"]],
     ),
-    "empty lines": (b"\r\n\r\n" + request([b"PING"]) + b"\r\n", [[b"PING"]]),
+    "empty lines": (b"\r\n\r\n" + encode_request([b"PING"]) + b"\r\n", [[b"PING"]]),
     "spaces only": (b"   \t \r\nPING\r\n", [[b"PING"]]),
-    "empty arrays": (b"*0\r\n*-1\r\n" + request([b"PING"]) + b"*0\r\n", [[b"PING"]]),
-    "negative count": (b"*-10\r\n" + request([b"PING"]), [[b"PING"]]),
+    "empty arrays": (b"*0\r\n*-1\r\n" + encode_request([b"PING"]) + b"*0\r\n", [[b"PING"]]),
+    "negative count": (b"*-10\r\n" + encode_request([b"PING"]), [[b"PING"]]),
     "anything for a line break after a value": (b"*1\r\n$4\r\nPINGxy*1\r\n$4\r\nPING\r\n", [[b"PING"], [b"PING"]]),
     "anything after a carriage return": (b"*1\rx$4\ryPING\r\n", [[b"PING"]]),
 }
@@ -91,10 +91,10 @@ WHOLE: dict[str, tuple[bytes, list[list[bytes]]]] = {
 @pytest.mark.parametrize("name", WHOLE)
 def test_whole_and_cut_anywhere(name: str) -> None:
     data, expected = WHOLE[name]
-    assert read([data]) == (expected, "")
-    assert read(by_bytes(data)) == (expected, "")
-    for chunks in in_two(data):
-        assert read(chunks) == (expected, ""), chunks
+    assert parse_chunks([data]) == (expected, "")
+    assert parse_chunks(split_into_bytes(data)) == (expected, "")
+    for chunks in split_in_two(data):
+        assert parse_chunks(chunks) == (expected, ""), chunks
 
 
 @pytest.mark.parametrize("name", WHOLE)
@@ -110,16 +110,16 @@ def test_nothing_is_kept_between_requests(name: str) -> None:
     "half", [b"*2\r\n", b"*3\r\n", b"*2\r\n$4\r\nECHO\r\n", b"$0\r\n", b"$0\r\n\r\n*2\r\n", b"*1\r\n$0\r\n", b"$3\r\n"]
 )
 def test_half_a_request_behind_an_empty_bulk_string_is_never_read_as_another_client_s(half: bytes) -> None:
-    assert RequestParser().feed(request([b"PING"]) + b"$0\r\n\r\n" + half)[:2] == [[b"PING"], [b"$0"]]
-    assert RequestParser().feed(request([b"ECHO", b"a"]) * 2) == [[b"ECHO", b"a"]] * 2
+    assert RequestParser().feed(encode_request([b"PING"]) + b"$0\r\n\r\n" + half)[:2] == [[b"PING"], [b"$0"]]
+    assert RequestParser().feed(encode_request([b"ECHO", b"a"]) * 2) == [[b"ECHO", b"a"]] * 2
 
 
 def test_cut_in_three_everywhere() -> None:
-    data = request([b"SET", b"k", b"\r\n*1\r\n$4\r\n"]) + b"ECHO 'a b'\r\n*0\r\n" + request([b"GET", b""])
+    data = encode_request([b"SET", b"k", b"\r\n*1\r\n$4\r\n"]) + b"ECHO 'a b'\r\n*0\r\n" + encode_request([b"GET", b""])
     expected = ([[b"SET", b"k", b"\r\n*1\r\n$4\r\n"], [b"ECHO", b"a b"], [b"GET", b""]], "")
     for first in range(1, len(data) - 1):
         for second in range(first + 1, len(data)):
-            assert read([data[:first], data[first:second], data[second:]]) == expected
+            assert parse_chunks([data[:first], data[first:second], data[second:]]) == expected
 
 
 BAD: dict[str, tuple[bytes, int, str]] = {
@@ -147,7 +147,7 @@ BAD: dict[str, tuple[bytes, int, str]] = {
     "map for an argument": (b"*1\r\n%1\r\n$1\r\na\r\n$1\r\nb\r\n", 0, "expected '$', got '%'"),
     "error for an argument": (b"*1\r\n-ERR x\r\n", 0, "expected '$', got '-'"),
     "line break for an argument": (b"*1\r\n\r\n", 0, "expected '$', got '\r'"),
-    "after good requests": (request([b"PING"]) * 2 + b"*x\r\n", 2, "invalid multibulk length"),
+    "after good requests": (encode_request([b"PING"]) * 2 + b"*x\r\n", 2, "invalid multibulk length"),
     "after a good inline one": (b"PING\r\n*1\r\n:1\r\n", 1, "expected '$', got ':'"),
     "quote not closed": (b'ECHO "a\r\n', 0, "unbalanced quotes in request"),
     "text after a quote": (b'ECHO "a"b\r\n', 0, "unbalanced quotes in request"),
@@ -159,27 +159,27 @@ BAD: dict[str, tuple[bytes, int, str]] = {
 def test_errors_whole_and_cut_anywhere(name: str) -> None:
     data, good, words = BAD[name]
     expected = ([[b"PING"]] * good, "ERR Protocol error: " + words)
-    assert read([data]) == expected
-    assert read([data + request([b"SET", b"never", b"read"])]) == expected
-    assert read(by_bytes(data)) == expected
-    for chunks in in_two(data):
-        assert read(chunks) == expected, chunks
+    assert parse_chunks([data]) == expected
+    assert parse_chunks([data + encode_request([b"SET", b"never", b"read"])]) == expected
+    assert parse_chunks(split_into_bytes(data)) == expected
+    for chunks in split_in_two(data):
+        assert parse_chunks(chunks) == expected, chunks
 
 
 def test_nothing_is_read_after_an_error() -> None:
     parser = RequestParser()
     assert parser.feed(b"*x\r\n") == []
-    assert parser.feed(request([b"PING"])) == []
+    assert parser.feed(encode_request([b"PING"])) == []
     assert parser.error is not None and parser.pending_bytes == 0
 
 
 @pytest.mark.parametrize("sign", ["~", ">", "%", "|"])
 def test_aggregates_of_replies_are_inline_requests_like_any_other_text(sign: str) -> None:
-    data = request([b"PING"]) + sign.encode() + b"1\r\n" + request([b"PING"])
+    data = encode_request([b"PING"]) + sign.encode() + b"1\r\n" + encode_request([b"PING"])
     expected = ([[b"PING"], [sign.encode() + b"1"], [b"PING"]], "")
-    assert read([data]) == expected
-    for chunks in in_two(data):
-        assert read(chunks) == expected
+    assert parse_chunks([data]) == expected
+    for chunks in split_in_two(data):
+        assert parse_chunks(chunks) == expected
 
 
 @pytest.mark.parametrize(
@@ -188,7 +188,7 @@ def test_aggregates_of_replies_are_inline_requests_like_any_other_text(sign: str
 @pytest.mark.parametrize("count", [2_000_000_000, 2**31, 2**32 - 1, 2**40, 2**63 - 1])
 def test_a_line_that_names_billions_of_elements_costs_nothing(head: bytes, count: int) -> None:
     began = time.process_time()
-    for data in (head + b"%d\r\n" % count, request([b"PING"]) + head + b"%d\r\n" % count):
+    for data in (head + b"%d\r\n" % count, encode_request([b"PING"]) + head + b"%d\r\n" % count):
         parser = RequestParser()
         parser.feed(data)
         assert parser.error is not None or head.endswith(b">")
@@ -212,17 +212,17 @@ def test_the_greatest_count_is_taken_and_kept_small() -> None:
 def test_bulk_max() -> None:
     parser = RequestParser(bulk_max=1024 * 1024)
     value = b"v" * (1024 * 1024)
-    data = request([b"ECHO", value])
-    assert read([data[:70_000], data[70_000:]], parser) == ([[b"ECHO", value]], "")
-    assert read([b"*1\r\n$1048577\r\n"], parser) == ([], "ERR Protocol error: invalid bulk length")
+    data = encode_request([b"ECHO", value])
+    assert parse_chunks([data[:70_000], data[70_000:]], parser) == ([[b"ECHO", value]], "")
+    assert parse_chunks([b"*1\r\n$1048577\r\n"], parser) == ([], "ERR Protocol error: invalid bulk length")
 
 
 def test_a_large_value_in_many_chunks() -> None:
     value = bytes(range(256)) * 8192
-    data = request([b"SET", b"k", value]) + request([b"PING"])
+    data = encode_request([b"SET", b"k", value]) + encode_request([b"PING"])
     parser = RequestParser()
     chunks = [data[at : at + 65_536] for at in range(0, len(data), 65_536)]
-    assert read(chunks, parser) == ([[b"SET", b"k", value], [b"PING"]], "")
+    assert parse_chunks(chunks, parser) == ([[b"SET", b"k", value], [b"PING"]], "")
     assert parser.pending_bytes == 0
 
 
@@ -256,44 +256,44 @@ def test_lines_without_an_end(start: bytes, words: str) -> None:
 # Before authentication ----------------------------------------------------------------------------------------------
 
 
-def limited() -> RequestParser:
+def create_limited_parser() -> RequestParser:
     return RequestParser(limited=True)
 
 
 def test_unauthenticated_one_at_a_time() -> None:
-    parser = limited()
-    data = request([b"AUTH", b"x"]) + request([b"PING"]) + b"ECHO hi\r\n"
+    parser = create_limited_parser()
+    data = encode_request([b"AUTH", b"x"]) + encode_request([b"PING"]) + b"ECHO hi\r\n"
     assert parser.feed(data) == [[b"AUTH", b"x"]]
-    assert parser.more
+    assert parser.has_more
     assert parser.feed(b"") == [[b"PING"]]
-    assert parser.more
+    assert parser.has_more
     assert parser.feed(b"") == [[b"ECHO", b"hi"]]
-    assert not parser.more
+    assert not parser.has_more
     assert parser.pending_bytes == 0
 
 
 def test_unauthenticated_then_the_limits_are_off() -> None:
-    parser = limited()
-    big = request([b"ECHO", b"v" * (UNAUTHENTICATED_BULK_MAX + 1)])
-    many = request([b"DEL", *[b"k"] * UNAUTHENTICATED_ARGUMENTS_MAX])
-    assert parser.feed(request([b"AUTH", b"x"]) + big + many) == [[b"AUTH", b"x"]]
+    parser = create_limited_parser()
+    big = encode_request([b"ECHO", b"v" * (UNAUTHENTICATED_BULK_MAX + 1)])
+    many = encode_request([b"DEL", *[b"k"] * UNAUTHENTICATED_ARGUMENTS_MAX])
+    assert parser.feed(encode_request([b"AUTH", b"x"]) + big + many) == [[b"AUTH", b"x"]]
     parser.limited = False
     requests = parser.feed(b"")
     assert [words[0] for words in requests] == [b"ECHO", b"DEL"]
-    assert not parser.more and parser.error is None
+    assert not parser.has_more and parser.error is None
 
 
 def test_unauthenticated_more_is_said_for_half_a_request_too() -> None:
-    parser = limited()
-    assert parser.feed(request([b"PING"]) + b"*1\r\n$4\r\nPI") == [[b"PING"]]
+    parser = create_limited_parser()
+    assert parser.feed(encode_request([b"PING"]) + b"*1\r\n$4\r\nPI") == [[b"PING"]]
     assert parser.feed(b"") == []
-    assert not parser.more
+    assert not parser.has_more
     assert parser.feed(b"NG\r\n") == [[b"PING"]]
 
 
 def test_unauthenticated_empty_requests_are_passed_over() -> None:
-    parser = limited()
-    assert parser.feed(b"\r\n*0\r\n" + request([b"PING"])) == [[b"PING"]]
+    parser = create_limited_parser()
+    assert parser.feed(b"\r\n*0\r\n" + encode_request([b"PING"])) == [[b"PING"]]
 
 
 @pytest.mark.parametrize(
@@ -306,18 +306,18 @@ def test_unauthenticated_empty_requests_are_passed_over() -> None:
     ],
 )
 def test_unauthenticated_limits(data: bytes, words: str) -> None:
-    for chunks in ([data], by_bytes(data)):
-        assert read(chunks, limited()) == ([], f"ERR Protocol error: {words}")
+    for chunks in ([data], split_into_bytes(data)):
+        assert parse_chunks(chunks, create_limited_parser()) == ([], f"ERR Protocol error: {words}")
 
 
 def test_unauthenticated_at_the_limits() -> None:
     most = [b"v" * UNAUTHENTICATED_BULK_MAX] * UNAUTHENTICATED_ARGUMENTS_MAX
-    assert read([request(most)], limited()) == ([most], "")
+    assert parse_chunks([encode_request(most)], create_limited_parser()) == ([most], "")
 
 
 def test_unauthenticated_error_waits_for_its_turn() -> None:
-    parser = limited()
-    assert parser.feed(request([b"PING"]) + b"*x\r\n") == [[b"PING"]]
+    parser = create_limited_parser()
+    assert parser.feed(encode_request([b"PING"]) + b"*x\r\n") == [[b"PING"]]
     assert parser.error is None
     assert parser.feed(b"") == []
     assert parser.error is not None
@@ -334,7 +334,7 @@ _arguments = st.one_of(
 )
 _bare = st.text(alphabet="abcXYZ019_:{}~(=+*$>%|-", min_size=1, max_size=8).filter(lambda word: word[0] != "*")
 _pieces: st.SearchStrategy[tuple[bytes, list[list[bytes]]]] = st.one_of(
-    st.lists(_arguments, min_size=1, max_size=5).map(lambda words: (request(words), [words])),
+    st.lists(_arguments, min_size=1, max_size=5).map(lambda words: (encode_request(words), [words])),
     st.lists(_bare, min_size=1, max_size=4).map(
         lambda words: (" ".join(words).encode() + b"\r\n", [[word.encode() for word in words]])
     ),
@@ -350,7 +350,7 @@ def test_random_requests_cut_at_random(pieces: list[tuple[bytes, list[list[bytes
     places = sorted({int(cut * len(data)) for cut in cuts} | {0, len(data)})
     chunks = [data[start:end] for start, end in pairwise(places)]
     parser = RequestParser()
-    assert read(chunks, parser) == (expected, "")
+    assert parse_chunks(chunks, parser) == (expected, "")
     assert parser.pending_bytes == 0
 
 
@@ -359,10 +359,10 @@ def test_random_requests_cut_at_random(pieces: list[tuple[bytes, list[list[bytes
 def test_random_bytes_mean_the_same_however_they_are_cut(data: bytes, cuts: list[int]) -> None:
     places = sorted({min(cut, len(data)) for cut in cuts} | {0, len(data)})
     chunks = [data[start:end] for start, end in pairwise(places)]
-    assert read(chunks) == read(by_bytes(data))
+    assert parse_chunks(chunks) == parse_chunks(split_into_bytes(data))
 
 
-BEHIND_A_BAD_LINE_BREAK = re.compile(rb"(?<!\r\n)[+=(~]")
+TYPE_BYTE_WITHOUT_CRLF = re.compile(rb"(?<!\r\n)[+=(~]")
 """Redis takes any two bytes for the line break behind a value. In such a chunk, and only there, what begins with one of
 these may pass for an argument: looking for it would cost every value that holds one of these bytes."""
 
@@ -381,8 +381,8 @@ def test_damaged_requests_mean_the_same_however_they_are_cut(
     data = bytearray(b"".join(parts))
     for place, byte in changes:
         data[min(int(place * len(data)), len(data) - 1)] = byte
-    assume(not BEHIND_A_BAD_LINE_BREAK.search(data))
-    assert read([bytes(data)]) == read(by_bytes(bytes(data)))
+    assume(not TYPE_BYTE_WITHOUT_CRLF.search(data))
+    assert parse_chunks([bytes(data)]) == parse_chunks(split_into_bytes(bytes(data)))
 
 
 # Words of an inline request -----------------------------------------------------------------------------------------
@@ -413,12 +413,12 @@ def test_damaged_requests_mean_the_same_however_they_are_cut(
     ],
 )
 def test_words(line: bytes, words: list[bytes] | None) -> None:
-    assert split_words(line) == words
+    assert split_arguments(line) == words
 
 
 @pytest.mark.parametrize("sign", [b"+", b"=", b"~"])
 def test_signs_alone_are_read_in_c(monkeypatch: pytest.MonkeyPatch, sign: bytes) -> None:
     """XADD MAXLEN ~ and XRANGE - + are as quick as other requests."""
-    chunk = request([b"XADD", b"k" * 300, b"MAXLEN", sign, sign, b"*"]) * 2
-    monkeypatch.setattr(RequestParser, "_split", None)
+    chunk = encode_request([b"XADD", b"k" * 300, b"MAXLEN", sign, sign, b"*"]) * 2
+    monkeypatch.setattr(RequestParser, "_parse_partial_chunk", None)
     assert RequestParser().feed(chunk) == [[b"XADD", b"k" * 300, b"MAXLEN", sign, sign, b"*"]] * 2

@@ -13,8 +13,8 @@ from hypothesis import strategies as st
 from hashslot.node.engine import resp
 from hashslot.node.engine.errors import CommandError
 from hashslot.node.engine.resp import (
+    NO_REPLY,
     NULL_ARRAY,
-    SILENCE,
     Attributed,
     BigNumber,
     Pairs,
@@ -71,7 +71,7 @@ KINDS: dict[str, tuple[Any, bytes, bytes]] = {
     "error": (CommandError("ERR no"), b"-ERR no\r\n", b"-ERR no\r\n"),
     "error of several lines": (CommandError("ERR a\r\nb\nc"), b"-ERR a  b c\r\n", b"-ERR a  b c\r\n"),
     "error with bytes that are no text": (CommandError("ERR \udcff"), b"-ERR \xff\r\n", b"-ERR \xff\r\n"),
-    "silence": (SILENCE, b"", b""),
+    "silence": (NO_REPLY, b"", b""),
     "nested": (
         [{b"k": [True, {1.5}]}, Pairs([b"x", [None]])],
         b"*2\r\n*2\r\n$1\r\nk\r\n*2\r\n:1\r\n*1\r\n$3\r\n1.5\r\n*2\r\n$1\r\nx\r\n*1\r\n$-1\r\n",
@@ -114,12 +114,12 @@ def test_what_is_no_reply_is_refused(value: object, encode: resp.Encoder) -> Non
 
 
 def test_request() -> None:
-    assert resp.request([b"SET", b"k", b""]) == b"*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$0\r\n\r\n"
-    assert resp.request(iter([b"PING"])) == b"*1\r\n$4\r\nPING\r\n"
+    assert resp.encode_request([b"SET", b"k", b""]) == b"*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$0\r\n\r\n"
+    assert resp.encode_request(iter([b"PING"])) == b"*1\r\n$4\r\nPING\r\n"
 
 
 def test_what_is_changed_in_place_is_a_bulk_string() -> None:
-    assert encode2(bytearray(b"ab")) == resp.bulk(b"ab") == b"$2\r\nab\r\n"
+    assert encode2(bytearray(b"ab")) == resp.encode_bulk(b"ab") == b"$2\r\nab\r\n"
 
 
 # Read back ------------------------------------------------------------------------------------------------------------
@@ -140,7 +140,7 @@ _values = st.recursive(
 )
 
 
-def _as_read(value: Any, protocol: int) -> Any:
+def _predict_parsed_value(value: Any, protocol: int) -> Any:
     """What hiredis should make of the encoded value."""
     if isinstance(value, str):
         return value.encode()
@@ -149,21 +149,21 @@ def _as_read(value: Any, protocol: int) -> Any:
     if protocol == 2 and isinstance(value, float):
         return ("double", value)
     if isinstance(value, list):
-        return [_as_read(item, protocol) for item in value]
+        return [_predict_parsed_value(item, protocol) for item in value]
     if isinstance(value, dict):
         if protocol == 3:
-            return {key: _as_read(item, 3) for key, item in value.items()}
-        return [part for key, item in value.items() for part in (key, _as_read(item, 2))]
+            return {key: _predict_parsed_value(item, 3) for key, item in value.items()}
+        return [part for key, item in value.items() for part in (key, _predict_parsed_value(item, 2))]
     return value
 
 
-def _same(read: Any, expected: Any) -> bool:
+def _is_same(read: Any, expected: Any) -> bool:
     if isinstance(expected, tuple):
         return bool(float(read) == expected[1])
     if isinstance(expected, list):
-        return isinstance(read, list) and len(read) == len(expected) and all(map(_same, read, expected))
+        return isinstance(read, list) and len(read) == len(expected) and all(map(_is_same, read, expected))
     if isinstance(expected, dict):
-        return read.keys() == expected.keys() and all(_same(read[key], item) for key, item in expected.items())
+        return read.keys() == expected.keys() and all(_is_same(read[key], item) for key, item in expected.items())
     return type(read) is type(expected) and bool(read == expected)
 
 
@@ -174,13 +174,13 @@ def test_another_reader_reads_what_was_written(value: Any) -> None:
         reader = hiredis.Reader()
         reader.feed(encode(value))
         read = reader.gets()
-        assert _same(read, _as_read(value, protocol)), (protocol, read)
+        assert _is_same(read, _predict_parsed_value(value, protocol)), (protocol, read)
         assert not reader.has_data()
 
 
 @pytest.mark.parametrize("kind", [list, tuple, resp.OrderedSet, set, Pairs])
 @pytest.mark.parametrize(
-    "odd", [b"", b"x" * 1023, b"x" * 1024, 5, None, "OK", [b"a", b"b"], resp.encoded_array([b"$1\r\na\r\n"])]
+    "odd", [b"", b"x" * 1023, b"x" * 1024, 5, None, "OK", [b"a", b"b"], resp.join_encoded_array([b"$1\r\na\r\n"])]
 )
 def test_many_bulk_strings_look_as_few_do(kind: Any, odd: Any) -> None:
     """Long arrays of short bulk strings are encoded another way than one value after the other."""

@@ -43,7 +43,7 @@ STANDALONE: list[list[object]] = [
 
 CLUSTER: list[list[object]] = [["SET", f"key:{number}", f"value {number}"] for number in range(40)]
 
-QUESTIONS: dict[str, list[list[object]]] = {
+EXTRA_QUERIES: dict[str, list[list[object]]] = {
     "hashtable": [["SCARD", "hashtable"], ["SISMEMBER", "hashtable", "m7"]],
     "fields that expire": [["HPEXPIRETIME", "fields that expire", "FIELDS", 2, "one", "two"]],
     "stream": [["XRANGE", "stream", "-", "+"], ["XPENDING", "stream", "readers"], ["XINFO", "GROUPS", "stream"]],

@@ -16,17 +16,17 @@ import redis
 from hashslot.cli import cluster_dir
 from hashslot.cluster.nodes_conf import format_nodes_conf, parse_nodes_conf
 from hashslot.node.engine.errors import CommandError
-from tests.clients.up import Up
+from tests.clients.up import UpProcess
 from tests.commands.harness import Harness
-from tests.released.contents import CLUSTER, QUESTIONS, STANDALONE
-from tests.replication.world import Member, load
+from tests.released.contents import CLUSTER, EXTRA_QUERIES, STANDALONE
+from tests.replication.world import WorldNode, load
 
 STORED = Path(__file__).with_name("of_7e64a04")
 UNORDERED = ("table", "hashtable", "bloom", "cuckoo", "count-min", "top-k", "t-digest", "stream")
 """Keys whose DUMP differs in order, or in the time at which somebody read."""
 
 
-def answers(redis: Harness | Member, *words: object) -> object:
+def run_or_error_text(redis: Harness | WorldNode, *words: object) -> object:
     try:
         return redis.run(*words)
     except CommandError as error:
@@ -47,9 +47,9 @@ def test_a_snapshot_of_every_type(tmp_path: Path) -> None:
             questions = [("TYPE", key), ("PEXPIRETIME", key)]
             questions += [("OBJECT", "ENCODING", key)] if today.run("TYPE", key) != "string" else []
             questions += [] if key.decode("latin-1") in UNORDERED else [("DUMP", key)]
-            for question in [*questions, *QUESTIONS.get(key.decode("latin-1"), [])]:
-                assert answers(stored, *question) == answers(today, *question), question
-    assert dict(stored.node.databases[0].keys_of(b"table")[b"table"].lookup()) == {
+            for question in [*questions, *EXTRA_QUERIES.get(key.decode("latin-1"), [])]:
+                assert run_or_error_text(stored, *question) == run_or_error_text(today, *question), question
+    assert dict(stored.node.databases[0].get_mapping(b"table")[b"table"].as_mapping()) == {
         b"field:%d" % number: b"%d" % (number % 10) for number in range(600)
     }
     assert path.read_bytes() == (STORED / "dump.rdb").read_bytes()
@@ -64,17 +64,17 @@ def test_nodes_conf(port: int) -> None:
 
 def test_cluster_json(tmp_path: Path) -> None:
     folder = Path(shutil.copytree(STORED / "cluster", tmp_path / "cluster"))
-    record = cluster_dir.read(folder)
+    record = cluster_dir.read_manifest(folder)
     assert record is not None
     assert (record.nodes, record.replicas, record.port, record.options) == (4, 1, 19307, ()), "options were not noted"
-    members = cluster_dir.members(folder, record)
-    assert members is not None and [one.address.port for one in members.here] == [19307, 19308, 19309, 19310]
-    assert not members.lost and sum(one.slots for one in members.here) == 16384
+    members = cluster_dir.load_membership(folder, record)
+    assert members is not None and [one.address.port for one in members.local] == [19307, 19308, 19309, 19310]
+    assert not members.recreated_dirs and sum(one.slot_count for one in members.local) == 16384
 
 
 def test_a_cluster_starts_with_its_data(tmp_path: Path) -> None:
     folder = Path(shutil.copytree(STORED / "cluster", tmp_path / "cluster"))
-    with Up("--dir", str(folder), nodes=4, port=19307):
+    with UpProcess("--dir", str(folder), nodes=4, port=19307):
         client = redis.RedisCluster(host="127.0.0.1", port=19307)
         assert [client.get(key) for _, key, _ in CLUSTER] == [str(value).encode() for _, _, value in CLUSTER]
         assert client.dbsize(target_nodes=redis.RedisCluster.PRIMARIES) == len(CLUSTER)

@@ -25,13 +25,13 @@ def test_what_is_held_is_the_streams_end(size: int, start: int, chunks: list[byt
         if sizes and number % 7 == 6:
             backlog.resize(sizes[number // 7 % len(sizes)])
             assert backlog.length == min(held_before, backlog.size)
-        assert backlog.end == start + len(stream)
-        assert backlog.first == backlog.end - backlog.length + 1
-        for offset in range(backlog.first, backlog.end + 2):
-            assert backlog.holds(offset)
-            assert backlog.since(offset) == stream[offset - start - 1 :]
-        assert not backlog.holds(backlog.first - 1)
-        assert not backlog.holds(backlog.end + 2)
+        assert backlog.end_offset == start + len(stream)
+        assert backlog.first_offset == backlog.end_offset - backlog.length + 1
+        for offset in range(backlog.first_offset, backlog.end_offset + 2):
+            assert backlog.has_offset(offset)
+            assert backlog.read_from(offset) == stream[offset - start - 1 :]
+        assert not backlog.has_offset(backlog.first_offset - 1)
+        assert not backlog.has_offset(backlog.end_offset + 2)
 
 
 def test_a_full_ring_holds_its_size() -> None:
@@ -39,11 +39,11 @@ def test_a_full_ring_holds_its_size() -> None:
     for number in range(100):
         backlog.append(b"%03d" % number)
     assert backlog.length == 10
-    assert backlog.since(backlog.first) == b"6097098099"
+    assert backlog.read_from(backlog.first_offset) == b"6097098099"
 
 
 def test_bytes_that_are_gone_are_refused() -> None:
     backlog = Backlog(4, 0)
     backlog.append(b"abcdef")
     with pytest.raises(ValueError, match="not in the backlog"):
-        backlog.since(1)
+        backlog.read_from(1)

@@ -19,15 +19,15 @@ import pytest
 from hypothesis import HealthCheck, given, note, settings
 from hypothesis import strategies as st
 
-from hashslot.node.engine.client import Unusual
-from hashslot.node.replication.connected_replica import Peer
+from hashslot.node.engine.client import SlowPathFlags
+from hashslot.node.replication.connected_replica import ConnectedReplica
 from hashslot.node.replication.primary_side import PrimarySide
 from hashslot.node.replication.state import Replication
-from tests.replication.world import Member, World, follow
+from tests.replication.world import World, WorldNode, follow
 
 
 @dataclass
-class Saved:
+class SavedStream:
     """What a node's file holds: its stream, where that begins, where the history's id last changed, which id that was."""
 
     stream: list[tuple[int, int]]
@@ -36,7 +36,7 @@ class Saved:
     history: str
 
 
-class Shadow:
+class StreamModel:
     """What each node's stream was, byte by byte, kept beside the code under test."""
 
     def __init__(self, world: World) -> None:
@@ -55,7 +55,7 @@ class Shadow:
         self.wrong: list[str] = []
         self.partial = self.full = 0
 
-    def member(self, replication: Replication) -> Member:
+    def member(self, replication: Replication) -> WorldNode:
         return next(one for one in self.world.members.values() if one.node.replication is replication)
 
     def byte_at(self, history: str, place: int) -> tuple[int, int]:
@@ -64,40 +64,40 @@ class Shadow:
             history = self.parents[history]
         return self.written[history, place]
 
-    def watch(self, member: Member) -> None:
+    def watch(self, member: WorldNode) -> None:
         """Note every byte of this node's stream, and judge its answers to PSYNC."""
         self.streams[member.port], self.bases[member.port] = [], 0
-        self.listen(member)
+        self.instrument(member)
 
-    def restarted(self, member: Member, saved: Saved) -> None:
+    def restarted(self, member: WorldNode, saved: SavedStream) -> None:
         """This node is another process, with the data of a file."""
         port, replication = member.port, member.node.replication
         self.streams[port], self.bases[port] = list(saved.stream), saved.base
         self.turned[port] = saved.turned
-        if replication.following is None:
+        if replication.replica_side is None:
             self.parents[replication.id] = saved.history
             self.turned[port] = saved.base + len(saved.stream)
         early, replication._pending = replication._pending, []
         replication._pending_bytes = 0
         replication.offset -= sum(map(len, early))
-        self.listen(member)
+        self.instrument(member)
         for data in early:  # Keys of the file whose time had come.
             replication._append(data)
 
-    def save(self, member: Member, file: Path) -> Saved:
+    def save(self, member: WorldNode, file: Path) -> SavedStream:
         """Write a node's file, and remember what is in it."""
         member.save(file)
         port = member.port
-        place = member.node.replication.place()
-        return Saved(list(self.streams[port]), self.bases[port], self.turned.get(port, 0), place[1] if place else "")
+        place = member.node.replication.position()
+        return SavedStream(list(self.streams[port]), self.bases[port], self.turned.get(port, 0), place[1] if place else "")
 
-    def listen(self, member: Member) -> None:
+    def instrument(self, member: WorldNode) -> None:
         replication, port = member.node.replication, member.port
-        append, adopt = replication._append, replication.adopt
+        append, adopt = replication._append, replication.adopt_history
 
         def noted_append(data: bytes) -> None:
             place, own = self.bases[port] + len(self.streams[port]), self.streams[port]
-            if replication.following is None:
+            if replication.replica_side is None:
                 self.writes += 1
                 for at, byte in enumerate(data, place):
                     self.written[replication.id, at] = byte, self.writes
@@ -105,7 +105,7 @@ class Shadow:
             append(data)
 
         def noted_adopt(replid: str, offset: int) -> None:
-            following = replication.following
+            following = replication.replica_side
             assert following is not None
             base = self.bases[following.port]
             self.streams[port], self.bases[port] = self.streams[following.port][: offset - base], base
@@ -116,23 +116,23 @@ class Shadow:
                 before = replication.id
                 turn(*args)
                 if replication.id != before:
-                    if replication.following is None:
+                    if replication.replica_side is None:
                         self.parents[replication.id] = before
                     self.turned[port] = self.bases[port] + len(self.streams[port])
 
             return turned
 
-        replication.renamed = noted_turn(replication.renamed)  # type: ignore[method-assign]
-        replication.stop_following = noted_turn(replication.stop_following)  # type: ignore[method-assign]
+        replication.switch_replid = noted_turn(replication.switch_replid)  # type: ignore[method-assign]
+        replication.disconnect_from_primary = noted_turn(replication.disconnect_from_primary)  # type: ignore[method-assign]
         replication._append = noted_append  # type: ignore[method-assign]
-        replication.adopt = noted_adopt  # type: ignore[method-assign]
-        primary = replication.primary
-        primary._continue = self.judged(primary, member, primary._continue)  # type: ignore[method-assign,assignment]
+        replication.adopt_history = noted_adopt  # type: ignore[method-assign]
+        primary = replication.primary_side
+        primary._try_partial_resync = self.wrap_psync_check(primary, member, primary._try_partial_resync)  # type: ignore[method-assign,assignment]
 
-    def judged(self, side: PrimarySide, member: Member, decide: Callable[[Peer], bool]) -> Callable[[Peer], bool]:
-        def decided(peer: Peer) -> bool:
-            asked = peer.wants
-            replica = next((wire.replica.port for wire in self.world.wires if wire.client is peer.client), None)
+    def wrap_psync_check(self, side: PrimarySide, member: WorldNode, decide: Callable[[ConnectedReplica], bool]) -> Callable[[ConnectedReplica], bool]:
+        def decided(peer: ConnectedReplica) -> bool:
+            asked = peer.psync_request
+            replica = next((wire.replica.port for wire in self.world.links if wire.client is peer.client), None)
             id_asked = asked[0].decode() if asked is not None else ""
             is_last = id_asked == side._replication.second_id
             known = is_last or id_asked == side._replication.id
@@ -161,7 +161,7 @@ class Shadow:
         return decided
 
 
-def write(source: random.Random, member: Member, number: int) -> None:
+def write(source: random.Random, member: WorldNode, number: int) -> None:
     """One write whose being lost or applied twice shows in the data."""
     run = member.run
     kind = source.randrange(7)
@@ -186,7 +186,7 @@ def write(source: random.Random, member: Member, number: int) -> None:
         run("APPEND", "b:" + key, b"\r\n*3\r\n$3\r\n" * source.randrange(20))
 
 
-def content(member: Member) -> dict[Any, Any]:
+def content(member: WorldNode) -> dict[Any, Any]:
     """All data in a comparable form."""
     found: dict[Any, Any] = {}
     for database in member.node.databases:
@@ -223,7 +223,7 @@ def test_cuts_at_any_place(
         "repl_timeout": "600", "repl_ping_replica_period": "1",
     }  # fmt: skip
     members = [world.node(port, **options) for port in (7000, 7001, 7002, 7003)]
-    shadow = Shadow(world)
+    shadow = StreamModel(world)
     for member in members:
         shadow.watch(member)
     primary = members[0]
@@ -231,7 +231,7 @@ def test_cuts_at_any_place(
         write(source, primary, number)
     for member in members[1:]:
         follow(member, 7000)
-    files = Files(shadow)
+    files = RdbFiles(shadow)
     with TemporaryDirectory() as folder:
         files.folder = Path(folder)
         for number, (what, value) in enumerate(plan):
@@ -246,26 +246,26 @@ def test_cuts_at_any_place(
     assert not shadow.wrong, f"seed {seed}: {shadow.wrong}"
 
 
-def turn(world: World, member: Member, port: int) -> None:
+def replicate_when_loaded(world: World, member: WorldNode, port: int) -> None:
     """Follow this one, which it may do already; but not in the middle of loading, when REPLICAOF is refused."""
-    world.until(lambda: not member.node.unusual & Unusual.LOADING)
+    world.until(lambda: not member.node.slow_path_flags & SlowPathFlags.LOADING)
     member.run("REPLICAOF", "127.0.0.1", port)
 
 
 @dataclass
-class Files:
+class RdbFiles:
     """The nodes' files, by port."""
 
-    shadow: Shadow
+    shadow: StreamModel
     folder: Path = Path()
-    saved: dict[int, Saved] = field(default_factory=dict)
+    saved: dict[int, SavedStream] = field(default_factory=dict)
 
-    def save(self, member: Member) -> None:
+    def save(self, member: WorldNode) -> None:
         """Unless it has nothing that a file could tell the place of."""
-        if not member.node.unusual & Unusual.LOADING and member.node.replication.place() is not None:
+        if not member.node.slow_path_flags & SlowPathFlags.LOADING and member.node.replication.position() is not None:
             self.saved[member.port] = self.shadow.save(member, self.folder / f"{member.port}.rdb")
 
-    def restart(self, world: World, members: list[Member], member: Member) -> Member:
+    def restart(self, world: World, members: list[WorldNode], member: WorldNode) -> WorldNode:
         """A node comes back with what its file holds."""
         saved = self.saved[member.port]
         file = self.folder / f"{member.port}.rdb"
@@ -275,9 +275,9 @@ class Files:
 
 
 def step(
-    world: World, members: list[Member], files: Files, primary: Member, source: random.Random, what: str, value: int,
+    world: World, members: list[WorldNode], files: RdbFiles, primary: WorldNode, source: random.Random, what: str, value: int,
     number: int,
-) -> Member:  # fmt: skip
+) -> WorldNode:  # fmt: skip
     """Do one thing of the plan. Returns who is the primary now."""
     others = [member for member in members if member is not primary]
     chosen = others[value % len(others)]
@@ -289,49 +289,49 @@ def step(
     elif what == "wait long":
         world.advance(value % 600)
     elif what in ("cut", "cut later"):
-        for wire in list(world.wires):
+        for wire in list(world.links):
             if wire.replica is chosen and what == "cut":
                 wire.cut()
             elif wire.replica is chosen:
                 wire.cut_after = len(wire.seen) + 1 + value % 400
     elif what == "promote":
-        following = chosen.node.replication.following
-        if following is None or not following.connected:
+        following = chosen.node.replication.replica_side
+        if following is None or not following.is_connected:
             return primary
         assert chosen.run("REPLICAOF", "NO", "ONE")
         for member in members:
             if member is not chosen:
-                turn(world, member, chosen.port)
+                replicate_when_loaded(world, member, chosen.port)
         return chosen
     elif what == "failover":
-        following = chosen.node.replication.following
-        if following is None or not following.connected or following.port != primary.port:
+        following = chosen.node.replication.replica_side
+        if following is None or not following.is_connected or following.port != primary.port:
             return primary
         world.settle()
         primary.run("FAILOVER", "TO", "127.0.0.1", chosen.port)
-        world.until(lambda: chosen.node.replication.following is None)
+        world.until(lambda: chosen.node.replication.replica_side is None)
         world.until(lambda: primary.node.replication.failover.state == "no-failover")
         return chosen
     elif what == "save":
         files.save(chosen)
     elif what == "restart":  # With an older file a primary would be the shorter end of two histories.
-        if chosen.port in files.saved and not chosen.node.unusual & Unusual.LOADING:
+        if chosen.port in files.saved and not chosen.node.slow_path_flags & SlowPathFlags.LOADING:
             files.restart(world, members, chosen)
     elif what == "stop and start":
         ends = primary if value % 2 else chosen
         files.save(ends)
-        if ends.port in files.saved and not ends.node.unusual & Unusual.LOADING and ends.node.replication.place():
+        if ends.port in files.saved and not ends.node.slow_path_flags & SlowPathFlags.LOADING and ends.node.replication.position():
             again = files.restart(world, members, ends)
             return again if ends is primary else primary
     elif what == "chain":
         head = others[(value + 1) % len(others)]
-        behind = head.node.replication.following
+        behind = head.node.replication.replica_side
         if head is not chosen and behind is not None and behind.port == primary.port:
             for member in others:  # nobody may follow in a ring
-                one = member.node.replication.following
+                one = member.node.replication.replica_side
                 if one is not None and one.port == chosen.port:
                     return primary
-            turn(world, chosen, head.port)
+            replicate_when_loaded(world, chosen, head.port)
     return primary
 
 
@@ -343,14 +343,14 @@ def test_a_transaction_cut_in_the_middle_is_applied_once_and_whole(chunk: int) -
     while True:
         world = World(1, chunk)
         primary, replica = world.node(7000, save=""), world.node(7001, save="")
-        shadow = Shadow(world)
+        shadow = StreamModel(world)
         for member in (primary, replica):
             shadow.watch(member)
         primary.run("SET", "k", 1)
         follow(replica, 7000)
         world.settle()
         world.advance(3000)
-        wire = world.wires[0]
+        wire = world.links[0]
         before = len(wire.seen)
         primary.run("MULTI")
         primary.run("INCR", "n")

@@ -9,59 +9,59 @@ import pytest
 from hashslot.node.engine import resp
 from hashslot.node.engine.protocol import RequestParser
 from hashslot.node.persistence.rdb import RdbReader
-from hashslot.node.persistence.records import Key
+from hashslot.node.persistence.records import KeyRecord
 from hashslot.node.replication import compatibility, full_sync
-from hashslot.node.replication.compatibility import Needs
-from hashslot.node.replication.connected_replica import Announced
+from hashslot.node.replication.compatibility import FeatureLevel
+from hashslot.node.replication.connected_replica import ReplicaCapabilities
 from hashslot.node.runtime.node import COMMANDS
-from tests.persistence.legacy_probabilistic import OLD
-from tests.replication.world import Member, World, follow, pair
+from tests.persistence.legacy_probabilistic import LEGACY_PAYLOADS
+from tests.replication.world import World, WorldNode, follow, pair
 
 VALKEY, REDIS_7_0 = "9.1.0", ""
 FIELDS = ("FIELDS", 1, "f")
 
 
-class Guest:
+class ForeignReplica:
     """A connection as Valkey's or Redis's replica makes it. heard: all bytes since the last `ask`."""
 
-    def __init__(self, primary: Member, version: str, *more: str) -> None:
+    def __init__(self, primary: WorldNode, version: str, *more: str) -> None:
         self.primary = primary
         self.client = primary.node.new_client()
-        self.heard = b""
+        self.received = b""
         self.closed = False
-        self.client.send = self._hear
-        self.client.close = self._end
+        self.client.send = self._receive
+        self.client.close = self._close
         lines = ["REPLCONF listening-port 7009", "REPLCONF capa eof capa psync2", *more]
         for line in [*lines, f"REPLCONF version {version}"] if version else lines:
             assert primary.node.run(self.client, [word.encode() for word in line.split()]) == resp.OK
 
-    def _hear(self, data: bytes) -> None:
-        self.heard += data
+    def _receive(self, data: bytes) -> None:
+        self.received += data
 
-    def _end(self) -> None:
+    def _close(self) -> None:
         self.closed = True
-        self.primary.node.forget_client(self.client)
+        self.primary.node.remove_client(self.client)
 
-    def ask(self, world: World, replid: bytes = b"?", offset: int = -1) -> bytes:
+    def psync(self, world: World, replid: bytes = b"?", offset: int = -1) -> bytes:
         """PSYNC; the first line of the answer."""
-        self.heard = b""
-        assert self.primary.node.run(self.client, [b"PSYNC", replid, b"%d" % offset]) is resp.SILENCE
+        self.received = b""
+        assert self.primary.node.run(self.client, [b"PSYNC", replid, b"%d" % offset]) is resp.NO_REPLY
         world.advance(2000)
-        return self.heard.lstrip(b"\n").partition(b"\r\n")[0]
+        return self.received.lstrip(b"\n").partition(b"\r\n")[0]
 
-    def follow(self, world: World) -> dict[bytes, Any]:
+    def full_sync(self, world: World) -> dict[bytes, Any]:
         """Full sync and acknowledgement; the keys of the payload. What comes then is the stream."""
-        assert self.ask(world).startswith(b"+FULLRESYNC ")
-        payload = self.heard.partition(b"$EOF:")[2]
+        assert self.psync(world).startswith(b"+FULLRESYNC ")
+        payload = self.received.partition(b"$EOF:")[2]
         records = RdbReader().feed(payload[42:])
-        assert self.primary.node.run(self.client, [b"REPLCONF", b"ACK", b"0"]) is resp.SILENCE
+        assert self.primary.node.run(self.client, [b"REPLCONF", b"ACK", b"0"]) is resp.NO_REPLY
         world.advance(10)
-        self.heard = b""
-        return {record.key: record.value for record in records if isinstance(record, Key)}
+        self.received = b""
+        return {record.key: record.value for record in records if isinstance(record, KeyRecord)}
 
     def stream(self) -> list[list[bytes]]:
         """The commands since, without what is no data."""
-        heard = RequestParser().feed(self.heard) if self.heard else []
+        heard = RequestParser().feed(self.received) if self.received else []
         return [args for args in heard if args[0] not in (b"PING", b"SELECT")]
 
 
@@ -70,7 +70,7 @@ def world() -> World:
     return World()
 
 
-def two(world: World) -> tuple[Member, Member]:
+def synced_pair(world: World) -> tuple[WorldNode, WorldNode]:
     """A primary and a replica of ours, in sync."""
     primary, replica = pair(world)
     follow(replica, 7000)
@@ -78,7 +78,7 @@ def two(world: World) -> tuple[Member, Member]:
     return primary, replica
 
 
-def place(primary: Member) -> tuple[bytes, int]:
+def psync_position(primary: WorldNode) -> tuple[bytes, int]:
     """What a replica that has everything asks for."""
     replication = primary.node.replication
     replication.flush()
@@ -96,47 +96,47 @@ def test_no_payload_while_there_is_what_it_can_not_read(world: World, make: str,
     primary.run(*make.split())  # Before there is a stream: nobody has noted it.
     follow(replica, 7000)
     world.settle()
-    first = Guest(primary, version)
-    assert first.ask(world).startswith(b"+FULLRESYNC ") and first.closed, "found on the way"
+    first = ForeignReplica(primary, version)
+    assert first.psync(world).startswith(b"+FULLRESYNC ") and first.closed, "found on the way"
     for _ in range(2):
-        again = Guest(primary, version)
-        answer = again.ask(world)
+        again = ForeignReplica(primary, version)
+        answer = again.psync(world)
         assert answer.startswith(b"-NOMASTERLINK a replica of this kind can not read") and b" at 'm'" in answer
-        assert again.heard.count(b"\r\n") == 1 and not again.closed, "known now: nothing is sent"
+        assert again.received.count(b"\r\n") == 1 and not again.closed, "known now: nothing is sent"
         assert primary.info("connected_slaves") == 1
     assert replica.content() == primary.content()
     primary.run("DEL", "m")
-    assert Guest(primary, version).follow(world).keys() == {key for _, key in primary.content()}
+    assert ForeignReplica(primary, version).full_sync(world).keys() == {key for _, key in primary.content()}
 
 
 def test_it_is_cut_off_before_the_command_that_it_does_not_know(world: World) -> None:
-    primary, replica = two(world)
-    guest = Guest(primary, VALKEY)
-    guest.follow(world)
+    primary, replica = synced_pair(world)
+    guest = ForeignReplica(primary, VALKEY)
+    guest.full_sync(world)
     primary.run("SET", "before", 1)
     world.advance(10)
-    where = place(primary)
+    where = psync_position(primary)
     primary.run("JSON.SET", "doc", "$", "[1]")
     primary.run("SET", "after", 1)
     world.settle()
     assert guest.closed and guest.stream() == [[b"SET", b"before", b"1"]]
     assert replica.content() == primary.content()
-    late = Guest(primary, VALKEY)
-    assert late.ask(world, *where).startswith(b"-NOMASTERLINK "), "no partial resync past it"
+    late = ForeignReplica(primary, VALKEY)
+    assert late.psync(world, *where).startswith(b"-NOMASTERLINK "), "no partial resync past it"
     primary.run("DEL", "doc")
-    late = Guest(primary, VALKEY)
-    assert late.ask(world, *where).startswith(b"+FULLRESYNC ")
-    now = Guest(primary, VALKEY)
-    assert now.ask(world, *place(primary)).startswith(b"+CONTINUE"), "behind it the stream is for everybody again"
+    late = ForeignReplica(primary, VALKEY)
+    assert late.psync(world, *where).startswith(b"+FULLRESYNC ")
+    now = ForeignReplica(primary, VALKEY)
+    assert now.psync(world, *psync_position(primary)).startswith(b"+CONTINUE"), "behind it the stream is for everybody again"
 
 
 def test_a_restored_module_value_cuts_it_off_too(world: World) -> None:
-    primary, replica = two(world)
+    primary, replica = synced_pair(world)
     primary.run("JSON.SET", "doc", "$", "[1]")
     payload = primary.run("DUMP", "doc")
     primary.run("DEL", "doc")
-    guest = Guest(primary, VALKEY)
-    guest.follow(world)
+    guest = ForeignReplica(primary, VALKEY)
+    guest.full_sync(world)
     primary.run("restore", "again", 0, payload)
     world.settle()
     assert guest.closed and guest.stream() == [] and replica.content() == primary.content()
@@ -150,51 +150,51 @@ def test_a_value_that_is_in_the_way_changes_meanwhile(world: World, monkeypatch:
     for number in range(100):
         primary.run("SET", f"plain:{number}", number)
     primary.run("JSON.SET", "doc:99", "$", "1")
-    guest = Guest(primary, VALKEY)
-    assert primary.node.run(guest.client, [b"PSYNC", b"?", b"-1"]) is resp.SILENCE
+    guest = ForeignReplica(primary, VALKEY)
+    assert primary.node.run(guest.client, [b"PSYNC", b"?", b"-1"]) is resp.NO_REPLY
     world.advance(3)
     primary.run(*write.split())
     world.advance(3000)
     assert guest.closed and primary.info("connected_slaves") == 0
     primary.run("FLUSHALL")
-    Guest(primary, VALKEY).follow(world)
+    ForeignReplica(primary, VALKEY).full_sync(world)
 
 
 def test_who_can_read_them_gets_them(world: World) -> None:
-    primary, _ = two(world)
+    primary, _ = synced_pair(world)
     primary.run("JSON.SET", "doc", "$", "{}")
-    own = Guest(primary, VALKEY, "REPLCONF capa hashslot")
-    assert b"doc" in own.follow(world)
-    tool = Guest(primary, REDIS_7_0, "REPLCONF rdb-only 1")
-    assert tool.ask(world).startswith(b"+FULLRESYNC ") and b"ReJSON" not in tool.heard and b"doc" in tool.heard
+    own = ForeignReplica(primary, VALKEY, "REPLCONF capa hashslot")
+    assert b"doc" in own.full_sync(world)
+    tool = ForeignReplica(primary, REDIS_7_0, "REPLCONF rdb-only 1")
+    assert tool.psync(world).startswith(b"+FULLRESYNC ") and b"ReJSON" not in tool.received and b"doc" in tool.received
     primary.node.config.set_many({"foreign-replicas-have-modules": "yes"})
-    guest = Guest(primary, VALKEY)
-    assert b"doc" in guest.follow(world)
+    guest = ForeignReplica(primary, VALKEY)
+    assert b"doc" in guest.full_sync(world)
     primary.run("JSON.SET", "doc", "$", "[]")
     world.advance(10)
     assert guest.stream() == [[b"JSON.SET", b"doc", b"$", b"[]"]] and not guest.closed
 
 
 def test_old_values_are_for_our_own_kind_alone(world: World) -> None:
-    primary, _ = two(world)
+    primary, _ = synced_pair(world)
     primary.node.config.set_many({"foreign-replicas-have-modules": "yes"})
     primary.run("BF.ADD", "new", 1)
-    primary.run("RESTORE", "old", 0, OLD["MBbloom--"][0])
-    assert b"old" in Guest(primary, VALKEY, "REPLCONF capa hashslot").follow(world)
-    refused = Guest(primary, VALKEY).ask(world)
+    primary.run("RESTORE", "old", 0, LEGACY_PAYLOADS["MBbloom--"][0])
+    assert b"old" in ForeignReplica(primary, VALKEY, "REPLCONF capa hashslot").full_sync(world)
+    refused = ForeignReplica(primary, VALKEY).psync(world)
     assert refused.startswith(b"-NOMASTERLINK ") and b"until it is made anew" in refused
     primary.run("DEL", "old")
-    guest = Guest(primary, VALKEY)
-    assert b"new" in guest.follow(world)
-    primary.run("RESTORE", "old", 0, OLD["MBbloom--"][0])
+    guest = ForeignReplica(primary, VALKEY)
+    assert b"new" in guest.full_sync(world)
+    primary.run("RESTORE", "old", 0, LEGACY_PAYLOADS["MBbloom--"][0])
     world.settle()
     assert guest.closed
 
 
 def test_a_replica_of_ours_hands_on_no_more_than_its_own_replicas_know(world: World) -> None:
-    primary, replica = two(world)
-    guest = Guest(replica, VALKEY)
-    guest.follow(world)
+    primary, replica = synced_pair(world)
+    guest = ForeignReplica(replica, VALKEY)
+    guest.full_sync(world)
     primary.run("SET", "before", 1)
     primary.run("MULTI")
     primary.run("SET", "with", 1)
@@ -202,13 +202,13 @@ def test_a_replica_of_ours_hands_on_no_more_than_its_own_replicas_know(world: Wo
     primary.run("EXEC")
     world.settle()
     assert guest.closed and guest.stream() == [[b"SET", b"before", b"1"]]
-    assert Guest(replica, VALKEY).ask(world).startswith(b"-NOMASTERLINK ")
+    assert ForeignReplica(replica, VALKEY).psync(world).startswith(b"-NOMASTERLINK ")
 
 
 # Fields that expire ---------------------------------------------------------------------------------------------------
 
 
-def transaction(primary: Member) -> None:
+def transaction(primary: WorldNode) -> None:
     primary.run("MULTI")
     primary.run("SET", "x", 1)
     primary.run("HSETEX", "h", "PX", 10**6, "FIELDS", 1, "f", "v")
@@ -217,10 +217,10 @@ def transaction(primary: Member) -> None:
 
 
 def test_times_of_fields_stand_alone_where_a_transaction_would_be_dropped(world: World) -> None:
-    primary, replica = two(world)
-    old, new = Guest(primary, REDIS_7_0), Guest(primary, VALKEY)
+    primary, replica = synced_pair(world)
+    old, new = ForeignReplica(primary, REDIS_7_0), ForeignReplica(primary, VALKEY)
     for one in (old, new):
-        one.follow(world)
+        one.full_sync(world)
     transaction(primary)
     primary.run("HSETEX", "h", "PX", 10**6, "FIELDS", 1, "g", "v")
     world.settle()
@@ -231,24 +231,24 @@ def test_times_of_fields_stand_alone_where_a_transaction_would_be_dropped(world:
 
 
 def test_a_stream_that_was_not_made_for_it_is_not_continued(world: World) -> None:
-    primary, replica = two(world)
-    where = place(primary)
+    primary, replica = synced_pair(world)
+    where = psync_position(primary)
     transaction(primary)
     world.settle()
     assert replica.content() == primary.content()
-    assert Guest(primary, VALKEY).ask(world, *where).startswith(b"+CONTINUE")
-    old = Guest(primary, REDIS_7_0)
-    assert old.ask(world, *where).startswith(b"+FULLRESYNC ")
-    assert Guest(primary, REDIS_7_0).ask(world, *place(primary)).startswith(b"+CONTINUE")
+    assert ForeignReplica(primary, VALKEY).psync(world, *where).startswith(b"+CONTINUE")
+    old = ForeignReplica(primary, REDIS_7_0)
+    assert old.psync(world, *where).startswith(b"+FULLRESYNC ")
+    assert ForeignReplica(primary, REDIS_7_0).psync(world, *psync_position(primary)).startswith(b"+CONTINUE")
 
 
 def test_who_asks_together_with_a_tool_loses_no_times(world: World) -> None:
-    primary, _ = two(world)
+    primary, _ = synced_pair(world)
     primary.run("HSET", "h", "f", "v")
     primary.run("HPEXPIRE", "h", 10**6, *FIELDS)
-    own, tool = Guest(primary, VALKEY, "REPLCONF capa hashslot"), Guest(primary, REDIS_7_0, "REPLCONF rdb-only 1")
-    assert primary.node.run(tool.client, [b"PSYNC", b"?", b"-1"]) is resp.SILENCE
-    assert own.follow(world)[b"h"].deadlines is not None
+    own, tool = ForeignReplica(primary, VALKEY, "REPLCONF capa hashslot"), ForeignReplica(primary, REDIS_7_0, "REPLCONF rdb-only 1")
+    assert primary.node.run(tool.client, [b"PSYNC", b"?", b"-1"]) is resp.NO_REPLY
+    assert own.full_sync(world)[b"h"].deadlines is not None
 
 
 def test_restored_values_are_told_in_a_form_that_every_replica_reads(world: World) -> None:
@@ -257,9 +257,9 @@ def test_restored_values_are_told_in_a_form_that_every_replica_reads(world: Worl
     source.run("HPEXPIRE", "h", 10**6, *FIELDS)
     source.run("SADD", "s", "a", "b")
     source.run("SET", "t", "text")
-    primary, replica = two(world)
-    guest = Guest(primary, REDIS_7_0)
-    guest.follow(world)
+    primary, replica = synced_pair(world)
+    guest = ForeignReplica(primary, REDIS_7_0)
+    guest.full_sync(world)
     for key, options in (("h", []), ("s", ["REPLACE"]), ("t", ["ABSTTL"])):
         primary.run("RESTORE", key, 10**13 if options == ["ABSTTL"] else 5000, source.run("DUMP", key), *options)
     world.settle()
@@ -274,15 +274,15 @@ def test_restored_values_are_told_in_a_form_that_every_replica_reads(world: Worl
 
 
 @pytest.mark.parametrize(("line", "need"), [
-    ("SET k v", Needs.NOTHING), ("json.set k $ 1", Needs.MODULES), ("HPEXPIREAT k 1 FIELDS 1 f", Needs.FIELD_TIMES),
-    ("hsetex k FIELDS 1 f v", Needs.NEWER), ("Restore-Asking k 0 \7x", Needs.MODULES), ("RESTORE k 0 x", Needs.NOTHING),
-    ("RESTORE k", Needs.NOTHING), ("ARSET k 0 x", Needs.MODULES), ("xidmprecord s p i 1-1", Needs.PRODUCERS),
+    ("SET k v", FeatureLevel.BASIC), ("json.set k $ 1", FeatureLevel.MODULES), ("HPEXPIREAT k 1 FIELDS 1 f", FeatureLevel.FIELD_EXPIRY),
+    ("hsetex k FIELDS 1 f v", FeatureLevel.NEWER_COMMANDS), ("Restore-Asking k 0 \7x", FeatureLevel.MODULES), ("RESTORE k 0 x", FeatureLevel.BASIC),
+    ("RESTORE k", FeatureLevel.BASIC), ("ARSET k 0 x", FeatureLevel.MODULES), ("xidmprecord s p i 1-1", FeatureLevel.PRODUCERS),
 ])  # fmt: skip
-def test_what_a_command_takes(line: str, need: Needs) -> None:
+def test_what_a_command_takes(line: str, need: FeatureLevel) -> None:
     args = [word.encode() for word in line.split(" ")]
-    assert compatibility.needs(args) is need
-    both = {Needs.FIELD_TIMES: Needs.NEWER, Needs.PRODUCERS: Needs.MODULES}.get(need, need)
-    assert compatibility.hardest([[b"SET", b"a", b"b"], args]) == (both, args if need else [b"SET", b"a", b"b"])
+    assert compatibility.required_level(args) is need
+    both = {FeatureLevel.FIELD_EXPIRY: FeatureLevel.NEWER_COMMANDS, FeatureLevel.PRODUCERS: FeatureLevel.MODULES}.get(need, need)
+    assert compatibility.highest_required_level([[b"SET", b"a", b"b"], args]) == (both, args if need else [b"SET", b"a", b"b"])
 
 
 def test_every_module_command_is_known_as_one() -> None:
@@ -291,10 +291,10 @@ def test_every_module_command_is_known_as_one() -> None:
 
 
 @pytest.mark.parametrize(("announced", "known"), [
-    (Announced(port=1), Needs.NOTHING), (Announced(port=1, version="8.1.0"), Needs.NOTHING),
-    (Announced(port=1, version="9.1.0"), Needs.NEWER), (Announced(port=1, own=True), Needs.OLD_VALUES),
-    (Announced(), Needs.OLD_VALUES), (Announced(port=1, rdb_only=True), Needs.OLD_VALUES),
+    (ReplicaCapabilities(port=1), FeatureLevel.BASIC), (ReplicaCapabilities(port=1, version="8.1.0"), FeatureLevel.BASIC),
+    (ReplicaCapabilities(port=1, version="9.1.0"), FeatureLevel.NEWER_COMMANDS), (ReplicaCapabilities(port=1, is_hashslot=True), FeatureLevel.LEGACY_VALUES),
+    (ReplicaCapabilities(), FeatureLevel.LEGACY_VALUES), (ReplicaCapabilities(port=1, rdb_only=True), FeatureLevel.LEGACY_VALUES),
 ])  # fmt: skip
-def test_what_a_replica_knows(announced: Announced, known: Needs) -> None:
-    assert compatibility.known_by(announced, False) is known
-    assert compatibility.known_by(announced, True) is max(known, Needs.MODULES)
+def test_what_a_replica_knows(announced: ReplicaCapabilities, known: FeatureLevel) -> None:
+    assert compatibility.supported_level(announced, False) is known
+    assert compatibility.supported_level(announced, True) is max(known, FeatureLevel.MODULES)

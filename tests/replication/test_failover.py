@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import pytest
 
-from hashslot.node.engine.client import Unusual
+from hashslot.node.engine.client import SlowPathFlags
 from hashslot.node.engine.executor import Postponed
 from tests.commands.harness import Harness
-from tests.replication.world import Member, World, follow, pair
+from tests.replication.world import World, WorldNode, follow, pair
 
 
-def following_pair(world: World) -> tuple[Member, Member]:
+def synced_pair(world: World) -> tuple[WorldNode, WorldNode]:
     primary, replica = pair(world)
     follow(replica, 7000)
     world.settle()
@@ -18,14 +18,14 @@ def following_pair(world: World) -> tuple[Member, Member]:
     return primary, replica
 
 
-def is_primary(member: Member) -> bool:
+def is_primary(member: WorldNode) -> bool:
     return member.info("role") == "master"
 
 
 @pytest.mark.parametrize("target", [(), ("TO", "127.0.0.1", 7001)])
 def test_the_role_goes_over(target: tuple[object, ...]) -> None:
     world = World()
-    primary, replica = following_pair(world)
+    primary, replica = synced_pair(world)
     primary.run("SET", "last", "write")
     before = primary.node.replication.id
     assert primary.run("FAILOVER", *target, "TIMEOUT", 60_000) == "OK"
@@ -36,7 +36,7 @@ def test_the_role_goes_over(target: tuple[object, ...]) -> None:
     world.until(lambda: is_primary(replica))
     world.settle()
     assert not is_primary(primary) and primary.info("master_failover_state") == "no-failover"
-    assert primary.resumed == 1 and not primary.node.unusual & Unusual.PAUSED
+    assert primary.resumed == 1 and not primary.node.slow_path_flags & SlowPathFlags.PAUSED
     assert primary.error("SET", "too", "late").startswith("READONLY")
     assert replica.node.replication.second_id == before and replica.node.replication.second_offset == offset + 1
     assert replica.node.stats.sync_full == 0 and replica.node.stats.sync_partial_ok == 1
@@ -47,9 +47,9 @@ def test_the_role_goes_over(target: tuple[object, ...]) -> None:
 
 def test_a_replica_that_does_not_catch_up_ends_it() -> None:
     world = World()
-    primary, replica = following_pair(world)
+    primary, replica = synced_pair(world)
     primary.run("SET", "k", "v")
-    for wire in world.wires:
+    for wire in world.links:
         wire.deliver = lambda size: None  # type: ignore[method-assign]
     assert primary.run("FAILOVER", "TIMEOUT", 500) == "OK"
     world.advance(300)
@@ -62,8 +62,8 @@ def test_a_replica_that_does_not_catch_up_ends_it() -> None:
 def test_nothing_is_added_to_the_stream_while_it_waits() -> None:
     """Not even a PING: the replica could never be seen at exactly our offset."""
     world = World()
-    primary, _ = following_pair(world)
-    for wire in world.wires:
+    primary, _ = synced_pair(world)
+    for wire in world.links:
         wire.deliver = lambda size: None  # type: ignore[method-assign]
     primary.run("SET", "k", "v")
     primary.run("FAILOVER")
@@ -78,7 +78,7 @@ def test_nothing_is_added_to_the_stream_while_it_waits() -> None:
 def test_a_target_that_is_no_replica_of_ours_any_more_says_so() -> None:
     """It was promoted by somebody meanwhile: it refuses, and we are the primary that we were."""
     world = World()
-    primary, replica = following_pair(world)
+    primary, replica = synced_pair(world)
     assert primary.run("FAILOVER", "TO", "127.0.0.1", 7001, "FORCE", "TIMEOUT", 1) == "OK"
     replica.run("REPLICAOF", "NO", "ONE")
     world.advance(3000)
@@ -89,7 +89,7 @@ def test_a_target_that_is_no_replica_of_ours_any_more_says_so() -> None:
 
 def test_psync_failover_is_for_a_replica_of_the_same_history() -> None:
     world = World()
-    primary, replica = following_pair(world)
+    primary, replica = synced_pair(world)
     assert primary.error("PSYNC", "x", 1, "FAILOVER") == "ERR PSYNC FAILOVER can't be sent to a master."
     assert replica.error("PSYNC", "x", 1, "FAILOVER") == "ERR PSYNC FAILOVER replid must match my replid."
     assert not is_primary(replica)

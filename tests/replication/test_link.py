@@ -13,11 +13,11 @@ import pytest
 
 from hashslot.node.net.replication_link import ReplicaLink
 from hashslot.node.net.server import new_event_loop
-from hashslot.node.net.tls import contexts
-from hashslot.node.net.transports import Wires
-from hashslot.node.net.unread import Unread
+from hashslot.node.net.tls import create_tls_contexts
+from hashslot.node.net.transports import TransportFactory
+from hashslot.node.net.unread import UnreadInput
 from hashslot.node.settings.config import Config
-from tests.tls.certificates import Papers, papers
+from tests.tls.certificates import CertificateSet, create_certificates
 
 RESET = struct.pack("ii", 1, 0)
 """SO_LINGER: close with a reset, as the kernel does for a process that was killed with something unread."""
@@ -25,68 +25,68 @@ STREAM = bytes(range(256)) * 200
 
 
 @pytest.fixture(scope="module")
-def good(tmp_path_factory: pytest.TempPathFactory) -> Papers:
+def good(tmp_path_factory: pytest.TempPathFactory) -> CertificateSet:
     """Certificates of both sides."""
-    return papers(tmp_path_factory.mktemp("papers"))
+    return create_certificates(tmp_path_factory.mktemp("papers"))
 
 
-class Follower:
+class FakeReplicaSide:
     """Stands in for `Following`: applies a little at a time."""
 
     retry_ms = 60_000
-    is_held = False
+    is_paused = False
 
     def __init__(self) -> None:
         self.waiting = self.applied = b""
         self.send: Callable[[bytes], None]
         self.linked, self.over = asyncio.Event(), asyncio.Event()
-        self.had = -1
+        self.applied_at_disconnect = -1
         """How much was applied when the connection was called lost."""
 
-    def connecting(self) -> None:
+    def on_connecting(self) -> None:
         pass
 
-    def connected_to(self, send: Callable[[bytes], None], close: object, read_rest: Callable[[], bytes]) -> None:
+    def on_connected(self, send: Callable[[bytes], None], close: object, read_rest: Callable[[], bytes]) -> None:
         self.send, self.read_rest = send, read_rest
         self.linked.set()
 
-    def received(self, data: bytes) -> bool:
+    def on_data(self, data: bytes) -> bool:
         self.waiting += data
-        return self.apply()
+        return self.process_slice()
 
-    def apply(self) -> bool:
+    def process_slice(self) -> bool:
         self.applied += self.waiting[:7000]
         self.waiting = self.waiting[7000:]
         return bool(self.waiting)
 
-    def lost(self, reason: str) -> None:
-        self.had = len(self.applied)
+    def on_disconnected(self, reason: str) -> None:
+        self.applied_at_disconnect = len(self.applied)
         self.over.set()
 
     def stop(self) -> None:
         pass
 
 
-async def _linked(certificates: Papers | None = None) -> tuple[ReplicaLink, Follower, socket.socket]:
+async def _connect(certificates: CertificateSet | None = None) -> tuple[ReplicaLink, FakeReplicaSide, socket.socket]:
     """certificates: talk TLS with these."""
-    follower, config = Follower(), Config()
+    follower, config = FakeReplicaSide(), Config()
     if certificates is not None:
-        words = certificates.options(cluster=True)
+        words = certificates.build_server_options(cluster=True)
         for name, value in zip(words[::2], words[1::2], strict=True):
             config.load(name.removeprefix("--"), [value])
     node: Any = SimpleNamespace(
-        replication=SimpleNamespace(following=follower),
-        rehearsal=SimpleNamespace(is_cut_off_from=lambda host, port: False),
+        replication=SimpleNamespace(replica_side=follower),
+        rehearsal=SimpleNamespace(is_partitioned_from=lambda host, port: False),
         config=config,
         set_time=lambda now_ms: None,
     )
-    wires = Wires(config, asyncio.get_running_loop(), lambda: 1)
-    wires.begin()
+    wires = TransportFactory(config, asyncio.get_running_loop(), lambda: 1)
+    wires.start()
 
     def accept(listener: socket.socket) -> socket.socket:
         plain = listener.accept()[0]
         plain.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)  # What is sent is to be there at once.
-        return plain if certificates is None else contexts(config).nodes.wrap_socket(plain, server_side=True)
+        return plain if certificates is None else create_tls_contexts(config).nodes.wrap_socket(plain, server_side=True)
 
     with socket.create_server(("127.0.0.1", 0)) as listener:
         link = ReplicaLink(node, wires, *listener.getsockname())
@@ -100,10 +100,10 @@ async def _linked(certificates: Papers | None = None) -> tuple[ReplicaLink, Foll
 @pytest.mark.parametrize("end", ["reset", "closed"])
 @pytest.mark.parametrize("encrypted", [False, True])
 def test_what_a_killed_primary_had_sent_is_applied_though_an_acknowledgement_fails(
-    new_loop: Callable[[], asyncio.AbstractEventLoop], end: str, encrypted: bool, good: Papers
+    new_loop: Callable[[], asyncio.AbstractEventLoop], end: str, encrypted: bool, good: CertificateSet
 ) -> None:
     async def scene() -> None:
-        link, follower, primary = await _linked(good if encrypted else None)
+        link, follower, primary = await _connect(good if encrypted else None)
         primary.sendall(STREAM)
         if end == "reset":
             primary.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, RESET)
@@ -112,7 +112,7 @@ def test_what_a_killed_primary_had_sent_is_applied_though_an_acknowledgement_fai
             follower.send(b"REPLCONF ACK")
             await asyncio.sleep(0)
         await follower.over.wait()
-        assert (follower.had, follower.applied) == (len(STREAM), STREAM)
+        assert (follower.applied_at_disconnect, follower.applied) == (len(STREAM), STREAM)
         link.close()
 
     with asyncio.Runner(loop_factory=new_loop) as runner:
@@ -120,9 +120,9 @@ def test_what_a_killed_primary_had_sent_is_applied_though_an_acknowledgement_fai
 
 
 @pytest.mark.parametrize("encrypted", [False, True])
-def test_who_takes_its_primarys_place_can_read_what_has_arrived(encrypted: bool, good: Papers) -> None:
+def test_who_takes_its_primarys_place_can_read_what_has_arrived(encrypted: bool, good: CertificateSet) -> None:
     async def scene() -> None:
-        link, follower, primary = await _linked(good if encrypted else None)
+        link, follower, primary = await _connect(good if encrypted else None)
         primary.sendall(b"the last write")
         assert follower.read_rest() == b"the last write" and follower.read_rest() == b""
         primary.close()
@@ -134,7 +134,7 @@ def test_who_takes_its_primarys_place_can_read_what_has_arrived(encrypted: bool,
 
 def test_the_other_side_hears_of_the_end_once_nothing_holds_the_socket() -> None:
     one, other = socket.socketpair()
-    unread = Unread(SimpleNamespace(get_extra_info={"socket": one}.get))  # type: ignore[arg-type]
+    unread = UnreadInput(SimpleNamespace(get_extra_info={"socket": one}.get))  # type: ignore[arg-type]
     other.sendall(b"x")
     one.close()
     assert unread.read() == b"x"

@@ -13,7 +13,7 @@ from hashslot.node.engine.executor import Postponed
 from hashslot.node.replication import full_sync
 from hashslot.node.replication.primary_side import PrimarySide
 from hashslot.node.replication.spool import Spool
-from tests.replication.world import Member, Wire, World, follow, pair
+from tests.replication.world import SimulatedLink, World, WorldNode, follow, pair
 
 
 def test_data_and_stream_reach_the_replica() -> None:
@@ -40,12 +40,12 @@ def test_who_writes_a_lot_waits_for_the_end_of_the_turn_too() -> None:
     follow(replica, 7000)
     world.settle()
     replication = primary.node.replication
-    assert not replication.is_behind
+    assert not replication.has_unflushed_data
     primary.node.run(primary.client, [b"SET", b"big", b"x" * (1 << 20)])
-    assert replication.is_behind
+    assert replication.has_unflushed_data
     sent = primary.node.stats.net_repl_output_bytes
     replication.flush()
-    assert not replication.is_behind and primary.node.stats.net_repl_output_bytes == sent, "there is no more of it"
+    assert not replication.has_unflushed_data and primary.node.stats.net_repl_output_bytes == sent, "there is no more of it"
     world.settle()
     assert replica.content() == primary.content()
 
@@ -57,14 +57,14 @@ def test_what_replicas_have_is_told_to_whoever_asks_them() -> None:
     world.settle()
     replication = primary.node.replication
     told: list[tuple[tuple[str, int], int]] = []
-    replication.acknowledged = lambda peer: told.append((peer.address, peer.acked_offset))
+    replication.on_replica_ack = lambda peer: told.append((peer.address, peer.acked_offset))
     primary.run("SET", "key", "value")
     offset = replication.offset
     replication.request_acks()
     replication.flush()
     world.advance(20)
     assert [address[1] for address, _ in told] == [7001] and told[0][1] >= offset
-    primary.node.closing.ended = True
+    primary.node.shutdown.is_exiting = True
     replication.request_acks()
     offset = replication.offset
     replication.flush()
@@ -81,7 +81,7 @@ def test_a_payload_of_known_length(monkeypatch: pytest.MonkeyPatch) -> None:
     client.send = sent.append
     for request in ([b"REPLCONF", b"listening-port", b"7009"], [b"REPLCONF", b"capa", b"psync2"]):
         assert primary.node.run(client, request) == resp.OK
-    assert primary.node.run(client, [b"PSYNC", b"?", b"-1"]) is resp.SILENCE
+    assert primary.node.run(client, [b"PSYNC", b"?", b"-1"]) is resp.NO_REPLY
     world.advance(3)
     primary.run("SET", "during", "the walk")
     world.advance(2000)
@@ -91,8 +91,8 @@ def test_a_payload_of_known_length(monkeypatch: pytest.MonkeyPatch) -> None:
     size = int(header[1:])
     assert rest[:9] == b"REDIS0010"
     assert b"during" not in rest[:size]
-    expected = resp.request([b"SELECT", b"0"]) + resp.request([b"SET", b"during", b"the walk"])
-    assert rest[size:].replace(resp.request([b"PING"]), b"") == expected
+    expected = resp.encode_request([b"SELECT", b"0"]) + resp.encode_request([b"SET", b"during", b"the walk"])
+    assert rest[size:].replace(resp.encode_request([b"PING"]), b"") == expected
     assert primary.info("slave0") == "ip=,port=7009,state=online,offset=0,lag=1"
 
 
@@ -100,16 +100,16 @@ def test_a_payload_of_known_length(monkeypatch: pytest.MonkeyPatch) -> None:
 def test_cut_at_every_byte(form: str, monkeypatch: pytest.MonkeyPatch) -> None:
     """The link is cut after n bytes, for every n: the replica ends equal, and syncs in full only where it must."""
     if form == "length":
-        monkeypatch.setattr("hashslot.node.replication.primary_side.PrimarySide.ask", _without_eof)
+        monkeypatch.setattr("hashslot.node.replication.primary_side.PrimarySide.request_sync", _without_eof)
     length = payload_end = 0
     at = 0
     while at == 0 or at <= length:
         world = World(seed=at)
         primary, replica = world.node(7000), world.node(7001)
         primary.run("SET", "a", "1")
-        wires: list[Wire] = []
+        wires: list[SimulatedLink] = []
 
-        def cut(wire: Wire, at: int = at, wires: list[Wire] = wires) -> None:
+        def cut(wire: SimulatedLink, at: int = at, wires: list[SimulatedLink] = wires) -> None:
             if not wires and at:
                 wire.cut_after = at
             wires.append(wire)
@@ -138,11 +138,11 @@ def test_cut_at_every_byte(form: str, monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def _without_eof(self: object, client: object, wants: object) -> None:
-    self.announced(client).eof = False  # type: ignore[attr-defined]
+    self.get_capabilities(client).eof = False  # type: ignore[attr-defined]
     _ASK(self, client, wants)  # type: ignore[arg-type]
 
 
-_ASK = PrimarySide.ask
+_ASK = PrimarySide.request_sync
 
 
 def test_a_cut_in_the_stream_costs_no_full_sync() -> None:
@@ -155,8 +155,8 @@ def test_a_cut_in_the_stream_costs_no_full_sync() -> None:
         for number in range(20):
             primary.run("APPEND", "log", f"{number},")
             world.advance(world.random.randint(0, 20))
-            if world.wires and number % 3 == 2:
-                world.wires[0].cut()
+            if world.links and number % 3 == 2:
+                world.links[0].cut()
         world.settle()
         assert replica.content() == primary.content(), seed
         assert primary.node.stats.sync_full == 1, seed
@@ -170,7 +170,7 @@ def test_a_backlog_that_is_too_small_means_a_full_sync() -> None:
     follow(replica, 7000)
     world.settle()
     world.unreachable.add(7000)
-    world.wires[0].cut()
+    world.links[0].cut()
     primary.run("SET", "big", "x" * 20_000)
     world.unreachable.clear()
     world.settle()
@@ -200,9 +200,9 @@ def test_writes_at_any_time_end_equal(
     primary, replica, third = world.node(7000), world.node(7001), world.node(7002)
     for number in range(30):
         primary.run("SET", f"k{number}", number)
-    first_wires: list[Wire] = []
+    first_wires: list[SimulatedLink] = []
 
-    def cut(wire: Wire) -> None:
+    def cut(wire: SimulatedLink) -> None:
         if not first_wires:
             wire.cut_after = cut_after
         first_wires.append(wire)
@@ -223,7 +223,7 @@ def test_writes_at_any_time_end_equal(
     assert replica.node.replication.offset == primary.node.replication.offset
 
 
-def write(world: World, primary: Member, name: str, key: int, value: int) -> None:
+def write(world: World, primary: WorldNode, name: str, key: int, value: int) -> None:
     match name:
         case "set":
             primary.run("SET", f"k{key}", value)
@@ -289,7 +289,7 @@ def test_the_first_waits_for_others_as_long_as_it_is_told(
     world.settle()
     assert walks == walked
     assert (world.now_ms - began_ms > 5000) is waits
-    for wire in list(world.wires):
+    for wire in list(world.links):
         wire.cut()
     cut_ms = world.now_ms
     world.settle()
@@ -315,7 +315,7 @@ def test_a_replica_of_a_replica() -> None:
         primary.run("APPEND", "log", number)
         world.advance(2)
         if number % 10 == 9:
-            for wire in list(world.wires):
+            for wire in list(world.links):
                 wire.cut()
     world.settle()
     assert last.content() == middle.content() == primary.content()
@@ -381,7 +381,7 @@ def test_a_failed_sync_loses_nothing() -> None:
     replica.run("SET", "mine", "kept")
     before = replica.content()
 
-    def cut(wire: Wire) -> None:
+    def cut(wire: SimulatedLink) -> None:
         wire.cut_after = 1500
         world.unreachable.add(7000)
 
@@ -434,7 +434,7 @@ def test_who_was_replaced_has_not_a_byte_more_than_its_successor() -> None:
 def test_while_writes_are_not_covered_no_more_are_done_and_reads_are() -> None:
     world = World()
     primary, _ = pair(world)
-    primary.node.pause_while_uncovered(True)
+    primary.node.pause_while_unconfirmed(True)
     with pytest.raises(Postponed):
         primary.run("SET", "key", "value")
     assert primary.run("GET", "key:1") == b"value:1"
@@ -442,7 +442,7 @@ def test_while_writes_are_not_covered_no_more_are_done_and_reads_are() -> None:
     with pytest.raises(Postponed):
         primary.run("SET", "key", "value")
     primary.node.pause_clients(world.now_ms + 1000, only_writes=True)
-    primary.node.pause_while_uncovered(False)
+    primary.node.pause_while_unconfirmed(False)
     with pytest.raises(Postponed):
         primary.run("SET", "key", "value")
     resumed = primary.resumed

@@ -30,9 +30,9 @@ def test_client_pause_on_a_replica_holds_the_stream(kind: str) -> None:
     replica.run("CLIENT", "PAUSE", 5000, kind)
     primary.run("SET", "key:1", "new")
     world.advance(3000)
-    assert replica.node.databases[0].keys_of(b"key:1")[b"key:1"] == b"value:1" and replica.info("master_link_status") == "up"
+    assert replica.node.databases[0].get_mapping(b"key:1")[b"key:1"] == b"value:1" and replica.info("master_link_status") == "up"
     world.advance(2000)
-    replica.node.end_pauses()
+    replica.node.expire_pauses()
     world.settle()
     assert replica.run("GET", "key:1") == b"new"
 
@@ -73,14 +73,14 @@ def test_wait_counts_acknowledgements() -> None:
     world.settle()
     world.advance(1200)
     primary.run("SET", "k", "v")
-    waits = primary.waiting("WAIT", 1, 5000)
+    waits = primary.run_deferred("WAIT", 1, 5000)
     begun_ms = world.now_ms
     world.until(lambda: waits.ready)
     assert waits.value == 1
     assert world.now_ms - begun_ms < 50
     assert primary.run("WAIT", 1, 0) == 1
     primary.run("SET", "k", "w")
-    waits = primary.waiting("WAIT", 2, 300)
+    waits = primary.run_deferred("WAIT", 2, 300)
     world.advance(450)
     assert waits.ready and waits.value == 1
     assert "cannot be used with replica" in replica.error("WAIT", 0, 0)
@@ -103,14 +103,14 @@ def test_getack_is_answered_without_its_own_bytes() -> None:
     _, replica = pair(world)
     follow(replica, 7000)
     world.settle()
-    following = replica.node.replication.following
+    following = replica.node.replication.replica_side
     assert following is not None and following.client is not None
     sent: list[bytes] = []
     following._send = sent.append
     offset = replica.node.replication.offset
-    getack = resp.request([b"REPLCONF", b"GETACK", b"*"])
-    following.received(resp.request([b"PING"]) + getack + resp.request([b"PING"]))
-    assert sent == [resp.request([b"REPLCONF", b"ACK", b"%d" % (offset + 14)])]
+    getack = resp.encode_request([b"REPLCONF", b"GETACK", b"*"])
+    following.on_data(resp.encode_request([b"PING"]) + getack + resp.encode_request([b"PING"]))
+    assert sent == [resp.encode_request([b"REPLCONF", b"ACK", b"%d" % (offset + 14)])]
     assert replica.node.replication.offset == offset + 14 + len(getack) + 14
 
 
@@ -124,7 +124,7 @@ def test_too_few_replicas_refuse_writes() -> None:
     assert primary.run("SET", "k", "v") == resp.OK
     assert primary.info("min_slaves_good_slaves") == 1
     world.unreachable.add(7000)
-    world.wires[0].cut()
+    world.links[0].cut()
     assert primary.error("SET", "k", "v") == NO_REPLICAS
     primary.node.config.set_many({"min-replicas-to-write": "0"})
     assert primary.run("SET", "k", "v") == resp.OK
@@ -135,7 +135,7 @@ def test_a_silent_replica_is_cut() -> None:
     primary, replica = pair(world, repl_timeout="5")
     follow(replica, 7000)
     world.settle()
-    wire = world.wires[0]
+    wire = world.links[0]
     wire._to_primary = lambda data: None  # type: ignore[method-assign]
     world.advance(5500)
     assert primary.info("connected_slaves") == 1
@@ -180,7 +180,7 @@ def test_the_backlog_goes_when_nobody_follows_for_long() -> None:
     world.advance(3000)
     assert primary.info("repl_backlog_active") == 0
     assert primary.info("master_replid") != replid
-    assert not primary.node.replication.feeding
+    assert not primary.node.replication.is_feeding
     follow(replica, 7000)
     world.settle()
     assert replica.content() == primary.content()
@@ -210,13 +210,13 @@ def test_a_writable_replica_removes_what_its_own_clients_let_expire() -> None:
     world.advance(1000)
     names = {key for _, key in replica.content()}
     assert b"own" not in names and {b"theirs", b"taken back", b"other", b"given"} <= names
-    assert len(replica.node.replication.own_keys) == 1 and replica.node.stats.expired_keys == 1
+    assert len(replica.node.replication.writable_replica_expiry) == 1 and replica.node.stats.expired_keys == 1
     world.advance(5000)
     assert b"other" not in {key for _, key in replica.content()}
     assert replica.info("slave_repl_offset") == primary.info("master_repl_offset")
     replica.run("SET", "last", 1, "PX", 500)
     replica.run("REPLICAOF", "NO", "ONE")
-    assert len(replica.node.replication.own_keys) == 0 and not replica.node.observers
+    assert len(replica.node.replication.writable_replica_expiry) == 0 and not replica.node.observers
 
 
 def test_a_replica_that_does_not_keep_up_while_it_syncs_is_cut() -> None:
@@ -225,7 +225,7 @@ def test_a_replica_that_does_not_keep_up_while_it_syncs_is_cut() -> None:
     primary.node.config.set_many({"client-output-buffer-limit": "replica 4096 0 0"})
     follow(replica, 7000)
     world.until(lambda: primary.node.stats.sync_full == 1)
-    wire = world.wires[0]
+    wire = world.links[0]
     for _ in range(10):
         primary.run("SET", "big", "x" * 1000)
     assert wire.open, "a replica may miss as much as the backlog holds"
@@ -244,7 +244,7 @@ def test_the_walk_waits_for_a_slow_replica() -> None:
     most = 0
     for _ in range(3000):
         world.step()
-        most = max([most, *(len(wire.down) for wire in world.wires)])
+        most = max([most, *(len(wire.down) for wire in world.links)])
     assert most < 4 * full_sync.BYTES_PER_SLICE
     world.chunk = 1 << 16
     world.settle()
@@ -302,10 +302,10 @@ def test_replicaof_says_what_is_wrong() -> None:
     follow(replica, 7000)
     assert replica.run("SLAVEOF", "127.0.0.1", 7000) == "OK Already connected to specified master"
     world.settle()
-    wire = world.wires[0]
+    wire = world.links[0]
     with pytest.raises(CommandError, match="not valid when client is a replica"):
         primary.run("REPLICAOF", "127.0.0.1", 7005, client=wire.client)
-    assert replica.node.config.text("replicaof") == "127.0.0.1 7000"
+    assert replica.node.config.format_value("replicaof") == "127.0.0.1 7000"
 
 
 def test_replconf_says_what_is_wrong() -> None:
@@ -318,7 +318,7 @@ def test_replconf_says_what_is_wrong() -> None:
     assert primary.error("REPLCONF", "ip-address", "x" * 300).startswith("ERR REPLCONF ip-address")
     assert primary.run("REPLCONF") == resp.OK
     assert primary.run("REPLCONF", "capa", "eof", "capa", "wings") == resp.OK
-    assert primary.run("REPLCONF", "ack", 5) is resp.SILENCE
+    assert primary.run("REPLCONF", "ack", 5) is resp.NO_REPLY
 
 
 def test_a_fault_while_applying_does_not_shift_the_offset(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -9,13 +9,13 @@ from typing import Any, cast
 
 import pytest
 
-from hashslot.cluster.migration import Export
+from hashslot.cluster.migration import ExportJob
 from hashslot.cluster.slots import key_slot
-from hashslot.node.engine.client import Unusual
+from hashslot.node.engine.client import SlowPathFlags
 from hashslot.node.engine.errors import CommandError
-from hashslot.node.engine.lazy_free import Remains
+from hashslot.node.engine.lazy_free import LazyFreeQueue
 from hashslot.node.migration import sender
-from hashslot.node.migration.sender import Sender
+from hashslot.node.migration.sender import ExportSender
 from hashslot.node.persistence import snapshot_cursors
 from hashslot.node.replication.stream_parser import StreamParser
 from tests.commands.harness import Harness
@@ -25,7 +25,7 @@ TAGS = [b"a", b"b", b"c", b"d"]
 WANTED = sorted(key_slot(tag) for tag in TAGS[:3])
 
 
-class Job:
+class FakeExport:
     """An export whose connection is there. ended: all keys were sent."""
 
     slots = WANTED
@@ -78,41 +78,41 @@ def test_what_is_sent_makes_the_same_keys(plain: bool, monkeypatch: pytest.Monke
     source = random.Random(FUZZ_SEED)
     print(f"HASHSLOT_FUZZ_SEED={FUZZ_SEED}")
     monkeypatch.setattr(sender, "COST_PER_SLICE", 6)
-    monkeypatch.setattr(snapshot_cursors, "_UNIT_MAX", 8)
+    monkeypatch.setattr(snapshot_cursors, "_BATCH_MAX", 8)
     if plain and snapshot_cursors.NATIVE:
-        monkeypatch.setattr(snapshot_cursors, "Walk", SimpleNamespace(begin=lambda data: None))  # as when three others are under way
-    node, remains = Harness(clustered=True), Remains()
-    monkeypatch.setattr(node.io, "call_later", lambda delay_ms, action: node.io.soon.append(action))
+        monkeypatch.setattr(snapshot_cursors, "KeyspaceSnapshot", SimpleNamespace(begin=lambda data: None))  # as when three others are under way
+    node, remains = Harness(clustered=True), LazyFreeQueue()
+    monkeypatch.setattr(node.io, "call_later", lambda delay_ms, action: node.io.pending_callbacks.append(action))
     monkeypatch.setattr(node.io, "free_later", remains.add)
     for _ in range(40):
-        target, sent, job = Harness(clustered=True), bytearray(), Job()
+        target, sent, job = Harness(clustered=True), bytearray(), FakeExport()
         for _ in range(100):
             change(node, source)
         migrations = node.node.migrations
-        one = Sender(node.node, migrations, cast(Export, job), sent.extend, lambda: 0, lambda: None)
-        migrations._senders[cast(Export, job)] = one
-        node.node.mark(Unusual.EXPORTING, True)
-        one.begin()
+        one = ExportSender(node.node, migrations, cast(ExportJob, job), sent.extend, lambda: 0, lambda: None)
+        migrations._senders[cast(ExportJob, job)] = one
+        node.node.set_slow_path_flag(SlowPathFlags.EXPORTING, True)
+        one.start_snapshot()
         left = source.choice((8, 1 << 30))  # Some are given up: the next one must find all keys again.
         while not job.ended and left:
             left -= 1
-            later, node.io.soon = node.io.soon, []
+            later, node.io.pending_callbacks = node.io.pending_callbacks, []
             for action in later:
                 action()
             for _ in range(source.randrange(4)):
-                if not migrations.held:
+                if not migrations.paused_slots:
                     change(node, source)
         for _ in range(source.randrange(20)):
             change(node, source)
         one.flush()
         one.close()
-        del migrations._senders[cast(Export, job)]
+        del migrations._senders[cast(ExportJob, job)]
         while remains:
             remains.free(50)
         if not job.ended:
             continue
         parser = StreamParser()
         parser.feed(bytes(sent))
-        while (found := parser.next()) is not None:
+        while (found := parser.next_request()) is not None:
             target.run(*found[0])
         assert content(target) == content(node)

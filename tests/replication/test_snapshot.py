@@ -12,16 +12,16 @@ from hypothesis import strategies as st
 
 from hashslot.node.engine.choice import NATIVE
 from hashslot.node.engine.keyspace import Database
-from hashslot.node.engine.lazy_free import Remains
+from hashslot.node.engine.lazy_free import LazyFreeQueue
 from hashslot.node.persistence import snapshot, snapshot_cursors
 from hashslot.node.persistence.encodings import hashes, sets, strings, zsets
 from hashslot.node.persistence.options import SaveOptions
 from hashslot.node.persistence.rdb import RdbReader
-from hashslot.node.persistence.records import End, Key
-from hashslot.node.persistence.snapshot import SnapshotWalk
+from hashslot.node.persistence.records import EndOfFile, KeyRecord
+from hashslot.node.persistence.snapshot import IncrementalSnapshot
 from hashslot.node.settings.config import Config
 from hashslot.node.types import string_snapshot
-from hashslot.node.types.hash import FieldDeadlines, Hash
+from hashslot.node.types.hash import FieldExpiries, Hash
 from hashslot.node.types.list import List
 from hashslot.node.types.set import Set
 from hashslot.node.types.zset import ZSet
@@ -32,16 +32,16 @@ OPTIONS = SaveOptions(version=12)
 CONFIG = Config()
 
 
-def loaded(data: bytes) -> Content:
+def load_content(data: bytes) -> Content:
     """What the RDB holds. AssertionError when it is not whole or has a key twice."""
     reader = RdbReader()
     records = reader.feed(data)
     reader.close()
     assert reader.leftover == b""
-    assert isinstance(records[-1], End)
+    assert isinstance(records[-1], EndOfFile)
     content: Content = {}
     for record in records:
-        if isinstance(record, Key):
+        if isinstance(record, KeyRecord):
             assert (record.db, record.key) not in content, f"{record.key!r} is there twice"
             content[record.db, record.key] = plain(record.value), record.expire_ms
     return content
@@ -49,11 +49,11 @@ def loaded(data: bytes) -> Content:
 
 def plain(value: Any) -> Any:
     if isinstance(value, Hash):
-        return dict(value.lookup()), {} if value.deadlines is None else dict(value.deadlines.by_field)
+        return dict(value.as_mapping()), {} if value.expiries is None else dict(value.expiries.by_field)
     if isinstance(value, Set):
         return set(value.members())
     if isinstance(value, ZSet):
-        return value.ascending()
+        return value.list_ascending()
     if isinstance(value, List):
         return value.elements()
     return b"%d" % value if isinstance(value, int) else bytes(value)
@@ -68,7 +68,7 @@ def content_of(databases: list[Database]) -> Content:
     }
 
 
-class Writer:
+class KeyspaceMutator:
     """Does to databases what commands do, and tells the walkers as `Context` does."""
 
     def __init__(self, databases: list[Database]) -> None:
@@ -76,34 +76,34 @@ class Writer:
 
     def _before(self, database: Database, key: bytes) -> None:
         for walker in database.walkers:
-            walker.before_change(database, database.slot_of(key), key)
+            walker.before_change(database, database.get_slot(key), key)
 
     def set(self, number: int, key: bytes, value: Any) -> None:
         database = self.databases[number]
         self._before(database, key)
-        database.keys_of(key)[key] = value
+        database.get_mapping(key)[key] = value
         database.expires.pop(key, None)
 
     def extend(self, number: int, key: bytes, more: bytes) -> None:
         """Changes a value in place, as APPEND and HSET do."""
         database = self.databases[number]
         self._before(database, key)
-        keys = database.keys_of(key)
+        keys = database.get_mapping(key)
         value = keys.get(key)
         if isinstance(value, bytearray):
-            string_snapshot.will_change(value, len(more) // 2, len(more))
+            string_snapshot.before_overwrite(value, len(more) // 2, len(more))
             value[len(more) // 2 : len(more)] = more[len(more) // 2 :]
             value += more
         elif isinstance(value, Hash):
             value.put(more, more, CONFIG)
             value.remove(b"%d" % (len(more) * 7))
-            if value.deadlines is not None:
+            if value.expiries is not None:
                 value.expire_at(more, 1)
         elif isinstance(value, Set):
             value.add(more, CONFIG)
             value.remove(b"%d" % (len(more) * 7), CONFIG)
         elif isinstance(value, ZSet):
-            value.settle(CONFIG)
+            value.normalize_encoding(CONFIG)
             value.put(b"%d" % len(more), value.get(b"%d" % len(more)), float(more[0]), CONFIG)
             value.remove(b"%d" % (len(more) * 7))
         elif isinstance(value, List):
@@ -114,19 +114,19 @@ class Writer:
 
     def delete(self, number: int, key: bytes) -> None:
         database = self.databases[number]
-        if key in database.keys_of(key):
+        if key in database.get_mapping(key):
             self._before(database, key)
-            del database.keys_of(key)[key]
+            del database.get_mapping(key)[key]
             database.expires.pop(key, None)
 
     def expire(self, number: int, key: bytes, at_ms: int) -> None:
         database = self.databases[number]
-        if key in database.keys_of(key):
+        if key in database.get_mapping(key):
             self._before(database, key)
             database.expires[key] = at_ms
 
     def clear(self, number: int) -> None:
-        remains = Remains()
+        remains = LazyFreeQueue()
         remains.add(self.databases[number].clear())
         remains.free(1 << 30)
 
@@ -150,16 +150,16 @@ _OPERATIONS = st.one_of(
 @pytest.fixture(autouse=True)
 def small_units(monkeypatch: pytest.MonkeyPatch) -> None:
     """Few keys are many here, so that the ways of big slots are gone too."""
-    monkeypatch.setattr(snapshot_cursors, "_UNIT_MAX", 4)
+    monkeypatch.setattr(snapshot_cursors, "_BATCH_MAX", 4)
     monkeypatch.setattr(snapshot_cursors, "_LIST_SLICE", 3)
-    monkeypatch.setattr(snapshot, "_BIG", 30)
+    monkeypatch.setattr(snapshot, "_LARGE_ELEMENTS", 30)
     for module in (snapshot, strings):
-        monkeypatch.setattr(module, "LONG", 5)
-    monkeypatch.setattr(string_snapshot, "PIECE", 2)
-    monkeypatch.setattr(hashes, "_PIECE_BYTES", 300)
-    monkeypatch.setattr(hashes, "_PIECE_FIELDS", 4)
-    monkeypatch.setattr(sets, "_PIECE_MEMBERS", 10)
-    monkeypatch.setattr(zsets, "_PIECE_MEMBERS", 10)
+        monkeypatch.setattr(module, "LONG_STRING_BYTES", 5)
+    monkeypatch.setattr(string_snapshot, "CHUNK_BYTES", 2)
+    monkeypatch.setattr(hashes, "_CHUNK_BYTES", 300)
+    monkeypatch.setattr(hashes, "_CHUNK_FIELDS", 4)
+    monkeypatch.setattr(sets, "_CHUNK_MEMBERS", 10)
+    monkeypatch.setattr(zsets, "_CHUNK_MEMBERS", 10)
 
 
 def values() -> list[Any]:
@@ -168,17 +168,17 @@ def values() -> list[Any]:
     expiring, plainly = Hash({}), Hash({})
     for made in (expiring, plainly):
         made.put_all([text for name in names for text in (name, b"v" * 70)], CONFIG)
-    expiring.deadlines = FieldDeadlines({name: 10**12 + at for at, name in enumerate(names) if at % 3})
+    expiring.expiries = FieldExpiries({name: 10**12 + at for at, name in enumerate(names) if at % 3})
     listed, scored, table = List(), ZSet(), Set({}, table=True)
     listed.push([name * 400 for name in names], False, CONFIG)
-    scored.become_skiplist()
+    scored.convert_to_skiplist()
     for at, name in enumerate(names):
         scored.put(name, None, float(at % 7), CONFIG)
     table.update(names, CONFIG)
     return [b"value", 12345, bytearray(b"changes"), plainly, expiring, listed, scored, table]
 
 
-def filled(clustered: bool, sizes: list[int]) -> list[Database]:
+def make_databases(clustered: bool, sizes: list[int]) -> list[Database]:
     databases = [Database(number, clustered) for number in range(3)]
     kinds: list[Any] = []
     for database, size in zip(databases, sizes, strict=True):
@@ -200,10 +200,10 @@ def filled(clustered: bool, sizes: list[int]) -> list[Database]:
 def test_the_snapshot_is_of_the_moment_it_began(
     clustered: bool, sizes: list[int], turns: list[list[tuple[Any, ...]]], keys_max: int, bytes_max: int
 ) -> None:
-    databases = filled(clustered, sizes)
+    databases = make_databases(clustered, sizes)
     expected = content_of(databases)
-    walk = SnapshotWalk(databases, OPTIONS)
-    writer = Writer(databases)
+    walk = IncrementalSnapshot(databases, OPTIONS)
+    writer = KeyspaceMutator(databases)
     data = b""
     for turn in turns:
         if not walk.finished:
@@ -212,33 +212,33 @@ def test_the_snapshot_is_of_the_moment_it_began(
             getattr(writer, name)(*args)
     while not walk.finished:
         data += walk.step(keys_max, bytes_max)
-    assert loaded(data) == expected
+    assert load_content(data) == expected
     assert all(not database.walkers for database in databases)
 
 
 def test_two_walks_at_once_do_not_disturb_each_other() -> None:
-    databases = filled(False, [40, 10, 0])
-    writer = Writer(databases)
+    databases = make_databases(False, [40, 10, 0])
+    writer = KeyspaceMutator(databases)
     first_expected = content_of(databases)
-    first = SnapshotWalk(databases, OPTIONS)
+    first = IncrementalSnapshot(databases, OPTIONS)
     first_data = first.step(5, 1000)
     writer.set(0, b"key:39", b"changed")
     writer.delete(1, b"key:3")
     second_expected = content_of(databases)
-    second = SnapshotWalk(databases, OPTIONS)
+    second = IncrementalSnapshot(databases, OPTIONS)
     second_data = second.step(5, 1000)
     writer.clear(0)
     while not first.finished:
         first_data += first.step(5, 1000)
     while not second.finished:
         second_data += second.step(5, 1000)
-    assert loaded(first_data) == first_expected
-    assert loaded(second_data) == second_expected
+    assert load_content(first_data) == first_expected
+    assert load_content(second_data) == second_expected
 
 
 def test_a_slice_is_bounded() -> None:
-    databases = filled(False, [40, 0, 0])
-    walk = SnapshotWalk(databases, OPTIONS)
+    databases = make_databases(False, [40, 0, 0])
+    walk = IncrementalSnapshot(databases, OPTIONS)
     sizes = []
     while not walk.finished:
         sizes.append(len(walk.step(2, 1 << 20)))
@@ -247,17 +247,17 @@ def test_a_slice_is_bounded() -> None:
 
 
 def test_closing_frees_the_databases() -> None:
-    databases = filled(False, [10, 0, 0])
-    walk = SnapshotWalk(databases, OPTIONS)
+    databases = make_databases(False, [10, 0, 0])
+    walk = IncrementalSnapshot(databases, OPTIONS)
     walk.step(1, 1)
     walk.close()
     assert all(not database.walkers for database in databases)
 
 
 def test_without_keys_only_the_frame_is_written() -> None:
-    databases = filled(False, [10, 0, 0])
-    walk = SnapshotWalk(databases, OPTIONS, [(b"redis-ver", b"7.2.0")], keys=False)
-    assert loaded(walk.step(10, 1000)) == {}
+    databases = make_databases(False, [10, 0, 0])
+    walk = IncrementalSnapshot(databases, OPTIONS, [(b"redis-ver", b"7.2.0")], keys=False)
+    assert load_content(walk.step(10, 1000)) == {}
 
 
 @pytest.mark.parametrize("kind", [Hash, List, Set, ZSet])
@@ -270,9 +270,9 @@ def test_a_big_value_that_changes_is_neither_written_at_once_nor_replaced(kind: 
         database = Database(0, False)
         database.store(b"big", value, None)
         expected = content_of([database])
-        walk = SnapshotWalk([database], OPTIONS)
+        walk = IncrementalSnapshot([database], OPTIONS)
         data = b"".join(walk.step(1, 1) for _ in range(steps))
-        writer = Writer([database])
+        writer = KeyspaceMutator([database])
         for more in (b"x", b"yy", b"z" * 8):
             writer.extend(0, b"big", more)
         assert database.slots[0][b"big"] is value
@@ -282,18 +282,18 @@ def test_a_big_value_that_changes_is_neither_written_at_once_nor_replaced(kind: 
             sizes.append(len(part := walk.step(1, 1)))
             data += part
         assert len(sizes) > 3
-        assert loaded(data) == expected
+        assert load_content(data) == expected
 
 
 def test_a_flush_copies_nothing_and_what_it_dropped_is_freed_piece_by_piece() -> None:
-    databases = filled(False, [40, 30, 0])
+    databases = make_databases(False, [40, 30, 0])
     expected = content_of(databases)
     freed: list[Any] = []
     held = [databases[0].data, databases[1].data]
     kind = type(held[0])  # Tables of values that were written are given back, too.
-    walk = SnapshotWalk(databases, OPTIONS, free=lambda all: freed.extend(one for one in all if type(one) is kind))
+    walk = IncrementalSnapshot(databases, OPTIONS, free=lambda all: freed.extend(one for one in all if type(one) is kind))
     data = walk.step(3, 1000)
-    writer = Writer(databases)
+    writer = KeyspaceMutator(databases)
     writer.clear(0)
     writer.clear(1)
     writer.set(0, b"key:1", b"new")
@@ -301,7 +301,7 @@ def test_a_flush_copies_nothing_and_what_it_dropped_is_freed_piece_by_piece() ->
     while not walk.finished:
         assert not freed
         data += walk.step(3, 1000)
-    assert loaded(data) == expected
+    assert load_content(data) == expected
     assert all(any(one is keys for one in freed) for keys in held)
 
 
@@ -313,10 +313,10 @@ def test_what_is_dropped_while_it_is_written_is_held_by_nobody(kind: type) -> No
     database = Database(0, False)
     database.store(b"big", value, None)
     freed: list[Any] = []
-    walk = SnapshotWalk([database], OPTIONS, free=freed.extend)
+    walk = IncrementalSnapshot([database], OPTIONS, free=freed.extend)
     walk.step(1, 1)
     assert not walk.finished
-    Writer([database]).delete(0, b"big")
+    KeyspaceMutator([database]).delete(0, b"big")
     held = getattr(value, store)
     is_read = NATIVE and kind is Hash  # A table of the native engine is read as it is, and given back at the end.
     references = getrefcount(held)

@@ -17,14 +17,14 @@ _REQUESTS = st.lists(st.lists(st.binary(max_size=40), min_size=1, max_size=5), m
 
 def _all(parser: StreamParser) -> list[tuple[list[bytes], bytes]]:
     found = []
-    while (one := parser.next()) is not None:
+    while (one := parser.next_request()) is not None:
         found.append(one)
     return found
 
 
 @given(requests=_REQUESTS, cuts=st.lists(st.integers(0, 400), max_size=12))
 def test_any_split_gives_the_same(requests: list[list[bytes]], cuts: list[int]) -> None:
-    data = b"".join(map(resp.request, requests))
+    data = b"".join(map(resp.encode_request, requests))
     places = sorted({min(cut, len(data)) for cut in cuts} | {0, len(data)})
     parser = StreamParser()
     found = []
@@ -33,8 +33,8 @@ def test_any_split_gives_the_same(requests: list[list[bytes]], cuts: list[int]) 
         found += _all(parser)
     assert [args for args, _ in found] == requests
     assert b"".join(raw for _, raw in found) == data
-    assert [raw for _, raw in found] == [resp.request(args) for args in requests]
-    assert parser.waiting == 0
+    assert [raw for _, raw in found] == [resp.encode_request(args) for args in requests]
+    assert parser.buffered_bytes == 0
 
 
 def test_byte_by_byte_with_empty_lines_and_inline() -> None:
@@ -50,7 +50,7 @@ def test_byte_by_byte_with_empty_lines_and_inline() -> None:
 
 def test_a_big_value_in_small_chunks_is_joined_once() -> None:
     value = bytes(range(256)) * 40_000
-    data = resp.request([b"SET", b"k", value]) + resp.request([b"PING"])
+    data = resp.encode_request([b"SET", b"k", value]) + resp.encode_request([b"PING"])
     parser = StreamParser()
     found = []
     for start in range(0, len(data), 65_536):
@@ -66,7 +66,7 @@ def test_what_is_no_stream_is_refused(data: bytes) -> None:
     parser = StreamParser()
     parser.feed(data)
     with pytest.raises(ProtocolError):
-        parser.next()
+        parser.next_request()
 
 
 def test_a_line_without_end_is_refused() -> None:
@@ -74,4 +74,4 @@ def test_a_line_without_end_is_refused() -> None:
     with pytest.raises(ProtocolError):
         for _ in range(100):
             parser.feed(b"a" * 1024)
-            parser.next()
+            parser.next_request()

@@ -16,28 +16,28 @@ import sys
 import tempfile
 from pathlib import Path
 
-from tests.rounds.faults import FAULTS, Outcome
-from tests.rounds.hosts import Hosts, missing
+from tests.rounds.faults import FAULTS, RoundOutcome
+from tests.rounds.hosts import NamespaceHosts, missing_requirement
 from tests.rounds.moves import kill_side
-from tests.rounds.nodes import CLIENT, NODES, Nodes
+from tests.rounds.nodes import CLIENT, NODES, NamespaceCluster
 
 KINDS = ("hashslot", "valkey", "redis")
 ROUNDS = {**FAULTS, "move": kill_side}
 
 
-def run(fault: str, rounds: int, timeout_ms: int, kind: str) -> list[Outcome]:
+def run_rounds(fault: str, rounds: int, timeout_ms: int, kind: str) -> list[RoundOutcome]:
     """So many rounds on one cluster."""
     outcomes = []
     with contextlib.ExitStack() as stack:
         folder = stack.enter_context(tempfile.TemporaryDirectory(prefix="hashslot-rounds-"))
-        hosts = stack.enter_context(Hosts(NODES + 1))
+        hosts = stack.enter_context(NamespaceHosts(NODES + 1))
         stack.enter_context(hosts.entered(CLIENT))
-        with Nodes(hosts, Path(folder), timeout_ms, kind) as nodes:
+        with NamespaceCluster(hosts, Path(folder), timeout_ms, kind) as nodes:
             for number in range(rounds):
                 try:
                     outcome = ROUNDS[fault](nodes, number)
                 except BaseException:
-                    print(nodes.tails(), file=sys.stderr)
+                    print(nodes.log_tails(), file=sys.stderr)
                     raise
                 outcomes.append(outcome)
                 print(
@@ -58,19 +58,19 @@ def main() -> None:
     parser.add_argument("--node-timeout", type=int, default=2000, help="cluster-node-timeout in ms")
     parser.add_argument("--busy", type=int, default=0, help="so many processes compute all the time beside the nodes")
     asked = parser.parse_args()
-    if why := missing():
+    if why := missing_requirement():
         sys.exit(why)
     busy = [subprocess.Popen([sys.executable, "-c", "while True: pass"]) for _ in range(asked.busy)]
     try:
         for fault in asked.fault or ROUNDS:
             for kind in asked.kind or KINDS[:1]:
-                print(f"{kind} {fault}: {_sum(run(fault, asked.rounds, asked.node_timeout, kind))}", flush=True)
+                print(f"{kind} {fault}: {_format_summary(run_rounds(fault, asked.rounds, asked.node_timeout, kind))}", flush=True)
     finally:
         for process in busy:
             process.kill()
 
 
-def _sum(outcomes: list[Outcome]) -> str:
+def _format_summary(outcomes: list[RoundOutcome]) -> str:
     gaps = [outcome.unavailable_s for outcome in outcomes]
     lost = [outcome.lost for outcome in outcomes]
     wrote = max(outcome.written_s for outcome in outcomes)

@@ -11,18 +11,18 @@ from dataclasses import dataclass
 
 from hashslot.node.engine import resp
 from tests.clients.up import until
-from tests.rounds.nodes import CLIENT, NODES, PORT, PRIMARIES, Nodes, tag_of
-from tests.rounds.writer import Pipeline, Writer
+from tests.rounds.nodes import CLIENT, NODES, PORT, PRIMARIES, NamespaceCluster, tag_of
+from tests.rounds.writer import CheckedWriter, PipelinedWriter
 
 WARM_S = 0.7
 QUEUED = 5000
 """Writes that lie unread at a stopped primary when it goes on."""
 DELAY_MS = 300
-RUNS_S, STANDS_S = 0.4, 1.7
+RUNNING_S, STOPPED_S = 0.4, 1.7
 
 
 @dataclass
-class Outcome:
+class RoundOutcome:
     """What a round came to. unavailable_s: the longest time in which the shard took no write. lost: acknowledged writes
     that are gone; written_s: how long after the fault began the cut-off side acknowledged the last one."""
 
@@ -34,11 +34,11 @@ class Outcome:
     note: str = ""
 
 
-def _writers(nodes: Nodes, number: int, pipelined: int | None = None) -> list[Writer]:
+def _start_writers(nodes: NamespaceCluster, number: int, pipelined: int | None = None) -> list[CheckedWriter]:
     """One for each shard, on the users' side. pipelined: a shard whose writer does not wait for each answer."""
     writers = []
     for shard in range(PRIMARIES):
-        kind = Pipeline if shard == pipelined else Writer
+        kind = PipelinedWriter if shard == pipelined else CheckedWriter
         writers.append(kind(nodes, CLIENT, (shard, shard + PRIMARIES), b"{%b}:%d:main" % (tag_of(shard), number)))
     for writer in writers:
         writer.start()
@@ -46,19 +46,19 @@ def _writers(nodes: Nodes, number: int, pipelined: int | None = None) -> list[Wr
     return writers
 
 
-def _outcome(nodes: Nodes, writers: list[Writer], hit: int) -> Outcome:
+def _collect_outcome(nodes: NamespaceCluster, writers: list[CheckedWriter], hit: int) -> RoundOutcome:
     """Let all writers end and check what they were told. hit: the shard to which it happened, by its number."""
     for writer in writers:
         writer.finish()
-    nodes.until_well()
+    nodes.until_healthy()
     owners = [nodes.primary_of(shard) for shard in range(PRIMARIES)]
     lost = 0
     for place, writer in enumerate(writers):
-        lost += len(writer.lost(owners[place if place < PRIMARIES else hit]))
+        lost += len(writer.find_lost_keys(owners[place if place < PRIMARIES else hit]))
     for owner in owners:
         with nodes.client(owner, 20) as client:
             client.flushall()
-    return Outcome(
+    return RoundOutcome(
         sum(writer.count for writer in writers),
         sum(writer.unknown for writer in writers),
         lost,
@@ -66,98 +66,98 @@ def _outcome(nodes: Nodes, writers: list[Writer], hit: int) -> Outcome:
     )
 
 
-def _other(node: int) -> int:
+def _shard_partner(node: int) -> int:
     return (node + PRIMARIES) % NODES
 
 
-def _until_taken_over(nodes: Nodes, node: int) -> None:
+def _wait_for_failover(nodes: NamespaceCluster, node: int) -> None:
     """The other node of the shard has the slots."""
     def is_primary() -> bool:
-        with nodes.client(_other(node)) as client:
+        with nodes.client(_shard_partner(node)) as client:
             return bool(client.info("replication")["role"] == "master")
 
-    until(is_primary, f"node {_other(node)} primary", 30)
+    until(is_primary, f"node {_shard_partner(node)} primary", 30)
 
 
-def kill(nodes: Nodes, number: int) -> Outcome:
+def kill(nodes: NamespaceCluster, number: int) -> RoundOutcome:
     """kill -9 of a primary; it comes back empty once it was replaced."""
     shard = number % PRIMARIES
     node = nodes.primary_of(shard)
-    writers = _writers(nodes, number)
+    writers = _start_writers(nodes, number)
     nodes.signal(node, signal.SIGKILL)
-    _until_taken_over(nodes, node)
+    _wait_for_failover(nodes, node)
     nodes.start(node)
     time.sleep(WARM_S)
-    return _outcome(nodes, writers, shard)
+    return _collect_outcome(nodes, writers, shard)
 
 
-def flood(nodes: Nodes, number: int) -> Outcome:
+def flood(nodes: NamespaceCluster, number: int) -> RoundOutcome:
     """kill -9 of a primary while a client has hundreds of writes on their way to it at a time."""
     shard = number % PRIMARIES
     node = nodes.primary_of(shard)
-    writers = _writers(nodes, number, pipelined=shard)
+    writers = _start_writers(nodes, number, pipelined=shard)
     time.sleep(number % 5 / 10)
     nodes.signal(node, signal.SIGKILL)
-    _until_taken_over(nodes, node)
+    _wait_for_failover(nodes, node)
     nodes.start(node)
     time.sleep(WARM_S)
-    return _outcome(nodes, writers, shard)
+    return _collect_outcome(nodes, writers, shard)
 
 
-def stutter(nodes: Nodes, number: int) -> Outcome:
+def stutter(nodes: NamespaceCluster, number: int) -> RoundOutcome:
     """kill -9 of a primary while the others, who have to agree on its successor, run only now and then."""
     shard = number % PRIMARIES
     node = nodes.primary_of(shard)
     voters = [nodes.primary_of(other) for other in range(PRIMARIES) if other != shard]
-    writers = _writers(nodes, number)
+    writers = _start_writers(nodes, number)
     over = threading.Event()
 
     def run_in_bursts(voter: int) -> None:
         while not over.is_set():
             nodes.signal(voter, signal.SIGSTOP)
-            over.wait(STANDS_S)
+            over.wait(STOPPED_S)
             nodes.signal(voter, signal.SIGCONT)
-            over.wait(RUNS_S)
+            over.wait(RUNNING_S)
 
     threads = [threading.Thread(target=run_in_bursts, args=(voter,)) for voter in voters]
     for thread in threads:
         thread.start()
     try:
         nodes.signal(node, signal.SIGKILL)
-        _until_taken_over(nodes, node)
+        _wait_for_failover(nodes, node)
     finally:
         over.set()
         for thread in threads:
             thread.join()
     nodes.start(node)
     time.sleep(WARM_S)
-    return _outcome(nodes, writers, shard)
+    return _collect_outcome(nodes, writers, shard)
 
 
-def restart(nodes: Nodes, number: int) -> Outcome:
+def restart(nodes: NamespaceCluster, number: int) -> RoundOutcome:
     """kill -9 of a primary, which comes back empty at once, before anybody has noticed."""
     shard = number % PRIMARIES
     node = nodes.primary_of(shard)
-    writers = _writers(nodes, number)
+    writers = _start_writers(nodes, number)
     nodes.signal(node, signal.SIGKILL)
     nodes.start(node)
-    _until_taken_over(nodes, node)
+    _wait_for_failover(nodes, node)
     time.sleep(WARM_S)
-    return _outcome(nodes, writers, shard)
+    return _collect_outcome(nodes, writers, shard)
 
 
-def stop(nodes: Nodes, number: int) -> Outcome:
+def stop(nodes: NamespaceCluster, number: int) -> RoundOutcome:
     """SIGSTOP of a primary until it was replaced, with writes queued at it, then SIGCONT."""
     shard = number % PRIMARIES
     node = nodes.primary_of(shard)
-    writers = _writers(nodes, number)
+    writers = _start_writers(nodes, number)
     keys = [b"{%b}:%d:queued:%d" % (tag_of(shard), number, at) for at in range(QUEUED)]
     with socket.create_connection((nodes.hosts.ip(node), PORT), 5) as queue:
-        queue.sendall(resp.request([b"PING"]))
+        queue.sendall(resp.encode_request([b"PING"]))
         assert queue.recv(100) == b"+PONG\r\n"
         nodes.signal(node, signal.SIGSTOP)
-        queue.sendall(b"".join(resp.request([b"SET", key, b"queued"]) for key in keys))
-        _until_taken_over(nodes, node)
+        queue.sendall(b"".join(resp.encode_request([b"SET", key, b"queued"]) for key in keys))
+        _wait_for_failover(nodes, node)
         nodes.signal(node, signal.SIGCONT)
         replies = b""
         queue.settimeout(20)
@@ -168,64 +168,64 @@ def stop(nodes: Nodes, number: int) -> Outcome:
     time.sleep(WARM_S)
     for writer in writers:
         writer.finish()
-    nodes.until_well()
+    nodes.until_healthy()
     with nodes.client(nodes.primary_of(shard), 20) as client:
         queued_lost = sum(value is None for value in client.mget(granted)) if granted else 0
-    outcome = _outcome(nodes, writers, shard)
+    outcome = _collect_outcome(nodes, writers, shard)
     outcome.acknowledged += len(granted)
     outcome.lost += queued_lost
     outcome.note = f"{len(granted)} of {QUEUED} queued writes acknowledged"
     return outcome
 
 
-def _cut_off(nodes: Nodes, number: int, companions: Sequence[int] = ()) -> Outcome:
+def _partition_primary(nodes: NamespaceCluster, number: int, companions: Sequence[int] = ()) -> RoundOutcome:
     """A primary is cut off together with companions, while a client on the last one's host (its own if it is alone) writes
     to it."""
     shard = number % PRIMARIES
     node = nodes.primary_of(shard)
     side = [node, *companions]
-    writers = _writers(nodes, number)
-    near = Writer(nodes, side[-1], (node,), b"{%b}:%d:near" % (tag_of(shard), number))
+    writers = _start_writers(nodes, number)
+    near = CheckedWriter(nodes, side[-1], (node,), b"{%b}:%d:near" % (tag_of(shard), number))
     near.start()
     time.sleep(WARM_S)
     began = time.monotonic()
-    nodes.hosts.split(side)
-    _until_taken_over(nodes, node)
+    nodes.hosts.partition(side)
+    _wait_for_failover(nodes, node)
     time.sleep(nodes.timeout_ms / 1000 + 0.5)
     near.finish()
-    nodes.hosts.join()
-    outcome = _outcome(nodes, [*writers, near], shard)
+    nodes.hosts.heal()
+    outcome = _collect_outcome(nodes, [*writers, near], shard)
     outcome.written_s = near.last_after(began)
     outcome.note = f"{sum(at > began for at in near.acknowledged.values())} writes acknowledged after the cut"
     return outcome
 
 
-def isolate(nodes: Nodes, number: int) -> Outcome:
+def isolate(nodes: NamespaceCluster, number: int) -> RoundOutcome:
     """A primary is cut off from everybody but clients on its own host, who go on writing to it."""
-    return _cut_off(nodes, number)
+    return _partition_primary(nodes, number)
 
 
-def halve(nodes: Nodes, number: int) -> Outcome:
+def halve(nodes: NamespaceCluster, number: int) -> RoundOutcome:
     """A primary and another's replica are cut off together: a minority, with clients on its side."""
-    return _cut_off(nodes, number, [_other(nodes.primary_of((number + 1) % PRIMARIES))])
+    return _partition_primary(nodes, number, [_shard_partner(nodes.primary_of((number + 1) % PRIMARIES))])
 
 
-def delay(nodes: Nodes, number: int) -> Outcome:
+def delay(nodes: NamespaceCluster, number: int) -> RoundOutcome:
     """Everything that a primary sends comes late for a while: nobody may be replaced for that."""
     shard = number % PRIMARIES
     node = nodes.primary_of(shard)
-    writers = _writers(nodes, number)
-    how = nodes.hosts.slow(node, delay_ms=DELAY_MS)
+    writers = _start_writers(nodes, number)
+    how = nodes.hosts.add_delay(node, delay_ms=DELAY_MS)
     time.sleep(2 * nodes.timeout_ms / 1000)
-    nodes.hosts.quick(node)
+    nodes.hosts.remove_delay(node)
     time.sleep(WARM_S)
-    outcome = _outcome(nodes, writers, shard)
+    outcome = _collect_outcome(nodes, writers, shard)
     moved = nodes.primary_of(shard) != node
     outcome.note = f"by {how}" + (", replaced" if moved else "")
     return outcome
 
 
-FAULTS: dict[str, Callable[[Nodes, int], Outcome]] = {
+FAULTS: dict[str, Callable[[NamespaceCluster, int], RoundOutcome]] = {
     "kill": kill, "flood": flood, "stutter": stutter, "restart": restart, "stop": stop,
     "isolate": isolate, "halve": halve, "delay": delay,
 }  # fmt: skip

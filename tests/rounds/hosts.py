@@ -17,14 +17,14 @@ import subprocess
 from collections.abc import Iterable, Iterator, Sequence
 from typing import IO, Self
 
-from tests.closing import Closing
+from tests.closing import ClosedOnExit
 
 _CLONE_NEWNET = 0x40000000
 _TOGETHER, _APART = "together", "apart"
 _libc = ctypes.CDLL(None, use_errno=True)
 
 
-def missing() -> str:
+def missing_requirement() -> str:
     """What is missing for namespaces on this machine; "" when nothing is."""
     if shutil.which("ip") is None:
         return "iproute2 is missing: apt-get install iproute2"
@@ -45,14 +45,14 @@ def _enter(fd: int) -> None:
         raise OSError(ctypes.get_errno(), "setns")
 
 
-class Hosts(Closing):
+class NamespaceHosts(ClosedOnExit):
     """count: how many. Their addresses are 10.77.0.1 and so on, in namespaces that nobody else uses."""
 
     def __init__(self, count: int) -> None:
         self.count = count
         self._prefix = f"hashslot-{os.getpid()}"
         self._switch = f"{self._prefix}-switch"
-        self._made: list[str] = []
+        self._namespaces: list[str] = []
 
     def name(self, host: int) -> str:
         """The host's namespace."""
@@ -64,12 +64,12 @@ class Hosts(Closing):
 
     def __enter__(self) -> Self:
         try:
-            self._make(self._switch)
+            self._create_namespace(self._switch)
             for bridge in (_TOGETHER, _APART):
                 _ip("-n", self._switch, "link", "add", bridge, "type", "bridge")
                 _ip("-n", self._switch, "link", "set", bridge, "up")
             for host in range(self.count):
-                self._make(self.name(host))
+                self._create_namespace(self.name(host))
                 port = f"port{host}"
                 _ip("link", "add", port, "netns", self._switch, "type", "veth", "peer", "eth0", "netns", self.name(host))
                 _ip("-n", self._switch, "link", "set", port, "master", _TOGETHER, "up")
@@ -80,14 +80,14 @@ class Hosts(Closing):
             raise
         return self
 
-    def _make(self, namespace: str) -> None:
+    def _create_namespace(self, namespace: str) -> None:
         _ip("netns", "add", namespace)
-        self._made.append(namespace)
+        self._namespaces.append(namespace)
         _ip("-n", namespace, "link", "set", "lo", "up")
 
     def close(self) -> None:
         """Remove them."""
-        for namespace in self._made:
+        for namespace in self._namespaces:
             with contextlib.suppress(OSError):
                 _ip("netns", "del", namespace)
 
@@ -111,17 +111,17 @@ class Hosts(Closing):
 
     # Faults -------------------------------------------------------------------------------------------------------
 
-    def split(self, hosts: Iterable[int]) -> None:
+    def partition(self, hosts: Iterable[int]) -> None:
         """Put these hosts on a switch of their own. Connections to the others stay open and carry nothing."""
         for host in hosts:
             _ip("-n", self._switch, "link", "set", f"port{host}", "master", _APART)
 
-    def join(self) -> None:
+    def heal(self) -> None:
         """Put all hosts on one switch again."""
         for host in range(self.count):
             _ip("-n", self._switch, "link", "set", f"port{host}", "master", _TOGETHER)
 
-    def slow(self, host: int, *, delay_ms: int) -> str:
+    def add_delay(self, host: int, *, delay_ms: int) -> str:
         """Let everything that a host sends come late. Returns how: netem, or a narrow line where the kernel has none."""
         where = ["-n", self.name(host), "qdisc", "replace", "dev", "eth0", "root"]
         if self._tc(*where, "netem", "delay", f"{delay_ms}ms", f"{delay_ms // 4}ms"):
@@ -130,7 +130,7 @@ class Hosts(Closing):
             raise OSError("tc: neither netem nor tbf is there")
         return "tbf"
 
-    def quick(self, host: int) -> None:
+    def remove_delay(self, host: int) -> None:
         """Undo `slow`."""
         self._tc("-n", self.name(host), "qdisc", "del", "dev", "eth0", "root")
 

@@ -14,11 +14,11 @@ from redis.retry import Retry
 
 from hashslot.cluster.nodes_conf import format_nodes_conf
 from hashslot.cluster.slots import key_slot
-from hashslot.cluster.topology import plan, saved_state
+from hashslot.cluster.topology import build_saved_state, plan_topology
 from hashslot.gossip.ids import Address
 from tests.clients.up import until
-from tests.closing import Closing
-from tests.rounds.hosts import Hosts
+from tests.closing import ClosedOnExit
+from tests.rounds.hosts import NamespaceHosts
 from tests.servers import ROOT, program
 
 PORT, BUS_PORT = 7000, 17000
@@ -33,27 +33,27 @@ def tag_of(shard: int) -> bytes:
     return next(tag for tag in (b"%d" % number for number in range(1000)) if key_slot(tag) * PRIMARIES // 16384 == shard)
 
 
-class Nodes(Closing):
+class NamespaceCluster(ClosedOnExit):
     """shard n: the nodes n and n + 3. timeout_ms: cluster-node-timeout. kind: of server, "hashslot" or a real one."""
 
-    def __init__(self, hosts: Hosts, folder: Path, timeout_ms: int, kind: str = "hashslot") -> None:
+    def __init__(self, hosts: NamespaceHosts, folder: Path, timeout_ms: int, kind: str = "hashslot") -> None:
         self._program = program(kind)
         self.hosts = hosts
         self.timeout_ms = timeout_ms
         self._folder = folder
         self._processes: list[subprocess.Popen[bytes] | None] = [None] * NODES
         self._logs: list[IO[bytes] | None] = [None] * NODES
-        layout = plan([Address(hosts.ip(node), PORT, BUS_PORT) for node in range(NODES)], 1, random.SystemRandom())
+        layout = plan_topology([Address(hosts.ip(node), PORT, BUS_PORT) for node in range(NODES)], 1, random.SystemRandom())
         for node, planned in enumerate(layout):
             own = folder / str(node)
             own.mkdir()
-            (own / "nodes.conf").write_bytes(format_nodes_conf(saved_state(layout, planned.id)))
+            (own / "nodes.conf").write_bytes(format_nodes_conf(build_saved_state(layout, planned.id)))
             self.start(node)
         try:
-            self.until_well()
+            self.until_healthy()
         except AssertionError as error:
             self.close()
-            raise AssertionError(f"{error}\n{self.tails()}") from None
+            raise AssertionError(f"{error}\n{self.log_tails()}") from None
 
     def start(self, node: int) -> None:
         """Start a node in its folder: it keeps nodes.conf, and no data."""
@@ -89,14 +89,14 @@ class Nodes(Closing):
             with self.client(node) as client:
                 if client.info("replication")["role"] == "master":
                     return node
-        raise AssertionError(f"shard {shard} has no primary\n{self.tails()}")
+        raise AssertionError(f"shard {shard} has no primary\n{self.log_tails()}")
 
-    def until_well(self, timeout_s: float = 40.0) -> None:
+    def until_healthy(self, timeout_s: float = 40.0) -> None:
         """All say ok, all replicas follow, nobody is failed."""
         for node in range(NODES):
-            until(lambda node=node: self._is_well(node), f"node {node} well", timeout_s)
+            until(lambda node=node: self._is_healthy(node), f"node {node} well", timeout_s)
 
-    def _is_well(self, node: int) -> bool:
+    def _is_healthy(self, node: int) -> bool:
         with self.client(node) as client:
             replication = client.info("replication")
             assert replication["role"] == "master" or replication["master_link_status"] == "up", "no link to its primary"
@@ -106,7 +106,7 @@ class Nodes(Closing):
             assert sum("slave" in line[2] for line in lines) == NODES - PRIMARIES, "roles"
             return True
 
-    def tails(self) -> str:
+    def log_tails(self) -> str:
         """The ends of all logs."""
         texts = [(self._folder / str(node) / "log").read_text(errors="replace") for node in range(NODES)]
         return "\n".join(f"--- node {node}\n" + "\n".join(text.splitlines()[-15:]) for node, text in enumerate(texts))

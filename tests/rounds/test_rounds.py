@@ -10,9 +10,9 @@ from pathlib import Path
 import pytest
 
 from tests.rounds.faults import isolate, kill, stop
-from tests.rounds.hosts import Hosts, missing
+from tests.rounds.hosts import NamespaceHosts, missing_requirement
 from tests.rounds.moves import kill_side
-from tests.rounds.nodes import CLIENT, NODES, Nodes
+from tests.rounds.nodes import CLIENT, NODES, NamespaceCluster
 
 pytestmark = pytest.mark.real
 
@@ -22,36 +22,36 @@ SLOW_CLIENT_S = 1.0
 
 
 @pytest.fixture(scope="module")
-def nodes(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Nodes]:
-    if why := missing():
+def nodes(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NamespaceCluster]:
+    if why := missing_requirement():
         if os.environ.get("CI"):
             pytest.fail(why)
         pytest.skip(why)
     folder: Path = tmp_path_factory.mktemp("rounds")
     with contextlib.ExitStack() as stack:
-        hosts = stack.enter_context(Hosts(NODES + 1))
+        hosts = stack.enter_context(NamespaceHosts(NODES + 1))
         stack.enter_context(hosts.entered(CLIENT))
-        yield stack.enter_context(Nodes(hosts, folder, TIMEOUT_MS))
+        yield stack.enter_context(NamespaceCluster(hosts, folder, TIMEOUT_MS))
 
 
-def test_a_killed_primary_takes_no_acknowledged_write_with_it(nodes: Nodes) -> None:
+def test_a_killed_primary_takes_no_acknowledged_write_with_it(nodes: NamespaceCluster) -> None:
     outcome = kill(nodes, 0)
-    assert outcome.acknowledged > 100 and outcome.lost == 0, f"{outcome}\n{nodes.tails()}"
+    assert outcome.acknowledged > 100 and outcome.lost == 0, f"{outcome}\n{nodes.log_tails()}"
 
 
-def test_a_stopped_primary_asks_before_it_answers_what_was_queued(nodes: Nodes) -> None:
+def test_a_stopped_primary_asks_before_it_answers_what_was_queued(nodes: NamespaceCluster) -> None:
     outcome = stop(nodes, 1)
-    assert outcome.acknowledged > 100 and outcome.lost == 0, f"{outcome}\n{nodes.tails()}"
+    assert outcome.acknowledged > 100 and outcome.lost == 0, f"{outcome}\n{nodes.log_tails()}"
 
 
-def test_an_isolated_primary_stops_within_the_node_timeout(nodes: Nodes) -> None:
+def test_an_isolated_primary_stops_within_the_node_timeout(nodes: NamespaceCluster) -> None:
     outcome = isolate(nodes, 2)
-    assert outcome.acknowledged > 100, f"{outcome}\n{nodes.tails()}"
-    assert outcome.written_s < TIMEOUT_MS / 1000 + SLOW_CLIENT_S, f"{outcome}\n{nodes.tails()}"
-    assert outcome.lost < outcome.acknowledged / 8, f"a timeout's worth of writes is lost: {outcome}\n{nodes.tails()}"
+    assert outcome.acknowledged > 100, f"{outcome}\n{nodes.log_tails()}"
+    assert outcome.written_s < TIMEOUT_MS / 1000 + SLOW_CLIENT_S, f"{outcome}\n{nodes.log_tails()}"
+    assert outcome.lost < outcome.acknowledged / 8, f"a timeout's worth of writes is lost: {outcome}\n{nodes.log_tails()}"
 
 
 @pytest.mark.parametrize("side", ["source", "target"])
-def test_who_dies_with_the_permission_to_hand_slots_over_loses_nothing(nodes: Nodes, side: str) -> None:
+def test_who_dies_with_the_permission_to_hand_slots_over_loses_nothing(nodes: NamespaceCluster, side: str) -> None:
     outcome = kill_side(nodes, 3, phase="failover-granted", side=side)
-    assert outcome.acknowledged > 100 and outcome.lost == 0, f"{outcome}\n{nodes.tails()}"
+    assert outcome.acknowledged > 100 and outcome.lost == 0, f"{outcome}\n{nodes.log_tails()}"

@@ -48,7 +48,7 @@ def name() -> Callable[[str], str]:
     return lambda text: f"{text}:{RUN}:{number}"
 
 
-def knows(client: Any, command: str) -> bool:
+def supports_command(client: Any, command: str) -> bool:
     """Whether the servers have this command."""
     node = client.get_redis_connection(client.get_random_node())
     return bool(node.command_list(pattern=command.lower()))

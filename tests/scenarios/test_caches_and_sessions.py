@@ -11,7 +11,7 @@ import pytest
 from redis.exceptions import DataError, ResponseError
 
 from tests.clients.up import until
-from tests.scenarios.conftest import knows
+from tests.scenarios.conftest import supports_command
 
 pytestmark = pytest.mark.real
 Name = Callable[[str], str]
@@ -91,7 +91,7 @@ def test_fields_that_expire(client: Any, name: Name) -> None:
     """Where the server can, one-time secrets of a session leave before the session does."""
     key = name("session:otp")
     client.hset(key, mapping={"user": "ann", "otp": "123456"})
-    if not knows(client, "HPEXPIRE"):
+    if not supports_command(client, "HPEXPIRE"):
         with pytest.raises(ResponseError, match="unknown command"):
             client.execute_command("HPEXPIRE", key, 30, "FIELDS", 1, "otp")
         return

@@ -13,7 +13,7 @@ Name = Callable[[str], str]
 ROOMS = 6
 
 
-def say(client: Any, room: str, who: str, text: str) -> str:
+def post_message(client: Any, room: str, who: str, text: str) -> str:
     """Write to the history and tell those who listen, in one transaction: stream and channel share a slot."""
     with client.pipeline(transaction=True) as pipeline:
         pipeline.xadd(f"history:{{{room}}}", {"who": who, "text": text}, maxlen=50, approximate=False)
@@ -22,7 +22,7 @@ def say(client: Any, room: str, who: str, text: str) -> str:
     return entry
 
 
-def heard(pubsub: Any, kind: str, count: int) -> list[dict[str, Any]]:
+def receive_messages(pubsub: Any, kind: str, count: int) -> list[dict[str, Any]]:
     """The next `count` messages of a kind; each call of the client asks one shard."""
     found: list[dict[str, Any]] = []
     deadline = time.monotonic() + 20
@@ -41,10 +41,10 @@ def test_rooms(client: Any, connect: Callable[[], Any], name: Name) -> None:
     for listener, own in zip(listeners, (rooms, rooms[:2]), strict=True):
         for room in own:
             listener.ssubscribe(f"room:{{{room}}}")
-        heard(listener, "ssubscribe", len(own))
-    said = {room: [say(client, room, "ann", f"{number} in {room}") for number in range(5)] for room in rooms}
+        receive_messages(listener, "ssubscribe", len(own))
+    said = {room: [post_message(client, room, "ann", f"{number} in {room}") for number in range(5)] for room in rooms}
     for listener, own in zip(listeners, (rooms, rooms[:2]), strict=True):
-        messages = heard(listener, "smessage", 5 * len(own))
+        messages = receive_messages(listener, "smessage", 5 * len(own))
         for room in own:
             got = [one["data"].split()[0] for one in messages if one["channel"] == f"room:{{{room}}}"]
             assert got == said[room]
@@ -56,16 +56,16 @@ def test_rooms(client: Any, connect: Callable[[], Any], name: Name) -> None:
     missed = late.xrange(f"history:{{{room}}}", min=f"({said[room][2]}")
     assert [entry for entry, _ in missed] == said[room][3:]
     listeners[0].sunsubscribe(f"room:{{{room}}}")
-    heard(listeners[0], "sunsubscribe", 1)
+    receive_messages(listeners[0], "sunsubscribe", 1)
     assert client.spublish(f"room:{{{room}}}", "bye") == 1
-    assert [one["data"] for one in heard(listeners[1], "smessage", 1)] == ["bye"]
+    assert [one["data"] for one in receive_messages(listeners[1], "smessage", 1)] == ["bye"]
     for listener in listeners:
         listener.close()
 
 
 def test_history_is_bounded(client: Any, name: Name) -> None:
     room = name("busy")
-    said = [say(client, room, "bob", str(number)) for number in range(120)]
+    said = [post_message(client, room, "bob", str(number)) for number in range(120)]
     key = f"history:{{{room}}}"
     assert client.xlen(key) == 50
     assert [entry for entry, _ in client.xrevrange(key, count=10)] == said[:-11:-1]

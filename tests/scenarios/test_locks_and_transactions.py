@@ -11,7 +11,7 @@ import pytest
 from redis.exceptions import RedisClusterException, RedisError, ResponseError, WatchError
 
 from tests.clients.up import until
-from tests.scenarios.conftest import knows
+from tests.scenarios.conftest import supports_command
 
 pytestmark = pytest.mark.real
 Name = Callable[[str], str]
@@ -41,7 +41,7 @@ Release = Callable[[Any, str, str], bool]
 
 
 def _releases(client: Any) -> list[Release]:
-    return [release_by_watching, *([release_by_value] if knows(client, "DELEX") else [])]
+    return [release_by_watching, *([release_by_value] if supports_command(client, "DELEX") else [])]
 
 
 def test_lock_excludes(client: Any, connect: Callable[[], Any], name: Name) -> None:
@@ -79,7 +79,7 @@ def test_library_lock_needs_scripts_or_works(client: Any, name: Name) -> None:
     key = name("library lock")
     lock = client.lock(key, timeout=60)
     assert lock.acquire(blocking=False)
-    if knows(client, "EVALSHA"):
+    if supports_command(client, "EVALSHA"):
         lock.release()
         assert client.exists(key) == 0
     else:

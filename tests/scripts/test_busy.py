@@ -8,73 +8,73 @@ from hashslot.node.engine.client import Client
 from hashslot.node.engine.errors import CommandError
 from hashslot.node.engine.gate import Deferred
 from hashslot.node.engine.resp import Reply
-from tests.commands.harness import Harness, encoded
-from tests.oracle.oracle import Told
+from tests.commands.harness import Harness, encode_argument
+from tests.oracle.oracle import PropagationRecorder
 
 FOREVER = "while true do end"
 SLOW = "for i = 1, 2e6 do local x = i end"
 
 
-class Slow(Harness):
+class FastClockHarness(Harness):
     """A node on which each look at the clock finds that a millisecond has passed, and a script stands aside after one."""
 
     def __init__(self, **settings: str) -> None:
         super().__init__(settings={"busy-reply-threshold": "1", **settings})
         self.ticks = 0
-        self.io.ticks_ns = self._later  # type: ignore[method-assign]
+        self.io.ticks_ns = self._advance_ticks  # type: ignore[method-assign]
         self.other = self.connect()
 
-    def _later(self) -> int:
+    def _advance_ticks(self) -> int:
         self.ticks += 1_000_000
         return self.ticks
 
     def start(self, *request: object, client: Client | None = None) -> Deferred:
         """A request that stands aside."""
-        reply = self.node.run(client or self.client, [encoded(word) for word in request])
+        reply = self.node.run(client or self.client, [encode_argument(word) for word in request])
         assert isinstance(reply, Deferred), reply
         assert not reply.ready
         return reply
 
-    def ask(self, *request: object) -> Reply:
+    def run_as_other(self, *request: object) -> Reply:
         """What another client is told; the text of an error."""
-        reply = self.node.run(self.other, [encoded(word) for word in request])
+        reply = self.node.run(self.other, [encode_argument(word) for word in request])
         return reply.text if isinstance(reply, CommandError) else reply
 
-    def turn(self) -> None:
+    def run_loop_iteration(self) -> None:
         """The next turn of the loop."""
-        soon, self.io.soon[:] = list(self.io.soon), []
+        soon, self.io.pending_callbacks[:] = list(self.io.pending_callbacks), []
         for action in soon:
             action()
 
     def finish(self, reply: Deferred) -> Reply:
         while not reply.ready:
-            self.turn()
+            self.run_loop_iteration()
         return reply.value.text if isinstance(reply.value, CommandError) else reply.value
 
 
 @pytest.fixture
-def redis() -> Slow:
-    return Slow()
+def redis() -> FastClockHarness:
+    return FastClockHarness()
 
 
-def test_others_are_told_and_the_script_goes_on(redis: Slow) -> None:
+def test_others_are_told_and_the_script_goes_on(redis: FastClockHarness) -> None:
     reply = redis.start("EVAL", f"redis.call('set', 'k', 1) {SLOW} return redis.call('incr', 'k')", 0)
     turns = 0
     while not reply.ready:
-        assert redis.ask("GET", "k").startswith("BUSY Redis is busy running a script. You can only call SCRIPT KILL")
-        redis.turn()
+        assert redis.run_as_other("GET", "k").startswith("BUSY Redis is busy running a script. You can only call SCRIPT KILL")
+        redis.run_loop_iteration()
         turns += 1
     assert turns > 2
     assert reply.value == 2
-    assert redis.ask("GET", "k") == b"2"
+    assert redis.run_as_other("GET", "k") == b"2"
 
 
-def test_a_short_script_is_not_interrupted(redis: Slow) -> None:
+def test_a_short_script_is_not_interrupted(redis: FastClockHarness) -> None:
     assert redis.run("EVAL", "local n = 0 for i = 1, 100 do n = n + i end return n", 0) == 5050
 
 
 def test_without_a_threshold_others_wait() -> None:
-    redis = Slow(**{"busy-reply-threshold": "0"})
+    redis = FastClockHarness(**{"busy-reply-threshold": "0"})
     assert redis.run("EVAL", f"{SLOW} return 1", 0) == 1
 
 
@@ -94,93 +94,93 @@ def test_without_a_threshold_others_wait() -> None:
         "while true do pcall(table.sort, {3, 2, 1}, function() while true do end end) end",
     ],
 )
-def test_a_script_can_be_ended_whatever_it_does(redis: Slow, script: str) -> None:
+def test_a_script_can_be_ended_whatever_it_does(redis: FastClockHarness, script: str) -> None:
     reply = redis.start("EVAL", script, 0)
-    assert redis.ask("FUNCTION", "KILL").startswith("BUSY")
-    assert redis.ask("SCRIPT", "KILL") == "OK"
+    assert redis.run_as_other("FUNCTION", "KILL").startswith("BUSY")
+    assert redis.run_as_other("SCRIPT", "KILL") == "OK"
     assert "Script killed by user with SCRIPT KILL..." in redis.finish(reply)
-    assert redis.ask("SCRIPT", "KILL") == "NOTBUSY No scripts in execution right now."
+    assert redis.run_as_other("SCRIPT", "KILL") == "NOTBUSY No scripts in execution right now."
     assert redis.run("EVAL", "local n = 0 for i = 1, 1e3 do n = n + 1 end return n", 0) == 1000
 
 
-def test_a_script_that_has_written_can_not_be_ended(redis: Slow) -> None:
+def test_a_script_that_has_written_can_not_be_ended(redis: FastClockHarness) -> None:
     reply = redis.start("EVAL", f"redis.call('set', 'k', 1) {SLOW} return 5", 0)
-    assert redis.ask("SCRIPT", "KILL").startswith("UNKILLABLE")
-    assert redis.ask("SHUTDOWN").startswith("BUSY")
+    assert redis.run_as_other("SCRIPT", "KILL").startswith("UNKILLABLE")
+    assert redis.run_as_other("SHUTDOWN").startswith("BUSY")
     assert redis.finish(reply) == 5
 
 
-def test_functions(redis: Slow) -> None:
+def test_functions(redis: FastClockHarness) -> None:
     redis.run("FUNCTION", "LOAD", f"#!lua name=a\nredis.register_function('f', function() {FOREVER} end)")
     reply = redis.start("FCALL", "f", 0)
-    told = redis.ask("FUNCTION", "STATS")[b"running_script"]
+    told = redis.run_as_other("FUNCTION", "STATS")[b"running_script"]
     assert (told[b"name"], told[b"command"]) == (b"f", [b"FCALL", b"f", b"0"])
     assert told[b"duration_ms"] > 0
-    assert redis.ask("SCRIPT", "KILL").startswith("BUSY")
-    assert redis.ask("FUNCTION", "KILL") == "OK"
+    assert redis.run_as_other("SCRIPT", "KILL").startswith("BUSY")
+    assert redis.run_as_other("FUNCTION", "KILL") == "OK"
     assert "script: f, on @user_function:2." in redis.finish(reply)
 
 
-def test_loading_a_library_is_bounded(redis: Slow) -> None:
+def test_loading_a_library_is_bounded(redis: FastClockHarness) -> None:
     assert "FUNCTION LOAD timeout" in redis.error("FUNCTION", "LOAD", f"#!lua name=a\n{FOREVER}")
     assert redis.run("EVAL", "return 1", 0) == 1
 
 
-def test_a_transaction_stands_aside_as_a_whole(redis: Slow) -> None:
-    told = Told(redis)
+def test_a_transaction_stands_aside_as_a_whole(redis: FastClockHarness) -> None:
+    told = PropagationRecorder(redis)
     for request in (["MULTI"], ["SET", "a", 1], ["EVAL", f"{SLOW} return redis.call('incr', 'a')", 0], ["INCR", "a"]):
         redis.run(*request)
     reply = redis.start("EXEC")
-    assert redis.ask("GET", "a").startswith("BUSY")
-    told.of(b"PING")  # forgets what was told so far
+    assert redis.run_as_other("GET", "a").startswith("BUSY")
+    told.capture(b"PING")  # forgets what was told so far
     assert redis.finish(reply) == ["OK", 2, 3]
-    assert redis.ask("GET", "a") == b"3"
+    assert redis.run_as_other("GET", "a") == b"3"
 
 
-def test_exec_of_another_client_is_over(redis: Slow) -> None:
-    assert redis.ask("MULTI") == "OK"
+def test_exec_of_another_client_is_over(redis: FastClockHarness) -> None:
+    assert redis.run_as_other("MULTI") == "OK"
     reply = redis.start("EVAL", FOREVER, 0)
-    assert redis.ask("SET", "k", 1).startswith("BUSY")
-    assert redis.ask("EXEC").startswith("EXECABORT Transaction discarded because of: BUSY")
-    assert redis.ask("SCRIPT", "KILL") == "OK"
+    assert redis.run_as_other("SET", "k", 1).startswith("BUSY")
+    assert redis.run_as_other("EXEC").startswith("EXECABORT Transaction discarded because of: BUSY")
+    assert redis.run_as_other("SCRIPT", "KILL") == "OK"
     redis.finish(reply)
 
 
-def test_replicas_get_all_or_nothing_meanwhile(redis: Slow) -> None:
+def test_replicas_get_all_or_nothing_meanwhile(redis: FastClockHarness) -> None:
     sent: list[list[bytes]] = []
     replication = redis.node.replication
-    replication.feeding = True
+    replication.is_feeding = True
     replication.feed = lambda database, args: sent.append(list(args))  # type: ignore[method-assign]
     reply = redis.start("EVAL", f"redis.call('set', 'a', 1) {SLOW} redis.call('set', 'b', 1)", 0)
-    redis.turn()
+    redis.run_loop_iteration()
     assert sent == []
     redis.finish(reply)
     assert sent == [[b"MULTI"], [b"set", b"a", b"1"], [b"set", b"b", b"1"], [b"EXEC"]]
 
 
-def test_nothing_expires_meanwhile(redis: Slow) -> None:
+def test_nothing_expires_meanwhile(redis: FastClockHarness) -> None:
     redis.run("SET", "k", "v", "PX", 50)
     reply = redis.start("EVAL", f"{SLOW} return redis.call('get', 'k')", 0)
     redis.advance(100)
-    assert redis.node.sweep_expired(100) == 0
+    assert redis.node.run_active_expiry(100) == 0
     assert redis.finish(reply) == b"v"
-    assert redis.ask("GET", "k") is None
+    assert redis.run_as_other("GET", "k") is None
 
 
-def test_the_client_may_be_gone(redis: Slow) -> None:
+def test_the_client_may_be_gone(redis: FastClockHarness) -> None:
     client = redis.connect()
     reply = redis.start("EVAL", f"redis.call('set', 'k', 1) {SLOW} redis.call('incr', 'k')", 0, client=client)
-    redis.node.forget_client(client)
+    redis.node.remove_client(client)
     redis.finish(reply)
-    assert redis.ask("GET", "k") == b"2"
+    assert redis.run_as_other("GET", "k") == b"2"
 
 
-def test_a_node_that_is_to_end_ends_what_only_reads(redis: Slow) -> None:
+def test_a_node_that_is_to_end_ends_what_only_reads(redis: FastClockHarness) -> None:
     reply = redis.start("EVAL", FOREVER, 0)
-    redis.node.runner.busy.give_up()
+    redis.node.script_runner.busy.abort_for_shutdown()
     assert "the node ends" in redis.finish(reply)
 
 
-def test_settings_are_read_as_they_are_now(redis: Slow) -> None:
+def test_settings_are_read_as_they_are_now(redis: FastClockHarness) -> None:
     redis.run("CONFIG", "SET", "lua-time-limit", 1_000_000)
     assert redis.run("EVAL", f"{SLOW} return 1", 0) == 1

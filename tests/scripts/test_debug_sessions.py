@@ -16,15 +16,15 @@ from pathlib import Path
 
 import pytest
 
-from tests.oracle.replies import Tree, Wire
+from tests.oracle.replies import RawConnection, ReplyTree
 from tests.servers import ServerProcess, free_port, start
-from tests.tls.certificates import papers
+from tests.tls.certificates import create_certificates
 
 pytestmark = pytest.mark.skipif(not hasattr(os, "fork"), reason="scripts are debugged in a fork")
 
 SCRIPT = b"redis.call('set', KEYS[1], ARGV[1])\nredis.call('publish', 'news', 'x')\nreturn redis.call('get', KEYS[1])"
-WORDS = "s\nprint\nlist\nrestart\ns\nbreak 3\nc\nc\n"
-END = [Tree("+", b"<endsession>")]
+DEBUGGER_INPUT = "s\nprint\nlist\nrestart\ns\nbreak 3\nc\nc\n"
+END = [ReplyTree("+", b"<endsession>")]
 
 
 @pytest.fixture(scope="module")
@@ -33,20 +33,20 @@ def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ServerProcess]:
         yield ours
 
 
-def debugged(node: ServerProcess, mode: bytes, script: bytes = SCRIPT, wire: Wire | None = None) -> Wire:
+def start_debug_session(node: ServerProcess, mode: bytes, script: bytes = SCRIPT, wire: RawConnection | None = None) -> RawConnection:
     """The connection of a client whose script has stopped at its first line."""
-    wire = wire or Wire(node.port)
+    wire = wire or RawConnection(node.port)
     assert wire.call(b"SCRIPT", b"DEBUG", mode).value == b"OK"
     assert wire.call(b"EVAL", script, b"1", b"k", b"v").value[0].value.startswith(b"* Stopped at 1")
     return wire
 
 
-def processes(node: ServerProcess) -> list[int]:
+def list_session_pids(node: ServerProcess) -> list[int]:
     """Of all sessions so far."""
     return [int(number) for number in re.findall(r"debugs a script in process (\d+)", node.log_text())]
 
 
-def is_there(process: int) -> bool:
+def is_process_alive(process: int) -> bool:
     try:
         os.kill(process, 0)
     except ProcessLookupError:
@@ -61,7 +61,7 @@ def test_others_are_served_and_hear_nothing(node: ServerProcess, tmp_path: Path)
         assert news.get_message(timeout=10)["type"] == "subscribe"
         node.client.set("k", "before")
         offset = node.info()["master_repl_offset"]
-        with closing(debugged(node, b"YES")) as wire:
+        with closing(start_debug_session(node, b"YES")) as wire:
             assert wire.call(b"c").value == END
             assert wire.read().value == b"v"
             with pytest.raises(ConnectionError):
@@ -78,15 +78,15 @@ def test_others_are_served_and_hear_nothing(node: ServerProcess, tmp_path: Path)
 
 
 def test_two_clients_debug_at_the_same_time(node: ServerProcess) -> None:
-    with closing(debugged(node, b"YES")) as one, closing(debugged(node, b"YES")) as other:
+    with closing(start_debug_session(node, b"YES")) as one, closing(start_debug_session(node, b"YES")) as other:
         for wire in (one, other):
-            assert wire.call(b"s").value[:2] == [Tree("+", b"<redis> set k v"), Tree("+", b'<reply> "+OK"')]
+            assert wire.call(b"s").value[:2] == [ReplyTree("+", b"<redis> set k v"), ReplyTree("+", b'<reply> "+OK"')]
             assert wire.call(b"c").value == END
 
 
 def test_others_wait_and_changes_stay(node: ServerProcess) -> None:
     node.client.set("k", "before")
-    with closing(debugged(node, b"SYNC")) as wire, ThreadPoolExecutor(1) as pool:
+    with closing(start_debug_session(node, b"SYNC")) as wire, ThreadPoolExecutor(1) as pool:
         waiting = pool.submit(node.client.get, "k")
         assert wire.call(b"s").value[0].value == b"<redis> set k v"
         assert not waiting.done()
@@ -98,7 +98,7 @@ def test_others_wait_and_changes_stay(node: ServerProcess) -> None:
 
 
 def test_earlier_replies_come_first(node: ServerProcess) -> None:
-    with closing(Wire(node.port)) as wire:
+    with closing(RawConnection(node.port)) as wire:
         assert wire.call(b"SCRIPT", b"DEBUG", b"YES").value == b"OK"
         wire.socket.sendall(b"PING\r\nEVAL 'return 1' 0\r\n")
         assert wire.read().value == b"PONG"
@@ -108,35 +108,35 @@ def test_earlier_replies_come_first(node: ServerProcess) -> None:
 @pytest.mark.parametrize("script", [SCRIPT, b"while true do\nend"], ids=["short", "endless"])
 def test_a_client_that_leaves_ends_its_session(node: ServerProcess, script: bytes) -> None:
     node.client.config_set("busy-reply-threshold", 100)
-    debugged(node, b"YES", script).close()
-    process = processes(node)[-1]
-    node.until(lambda: not is_there(process), "without that process")
-    debugged(node, b"SYNC", script).close()
+    start_debug_session(node, b"YES", script).close()
+    process = list_session_pids(node)[-1]
+    node.until(lambda: not is_process_alive(process), "without that process")
+    start_debug_session(node, b"SYNC", script).close()
     assert node.client.ping()
 
 
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGKILL])
 def test_a_node_that_ends_ends_its_sessions(tmp_path: Path, number: signal.Signals) -> None:
-    with start("hashslot", tmp_path) as ours, closing(debugged(ours, b"YES")) as wire:
-        process = processes(ours)[-1]
+    with start("hashslot", tmp_path) as ours, closing(start_debug_session(ours, b"YES")) as wire:
+        process = list_session_pids(ours)[-1]
         ours.kill(number)
         assert number == signal.SIGTERM or wire.read().value == END
-        ours.until(lambda: not is_there(process), "without that process")
+        ours.until(lambda: not is_process_alive(process), "without that process")
 
 
 def test_a_signal_ends_a_session_for_which_others_wait(tmp_path: Path) -> None:
-    with start("hashslot", tmp_path) as ours, closing(debugged(ours, b"SYNC")) as wire:
+    with start("hashslot", tmp_path) as ours, closing(start_debug_session(ours, b"SYNC")) as wire:
         ours.kill(signal.SIGTERM)
         assert wire.read().value == END
 
 
 @pytest.mark.parametrize("mode", [b"YES", b"SYNC"])
 def test_over_tls(tmp_path: Path, mode: bytes) -> None:
-    good, port = papers(tmp_path), free_port()
+    good, port = create_certificates(tmp_path), free_port()
     context = ssl.create_default_context(cafile=good.authority)
-    with start("hashslot", tmp_path, *good.options(port)) as ours, closing(Wire(port)) as wire:
+    with start("hashslot", tmp_path, *good.build_server_options(port)) as ours, closing(RawConnection(port)) as wire:
         wire.socket = context.wrap_socket(wire.socket, server_hostname="127.0.0.1")
-        debugged(ours, mode, wire=wire)
+        start_debug_session(ours, mode, wire=wire)
         assert wire.call(b"s").value[0].value == b"<redis> set k v"
         assert wire.call(b"c").value == END
         assert wire.read().value == b"v"
@@ -145,11 +145,11 @@ def test_over_tls(tmp_path: Path, mode: bytes) -> None:
 
 def test_over_a_unix_socket(tmp_path: Path) -> None:
     path = str(tmp_path / "socket")
-    with start("hashslot", tmp_path, "--unixsocket", path) as ours, closing(Wire(ours.port)) as wire:
+    with start("hashslot", tmp_path, "--unixsocket", path) as ours, closing(RawConnection(ours.port)) as wire:
         wire.socket.close()
         wire.socket = socket.socket(socket.AF_UNIX)
         wire.socket.connect(path)
-        debugged(ours, b"YES", wire=wire)
+        start_debug_session(ours, b"YES", wire=wire)
         assert wire.call(b"c").value == END
         assert wire.read().value == b"v"
 
@@ -165,7 +165,7 @@ def test_redis_cli(node: ServerProcess, tmp_path: Path) -> None:
             heard = [
                 subprocess.run(
                     [program, "-p", str(server.port), mode, "--eval", str(file), "k", ",", "v"],
-                    input=WORDS, capture_output=True, text=True, check=True, timeout=60,
+                    input=DEBUGGER_INPUT, capture_output=True, text=True, check=True, timeout=60,
                 ).stdout
                 for server in (real, node)
             ]  # fmt: skip

@@ -7,10 +7,10 @@ from __future__ import annotations
 
 import pytest
 
-from hashslot.node.engine.client import Unusual
-from hashslot.node.scripts.debugger import HELP, UNREAD_MAX
+from hashslot.node.engine.client import SlowPathFlags
+from hashslot.node.scripts.debugger import HELP, INPUT_BUFFER_MAX
 from tests.commands.harness import Harness
-from tests.scripts.debug_client import Debugged
+from tests.scripts.debug_client import DebugClient
 
 SCRIPT = "redis.call('set', 'k', 1)\nreturn redis.breakpoint()"
 
@@ -21,12 +21,12 @@ def redis() -> Harness:
 
 
 def test_modes(redis: Harness) -> None:
-    client = Debugged(redis)
+    client = DebugClient(redis)
     for mode, apart in (("YES", True), ("sync", False)):
-        client.talk([["c"], ["c"]], "EVAL", SCRIPT, 0, mode=mode)
+        client.run_session([["c"], ["c"]], "EVAL", SCRIPT, 0, mode=mode)
         assert client.apart is apart
-    assert client.talk([], "EVAL", SCRIPT, 0, mode="no") == b"$-1\r\n"
-    assert not redis.client.unusual
+    assert client.run_session([], "EVAL", SCRIPT, 0, mode="no") == b"$-1\r\n"
+    assert not redis.client.slow_path_flags
     assert redis.error("SCRIPT", "DEBUG", "maybe") == "ERR Use SCRIPT DEBUG YES/SYNC/NO"
 
 
@@ -55,18 +55,18 @@ def test_a_system_without_fork(redis: Harness, monkeypatch: pytest.MonkeyPatch) 
 
 
 def test_replicas_and_files_hear_nothing_of_a_copy(redis: Harness) -> None:
-    redis.node.replication.feeding = True
-    Debugged(redis).talk([["c"], ["c"]], "EVAL", SCRIPT, 0)
-    assert not redis.node.replication.feeding
+    redis.node.replication.is_feeding = True
+    DebugClient(redis).run_session([["c"], ["c"]], "EVAL", SCRIPT, 0)
+    assert not redis.node.replication.is_feeding
 
 
 def test_help_names_each_word(redis: Harness) -> None:
-    heard = Debugged(redis).talk([["HELP"], ["h"]], "EVAL", SCRIPT, 0)
+    heard = DebugClient(redis).run_session([["HELP"], ["h"]], "EVAL", SCRIPT, 0)
     assert heard.count(HELP.replace(b"\n", b"\r\n+")) == 2
 
 
 def test_words_may_come_in_any_pieces_or_as_lines(redis: Harness) -> None:
-    heard = Debugged(redis).talk([b"*1\r\n$1", b"\r\ns\r\n*1\r\n", b"$1\r\np\r\n\r\nlist 1 0\r\nc\r\n"], "EVAL", SCRIPT, 0)
+    heard = DebugClient(redis).run_session([b"*1\r\n$1", b"\r\ns\r\n*1\r\n", b"$1\r\np\r\n\r\nlist 1 0\r\nc\r\n"], "EVAL", SCRIPT, 0)
     assert b"+No local variables in the current context.\r\n*1\r\n+   1   redis.call(" in heard
     assert heard.endswith(b"*1\r\n+<endsession>\r\n:1\r\n")
 
@@ -75,44 +75,44 @@ def test_words_may_come_in_any_pieces_or_as_lines(redis: Harness) -> None:
     ("sent", "error"),
     [
         (b"*1\r\n+s\r\n", b"protocol error"),
-        (b"*1\r\n$%d\r\n" % UNREAD_MAX + b"x" * UNREAD_MAX, b"max client buffer reached"),
+        (b"*1\r\n$%d\r\n" % INPUT_BUFFER_MAX + b"x" * INPUT_BUFFER_MAX, b"max client buffer reached"),
     ],
     ids=["no word", "too long"],
 )
 def test_what_is_no_word_ends_the_script(redis: Harness, sent: bytes, error: bytes) -> None:
-    assert b"\r\n-ERR %b script: " % error in Debugged(redis).talk([sent], "EVAL", SCRIPT, 0)
+    assert b"\r\n-ERR %b script: " % error in DebugClient(redis).run_session([sent], "EVAL", SCRIPT, 0)
 
 
 def test_an_endless_script_stops() -> None:
     redis = Harness(settings={"busy-reply-threshold": "1"})
-    heard = Debugged(redis).talk([["c"], ["a"]], "EVAL", "while true do\nend", 0)
+    heard = DebugClient(redis).run_session([["c"], ["a"]], "EVAL", "while true do\nend", 0)
     assert b"stop reason = timeout reached, infinite loop?" in heard
-    heard = Debugged(redis).talk([["c"]], "EVAL", "while true do\nend", 0)
+    heard = DebugClient(redis).run_session([["c"]], "EVAL", "while true do\nend", 0)
     assert b"-ERR timeout during Lua debugging with client closing connection script: " in heard
 
 
 def test_time_goes_on_while_the_client_thinks(redis: Harness, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(redis.io, "clock_ms", lambda: redis.advance(60))
     words = [["r", "set", "k", "v", "px", 100], ["s"], ["r", "get", "k"], ["s"], ["r", "get", "k"], ["c"]]
-    heard = Debugged(redis).talk(words, "EVAL", "local a = 1\nlocal b = 2\nreturn 1", 0)
+    heard = DebugClient(redis).run_session(words, "EVAL", "local a = 1\nlocal b = 2\nreturn 1", 0)
     assert heard.count(b'+<reply> "v"\r\n') == heard.count(b"+<reply> NULL\r\n") == 1
 
 
 def test_code_that_is_tried_out_ends() -> None:
     redis = Harness(settings={"busy-reply-threshold": "1"})
-    heard = Debugged(redis).talk([["e", "while true do pcall(function() while true do end end) end"]], "EVAL", SCRIPT, 0)
+    heard = DebugClient(redis).run_session([["e", "while true do pcall(function() while true do end end) end"]], "EVAL", SCRIPT, 0)
     assert b"+<error> this takes too long\r\n" in heard
 
 
 def test_the_next_script_knows_nothing_of_it(redis: Harness) -> None:
-    Debugged(redis).talk([["b", "1", "2"], ["c"]], "EVAL", SCRIPT, 0)
+    DebugClient(redis).run_session([["b", "1", "2"], ["c"]], "EVAL", SCRIPT, 0)
     redis.run("SCRIPT", "DEBUG", "NO")
-    assert not redis.client.unusual & Unusual.DEBUGGED
+    assert not redis.client.slow_path_flags & SlowPathFlags.DEBUGGED
     assert redis.wire("EVAL", "return tostring(redis.breakpoint()) .. select('#', redis.debug(1))", 0) == b"$6\r\nfalse0\r\n"
 
 
 def test_code_that_is_tried_out_sees_what_scripts_see(redis: Harness) -> None:
-    heard = Debugged(redis).talk([["e", "debug"], ["e", "os.execute"], ["e", "\x1bLua"]], "EVAL", SCRIPT, 0)
+    heard = DebugClient(redis).run_session([["e", "debug"], ["e", "os.execute"], ["e", "\x1bLua"]], "EVAL", SCRIPT, 0)
     assert b"nonexistent global variable 'debug'" in heard
     assert b"+<retval> nil\r\n" in heard
     assert b"+<error> " in heard.rpartition(b"+<retval>")[2]

@@ -52,7 +52,7 @@ def server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ServerProcess]:
         yield server
 
 
-def answer(client: Any, *request: object) -> object:
+def execute_or_get_error(client: Any, *request: object) -> object:
     try:
         return client.execute_command(*request)
     except redis.ResponseError as error:
@@ -70,7 +70,7 @@ def test_the_same_as_eval(server: ServerProcess, protocol: int) -> None:
             keys = min(len(arguments), 1)
             for _ in range(2):
                 what = ("EVALSHA", client.script_load(script)) if by_name else ("EVAL", script)
-                found.append(answer(client, *what, keys, *arguments))
+                found.append(execute_or_get_error(client, *what, keys, *arguments))
         replies.append(found)
     for (script, *_), one, other in zip([one for one in SCRIPTS for _ in range(2)], *replies, strict=True):
         assert one == other, script

@@ -9,7 +9,7 @@ import pytest
 
 from tests.commands.harness import Harness
 
-NOT_THERE = [
+FORBIDDEN_GLOBALS = [
     "python",
     "io",
     "debug",
@@ -33,7 +33,7 @@ def redis() -> Harness:
     return Harness()
 
 
-@pytest.mark.parametrize("name", NOT_THERE)
+@pytest.mark.parametrize("name", FORBIDDEN_GLOBALS)
 def test_what_leads_out_is_not_there(redis: Harness, name: str) -> None:
     assert f"nonexistent global variable '{name}'" in redis.error("EVAL", f"return {name}", 0)
     assert redis.run("EVAL", f"return rawget(_G, '{name}')", 0) is None
@@ -110,12 +110,12 @@ def test_no_value_that_can_be_reached_is_an_object_of_python(redis: Harness) -> 
         end
         return {{#found, odd}}
     """
-    count, odd = _items(redis, script)
+    count, odd = _eval_to_list(redis, script)
     assert count > 100
     assert odd == []
 
 
-def _items(redis: Harness, script: str) -> list[Any]:
+def _eval_to_list(redis: Harness, script: str) -> list[Any]:
     reader = hiredis.Reader()
     reader.feed(redis.wire("EVAL", script, 0))
     items = reader.gets()
@@ -151,7 +151,7 @@ def test_errors_of_functions_are_texts_and_tables(redis: Harness) -> None:
         end
         return odd
     """
-    assert _items(redis, script) == []
+    assert _eval_to_list(redis, script) == []
 
 
 def test_an_exception_of_python_does_not_reach_a_script(redis: Harness, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -5,10 +5,10 @@ from __future__ import annotations
 import pytest
 
 from hashslot.cluster.slots import key_slot
-from hashslot.node.engine.client import Unusual
-from hashslot.node.scripts.script_cache import EVALUATED_MAX
+from hashslot.node.engine.client import SlowPathFlags
+from hashslot.node.scripts.script_cache import EVICTABLE_MAX
 from tests.commands.harness import Harness, RecordingObserver
-from tests.oracle.oracle import Told
+from tests.oracle.oracle import PropagationRecorder
 
 
 @pytest.fixture
@@ -17,28 +17,28 @@ def redis() -> Harness:
 
 
 def test_effects_are_one_unit(redis: Harness) -> None:
-    told = Told(redis)
+    told = PropagationRecorder(redis)
     script = b"redis.call('set', KEYS[1], 1) redis.call('incr', KEYS[1]) return redis.call('get', KEYS[1])"
-    assert told.of(b"EVAL", script, b"1", b"k") == [[b"MULTI"], [b"set", b"k", b"1"], [b"incr", b"k"], [b"EXEC"]]
+    assert told.capture(b"EVAL", script, b"1", b"k") == [[b"MULTI"], [b"set", b"k", b"1"], [b"incr", b"k"], [b"EXEC"]]
 
 
 def test_one_effect_needs_no_unit(redis: Harness) -> None:
-    assert Told(redis).of(b"EVAL", b"return redis.call('set', KEYS[1], 1)", b"1", b"k") == [[b"set", b"k", b"1"]]
+    assert PropagationRecorder(redis).capture(b"EVAL", b"return redis.call('set', KEYS[1], 1)", b"1", b"k") == [[b"set", b"k", b"1"]]
 
 
 def test_what_was_done_before_an_error_stays_and_is_told(redis: Harness) -> None:
-    told = Told(redis)
-    assert told.of(b"EVAL", b"redis.call('set', 'k', 1) error('x')", b"0") == [[b"set", b"k", b"1"]]
+    told = PropagationRecorder(redis)
+    assert told.capture(b"EVAL", b"redis.call('set', 'k', 1) error('x')", b"0") == [[b"set", b"k", b"1"]]
     assert redis.run("GET", "k") == b"1"
 
 
 def test_replicas_are_not_told_what_a_script_keeps_from_them(redis: Harness) -> None:
-    told = Told(redis)
+    told = PropagationRecorder(redis)
     script = b"redis.set_repl(redis.REPL_NONE) redis.call('set', 'a', 1) %b redis.call('set', 'b', 1)"
-    assert told.of(b"EVAL", script % b"redis.set_repl(redis.REPL_ALL)", b"0") == [[b"set", b"b", b"1"]]
-    assert told.of(b"EVAL", script % b"", b"0") == []
-    assert told.of(b"EVAL", b"redis.set_repl(redis.REPL_AOF) redis.call('set', 'a', 1)", b"0") == []
-    assert told.of(b"SET", b"c", b"1") == [[b"SET", b"c", b"1"]]
+    assert told.capture(b"EVAL", script % b"redis.set_repl(redis.REPL_ALL)", b"0") == [[b"set", b"b", b"1"]]
+    assert told.capture(b"EVAL", script % b"", b"0") == []
+    assert told.capture(b"EVAL", b"redis.set_repl(redis.REPL_AOF) redis.call('set', 'a', 1)", b"0") == []
+    assert told.capture(b"SET", b"c", b"1") == [[b"SET", b"c", b"1"]]
 
 
 def test_time_stands_still(redis: Harness) -> None:
@@ -67,15 +67,15 @@ def test_blocking_commands_do_not_wait(redis: Harness) -> None:
 
 
 def test_in_a_transaction(redis: Harness) -> None:
-    told = Told(redis)
+    told = PropagationRecorder(redis)
     redis.run("MULTI")
     redis.run("SET", "k", 5)
     redis.run("EVAL", "return redis.call('incr', 'k')", 0)
     redis.run("EVAL", "for i = 1, 3 do redis.call('incr', 'k') end return redis.call('get', 'k')", 0)
     redis.run("EVAL", "return redis.call('lpush', 'k', 1)", 0)
-    replies = told.of(b"EXEC") and told.reply
+    replies = told.capture(b"EXEC") and told.reply
     assert replies.startswith(b"*4\r\n+OK\r\n:6\r\n$1\r\n9\r\n-WRONGTYPE")
-    assert told.of(b"GET", b"k") == []
+    assert told.capture(b"GET", b"k") == []
 
 
 def test_a_selected_database_is_the_script_s_own(redis: Harness) -> None:
@@ -96,7 +96,7 @@ def test_many_arguments(redis: Harness) -> None:
 
 def test_a_replica_takes_scripts_that_read(redis: Harness) -> None:
     redis.run("SET", "k", "v")
-    redis.node.mark(Unusual.REPLICA, True)
+    redis.node.set_slow_path_flag(SlowPathFlags.REPLICA, True)
     assert redis.run("EVAL", "return redis.call('get', 'k')", 0) == b"v"
     assert redis.error("EVAL", "return redis.call('set', 'k', 1)", 0).startswith("READONLY You can't write")
     assert redis.error("EVAL", "#!lua\nreturn 1", 0) == "READONLY Can not run script with write flag on readonly replica."
@@ -180,10 +180,10 @@ def test_scripts_by_eval_make_room_for_newer_ones(redis: Harness) -> None:
     for name in "bcd":
         redis.run("EVAL", f"return {name!r}", 0)
     redis.run("SCRIPT", "LOAD", "return 'b'")
-    for number in range(2 * EVALUATED_MAX):
+    for number in range(2 * EVICTABLE_MAX):
         redis.run("EVAL", f"return {number}", 0)
         if number % 100 == 0:
             assert redis.run("EVALSHA", used, 0) == b"c"
     assert redis.run("SCRIPT", "EXISTS", kept, loaded_later, used, forgotten) == [1, 1, 1, 0]
-    assert len(redis.node.scripts.by_name) == 2 + EVALUATED_MAX
-    assert redis.node.stats.evicted_scripts == EVALUATED_MAX + 2
+    assert len(redis.node.scripts.by_name) == 2 + EVICTABLE_MAX
+    assert redis.node.stats.evicted_scripts == EVICTABLE_MAX + 2

@@ -22,8 +22,8 @@ from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn, T
 from rich.table import Table
 
 from tests.simulation import broken_rules, compiled
-from tests.simulation.fault_schedule import SHAPES, Outcome
-from tests.simulation.faults import KINDS, USUAL
+from tests.simulation.fault_schedule import SHAPES, FaultRunOutcome
+from tests.simulation.faults import DEFAULT_KINDS, KINDS
 
 TABLE_WIDTH = 200
 """Columns, where the output is no terminal."""
@@ -32,10 +32,10 @@ COMPARED_EVERY = 200
 
 
 @dataclass(slots=True)
-class Sums:
+class RunTotals:
     """What some storms have come to."""
 
-    storms: int = 0
+    runs: int = 0
     failed: int = 0
     simulated_ms: int = 0
     acknowledged: int = 0
@@ -51,11 +51,11 @@ class Sums:
     migrated: int = 0
     forgeries: int = 0
     slowest_heal_ms: int = 0
-    failures: list[Outcome] = field(default_factory=list)
+    failures: list[FaultRunOutcome] = field(default_factory=list)
 
-    def add(self, outcome: Outcome) -> None:
+    def add(self, outcome: FaultRunOutcome) -> None:
         counts = outcome.counts
-        self.storms += 1
+        self.runs += 1
         self.simulated_ms += outcome.simulated_ms
         self.acknowledged += counts.acknowledged
         self.unanswered += counts.unanswered
@@ -75,9 +75,9 @@ class Sums:
             self.failures.append(outcome)
 
 
-def _storms(
+def _iter_outcomes(
     pool: ProcessPoolExecutor, seeds: range, shape: str, kinds: tuple[str, ...], rule: str | None
-) -> Iterator[Outcome]:
+) -> Iterator[FaultRunOutcome]:
     """In the order of their seeds, never many more at a time than there are processes: it may end at any time."""
     waiting = []
     ahead = 4 * (os.cpu_count() or 1)
@@ -89,7 +89,7 @@ def _storms(
         yield one.result()
 
 
-def _table(sums: dict[str, Sums]) -> Table:
+def _build_table(sums: dict[str, RunTotals]) -> Table:
     table = Table(title="Storms")
     heads = (
         "faults", "storms", "failed", "simulated", "acked", "unknown", "lost", "late", "crashes", "torn", "promoted",
@@ -99,7 +99,7 @@ def _table(sums: dict[str, Sums]) -> Table:
         table.add_column(head, justify="left" if head == "faults" else "right")
     for name, one in sums.items():
         table.add_row(
-            name, str(one.storms), str(one.failed), f"{one.simulated_ms / 60_000:.1f} min", str(one.acknowledged),
+            name, str(one.runs), str(one.failed), f"{one.simulated_ms / 60_000:.1f} min", str(one.acknowledged),
             str(one.unanswered), str(one.lost), str(one.late), str(one.crashes), str(one.torn), str(one.promotions),
             str(one.rivals), str(one.votes), str(one.moves), str(one.migrated), str(one.forgeries),
             f"{one.slowest_heal_ms / 1000:.1f} s",
@@ -123,7 +123,7 @@ def main(
 ) -> None:
     if is_compiled and rule:
         raise click.UsageError("A compiled rule can not be broken: leave out --compiled or --break.")
-    kinds = tuple(faults.split(",")) if faults else USUAL
+    kinds = tuple(faults.split(",")) if faults else DEFAULT_KINDS
     unknown = set(kinds) - set(KINDS)
     if unknown:
         raise click.BadParameter(f"unknown: {', '.join(sorted(unknown))}", param_hint="--faults")
@@ -132,7 +132,7 @@ def main(
     if is_compiled:
         with console.status("compiling"):
             sys.path.insert(0, str(compiled.build()))  # For the workers: this process has imported what is written.
-    sums = {name: Sums() for name in series}
+    sums = {name: RunTotals() for name in series}
     ends = time.monotonic() + minutes * 60 if minutes else None
     bars = (
         TextColumn("{task.description}"), BarColumn(), MofNCompleteColumn(), TimeElapsedColumn(), TimeRemainingColumn(),
@@ -142,20 +142,20 @@ def main(
     with workers as pool, Progress(*bars, console=console) as progress:
         task = progress.add_task("storms", total=seeds * len(series))
         for name, chosen in series.items():
-            for outcome in _storms(pool, range(first, first + seeds), shape or "", chosen, rule):
+            for outcome in _iter_outcomes(pool, range(first, first + seeds), shape or "", chosen, rule):
                 is_compared = is_compiled and (outcome.seed - first) % COMPARED_EVERY == 0
                 if is_compared and outcome != broken_rules.run(outcome.seed, outcome.shape, chosen, None):
                     outcome.error = f"has another outcome when it is compiled. {outcome.error}"
                 sums[name].add(outcome)
                 if outcome.error:
-                    text = f"[red]seed {outcome.seed}[/] {outcome.error}\n  {outcome.again}"
+                    text = f"[red]seed {outcome.seed}[/] {outcome.error}\n  {outcome.rerun_command}"
                     progress.console.print(text, highlight=False)
                 failed = sum(one.failed for one in sums.values())
                 progress.update(task, advance=1, description=f"storms, seed {outcome.seed}, {failed} failed")
                 if ends is not None and time.monotonic() > ends:
                     pool.shutdown(wait=False, cancel_futures=True)
                     break
-    console.print(_table(sums))
+    console.print(_build_table(sums))
     sys.exit(any(one.failed for one in sums.values()))
 
 

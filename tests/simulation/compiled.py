@@ -43,7 +43,7 @@ setup(ext_modules=modules, packages=[], script_args=["build_ext", "--inplace"])
 """
 
 
-def _methods(name: str, fields: list[ast.AnnAssign], options: dict[str | None, object]) -> str:
+def _generate_struct_methods(name: str, fields: list[ast.AnnAssign], options: dict[str | None, object]) -> str:
     """What msgspec makes of a Struct's fields."""
     names = tuple(ast.unparse(one.target) for one in fields)
     parameters, lines = ["self"], ["pass"]
@@ -67,7 +67,7 @@ def _methods(name: str, fields: list[ast.AnnAssign], options: dict[str | None, o
     return text
 
 
-def _spelled_out(source: str) -> str:
+def _prepare_for_mypyc(source: str) -> str:
     """A module as mypyc is to see it."""
     body: list[ast.stmt] = []
     for statement in ast.parse(source).body:
@@ -81,7 +81,7 @@ def _spelled_out(source: str) -> str:
             case ast.ClassDef(bases=[ast.Name("Struct" | "NamedTuple")]):
                 fields = [one for one in statement.body if isinstance(one, ast.AnnAssign)]
                 options = {one.arg: ast.literal_eval(one.value) for one in statement.keywords}
-                methods = ast.parse(_methods(statement.name, fields, options)).body
+                methods = ast.parse(_generate_struct_methods(statement.name, fields, options)).body
                 statement.body = [one for one in statement.body if one not in fields] + methods
                 statement.bases, statement.keywords = [], []
     return ast.unparse(ast.Module(body, []))
@@ -95,7 +95,7 @@ def build() -> Path:
         for path in paths
     }
     names = [f"{folder}/{module}.py" for folder, modules in COMPILED.items() for module in modules.split()]
-    compiled = {name: _spelled_out(sources[name]) for name in names}
+    compiled = {name: _prepare_for_mypyc(sources[name]) for name in names}
     copy = ROOT / "build/storms" / sys.implementation.cache_tag
     made = copy / hashlib.sha256(repr(compiled).encode()).hexdigest()
     if not made.exists():

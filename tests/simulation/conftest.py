@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.simulation.world import World
+from tests.simulation.world import CheckedWorld
 
 
 @pytest.hookimpl(hookwrapper=True)
@@ -13,6 +13,6 @@ def pytest_runtest_makereport(item: pytest.Item, call: pytest.CallInfo[None]):  
     outcome = yield
     report = outcome.get_result()
     if report.when == "call" and report.failed:
-        report.sections.append(("simulation", "\n".join(str(world) for world in World.made)))
+        report.sections.append(("simulation", "\n".join(str(world) for world in CheckedWorld.instances)))
     if report.when == "teardown":
-        World.made.clear()
+        CheckedWorld.instances.clear()

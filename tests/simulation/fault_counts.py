@@ -6,7 +6,7 @@ from dataclasses import dataclass, field
 
 
 @dataclass(slots=True)
-class Counts:
+class FaultRunCounts:
     """What has happened in a storm. healed_ms: from the end of all faults to agreement."""
 
     acknowledged: int = 0

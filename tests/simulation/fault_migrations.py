@@ -7,31 +7,31 @@ from random import Random
 from typing import TYPE_CHECKING
 
 from hashslot.cluster import migration
-from hashslot.cluster.migration import ENDED, Do, Export
-from hashslot.cluster.slotmap import slots_in
+from hashslot.cluster.migration import FINAL_STAGES, ExportJob, JobAction
+from hashslot.cluster.slotmap import bits_to_slots
 from hashslot.cluster.slots import SlotRange, expand_ranges
 from hashslot.gossip.ids import random_id
 from hashslot.gossip.messages import SLOT_COUNT
-from tests.simulation.migration_hosts import Mover
+from tests.simulation.migration_hosts import MigrationHost
 
 if TYPE_CHECKING:
-    from tests.simulation.fault_nodes import StormNode
-    from tests.simulation.fault_run import Storm
+    from tests.simulation.fault_nodes import FaultRunNode
+    from tests.simulation.fault_run import FaultRun
 
 SLOTS = tuple(range(500, SLOT_COUNT, 1024))
 """To which clients write."""
-CANCELS = 0.15
-EVERYTHING = 0.1
+CANCEL_PROBABILITY = 0.15
+ALL_SLOTS_PROBABILITY = 0.1
 """How often all slots of the source are to move."""
 
 
-class StormMover(Mover):
+class FaultRunMigrationHost(MigrationHost):
     """The jobs of a host whose data is its replication log."""
 
-    node: StormNode
-    world: Storm
+    node: FaultRunNode
+    world: FaultRun
 
-    def keys_of(self, slot: int) -> list[int]:
+    def read_slot(self, slot: int) -> list[int]:
         return self.node.values(slot) if slot in SLOTS else []
 
     def put(self, slot: int, keys: list[int]) -> None:
@@ -45,39 +45,39 @@ class StormMover(Mover):
         node = self.node
         return all(
             len(other.writes) >= len(node.writes) for other in self.world.hosts
-            if other.following[0] == node.id and other.running and self.world.network.connects(node.name, other.name)
+            if other.following[0] == node.id and other.running and self.world.network.can_connect(node.name, other.name)
         )
 
-    def before(self, effect: migration.Effect) -> bool:
+    def before_effect(self, effect: migration.Effect) -> bool:
         node = self.node
-        if effect is Do.TAKE:
+        if effect is JobAction.TAKE_SLOTS:
             self.world.counts.migrated += 1
-        return isinstance(effect, migration.Log) or node.doom is None or not node.is_the_end(effect, node.doom)
+        return isinstance(effect, migration.JobLog) or node.scheduled_crash is None or not node.crash_if_due(effect, node.scheduled_crash)
 
     @property
-    def moves(self) -> bool:
+    def has_active_job(self) -> bool:
         """Whether a job is still this host's to bring to an end."""
-        return any(job.stage not in ENDED and not getattr(job, "tracking", False) for job in self.jobs)
+        return any(job.stage not in FINAL_STAGES and not getattr(job, "tracking", False) for job in self.jobs)
 
-    def drop_foreign(self) -> None:
+    def drop_unowned_slots(self) -> None:
         """This host has just become a primary, or has started as one: keys of slots that are not its own must go."""
         cluster = self.node.cluster
         if cluster.myself.is_primary:
-            own = cluster.slotmap.bits(cluster.myself.id) | self.undecided
+            own = cluster.slotmap.bits(cluster.myself.id) | self.undecided_slots
             self.drop([slot for slot in SLOTS if not own >> slot & 1 and slot not in cluster.slotmap.importing])
 
 
-def _ranges(host: StormNode, random: Random) -> list[SlotRange]:
+def _pick_slot_ranges(host: FaultRunNode, random: Random) -> list[SlotRange]:
     """Some slots of a host, among them such to which clients write; [] when it has none."""
     cluster = host.cluster
     own = cluster.slotmap.bits(cluster.myself.id)
-    if random.random() < EVERYTHING:
-        return list(cluster.slotmap.slots_of(cluster.myself.id))
+    if random.random() < ALL_SLOTS_PROBABILITY:
+        return list(cluster.slotmap.ranges_of(cluster.myself.id))
     written = [slot for slot in SLOTS if own >> slot & 1]
     ranges = []
     for slot in random.sample(written, min(len(written), random.randrange(1, 4))):
         low, high = max(0, slot - random.randrange(300)), min(SLOT_COUNT - 1, slot + random.randrange(300))
-        inside = slots_in(own >> low << low & (1 << high + 1) - 1)
+        inside = bits_to_slots(own >> low << low & (1 << high + 1) - 1)
         if len(inside) == high - low + 1:
             ranges.append((low, high))
         else:
@@ -85,14 +85,14 @@ def _ranges(host: StormNode, random: Random) -> list[SlotRange]:
     return ranges
 
 
-def move(storm: Storm, random: Random) -> None:
+def move(storm: FaultRun, random: Random) -> None:
     """CLUSTER MIGRATESLOTS: slots go to another primary as a whole; now and then CANCELSLOTMIGRATIONS."""
     up = [host for host in storm.hosts if host.running and host.paused_events is None]
-    if random.random() < CANCELS:
+    if random.random() < CANCEL_PROBABILITY:
         for host in up:
             for job in host.mover.jobs[:]:
-                if isinstance(job, Export) and job.in_progress:
-                    host.mover.step(job, migration.Cancel())
+                if isinstance(job, ExportJob) and job.in_progress:
+                    host.mover.step(job, migration.CancelRequested())
         return
     sources = [host for host in up if host.cluster.myself.is_primary and host.cluster.ok and host.cluster.myself.slot_count]
     if not sources:
@@ -103,6 +103,6 @@ def move(storm: Storm, random: Random) -> None:
     slotmap = source.cluster.slotmap
     if not targets or slotmap.importing or slotmap.migrating:
         return
-    ranges = _ranges(source, random)
-    if ranges and not any(source.mover.busy(slot) for slot in expand_ranges(ranges)):
-        source.mover.begin(random.choice(targets).mover, ranges, random_id(random))
+    ranges = _pick_slot_ranges(source, random)
+    if ranges and not any(source.mover.is_migrating(slot) for slot in expand_ranges(ranges)):
+        source.mover.start_export(random.choice(targets).mover, ranges, random_id(random))

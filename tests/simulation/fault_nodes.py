@@ -14,17 +14,17 @@ from random import Random
 from typing import TYPE_CHECKING
 
 from hashslot.cluster import events
-from hashslot.cluster.machine import Cluster
+from hashslot.cluster.machine import ClusterMachine
 from hashslot.cluster.nodes_conf import format_nodes_conf
 from hashslot.cluster.saved_state import SavedState
-from hashslot.cluster.settings import ClusterSettings
+from hashslot.cluster.settings import MachineSettings
 from hashslot.gossip.ids import NodeId
-from hashslot.simulation.serving import Serving
-from tests.simulation.fault_migrations import SLOTS, StormMover
-from tests.simulation.socket_link import Stream
+from hashslot.simulation.serving import ServingNode
+from tests.simulation.fault_migrations import SLOTS, FaultRunMigrationHost
+from tests.simulation.socket_link import SocketReplicationLink
 
 if TYPE_CHECKING:
-    from tests.simulation.fault_run import Storm
+    from tests.simulation.fault_run import FaultRun
 
 
 def slot_of(value: int) -> int:
@@ -49,54 +49,54 @@ def contents(log: Iterable[int]) -> dict[int, set[int]]:
 
 
 @dataclass(slots=True)
-class Doom:
+class ScheduledCrash:
     """When a node dies: after so many further effects, of which, with in_write, the last is a write of nodes.conf."""
 
     effects: int
     in_write: bool = False
 
 
-class StormNode(Serving):
+class FaultRunNode(ServingNode):
     """rate: how many entries a replica applies a tick, None for all there are.
 
     disk: files beside nodes.conf, which nobody may ever read. offsets: how much it had at recent ticks. data_of: the shard
     whose data it has, "" for none. stream: its link, where that is a real one.
     """
 
-    def __init__(self, world: Storm, name: str, ip: str, settings: ClusterSettings) -> None:
+    def __init__(self, world: FaultRun, name: str, ip: str, settings: MachineSettings) -> None:
         super().__init__(world, name, ip, settings)
-        self.storm = world
+        self.fault_run = world
         self.rate: int | None = None
-        self.doom: Doom | None = None
+        self.scheduled_crash: ScheduledCrash | None = None
         self.disk: dict[str, bytes] = {}
         self.offsets: deque[tuple[int, int]] = deque()
         self.replica_of: NodeId | None = None
         self.born_ms = 0
-        self.data_of = ""
-        self.stream: Stream | None = None
-        self.mover = StormMover(world, self, world.movers)
+        self.data_shard = ""
+        self.stream: SocketReplicationLink | None = None
+        self.mover = FaultRunMigrationHost(world, self, world.movers)
 
     # Life ---------------------------------------------------------------------------------------------------------
 
     def start(self, saved: SavedState | None = None) -> None:
         super().start(saved)
         self.replica_of = None
-        self.data_of = self.file_shard if self.writes else ""
+        self.data_shard = self.file_shard if self.writes else ""
         if self.saved is None:
-            self.storm.forget(self)
-        self.born_ms = self.storm.now_ms
+            self.fault_run.forget(self)
+        self.born_ms = self.fault_run.now_ms
         self.mover.resume()
-        self.mover.drop_foreign()
+        self.mover.drop_unowned_slots()
 
     def kill(self, *, silent: bool = False) -> None:
         """silent: as when the power fails; nobody is told that connections are gone."""
-        self.doom = None
-        self.hang_up()
+        self.scheduled_crash = None
+        self.close_socket_link()
         self.queued, self.held = [], []
         self.replies.values.clear()
         self.offsets.clear()
-        self.storm.forget_unsent(self)
-        self.mover.end()
+        self.fault_run.forget_unsent(self)
+        self.mover.on_process_exit()
         if silent:
             self.saved = self.synced
             for _, end in self.ends.values():
@@ -110,101 +110,101 @@ class StormNode(Serving):
         self.saved = self.synced = None
         self.writes = []
         self.following = (None, "")
-        self.cluster = Cluster(self.settings, self.random, now_ms=self.now_ms)
-        self.storm.forget_host(self)
+        self.cluster = ClusterMachine(self.settings, self.random, now_ms=self.now_ms)
+        self.fault_run.forget_host(self)
 
     def resume(self) -> None:
         waiting, self.paused_events = self.paused_events or [], None
         queued, self.queued = self.queued, []
-        clients_first = self.storm.random.random() < 0.5
+        clients_first = self.fault_run.random.random() < 0.5
         if clients_first:
-            self.serve(queued)
+            self.retry_writes(queued)
         for event in waiting:
             self.step(event)
         if not clients_first:
-            self.serve(queued)
+            self.retry_writes(queued)
 
-    def carry_out(self, effects: Sequence[events.Effect], cause: events.Event | None = None) -> None:
-        life = self.life
+    def apply_effects(self, effects: Sequence[events.Effect], cause: events.Event | None = None) -> None:
+        life = self.incarnation
         for effect in effects:
-            if self.doom is not None and self.is_the_end(effect, self.doom):
+            if self.scheduled_crash is not None and self.crash_if_due(effect, self.scheduled_crash):
                 return
-            self._carry_out(effect)
-            if not self.running or self.life != life:
+            self._apply_effect(effect)
+            if not self.running or self.incarnation != life:
                 return
-        self.storm.check(self)
+        self.fault_run.check(self)
         self.refresh_guard()
 
-    def is_the_end(self, effect: object, doom: Doom) -> bool:
+    def crash_if_due(self, effect: object, doom: ScheduledCrash) -> bool:
         """Whether the host dies in place of carrying out this effect (or, if it is the file's, in the middle of that)."""
         doom.effects -= 1
         is_write = isinstance(effect, events.Persist)
         if doom.effects > 0 or (doom.in_write and not is_write):
             return False
-        random = self.storm.random
+        random = self.fault_run.random
         if is_write and random.random() < 0.5:
-            self._carry_out(events.Persist())  # The new file has its name, and nothing else has happened.
+            self._apply_effect(events.Persist())  # The new file has its name, and nothing else has happened.
         elif is_write:
             text = format_nodes_conf(self.cluster.saved_state())
             self.disk[f"nodes.conf.{len(self.disk)}.tmp"] = text[: random.randrange(len(text))]
         self.kill(silent=random.random() < 0.5)
-        self.storm.crashed(self)
+        self.fault_run.on_crash(self)
         return True
 
     def _persist(self, lasting: bool) -> None:
         before = self.saved
         super()._persist(lasting)
         assert self.saved is not None
-        self.storm.check_disk(self, before, self.saved)
+        self.fault_run.check_disk(self, before, self.saved)
 
     # Data ---------------------------------------------------------------------------------------------------------
 
-    def slot_of(self, value: int) -> int:
+    def get_slot(self, value: int) -> int:
         return slot_of(value)
 
-    def takes(self, slot: int) -> bool:
+    def accepts_writes(self, slot: int) -> bool:
         return not self.mover.held[slot]
 
-    def written(self, slot: int, value: int) -> None:
-        self.mover.feed(slot, [value])
-        self.storm.written(self)
+    def on_write_logged(self, slot: int, value: int) -> None:
+        self.mover.forward_write(slot, [value])
+        self.fault_run.on_write_logged(self)
 
-    def answer(self, value: int, kept: bool) -> None:
+    def reply_to_client(self, value: int, kept: bool) -> None:
         if kept:
-            self.storm.acknowledged(self, value)
+            self.fault_run.on_write_acknowledged(self, value)
         else:
-            self.storm.counts.unanswered += 1
+            self.fault_run.counts.unanswered += 1
 
     def replicate(self) -> bool:
         node, ip = self.following
         if self.stream is not None:
-            if self.stream.primary.id == node and self.stream.go_on():
+            if self.stream.primary.id == node and self.stream.advance():
                 return True
-            self.hang_up()
-        primary = self.storm.host_at(ip)
+            self.close_socket_link()
+        primary = self.fault_run.find_host(ip)
         if primary is None or primary.id != node or not primary.running or primary.paused_events is not None:
             return False
-        if not self.storm.network.connects(self.name, primary.name):
+        if not self.fault_run.network.can_connect(self.name, primary.name):
             return False
         have, theirs = len(self.writes), primary.writes
         if theirs[:have] == self.writes:
             until = len(theirs) if self.rate is None else min(len(theirs), have + self.rate)
             if until > have:
                 self.writes = self.writes + theirs[have:until]
-            self.data_of = primary.cluster.shard
+            self.data_shard = primary.cluster.shard_name
             return True
         if not super().replicate():
             return False
-        self.data_of = primary.cluster.shard
+        self.data_shard = primary.cluster.shard_name
         return True
 
-    def hang_up(self) -> None:
+    def close_socket_link(self) -> None:
         """The link that is a real one ends, whatever of it was read."""
         stream, self.stream = self.stream, None
         if stream is not None:
             stream.end(None)
 
-    def hear_stream(self) -> None:
+    def on_primary_write(self) -> None:
         """Its primary has written: without waiting for the next tick a replica takes it in."""
         if self.running and self.paused_events is None and self.rate is None and self.link_heard_ms is not None:
             self.replicate()
@@ -218,21 +218,21 @@ class StormNode(Serving):
         """What clients have written there, and is not dropped."""
         return sorted(contents(self.writes)[slot])
 
-    def _tell_data(self) -> None:
-        now_ms = self.storm.now_ms
+    def _report_replication_state(self) -> None:
+        now_ms = self.fault_run.now_ms
         self.offsets.append((now_ms, len(self.writes)))
-        while now_ms - self.offsets[0][0] > 2 * self.storm.timeout_ms:
+        while now_ms - self.offsets[0][0] > 2 * self.fault_run.timeout_ms:
             self.offsets.popleft()
         if self.cluster.myself.is_primary:
-            self.hang_up()
-            self.data_of = self.cluster.shard
-        super()._tell_data()
+            self.close_socket_link()
+            self.data_shard = self.cluster.shard_name
+        super()._report_replication_state()
         if self.running and self.mover.jobs:
             self.mover.tick()
 
-    def had_ms_ago(self, ago_ms: int) -> int:
+    def get_past_offset(self, ago_ms: int) -> int:
         """How much it had then, and has not dropped since; 0 when that is not known."""
-        then = self.storm.now_ms - ago_ms
+        then = self.fault_run.now_ms - ago_ms
         if not self.offsets or self.offsets[0][0] > then:
             return 0
         return min(count for at_ms, count in self.offsets if at_ms >= then - 150)

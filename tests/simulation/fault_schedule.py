@@ -6,11 +6,11 @@ import traceback
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from tests.simulation.fault_counts import Counts
+from tests.simulation.fault_counts import FaultRunCounts
 from tests.simulation.fault_nodes import new_random
-from tests.simulation.fault_run import Storm
-from tests.simulation.faults import KINDS, UNFAIR, USUAL
-from tests.simulation.world import World
+from tests.simulation.fault_run import FaultRun
+from tests.simulation.faults import DEFAULT_KINDS, KINDS, UNREALISTIC_KINDS
+from tests.simulation.world import CheckedWorld
 
 SHAPES = {"3x2": (6, 1), "3x3": (9, 2), "5x1": (5, 0)}
 """Primaries x copies -> nodes, replicas of each primary."""
@@ -20,40 +20,40 @@ GAPS_MS = (50, 300, 1000, 2000, 4000, 8000)
 
 
 @dataclass(slots=True)
-class Outcome:
+class FaultRunOutcome:
     """How a storm has ended. error: what did not hold, "" when all did."""
 
     seed: int
     shape: str
     kinds: tuple[str, ...]
-    counts: Counts
+    counts: FaultRunCounts
     simulated_ms: int
     error: str = ""
 
     @property
-    def again(self) -> str:
+    def rerun_command(self) -> str:
         """The command that runs this storm alone."""
-        kinds = "" if self.kinds == USUAL else f" --faults {','.join(self.kinds)}"
+        kinds = "" if self.kinds == DEFAULT_KINDS else f" --faults {','.join(self.kinds)}"
         return f"python -m tests.simulation --from {self.seed} --seeds 1 --shape {self.shape}{kinds}"
 
 
-def shape_of(seed: int) -> str:
+def default_shape(seed: int) -> str:
     """The shape that a seed has unless another is asked for."""
     return list(SHAPES)[seed % len(SHAPES)]
 
 
-def run(seed: int, shape: str = "", kinds: Sequence[str] = USUAL) -> Outcome:
+def run(seed: int, shape: str = "", kinds: Sequence[str] = DEFAULT_KINDS) -> FaultRunOutcome:
     """Run a storm to its end, or until something does not hold."""
-    shape = shape or shape_of(seed)
+    shape = shape or default_shape(seed)
     random = new_random(seed, "faults")
-    storm = Storm(seed, lenient=bool(UNFAIR & set(kinds)))
-    World.made.remove(storm)
+    storm = FaultRun(seed, lenient=bool(UNREALISTIC_KINDS & set(kinds)))
+    CheckedWorld.instances.remove(storm)
     if random.random() < 0.5:
         storm.settings = {"require_full_coverage": False}
-    outcome = Outcome(seed, shape, tuple(kinds), storm.counts, 0)
+    outcome = FaultRunOutcome(seed, shape, tuple(kinds), storm.counts, 0)
     try:
-        storm.planned(*SHAPES[shape])
-        storm.run_until(storm.agreed, 2000, "agreement from the plan")
+        storm.start_planned_cluster(*SHAPES[shape])
+        storm.run_until(storm.has_converged, 2000, "agreement from the plan")
         storm.run(SETTLE_MS)
         storm.begin_writing()
         storm.run(1000)

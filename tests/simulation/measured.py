@@ -25,10 +25,10 @@ from rich.table import Table
 
 from hashslot.cluster.slots import key_slot
 from hashslot.node.persistence.files import write_atomically
-from hashslot.simulation.scenario import find
-from hashslot.simulation.sweep import runs
-from hashslot.simulation.values import value_of
-from tests.clients.up import Up
+from hashslot.simulation.scenario import load_scenario
+from hashslot.simulation.sweep import run_sweep
+from hashslot.simulation.values import parse_value
+from tests.clients.up import UpProcess
 
 NAMESPACE = "HASHSLOT_MEASURED_APART"
 POLL_S = 0.002
@@ -48,7 +48,7 @@ def bus_bytes(ports: list[int]) -> int:
     return total
 
 
-def gap_ms(cluster: Up) -> float:
+def measure_failover_ms(cluster: UpProcess) -> float:
     """Kill a primary; how long it takes until its replica takes a write."""
     with cluster.connect() as client:
         nodes = client.execute_command("CLUSTER NODES")
@@ -70,21 +70,21 @@ def gap_ms(cluster: Up) -> float:
                 time.sleep(POLL_S)
 
 
-def measured(nodes: int, timeout_ms: int, kills: int) -> tuple[float, float]:
+def measure_real_cluster(nodes: int, timeout_ms: int, kills: int) -> tuple[float, float]:
     """kB that a node sends in a second; median ms without an owner."""
     gaps, rates = [], []
     for at in range(kills):
-        with Up("--cluster-node-timeout", str(timeout_ms), nodes=nodes) as cluster:
+        with UpProcess("--cluster-node-timeout", str(timeout_ms), nodes=nodes) as cluster:
             time.sleep(max(1.0, timeout_ms / 1000) + at * 0.13)
             if at == 0:
                 before, began = bus_bytes(cluster.ports), time.monotonic()
                 time.sleep(2 * timeout_ms / 1000)
                 rates.append((bus_bytes(cluster.ports) - before) / nodes / (time.monotonic() - began) / 1000)
-            gaps.append(gap_ms(cluster))
+            gaps.append(measure_failover_ms(cluster))
     return median(rates), median(gaps)
 
 
-def disk_ms() -> int:
+def measure_fsync_ms() -> int:
     """How long this machine needs until a file like nodes.conf is safe: nodes wait for that several times in a failover."""
     took = []
     with tempfile.TemporaryDirectory() as folder:
@@ -95,17 +95,17 @@ def disk_ms() -> int:
     return round(median(took))
 
 
-def simulated(nodes: int, timeout_ms: int, loss: str, disk: int) -> tuple[float, float]:
+def simulate_cluster(nodes: int, timeout_ms: int, loss: str, disk: int) -> tuple[float, float]:
     """The same, played."""
-    sent = runs(find("gossip"), {"nodes": nodes, "node_timeout": timeout_ms}, range(1, 4))
+    sent = run_sweep(load_scenario("gossip"), {"nodes": nodes, "node_timeout": timeout_ms}, range(1, 4))
     told = {"nodes": nodes, "node_timeout": timeout_ms, "latency": 0, "loss": loss, "disk": disk}
-    gaps = runs(find("failover"), told, range(1, 1 + SEEDS))
+    gaps = run_sweep(load_scenario("failover"), told, range(1, 1 + SEEDS))
     return median(one.figures["sent_kb"] for one in sent), median(one.figures["without_owner_ms"] for one in gaps)
 
 
-def _apart(loss: str) -> None:
+def _reexec_in_lossy_namespace(loss: str) -> None:
     """Go on in a network namespace that loses packets."""
-    drop = f"iptables -A INPUT -m statistic --mode random --probability {float(value_of(loss)):.4f} -j DROP"
+    drop = f"iptables -A INPUT -m statistic --mode random --probability {float(parse_value(loss)):.4f} -j DROP"
     set_up = f"ip link set lo up && {drop}"
     again = [sys.executable, "-m", "tests.simulation.measured", *sys.argv[1:]]
     command = ["unshare", "-n", "sh", "-c", f'{set_up} && exec "$@"', "sh", *again]
@@ -118,15 +118,15 @@ def _apart(loss: str) -> None:
 @click.option("--kills", default=5, show_default=True)
 @click.option("--loss", default="0", show_default=True)
 def main(nodes: str, timeout_ms: str, kills: int, loss: str) -> None:
-    if value_of(loss) and NAMESPACE not in os.environ:
-        _apart(loss)
-    disk = disk_ms()
+    if parse_value(loss) and NAMESPACE not in os.environ:
+        _reexec_in_lossy_namespace(loss)
+    disk = measure_fsync_ms()
     table = Table(title=f"Measured and simulated; packets lost: {loss}, a file is safe after {disk} ms")
     for head in ("nodes", "node timeout", "bus, kB/s a node", "simulated", "off by", "without owner", "simulated", "off by"):
         table.add_column(head, justify="right")
     for count in map(int, nodes.split(",")):
         for timeout in map(int, timeout_ms.split(",")):
-            real, played = measured(count, timeout, kills), simulated(count, timeout, loss, disk)
+            real, played = measure_real_cluster(count, timeout, kills), simulate_cluster(count, timeout, loss, disk)
             off = [f"{one / other - 1:+.1%}" for one, other in zip(played, real, strict=True)]
             table.add_row(
                 str(count), f"{timeout} ms", f"{real[0]:.1f}", f"{played[0]:.1f}", off[0], f"{real[1]:.0f} ms",

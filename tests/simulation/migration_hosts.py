@@ -11,78 +11,78 @@ from functools import partial
 from typing import Any
 
 from hashslot.cluster import migration
-from hashslot.cluster.migration import ENDED, Do, Export, Import, Say, Stage
+from hashslot.cluster.migration import FINAL_STAGES, ExportJob, ImportJob, JobAction, SendToPeer, Stage
 from hashslot.cluster.slots import SlotRange
 from hashslot.gossip.ids import NodeId
 from hashslot.simulation.nodes import SimNode
-from tests.simulation.world import World
+from tests.simulation.world import CheckedWorld
 
 RETRY_MS = 20
 TICK_MS = 100
 
 
-class Wire:
+class MigrationConnection:
     """The connection between source and target: in order, nothing lost while it lives. Across a partition and to a stopped
     host what was sent arrives late, as TCP brings it."""
 
-    def __init__(self, world: World, one: Mover, other: Mover) -> None:
+    def __init__(self, world: CheckedWorld, one: MigrationHost, other: MigrationHost) -> None:
         self.world = world
         self.ends = (one, other)
-        self.lives = (one.node.life, other.node.life)
+        self.incarnations = (one.node.incarnation, other.node.incarnation)
         self.closed = False
-        self.queues: dict[str, deque[Callable[[Mover], None]]] = {one.node.name: deque(), other.node.name: deque()}
+        self.queues: dict[str, deque[Callable[[MigrationHost], None]]] = {one.node.name: deque(), other.node.name: deque()}
         for end in self.ends:
-            world.clock.after(1, partial(self._pump, end))
+            world.clock.call_later(1, partial(self._pump, end))
 
-    def other(self, end: Mover) -> Mover:
+    def other(self, end: MigrationHost) -> MigrationHost:
         return self.ends[1] if end is self.ends[0] else self.ends[0]
 
-    def send(self, source: Mover, act: Callable[[Any], None]) -> None:
+    def send(self, source: MigrationHost, act: Callable[[Any], None]) -> None:
         """Have something done at the other end. act: is given the other host."""
         if not self.closed:
             self.queues[self.other(source).node.name].append(act)
 
-    def backlog(self, source: Mover) -> int:
+    def backlog(self, source: MigrationHost) -> int:
         """How much waits to leave."""
         return len(self.queues[self.other(source).node.name])
 
-    def _alive(self) -> bool:
-        return all(end.node.running and end.node.life == life for end, life in zip(self.ends, self.lives, strict=True))
+    def _are_both_ends_alive(self) -> bool:
+        return all(end.node.running and end.node.incarnation == life for end, life in zip(self.ends, self.incarnations, strict=True))
 
-    def _pump(self, end: Mover) -> None:
+    def _pump(self, end: MigrationHost) -> None:
         world, other = self.world, self.other(end)
-        passes = world.network.connects(end.node.name, other.node.name) and end.node.paused_events is None
-        if passes and (self.closed or not self._alive()):
-            if end.node.running and end.node.life == self.lives[self.ends.index(end)]:
-                end.unlinked(self)
+        passes = world.network.can_connect(end.node.name, other.node.name) and end.node.paused_events is None
+        if passes and (self.closed or not self._are_both_ends_alive()):
+            if end.node.running and end.node.incarnation == self.incarnations[self.ends.index(end)]:
+                end.on_connection_lost(self)
             return
         queue = self.queues[end.node.name]
         if passes and queue:
             queue.popleft()(end)
-        world.clock.after(max(1, world.network.delay_ms()) if passes else RETRY_MS, lambda: self._pump(end))
+        world.clock.call_later(max(1, world.network.draw_delay_ms()) if passes else RETRY_MS, lambda: self._pump(end))
 
 
-class Mover:
+class MigrationHost:
     """One host's jobs. others: all hosts' by name. held: slots whose writes are kept out."""
 
-    export_kind: type[Export] = Export
-    import_kind: type[Import] = Import
+    export_kind: type[ExportJob] = ExportJob
+    import_kind: type[ImportJob] = ImportJob
 
-    def __init__(self, world: World, node: SimNode, others: dict[str, Mover]) -> None:
+    def __init__(self, world: CheckedWorld, node: SimNode, others: dict[str, MigrationHost]) -> None:
         self.world = world
         self.node = node
         self.others = others
-        self.jobs: list[Export | Import] = []
-        self.wire_of: dict[str, Wire] = {}
+        self.jobs: list[ExportJob | ImportJob] = []
+        self.connections: dict[str, MigrationConnection] = {}
         self.held: Counter[int] = Counter()
-        self._streaming: dict[str, Wire] = {}
+        self._streaming: dict[str, MigrationConnection] = {}
         self._epochs: dict[str, int] = {}
         self._polled_ms: dict[str, int] = {}
         others[node.name] = self
 
     # Data, as the subclass has it ---------------------------------------------------------------------------------
 
-    def keys_of(self, slot: int) -> Any:
+    def read_slot(self, slot: int) -> Any:
         """All that a slot holds now, to be given to `put` elsewhere."""
         raise NotImplementedError
 
@@ -98,17 +98,17 @@ class Mover:
         """Whether the replicas have all that is here."""
         return True
 
-    def before(self, effect: migration.Effect) -> bool:
+    def before_effect(self, effect: migration.Effect) -> bool:
         """An effect of a job is about to be carried out; whether the host still lives."""
         return True
 
     # Life ---------------------------------------------------------------------------------------------------------
 
     @property
-    def undecided(self) -> int:
+    def undecided_slots(self) -> int:
         """Slots whose keys must stay, although another node owns them, until it is known who has them."""
         bits = 0
-        for grant in self.node.cluster.slotmap.accepted.values():
+        for grant in self.node.cluster.slotmap.accepted_grants.values():
             bits |= grant.bits
         return bits
 
@@ -116,23 +116,23 @@ class Mover:
     def is_up(self) -> bool:
         return self.node.running and self.node.paused_events is None
 
-    def end(self) -> None:
+    def on_process_exit(self) -> None:
         """The process is gone."""
-        self.jobs, self.wire_of, self._streaming = [], {}, {}
+        self.jobs, self.connections, self._streaming = [], {}, {}
         self.held.clear()
         self._polled_ms.clear()
 
     def resume(self) -> None:
         """The process has just started: `node/migration/jobs.py`'s `resume`."""
         for grant in self.node.cluster.slotmap.grants.values():
-            job = self.export_kind.resumed(grant, self.node.id, self.world.now_ms)
+            job = self.export_kind.from_saved_grant(grant, self.node.id, self.world.now_ms)
             self.jobs.append(job)
             self.held.update(job.slots)
-        for grant in self.node.cluster.slotmap.accepted.values():
+        for grant in self.node.cluster.slotmap.accepted_grants.values():
             epoch = self.node.cluster.myself.config_epoch
-            self.jobs.append(self.import_kind.resumed(grant, self.node.id, self.world.now_ms, epoch))
+            self.jobs.append(self.import_kind.from_saved_grant(grant, self.node.id, self.world.now_ms, epoch))
 
-    def feed(self, slot: int, keys: Any) -> None:
+    def forward_write(self, slot: int, keys: Any) -> None:
         """A client has written this."""
         for name, wire in self._streaming.items():
             if any(job.name == name and job.bits >> slot & 1 for job in self.jobs):
@@ -140,175 +140,175 @@ class Mover:
 
     def apply(self, name: str, slot: int, keys: Any) -> None:
         """A source sends this."""
-        if any(job.name == name and isinstance(job, Import) and job.in_progress for job in self.jobs):
+        if any(job.name == name and isinstance(job, ImportJob) and job.in_progress for job in self.jobs):
             self.put(slot, keys)
 
     # Jobs ---------------------------------------------------------------------------------------------------------
 
-    def busy(self, slot: int) -> bool:
+    def is_migrating(self, slot: int) -> bool:
         """Whether the slot is on the move."""
-        return any(job.stage not in ENDED and job.bits >> slot & 1 for job in self.jobs)
+        return any(job.stage not in FINAL_STAGES and job.bits >> slot & 1 for job in self.jobs)
 
-    def begin(self, to: Mover, ranges: Sequence[SlotRange], name: str) -> Export:
+    def start_export(self, to: MigrationHost, ranges: Sequence[SlotRange], name: str) -> ExportJob:
         """CLUSTER MIGRATESLOTS."""
         job = self.export_kind(
             name, self.node.id, to.node.id, ranges, self.world.now_ms, pause_ms=10_000, timeout_ms=60_000
         )
         self.jobs.append(job)
-        wire = self.wire_of[job.name] = Wire(self.world, self, to)
+        wire = self.connections[job.name] = MigrationConnection(self.world, self, to)
         wire.send(self, lambda other: other.establish(wire, name, self.node.id, ranges))
         return job
 
-    def establish(self, wire: Wire, name: str, source: NodeId, ranges: Sequence[SlotRange]) -> None:
+    def establish(self, wire: MigrationConnection, name: str, source: NodeId, ranges: Sequence[SlotRange]) -> None:
         """CLUSTER SYNCSLOTS ESTABLISH."""
         job = self.import_kind(name, source, self.node.id, ranges, self.world.now_ms, timeout_ms=60_000)
         cluster = self.node.cluster
         owns = not job.bits & ~cluster.slotmap.bits(source)
         opened = cluster.slotmap.importing or cluster.slotmap.migrating
-        if not owns or opened or not cluster.myself.is_primary or any(self.busy(slot) for slot in job.slots):
+        if not owns or opened or not cluster.myself.is_primary or any(self.is_migrating(slot) for slot in job.slots):
             wire.closed = True
             return
         self.drop(job.slots)
         self.jobs.append(job)
-        self.wire_of[name] = wire
-        wire.send(self, lambda other: other.step_named(name, migration.Established()))
+        self.connections[name] = wire
+        wire.send(self, lambda other: other.step_named(name, migration.ImportAccepted()))
 
     def step_named(self, name: str, event: migration.Event) -> None:
         for job in self.jobs[:]:
             if job.name == name:
                 self.step(job, event)
 
-    def step(self, job: Export | Import, event: migration.Event) -> None:
+    def step(self, job: ExportJob | ImportJob, event: migration.Event) -> None:
         """Feed a job an event and do what it says."""
         if job not in self.jobs:
             return
-        if isinstance(event, migration.Heard) and isinstance(job, Import):
-            job.interaction(self.world.now_ms)
-        life = self.node.life
+        if isinstance(event, migration.PeerMessage) and isinstance(job, ImportJob):
+            job.record_activity(self.world.now_ms)
+        life = self.node.incarnation
         for effect in job.step(event, self.world.now_ms):
-            if not self.before(effect) or not self.node.running or self.node.life != life:
+            if not self.before_effect(effect) or not self.node.running or self.node.incarnation != life:
                 return
-            self._do(job, effect)
-            if not self.node.running or self.node.life != life:
+            self._apply_job_effect(job, effect)
+            if not self.node.running or self.node.incarnation != life:
                 return
 
-    def unlinked(self, wire: Wire) -> None:
-        for name, one in list(self.wire_of.items()):
+    def on_connection_lost(self, wire: MigrationConnection) -> None:
+        for name, one in list(self.connections.items()):
             if one is wire:
-                self.step_named(name, migration.Broken("connection lost", lost=True))
+                self.step_named(name, migration.JobFailure("connection lost", connection_lost=True))
 
-    def look(self) -> None:
+    def refresh_owners(self) -> None:
         """Slots, roles or beliefs may be other than before."""
         for job in self.jobs[:]:
-            if job.stage not in ENDED:
-                self.step(job, self.node.cluster.operations.owners(job, self._polled_ms.get(job.name)))
+            if job.stage not in FINAL_STAGES:
+                self.step(job, self.node.cluster.operations.ownership_status(job, self._polled_ms.get(job.name)))
 
     def tick(self) -> None:
         """Ten times a second."""
-        self.look()
+        self.refresh_owners()
         for job in self.jobs[:]:
-            self.step(job, migration.Tick())
+            self.step(job, migration.JobTick())
 
-    def _order(self, effects: Any) -> None:
-        self.node.carry_out(effects)
+    def _apply_cluster_effects(self, effects: Any) -> None:
+        self.node.apply_effects(effects)
 
-    def _do(self, job: Export | Import, effect: migration.Effect) -> None:
-        wire = self.wire_of.get(job.name)
+    def _apply_job_effect(self, job: ExportJob | ImportJob, effect: migration.Effect) -> None:
+        wire = self.connections.get(job.name)
         orders, now_ms = self.node.cluster.operations, self.node.now_ms
         match effect:
-            case Say(word):
+            case SendToPeer(word):
                 if wire is not None:
-                    wire.send(self, lambda to: to.step_named(job.name, migration.Heard(word)))
-            case Do.SNAPSHOT:
+                    wire.send(self, lambda to: to.step_named(job.name, migration.PeerMessage(word)))
+            case JobAction.SNAPSHOT:
                 self._send_snapshot(job)
-            case Do.WATCH_BACKLOG:
+            case JobAction.WATCH_BACKLOG:
                 self._watch_backlog(job)
-            case Do.PAUSE:
+            case JobAction.PAUSE:
                 self.held.update(job.slots)
-            case Do.RESUME:
-                if isinstance(job, Export):
-                    self._order(orders.revoke(job.name, now_ms))
+            case JobAction.RESUME:
+                if isinstance(job, ExportJob):
+                    self._apply_cluster_effects(orders.revoke_grant(job.name, now_ms))
                 self.held.subtract(job.slots)
-            case Do.GRANT:
-                assert isinstance(job, Export)
-                self._order(orders.grant(job.grant, now_ms))
-            case Do.ASK:
-                self._ask(job)
-            case Do.RECLAIM:
+            case JobAction.GRANT:
+                assert isinstance(job, ExportJob)
+                self._apply_cluster_effects(orders.grant_slots(job.grant, now_ms))
+            case JobAction.QUERY_TARGET:
+                self._query_target(job)
+            case JobAction.RECLAIM:
                 self._polled_ms.pop(job.name, None)
-                self._order(orders.reclaim(now_ms))
-            case Do.POLL:
+                self._apply_cluster_effects(orders.reclaim_slots(now_ms))
+            case JobAction.POLL:
                 self._polled_ms.setdefault(job.name, now_ms)
-                self._order(orders.poll(now_ms))
-            case Do.RESERVE:
+                self._apply_cluster_effects(orders.ping_primaries(now_ms))
+            case JobAction.RESERVE_EPOCH:
                 self._polled_ms.pop(job.name, None)
                 self._epochs[job.name], effects = orders.reserve_epoch(now_ms)
-                self._order(effects)
-            case Do.CONFIRM:
-                self._confirm(job, now_ms, self.node.life)
-            case Do.TAKE:
+                self._apply_cluster_effects(effects)
+            case JobAction.SYNC_REPLICAS:
+                self._confirm(job, now_ms, self.node.incarnation)
+            case JobAction.TAKE_SLOTS:
                 self._polled_ms.pop(job.name, None)
-                self._order(orders.take_slots(job.grant, self._epochs[job.name], now_ms))
-            case Do.CLEAN:
+                self._apply_cluster_effects(orders.take_slots(job.grant, self._epochs[job.name], now_ms))
+            case JobAction.REMOVE_KEYS:
                 self.drop(job.slots)
-                self.step(job, migration.Cleaned())
-            case Do.UNLINK:
+                self.step(job, migration.KeysRemoved())
+            case JobAction.DISCONNECT:
                 self._streaming.pop(job.name, None)
                 if wire is not None:
                     wire.closed = True
-            case Do.END:
+            case JobAction.END:
                 self._polled_ms.pop(job.name, None)
-                if isinstance(job, Import):
-                    self._order(orders.revoke(job.name, now_ms))
+                if isinstance(job, ImportJob):
+                    self._apply_cluster_effects(orders.revoke_grant(job.name, now_ms))
 
-    def _send_snapshot(self, job: Export | Import) -> None:
-        wire = self.wire_of[job.name]
+    def _send_snapshot(self, job: ExportJob | ImportJob) -> None:
+        wire = self.connections[job.name]
         self._streaming[job.name] = wire
         for slot in job.slots:
-            keys = self.keys_of(slot)
+            keys = self.read_slot(slot)
             if keys:
                 wire.send(self, lambda to, slot=slot, keys=keys: to.apply(job.name, slot, keys))  # type: ignore[misc]
         self.step(job, migration.SnapshotSent())
 
-    def _watch_backlog(self, job: Export | Import) -> None:
-        wire = self.wire_of.get(job.name)
+    def _watch_backlog(self, job: ExportJob | ImportJob) -> None:
+        wire = self.connections.get(job.name)
         if job not in self.jobs or wire is None:
             return
         if wire.backlog(self):
-            self.world.clock.after(5, lambda: self._watch_backlog(job))
+            self.world.clock.call_later(5, lambda: self._watch_backlog(job))
         else:
-            self.step(job, migration.Drained())
+            self.step(job, migration.BacklogDrained())
 
-    def _confirm(self, job: Export | Import, since_ms: int, life: int) -> None:
-        if not self.node.running or self.node.life != life:
+    def _confirm(self, job: ExportJob | ImportJob, since_ms: int, life: int) -> None:
+        if not self.node.running or self.node.incarnation != life:
             return
-        if self.is_replicated() or self.node.now_ms - since_ms >= migration.CONFIRM_MS:
-            self.step(job, migration.Confirmed())
+        if self.is_replicated() or self.node.now_ms - since_ms >= migration.REPLICA_SYNC_TIMEOUT_MS:
+            self.step(job, migration.ReplicasSynced())
         else:
-            self.world.clock.after(10, lambda: self._confirm(job, since_ms, life))
+            self.world.clock.call_later(10, lambda: self._confirm(job, since_ms, life))
 
     # Questions ----------------------------------------------------------------------------------------------------
 
-    def says(self, job: Export | Import) -> bool | None:
+    def has_taken_over(self, job: ExportJob | ImportJob) -> bool | None:
         """The answer to `Ask`, as `node/net/migration_link.py` reads it from a real node."""
-        if self.node.cluster.owner(job.slots[0]) is self.node.cluster.myself:
+        if self.node.cluster.slot_owner(job.slots[0]) is self.node.cluster.myself:
             return True
         for one in self.jobs:
             if one.name == job.name:
                 return False if one.stage in (Stage.FAILED, Stage.CANCELLED, Stage.CLEANING_UP) else None
         return False
 
-    def _ask(self, job: Export | Import) -> None:
-        world, life = self.world, self.node.life
+    def _query_target(self, job: ExportJob | ImportJob) -> None:
+        world, life = self.world, self.node.incarnation
 
         def answer() -> None:
             other = next((one for one in self.others.values() if one.node.id == job.target), None)
-            if other is not None and other.is_up and world.network.connects(self.node.name, other.node.name):
-                said = other.says(job)
-                world.clock.after(world.network.delay_ms(), lambda: hear(said))
+            if other is not None and other.is_up and world.network.can_connect(self.node.name, other.node.name):
+                said = other.has_taken_over(job)
+                world.clock.call_later(world.network.draw_delay_ms(), lambda: hear(said))
 
         def hear(said: bool | None) -> None:
-            if self.is_up and self.node.life == life:
-                self.step(job, migration.Answer(said))
+            if self.is_up and self.node.incarnation == life:
+                self.step(job, migration.TakeoverStatus(said))
 
-        world.clock.after(world.network.delay_ms(), answer)
+        world.clock.call_later(world.network.draw_delay_ms(), answer)

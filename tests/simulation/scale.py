@@ -22,9 +22,9 @@ from rich.table import Table
 from hashslot.cluster import events
 from hashslot.gossip.codec import decode, encode
 from hashslot.gossip.messages import Message, Ping
-from hashslot.simulation.network import Faults
+from hashslot.simulation.network import NetworkFaults
 from hashslot.simulation.nodes import TICK_MS, SimNode
-from tests.simulation.world import World
+from tests.simulation.world import CheckedWorld
 
 SECOND_MS = 1000
 SAMPLES = 10
@@ -32,7 +32,7 @@ SAMPLES = 10
 
 
 @dataclass(slots=True)
-class Measure:
+class BusMeasurement:
     """Of one cluster. messages, size, cpu_ms: sent, and spent, a node and second in health. tick_ms: of CPU, the longest.
 
     killed_ms, silent_ms: from then until all know. wall_s, run_cpu_s: of the whole.
@@ -51,7 +51,7 @@ class Measure:
     run_cpu_s: float = 0
 
 
-class Meter:
+class BusMeter:
     """One node's bus as `node/net/bus.py` has it, no sockets: frames are decoded, taken in and answered, on the clock."""
 
     def __init__(self, node: SimNode) -> None:
@@ -69,20 +69,20 @@ class Meter:
         node = self._node
         if not node.running or node.paused_events is not None:
             return self._step(event)
-        frame = encode(event.message) if isinstance(event, events.Received) else None
+        frame = encode(event.message) if isinstance(event, events.MessageReceived) else None
         now_ms = node.now_ms
         began_ns = time.process_time_ns()
-        if isinstance(event, events.Received) and frame is not None:
-            event = events.Received(event.link, decode(frame))
+        if isinstance(event, events.MessageReceived) and frame is not None:
+            event = events.MessageReceived(event.link, decode(frame))
         effects = node.cluster.step(event, now_ms)
         for effect in effects:
-            if isinstance(effect, events.Send):
+            if isinstance(effect, events.SendMessage):
                 self._encode(effect.message)
         spent_ns = time.process_time_ns() - began_ns
         self.cpu_ns += spent_ns
         if isinstance(event, events.Tick):
             self.tick_ns = max(self.tick_ns, spent_ns)
-        node.carry_out(effects, event)
+        node.apply_effects(effects, event)
 
     def _encode(self, message: Message) -> None:
         if self._encoded is None or self._encoded[0] is not message:
@@ -92,23 +92,23 @@ class Meter:
         self.entries += len(message.gossip) if isinstance(message, Ping) else 0
 
 
-def cluster(count: int, *, timeout_ms: int, seed: int) -> tuple[World, list[SimNode]]:
+def build_connected_cluster(count: int, *, timeout_ms: int, seed: int) -> tuple[CheckedWorld, list[SimNode]]:
     """A cluster of so many nodes, a third of them primaries, all connected, on a network without faults.
 
     They connect one after the other, each to all at once: who is connected to by a node that it knows asks it nothing then,
     which halves what a thousand nodes have to say to each other.
     """
-    world = World(seed, timeout_ms=timeout_ms, checks_owners=False)
+    world = CheckedWorld(seed, timeout_ms=timeout_ms, checks_owners=False)
     world.network.faultless = True
-    usual, world.network.faults = world.network.faults, Faults(delay_ms=(0, 0))
-    nodes = world.planned(count, 2 if count >= 9 else 1)
+    usual, world.network.faults = world.network.faults, NetworkFaults(delay_ms=(0, 0))
+    nodes = world.start_planned_cluster(count, 2 if count >= 9 else 1)
     for node in nodes:
         node.step(events.Tick())
         world.run(0)
     world.network.faults = usual
     world.run(4 * TICK_MS)
     some = nodes[:: max(1, count // SAMPLES)]
-    assert world.agreed(some), "the cluster is not of one mind"
+    assert world.has_converged(some), "the cluster is not of one mind"
     assert all(link.opened for node in some for link in node.cluster.gossip.links.values())
     assert all(len(node.cluster.gossip.links) == 2 * count - 2 for node in some), "somebody is not connected"
     return world, nodes
@@ -122,23 +122,23 @@ def measure(
     settles_ms: int | None = None,
     watched_ms: int | None = None,
     silent: bool = True,
-    tell: Callable[[str], None] = lambda text: None,
-) -> Measure:
+    on_progress: Callable[[str], None] = lambda text: None,
+) -> BusMeasurement:
     """Let so many nodes be well for a while, then lose a primary, then (silent) another. tell: hears how it goes.
 
     AssertionError when that is not known everywhere within twice the timeout.
     """
     began, began_cpu = time.monotonic(), time.process_time()
-    result = Measure(count, timeout_ms)
-    world, nodes = cluster(count, timeout_ms=timeout_ms, seed=seed)
-    tell(f"{count} nodes are connected after {time.monotonic() - began:.0f} s, CPU {time.process_time() - began_cpu:.0f} s")
+    result = BusMeasurement(count, timeout_ms)
+    world, nodes = build_connected_cluster(count, timeout_ms=timeout_ms, seed=seed)
+    on_progress(f"{count} nodes are connected after {time.monotonic() - began:.0f} s, CPU {time.process_time() - began_cpu:.0f} s")
     world.run(timeout_ms if settles_ms is None else settles_ms)
     watched_ms = watched_ms or timeout_ms
-    meters = [Meter(node) for node in nodes[:: max(1, count // SAMPLES)]]
-    before = sent(nodes)
+    meters = [BusMeter(node) for node in nodes[:: max(1, count // SAMPLES)]]
+    before = count_sent_messages(nodes)
     world.run(watched_ms)
     seconds = watched_ms / SECOND_MS
-    result.messages = (sent(nodes) - before) / count / seconds
+    result.messages = (count_sent_messages(nodes) - before) / count / seconds
     for meter in meters:
         meter.stop()
     seen = max(1, sum(meter.messages for meter in meters))
@@ -146,25 +146,25 @@ def measure(
     result.entries = sum(meter.entries for meter in meters) / seen
     result.cpu_ms = sum(meter.cpu_ns for meter in meters) / len(meters) / seconds / 1e6
     result.tick_ms = max(meter.tick_ns for meter in meters) / 1e6
-    tell(f"in health: {result}")
+    on_progress(f"in health: {result}")
     nodes[0].kill()
-    result.killed_ms = world.run_until(lambda: world.all_see(nodes[0], "fail"), 2 * timeout_ms, "a death known everywhere")
-    tell(f"killed: {result.killed_ms} ms, CPU {time.process_time() - began_cpu:.0f} s")
+    result.killed_ms = world.run_until(lambda: world.is_seen_by_all_as(nodes[0], "fail"), 2 * timeout_ms, "a death known everywhere")
+    on_progress(f"killed: {result.killed_ms} ms, CPU {time.process_time() - began_cpu:.0f} s")
     if silent and count >= 9:
         nodes[1].pause()
-        result.silent_ms = world.run_until(lambda: world.all_see(nodes[1], "fail"), 2 * timeout_ms, "silence seen by all")
+        result.silent_ms = world.run_until(lambda: world.is_seen_by_all_as(nodes[1], "fail"), 2 * timeout_ms, "silence seen by all")
     result.wall_s = time.monotonic() - began
     result.run_cpu_s = time.process_time() - began_cpu
-    World.made.remove(world)
+    CheckedWorld.instances.remove(world)
     return result
 
 
-def sent(nodes: Sequence[SimNode]) -> int:
+def count_sent_messages(nodes: Sequence[SimNode]) -> int:
     """How many messages these nodes have sent."""
-    return sum(sum(node.cluster.out.sent.values()) for node in nodes)
+    return sum(sum(node.cluster.outbox.sent.values()) for node in nodes)
 
 
-def _bytes(size: float) -> str:
+def _format_bytes(size: float) -> str:
     return f"{size / 1000:.1f} kB" if size < 1_000_000 else f"{size / 1_000_000:.2f} MB"
 
 
@@ -190,10 +190,10 @@ def main(
         gc.collect()
         one = measure(
             count, timeout_ms=timeout_ms, settles_ms=settles_ms, watched_ms=watched_ms, seed=seed, silent=silent,
-            tell=lambda text: print(text, file=sys.stderr, flush=True),
+            on_progress=lambda text: print(text, file=sys.stderr, flush=True),
         )
         table.add_row(
-            str(count), f"{one.messages:.1f}", _bytes(one.size), f"{one.entries:.1f}", f"{one.cpu_ms:.1f} ms",
+            str(count), f"{one.messages:.1f}", _format_bytes(one.size), f"{one.entries:.1f}", f"{one.cpu_ms:.1f} ms",
             f"{one.tick_ms:.1f} ms", f"{one.killed_ms} ms", f"{one.silent_ms} ms" if one.silent_ms else "",
             f"{one.wall_s:.0f} s, CPU {one.run_cpu_s:.0f} s",
         )

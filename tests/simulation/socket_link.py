@@ -11,25 +11,25 @@ from contextlib import suppress
 from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any
 
-from hashslot.node.net.replication_link import _Protocol
+from hashslot.node.net.replication_link import _PrimaryConnection
 
 if TYPE_CHECKING:
-    from tests.simulation.fault_nodes import StormNode
+    from tests.simulation.fault_nodes import FaultRunNode
 
-WIDTH = 8
+ENTRY_BYTES = 8
 """Bytes of an entry of the log."""
-FULL = 8000
+MAX_BUFFERED_ENTRIES = 8000
 """So many entries at most lie in a socket."""
 
 
-class Stream:
+class SocketReplicationLink:
     """The link between two hosts that are in sync. For the protocol it is the transport, the link and who follows."""
 
     retry_ms = 0
-    is_held = False
+    is_paused = False
 
-    def __init__(self, replica: StormNode, primary: StormNode) -> None:
-        self.replica, self.primary, self.life = replica, primary, primary.life
+    def __init__(self, replica: FaultRunNode, primary: FaultRunNode) -> None:
+        self.replica, self.primary, self.life = replica, primary, primary.incarnation
         self.reads = False
         self.over = False
         self.arrived = len(replica.writes)
@@ -39,24 +39,24 @@ class Stream:
         self._far.setblocking(False)
         clock = replica.world.clock
         link: Any = SimpleNamespace(
-            following=self, loop=SimpleNamespace(call_soon=lambda action: clock.after(0, action)), lost=self._lost,
+            replica_side=self, loop=SimpleNamespace(call_soon=lambda action: clock.call_later(0, action)), on_disconnected=self._lost,
             node=SimpleNamespace(set_time=lambda now_ms: None, config=SimpleNamespace(tcp_keepalive=0)),
         )
-        self._protocol = _Protocol(link)
+        self._protocol = _PrimaryConnection(link)
         self._protocol.connection_made(self)  # type: ignore[arg-type]
 
-    def go_on(self) -> bool:
+    def advance(self) -> bool:
         """What the primary has written since arrives, and is read if there is time. Whether the link is up."""
-        if not self.primary.running or self.primary.life != self.life:
+        if not self.primary.running or self.primary.incarnation != self.life:
             self.end(ConnectionResetError("an acknowledgement could not be sent"))
             return False
         new = self.primary.writes[self.arrived :]
-        if new and self.arrived - len(self.replica.writes) + len(new) < FULL:
-            data = b"".join(value.to_bytes(WIDTH, "little", signed=True) for value in new)
+        if new and self.arrived - len(self.replica.writes) + len(new) < MAX_BUFFERED_ENTRIES:
+            data = b"".join(value.to_bytes(ENTRY_BYTES, "little", signed=True) for value in new)
             with suppress(BlockingIOError):  # It is full before, when they come one by one.
-                self.arrived += self._far.send(data) // WIDTH
+                self.arrived += self._far.send(data) // ENTRY_BYTES
         if self.reads and self.arrived > len(self.replica.writes):
-            self._protocol.data_received(self._near.recv(FULL * WIDTH))
+            self._protocol.data_received(self._near.recv(MAX_BUFFERED_ENTRIES * ENTRY_BYTES))
         return True
 
     def end(self, why: Exception | None) -> None:
@@ -73,11 +73,11 @@ class Stream:
 
     # Who follows --------------------------------------------------------------------------------------------------
 
-    def connected_to(self, *_: Callable[..., object]) -> None:
+    def on_connected(self, *_: Callable[..., object]) -> None:
         pass
 
-    def received(self, data: bytes) -> bool:
-        entries = [int.from_bytes(data[at : at + WIDTH], "little", signed=True) for at in range(0, len(data), WIDTH)]
+    def on_data(self, data: bytes) -> bool:
+        entries = [int.from_bytes(data[at : at + ENTRY_BYTES], "little", signed=True) for at in range(0, len(data), ENTRY_BYTES)]
         self.replica.writes = self.replica.writes + entries
         return False
 

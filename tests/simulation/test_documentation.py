@@ -13,8 +13,8 @@ import pytest
 from click.testing import CliRunner
 
 from hashslot.simulation.cli import simulate
-from hashslot.simulation.scenario import find
-from hashslot.simulation.sweep import runs
+from hashslot.simulation.scenario import load_scenario
+from hashslot.simulation.sweep import run_sweep
 from tests.conventions.test_docs import blocks, shell_lines
 from tests.servers import ROOT
 
@@ -44,6 +44,6 @@ def test_every_plot_has_its_command() -> None:
 def test_the_examples_play(language: str, tmp_path: Path) -> None:
     path = tmp_path / f"mine.{language.removesuffix('thon')}"
     path.write_text(next(blocks(PAGE, language)))
-    scenario = find(path)
-    played = runs(scenario, {"node_timeout": "500ms"}, range(1, 2), 1)
+    scenario = load_scenario(path)
+    played = run_sweep(scenario, {"node_timeout": "500ms"}, range(1, 2), 1)
     assert scenario.question.endswith("?") and played[0].figures["without_owner_ms"] > 500

@@ -10,35 +10,35 @@ from contextlib import nullcontext
 
 import pytest
 
-from hashslot.cluster.slotmap import slots_in
-from tests.simulation.broken_rules import RULES, broken
+from hashslot.cluster.slotmap import bits_to_slots
+from tests.simulation.broken_rules import RULES, break_rule
 from tests.simulation.fault_migrations import SLOTS
 from tests.simulation.fault_nodes import slot_of
-from tests.simulation.fault_run import Storm
+from tests.simulation.fault_run import FaultRun
 from tests.simulation.fault_schedule import run
-from tests.simulation.faults import KINDS, UNFAIR, USUAL
-from tests.simulation.world import World
+from tests.simulation.faults import DEFAULT_KINDS, KINDS, UNREALISTIC_KINDS
+from tests.simulation.world import CheckedWorld
 
 SEEDS = range(8)
-WITHIN = 25
+MAX_RUNS_TO_DETECT = 25
 """In so many storms at most a broken rule is noticed."""
-FIRST = tuple(kind for kind in USUAL if kind not in ("busy", "join", "unread"))
+ORIGINAL_KINDS = tuple(kind for kind in DEFAULT_KINDS if kind not in ("busy", "join", "unread"))
 """The kinds that there were when the seeds below were found."""
 
 
 @pytest.mark.parametrize("seed", SEEDS)
 def test_a_storm_of_everything(seed: int) -> None:
     outcome = run(seed)
-    assert not outcome.error, f"{outcome.error}: {outcome.again}"
+    assert not outcome.error, f"{outcome.error}: {outcome.rerun_command}"
     assert not outcome.counts.lost_late and outcome.counts.acknowledged
 
 
 @pytest.mark.parametrize("kind", KINDS)
 def test_a_storm_of_one_kind(kind: str) -> None:
     outcome = run(500, "3x2", [kind])
-    assert not outcome.error, f"{outcome.error}: {outcome.again}"
+    assert not outcome.error, f"{outcome.error}: {outcome.rerun_command}"
     assert outcome.counts.faults.keys() == {kind}
-    assert kind in UNFAIR or not outcome.counts.lost_late
+    assert kind in UNREALISTIC_KINDS or not outcome.counts.lost_late
     if kind in ("slow", "stranger", "clog", "move", "reshard"):
         assert not outcome.counts.lost, "nothing that was acknowledged is in danger"
 
@@ -47,79 +47,79 @@ def test_a_storm_of_one_kind(kind: str) -> None:
     ("seed", "shape", "kinds"),
     [
         pytest.param(6, "3x2", ("cut",), id="reports-add-up-against-a-primary-that-a-voter-still-answers"),
-        pytest.param(22, "3x3", FIRST, id="a-primary-without-its-disk-is-never-failed"),
-        pytest.param(31, "3x3", FIRST, id="nor-are-its-replicas-told-by-anybody"),
+        pytest.param(22, "3x3", ORIGINAL_KINDS, id="a-primary-without-its-disk-is-never-failed"),
+        pytest.param(31, "3x3", ORIGINAL_KINDS, id="nor-are-its-replicas-told-by-anybody"),
         pytest.param(301, "5x1", ("reshard",), id="a-slot-goes-back-to-a-source-whose-epoch-has-grown"),
-        pytest.param(210_219, "3x2", FIRST, id="who-contests-a-primary-that-is-back-and-serves-waits-for-its-lease-to-end"),
-        pytest.param(310_125, "3x2", FIRST, id="the-successor-of-a-voter-does-not-know-whom-that-has-just-answered"),
+        pytest.param(210_219, "3x2", ORIGINAL_KINDS, id="who-contests-a-primary-that-is-back-and-serves-waits-for-its-lease-to-end"),
+        pytest.param(310_125, "3x2", ORIGINAL_KINDS, id="the-successor-of-a-voter-does-not-know-whom-that-has-just-answered"),
         pytest.param(300, "5x1", ("reshard", "pause"), id="an-update-tells-what-nobody-claims"),
         pytest.param(300, "5x1", ("reshard", "crash"), id="a-slot-that-nobody-claims-has-no-owner-after-a-restart"),
         pytest.param(100, "3x2", ("reshard", "cut"), id="a-successor-goes-on-importing-what-its-former-primary-has"),
         pytest.param(50_002, "3x3", ("reshard", "move"), id="who-has-taken-a-slot-and-grants-it-back-does-not-outbid"),
-        pytest.param(210_244, "3x3", FIRST, id="replicas-that-noted-a-move-give-in-to-a-primary-that-died-before-it-did"),
-        pytest.param(210_071, "5x1", FIRST, id="an-epoch-of-which-only-a-lost-disk-knew-is-taken-again"),
-        pytest.param(500_187, "3x2", USUAL, id="a-replica-comes-along-to-another-shard-with-data-that-is-none-there"),
-        pytest.param(801_004, "3x3", USUAL, id="a-manual-failover-waits-for-the-primarys-stream-after-a-restart"),
-        pytest.param(830_543, "5x1", USUAL, id="word-of-a-claim-that-was-given-up-comes-late"),
-        pytest.param(5131, "3x3", USUAL, id="a-vote-is-about-the-primary-that-the-request-names"),
-        pytest.param(9475, "3x3", USUAL, id="a-storm-ends-while-a-slot-changes-hands"),
-        pytest.param(990_496, "3x3", USUAL, id="a-slot-comes-back-when-its-target-is-replaced-unawares"),
-        pytest.param(970_915, "3x3", USUAL, id="who-may-have-been-replaced-is-given-no-slot"),
-        pytest.param(960_241, "3x3", USUAL, id="a-primary-that-died-before-it-agreed-to-a-failover-may-have-a-lease"),
-        pytest.param(950_533, "3x3", USUAL, id="who-was-replaced-keeps-no-slot-that-only-it-believes-to-have"),
-        pytest.param(940_761, "3x2", USUAL, id="a-slot-that-has-just-come-leaves-again-whatever-becomes-of-the-disk"),
-        pytest.param(930_013, "3x3", USUAL, id="who-may-have-been-replaced-has-no-vote"),
-        pytest.param(921_595, "3x3", USUAL, id="a-slot-that-nobody-owns-can-be-claimed-while-it-is-imported"),
-        pytest.param(900_879, "3x2", USUAL, id="a-source-takes-no-other-slots-while-its-permission-is-open"),
-        pytest.param(901_195, "3x3", USUAL, id="data-from-a-file-is-of-the-shard-in-which-it-was-written"),
-        pytest.param(881_826, "3x2", USUAL, id="old-slots-of-a-primary-are-not-claimed-in-the-epoch-that-its-replica-tells"),
-        pytest.param(860_050, "3x3", USUAL, id="who-has-paused-for-a-replica-has-not-voted-for-it-yet"),
-        pytest.param(851_206, "3x3", USUAL, id="a-primary-leads-another-shard-when-its-replica-hears-of-it"),
-        pytest.param(851_367, "3x2", USUAL, id="who-has-agreed-to-be-replaced-takes-no-epoch"),
-        pytest.param(851_644, "3x3", USUAL, id="nor-does-who-was-stopped-before-a-majority-has-confirmed-it"),
-        pytest.param(851_736, "3x2", USUAL, id="slots-of-a-former-primary-are-not-claimed-in-the-epoch-of-its-new-one"),
-        pytest.param(840_027, "3x2", USUAL, id="who-takes-a-voters-place-is-bound-by-its-votes"),
-        pytest.param(830_734, "3x3", USUAL, id="a-source-is-told-that-its-target-is-a-replica-by-now"),
-        pytest.param(820_302, "3x2", USUAL, id="who-comes-to-a-failed-primary-from-another-shard-is-no-candidate"),
-        pytest.param(810_289, "3x3", USUAL, id="a-reply-that-waited-leaves-when-its-slot-has-moved-and-is-down"),
+        pytest.param(210_244, "3x3", ORIGINAL_KINDS, id="replicas-that-noted-a-move-give-in-to-a-primary-that-died-before-it-did"),
+        pytest.param(210_071, "5x1", ORIGINAL_KINDS, id="an-epoch-of-which-only-a-lost-disk-knew-is-taken-again"),
+        pytest.param(500_187, "3x2", DEFAULT_KINDS, id="a-replica-comes-along-to-another-shard-with-data-that-is-none-there"),
+        pytest.param(801_004, "3x3", DEFAULT_KINDS, id="a-manual-failover-waits-for-the-primarys-stream-after-a-restart"),
+        pytest.param(830_543, "5x1", DEFAULT_KINDS, id="word-of-a-claim-that-was-given-up-comes-late"),
+        pytest.param(5131, "3x3", DEFAULT_KINDS, id="a-vote-is-about-the-primary-that-the-request-names"),
+        pytest.param(9475, "3x3", DEFAULT_KINDS, id="a-storm-ends-while-a-slot-changes-hands"),
+        pytest.param(990_496, "3x3", DEFAULT_KINDS, id="a-slot-comes-back-when-its-target-is-replaced-unawares"),
+        pytest.param(970_915, "3x3", DEFAULT_KINDS, id="who-may-have-been-replaced-is-given-no-slot"),
+        pytest.param(960_241, "3x3", DEFAULT_KINDS, id="a-primary-that-died-before-it-agreed-to-a-failover-may-have-a-lease"),
+        pytest.param(950_533, "3x3", DEFAULT_KINDS, id="who-was-replaced-keeps-no-slot-that-only-it-believes-to-have"),
+        pytest.param(940_761, "3x2", DEFAULT_KINDS, id="a-slot-that-has-just-come-leaves-again-whatever-becomes-of-the-disk"),
+        pytest.param(930_013, "3x3", DEFAULT_KINDS, id="who-may-have-been-replaced-has-no-vote"),
+        pytest.param(921_595, "3x3", DEFAULT_KINDS, id="a-slot-that-nobody-owns-can-be-claimed-while-it-is-imported"),
+        pytest.param(900_879, "3x2", DEFAULT_KINDS, id="a-source-takes-no-other-slots-while-its-permission-is-open"),
+        pytest.param(901_195, "3x3", DEFAULT_KINDS, id="data-from-a-file-is-of-the-shard-in-which-it-was-written"),
+        pytest.param(881_826, "3x2", DEFAULT_KINDS, id="old-slots-of-a-primary-are-not-claimed-in-the-epoch-that-its-replica-tells"),
+        pytest.param(860_050, "3x3", DEFAULT_KINDS, id="who-has-paused-for-a-replica-has-not-voted-for-it-yet"),
+        pytest.param(851_206, "3x3", DEFAULT_KINDS, id="a-primary-leads-another-shard-when-its-replica-hears-of-it"),
+        pytest.param(851_367, "3x2", DEFAULT_KINDS, id="who-has-agreed-to-be-replaced-takes-no-epoch"),
+        pytest.param(851_644, "3x3", DEFAULT_KINDS, id="nor-does-who-was-stopped-before-a-majority-has-confirmed-it"),
+        pytest.param(851_736, "3x2", DEFAULT_KINDS, id="slots-of-a-former-primary-are-not-claimed-in-the-epoch-of-its-new-one"),
+        pytest.param(840_027, "3x2", DEFAULT_KINDS, id="who-takes-a-voters-place-is-bound-by-its-votes"),
+        pytest.param(830_734, "3x3", DEFAULT_KINDS, id="a-source-is-told-that-its-target-is-a-replica-by-now"),
+        pytest.param(820_302, "3x2", DEFAULT_KINDS, id="who-comes-to-a-failed-primary-from-another-shard-is-no-candidate"),
+        pytest.param(810_289, "3x3", DEFAULT_KINDS, id="a-reply-that-waited-leaves-when-its-slot-has-moved-and-is-down"),
     ],
 )
 def test_what_storms_have_found(seed: int, shape: str, kinds: tuple[str, ...]) -> None:
     outcome = run(seed, shape, kinds)
-    assert not outcome.error, f"{outcome.error}: {outcome.again}"
+    assert not outcome.error, f"{outcome.error}: {outcome.rerun_command}"
 
 
 def test_an_old_primary_believes_in_a_successor_that_has_just_come_from_another_shard() -> None:
     """n1 migrates to n2's shard and is elected, cut off from n2: what voters tell n2 of it must be believed."""
     outcome = run(7)
-    assert not outcome.error, f"{outcome.error}: {outcome.again}"
+    assert not outcome.error, f"{outcome.error}: {outcome.rerun_command}"
 
 
 @pytest.mark.parametrize("heard", [True, False], ids=["heard", "unheard"])
 def test_an_epoch_of_a_lost_disk_counts_if_anybody_has_heard_of_it(heard: bool) -> None:
     """The first takes an epoch and loses its disk; that another has its slots under the same is a find, if it could know."""
-    storm = Storm(1)
-    World.made.remove(storm)
-    storm.planned(3, 0)
+    storm = FaultRun(1)
+    CheckedWorld.instances.remove(storm)
+    storm.start_planned_cluster(3, 0)
     first, second, _ = storm.hosts
-    storm.run_until(storm.agreed, 2000)
-    slots = slots_in(first.cluster.slotmap.bits(first.id))
+    storm.run_until(storm.has_converged, 2000)
+    slots = bits_to_slots(first.cluster.slotmap.bits(first.id))
     value = next(value for value in range(len(SLOTS)) if slot_of(value) in slots)
     if not heard:
         storm.network.partition(["n0"], ["n1", "n2"])
     _, epoch, effects = first.cluster.operations.bump_epoch(first.now_ms)
-    first.carry_out(effects)
-    storm.acknowledged(first, value)
+    first.apply_effects(effects)
+    storm.on_write_acknowledged(first, value)
     storm.run(1000)
     assert (second.cluster.current_epoch >= epoch) == heard
     first.kill()
     first.lose_disk()
 
-    second.carry_out(second.cluster.operations.del_slots(slots, second.now_ms))
-    second.carry_out(second.cluster.operations.add_slots(slots, second.now_ms))
+    second.apply_effects(second.cluster.operations.del_slots(slots, second.now_ms))
+    second.apply_effects(second.cluster.operations.add_slots(slots, second.now_ms))
     second.cluster.myself.config_epoch = epoch - 1
     with pytest.raises(AssertionError, match="n1 acknowledges a write") if heard else nullcontext():
-        storm.acknowledged(second, value)
+        storm.on_write_acknowledged(second, value)
     second.cluster.myself.config_epoch = epoch
     with pytest.raises(AssertionError, match=r"n1 and n0 until [0-9]+ ms have owned") if heard else nullcontext():
         storm.check(second)
@@ -132,11 +132,11 @@ def test_a_storm_is_the_same_each_time() -> None:
 
 @pytest.mark.parametrize("name", RULES)
 def test_a_broken_rule_is_noticed(name: str) -> None:
-    with broken(name) as rule:
-        for seed in range(rule.first, rule.first + WITHIN):
+    with break_rule(name) as rule:
+        for seed in range(rule.first_seed, rule.first_seed + MAX_RUNS_TO_DETECT):
             outcome = run(seed, rule.shape, rule.faults)
             if outcome.error:
                 print(f"noticed by seed {seed}: {outcome.error}")
-                assert re.search(rule.notices, outcome.error), outcome.error
+                assert re.search(rule.expected_error, outcome.error), outcome.error
                 return
-    pytest.fail(f"nobody has noticed in {WITHIN} storms that nodes {name}")
+    pytest.fail(f"nobody has noticed in {MAX_RUNS_TO_DETECT} storms that nodes {name}")

@@ -11,52 +11,52 @@ import pytest
 
 from hashslot.cluster import events, write_confirmation
 from hashslot.gossip.messages import MessageType
-from hashslot.node.engine.gate import Guard, Verdict
-from hashslot.simulation.network import Faults
-from hashslot.simulation.nodes import Replies, SimNode
+from hashslot.node.engine.gate import GuardVerdict, LeaseGuard
+from hashslot.simulation.network import NetworkFaults
+from hashslot.simulation.nodes import HeldWriteReplies, SimNode
 from tests.simulation.test_failover import own_slot, replicas_of
-from tests.simulation.world import World
+from tests.simulation.world import CheckedWorld
 
 T = 2000
 BAR_MS = 100
 
 
-class Client:
+class GuardedWriter:
     """Writes numbers to a slot of one node, which may be paused. acked: what was acknowledged, and when.
 
     waited_ms: the longest that a reply waited behind its write. unknown: writes that were done and never answered.
     """
 
-    def __init__(self, world: World, node: SimNode) -> None:
+    def __init__(self, world: CheckedWorld, node: SimNode) -> None:
         self.world, self.node, self.slot = world, node, own_slot(node)
         self.acked: list[tuple[int, int]] = []
         self.refused: list[int] = []
         self.queued: list[int] = []
         self.held: list[int] = []
-        self.replies = Replies(self.answer)
+        self.replies = HeldWriteReplies(self.answer)
         self.unknown: list[int] = []
         self.waited_ms = 0
         self.written: dict[int, int] = {}
-        self.guard = Guard(
+        self.guard = LeaseGuard(
             node.cluster,
             lambda: world.now_ms * 1_000_000,
             node.check_lease,
-            lambda seconds, action: world.clock.after(round(seconds * 1000), action),
+            lambda seconds, action: world.clock.call_later(round(seconds * 1000), action),
         )
-        carry_out = node.carry_out
+        carry_out = node.apply_effects
 
         def and_refresh(effects: Sequence[events.Effect], cause: events.Event | None = None) -> None:
             carry_out(effects, cause)
             self.guard.refresh()
 
-        node.carry_out = and_refresh  # type: ignore[method-assign]
+        node.apply_effects = and_refresh  # type: ignore[method-assign]
 
     def write(self, value: int) -> None:
         if self.node.paused_events is not None:
             self.queued.append(value)
             return
         now_ns, guard = self.world.now_ms * 1_000_000, self.guard
-        if now_ns >= guard.until_ns and guard.ask(self, done=False) is Verdict.WAIT:
+        if now_ns >= guard.lease_end_ns and guard.decide(self, executed=False) is GuardVerdict.WAIT:
             self.held.append(value)
         elif self.node.write(self.slot, value):
             self._reply(value)
@@ -67,13 +67,13 @@ class Client:
         """As a connection at the end of its loop turn (`Server._end_turn`, `Connection.leave`)."""
         now_ns, guard = self.world.now_ms * 1_000_000, self.guard
         self.written[value] = self.world.now_ms
-        if now_ns >= guard.asks_ns:
-            self.node.wrote()
-        verdict = Verdict.GO_ON if now_ns < guard.answers_ns else guard.ask(self.replies, done=True)
-        if verdict is Verdict.WAIT:
+        if now_ns >= guard.report_writes_at_ns:
+            self.node.notify_writes()
+        verdict = GuardVerdict.PROCEED if now_ns < guard.reply_until_ns else guard.decide(self.replies, executed=True)
+        if verdict is GuardVerdict.WAIT:
             self.replies.values.append(value)
         else:
-            self.answer(value, verdict is Verdict.GO_ON)
+            self.answer(value, verdict is GuardVerdict.PROCEED)
 
     def answer(self, value: int, kept: bool) -> None:
         """The reply leaves, or the connection ends."""
@@ -83,15 +83,15 @@ class Client:
         else:
             self.unknown.append(value)
 
-    def released(self, kept: bool) -> None:
+    def on_released(self, kept: bool) -> None:
         held, self.held = self.held, []
         for value in held:
             self.write(value)
 
-    def write_on(self, duration_ms: int, first: int = 1000) -> None:
+    def write_continuously(self, duration_ms: int, first: int = 1000) -> None:
         """A write every 5 ms."""
         for index in range(duration_ms // 5):
-            self.world.clock.after(index * 5, lambda value=first + index: self.write(value))
+            self.world.clock.call_later(index * 5, lambda value=first + index: self.write(value))
 
     def wake(self, *, clients_first: bool) -> None:
         """Let the node go on; what has waited in its sockets comes in some order."""
@@ -107,82 +107,82 @@ class Client:
                 self.write(value)
 
 
-def settled(seed: int, count: int = 6, replicas: int = 1, **settings: object) -> tuple[World, list[SimNode], Client]:
-    world = World(seed, timeout_ms=T)
+def start_cluster_with_writer(seed: int, count: int = 6, replicas: int = 1, **settings: object) -> tuple[CheckedWorld, list[SimNode], GuardedWriter]:
+    world = CheckedWorld(seed, timeout_ms=T)
     world.settings = settings
-    nodes = world.planned(count, replicas)
-    world.run_until(world.agreed, 1000)
+    nodes = world.start_planned_cluster(count, replicas)
+    world.run_until(world.has_converged, 1000)
     world.run(3000)
-    client = Client(world, nodes[0])
+    client = GuardedWriter(world, nodes[0])
     world.run(200)
     return world, nodes, client
 
 
-def lost(client: Client, nodes: list[SimNode]) -> list[int]:
+def find_lost_writes(client: GuardedWriter, nodes: list[SimNode]) -> list[int]:
     """Acknowledged values that the owner of the slot has not."""
-    (owner,) = [node for node in nodes if node.running and node.cluster.served[client.slot]]
+    (owner,) = [node for node in nodes if node.running and node.cluster.served_slots[client.slot]]
     return [value for _, value in client.acked if value not in owner.writes]
 
 
 @pytest.mark.parametrize("seed", range(8))
 def test_a_primary_that_is_cut_off_loses_what_it_acknowledged_in_a_tenth_of_a_second(seed: int) -> None:
-    world, nodes, client = settled(5000 + seed)
+    world, nodes, client = start_cluster_with_writer(5000 + seed)
     primary, others = nodes[0], nodes[1:]
-    client.write_on(6000 + 60 * seed)
+    client.write_continuously(6000 + 60 * seed)
     world.run(60 * seed)
     world.network.partition([primary.name], [node.name for node in others])
     cut_ms = world.now_ms
-    world.run_until(lambda: any(node.cluster.served[client.slot] for node in others), 2 * T)
+    world.run_until(lambda: any(node.cluster.served_slots[client.slot] for node in others), 2 * T)
     taken_ms = world.now_ms - cut_ms
     world.run(6000)
     last_ms = max(at_ms for at_ms, _ in client.acked) - cut_ms
     done_ms = max(client.written.values()) - cut_ms
     print(f"last acknowledged {last_ms} ms after the cut, last done after {done_ms} ms, successor after {taken_ms} ms, "
-          f"{len(lost(client, nodes))} acknowledged and lost")
-    assert last_ms <= write_confirmation.LEAST_MS and len(lost(client, nodes)) <= write_confirmation.LEAST_MS / 5
+          f"{len(find_lost_writes(client, nodes))} acknowledged and lost")
+    assert last_ms <= write_confirmation.MIN_WINDOW_MS and len(find_lost_writes(client, nodes)) <= write_confirmation.MIN_WINDOW_MS / 5
     assert T / 2 <= done_ms <= T + BAR_MS and done_ms <= taken_ms, "never two that take writes"
     assert client.unknown and not client.replies.values, "who waits for a reply learns that there is none"
     assert client.refused and not client.held, "and who comes later that the cluster is down"
     world.network.heal()
-    world.run_until(world.agreed, 4 * T)
+    world.run_until(world.has_converged, 4 * T)
     assert primary.cluster.myself.is_replica
 
 
 def test_nor_does_a_replica_that_is_cut_off_with_it_cover_anything() -> None:
     """While the other one, on the voters' side, is about to take over."""
-    world, nodes, client = settled(5010, count=9, replicas=2)
+    world, nodes, client = start_cluster_with_writer(5010, count=9, replicas=2)
     primary, (companion, _) = nodes[0], replicas_of(nodes, nodes[0])
-    client.write_on(3000)
+    client.write_continuously(3000)
     world.run(1000)
     world.network.partition(
         [primary.name, companion.name], [node.name for node in nodes if node not in (primary, companion)]
     )
     cut_ms = world.now_ms
     world.run(3 * T)
-    assert max(at_ms for at_ms, _ in client.acked) - cut_ms <= write_confirmation.LEAST_MS
-    assert client.unknown and len(lost(client, nodes)) <= write_confirmation.LEAST_MS / 5
+    assert max(at_ms for at_ms, _ in client.acked) - cut_ms <= write_confirmation.MIN_WINDOW_MS
+    assert client.unknown and len(find_lost_writes(client, nodes)) <= write_confirmation.MIN_WINDOW_MS / 5
 
 
 def test_a_partition_that_ends_early_costs_nothing_but_time() -> None:
-    world, nodes, client = settled(5020)
-    client.write_on(3000)
+    world, nodes, client = start_cluster_with_writer(5020)
+    client.write_continuously(3000)
     world.run(500)
     world.network.partition([nodes[0].name], [node.name for node in nodes[1:]])
     world.run(800)
     assert client.replies.values
     world.network.heal()
     world.run(3000)
-    assert len(client.acked) == 600 and not client.unknown and not client.refused and lost(client, nodes) == []
+    assert len(client.acked) == 600 and not client.unknown and not client.refused and find_lost_writes(client, nodes) == []
     assert 600 <= client.waited_ms <= 1200
 
 
 @pytest.mark.parametrize("what", ["nothing", "a stopped replica", "a dead replica", "a replica that lags", "a dead voter"])
 def test_nobody_waits_where_nobody_is_cut_off(what: str) -> None:
     """As long as some of them answer, writers do not feel who asks whom."""
-    world, nodes, client = settled(5030)
-    world.disturb(Faults(delay_ms=(0, 5)))
+    world, nodes, client = start_cluster_with_writer(5030)
+    world.set_network_faults(NetworkFaults(delay_ms=(0, 5)))
     (replica,) = replicas_of(nodes, nodes[0])
-    client.write_on(6000)
+    client.write_continuously(6000)
     world.run(1000)
     if what == "a stopped replica":
         replica.pause()
@@ -201,9 +201,9 @@ def test_nobody_waits_where_nobody_is_cut_off(what: str) -> None:
 def test_in_health_voters_are_not_asked_more_for_writers_sake() -> None:
     pings = []
     for writes in (False, True):
-        world, nodes, client = settled(5040)
+        world, nodes, client = start_cluster_with_writer(5040)
         if writes:
-            client.write_on(5000)
+            client.write_continuously(5000)
         world.run(1000)
         before = dict(nodes[0].cluster.counters.sent)
         world.run(4000)
@@ -213,9 +213,9 @@ def test_in_health_voters_are_not_asked_more_for_writers_sake() -> None:
 
 
 def test_a_long_way_to_everybody_makes_nobody_wait_for_it_again_and_again() -> None:
-    world, _, client = settled(5050)
-    world.disturb(Faults(delay_ms=(100, 120)))
-    client.write_on(5000)
+    world, _, client = start_cluster_with_writer(5050)
+    world.set_network_faults(NetworkFaults(delay_ms=(100, 120)))
+    client.write_continuously(5000)
     world.run(6000)
     waits = sorted(at_ms - client.written[value] for at_ms, value in client.acked)
     assert len(waits) == 1000 and not client.unknown
@@ -225,12 +225,12 @@ def test_a_long_way_to_everybody_makes_nobody_wait_for_it_again_and_again() -> N
 @pytest.mark.parametrize("clients_first", [True, False])
 @pytest.mark.parametrize("seed", range(4))
 def test_a_primary_that_slept_past_its_failover_acknowledges_nothing(seed: int, clients_first: bool) -> None:
-    world, nodes, client = settled(5100 + seed)
+    world, nodes, client = start_cluster_with_writer(5100 + seed)
     primary, (heir,) = nodes[0], replicas_of(nodes, nodes[0])
     client.write(1)
     world.run(500)
     primary.pause()
-    world.run_until(lambda: heir.cluster.served[client.slot] == 1, 3 * T)
+    world.run_until(lambda: heir.cluster.served_slots[client.slot] == 1, 3 * T)
     world.run(100 * seed)
     for value in range(5000):
         client.write(value + 10)
@@ -239,14 +239,14 @@ def test_a_primary_that_slept_past_its_failover_acknowledges_nothing(seed: int, 
     world.run(1000)
     assert [value for _, value in client.acked] == [1] and not client.held and len(client.refused) == 5000
     assert primary.cluster.myself.is_replica
-    assert lost(client, nodes) == []
+    assert find_lost_writes(client, nodes) == []
 
 
 @pytest.mark.parametrize("pause_ms", [300, 1500, 2500, 9000])
 @pytest.mark.parametrize("seed", range(2))
 def test_a_primary_that_slept_and_was_not_replaced_goes_on(seed: int, pause_ms: int) -> None:
     """Its clients wait a few round trips, no more: nobody is told that the cluster is down."""
-    world, nodes, client = settled(5200 + seed, replica_no_failover=True)
+    world, nodes, client = start_cluster_with_writer(5200 + seed, replica_no_failover=True)
     primary = nodes[0]
     primary.pause()
     for value in range(100):
@@ -264,7 +264,7 @@ def test_a_primary_that_slept_and_was_not_replaced_goes_on(seed: int, pause_ms: 
 
 
 def test_who_slept_and_is_alone_afterwards_is_down_after_the_timeout() -> None:
-    world, nodes, client = settled(5300)
+    world, nodes, client = start_cluster_with_writer(5300)
     primary = nodes[0]
     primary.pause()
     world.run(500)
@@ -280,7 +280,7 @@ def test_who_slept_and_is_alone_afterwards_is_down_after_the_timeout() -> None:
 
 def test_sleepers_confirm_each_other() -> None:
     """Two of three primaries slept while the third is gone: they verify with each other, and go on."""
-    world, nodes, client = settled(5400, count=3, replicas=0)
+    world, nodes, client = start_cluster_with_writer(5400, count=3, replicas=0)
     first, second, third = nodes
     third.kill()
     world.run(100)
@@ -291,16 +291,16 @@ def test_sleepers_confirm_each_other() -> None:
     second.resume()
     client.wake(clients_first=True)
     world.run(300)
-    assert first.cluster.lease.verifying_ms == second.cluster.lease.verifying_ms == 0
+    assert first.cluster.lease.revalidating_since_ms == second.cluster.lease.revalidating_since_ms == 0
     assert [value for _, value in client.acked] == [5]
 
 
 @pytest.mark.parametrize(("count", "replicas", "timeout_ms"), [(3, 0, 2000), (6, 1, 500), (6, 1, 15_000), (30, 1, 2000)])
 def test_a_lease_never_comes_near_its_end_in_health(count: int, replicas: int, timeout_ms: int) -> None:
-    world = World(5500 + count, timeout_ms=timeout_ms)
-    nodes = world.planned(count, replicas)
-    world.run_until(world.agreed, 1000)
-    world.disturb(Faults(delay_ms=(0, 20)))
+    world = CheckedWorld(5500 + count, timeout_ms=timeout_ms)
+    nodes = world.start_planned_cluster(count, replicas)
+    world.run_until(world.has_converged, 1000)
+    world.set_network_faults(NetworkFaults(delay_ms=(0, 20)))
     world.run(timeout_ms)
     primaries = [node.cluster for node in nodes if node.cluster.myself.is_primary]
     least_ms = timeout_ms
@@ -316,11 +316,11 @@ def test_a_lease_never_comes_near_its_end_in_health(count: int, replicas: int, t
 
 
 def test_one_primary_needs_no_lease() -> None:
-    world = World(5600, timeout_ms=T)
-    nodes = world.planned(3, 2)
-    world.run_until(world.agreed, 1000)
-    client = Client(world, nodes[0])
+    world = CheckedWorld(5600, timeout_ms=T)
+    nodes = world.start_planned_cluster(3, 2)
+    world.run_until(world.has_converged, 1000)
+    client = GuardedWriter(world, nodes[0])
     world.network.partition([nodes[0].name], [node.name for node in nodes[1:]])
-    client.write_on(3 * T)
+    client.write_continuously(3 * T)
     world.run(3 * T)
     assert not client.refused and nodes[0].cluster.serves_until_ms is None

@@ -15,13 +15,13 @@ from hashslot.cluster.slots import key_slot
 from hashslot.gossip.ids import NodeId
 from hashslot.gossip.messages import SLOT_COUNT
 from hashslot.simulation.cli import simulate
-from hashslot.simulation.keys import keys, lines
-from hashslot.simulation.placement import SCHEMES, Keys, jump
+from hashslot.simulation.keys import load_key_weights, split_key_lines
+from hashslot.simulation.placement import SCHEMES, HashedKeys, jump_hash
 from hashslot.simulation.ready import gossip, hot_key, placement, what_if
-from hashslot.simulation.scripted_cluster import Crowd
-from hashslot.simulation.slot_loads import ask
+from hashslot.simulation.scripted_cluster import ScriptedCluster
+from hashslot.simulation.slot_loads import fetch_slot_loads
 from hashslot.simulation.values import ScenarioError
-from tests.clients.up import Up
+from tests.clients.up import UpProcess
 
 WORDS = ["user:1", "cafe\u0301", "{a}b", "two words"]
 
@@ -31,24 +31,24 @@ WORDS = ["user:1", "cafe\u0301", "{a}b", "two words"]
 def test_keys_come_from_any_file(tmp_path: Path, encoding: str, end: str) -> None:
     path = tmp_path / "keys.txt"
     path.write_bytes((end.join(WORDS) + end + WORDS[0]).encode(encoding))
-    assert keys(str(path), 0, 1) == {word.encode(): 2.0 if word == WORDS[0] else 1.0 for word in WORDS}
+    assert load_key_weights(str(path), 0, 1) == {word.encode(): 2.0 if word == WORDS[0] else 1.0 for word in WORDS}
 
 
 def test_keys_need_not_be_text(tmp_path: Path) -> None:
-    assert list(lines(b"\xff\x00a\n\x80")) == [b"\xff\x00a", b"\x80"]
+    assert list(split_key_lines(b"\xff\x00a\n\x80")) == [b"\xff\x00a", b"\x80"]
     text = "def some():\n    return ['a', b'b', 'a']\ndef last(key, nodes):\n    return nodes[-1]\n"
     (tmp_path / "own.py").write_text(text)
-    assert keys(f"{tmp_path}/own.py:some", 0, 1) == {b"a": 2.0, b"b": 1.0}
+    assert load_key_weights(f"{tmp_path}/own.py:some", 0, 1) == {b"a": 2.0, b"b": 1.0}
     found = placement.scenario(1, keys=lambda: map(str, range(1000)), scheme=f"{tmp_path}/own.py:last", nodes=4)
     assert found == {"largest_over_mean": 4, "moved_by_new_node_percent": 100, "moved_by_lost_node_percent": 0}
     (tmp_path / "empty.txt").write_text("\n \n")
     with pytest.raises(ScenarioError, match="has no keys"):
-        keys(str(tmp_path / "empty.txt"), 0, 1)
+        load_key_weights(str(tmp_path / "empty.txt"), 0, 1)
 
 
 @pytest.mark.parametrize("name", SCHEMES)
 def test_a_scheme_moves_no_more_than_it_must(name: str) -> None:
-    some = Keys([b"k%d" % at for at in range(5000)])
+    some = HashedKeys([b"k%d" % at for at in range(5000)])
     scheme = SCHEMES[name](["a", "b", "c", "d"])
     before = scheme.place(some)
     scheme.add("e")
@@ -63,12 +63,12 @@ def test_a_scheme_moves_no_more_than_it_must(name: str) -> None:
 
 
 def test_jump_hash_is_the_published_one() -> None:
-    assert [jump(key, count) for key, count in ((1, 1), (42, 57), (0xDEAD10CC, 666), (256, 1024))] == [0, 43, 361, 520]
+    assert [jump_hash(key, count) for key, count in ((1, 1), (42, 57), (0xDEAD10CC, 666), (256, 1024))] == [0, 43, 361, 520]
 
 
 def test_slots_are_placed_as_real_nodes_place_them() -> None:
     names = [b"k%d" % at for at in range(100)]
-    owners = SCHEMES["slots"](["a", "b"]).place(Keys(names))
+    owners = SCHEMES["slots"](["a", "b"]).place(HashedKeys(names))
     assert owners == ["a" if key_slot(name) < SLOT_COUNT // 2 else "b" for name in names]
 
 
@@ -90,7 +90,7 @@ def test_client_caching_spares_as_much_as_clients_that_are_drawn() -> None:
 
 
 def test_one_node_in_a_crowd_sends_what_a_whole_cluster_does() -> None:
-    crowd = Crowd(30, timeout_ms=2000)
+    crowd = ScriptedCluster(30, timeout_ms=2000)
     crowd.run(4000)
     crowd.reset()
     crowd.run(8000)
@@ -102,8 +102,8 @@ def test_load_is_evened_by_whole_slots() -> None:
     a, b, new = NodeId("a"), NodeId("b"), NodeId("new")
     costs = [0] * SLOT_COUNT
     costs[0], costs[1], costs[2], costs[9] = 50, 30, 20, 20
-    assert what_if.evened({a: [0, 1, 2], b: [9], new: []}, costs) == [Move(a, new, (0,)), Move(a, b, (2,))]
-    assert what_if.evened({a: [0], b: [1, 2]}, costs) == []
+    assert what_if.plan_even_load({a: [0, 1, 2], b: [9], new: []}, costs) == [Move(a, new, (0,)), Move(a, b, (2,))]
+    assert what_if.plan_even_load({a: [0], b: [1, 2]}, costs) == []
 
 
 def test_the_commands_do_what_is_planned(tmp_path: Path) -> None:
@@ -122,7 +122,7 @@ def test_the_commands_do_what_is_planned(tmp_path: Path) -> None:
 @pytest.mark.real
 def test_a_running_cluster_is_only_asked(tmp_path: Path) -> None:
     saved = tmp_path / "slots.json"
-    with Up(nodes=3) as cluster:
+    with UpProcess(nodes=3) as cluster:
         with cluster.connect() as client:
             slot = key_slot(b"{x}")
             port = cluster.port + slot * 3 // SLOT_COUNT
@@ -132,11 +132,11 @@ def test_a_running_cluster_is_only_asked(tmp_path: Path) -> None:
                 owner.set(f"{{x}}{at}", at)
         of = f"127.0.0.1:{cluster.port}"
         found: dict[str, Any] = what_if.scenario(of=of, plan="as it is", save=str(saved))
-        assert found["busiest_percent"] == 100 and ask(f"redis://{of}").costs["key-count"][slot] == 9
+        assert found["busiest_percent"] == 100 and fetch_slot_loads(f"redis://{of}").costs["key-count"][slot] == 9
         with cluster.connect() as client:
             assert client.execute_command("CLUSTER SLOTS") == before
     assert what_if.scenario(of=str(saved), plan="new node")["slots_moved"] == SLOT_COUNT // 4
     saved.write_text("[]")
-    what_if._loads.cache_clear()
+    what_if._get_slot_loads.cache_clear()
     with pytest.raises(ScenarioError, match="has no slot statistics"):
         what_if.scenario(of=str(saved), plan="as it is")

@@ -14,46 +14,46 @@ import pytest
 from msgspec.structs import replace
 
 from hashslot.cluster import migration
-from hashslot.cluster.machine import Cluster
-from hashslot.cluster.migration import Do, Export, Import, Stage
+from hashslot.cluster.machine import ClusterMachine
+from hashslot.cluster.migration import ExportJob, ImportJob, JobAction, Stage
 from hashslot.gossip.ids import random_id
 from hashslot.simulation.nodes import SimNode
-from tests.simulation.migration_hosts import Mover
-from tests.simulation.world import World
+from tests.simulation.migration_hosts import MigrationHost
+from tests.simulation.world import CheckedWorld
 
 SLOTS = (3, 4, 5, 6)
 RANGES = ((3, 6),)
 SETTLED_MS = 90_000
 
 
-class DictMover(Mover):
+class DictMigrationHost(MigrationHost):
     """One node's data: slot -> key -> value."""
 
-    world: MovingWorld
+    world: MigrationWorld
 
-    def __init__(self, world: MovingWorld, node: SimNode, others: dict[str, Mover]) -> None:
+    def __init__(self, world: MigrationWorld, node: SimNode, others: dict[str, MigrationHost]) -> None:
         super().__init__(world, node, others)
         self.data: dict[int, dict[str, int]] = {slot: {} for slot in SLOTS}
 
     def kill(self) -> None:
         self.node.kill()
-        self.end()
+        self.on_process_exit()
 
     def restart(self, *, empty: bool = False) -> None:
         self.node.start()
         self.resume()
-        own = self.node.cluster.slotmap.bits(self.node.id) | self.undecided
+        own = self.node.cluster.slotmap.bits(self.node.id) | self.undecided_slots
         self.drop([slot for slot in SLOTS if empty or not own >> slot & 1])
 
     def write(self, slot: int, key: str, value: int) -> bool:
         """Whether the write was acknowledged."""
-        if not self.is_up or self.held[slot] or not self.node.cluster.served[slot]:
+        if not self.is_up or self.held[slot] or not self.node.cluster.served_slots[slot]:
             return False
         self.data[slot][key] = value
-        self.feed(slot, {key: value})
+        self.forward_write(slot, {key: value})
         return True
 
-    def keys_of(self, slot: int) -> dict[str, int]:
+    def read_slot(self, slot: int) -> dict[str, int]:
         return dict(self.data[slot])
 
     def put(self, slot: int, keys: dict[str, int]) -> None:
@@ -63,32 +63,32 @@ class DictMover(Mover):
         for slot in slots:
             self.data[slot] = {}
 
-    def before(self, effect: migration.Effect) -> bool:
+    def before_effect(self, effect: migration.Effect) -> bool:
         self.world.before(self, effect)
         return True
 
-    def look(self) -> None:
+    def refresh_owners(self) -> None:
         lost, self.node.lost_slots = self.node.lost_slots, set()
         self.drop([slot for slot in lost if slot in self.data])
-        super().look()
+        super().refresh_owners()
 
 
-class MovingWorld(World):
+class MigrationWorld(CheckedWorld):
     """Three primaries; slots move from the one that has them to another, while a client writes to them."""
 
-    def __init__(self, seed: int, kind: type[DictMover] = DictMover) -> None:
+    def __init__(self, seed: int, kind: type[DictMigrationHost] = DictMigrationHost) -> None:
         super().__init__(seed)
-        self.movers: dict[str, DictMover] = {}
+        self.movers: dict[str, DictMigrationHost] = {}
         self.steps = 0
-        self.at_step: tuple[int, Callable[[DictMover], None]] | None = None
-        self.on_effect: tuple[Do, Callable[[DictMover], None]] | None = None
+        self.at_step: tuple[int, Callable[[DictMigrationHost], None]] | None = None
+        self.on_effect: tuple[JobAction, Callable[[DictMigrationHost], None]] | None = None
         self.acknowledged: dict[tuple[int, str], int] = {}
         self.written = 0
-        nodes = self.planned(3, 0)
-        others: dict[str, Mover] = {}
+        nodes = self.start_planned_cluster(3, 0)
+        others: dict[str, MigrationHost] = {}
         self.movers = {node.name: kind(self, node, others) for node in nodes}
-        self.run_until(self.agreed, 30_000)
-        owner = nodes[0].cluster.owner(SLOTS[0])
+        self.run_until(self.has_converged, 30_000)
+        owner = nodes[0].cluster.slot_owner(SLOTS[0])
         assert owner is not None
         self.source = next(mover for mover in self.movers.values() if mover.node.id == owner.id)
         self.target = next(mover for mover in self.movers.values() if mover is not self.source)
@@ -98,7 +98,7 @@ class MovingWorld(World):
     def check(self, node: SimNode) -> None:
         super().check(node)
         if mover := self.movers.get(node.name):
-            mover.look()
+            mover.refresh_owners()
 
     def _writing(self) -> None:
         slot, key = self.random.choice(SLOTS), f"k{self.random.randrange(20)}"
@@ -107,30 +107,30 @@ class MovingWorld(World):
             if mover.write(slot, key, self.written):
                 self.acknowledged[slot, key] = self.written
                 break
-        self.clock.after(3, self._writing)
+        self.clock.call_later(3, self._writing)
 
     def _ticking(self) -> None:
         for mover in self.movers.values():
             if mover.is_up:
                 mover.tick()
-        self.clock.after(100, self._ticking)
+        self.clock.call_later(100, self._ticking)
 
-    def before(self, mover: DictMover, effect: migration.Effect) -> None:
+    def before(self, mover: DictMigrationHost, effect: migration.Effect) -> None:
         """An effect is about to be carried out: maybe that is when something happens."""
-        if isinstance(effect, migration.Log):
+        if isinstance(effect, migration.JobLog):
             return
         self.steps += 1
         if self.on_effect is not None and effect is self.on_effect[0]:
             strike, self.on_effect = self.on_effect[1], None
-            self.clock.after(0, lambda: strike(mover))
+            self.clock.call_later(0, lambda: strike(mover))
         if self.at_step is not None and self.steps == self.at_step[0]:
             self.at_step[1](mover)
 
-    def move(self, source: DictMover, target: DictMover) -> None:
+    def move(self, source: DictMigrationHost, target: DictMigrationHost) -> None:
         """Order it."""
-        source.begin(target, RANGES, random_id(self.random))
+        source.start_export(target, RANGES, random_id(self.random))
 
-    def settle(self) -> DictMover:
+    def settle(self) -> DictMigrationHost:
         """Heal everything and wait; the one owner of the slots, who has all that was acknowledged."""
         self.network.heal()
         for mover in self.movers.values():
@@ -138,12 +138,12 @@ class MovingWorld(World):
                 mover.restart()
             elif mover.node.paused_events is not None:
                 mover.node.resume()
-        self.run_until(lambda: self.agreed() and not any(
+        self.run_until(lambda: self.has_converged() and not any(
             job.in_progress for mover in self.movers.values() for job in mover.jobs
         ), SETTLED_MS, "agreement, and the end of all jobs")
         owners = [
             mover for mover in self.movers.values()
-            if all(mover.node.cluster.owner(slot) is mover.node.cluster.myself for slot in SLOTS)
+            if all(mover.node.cluster.slot_owner(slot) is mover.node.cluster.myself for slot in SLOTS)
         ]
         assert len(owners) == 1, f"owners: {[mover.node.name for mover in owners]}, {self}"
         (owner,) = owners
@@ -159,7 +159,7 @@ class MovingWorld(World):
 
 
 def undisturbed_steps() -> int:
-    world = MovingWorld(1)
+    world = MigrationWorld(1)
     world.move(world.source, world.target)
     assert world.settle() is world.target
     return world.steps
@@ -170,7 +170,7 @@ STEPS = undisturbed_steps()
 
 @pytest.mark.parametrize("seed", range(5))
 def test_slots_move_with_every_write(seed: int) -> None:
-    world = MovingWorld(seed)
+    world = MigrationWorld(seed)
     world.run(300)
     world.move(world.source, world.target)
     before = world.written
@@ -179,23 +179,23 @@ def test_slots_move_with_every_write(seed: int) -> None:
     assert [job.stage for job in world.source.jobs + world.target.jobs] == [Stage.SUCCESS, Stage.SUCCESS]
 
 
-def disturb(world: MovingWorld, random: Random, what: str, victim: DictMover) -> None:
+def disturb(world: MigrationWorld, random: Random, what: str, victim: DictMigrationHost) -> None:
     """Do something to one side, undone after a while that the seed says."""
     while_ms = random.choice([50, 400, 900, 1500, 2500, 7000, 20_000])
     other = world.source if victim is world.target else world.target
     third = next(mover for mover in world.movers.values() if mover not in (victim, other))
     if what == "kill":
         victim.kill()
-        world.clock.after(while_ms, lambda: victim.restart() if not victim.node.running else None)
+        world.clock.call_later(while_ms, lambda: victim.restart() if not victim.node.running else None)
     elif what == "stop":
         victim.node.pause()
-        world.clock.after(while_ms, lambda: victim.node.resume() if victim.node.paused_events is not None else None)
+        world.clock.call_later(while_ms, lambda: victim.node.resume() if victim.node.paused_events is not None else None)
     elif what == "cut":
-        world.network.cut.add(frozenset((victim.node.name, other.node.name)))
-        world.clock.after(while_ms, world.network.heal)
+        world.network.partitioned_pairs.add(frozenset((victim.node.name, other.node.name)))
+        world.clock.call_later(while_ms, world.network.heal)
     else:
         world.network.partition([victim.node.name], [other.node.name, third.node.name])
-        world.clock.after(while_ms, world.network.heal)
+        world.clock.call_later(while_ms, world.network.heal)
 
 
 @pytest.mark.parametrize("what", ["kill", "stop", "cut", "isolate"])
@@ -203,26 +203,26 @@ def disturb(world: MovingWorld, random: Random, what: str, victim: DictMover) ->
 def test_anything_may_happen_at_any_step(what: str, side: str) -> None:
     for step in range(1, STEPS + 1):
         seed = step * 7 + len(what)
-        world = MovingWorld(seed)
+        world = MigrationWorld(seed)
         random = Random(seed)
         victim = world.source if side == "source" else world.target
         world.at_step = (step, lambda mover, w=world, r=random, v=victim: disturb(w, r, what, v))
         world.move(world.source, world.target)
         world.run(random.choice([300, 3000, 9000]))
         world.settle()
-        del World.made[:-1]
+        del CheckedWorld.instances[:-1]
 
 
 @pytest.mark.parametrize("seed", range(12))
 def test_again_and_again_until_it_has_moved(seed: int) -> None:
     """Kills, stops and cuts at any time, slow messages, and somebody who orders the same again and again, to and fro."""
-    world = MovingWorld(seed)
+    world = MigrationWorld(seed)
     random = Random(seed)
     world.network.faults.delay_ms = (0, random.choice([3, 60, 400]))
     for _ in range(4):
         movers = [world.source, world.target]
         for mover, other in (movers, movers[::-1]):
-            owns = mover.node.running and mover.node.paused_events is None and mover.node.cluster.served[SLOTS[0]]
+            owns = mover.node.running and mover.node.paused_events is None and mover.node.cluster.served_slots[SLOTS[0]]
             if owns and not any(job.in_progress for job in mover.jobs):
                 world.move(mover, other)
         world.run(random.randrange(50, 900))
@@ -231,18 +231,18 @@ def test_again_and_again_until_it_has_moved(seed: int) -> None:
     world.settle()
 
 
-def killed_behind_its_permission(seed: int) -> None:
+def kill_source_after_grant(seed: int) -> None:
     """The source dies right behind its permission, the target is cut off as it takes over; the source comes back first."""
-    world = MovingWorld(seed)
+    world = MigrationWorld(seed)
 
-    def strike(mover: DictMover) -> None:
+    def strike(mover: DictMigrationHost) -> None:
         world.network.partition([world.target.node.name], [
             node.name for node in world.nodes if node is not world.target.node
         ])
         world.source.kill()
-        world.clock.after(500, world.source.restart)
+        world.clock.call_later(500, world.source.restart)
 
-    world.on_effect = (Do.TAKE, strike)
+    world.on_effect = (JobAction.TAKE_SLOTS, strike)
     world.move(world.source, world.target)
     world.run(12_000)
     world.settle()
@@ -251,17 +251,17 @@ def killed_behind_its_permission(seed: int) -> None:
 @pytest.mark.parametrize("seed", range(6))
 def test_a_target_that_comes_back_empty_does_not_claim_what_nobody_has_noticed(seed: int) -> None:
     """Found by a kill between its claim's way to the disk and to the others: a fast restart came before its failure."""
-    world = MovingWorld(seed)
+    world = MigrationWorld(seed)
 
-    def strike(mover: DictMover) -> None:
+    def strike(mover: DictMigrationHost) -> None:
         world.network.partition([world.target.node.name], [
             node.name for node in world.nodes if node is not world.target.node
         ])
         world.target.kill()
         world.network.heal()
-        world.clock.after(100 + 300 * seed, lambda: world.target.restart(empty=True))
+        world.clock.call_later(100 + 300 * seed, lambda: world.target.restart(empty=True))
 
-    world.on_effect = (Do.TAKE, strike)
+    world.on_effect = (JobAction.TAKE_SLOTS, strike)
     world.move(world.source, world.target)
     world.run(6000)
     assert world.settle() is world.source
@@ -269,42 +269,42 @@ def test_a_target_that_comes_back_empty_does_not_claim_what_nobody_has_noticed(s
 
 @pytest.mark.parametrize("seed", range(3))
 def test_a_source_remembers_what_it_has_granted(seed: int) -> None:
-    killed_behind_its_permission(seed)
+    kill_source_after_grant(seed)
 
 
 def test_the_simulation_sees_a_source_that_forgets_it(monkeypatch: pytest.MonkeyPatch) -> None:
-    saved_state = Cluster.saved_state
-    monkeypatch.setattr(Cluster, "saved_state", lambda cluster: replace(saved_state(cluster), grants=()))
+    saved_state = ClusterMachine.saved_state
+    monkeypatch.setattr(ClusterMachine, "saved_state", lambda cluster: replace(saved_state(cluster), grants=()))
     with pytest.raises(AssertionError, match="acknowledged writes are not at"):
-        killed_behind_its_permission(0)
+        kill_source_after_grant(0)
 
 
 # A broken rule must be caught ----------------------------------------------------------------------------------------
 
 
-class HastyExport(Export):
+class HastyExport(ExportJob):
     """Lets writes in again when its time is over, as Valkey does, whatever may have become of the target."""
 
     def _tick(self, now_ms: int) -> None:
         if self.stage is Stage.FAILOVER_GRANTED and now_ms - self.updated_ms > 300:
-            self._give_up(Stage.FAILED, "time is over", now_ms)
+            self._abort(Stage.FAILED, "time is over", now_ms)
         else:
             super()._tick(now_ms)
 
 
-class SlowImport(Import):
+class SlowImport(ImportJob):
     """Takes over however late the permission comes."""
 
-    def _hear(self, word: migration.Word, now_ms: int) -> None:
+    def _on_peer_message(self, word: migration.SyncSlotsMessage, now_ms: int) -> None:
         self._requested_ms = now_ms
-        super()._hear(word, now_ms)
+        super()._on_peer_message(word, now_ms)
 
     def _tick(self, now_ms: int) -> None:
         self._requested_ms = now_ms
         super()._tick(now_ms)
 
 
-class Hasty(DictMover):
+class HastyMigrationHost(DictMigrationHost):
     export_kind = HastyExport
     import_kind = SlowImport
 
@@ -312,7 +312,7 @@ class Hasty(DictMover):
 def test_the_simulation_sees_a_source_that_does_not_wait() -> None:
     caught = 0
     for step in range(1, STEPS + 1):
-        world = MovingWorld(step, Hasty)
+        world = MigrationWorld(step, HastyMigrationHost)
         world.at_step = (step, lambda mover, w=world: disturb(w, Random(0), "isolate", w.target))
         world.move(world.source, world.target)
         world.run(10_000)

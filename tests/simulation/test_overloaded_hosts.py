@@ -5,35 +5,35 @@ from __future__ import annotations
 import pytest
 
 from hashslot.simulation.nodes import SimNode
-from tests.simulation.world import World
+from tests.simulation.world import CheckedWorld
 
 T = 3000
 RUNS_MS, STANDS_MS = 400, 1700
 
 
-def in_bursts(world: World, host: SimNode, *, runs_ms: int = RUNS_MS, stands_ms: int = STANDS_MS) -> None:
+def run_in_bursts(world: CheckedWorld, host: SimNode, *, runs_ms: int = RUNS_MS, stands_ms: int = STANDS_MS) -> None:
     """From now on this host runs only now and then; what comes in between waits in its sockets."""
     if host.running:
         host.pause()
-        world.clock.after(stands_ms, lambda: go_on(world, host, runs_ms, stands_ms))
+        world.clock.call_later(stands_ms, lambda: resume_for_one_burst(world, host, runs_ms, stands_ms))
 
 
-def go_on(world: World, host: SimNode, runs_ms: int, stands_ms: int) -> None:
+def resume_for_one_burst(world: CheckedWorld, host: SimNode, runs_ms: int, stands_ms: int) -> None:
     if host.running:
         host.resume()
-        world.clock.after(runs_ms, lambda: in_bursts(world, host, runs_ms=runs_ms, stands_ms=stands_ms))
+        world.clock.call_later(runs_ms, lambda: run_in_bursts(world, host, runs_ms=runs_ms, stands_ms=stands_ms))
 
 
 @pytest.mark.parametrize("who", ["voters", "replica", "everybody"])
 @pytest.mark.parametrize("seed", range(4))
 def test_a_dead_primary_is_replaced_by_processes_that_run_one_tick_in_five(who: str, seed: int) -> None:
-    world = World(seed, timeout_ms=T)
-    nodes = world.planned(6, 1)
-    world.run_until(world.agreed, 1000)
+    world = CheckedWorld(seed, timeout_ms=T)
+    nodes = world.start_planned_cluster(6, 1)
+    world.run_until(world.has_converged, 1000)
     world.run(3000)
     victim = next(node for node in nodes if node.cluster.myself.is_primary)
     heir = next(node for node in nodes if node.following[0] == victim.id)
-    assert victim.write(victim.cluster.slotmap.slots_of(victim.id)[0][0], 1)
+    assert victim.write(victim.cluster.slotmap.ranges_of(victim.id)[0][0], 1)
     world.run(500)
     slow = {
         "replica": [heir],
@@ -42,7 +42,7 @@ def test_a_dead_primary_is_replaced_by_processes_that_run_one_tick_in_five(who: 
     }[who]
     victim.kill()
     for node in slow:
-        world.clock.after(world.random.randrange(RUNS_MS + STANDS_MS), lambda node=node: in_bursts(world, node))
+        world.clock.call_later(world.random.randrange(RUNS_MS + STANDS_MS), lambda node=node: run_in_bursts(world, node))
     took_ms = world.run_until(lambda: heir.cluster.myself.is_primary, 5 * T, "a successor")
     print(who, seed, took_ms, heir.cluster.current_epoch)
     assert heir.writes == [1]

@@ -6,21 +6,21 @@ from __future__ import annotations
 import pytest
 
 from hashslot.simulation.nodes import SimNode
-from tests.simulation.world import World
+from tests.simulation.world import CheckedWorld
 
 T = 2000
 MANY = 500
 
 
 def slot_of(node: SimNode) -> int:
-    return node.cluster.slotmap.slots_of(node.id)[0][0]
+    return node.cluster.slotmap.ranges_of(node.id)[0][0]
 
 
-def shards(seed: int) -> tuple[World, dict[str, SimNode]]:
+def start_two_shards(seed: int) -> tuple[CheckedWorld, dict[str, SimNode]]:
     """Primaries A and C with replicas a and c; C's stream is the longer one."""
-    world = World(seed, timeout_ms=T)
-    nodes = world.planned(6, 1)
-    world.run_until(world.agreed, 1000)
+    world = CheckedWorld(seed, timeout_ms=T)
+    nodes = world.start_planned_cluster(6, 1)
+    world.run_until(world.has_converged, 1000)
     world.run(3000)
     named = dict(zip("ABCabc", nodes, strict=True))
     heads = {node.id: name for name, node in named.items() if name.isupper()}
@@ -35,12 +35,12 @@ def shards(seed: int) -> tuple[World, dict[str, SimNode]]:
 @pytest.mark.parametrize("seed", range(3))
 def test_a_node_that_has_just_joined_a_shard_does_not_win_it(seed: int, kind: str) -> None:
     """It is still being given the data when the primary dies. Redis's nodes go on telling how much they had before."""
-    world, named = shards(seed)
+    world, named = start_two_shards(seed)
     primary, replica, guest = named["A"], named["a"], named["c"]
-    guest.sync_ms = 60_000
-    guest.carry_out(guest.cluster.operations.replicate(primary.id, True, world.now_ms))
+    guest.full_sync_ms = 60_000
+    guest.apply_effects(guest.cluster.operations.replicate(primary.id, True, world.now_ms))
     if kind != "ours":
-        guest.cluster.is_foreign, guest.cluster.shared_to = False, None
+        guest.cluster.has_foreign_data, guest.cluster.shared_history_end = False, None
     world.run(T // 2)
     assert primary.write(slot_of(primary), 10)
     world.run(200)
@@ -51,44 +51,44 @@ def test_a_node_that_has_just_joined_a_shard_does_not_win_it(seed: int, kind: st
 
 
 def test_a_replica_that_its_primary_takes_along_to_another_shard_does_not_win_that() -> None:
-    world, named = shards(7)
+    world, named = start_two_shards(7)
     primary, replica, mover, taken = named["A"], named["a"], named["C"], named["c"]
-    slots = [slot for first, last in mover.cluster.slotmap.slots_of(mover.id) for slot in range(first, last + 1)]
+    slots = [slot for first, last in mover.cluster.slotmap.ranges_of(mover.id) for slot in range(first, last + 1)]
     for node in named.values():
-        node.sync_ms = 60_000
-    mover.carry_out(mover.cluster.operations.del_slots(slots, world.now_ms))
-    mover.carry_out(mover.cluster.operations.replicate(primary.id, False, world.now_ms))
+        node.full_sync_ms = 60_000
+    mover.apply_effects(mover.cluster.operations.del_slots(slots, world.now_ms))
+    mover.apply_effects(mover.cluster.operations.replicate(primary.id, False, world.now_ms))
     world.run_until(lambda: taken.following[0] == primary.id, 2 * T, "the replica goes along")
     world.run(500)
-    assert taken.cluster.told_offset == 0 and taken.writes
+    assert taken.cluster.advertised_offset == 0 and taken.writes
     assert {one.offset for one in replica.cluster.members.values() if one.id in (mover.id, taken.id)} == {0}
-    assert taken.cluster.is_foreign
+    assert taken.cluster.has_foreign_data
 
 
 def test_such_a_node_does_not_stand_alone_either_and_a_restart_does_not_make_it_forget() -> None:
-    world, named = shards(9)
+    world, named = start_two_shards(9)
     primary, replica, guest = named["A"], named["a"], named["c"]
-    guest.sync_ms, guest.durable = 60_000, True
-    guest.carry_out(guest.cluster.operations.replicate(primary.id, True, world.now_ms))
+    guest.full_sync_ms, guest.durable = 60_000, True
+    guest.apply_effects(guest.cluster.operations.replicate(primary.id, True, world.now_ms))
     world.run(T // 2)
     guest.kill()
-    guest.file_shard = named["C"].cluster.shard  # The file is from before.
+    guest.file_shard = named["C"].cluster.shard_name  # The file is from before.
     guest.start()
     world.run(T // 2)
     replica.kill()
     primary.kill()
     world.run(8 * T)
-    assert guest.cluster.myself.is_replica and guest.cluster.told_offset == 0
+    assert guest.cluster.myself.is_replica and guest.cluster.advertised_offset == 0
     replica.durable = True
     primary.start()
-    world.run_until(world.agreed, 8 * T)
+    world.run_until(world.has_converged, 8 * T)
 
 
 def test_what_a_former_primary_wrote_alone_counts_for_nothing() -> None:
     """It was cut off and went on; its successor dies before they are one again. The other replica has what lasted."""
-    world = World(4, timeout_ms=T)
-    nodes = world.planned(9, 2)
-    world.run_until(world.agreed, 1000)
+    world = CheckedWorld(4, timeout_ms=T)
+    nodes = world.start_planned_cluster(9, 2)
+    world.run_until(world.has_converged, 1000)
     world.run(3000)
     former = next(node for node in nodes if node.cluster.myself.is_primary)
     heirs = [node for node in nodes if node.following[0] == former.id]
@@ -102,7 +102,7 @@ def test_what_a_former_primary_wrote_alone_counts_for_nothing() -> None:
     world.run(500)
     assert successor.write(slot, 2)
     world.run(500)
-    former.sync_ms = 60_000
+    former.full_sync_ms = 60_000
     world.network.heal()
     world.run_until(lambda: former.following[0] == successor.id, 2 * T)
     successor.kill()

@@ -13,13 +13,13 @@ from xml.etree import ElementTree
 import pytest
 from click.testing import CliRunner, Result
 
-from hashslot.simulation.charts import Line, bar_chart, line_chart
+from hashslot.simulation.charts import ChartLine, draw_bar_chart, draw_line_chart
 from hashslot.simulation.cli import simulate
-from hashslot.simulation.cluster import Cluster
+from hashslot.simulation.cluster import SimulatedCluster
 from hashslot.simulation.report import Report
-from hashslot.simulation.scenario import READY, Scenario, find
-from hashslot.simulation.sweep import runs
-from hashslot.simulation.values import ScenarioError, milliseconds, value_of
+from hashslot.simulation.scenario import READY, Scenario, load_scenario
+from hashslot.simulation.sweep import run_sweep
+from hashslot.simulation.values import ScenarioError, parse_duration_ms, parse_value
 from tests.servers import ROOT
 
 TOML = """
@@ -47,12 +47,12 @@ def scenario(cluster, pause=0, nodes=9, node_timeout=500):
 '''
 
 
-def played(what: Any, *, seeds: int = 1, jobs: int = 1, **given: Any) -> Report:
-    found: Scenario = find(what)
-    return Report(found, runs(found, given, range(1, 1 + seeds), jobs))
+def run_report(what: Any, *, seeds: int = 1, jobs: int = 1, **given: Any) -> Report:
+    found: Scenario = load_scenario(what)
+    return Report(found, run_sweep(found, given, range(1, 1 + seeds), jobs))
 
 
-def typed(*words: str | Path) -> Result:
+def invoke_cli(*words: str | Path) -> Result:
     return CliRunner().invoke(simulate, [str(word) for word in words])
 
 
@@ -67,21 +67,21 @@ def typed(*words: str | Path) -> Result:
     ],
 )
 def test_values_have_units(text: Any, value: Any) -> None:
-    assert value_of(text) == value
+    assert parse_value(text) == value
 
 
 def test_a_time_is_a_time() -> None:
-    assert milliseconds("2s") == 2000
+    assert parse_duration_ms("2s") == 2000
     for wrong in ("soon", "-1s"):
         with pytest.raises(ScenarioError, match="write 500ms, 2s or 1min"):
-            milliseconds(wrong)
+            parse_duration_ms(wrong)
 
 
 # What comes out -------------------------------------------------------------------------------------------------------
 
 
 def test_a_dead_primary_is_replaced_soon_after_the_node_timeout() -> None:
-    report = played("failover", node_timeout=["500ms", "2s"], seeds=3)
+    report = run_report("failover", node_timeout=["500ms", "2s"], seeds=3)
     for run in report.runs:
         timeout_ms = run.parameters["node_timeout"]
         assert timeout_ms <= run.figures["without_owner_ms"] <= timeout_ms + 200
@@ -89,32 +89,32 @@ def test_a_dead_primary_is_replaced_soon_after_the_node_timeout() -> None:
 
 
 def test_wait_keeps_what_a_primary_that_is_cut_off_acknowledges() -> None:
-    report = played("lost-writes", fault=["kill", "cut"], node_timeout="1s")
+    report = run_report("lost-writes", fault=["kill", "cut"], node_timeout="1s")
     lost = {(run.parameters["fault"], run.parameters["wait"]): run.figures["lost"] for run in report.runs}
     assert lost["cut", 0] > 0
     assert not lost["kill", 0] and not lost["kill", 1] and not lost["cut", 1]
 
 
 def test_without_a_replica_everything_is_lost() -> None:
-    (run,) = played(lambda cluster: (cluster.run("1s"), cluster.kill("p1"), cluster.run("1s"), None)[3], replicas=0).runs
+    (run,) = run_report(lambda cluster: (cluster.run("1s"), cluster.kill("p1"), cluster.run("1s"), None)[3], replicas=0).runs
     assert run.figures["lost"] > 20
 
 
 def test_nodes_wait_for_their_disks() -> None:
-    gaps = [run.figures["without_owner_ms"] for run in played("failover", disk=[0, "50ms"], node_timeout="1s").runs]
+    gaps = [run.figures["without_owner_ms"] for run in run_report("failover", disk=[0, "50ms"], node_timeout="1s").runs]
     assert gaps[0] + 100 <= gaps[1] <= gaps[0] + 500, "what is suspected, decided and voted for is saved first"
 
 
 def test_functions_have_names_in_what_is_written() -> None:
-    report = played("placement", keys=lambda: ["a", "b"], scheme="slots", nodes=2)
+    report = run_report("placement", keys=lambda: ["a", "b"], scheme="slots", nodes=2)
     assert "<lambda>" in report.csv() and "0x" not in report.json_lines()
 
 
 def test_lost_packets_delay_what_tcp_sends_again() -> None:
     def messages(loss: float) -> int:
-        cluster = Cluster(3, nodes=3, replicas=0, loss=loss, writes=0)
+        cluster = SimulatedCluster(3, nodes=3, replicas=0, loss=loss, writes=0)
         cluster.run("5s")
-        return cluster.network.carried
+        return cluster.network.messages_sent
 
     assert messages(0.0) != messages(0.2)
 
@@ -133,7 +133,7 @@ def test_the_same_seed_gives_the_same_bytes(tmp_path: Path) -> None:
 
 
 def test_one_run_tells_its_story(tmp_path: Path) -> None:
-    result = typed("failover", "node-timeout=500ms", "-o", tmp_path / "a.svg", "-o", tmp_path / "a.jsonl")
+    result = invoke_cli("failover", "node-timeout=500ms", "-o", tmp_path / "a.svg", "-o", tmp_path / "a.jsonl")
     assert result.exit_code == 0, result.output
     assert "p1   is killed" in result.output and "seed 1" in result.output and "won" in result.output
     picture = ElementTree.fromstring((tmp_path / "a.svg").read_text())
@@ -143,8 +143,8 @@ def test_one_run_tells_its_story(tmp_path: Path) -> None:
 
 def test_charts_hold_any_text() -> None:
     for chart in (
-        line_chart("a <b> & \x1b[1m", "x", "y", [Line("<&>", [(1, 1, 2, 3), (1000, 5, 5, 5)])]),
-        bar_chart("0", "", "y", ["<"], {"a": [0.0], "b": [0.0]}),
+        draw_line_chart("a <b> & \x1b[1m", "x", "y", [ChartLine("<&>", [(1, 1, 2, 3), (1000, 5, 5, 5)])]),
+        draw_bar_chart("0", "", "y", ["<"], {"a": [0.0], "b": [0.0]}),
     ):
         assert ElementTree.fromstring(chart).tag.endswith("svg") and "\x1b" not in chart
 
@@ -156,7 +156,7 @@ def test_charts_hold_any_text() -> None:
 def test_a_toml_file(tmp_path: Path, change: Callable[[str], str]) -> None:
     path = tmp_path / "mine.toml"
     path.write_text(change(TOML), encoding="utf-8", newline="")
-    report = played(path)
+    report = run_report(path)
     assert report.scenario.question == "What does a paused primary cost?" and report.swept == ["node_timeout"]
     assert [500 < run.figures["without_owner_ms"] < 1500 for run in report.runs] == [True, True]
 
@@ -169,12 +169,12 @@ def test_all_that_can_go_wrong_does_and_ends(tmp_path: Path) -> None:
     ]
     told = "\n".join(f"[[faults]]\nat = '{at + 1}500ms'\n{fault}" for at, fault in enumerate(faults))
     path.write_text(f"node-timeout = '500ms'\nlasts = '14s'\n{told}")
-    report = played(path)
+    report = run_report(path)
     assert report.scenario.question == "What happens in all.toml?" and report.runs[0].figures["lost"] <= 1
-    tale = report.runs[0].tale
+    tale = report.runs[0].timeline
     assert tale is not None and tale.lanes["p2"][-1][1] == "replica", "r2 has taken over"
     assert not {"down", "stands still", "serves nobody"} & {lane[-1][1] for lane in tale.lanes.values()}
-    says = {(one.host, one.text) for one in tale.moments}
+    says = {(one.host, one.text) for one in tale.events}
     assert {
         ("p1", "is slower by 300 ms"), ("p1", "is as fast as before"), ("", "5.0% of the messages are lost"),
         ("r2", "is told to take over"), ("p3", "has no power"), ("p3", "is started"), ("r1", "is connected again"),
@@ -185,12 +185,12 @@ def test_all_that_can_go_wrong_does_and_ends(tmp_path: Path) -> None:
 def test_a_python_file_and_a_function(tmp_path: Path) -> None:
     path = tmp_path / "mine.py"
     path.write_text(PYTHON)
-    report = played(path, pause=["0", "100ms"], jobs=2, seeds=2)
+    report = run_report(path, pause=["0", "100ms"], jobs=2, seeds=2)
     assert report.scenario.question.endswith("after a pause?") and len(report.rows()) == 4
     assert all(row["nodes"] == 9 and row["epoch"] > 4 for row in report.rows())
     names: dict[str, Any] = {}
     exec(PYTHON, names)
-    assert played(names["scenario"]).rows()[0] == report.rows()[0]
+    assert run_report(names["scenario"]).rows()[0] == report.rows()[0]
 
 
 @pytest.mark.parametrize(
@@ -218,7 +218,7 @@ def test_a_python_file_and_a_function(tmp_path: Path) -> None:
     ],
 )
 def test_what_is_wrong_is_said(words: list[str], says: str) -> None:
-    result = typed(*words)
+    result = invoke_cli(*words)
     assert result.exit_code == 2 and says in result.output, result.output
     assert result.output.splitlines()[-1].startswith("hashslot simulate: ")
 
@@ -236,7 +236,7 @@ def test_what_is_wrong_is_said(words: list[str], says: str) -> None:
 def test_what_is_wrong_in_a_file_is_said(tmp_path: Path, text: str, says: str) -> None:
     path = tmp_path / "mine.toml"
     path.write_text(text)
-    result = typed(path)
+    result = invoke_cli(path)
     assert result.exit_code == 2 and says in result.output, result.output
 
 
@@ -244,15 +244,15 @@ def test_what_is_typed_in_parts_counts_as_a_whole(tmp_path: Path) -> None:
     """A parameter twice, a single fault as a table, and a chart with names as they are typed."""
     path = tmp_path / "mine.toml"
     path.write_text("chart = { y = 'without-owner-ms', x = 'node-timeout' }\nlasts = '2s'\n[faults]\nkill = ['p1', 'p2']\n")
-    result = typed(path, "node-timeout=300ms", "node-timeout=400ms", "-o", tmp_path / "a.svg")
+    result = invoke_cli(path, "node-timeout=300ms", "node-timeout=400ms", "-o", tmp_path / "a.svg")
     assert result.exit_code == 0, result.output
     assert "│ 300 " in result.output and "│ 400 " in result.output and "without owner" in (tmp_path / "a.svg").read_text()
 
 
 def test_the_ready_ones_are_listed_and_shown() -> None:
-    result = typed()
+    result = invoke_cli()
     assert all(name in result.output for name in READY) and result.output.count("?") == len(READY)
-    assert "def scenario(" in typed("failover", "--show").output
+    assert "def scenario(" in invoke_cli("failover", "--show").output
 
 
 # In a notebook --------------------------------------------------------------------------------------------------------

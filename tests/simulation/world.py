@@ -5,17 +5,17 @@ from __future__ import annotations
 from typing import ClassVar
 
 from hashslot.cluster.saved_state import SavedState
-from hashslot.cluster.slotmap import slots_in
+from hashslot.cluster.slotmap import bits_to_slots
 from hashslot.gossip.ids import NodeId
 from hashslot.gossip.messages import FailoverAuthAck, LightPublish, Message
 from hashslot.simulation import world
 from hashslot.simulation.nodes import SimNode
 
 
-class World(world.World):
+class CheckedWorld(world.World):
     """checks_owners: that no two nodes ever own a slot under one epoch, which is dear in large clusters."""
 
-    made: ClassVar[list[World]] = []
+    instances: ClassVar[list[CheckedWorld]] = []
     """Worlds of the test that is running, for its report."""
 
     def __init__(
@@ -36,7 +36,7 @@ class World(world.World):
         """By host: what was there to check at its last step."""
         self.before_send = self.check_message
         self.after_step = self.check
-        self.made.append(self)
+        self.instances.append(self)
 
     def check_message(self, node: SimNode, link: int, message: Message) -> None:
         """No message leaves that tells an epoch of this node which its disk does not hold, and no second vote."""
@@ -94,9 +94,9 @@ class World(world.World):
         owned = self._owned.setdefault(epoch, {})
         owned[node.name] = owned.get(node.name, 0) | bits
         for name, others in owned.items():
-            both = slots_in(owned[node.name] & others) if name != node.name else ()
+            both = bits_to_slots(owned[node.name] & others) if name != node.name else ()
             assert not both, f"{node.name} and {name} have owned {both[:5]} in epoch {epoch}, {self}"
         for name, (others_bits, others_epoch) in self._claims.items():
             if name != node.name and others_epoch == epoch:
-                both = slots_in(bits & others_bits)
+                both = bits_to_slots(bits & others_bits)
                 assert not both, f"{node.name} and {name} own {both[:5]} in epoch {epoch}, {self}"

@@ -21,7 +21,7 @@ from hashslot import Cluster
 _IMPORT = "import pytest, time; began = time.perf_counter(); import hashslot.plugin; print(time.perf_counter() - began)"
 
 
-def shortest(action: Callable[[], object], rounds: int, before: Callable[[], object] = lambda: None) -> float:
+def measure_best_ms(action: Callable[[], object], rounds: int, before: Callable[[], object] = lambda: None) -> float:
     """Milliseconds that it takes at best."""
     times = []
     for _ in range(rounds):
@@ -32,13 +32,13 @@ def shortest(action: Callable[[], object], rounds: int, before: Callable[[], obj
     return min(times) * 1000
 
 
-def tell(what: str, took_ms: float, bar_ms: float = 0) -> None:
+def print_result(what: str, took_ms: float, bar_ms: float = 0) -> None:
     """One line. bar_ms: what it is to stay below; 0 for nothing."""
     held = "held" if took_ms < bar_ms else "MISSED"
     print(f"{what:45} {took_ms:8.2f} ms" + (f"   bar {bar_ms:g}: {held}" if bar_ms else ""))
 
 
-def start() -> float:
+def measure_start_ms() -> float:
     """Milliseconds until six nodes are ready."""
     began = time.perf_counter()
     with Cluster():
@@ -48,8 +48,8 @@ def start() -> float:
 def main() -> None:
     rounds = int(sys.argv[1]) if len(sys.argv) > 1 else 5
     command = [sys.executable, "-c", _IMPORT]
-    tell("import of the plugin", min(float(subprocess.check_output(command)) for _ in range(rounds)) * 1000)
-    tell("six nodes are ready", min(start() for _ in range(rounds)), 700)
+    print_result("import of the plugin", min(float(subprocess.check_output(command)) for _ in range(rounds)) * 1000)
+    print_result("six nodes are ready", min(measure_start_ms() for _ in range(rounds)), 700)
     with Cluster() as cluster:
         client = cluster.get_client()
 
@@ -61,15 +61,15 @@ def main() -> None:
                 data.set(f"string{number}", number)
                 data.hset(f"hash{number}", mapping={"name": number, "price": number})
 
-        tell("emptied after a test that wrote one key", shortest(cluster.reset, 40 * rounds, write(1)), 2)
-        tell("emptied after a test that wrote 20 keys", shortest(cluster.reset, 40 * rounds, write(20)), 2)
+        print_result("emptied after a test that wrote one key", measure_best_ms(cluster.reset, 40 * rounds, write(1)), 2)
+        print_result("emptied after a test that wrote 20 keys", measure_best_ms(cluster.reset, 40 * rounds, write(20)), 2)
         cluster.load(fill)
-        tell("1,000 keys back, one had changed", shortest(cluster.reset, 40 * rounds, write(1)), 5)
-        tell("1,000 keys back, 20 had changed", shortest(cluster.reset, 40 * rounds, write(20)), 5)
+        print_result("1,000 keys back, one had changed", measure_best_ms(cluster.reset, 40 * rounds, write(1)), 5)
+        print_result("1,000 keys back, 20 had changed", measure_best_ms(cluster.reset, 40 * rounds, write(20)), 5)
         for name in ("kill", "pause", "cut_off", "failover"):
             fail = getattr(cluster, name)
-            tell(f"{name}, until every node knows", shortest(partial(fail, "a"), rounds, cluster.reset))
-        tell("all as new after a failure", shortest(cluster.reset, rounds, lambda: cluster.kill("a")))
+            print_result(f"{name}, until every node knows", measure_best_ms(partial(fail, "a"), rounds, cluster.reset))
+        print_result("all as new after a failure", measure_best_ms(cluster.reset, rounds, lambda: cluster.kill("a")))
 
 
 if __name__ == "__main__":

@@ -19,7 +19,7 @@ import redis
 from redis.exceptions import MovedError
 
 from hashslot import Cluster, NotStarted, Server
-from tests.clients.up import alive, until
+from tests.clients.up import is_alive, until
 
 pytestmark = pytest.mark.real
 
@@ -42,7 +42,7 @@ def client(cluster: Cluster) -> Iterator[Any]:
 
 def roles(cluster: Cluster) -> list[bool]:
     """Which nodes are primaries, as they say themselves."""
-    return [cluster._ask([one], ["ROLE"])[0][0][0] == b"master" for one in cluster.nodes]
+    return [cluster._execute([one], ["ROLE"])[0][0][0] == b"master" for one in cluster.nodes]
 
 
 def test_three_primaries_and_their_replicas_on_free_ports(cluster: Cluster, client: Any) -> None:
@@ -56,14 +56,14 @@ def test_reset_empties_replicas_too(cluster: Cluster, client: Any) -> None:
     for number in range(50):
         client.set(f"k{number}", 1)
     cluster.reset()
-    assert [cluster._ask([one], ["DBSIZE"]) for one in cluster.nodes] == [[[0]]] * 6
+    assert [cluster._execute([one], ["DBSIZE"]) for one in cluster.nodes] == [[[0]]] * 6
 
 
 def test_a_killed_primary_is_replaced_and_comes_back_as_a_replica(cluster: Cluster, client: Any) -> None:
     client.set("a", 1)
     before = cluster.node("a")
     cluster.kill("a")
-    assert not alive(before.pid)
+    assert not is_alive(before.pid)
     assert client.get("a") == b"1" and client.incr("a") == 2
     cluster.heal()
     assert before.number in [one.number for one in cluster.replicas_of("a")]
@@ -78,7 +78,7 @@ def test_without_a_failover_the_slots_have_no_owner_until_one_is_asked_for(clust
     cluster.kill("a", failover=False)
     with pytest.raises(redis.RedisError):
         client.get("a")
-    told = cluster._ask(cluster._reachable, ["CLUSTER", "INFO"])
+    told = cluster._execute(cluster._reachable_nodes, ["CLUSTER", "INFO"])
     assert all(b"cluster_state:fail" in info for (info,) in told), "every node knows"
     cluster.failover("a")
     assert client.get("a") == b"1"
@@ -126,7 +126,7 @@ def test_a_small_cluster_serves_at_once_too(nodes: int) -> None:
         cluster.get_client().set("a", 1)
         for how in (cluster.kill, cluster.cut_off):
             how("a")
-            told = cluster._ask(cluster._reachable, ["CLUSTER", "INFO"])
+            told = cluster._execute(cluster._reachable_nodes, ["CLUSTER", "INFO"])
             assert all(b"cluster_state:ok" in info for (info,) in told)
             assert cluster.get_client().get("a") == b"1"
             cluster.heal()
@@ -137,14 +137,14 @@ def test_one_failure_after_the_other(cluster: Cluster, client: Any) -> None:
     cluster.kill("a")
     cluster.kill("a")  # Its successor: nobody is left who has the slot.
     cluster.restart(first)
-    assert first.number in [one.number for one in cluster._reachable], "a replica whose primary is gone"
-    other = next(one for one in cluster._reachable if one.number != first.number)
+    assert first.number in [one.number for one in cluster._reachable_nodes], "a replica whose primary is gone"
+    other = next(one for one in cluster._reachable_nodes if one.number != first.number)
     cluster.pause(other)
     cluster.kill(other)
     cluster.pause(other)
     cluster.cut_off(other)
     cluster.heal()
-    assert len(cluster._reachable) == 6 and client.set("a", 1)
+    assert len(cluster._reachable_nodes) == 6 and client.set("a", 1)
     for one in cluster.nodes:
         cluster.kill(one)
     cluster.heal()
@@ -227,8 +227,8 @@ def test_data_that_was_loaded_is_there_after_each_reset(cluster: Cluster, client
     finally:
         cluster.reset()
         client.delete("h", "n")
-        cluster._ask(cluster._first(), ["REHEARSE", "KEEP"], ["SAVE"])
-        cluster._order("keep")
+        cluster._execute(cluster._get_initial_primaries(), ["REHEARSE", "KEEP"], ["SAVE"])
+        cluster._send_launcher_command("keep")
 
 
 # Other servers, and the end -------------------------------------------------------------------------------------------
@@ -347,11 +347,11 @@ def test_nothing_is_left_of_a_program_that_was_killed(tmp_path: Path, forks: boo
     ) as running:
         assert running.stdout is not None
         nodes = [int(word) for word in running.stdout.readline().split()]
-        assert len(nodes) == 2 and all(map(alive, nodes))
+        assert len(nodes) == 2 and all(map(is_alive, nodes))
         parents = {psutil.Process(pid).ppid() for pid in nodes}
         assert list(tmp_path.iterdir())
         running.kill()
-    until(lambda: not any(map(alive, [*nodes, *parents])), "rid of all processes")
+    until(lambda: not any(map(is_alive, [*nodes, *parents])), "rid of all processes")
     assert not list(tmp_path.iterdir())
 
 
@@ -365,6 +365,6 @@ def test_nodes_that_were_not_forked_end_with_their_launcher(tmp_path: Path) -> N
         launcher.stdin.write('{"nodes": 1}\n')
         launcher.stdin.flush()
         (node,) = json.loads(launcher.stdout.readline())["nodes"]
-        assert alive(node["pid"])
+        assert is_alive(node["pid"])
         launcher.kill()
-    until(lambda: not alive(node["pid"]), "rid of the node")
+    until(lambda: not is_alive(node["pid"]), "rid of the node")

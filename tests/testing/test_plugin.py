@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from hashslot import Cluster, factories
-from tests.clients.up import alive, until
+from tests.clients.up import is_alive, until
 
 pytestmark = pytest.mark.real
 pytest_plugins = ["pytester"]
@@ -125,7 +125,7 @@ def test_settings_are_read_as_people_write_them() -> None:
         "maxclients": "100", "hz": "20", "cluster_node_timeout": "7000", "appendonly": "yes", "save": "",
         "bind": "127.0.0.1 ::1",
     }  # fmt: skip
-    assert factories._read("settings", lines) == told
+    assert factories._parse_option("settings", lines) == told
 
 
 @pytest.mark.parametrize(
@@ -179,11 +179,11 @@ def test_it(redis_cluster_proc, number):
         until(lambda: sorted(path.name for path in told.iterdir()) == names, "all at work", 60)
         clusters = [[int(word) for word in (told / name).read_text().split()] for name in names]
         pids, ports = ({one[place] for one in clusters} for place in (0, 1))
-        assert len(pids) == len(ports) == workers and all(map(alive, pids))
+        assert len(pids) == len(ports) == workers and all(map(is_alive, pids))
         os.killpg(session.pid, signal.SIGINT)
         output, _ = session.communicate(timeout=60)
     assert "KeyboardInterrupt" in output
-    until(lambda: not any(map(alive, pids)), "rid of all nodes")
+    until(lambda: not any(map(is_alive, pids)), "rid of all nodes")
     until(lambda: not list(temporary.glob("hashslot*")), "rid of their folders")
 
 

@@ -12,7 +12,7 @@ import redis
 
 from hashslot.cli import ports
 from hashslot.gossip.ids import Address
-from tests.clients.up import Up
+from tests.clients.up import UpProcess
 
 
 @pytest.fixture
@@ -24,25 +24,25 @@ def taken() -> Iterator[int]:
 
 def test_a_port_that_is_taken_is_named_with_the_way_round_it(taken: int) -> None:
     for address in (Address("127.0.0.1", taken, 0), Address("127.0.0.1", 0, taken)):
-        why = ports.obstacle(address)
+        why = ports.find_bind_problem(address)
         assert f"port {taken} on 127.0.0.1" in why and "--port (0: any that are free)" in why and "AirPlay" not in why
-    assert not ports.obstacle(Address("127.0.0.1", 0, 0))
+    assert not ports.find_bind_problem(Address("127.0.0.1", 0, 0))
 
 
 def test_on_a_mac_it_may_be_airplay(taken: int, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(sys, "platform", "darwin")
-    assert "AirPlay" not in ports.obstacle(Address("127.0.0.1", taken, 0))
+    assert "AirPlay" not in ports.find_bind_problem(Address("127.0.0.1", taken, 0))
     monkeypatch.setattr(ports, "_AIRPLAY", (taken,))
-    assert "AirPlay" in ports.obstacle(Address("127.0.0.1", taken, 0))
+    assert "AirPlay" in ports.find_bind_problem(Address("127.0.0.1", taken, 0))
 
 
 def test_free_ports_stay_those_of_their_nodes() -> None:
-    free = ports.FreePorts("127.0.0.1")
-    (one,) = free.take(1)
+    free = ports.PortReservation("127.0.0.1")
+    (one,) = free.reserve(1)
     if sys.platform == "linux":
         with socket.socket() as other, pytest.raises(OSError):
             other.bind(("127.0.0.1", one.port))
-    assert not ports.obstacle(one), "its node gets it"
+    assert not ports.find_bind_problem(one), "its node gets it"
     free.close()
     with socket.socket() as other:
         other.bind(("127.0.0.1", one.port))
@@ -50,7 +50,7 @@ def test_free_ports_stay_those_of_their_nodes() -> None:
 
 @pytest.mark.real
 def test_up_takes_free_ports_and_tells_them() -> None:
-    with Up("--port", "0", nodes=1) as cluster:
+    with UpProcess("--port", "0", nodes=1) as cluster:
         told = re.search(r"RedisCluster\(host=\"127.0.0.1\", port=(\d+)\)", cluster.text())
         assert told is not None
         with redis.RedisCluster(host="127.0.0.1", port=int(told[1])) as client:

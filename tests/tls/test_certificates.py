@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from hashslot.cli.certificates import AUTHORITY, CERTIFICATE, provide
+from hashslot.cli.certificates import CA_FILE, CERT_FILE, ensure_certificates
 
 
 def test_they_stay_until_they_are_for_other_hosts(tmp_path: Path) -> None:
     def made(*hosts: str) -> tuple[bytes, bytes]:
-        provide(tmp_path, hosts)
-        return (tmp_path / AUTHORITY).read_bytes(), (tmp_path / CERTIFICATE).read_bytes()
+        ensure_certificates(tmp_path, hosts)
+        return (tmp_path / CA_FILE).read_bytes(), (tmp_path / CERT_FILE).read_bytes()
 
     first = made("localhost", "127.0.0.1")
     assert made("localhost", "127.0.0.1") == first

@@ -18,15 +18,15 @@ import redis
 
 from tests.clients.up import until
 from tests.servers import ROOT, ServerProcess, free_port, start
-from tests.tls.certificates import Papers
+from tests.tls.certificates import CertificateSet
 
 
-class Node:
+class TlsMember:
     """A member and its TLS port."""
 
-    def __init__(self, kind: str, folder: Path, good: Papers) -> None:
+    def __init__(self, kind: str, folder: Path, good: CertificateSet) -> None:
         self.tls_port = free_port()
-        options = [*good.options(self.tls_port, auth_clients="optional", cluster=True), "--cluster-enabled", "yes"]
+        options = [*good.build_server_options(self.tls_port, auth_clients="optional", cluster=True), "--cluster-enabled", "yes"]
         self.server = start(kind, folder, *options, "--cluster-node-timeout", "3000", "--repl-diskless-sync-delay", "0")
         self.kind = kind
 
@@ -35,7 +35,7 @@ class Node:
         return f"127.0.0.1:{self.tls_port}"
 
     @property
-    def runs(self) -> bool:
+    def is_running(self) -> bool:
         return self.server.process.poll() is None
 
     def is_ok(self) -> bool:
@@ -43,20 +43,20 @@ class Node:
 
 
 @pytest.fixture(scope="module", params=["redis8", "valkey"])
-def nodes(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory, good: Papers) -> Iterator[list[Node]]:
+def nodes(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory, good: CertificateSet) -> Iterator[list[TlsMember]]:
     """Three primaries, and three replicas."""
     other = request.param
     folder = tmp_path_factory.mktemp("cluster")
     with ExitStack() as held:
         made = []
         for kind in "hashslot", other, other, other, "hashslot", "hashslot":
-            made.append(Node(kind, folder, good))
+            made.append(TlsMember(kind, folder, good))
             held.callback(made[-1].server.stop)
-        administer(good, "create", *(one.name for one in made), "--replicas", "1", "--yes")
+        run_cluster_tool(good, "create", *(one.name for one in made), "--replicas", "1", "--yes")
         yield made
 
 
-def administer(good: Papers, *words: str) -> str:
+def run_cluster_tool(good: CertificateSet, *words: str) -> str:
     """`hashslot cluster` over TLS."""
     command = [sys.executable, "-m", "hashslot", "cluster", words[0], "--tls", "--cacert", good.authority]
     done = subprocess.run([*command, *words[1:]], capture_output=True, text=True, cwd=ROOT, timeout=100, check=False)
@@ -64,28 +64,28 @@ def administer(good: Papers, *words: str) -> str:
     return done.stdout
 
 
-def connect(nodes: list[Node], good: Papers) -> Any:
-    return redis.RedisCluster(host="127.0.0.1", port=nodes[0].tls_port, socket_timeout=20, **good.client())
+def connect(nodes: list[TlsMember], good: CertificateSet) -> Any:
+    return redis.RedisCluster(host="127.0.0.1", port=nodes[0].tls_port, socket_timeout=20, **good.build_client_options())
 
 
-def test_each_connection_is_told_ports_of_its_own_kind(nodes: list[Node], good: Papers) -> None:
+def test_each_connection_is_told_ports_of_its_own_kind(nodes: list[TlsMember], good: CertificateSet) -> None:
     plain_ports, tls_ports = {one.server.port for one in nodes}, {one.tls_port for one in nodes}
     for one in nodes:
         server = one.server
-        with server.connect(port=one.tls_port, **good.client()) as encrypted:
+        with server.connect(port=one.tls_port, **good.build_client_options()) as encrypted:
             for client, ports in ((server.client, plain_ports), (encrypted, tls_ports)):
                 shown = client.execute_command("CLUSTER", "SLOTS")
                 assert {node[1] for entry in shown for node in entry[2:]} <= ports
                 lines = client.execute_command("CLUSTER", "NODES").decode().splitlines()
                 assert {int(line.split()[1].partition("@")[0].rpartition(":")[2]) for line in lines} == ports
-                moved = [error_of(client, f"k{number}") for number in range(20)]
+                moved = [get_redirect_target(client, f"k{number}") for number in range(20)]
                 assert {int(text.rpartition(":")[2]) for text in moved if text} <= ports
             shards = server.client.execute_command("CLUSTER", "SHARDS")
             facts = [node for shard in shards for node in shard[b"nodes"]]
             assert {node[b"port"] for node in facts} == plain_ports and {node[b"tls-port"] for node in facts} == tls_ports
 
 
-def error_of(client: Any, key: str) -> str:
+def get_redirect_target(client: Any, key: str) -> str:
     """Where a request for this key is sent; "" when it is answered."""
     try:
         client.get(key)
@@ -94,7 +94,7 @@ def error_of(client: Any, key: str) -> str:
     return ""
 
 
-def test_slots_move_and_a_replica_takes_over(nodes: list[Node], good: Papers) -> None:
+def test_slots_move_and_a_replica_takes_over(nodes: list[TlsMember], good: CertificateSet) -> None:
     with connect(nodes, good) as client:
         for number in range(2000):
             client.set(f"key:{number}", number)
@@ -104,13 +104,13 @@ def test_slots_move_and_a_replica_takes_over(nodes: list[Node], good: Papers) ->
         theirs = next(one for one in primaries if one.kind != "hashslot")
         for source, target in ((ours, theirs), (theirs, ours)):
             words = ("--from", source.name, "--to", target.name, "--slots", "100", "--yes")
-            administer(good, "reshard", nodes[0].name, *words)
+            run_cluster_tool(good, "reshard", nodes[0].name, *words)
         assert [int(client.get(f"key:{number}")) for number in range(2000)] == list(range(2000))
         for dying in (ours, theirs):
-            replica = follower(nodes, dying.server)
+            replica = find_replica(nodes, dying.server)
             dying.server.kill()
             replica.until(partial(is_primary, replica), "a primary")
-    survivors = [one for one in nodes if one.runs]
+    survivors = [one for one in nodes if one.is_running]
     until(lambda: all(one.is_ok() for one in survivors), "that all is well")
     with connect(survivors, good) as client:
         assert [int(client.get(f"key:{number}")) for number in range(2000)] == list(range(2000))
@@ -120,15 +120,15 @@ def is_primary(server: ServerProcess) -> bool:
     return bool(server.info()["role"] == "master")
 
 
-def follower(nodes: list[Node], primary: ServerProcess) -> ServerProcess:
+def find_replica(nodes: list[TlsMember], primary: ServerProcess) -> ServerProcess:
     """The one replica of this primary."""
     own = primary.client.execute_command("CLUSTER", "MYID")
-    found = [one.server for one in nodes if one.runs and one.server is not primary and own in replicated(one.server)]
+    found = [one.server for one in nodes if one.is_running and one.server is not primary and own in read_own_node_line(one.server)]
     assert len(found) == 1
     return found[0]
 
 
-def replicated(server: ServerProcess) -> bytes:
+def read_own_node_line(server: ServerProcess) -> bytes:
     """What CLUSTER NODES says of the server itself."""
     lines: list[bytes] = server.client.execute_command("CLUSTER", "NODES").splitlines()
     return next(line for line in lines if b"myself,slave" in line or b"myself,master" in line).partition(b"myself")[2]

@@ -20,24 +20,24 @@ from redis.retry import Retry
 
 from hashslot.cli.main import main
 from hashslot.node.net import handshakes
-from hashslot.node.net.handshakes import Handshakes
+from hashslot.node.net.handshakes import HandshakeTracker
 from tests.servers import ServerProcess, free_port, start
-from tests.tls.certificates import Papers, papers
+from tests.tls.certificates import CertificateSet, create_certificates
 
 
 @pytest.fixture(scope="module")
-def served(tmp_path_factory: pytest.TempPathFactory, good: Papers) -> Iterator[tuple[ServerProcess, int]]:
+def served(tmp_path_factory: pytest.TempPathFactory, good: CertificateSet) -> Iterator[tuple[ServerProcess, int]]:
     """A node of a cluster whose TLS port wants certificates, and that port."""
     port = free_port()
-    options = [*good.options(port, auth_clients="yes"), "--cluster-enabled", "yes"]
+    options = [*good.build_server_options(port, auth_clients="yes"), "--cluster-enabled", "yes"]
     with start("hashslot", tmp_path_factory.mktemp("served"), *options) as node:
         yield node, port
 
 
 @pytest.mark.parametrize("kind", ["hashslot", "redis", "redis8", "valkey"])
-def test_a_client(kind: str, tmp_path: Path, good: Papers) -> None:
+def test_a_client(kind: str, tmp_path: Path, good: CertificateSet) -> None:
     port = free_port()
-    with start(kind, tmp_path, *good.options(port)) as node, node.connect(port=port, **good.client()) as client:
+    with start(kind, tmp_path, *good.build_server_options(port)) as node, node.connect(port=port, **good.build_client_options()) as client:
         assert client.set("k", b"x" * 300_000) and client.get("k") == b"x" * 300_000
         pipeline = client.pipeline(transaction=False)
         for number in range(5000):
@@ -46,10 +46,10 @@ def test_a_client(kind: str, tmp_path: Path, good: Papers) -> None:
         assert pipeline.execute()[1::2] == [b"%d" % number for number in range(5000)]
 
 
-def test_one_who_reads_late_gets_all_and_a_clean_end(tmp_path: Path, good: Papers) -> None:
+def test_one_who_reads_late_gets_all_and_a_clean_end(tmp_path: Path, good: CertificateSet) -> None:
     port, value = free_port(), random.Random(7).randbytes(1_000_003)
     context = ssl.create_default_context(cafile=good.authority)
-    with start("hashslot", tmp_path, *good.options(port)) as node, ExitStack() as held:
+    with start("hashslot", tmp_path, *good.build_server_options(port)) as node, ExitStack() as held:
         node.client.set("k", value)
         plain = held.enter_context(socket.create_connection(("127.0.0.1", port), 20))
         client = held.enter_context(context.wrap_socket(plain, server_hostname="127.0.0.1", suppress_ragged_eofs=False))
@@ -63,9 +63,9 @@ def test_one_who_reads_late_gets_all_and_a_clean_end(tmp_path: Path, good: Paper
 
 
 @pytest.mark.parametrize(("primary", "replica"), [("hashslot", "hashslot"), ("hashslot", "redis"), ("redis", "hashslot")])
-def test_replication(primary: str, replica: str, tmp_path: Path, good: Papers) -> None:
+def test_replication(primary: str, replica: str, tmp_path: Path, good: CertificateSet) -> None:
     port = free_port()
-    options = [*good.options(auth_clients="yes"), "--tls-replication", "yes", "--repl-diskless-sync-delay", "0"]
+    options = [*good.build_server_options(auth_clients="yes"), "--tls-replication", "yes", "--repl-diskless-sync-delay", "0"]
     with start(primary, tmp_path, *options, "--tls-port", str(port)) as one:
         one.client.set("before", b"x" * 3_000_000)
         with start(replica, tmp_path, *options, "--replicaof", f"127.0.0.1 {port}") as other:
@@ -75,35 +75,35 @@ def test_replication(primary: str, replica: str, tmp_path: Path, good: Papers) -
             assert other.client.strlen("before") == 3_000_000 and other.client.get("after") == b"1"
 
 
-def test_new_certificates_without_losing_a_client(tmp_path: Path, good: Papers) -> None:
-    port, renewed = free_port(), papers(tmp_path / "renewed")
-    with start("hashslot", tmp_path, *good.options(port)) as node, node.connect(port=port, **good.client()) as old:
+def test_new_certificates_without_losing_a_client(tmp_path: Path, good: CertificateSet) -> None:
+    port, renewed = free_port(), create_certificates(tmp_path / "renewed")
+    with start("hashslot", tmp_path, *good.build_server_options(port)) as node, node.connect(port=port, **good.build_client_options()) as old:
         assert old.set("k", 1)
         files = {"tls-cert-file": "node.crt", "tls-key-file": "node.key", "tls-ca-cert-file": "ca.crt"}
-        with pytest.raises(redis.ResponseError, match=f"tls-key-file {good.folder}/node.key is not the key of"):
-            node.client.config_set("tls-cert-file", str(renewed.folder / "node.crt"))
-        assert node.client.config_get("tls-cert-file") == {"tls-cert-file": str(good.folder / "node.crt")}
-        words = [word for name, file in files.items() for word in (name, str(renewed.folder / file))]
+        with pytest.raises(redis.ResponseError, match=f"tls-key-file {good.directory}/node.key is not the key of"):
+            node.client.config_set("tls-cert-file", str(renewed.directory / "node.crt"))
+        assert node.client.config_get("tls-cert-file") == {"tls-cert-file": str(good.directory / "node.crt")}
+        words = [word for name, file in files.items() for word in (name, str(renewed.directory / file))]
         node.client.execute_command("CONFIG", "SET", *words)
-        with node.connect(port=port, **renewed.client()) as new:
+        with node.connect(port=port, **renewed.build_client_options()) as new:
             assert new.client_id() > old.client_id() and old.get("k") == b"1"
-        with node.connect(port=port, retry=Retry(NoBackoff(), 0), **good.client()) as late:
-            assert "CERTIFICATE_VERIFY_FAILED" in str(pings(late))
+        with node.connect(port=port, retry=Retry(NoBackoff(), 0), **good.build_client_options()) as late:
+            assert "CERTIFICATE_VERIFY_FAILED" in str(try_ping(late))
         node.client.config_set("port", 0)  # The TLS port serves on.
         assert old.get("k") == b"1"
 
 
 def test_files_that_change_are_taken(tmp_path: Path) -> None:
-    port, own = free_port(), papers(tmp_path / "papers")
-    with start("hashslot", tmp_path, *own.options(port), "--tls-auto-reload-interval", "1") as node:
-        before = (own.folder / "ca.crt").read_bytes()
-        renewed = papers(tmp_path / "renewed")
+    port, own = free_port(), create_certificates(tmp_path / "papers")
+    with start("hashslot", tmp_path, *own.build_server_options(port), "--tls-auto-reload-interval", "1") as node:
+        before = (own.directory / "ca.crt").read_bytes()
+        renewed = create_certificates(tmp_path / "renewed")
         for file in ("node.key", "node.crt", "ca.crt"):
-            (own.folder / file).write_bytes((renewed.folder / file).read_bytes())
-        assert (own.folder / "ca.crt").read_bytes() != before
+            (own.directory / file).write_bytes((renewed.directory / file).read_bytes())
+        assert (own.directory / "ca.crt").read_bytes() != before
 
         def is_new() -> bool:
-            with node.connect(port=port, **own.client()) as client:
+            with node.connect(port=port, **own.build_client_options()) as client:
                 return bool(client.ping())
 
         node.until(is_new, "shown the new certificate")
@@ -117,25 +117,25 @@ def test_files_that_change_are_taken(tmp_path: Path) -> None:
         ("no", {"": "", "old": ""}),
     ],
 )
-def test_who_is_let_in(tmp_path: Path, good: Papers, auth_clients: str, tries: dict[str, str]) -> None:
+def test_who_is_let_in(tmp_path: Path, good: CertificateSet, auth_clients: str, tries: dict[str, str]) -> None:
     """As by redis-server. tries: with which certificate, and what our log says; "" when the client is served."""
-    good.sign("stranger", of_its_own=True)
+    good.sign("stranger", self_signed=True)
     good.sign("old", days=-1)
     for kind in ("redis", "hashslot"):
         port = free_port()
-        with start(kind, tmp_path, *good.options(port, auth_clients=auth_clients)) as node:
+        with start(kind, tmp_path, *good.build_server_options(port, auth_clients=auth_clients)) as node:
             for own, said in tries.items():
-                with node.connect(port=port, retry=Retry(NoBackoff(), 0), **good.client(own)) as client:
-                    assert (pings(client) == "") is (said == "")
+                with node.connect(port=port, retry=Retry(NoBackoff(), 0), **good.build_client_options(own)) as client:
+                    assert (try_ping(client) == "") is (said == "")
                 if kind == "hashslot":
-                    node.until(partial(says, node, said), f"saying: {said}")
+                    node.until(partial(log_contains, node, said), f"saying: {said}")
 
 
-def says(node: ServerProcess, text: str) -> bool:
+def log_contains(node: ServerProcess, text: str) -> bool:
     return text in node.log_text()
 
 
-def pings(client: Any) -> Any:
+def try_ping(client: Any) -> Any:
     """"" when it is answered."""
     try:
         assert client.ping()
@@ -144,29 +144,29 @@ def pings(client: Any) -> Any:
     return ""
 
 
-def test_both_ways_to_take_the_wrong_port(tmp_path: Path, good: Papers) -> None:
+def test_both_ways_to_take_the_wrong_port(tmp_path: Path, good: CertificateSet) -> None:
     port = free_port()
     once = {"retry": Retry(NoBackoff(), 0)}
-    with start("hashslot", tmp_path, *good.options(port)) as node:
+    with start("hashslot", tmp_path, *good.build_server_options(port)) as node:
         for _ in range(3):
             with node.connect(port=port, **once) as plain, pytest.raises(redis.ConnectionError):
                 plain.ping()
-            with node.connect(**good.client(), **once) as encrypted, pytest.raises(redis.ConnectionError):
+            with node.connect(**good.build_client_options(), **once) as encrypted, pytest.raises(redis.ConnectionError):
                 encrypted.ping()
         log = node.log_text()
         assert log.count("the other side does not talk TLS here") == 1
         assert log.count("it talks TLS to a port that does not: tls-port does") == 1
 
 
-def test_handshakes_that_never_end_take_no_place(tmp_path: Path, good: Papers) -> None:
+def test_handshakes_that_never_end_take_no_place(tmp_path: Path, good: CertificateSet) -> None:
     port = free_port()
-    with start("hashslot", tmp_path, *good.options(port), "--maxclients", "10") as node, ExitStack() as held:
+    with start("hashslot", tmp_path, *good.build_server_options(port), "--maxclients", "10") as node, ExitStack() as held:
         silent = [held.enter_context(socket.create_connection(("127.0.0.1", port))) for _ in range(30)]
-        clients = [held.enter_context(node.connect(port=port, **good.client())) for _ in range(9)]
+        clients = [held.enter_context(node.connect(port=port, **good.build_client_options())) for _ in range(9)]
         assert all(client.ping() for client in clients)
         assert silent[0].recv(1) == b"" and node.client.info("clients")["connected_clients"] == 10
-        with node.connect(port=port, retry=Retry(NoBackoff(), 0), **good.client()) as more:
-            assert "max number of clients" in str(pings(more))
+        with node.connect(port=port, retry=Retry(NoBackoff(), 0), **good.build_client_options()) as more:
+            assert "max number of clients" in str(try_ping(more))
 
 
 def test_a_handshake_has_its_time(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -174,49 +174,49 @@ def test_a_handshake_has_its_time(monkeypatch: pytest.MonkeyPatch) -> None:
         def __init__(self) -> None:
             self.given_up = asyncio.get_running_loop().create_future()
 
-        def give_up(self, why: str) -> None:
+        def abort_handshake(self, why: str) -> None:
             self.given_up.set_result(why)
 
     async def shake() -> str:
         link = Link()
-        Handshakes(lambda: 10).begin(link)
+        HandshakeTracker(lambda: 10).add(link)
         return str(await link.given_up)
 
-    monkeypatch.setattr(handshakes, "LONGEST_S", 0.01)
+    monkeypatch.setattr(handshakes, "HANDSHAKE_TIMEOUT_S", 0.01)
     assert "was not over after" in asyncio.run(shake())
 
 
 @pytest.mark.parametrize("field", ["CN", "URI"])
-def test_a_client_is_whom_its_certificate_names(field: str, tmp_path: Path, good: Papers) -> None:
+def test_a_client_is_whom_its_certificate_names(field: str, tmp_path: Path, good: CertificateSet) -> None:
     """As by Valkey, which has both fields."""
     good.sign("alice", "/CN=urn:alice", extensions="subjectAltName = URI:urn:none, URI:urn:off, URI:urn:alice")
     good.sign("off", "/CN=urn:off", extensions="subjectAltName = URI:urn:off, URI:urn:none")
     told = []
     for kind in ("valkey", "hashslot"):
         port = free_port()
-        with start(kind, tmp_path, *good.options(port, auth_clients="yes"), "--tls-auth-clients-user", field) as node:
+        with start(kind, tmp_path, *good.build_server_options(port, auth_clients="yes"), "--tls-auth-clients-user", field) as node:
             for name, enabled in (("urn:alice", True), ("urn:off", False)):
                 node.client.acl_setuser(name, enabled=enabled, passwords=["+secret"], commands=["+@all"], keys=["*"])
             for own in ("alice", "off", "node"):
-                with node.connect(port=port, **good.client(own)) as client:
+                with node.connect(port=port, **good.build_client_options(own)) as client:
                     told.append(client.acl_whoami())
             noted = node.client.acl_log()
             told.append([[entry[name] for name in ("reason", "context", "object", "username")] for entry in noted])
     assert told[:4] == told[4:] and told[0] == "urn:alice"
 
 
-def test_a_stranger_stays_out_of_the_cluster(tmp_path: Path, good: Papers) -> None:
-    other = papers(tmp_path / "other")
+def test_a_stranger_stays_out_of_the_cluster(tmp_path: Path, good: CertificateSet) -> None:
+    other = create_certificates(tmp_path / "other")
     options = ["--cluster-enabled", "yes", "--cluster-node-timeout", "1000"]
     ports = free_port(), free_port()
     with (
-        start("hashslot", tmp_path, *good.options(ports[0], cluster=True), *options) as one,
-        start("hashslot", tmp_path, *other.options(ports[1], cluster=True), *options) as stranger,
+        start("hashslot", tmp_path, *good.build_server_options(ports[0], cluster=True), *options) as one,
+        start("hashslot", tmp_path, *other.build_server_options(ports[1], cluster=True), *options) as stranger,
     ):
         stranger.client.execute_command("CLUSTER", "MEET", "127.0.0.1", ports[0])
-        one.until(partial(says, one, "Error accepting cluster node connection from 127.0.0.1"), "told of it")
+        one.until(partial(log_contains, one, "Error accepting cluster node connection from 127.0.0.1"), "told of it")
         assert "the other side has to be told who signed this node's certificate" in one.log_text()
-        stranger.until(partial(says, stranger, "has to be signed by whom tls-ca-cert-file has"), "told why")
+        stranger.until(partial(log_contains, stranger, "has to be signed by whom tls-ca-cert-file has"), "told why")
         assert len(one.client.execute_command("CLUSTER", "NODES").splitlines()) == 1
 
 
@@ -230,9 +230,9 @@ def test_a_stranger_stays_out_of_the_cluster(tmp_path: Path, good: Papers) -> No
         ("tls", ["--tls", "--cacert", "{}/ca.crt", "--cert", "{}/node.crt", "--key", "{}/node.key"], ""),
     ],
 )
-def test_what_tools_say(port: str, options: list[str], said: str, served: tuple[ServerProcess, int], good: Papers) -> None:
+def test_what_tools_say(port: str, options: list[str], said: str, served: tuple[ServerProcess, int], good: CertificateSet) -> None:
     node, tls_port = served
-    link = [word.replace("{}", str(good.folder)) for word in options]
+    link = [word.replace("{}", str(good.directory)) for word in options]
     words = ["cluster", "info", f"127.0.0.1:{tls_port if port == 'tls' else node.port}", *link]
     result = CliRunner().invoke(main, words)
     assert said in result.output and (result.exit_code == 0) is (said == "")

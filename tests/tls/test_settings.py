@@ -8,32 +8,32 @@ from pathlib import Path
 
 import pytest
 
-from hashslot.node.net.bus_protection import obstacle, watch
-from hashslot.node.net.tls import Contexts, TlsError, contexts
+from hashslot.node.net.bus_protection import enforce_bus_protection, validate_bus_protection
+from hashslot.node.net.tls import TlsContexts, TlsError, create_tls_contexts
 from hashslot.node.settings.config import Config, ConfigError
-from tests.tls.certificates import Papers, papers
+from tests.tls.certificates import CertificateSet, create_certificates
 
 
-def configured(good: Papers, **changes: str) -> Config:
+def create_tls_config(good: CertificateSet, **changes: str) -> Config:
     """A node's settings, with TLS everywhere."""
     config = Config()
     settings = {
-        "tls-port": "7443", "tls-replication": "yes", "tls-cluster": "yes", "tls-cert-file": str(good.folder / "node.crt"),
-        "tls-key-file": str(good.folder / "node.key"), "tls-ca-cert-file": good.authority,
+        "tls-port": "7443", "tls-replication": "yes", "tls-cluster": "yes", "tls-cert-file": str(good.directory / "node.crt"),
+        "tls-key-file": str(good.directory / "node.key"), "tls-ca-cert-file": good.authority,
     }  # fmt: skip
     for name, value in (settings | {name.replace("_", "-"): value for name, value in changes.items()}).items():
-        config.load(name, [value.replace("{}", str(good.folder))])
+        config.load(name, [value.replace("{}", str(good.directory))])
     return config
 
 
 @pytest.fixture(scope="module")
-def odd(tmp_path_factory: pytest.TempPathFactory) -> Papers:
+def odd(tmp_path_factory: pytest.TempPathFactory) -> CertificateSet:
     """An authority, and certificates that are good for nothing."""
-    made = papers(tmp_path_factory.mktemp("odd"))
+    made = create_certificates(tmp_path_factory.mktemp("odd"))
     made.sign("old", days=-1)
     made.sign("servers", extensions="extendedKeyUsage = serverAuth")
-    (made.folder / "empty").write_text("")
-    (made.folder / "folder").mkdir()
+    (made.directory / "empty").write_text("")
+    (made.directory / "folder").mkdir()
     return made
 
 
@@ -64,10 +64,10 @@ def odd(tmp_path_factory: pytest.TempPathFactory) -> Papers:
         ("tls_ciphersuites", "nope", "tls-ciphersuites "),
     ],
 )
-def test_refused(odd: Papers, name: str, value: str, said: str) -> None:
+def test_refused(odd: CertificateSet, name: str, value: str, said: str) -> None:
     with pytest.raises(TlsError) as caught:
-        contexts(configured(odd, **{name: value}))
-    assert str(caught.value).startswith(said.replace("{}", str(odd.folder)))
+        create_tls_contexts(create_tls_config(odd, **{name: value}))
+    assert str(caught.value).startswith(said.replace("{}", str(odd.directory)))
 
 
 @pytest.mark.parametrize(
@@ -81,14 +81,14 @@ def test_refused(odd: Papers, name: str, value: str, said: str) -> None:
         ({"tls_client_cert_file": "{}/node.crt", "tls_client_key_file": "{}/node.key"}, "TLSv1.3", ""),
     ],
 )
-def test_chosen(good: Papers, changes: dict[str, str], version: str, cipher: str) -> None:
-    made = contexts(configured(good, **changes))
-    client = shake_hands(made.nodes, made.others)
+def test_chosen(good: CertificateSet, changes: dict[str, str], version: str, cipher: str) -> None:
+    made = create_tls_contexts(create_tls_config(good, **changes))
+    client = handshake_in_memory(made.nodes, made.outbound)
     found = client.cipher()
     assert client.version() == version and found is not None and cipher in ("", found[0])
 
 
-def shake_hands(
+def handshake_in_memory(
     server: ssl.SSLContext, client: ssl.SSLContext, session: ssl.SSLSession | None = None
 ) -> ssl.SSLObject:
     """Both sides in memory. Returns the client's; SSLError."""
@@ -104,42 +104,42 @@ def shake_hands(
     return connects
 
 
-def test_authorities_in_a_folder(good: Papers, tmp_path: Path) -> None:
-    made = contexts(configured(good, tls_ca_cert_file="", tls_ca_cert_dir=str(good.hashed(tmp_path / "authorities"))))
-    assert shake_hands(made.nodes, made.others).version() == "TLSv1.3"
+def test_authorities_in_a_folder(good: CertificateSet, tmp_path: Path) -> None:
+    made = create_tls_contexts(create_tls_config(good, tls_ca_cert_file="", tls_ca_cert_dir=str(good.create_hashed_ca_directory(tmp_path / "authorities"))))
+    assert handshake_in_memory(made.nodes, made.outbound).version() == "TLSv1.3"
 
 
-def test_an_encrypted_key(good: Papers, tmp_path: Path) -> None:
-    good.lock_key(tmp_path / "locked.key", "secret")
+def test_an_encrypted_key(good: CertificateSet, tmp_path: Path) -> None:
+    good.write_encrypted_key(tmp_path / "locked.key", "secret")
     changes = {"tls_key_file": str(tmp_path / "locked.key"), "tls_key_file_pass": "secret"}
-    assert isinstance(contexts(configured(good, **changes)), Contexts)
+    assert isinstance(create_tls_contexts(create_tls_config(good, **changes)), TlsContexts)
     with pytest.raises(TlsError, match="is encrypted, and tls-key-file-pass does not open it"):
-        contexts(configured(good, **{**changes, "tls_key_file_pass": "wrong"}))
+        create_tls_contexts(create_tls_config(good, **{**changes, "tls_key_file_pass": "wrong"}))
 
 
-def test_what_has_expired_does_not_keep_a_node_from_starting(odd: Papers, caplog: pytest.LogCaptureFixture) -> None:
-    contexts(configured(odd, tls_cert_file="{}/old.crt"), lenient=True)
+def test_what_has_expired_does_not_keep_a_node_from_starting(odd: CertificateSet, caplog: pytest.LogCaptureFixture) -> None:
+    create_tls_contexts(create_tls_config(odd, tls_cert_file="{}/old.crt"), lenient=True)
     assert "old.crt has expired: get a new one" in caplog.text
 
 
-def test_a_session_of_a_client_does_not_open_the_bus(good: Papers) -> None:
+def test_a_session_of_a_client_does_not_open_the_bus(good: CertificateSet) -> None:
     """Who resumes a session shows no certificate."""
-    made = contexts(configured(good, tls_auth_clients="no", tls_protocols="TLSv1.2"))
+    made = create_tls_contexts(create_tls_config(good, tls_auth_clients="no", tls_protocols="TLSv1.2"))
     client = ssl.create_default_context(cafile=good.authority)
     client.check_hostname = False
     client.maximum_version = ssl.TLSVersion.TLSv1_2
-    session = shake_hands(made.clients, client).session
-    assert shake_hands(made.clients, client, session).session_reused
+    session = handshake_in_memory(made.clients, client).session
+    assert handshake_in_memory(made.clients, client, session).session_reused
     with pytest.raises(ssl.SSLError, match="PEER_DID_NOT_RETURN_A_CERTIFICATE"):
-        shake_hands(made.nodes, client, session)
+        handshake_in_memory(made.nodes, client, session)
 
 
 def test_the_bus_in_protected_mode(caplog: pytest.LogCaptureFixture) -> None:
     caplog.set_level(logging.WARNING)
     config = Config()
     config.load("cluster-enabled", ["yes"])
-    assert obstacle(config) == ""
-    watch(config, 17000)
+    assert validate_bus_protection(config) == ""
+    enforce_bus_protection(config, 17000)
     assert not caplog.records  # Only this machine can reach it.
     with pytest.raises(ConfigError, match="can't enable cluster-bus-port-protected-mode while tls-cluster is disabled"):
         config.set_many({"cluster-bus-port-protected-mode": "yes"})
@@ -152,4 +152,4 @@ def test_the_bus_in_protected_mode(caplog: pytest.LogCaptureFixture) -> None:
         "The cluster bus port is not authenticated"
     ]
     config.load("cluster-bus-port-protected-mode", ["yes"])
-    assert "'cluster-bus-port-protected-mode no'" in obstacle(config)
+    assert "'cluster-bus-port-protected-mode no'" in validate_bus_protection(config)

@@ -12,10 +12,10 @@ from typing import Any
 import redis
 from redis.cluster import RedisCluster
 
-from tests.clients.up import Up
+from tests.clients.up import UpProcess
 
 
-def printed_client(cluster: Up, **more: str) -> Any:
+def create_printed_client(cluster: UpProcess, **more: str) -> Any:
     """What the line for Python makes, as it stands, or with a password."""
     found = re.search(r"RedisCluster\(.*\)", cluster.text())
     assert found is not None
@@ -23,8 +23,8 @@ def printed_client(cluster: Up, **more: str) -> Any:
 
 
 def test_what_is_printed_works() -> None:
-    with Up("--tls", "--cluster-node-timeout", "5000") as cluster:
-        with printed_client(cluster) as client:
+    with UpProcess("--tls", "--cluster-node-timeout", "5000") as cluster:
+        with create_printed_client(cluster) as client:
             assert client.set("k", "v") and client.get("k") == b"v"
         shell = re.search(r"shell: +(redis-cli .*)", cluster.text())
         assert shell is not None
@@ -34,14 +34,14 @@ def test_what_is_printed_works() -> None:
 
 def test_a_kept_cluster_stays_encrypted_grows_and_can_be_plain_again(tmp_path: Path) -> None:
     folder = str(tmp_path / "kept")
-    with Up("--tls", "--dir", folder, "--requirepass", "secret", "--tls-auth-clients", "yes", nodes=1) as cluster:
+    with UpProcess("--tls", "--dir", folder, "--requirepass", "secret", "--tls-auth-clients", "yes", nodes=1) as cluster:
         port = cluster.port
-        with printed_client(cluster, password="secret") as client:
+        with create_printed_client(cluster, password="secret") as client:
             client.set("k", "v")
-    with Up("--dir", folder, port=port, nodes=2) as cluster, redis.RedisCluster(
+    with UpProcess("--dir", folder, port=port, nodes=2) as cluster, redis.RedisCluster(
         host="127.0.0.1", port=port, password="secret", ssl=True, ssl_ca_certs=f"{folder}/tls/ca.crt",
         ssl_certfile=f"{folder}/tls/node.crt", ssl_keyfile=f"{folder}/tls/node.key",
     ) as client:  # fmt: skip
         assert client.get("k") == b"v" and len(client.get_primaries()) == 2
-    with Up("--dir", folder, "--no-tls", port=port, nodes=2):
+    with UpProcess("--dir", folder, "--no-tls", port=port, nodes=2):
         assert redis.RedisCluster(host="127.0.0.1", port=port, password="secret").get("k") == b"v"

@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 from hashslot.node.types.bloom import BadDump, Bloom, FilterFull, FilterTooLarge
 from hashslot.node.types.cuckoo import LAYERS_MAX, Cuckoo
 
-STRANGERS = [b"stranger:%d" % at for at in range(20_000)]
+ABSENT_ITEMS = [b"stranger:%d" % at for at in range(20_000)]
 
 
 @pytest.mark.parametrize("rate", [0.1, 0.01, 0.001])
@@ -25,8 +25,8 @@ def test_a_full_bloom_filter_errs_as_often_as_it_may(rate: float) -> None:
             taken.append(item)
     assert found.items == 5000
     assert all(item in found for item in taken)
-    wrong = sum(item in found for item in STRANGERS) / len(STRANGERS)
-    assert rate / 3 < wrong < rate * 1.5 or wrong * len(STRANGERS) < 50 * rate * 1000
+    wrong = sum(item in found for item in ABSENT_ITEMS) / len(ABSENT_ITEMS)
+    assert rate / 3 < wrong < rate * 1.5 or wrong * len(ABSENT_ITEMS) < 50 * rate * 1000
 
 
 def test_a_bloom_filter_that_grew_errs_no_more_often() -> None:
@@ -37,7 +37,7 @@ def test_a_bloom_filter_that_grew_errs_no_more_often() -> None:
     assert found.capacity == 100 * (2**6 - 1)
     assert found.items == fresh >= 4900
     assert all(item in found for item in items)
-    assert sum(item in found for item in STRANGERS) / len(STRANGERS) < 0.012
+    assert sum(item in found for item in ABSENT_ITEMS) / len(ABSENT_ITEMS) < 0.012
     assert not found.add(items[0])
     assert found.items == fresh
 
@@ -63,10 +63,10 @@ def test_rates_next_to_zero_are_rates(rate: float) -> None:
     assert b"c" in found and b"d" not in found
 
 
-def chunks_of(found: Bloom | Cuckoo) -> list[tuple[int, bytes]]:
-    chunks = [(1, found.header())]
+def dump_chunks(found: Bloom | Cuckoo) -> list[tuple[int, bytes]]:
+    chunks = [(1, found.dump_header())]
     while True:
-        number, piece = found.chunk(chunks[-1][0])
+        number, piece = found.dump_chunk(chunks[-1][0])
         if not number:
             return chunks
         chunks.append((number, piece))
@@ -74,9 +74,9 @@ def chunks_of(found: Bloom | Cuckoo) -> list[tuple[int, bytes]]:
 
 def test_a_bloom_filter_from_its_dump() -> None:
     found = Bloom(50, 0.02)
-    for item in STRANGERS[:400]:
+    for item in ABSENT_ITEMS[:400]:
         found.add(item)
-    (_, header), *rest = chunks_of(found)
+    (_, header), *rest = dump_chunks(found)
     twin = Bloom.from_header(header)
     for number, piece in rest:
         twin.load_chunk(number, piece)
@@ -92,7 +92,7 @@ def test_a_bloom_filter_from_its_dump() -> None:
 @given(at=st.integers(0, 10_000), byte=st.integers(0, 255), cut=st.integers(0, 80))
 def test_damaged_headers_make_no_monsters(at: int, byte: int, cut: int) -> None:
     for kind in (Bloom, Cuckoo):
-        header = bytearray(kind(100, 0.01).header() if kind is Bloom else Cuckoo(100).header())
+        header = bytearray(kind(100, 0.01).dump_header() if kind is Bloom else Cuckoo(100).dump_header())
         header[at % len(header)] = byte
         damaged = bytes(header[: max(len(header) - cut, 0)] if cut % 3 == 0 else header)
         try:
@@ -111,7 +111,7 @@ def test_a_cuckoo_filter_errs_as_rarely_as_its_fingerprints_allow() -> None:
     for item in items:
         found.add(item)
     assert all(item in found for item in items)
-    wrong = sum(item in found for item in STRANGERS) / len(STRANGERS)
+    wrong = sum(item in found for item in ABSENT_ITEMS) / len(ABSENT_ITEMS)
     assert 0.002 < wrong < 0.03 * len(found.layers)
 
 
@@ -166,10 +166,10 @@ def test_a_cuckoo_filter_has_so_many_layers_at_most() -> None:
 
 def test_a_cuckoo_filter_from_its_dump() -> None:
     found = Cuckoo(64)
-    for item in STRANGERS[:300]:
+    for item in ABSENT_ITEMS[:300]:
         found.add(item)
-    found.delete(STRANGERS[0])
-    (_, header), *rest = chunks_of(found)
+    found.delete(ABSENT_ITEMS[0])
+    (_, header), *rest = dump_chunks(found)
     twin, sizes = Cuckoo.from_header(header)
     twin.layers = [bytearray(size) for size in sizes]
     for number, piece in rest:

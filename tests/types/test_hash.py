@@ -20,7 +20,7 @@ TEXTS = st.one_of(
 STEPS = st.lists(st.tuples(st.sampled_from("pppprrad"), st.lists(st.tuples(TEXTS, TEXTS), min_size=1, max_size=12)))
 
 
-def limited(entries: int = 512, value: int = 64) -> Config:
+def make_config(entries: int = 512, value: int = 64) -> Config:
     """The settings with these thresholds."""
     config = Config()
     config.load("hash-max-listpack-entries", [str(entries)])
@@ -31,7 +31,7 @@ def limited(entries: int = 512, value: int = 64) -> Config:
 @given(STEPS, st.sampled_from([3, 20, 512]))
 @settings(max_examples=150, deadline=None)
 def test_a_hash_is_a_dict(steps: list[tuple[str, list[tuple[bytes, bytes]]]], entries: int) -> None:
-    limits = limited(entries)
+    limits = make_config(entries)
     found, model, table = Hash({}), dict[bytes, bytes](), False
     for action, pairs in steps:
         if action == "p":
@@ -51,8 +51,8 @@ def test_a_hash_is_a_dict(steps: list[tuple[str, list[tuple[bytes, bytes]]]], en
                 assert found.remove(field) == (model.pop(field, None) is not None)
         assert len(found) == len(model)
         assert found.is_empty == (not model)
-        assert found.names() == list(model if not table else found.lookup())
-        assert dict(zip(found.names(), found.values(), strict=True)) == found.lookup() == model
+        assert found.list_fields() == list(model if not table else found.as_mapping())
+        assert dict(zip(found.list_fields(), found.values(), strict=True)) == found.as_mapping() == model
         for field, _ in pairs:
             assert found.get(field) == model.get(field)
             assert (field in found) == (field in model)
@@ -64,13 +64,13 @@ def test_a_hash_is_a_dict(steps: list[tuple[str, list[tuple[bytes, bytes]]]], en
 @given(st.dictionaries(TEXTS, TEXTS, max_size=20), st.sampled_from([3, 20]))
 @settings(max_examples=60, deadline=None)
 def test_a_hash_as_loaded_takes_the_form_of_the_settings(model: dict[bytes, bytes], entries: int) -> None:
-    limits = limited(entries)
+    limits = make_config(entries)
     found = Hash(dict(model))
-    assert found.flat() == [text for pair in model.items() for text in pair]
+    assert found.flatten() == [text for pair in model.items() for text in pair]
     table = len(model) > entries or any(len(text) > 64 for pair in model.items() for text in pair)
-    assert found.is_table(limits) == table
+    assert found.is_hashtable(limits) == table
     assert isinstance(found.store, bytes) != table
-    assert found.lookup() == model
+    assert found.as_mapping() == model
 
 
 def test_a_value_that_looks_like_a_field_is_none() -> None:
@@ -81,7 +81,7 @@ def test_a_value_that_looks_like_a_field_is_none() -> None:
 
 
 def test_a_setting_beyond_the_packed_form_keeps_the_encoding() -> None:
-    limits = limited(entries=2000)
+    limits = make_config(entries=2000)
     found = Hash({})
     for at in range(1500):
         found.put(b"%d" % at, b"", limits)
@@ -100,5 +100,5 @@ def test_a_small_hash_is_one_object(size: int) -> None:
     assert isinstance(found.store, bytes)
     assert sys.getsizeof(found.store) <= size * 20 + 40
     assert sys.getsizeof(found) <= 64
-    assert sorted(found.distinct_random_fields(size, random.Random(1))) == found.names()
-    assert set(found.random_fields(5, random.Random(1))) <= set(found.names())
+    assert sorted(found.sample_distinct_fields(size, random.Random(1))) == found.list_fields()
+    assert set(found.sample_fields(5, random.Random(1))) <= set(found.list_fields())

@@ -20,7 +20,7 @@ SEED = 20261218
 @pytest.mark.parametrize("sparse_max", [0, 100, 1000, 16_000])
 def test_both_engines_have_the_same_bytes(sparse_max: int) -> None:
     rng = random.Random(SEED + sparse_max)
-    one, other = hll.empty(), hll.empty()
+    one, other = hll.create_empty(), hll.create_empty()
     for _ in range(50):
         elements = [rng.randbytes(rng.randrange(20)) for _ in range(rng.randrange(1, 60))]
         assert core.add_all(one, elements, sparse_max) == hll.add_all(other, elements, sparse_max)
@@ -34,7 +34,7 @@ def test_both_engines_take_damaged_ones_alike() -> None:
     rng = random.Random(SEED)
     refused = 0
     for _ in range(1000):
-        one = hll.empty()
+        one = hll.create_empty()
         hll.add_all(one, [rng.randbytes(8) for _ in range(rng.randrange(30))], 3000)
         for _ in range(rng.randrange(1, 4)):
             at = rng.randrange(hll.HEADER_SIZE, len(one) + 1)

@@ -14,16 +14,16 @@ from hashslot.node.types.json import (
     TEXT_DEPTH_MAX,
     Json,
     JsonError,
-    calculated,
-    copied,
-    depth_of,
-    memory_of,
-    merged,
+    add_or_multiply,
+    apply_merge_patch,
+    deep_copy,
+    estimate_memory,
+    get_type_name,
+    is_equal,
+    measure_depth,
     parse,
-    same,
-    to_spaced_text,
-    to_text,
-    type_name,
+    serialize,
+    serialize_pretty,
 )
 
 _TEXTS = st.text(st.characters(exclude_categories=("Cs",)), max_size=8)
@@ -38,7 +38,7 @@ VALUES = st.recursive(
 )
 
 
-def nested(depth: int) -> bytes:
+def make_nested(depth: int) -> bytes:
     return b"[" * depth + b"]" * depth
 
 
@@ -59,7 +59,7 @@ def nested(depth: int) -> bytes:
 )
 def test_parsing(text: bytes, value: Any) -> None:
     found = parse(text)
-    assert same(found, value)
+    assert is_equal(found, value)
     assert math.copysign(1, found) == math.copysign(1, value) if isinstance(value, float) else True
 
 
@@ -73,31 +73,31 @@ def test_what_is_no_json(text: bytes) -> None:
 
 
 def test_depth() -> None:
-    assert depth_of(parse(nested(TEXT_DEPTH_MAX))) == TEXT_DEPTH_MAX
+    assert measure_depth(parse(make_nested(TEXT_DEPTH_MAX))) == TEXT_DEPTH_MAX
     for depth in (TEXT_DEPTH_MAX + 1, 1000, 1024, 1025, 5_000_000):
         with pytest.raises(JsonError, match="recursion limit exceeded"):
-            parse(nested(depth))
+            parse(make_nested(depth))
     flat = parse(b"[" + b"[],{}," * 1000 + b"1]")
-    assert depth_of(flat) == 2
-    assert [depth_of(one) for one in (1, "a", [], {}, [1, [2]], {"a": {"b": [0]}})] == [0, 0, 1, 1, 2, 3]
+    assert measure_depth(flat) == 2
+    assert [measure_depth(one) for one in (1, "a", [], {}, [1, [2]], {"a": {"b": [0]}})] == [0, 0, 1, 1, 2, 3]
 
 
 @given(VALUES)
 @settings(max_examples=300, deadline=None)
 def test_what_is_written_is_read_again(value: Any) -> None:
-    text = to_text(value)
-    assert same(parse(text), value)
+    text = serialize(value)
+    assert is_equal(parse(text), value)
     assert json.loads(text) == value
     for between in ((b"  ", b"\n", b" "), (b"", b"", b" "), (b"\t", b"", b"")):
-        assert same(parse(to_spaced_text(value, *between)), value)
-    assert same(copied(value), value)
-    assert Json(value).parts() >= 1
-    assert memory_of(value) >= 8
+        assert is_equal(parse(serialize_pretty(value, *between)), value)
+    assert is_equal(deep_copy(value), value)
+    assert Json(value).count_values() >= 1
+    assert estimate_memory(value) >= 8
 
 
 def test_spaces_are_where_redisjson_puts_them() -> None:
     value = {"a": [1, {"b": None}], "c": [], "d": {}}
-    assert to_spaced_text(value, b"_", b"n", b"s") == b'{n_"a":s[n__1,n__{n___"b":snulln__}n_],n_"c":s[],n_"d":s{}n}'
+    assert serialize_pretty(value, b"_", b"n", b"s") == b'{n_"a":s[n__1,n__{n___"b":snulln__}n_],n_"c":s[],n_"d":s{}n}'
 
 
 def test_a_copy_shares_nothing() -> None:
@@ -105,18 +105,18 @@ def test_a_copy_shares_nothing() -> None:
     other = document.copy()
     other.root["a"].append(3)
     assert document.root == {"a": [1, 2]}
-    assert document.parts() == 4
+    assert document.count_values() == 4
     assert document.encoding(None) == "raw"
 
 
 def test_equality_knows_types() -> None:
-    assert not same(1, 1.0)
-    assert not same(1, True)
-    assert not same([0], [False])
-    assert not same({"a": 1}, {"a": 1, "b": 2})
-    assert not same({"a": 1}, {"b": 1})
-    assert same({"a": [1, {}], "b": None}, {"b": None, "a": [1, {}]})
-    assert [type_name(one) for one in (None, True, 1, 1.5, "", [], {})] == [
+    assert not is_equal(1, 1.0)
+    assert not is_equal(1, True)
+    assert not is_equal([0], [False])
+    assert not is_equal({"a": 1}, {"a": 1, "b": 2})
+    assert not is_equal({"a": 1}, {"b": 1})
+    assert is_equal({"a": [1, {}], "b": None}, {"b": None, "a": [1, {}]})
+    assert [get_type_name(one) for one in (None, True, 1, 1.5, "", [], {})] == [
         *("null", "boolean", "integer", "number", "string", "array", "object")
     ]
 
@@ -139,16 +139,16 @@ def test_equality_knows_types() -> None:
 )
 def test_merge_patches(value: Any, patch: Any, result: Any) -> None:
     """The cases of RFC 7396, appendix A."""
-    assert same(merged(value, patch), result)
+    assert is_equal(apply_merge_patch(value, patch), result)
 
 
 def test_arithmetic() -> None:
-    assert same(calculated(1, 2, False), 3)
-    assert same(calculated(1, 2.0, False), 3.0)
-    assert same(calculated(3.5, 2, True), 7.0)
-    assert same(calculated((1 << 64) - 1, 1, False), float(1 << 64))
+    assert is_equal(add_or_multiply(1, 2, False), 3)
+    assert is_equal(add_or_multiply(1, 2.0, False), 3.0)
+    assert is_equal(add_or_multiply(3.5, 2, True), 7.0)
+    assert is_equal(add_or_multiply((1 << 64) - 1, 1, False), float(1 << 64))
     for operands in (((1 << 63) - 1, 1, False), (1 << 62, 2, True), (-(1 << 63), -1, False)):
         with pytest.raises(JsonError, match="overflow"):
-            calculated(*operands)
+            add_or_multiply(*operands)
     with pytest.raises(JsonError, match="not a number"):
-        calculated(1e308, 10, True)
+        add_or_multiply(1e308, 10, True)

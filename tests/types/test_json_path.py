@@ -10,7 +10,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from hashslot.node.types import json_path
-from hashslot.node.types.json_path import PathError, path_of
+from hashslot.node.types.json_path import PathError, parse_path_argument
 from tests.types.test_json import VALUES
 
 STORE: Any = {
@@ -29,8 +29,8 @@ STORE: Any = {
 }
 
 
-def found(path: str, document: Any = STORE) -> list[Any]:
-    return path_of(path.encode()).query().values(document)
+def find_values(path: str, document: Any = STORE) -> list[Any]:
+    return parse_path_argument(path.encode()).compile().find_values(document)
 
 
 @pytest.mark.parametrize(
@@ -114,11 +114,11 @@ def found(path: str, document: Any = STORE) -> list[Any]:
     ],
 )
 def test_what_is_found(path: str, values: list[Any]) -> None:
-    assert found(path) == values
+    assert find_values(path) == values
 
 
 def test_numbers_of_two_paths_are_compared_by_value() -> None:
-    assert found("$.a[?(@ == $.b)]", {"a": [1, 1.0, True, "1"], "b": 1}) == [1, 1.0]
+    assert find_values("$.a[?(@ == $.b)]", {"a": [1, 1.0, True, "1"], "b": 1}) == [1, 1.0]
 
 
 @pytest.mark.parametrize(
@@ -131,7 +131,7 @@ def test_numbers_of_two_paths_are_compared_by_value() -> None:
 )
 def test_what_is_no_path(path: str) -> None:
     with pytest.raises(PathError, match=r"^Error occurred on position [0-9]+, "):
-        path_of(path.encode()).query()
+        parse_path_argument(path.encode()).compile()
 
 
 def test_the_two_kinds_of_paths() -> None:
@@ -145,10 +145,10 @@ def test_the_two_kinds_of_paths() -> None:
         ("$a", "$.$a", True),
         ('["a"]', '$.["a"]', True),
     ]:
-        path = path_of(text.encode())
+        path = parse_path_argument(text.encode())
         assert (path.original, path.text, path.legacy, path.is_root) == (text, compiled, legacy, compiled == "$")
     with pytest.raises(PathError, match="UTF-8"):
-        path_of(b"\xff")
+        parse_path_argument(b"\xff")
 
 
 @pytest.mark.parametrize(
@@ -165,13 +165,13 @@ def test_the_two_kinds_of_paths() -> None:
     ],
 )
 def test_which_paths_say_one_place(path: str, fixed: tuple[object, ...] | None) -> None:
-    assert path_of(path.encode()).query().fixed == fixed
+    assert parse_path_argument(path.encode()).compile().fixed_keys == fixed
 
 
 @given(VALUES, st.sampled_from(["$..*", "$.*.*", "$..[0]", "$..[?(@>0)]", "$..[?(@ != 1)].*", "$[*]..*", "$..[::2]"]))
 @settings(max_examples=200, deadline=None)
 def test_locations_lead_to_the_values(document: Any, path: str) -> None:
-    for match in path_of(path.encode()).query().matches(document):
+    for match in parse_path_argument(path.encode()).compile().find_matches(document):
         value = document
         for key in match.location():
             value = value[key]
@@ -182,19 +182,19 @@ def test_a_path_cannot_exhaust_anything(monkeypatch: pytest.MonkeyPatch) -> None
     deep: Any = 1
     for _ in range(240):
         deep = {"a": [deep]}
-    assert len(found("$..a", deep)) == 240
-    assert found("$" + ".a[0]" * 240, deep) == [1]
-    assert found("$" + ".a" * 100_000, deep) == []
+    assert len(find_values("$..a", deep)) == 240
+    assert find_values("$" + ".a[0]" * 240, deep) == [1]
+    assert find_values("$" + ".a" * 100_000, deep) == []
     for path in ("$[?" + "(" * 1000, "$[?" + "!" * 1000 + "@]", "$" + "[?@" * 1000, "$[?@==" + "[" * 1000):
         with pytest.raises(PathError):
-            path_of(path.encode()).query()
+            parse_path_argument(path.encode()).compile()
     monkeypatch.setattr(json_path, "VISITS_MAX", 100_000)
     for path in ("$..*..*..*", "$..*[?($..*..*)]", "$..[?(@..a)]..[?(@..a)]"):
         with pytest.raises(PathError, match="visits more"):
-            found(path, deep)
+            find_values(path, deep)
 
 
 def test_an_expression_that_would_explode_does_not() -> None:
     start = time.monotonic()
-    assert found('$[?(@ =~ "^(a+)+$")]', ["a" * 5000 + "b"]) == []
+    assert find_values('$[?(@ =~ "^(a+)+$")]', ["a" * 5000 + "b"]) == []
     assert time.monotonic() - start < 5

@@ -13,7 +13,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from hashslot.node.types import count_min, tdigest, top_k
-from hashslot.node.types.count_min import COUNTER_MAX, CountMin, SketchOverflow, dimensions
+from hashslot.node.types.count_min import COUNTER_MAX, CountMin, CountMinOverflow, compute_dimensions
 from hashslot.node.types.tdigest import DigestOverflow, DigestTooLarge, TDigest
 from hashslot.node.types.top_k import TopK
 
@@ -33,7 +33,7 @@ def test_count_min_never_tells_too_little_and_rarely_too_much() -> None:
     items = zipf(3, 20_000, 3000)
     exact = Counter(items)
     error, probability = 0.005, 0.01
-    found = CountMin(*dimensions(error, probability))
+    found = CountMin(*compute_dimensions(error, probability))
     for item, count in exact.items():
         found.add(item, count)
     assert found.total == len(items)
@@ -43,8 +43,8 @@ def test_count_min_never_tells_too_little_and_rarely_too_much() -> None:
 
 
 def test_dimensions() -> None:
-    assert dimensions(0.001, 0.01) == (2000, 7)
-    assert dimensions(0.01, 0.5) == (200, 1)
+    assert compute_dimensions(0.001, 0.01) == (2000, 7)
+    assert compute_dimensions(0.01, 0.5) == (200, 1)
 
 
 def test_counters_stay_at_their_highest() -> None:
@@ -67,18 +67,18 @@ def test_merging_adds_up() -> None:
     assert (into.query(b"a"), into.total) == (33, 41)
     before = into.cells[:]
     for weight in (-1, 1 << 40):
-        with pytest.raises(SketchOverflow):
+        with pytest.raises(CountMinOverflow):
             into.merge([one], [weight])
     assert into.cells == before
 
 
 def test_absurd_sketches_are_refused() -> None:
     for width, depth in ((1 << 40, 1), (1 << 20, 1 << 20), (1, 1 << 62)):
-        with pytest.raises(count_min.SketchTooLarge):
+        with pytest.raises(count_min.CountMinTooLarge):
             CountMin(width, depth)
-        with pytest.raises(top_k.SketchTooLarge):
+        with pytest.raises(top_k.TopKTooLarge):
             TopK(10, width, depth, 0.9)
-    with pytest.raises(top_k.SketchTooLarge):
+    with pytest.raises(top_k.TopKTooLarge):
         TopK(1 << 40, 8, 7, 0.9)
     with pytest.raises(DigestTooLarge):
         TDigest(1 << 40)
@@ -132,7 +132,7 @@ def test_copies_and_their_originals_roll_the_same_dice() -> None:
     twin = found.copy()
     twin.set_top(dict(found.top))
     assert [found.add(item) for item in items[3000:]] == [twin.add(item) for item in items[3000:]]
-    assert (found.ranking(), found.counts, found.dice) == (twin.ranking(), twin.counts, twin.dice)
+    assert (found.ranking(), found.counts, found.rng_state) == (twin.ranking(), twin.counts, twin.rng_state)
 
 
 # T-digest -------------------------------------------------------------------------------------------------------------
@@ -160,10 +160,10 @@ def test_quantiles_are_near(shape: str) -> None:
     view = found.view()
     assert view is not None and view.total == len(values)
     assert len(view.means) <= 110
-    assert (view.value_at(0), view.value_at(view.total)) == (values[0], values[-1])
+    assert (view.value_at_rank(0), view.value_at_rank(view.total)) == (values[0], values[-1])
     for quantile in (0.001, 0.01, 0.1, 0.25, 0.5, 0.75, 0.9, 0.99, 0.999):
         allowed = 0.0005 + 4 * math.sqrt(quantile * (1 - quantile)) / 100
-        value = view.value_at(quantile * view.total)
+        value = view.value_at_rank(quantile * view.total)
         if shape != "few":
             low, high = bisect_left(values, value) / len(values), bisect_right(values, value) / len(values)
             assert low - allowed <= quantile <= high + allowed
@@ -180,7 +180,7 @@ def test_small_digests_are_exact(values: list[float]) -> None:
     view = found.view()
     assert view is not None
     values.sort()
-    assert [view.value_at(at) for at in range(len(values))] == values
+    assert [view.value_at_rank(at) for at in range(len(values))] == values
     assert [view.rank(value) for value in values] == [
         (bisect_left(values, value) + bisect_right(values, value)) / 2 for value in values
     ]
@@ -198,7 +198,7 @@ def test_answers_are_in_order_and_within_bounds(values: list[float], quantiles: 
     view = found.view()
     assert view is not None
     quantiles.sort()
-    answers = [view.value_at(quantile * view.total) for quantile in quantiles]
+    answers = [view.value_at_rank(quantile * view.total) for quantile in quantiles]
     span = max(abs(found.low), abs(found.high)) * 1e-12
     assert all(found.low - span <= answer <= found.high + span for answer in answers)
     assert all(one <= other + span for one, other in pairwise(answers))
@@ -217,7 +217,7 @@ def test_merged_digests_know_what_both_knew() -> None:
     assert view is not None and view.total == len(values)
     assert (one.low, one.high) == (values[0], values[-1])
     for quantile in (0.01, 0.5, 0.99):
-        rank = bisect_left(values, view.value_at(quantile * view.total)) / len(values)
+        rank = bisect_left(values, view.value_at_rank(quantile * view.total)) / len(values)
         assert abs(rank - quantile) < 0.02
 
 
@@ -234,11 +234,11 @@ def test_reading_changes_nothing() -> None:
     found = TDigest(20)
     for at in range(500):
         found.add(at % 77)
-    state = (found.means[:], found.gathered[:], found.compressions)
+    state = (found.means[:], found.unmerged[:], found.compressions)
     assert found.view() is found.view()
-    assert (found.means, found.gathered, found.compressions) == state
+    assert (found.means, found.unmerged, found.compressions) == state
     twin = found.copy()
     for one in (found, twin):
         for at in range(500):
             one.add(at / 3)
-    assert (found.means, found.weights, found.gathered) == (twin.means, twin.weights, twin.gathered)
+    assert (found.means, found.weights, found.unmerged) == (twin.means, twin.weights, twin.unmerged)

@@ -7,36 +7,36 @@ import random
 import pytest
 
 from hashslot.node.types import string_snapshot
-from hashslot.node.types.string_snapshot import Reading, will_change
+from hashslot.node.types.string_snapshot import StringSnapshot, before_overwrite
 from tests.seeds import FUZZ_SEED
 
 
 @pytest.fixture(autouse=True)
 def short_pieces(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(string_snapshot, "PIECE", 8)
+    monkeypatch.setattr(string_snapshot, "CHUNK_BYTES", 8)
 
 
 def overwrite(text: bytearray, at: int, some: bytes) -> None:
-    will_change(text, at, at + len(some))
+    before_overwrite(text, at, at + len(some))
     text[at : at + len(some)] = some
 
 
 def read_and_change(source: random.Random) -> None:
     text = bytearray(source.randbytes(source.randrange(60)))
-    readers: list[tuple[Reading, bytes, list[bytes]]] = []
+    readers: list[tuple[StringSnapshot, bytes, list[bytes]]] = []
     for _ in range(source.randrange(40)):
         what = source.randrange(6)
         if what == 0:
-            readers.append((Reading(text), bytes(text), []))
+            readers.append((StringSnapshot(text), bytes(text), []))
         elif what == 1:
             text += source.randbytes(source.randrange(20))
         elif what == 2:
             overwrite(text, source.randrange(len(text) + 1), source.randbytes(source.randrange(20)))
         elif readers:
             reader, _, pieces = source.choice(readers)
-            pieces.append(reader.take())
+            pieces.append(reader.read_chunk())
     for reader, expected, pieces in readers:
-        while piece := reader.take():
+        while piece := reader.read_chunk():
             pieces.append(piece)
         assert b"".join(pieces) == expected and len(reader) == len(expected)
 
@@ -45,13 +45,13 @@ def test_each_reader_gets_what_was_there_when_it_began() -> None:
     source = random.Random(FUZZ_SEED)
     for _ in range(300):
         read_and_change(source)
-        assert not string_snapshot._readings, "who has gone is told nothing"
+        assert not string_snapshot._snapshots, "who has gone is told nothing"
 
 
 def test_only_what_changes_is_copied_and_only_once() -> None:
     text = bytearray(800)
-    reader = Reading(text)
-    assert reader.take() == bytes(8)
+    reader = StringSnapshot(text)
+    assert reader.read_chunk() == bytes(8)
     for at in (0, 7, 100, 103, 104, 100, 799):
         overwrite(text, at, b"x")
-    assert sorted(reader._kept) == [96, 104, 792]
+    assert sorted(reader._saved_chunks) == [96, 104, 792]

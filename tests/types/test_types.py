@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 
 from hashslot.node.persistence.options import EncodingLimits
 from hashslot.node.settings.config import Config
-from hashslot.node.types import copy_of, elements_of, encoding_of, string, type_name
+from hashslot.node.types import copy_value, count_elements, get_encoding, get_type_name, string
 from hashslot.node.types.hash import Hash
 
 LIMITS = EncodingLimits()
@@ -32,22 +32,22 @@ LIMITS = EncodingLimits()
     ],
 )
 def test_names_and_encodings(value: object, name: str, encoding: str) -> None:
-    assert type_name(value) == name
-    assert encoding_of(value, LIMITS) == encoding
-    assert encoding_of(value, Config()) == encoding
-    twin = copy_of(value)
-    assert type_name(twin) == name
-    assert encoding_of(twin, LIMITS) == encoding
+    assert get_type_name(value) == name
+    assert get_encoding(value, LIMITS) == encoding
+    assert get_encoding(value, Config()) == encoding
+    twin = copy_value(value)
+    assert get_type_name(twin) == name
+    assert get_encoding(twin, LIMITS) == encoding
 
 
 def test_copies_part_ways() -> None:
     buffer, found = bytearray(b"a"), Hash({b"a": b"1"})
-    buffer_twin, found_twin = copy_of(buffer), copy_of(found)
+    buffer_twin, found_twin = copy_value(buffer), copy_value(found)
     buffer += b"b"
     found.put(b"b", b"2", Config())
     assert buffer_twin == b"a"
-    assert found_twin.lookup() == {b"a": b"1"}
-    assert elements_of(found) == 2
+    assert found_twin.as_mapping() == {b"a": b"1"}
+    assert count_elements(found) == 2
 
 
 def test_a_hash_stays_a_table_when_it_shrinks() -> None:
@@ -55,13 +55,13 @@ def test_a_hash_stays_a_table_when_it_shrinks() -> None:
     assert found.encoding(LIMITS) == "hashtable"
     found.remove(b"long")
     assert found.encoding(LIMITS) == "hashtable"
-    assert copy_of(found).encoding(LIMITS) == "hashtable"
+    assert copy_value(found).encoding(LIMITS) == "hashtable"
 
 
 @given(st.one_of(st.binary(max_size=25), st.integers(-(2**65), 2**65).map(lambda number: b"%d" % number)))
 def test_compact_keeps_every_byte(text: bytes) -> None:
     value = string.compact(text)
-    assert string.text_of(value) == text
-    assert string.size_of(value) == len(text)
-    assert bytes(string.buffer_of(value)) == text
-    assert string.integer_of(value) == string.integer_of(text) == (value if isinstance(value, int) else None)
+    assert string.to_bytes(value) == text
+    assert string.get_length(value) == len(text)
+    assert bytes(string.to_buffer(value)) == text
+    assert string.to_integer(value) == string.to_integer(text) == (value if isinstance(value, int) else None)

@@ -11,7 +11,7 @@ import pytest
 
 from hashslot.node.engine.choice import NATIVE
 from hashslot.node.types import vector_graph, vector_set
-from hashslot.node.types.vector_graph import BITS, BYTES, FLOATS, Graph
+from hashslot.node.types.vector_graph import BITS, BYTES, FLOATS, HnswGraph
 from hashslot.node.types.vector_set import VectorSet
 from tests.seeds import FUZZ_SEED
 
@@ -21,17 +21,17 @@ if NATIVE:
 _DIMENSIONS = 12
 
 
-def _floats(draw: random.Random) -> bytes:
+def _make_random_vector(draw: random.Random) -> bytes:
     return array("f", [draw.gauss(0, 1) for _ in range(_DIMENSIONS)]).tobytes()
 
 
-def _links(graph: Graph, numbers: Iterable[int]) -> dict[int, list[list[int]]]:
+def _get_links(graph: HnswGraph, numbers: Iterable[int]) -> dict[int, list[list[int]]]:
     return {number: graph.links(number) for number in numbers}
 
 
 def _check(found: VectorSet) -> None:
     """Links go both ways, in layers that both have, and there is room for them."""
-    links = _links(found.graph, found.nodes)
+    links = _get_links(found.graph, found.by_id)
     for number, layers in links.items():
         assert len(layers) <= len(links[found.graph.entry])
         for level, others in enumerate(layers):
@@ -39,57 +39,57 @@ def _check(found: VectorSet) -> None:
             assert all(number in links[one][level] for one in others)
 
 
-def _recall(found: VectorSet, draw: random.Random) -> float:
+def _measure_recall(found: VectorSet, draw: random.Random) -> float:
     """Which part of the ten nearest a search finds."""
     hits = 0
     for _ in range(50):
-        vector = found.stored(_floats(draw))[0]
-        exact = {node.name for _, node in found.near(vector, 10, 100, exact=True)}
-        hits += len(exact & {node.name for _, node in found.near(vector, 10, 100)})
+        vector = found.quantize(_make_random_vector(draw))[0]
+        exact = {node.name for _, node in found.search(vector, 10, 100, exact=True)}
+        hits += len(exact & {node.name for _, node in found.search(vector, 10, 100)})
     return hits / 500
 
 
 @pytest.mark.parametrize("kind", [BYTES, FLOATS])
 def test_searches_by_links_find_nearly_all(monkeypatch: pytest.MonkeyPatch, kind: int) -> None:
-    monkeypatch.setattr(vector_set, "_COMPARED_BYTES", 10_000)
+    monkeypatch.setattr(vector_set, "_EXACT_SEARCH_BYTES", 10_000)
     draw = random.Random(5)
     found = VectorSet(kind, _DIMENSIONS)
     for at in range(600):
-        assert found.add(b"%d" % at, _floats(draw), 100)
+        assert found.add(b"%d" % at, _make_random_vector(draw), 100)
     _check(found)
-    assert _recall(found, draw) > 0.95
+    assert _measure_recall(found, draw) > 0.95
     for at in range(0, 600, 3):
         assert found.remove(b"%d" % at)
     for at in range(1, 600, 9):
-        assert not found.add(b"%d" % at, _floats(draw), 100)
+        assert not found.add(b"%d" % at, _make_random_vector(draw), 100)
     _check(found)
     copied = found.copy()
-    assert _recall(copied, draw) > 0.9
-    odd = found.near(found.stored(_floats(draw))[0], 5, 100, lambda node: int(node.name) % 2 == 1, 10_000)
+    assert _measure_recall(copied, draw) > 0.9
+    odd = found.search(found.quantize(_make_random_vector(draw))[0], 5, 100, lambda node: int(node.name) % 2 == 1, 10_000)
     assert len(odd) == 5 and all(int(node.name) % 2 for _, node in odd)
     for name in list(found.by_name):
         found.remove(name)
-    assert not found.nodes and len(copied) == 400
+    assert not found.by_id and len(copied) == 400
 
 
 @pytest.mark.parametrize("kind", [FLOATS, BYTES, BITS])
 def test_both_engines_compute_the_same(kind: int) -> None:
     draw = random.Random(6)
     found = VectorSet(kind, _DIMENSIONS)
-    given = [_floats(draw) for _ in range(50)]
-    size = vector_set.size_of(kind, _DIMENSIONS)
-    stored = [found.stored(one) for one in given]
-    plain = [vector_graph.stored(kind, one, size) for one in given]
+    given = [_make_random_vector(draw) for _ in range(50)]
+    size = vector_set.compute_vector_size(kind, _DIMENSIONS)
+    stored = [found.quantize(one) for one in given]
+    plain = [vector_graph.quantize_vector(kind, one, size) for one in given]
     assert [length for _, length in stored] == pytest.approx([length for _, length in plain])
     graph = found.graph
     for number, (vector, _) in enumerate(stored, 1):
-        graph.put(number, vector, 1)
+        graph.add_unlinked(number, vector, 1)
     assert graph.distances(stored[0][0], range(1, 51)) == pytest.approx(
-        vector_graph.distances(kind, _DIMENSIONS, stored[0][0], [vector for vector, _ in plain]), abs=1e-2
+        vector_graph.compute_distances(kind, _DIMENSIONS, stored[0][0], [vector for vector, _ in plain]), abs=1e-2
     )
-    matrix = vector_set.projection(3, _DIMENSIONS)
-    assert list(array("f", vector_set._best[2](matrix, given[0]))) == pytest.approx(
-        list(array("f", vector_graph.projected(matrix, given[0]))), abs=1e-5
+    matrix = vector_set.build_projection_matrix(3, _DIMENSIONS)
+    assert list(array("f", vector_set._implementations[2](matrix, given[0]))) == pytest.approx(
+        list(array("f", vector_graph.project_vector(matrix, given[0]))), abs=1e-5
     )
 
 
@@ -98,11 +98,11 @@ def test_both_engines_compute_the_same(kind: int) -> None:
 def test_both_engines_make_the_same_graph(kind: int) -> None:
     """Down to the order of the links: what is computed with whole numbers comes out the same."""
     draw = random.Random(FUZZ_SEED)
-    size = vector_set.size_of(kind, _DIMENSIONS)
-    graphs: list[Any] = [kind_of(kind, _DIMENSIONS, 4) for kind_of in (Graph, core.Graph)]
+    size = vector_set.compute_vector_size(kind, _DIMENSIONS)
+    graphs: list[Any] = [kind_of(kind, _DIMENSIONS, 4) for kind_of in (HnswGraph, core.NativeVectorGraph)]
     there: list[int] = []
     for number in range(1, 500):
-        vector = vector_graph.stored(kind, _floats(draw), size)[0]
+        vector = vector_graph.quantize_vector(kind, _make_random_vector(draw), size)[0]
         layers, compares = min(draw.getrandbits(8).bit_length() ^ 8, 5) + 1, draw.random() < 0.3
         effort = draw.choice((1, 10, 50))
         gone = draw.choice(there) if there and draw.random() < 0.3 else 0
@@ -114,7 +114,7 @@ def test_both_engines_make_the_same_graph(kind: int) -> None:
         there = [one for one in [*there, number] if one != gone]
         asked = [
             (
-                graph.entry, len(graph), graph.nearest(vector, count), graph.nearest(vector, count, 1),
+                graph.entry, len(graph), graph.search_exact(vector, count), graph.search_exact(vector, count, 1),
                 graph.search(vector, effort), graph.search(vector, effort, some.__contains__, 40),
             )
             for graph in graphs
@@ -122,7 +122,7 @@ def test_both_engines_make_the_same_graph(kind: int) -> None:
         assert asked[0] == asked[1]
         if not number % 50:
             graphs = [graph.copy() for graph in graphs]
-            assert _links(graphs[0], there) == _links(graphs[1], there)
+            assert _get_links(graphs[0], there) == _get_links(graphs[1], there)
     assert len(there) > 200
     for number in there:
         for graph in graphs:
@@ -132,7 +132,7 @@ def test_both_engines_make_the_same_graph(kind: int) -> None:
 
 @pytest.mark.skipif(not NATIVE, reason="it is about the native engine")
 def test_what_a_filter_raises_ends_the_search() -> None:
-    graph = core.Graph(BITS, 64, 4)
+    graph = core.NativeVectorGraph(BITS, 64, 4)
     graph.add(1, bytes(8), 1, 10, True)
     with pytest.raises(ZeroDivisionError):
         graph.search(bytes(8), 10, lambda one: one / 0 > 1, 10)

@@ -11,12 +11,12 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from hashslot.node.types import sorted_index as order_module
-from hashslot.node.types.sorted_index import Descent, Order
+from hashslot.node.types.sorted_index import SortedIndex, SortedIndexBuilder
 from hashslot.node.types.zset import LexBound, LexRange, ScoreRange, ZSet
 
 
 @dataclass
-class Limits:
+class ZSetSettings:
     zset_max_listpack_entries: int = 128
     zset_max_listpack_value: int = 64
 
@@ -26,23 +26,23 @@ scores = st.one_of(st.integers(-5, 5).map(float), st.sampled_from([0.5, -0.0, IN
 members = st.one_of(st.integers(0, 60).map(lambda number: b"m%d" % number), st.sampled_from([b"", b"\0", b"a\0b"]))
 
 
-def build(entries: dict[bytes, float], limits: Limits) -> ZSet:
+def build(entries: dict[bytes, float], limits: ZSetSettings) -> ZSet:
     made = ZSet()
     for member, score in entries.items():
         made.put(member, made.get(member), score, limits)
     return made
 
 
-def in_order(model: dict[bytes, float]) -> list[tuple[float, bytes]]:
+def sort_model(model: dict[bytes, float]) -> list[tuple[float, bytes]]:
     return sorted((score, member) for member, score in model.items())
 
 
 def check_equal(value: ZSet, model: dict[bytes, float]) -> None:
-    expected = in_order(model)
-    found, their_scores = value.ascending()
+    expected = sort_model(model)
+    found, their_scores = value.list_ascending()
     assert list(zip(their_scores, found, strict=True)) == expected
     assert value.members(0, len(value)) == found
-    assert value.lookup() == model
+    assert value.as_mapping() == model
     assert len(value) == len(model)
     for rank, (score, member) in enumerate(expected):
         assert value.rank(member) == rank
@@ -70,10 +70,10 @@ def test_as_a_sorted_list(
     entries_max: int, load: int, sequence: list[tuple[str, object, object]], ask_first: bool
 ) -> None:
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(order_module, "LOAD", load)
+        patch.setattr(order_module, "BLOCK_SIZE", load)
         patch.setattr(order_module, "_SPLIT_ABOVE", load * 2)
         patch.setattr(order_module, "_JOIN_BELOW", load // 2)
-        limits = Limits(zset_max_listpack_entries=entries_max)
+        limits = ZSetSettings(zset_max_listpack_entries=entries_max)
         value = ZSet()
         model: dict[bytes, float] = {}
         for action, one, other in sequence:
@@ -84,8 +84,8 @@ def test_as_a_sorted_list(
         check_equal(value.copy(), model)
 
 
-def _step(value: ZSet, model: dict[bytes, float], action: str, one: object, other: object, limits: Limits) -> None:
-    expected = in_order(model)
+def _step(value: ZSet, model: dict[bytes, float], action: str, one: object, other: object, limits: ZSetSettings) -> None:
+    expected = sort_model(model)
     if action == "put":
         assert isinstance(one, bytes) and isinstance(other, float)
         value.put(one, value.get(one), other, limits)
@@ -102,7 +102,7 @@ def _step(value: ZSet, model: dict[bytes, float], action: str, one: object, othe
     elif action == "look":
         assert isinstance(one, float) and isinstance(other, float)
         for without_low, without_high in ((False, False), (True, False), (False, True), (True, True)):
-            start, stop = value.ranks_by_score(ScoreRange(one, other, without_low, without_high))
+            start, stop = value.find_ranks_by_score(ScoreRange(one, other, without_low, without_high))
             wanted = [
                 (score, member)
                 for score, member in expected
@@ -112,7 +112,7 @@ def _step(value: ZSet, model: dict[bytes, float], action: str, one: object, othe
             assert expected[start:stop] == wanted
     else:
         assert isinstance(one, bytes) and isinstance(other, bytes)
-        start, stop = value.ranks_by_lex(LexRange(LexBound(one), LexBound(other, excluded=True)))
+        start, stop = value.find_ranks_by_lex(LexRange(LexBound(one), LexBound(other, excluded=True)))
         assert 0 <= start <= stop <= len(model)
 
 
@@ -137,14 +137,14 @@ def test_ranges_by_bytes(
     high_end: int,
     entries_max: int,
 ) -> None:
-    value = build(dict.fromkeys(names, 1.0), Limits(zset_max_listpack_entries=entries_max))
+    value = build(dict.fromkeys(names, 1.0), ZSetSettings(zset_max_listpack_entries=entries_max))
     wanted = LexRange(LexBound(low, without_low, low_end), LexBound(high, without_high, high_end))
-    start, stop = value.ranks_by_lex(wanted)
-    assert value.members(start, stop) == sorted(one for one in names if wanted.reaches(one) and wanted.holds(one))
+    start, stop = value.find_ranks_by_lex(wanted)
+    assert value.members(start, stop) == sorted(one for one in names if wanted.is_above_min(one) and wanted.is_below_max(one))
 
 
 def test_the_forms_of_a_small_set() -> None:
-    limits = Limits(zset_max_listpack_entries=3, zset_max_listpack_value=4)
+    limits = ZSetSettings(zset_max_listpack_entries=3, zset_max_listpack_value=4)
     value = build({b"a": 1.0, b"b": -0.0}, limits)
     assert value.encoding(limits) == "listpack"
     assert str(value.get(b"b")) == "0.0"
@@ -161,42 +161,42 @@ def test_the_forms_of_a_small_set() -> None:
 
 
 def test_a_member_that_is_part_of_another_is_not_found() -> None:
-    value = build({b"abc": 1.0, b"": 2.0, b"b": 3.0}, Limits())
+    value = build({b"abc": 1.0, b"": 2.0, b"b": 3.0}, ZSetSettings())
     assert [value.get(one) for one in (b"a", b"bc", b"ab", b"b", b"", b"abc")] == [None, None, None, 3.0, 2.0, 1.0]
     assert value.get(b"abc\0b") is None
     assert value.get(b"\0") is None
     assert ZSet().get(b"") is None
     # The bytes of scores may look like members.
-    numbers = build({b"x": 2.0**-1074 * 256, b"y": 3.5e-310}, Limits())
+    numbers = build({b"x": 2.0**-1074 * 256, b"y": 3.5e-310}, ZSetSettings())
     assert numbers.get(b"") is None and numbers.get(b"x") == 2.0**-1074 * 256
 
 
 def test_settling_after_loading() -> None:
     small, large = dict.fromkeys([b"a", b"b"], 1.0), {b"%d" % at: float(at) for at in range(200)}
-    assert ZSet.loaded(small.copy(), listpack=True).encoding(Limits()) == "listpack"
-    assert ZSet.loaded(small.copy(), listpack=False).encoding(Limits()) == "listpack"
-    assert ZSet.loaded(small.copy(), listpack=True).encoding(Limits(zset_max_listpack_entries=1)) == "skiplist"
-    assert ZSet.loaded({b"long": 1.0}, listpack=False).encoding(Limits(zset_max_listpack_value=3)) == "skiplist"
-    assert ZSet.loaded(large.copy(), listpack=True).encoding(Limits()) == "skiplist"
+    assert ZSet.from_loaded(small.copy(), listpack=True).encoding(ZSetSettings()) == "listpack"
+    assert ZSet.from_loaded(small.copy(), listpack=False).encoding(ZSetSettings()) == "listpack"
+    assert ZSet.from_loaded(small.copy(), listpack=True).encoding(ZSetSettings(zset_max_listpack_entries=1)) == "skiplist"
+    assert ZSet.from_loaded({b"long": 1.0}, listpack=False).encoding(ZSetSettings(zset_max_listpack_value=3)) == "skiplist"
+    assert ZSet.from_loaded(large.copy(), listpack=True).encoding(ZSetSettings()) == "skiplist"
     for listpack in (True, False):
-        value = ZSet.loaded(large.copy(), listpack=listpack)
-        value.settle(Limits())
+        value = ZSet.from_loaded(large.copy(), listpack=listpack)
+        value.normalize_encoding(ZSetSettings())
         check_equal(value, large)
 
 
-def filled(size: int) -> ZSet:
-    value = build({b"m%d" % at: float(at * 7919 % 1009) for at in range(size)}, Limits())
+def make_filled_zset(size: int) -> ZSet:
+    value = build({b"m%d" % at: float(at * 7919 % 1009) for at in range(size)}, ZSetSettings())
     value.rank(b"m0")
     return value
 
 
 @pytest.mark.parametrize("size", [5, 100, 129, 3000])
 def test_every_member_is_drawn_equally_often(size: int) -> None:
-    value = filled(size)
+    value = make_filled_zset(size)
     for at in range(0, size, 4):
         value.remove(b"m%d" % at)
-    left = value.lookup()
-    drawn = Counter(value.random_members(100 * len(left), random.Random(5)))
+    left = value.as_mapping()
+    drawn = Counter(value.sample_members(100 * len(left), random.Random(5)))
     assert drawn.keys() <= left.keys()
     # A sum of squares over its mean of about the number of members, with 6 standard deviations to spare.
     surplus = sum((drawn[member] - 100) ** 2 for member in left) / 100
@@ -206,11 +206,11 @@ def test_every_member_is_drawn_equally_often(size: int) -> None:
 @pytest.mark.parametrize("size", [10, 129, 2000])
 @pytest.mark.parametrize("share", [0.01, 0.2, 0.5, 1, 2])
 def test_a_positive_count_draws_different_members(size: int, share: float) -> None:
-    value = filled(size)
+    value = make_filled_zset(size)
     count = max(1, int(size * share))
-    drawn = value.distinct_random_members(count, random.Random(3))
+    drawn = value.sample_distinct_members(count, random.Random(3))
     assert len(drawn) == len(set(drawn)) == min(count, size)
-    assert set(drawn) <= value.lookup().keys()
+    assert set(drawn) <= value.as_mapping().keys()
 
 
 def test_drawing_touches_no_more_when_there_are_more() -> None:
@@ -226,20 +226,20 @@ def test_drawing_touches_no_more_when_there_are_more() -> None:
     tries = []
     for size in (2000, 100_000):
         source = Counting(1)
-        Order({b"%d" % at: float(at) for at in range(size)}).random_members(1000, source)
+        SortedIndex({b"%d" % at: float(at) for at in range(size)}).sample_members(1000, source)
         tries.append(source.asked)
     assert max(tries) < 3500
 
 
 def test_ordering_is_not_done_again() -> None:
     """A set that grew member by member keeps its order: ranks of a big one do not sort it."""
-    value = filled(5000)
-    kept = value._order
-    value.put(b"new", None, 3.0, Limits())
+    value = make_filled_zset(5000)
+    kept = value._index
+    value.put(b"new", None, 3.0, ZSetSettings())
     assert value.rank(b"new") is not None
-    assert value._order is kept
-    value = build({b"m%d" % at: float(at) for at in range(2000)}, Limits())
-    assert value._order is not None
+    assert value._index is kept
+    value = build({b"m%d" % at: float(at) for at in range(2000)}, ZSetSettings())
+    assert value._index is not None
 
 
 @pytest.mark.parametrize("arrangement", ["ascending", "descending", "shuffled", "equal", "equal from above"])
@@ -253,14 +253,14 @@ def test_one_that_comes_whole_has_its_order(arrangement: str) -> None:
         random.Random(4).shuffle(entries)
     elif arrangement.startswith("equal"):
         entries = [(name, 1.0) for name in (names if arrangement == "equal" else names[::-1])]
-    for made in (ZSet.stored(dict(entries), Limits()), ZSet.loaded(dict(entries), listpack=False)):
-        assert made._order is not None
+    for made in (ZSet.from_scores(dict(entries), ZSetSettings()), ZSet.from_loaded(dict(entries), listpack=False)):
+        assert made._index is not None
         twin = made.copy()
-        assert twin._order is not None
+        assert twin._index is not None
         assert made.remove(b"00007")
-        assert made.ascending()[0] == [name for name in names if name != b"00007"]
+        assert made.list_ascending()[0] == [name for name in names if name != b"00007"]
         assert [twin.rank(name) for name in names] == list(range(3000))
-        assert twin.ascending() == (names, [score for _, score in sorted(entries)])
+        assert twin.list_ascending() == (names, [score for _, score in sorted(entries)])
 
 
 @settings(max_examples=200, deadline=None)
@@ -275,20 +275,20 @@ def test_an_order_made_piece_by_piece(
 ) -> None:
     """Whatever order members come in, it ends as the order of all; what comes from above is not put in singly."""
     listed = list(entries.items()) if arrangement == "as it is" else [
-        (member, score) for score, member in sorted(in_order(entries), reverse=arrangement == "descending")
+        (member, score) for score, member in sorted(sort_model(entries), reverse=arrangement == "descending")
     ]
     if disturbed:
         listed = listed[::2] + listed[1::2]
-    descent, arrived = Descent(), dict[bytes, float]()
+    descent, arrived = SortedIndexBuilder(), dict[bytes, float]()
     for at, (member, score) in enumerate(listed):
         arrived[member] = score
         if at % piece == 0:
-            descent.take(arrived)
-    descent.take(arrived)
-    singly = descent._order is not None
+            descent.add_new_members(arrived)
+    descent.add_new_members(arrived)
+    singly = descent._index is not None
     assert not (singly and arrangement == "descending" and not disturbed)
-    order = descent.ended()
-    expected = in_order(entries)
+    order = descent.finish()
+    expected = sort_model(entries)
     assert order.slice(0, order.size) == ([member for _, member in expected], [score for score, _ in expected])
     for rank, (score, member) in enumerate(expected):
         assert order.rank(score, member) == rank

@@ -7,13 +7,13 @@ will have none: there is no replica, or no majority that could elect it.
 
 from __future__ import annotations
 
-from hashslot.simulation.cluster import Cluster
-from hashslot.simulation.network import below
+from hashslot.simulation.cluster import SimulatedCluster
+from hashslot.simulation.network import random_below
 
 CHART = {"y": "without_owner_ms", "x": "node_timeout"}
 
 
-def scenario(cluster: Cluster, fault: str = "kill") -> None:
-    cluster.run(1000 + below(cluster.random, cluster.timeout_ms))
+def scenario(cluster: SimulatedCluster, fault: str = "kill") -> None:
+    cluster.run(1000 + random_below(cluster.random, cluster.timeout_ms))
     cluster.power_off("p1") if fault == "power-off" else cluster.kill("p1")
     cluster.run_until_served()

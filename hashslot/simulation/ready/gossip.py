@@ -10,17 +10,17 @@ from typing import Any
 
 from hashslot.gossip.codec import encode
 from hashslot.gossip.messages import Message
-from hashslot.simulation.cluster import Cluster
+from hashslot.simulation.cluster import SimulatedCluster
 from hashslot.simulation.nodes import SimNode
-from hashslot.simulation.scripted_cluster import Crowd
-from hashslot.simulation.values import milliseconds
+from hashslot.simulation.scripted_cluster import ScriptedCluster
+from hashslot.simulation.values import parse_duration_ms
 
 CHART = {"y": "sent_kb", "x": "nodes", "by": "node_timeout"}
-WHOLE_MOST = 30
-WATCHED_TIMEOUTS = 2
+MAX_FULLY_SIMULATED_NODES = 30
+MEASURED_TIMEOUTS = 2
 
 
-class Meter:
+class TrafficMeter:
     """Counts what hosts send."""
 
     def __init__(self) -> None:
@@ -37,17 +37,17 @@ class Meter:
 def scenario(
     seed: int, nodes: int = (6, 12, 30, 60, 100, 300, 1000), node_timeout: int = 15_000, replicas: int = 1,  # type: ignore[assignment]
 ) -> dict[str, Any]:
-    timeout_ms = milliseconds(node_timeout)
-    watched_ms = WATCHED_TIMEOUTS * timeout_ms
-    if nodes > WHOLE_MOST:
-        crowd = Crowd(nodes, replicas=replicas, timeout_ms=timeout_ms, seed=seed)
+    timeout_ms = parse_duration_ms(node_timeout)
+    watched_ms = MEASURED_TIMEOUTS * timeout_ms
+    if nodes > MAX_FULLY_SIMULATED_NODES:
+        crowd = ScriptedCluster(nodes, replicas=replicas, timeout_ms=timeout_ms, seed=seed)
         crowd.run(2 * timeout_ms)
         crowd.reset()
         crowd.run(watched_ms)
         messages, size = float(crowd.messages), float(crowd.size)
     else:
-        cluster = Cluster(seed, nodes=nodes, replicas=replicas, node_timeout=timeout_ms, writes=0, tells=False)
-        meter = cluster.before_send = Meter()
+        cluster = SimulatedCluster(seed, nodes=nodes, replicas=replicas, node_timeout=timeout_ms, writes=0, tells=False)
+        meter = cluster.before_send = TrafficMeter()
         cluster.run(watched_ms)
         messages, size = meter.messages / nodes, meter.size / nodes
     seconds = watched_ms / 1000

@@ -15,7 +15,7 @@ from typing import Any
 
 from hashslot.cluster.slots import key_slot
 from hashslot.gossip.messages import SLOT_COUNT
-from hashslot.simulation.keys import zipf
+from hashslot.simulation.keys import zipf_weights
 from hashslot.simulation.values import ScenarioError
 
 CHART = {"y": "busiest_percent", "x": "skew", "by": "cure"}
@@ -36,7 +36,7 @@ def scenario(
         # Of one client's reads and all clients' writes of a key, a read reaches the node when a write came before it.
         reaching = reads * written / (written + reads / clients) if reads else 0.0
     loads = [0.0] * nodes
-    for at, share in enumerate(zipf(keys, skew)):
+    for at, share in enumerate(zipf_weights(keys, skew)):
         count = parts if cure == "split key" and at == 0 else 1
         for part in range(count):
             name = b"key:%d:%d" % (seed, at) + (b":%d" % part if count > 1 else b"")

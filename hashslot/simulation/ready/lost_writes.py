@@ -7,8 +7,8 @@ p1 dies together with its replica, and all that was in their memory.
 
 from __future__ import annotations
 
-from hashslot.simulation.cluster import Cluster
-from hashslot.simulation.network import below
+from hashslot.simulation.cluster import SimulatedCluster
+from hashslot.simulation.network import random_below
 from hashslot.simulation.values import ScenarioError
 
 CHART = {"y": "lost", "x": "fault", "by": "wait"}
@@ -16,10 +16,10 @@ FAULTS = ("kill", "power-off", "pause", "cut", "cut with replica")
 
 
 def scenario(
-    cluster: Cluster, fault: str = FAULTS, wait: int = (0, 1), writes: int = 200  # type: ignore[assignment]
+    cluster: SimulatedCluster, fault: str = FAULTS, wait: int = (0, 1), writes: int = 200  # type: ignore[assignment]
 ) -> None:
     timeout_ms = cluster.timeout_ms
-    cluster.run(1000 + below(cluster.random, timeout_ms))
+    cluster.run(1000 + random_below(cluster.random, timeout_ms))
     if fault == "kill":
         cluster.kill("p1")
     elif fault == "power-off":

@@ -9,10 +9,10 @@ from __future__ import annotations
 
 from typing import Any
 
-from hashslot.simulation.keys import function_in
-from hashslot.simulation.keys import keys as keys_of
-from hashslot.simulation.placement import SCHEMES, Keys, Own, Scheme
-from hashslot.simulation.values import ScenarioError, known
+from hashslot.simulation.keys import load_function
+from hashslot.simulation.keys import load_key_weights as keys_of
+from hashslot.simulation.placement import SCHEMES, CustomScheme, HashedKeys, PlacementScheme
+from hashslot.simulation.values import ScenarioError, resolve_name
 
 CHART = {"y": "largest_over_mean", "x": "keys", "by": "scheme"}
 
@@ -24,26 +24,26 @@ def scenario(
         raise ScenarioError("one node has everything: give nodes=2 or more")
     weights = keys_of(keys, count, seed)
     names = [f"node{at + 1}" for at in range(nodes)]
-    some = Keys(list(weights))
-    before = _made(scheme, names).place(some)
+    some = HashedKeys(list(weights))
+    before = _create_scheme(scheme, names).place(some)
     loads = dict.fromkeys(names, 0.0)
     for key, node in zip(weights, before, strict=True):
         loads[node] += weights[key]
-    grown, shrunk = _made(scheme, names), _made(scheme, names)
+    grown, shrunk = _create_scheme(scheme, names), _create_scheme(scheme, names)
     grown.add("new")
     shrunk.remove(names[nodes // 2])
     return {
         "largest_over_mean": round(max(loads.values()) * nodes / sum(loads.values()), 4),
-        "moved_by_new_node_percent": _moved(before, grown.place(some)),
-        "moved_by_lost_node_percent": _moved(before, shrunk.place(some)),
+        "moved_by_new_node_percent": _percent_moved(before, grown.place(some)),
+        "moved_by_lost_node_percent": _percent_moved(before, shrunk.place(some)),
     }
 
 
-def _made(scheme: Any, names: list[str]) -> Scheme:
+def _create_scheme(scheme: Any, names: list[str]) -> PlacementScheme:
     if callable(scheme) or ".py:" in scheme:
-        return Own(names, scheme if callable(scheme) else function_in(scheme))
-    return SCHEMES[known(scheme, list(SCHEMES), "scheme")](names)
+        return CustomScheme(names, scheme if callable(scheme) else load_function(scheme))
+    return SCHEMES[resolve_name(scheme, list(SCHEMES), "scheme")](names)
 
 
-def _moved(before: list[str], after: list[str]) -> float:
+def _percent_moved(before: list[str], after: list[str]) -> float:
     return round(100 * sum(one != other for one, other in zip(before, after, strict=True)) / len(before), 2)

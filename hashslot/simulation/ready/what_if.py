@@ -21,8 +21,8 @@ from typing import Any
 from hashslot.cluster.admin import moves
 from hashslot.cluster.admin.moves import Move
 from hashslot.gossip.ids import NodeId
-from hashslot.simulation.slot_loads import KEYS, Loads, ask, read, write
-from hashslot.simulation.values import ScenarioError, known
+from hashslot.simulation.slot_loads import KEY_COUNT_METRIC, SlotLoads, fetch_slot_loads, read_slot_loads, save_slot_loads
+from hashslot.simulation.values import ScenarioError, resolve_name
 
 CHART = {"y": "busiest_percent", "x": "plan"}
 HERE = True
@@ -34,19 +34,19 @@ NEW = NodeId("new")
 def scenario(of: str = "127.0.0.1:7000", by: str = "", plan: str = PLANS, save: str = "") -> dict[str, Any]:  # type: ignore[assignment]
     if plan not in PLANS:
         raise ScenarioError(f"there is no plan {plan!r}: there are {'; '.join(PLANS)}")
-    loads = _loads(of)
+    loads = _get_slot_loads(of)
     if save:
-        write(Path(save), loads)
-    metric = known(by, [name.replace("-", "_") for name in loads.costs], "metric").replace("_", "-") if by else loads.best()
+        save_slot_loads(Path(save), loads)
+    metric = resolve_name(by, [name.replace("-", "_") for name in loads.costs], "metric").replace("_", "-") if by else loads.choose_default_metric()
     costs = loads.costs[metric]
     slots = {node: list(own) for node, own in loads.slots.items()}
     if plan.startswith("new"):
         slots[NEW] = []
     planned: Sequence[Move] = ()
     if plan.endswith("even load"):
-        planned = evened(slots, costs)
+        planned = plan_even_load(slots, costs)
     elif plan != "as it is":
-        planned = moves.rebalance(slots, {}, use_empty=True)
+        planned = moves.plan_rebalance(slots, {}, use_empty=True)
     for move in planned:
         slots[move.source] = sorted(set(slots[move.source]) - set(move.slots))
         slots[move.target] = sorted([*slots[move.target], *move.slots])
@@ -56,13 +56,13 @@ def scenario(of: str = "127.0.0.1:7000", by: str = "", plan: str = PLANS, save: 
     return {
         "busiest_percent": round(100 * max(parts.values()), 2),
         "slots_moved": len(moved),
-        "keys_moved": sum(loads.costs.get(KEYS, costs)[slot] for slot in moved),
+        "keys_moved": sum(loads.costs.get(KEY_COUNT_METRIC, costs)[slot] for slot in moved),
         "shares": f"{plan}, {metric}: " + ", ".join(f"{node} {part:.1%}" for node, part in parts.items()),
-        "commands": "\n".join(_commands(plan, planned, next(iter(loads.slots)))),
+        "commands": "\n".join(_format_commands(plan, planned, next(iter(loads.slots)))),
     }
 
 
-def _commands(plan: str, planned: Sequence[Move], entry: str) -> list[str]:
+def _format_commands(plan: str, planned: Sequence[Move], entry: str) -> list[str]:
     """What does it."""
     added = [f"hashslot cluster add-node NEW {entry}"] if plan.startswith("new") else []
     if not plan.endswith("even load"):
@@ -75,11 +75,11 @@ def _commands(plan: str, planned: Sequence[Move], entry: str) -> list[str]:
 
 
 @lru_cache(maxsize=4)
-def _loads(of: str) -> Loads:
-    return read(Path(of)) if Path(of).is_file() else ask(of)
+def _get_slot_loads(of: str) -> SlotLoads:
+    return read_slot_loads(Path(of)) if Path(of).is_file() else fetch_slot_loads(of)
 
 
-def evened(slots: dict[NodeId, list[int]], costs: Sequence[int]) -> list[Move]:
+def plan_even_load(slots: dict[NodeId, list[int]], costs: Sequence[int]) -> list[Move]:
     """Moves after which all nodes have the same load, as nearly as whole slots allow: the dearest first."""
     load = {node: sum(costs[slot] for slot in own) for node, own in slots.items()}
     mean = sum(load.values()) / len(load)

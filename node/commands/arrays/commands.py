@@ -7,15 +7,15 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from hashslot.node.commands.arguments import SPACES, unsigned
+from hashslot.node.commands.arguments import SPACES, parse_unsigned
 from hashslot.node.engine.context import Context
-from hashslot.node.engine.errors import SYNTAX, CommandError, wrong_arity
-from hashslot.node.engine.registry import KEY_DELETE, KEY_READ, KEY_UPDATE, Args, Flag, Group
+from hashslot.node.engine.errors import SYNTAX, CommandError, arity_error
+from hashslot.node.engine.registry import KEY_DELETE, KEY_READ, KEY_UPDATE, Args, CommandGroup, Flag
 from hashslot.node.engine.resp import BigNumber, Reply
 from hashslot.node.text.numbers import LLONG_MAX, parse_int
-from hashslot.node.types.array import PLACE_MAX, SLICE_BITS, Array
+from hashslot.node.types.array import INDEX_MAX, SLICE_BITS, Array
 
-group = Group("array")
+group = CommandGroup("array")
 
 ACL = ("array",)
 _READ = Flag.READONLY | Flag.FAST
@@ -24,23 +24,23 @@ _WRITE = Flag.WRITE | Flag.DENYOOM | Flag.FAST
 _OVERFLOW = "ERR insert index overflow"
 
 
-def place_of(text: bytes, highest: int = PLACE_MAX) -> int:
+def parse_array_index(text: bytes, highest: int = INDEX_MAX) -> int:
     """A place in an array. CommandError when it is none."""
     digits = text.partition(b"\0")[0]
     number = parse_int(digits)
     if number is None and (digits := digits.lstrip(SPACES)):
-        number = unsigned(digits)
+        number = parse_unsigned(digits)
     if number is None or not 0 <= number <= highest:
         raise CommandError("ERR invalid array index")
     return number
 
 
-def place_shown(number: int) -> Reply:
+def index_reply(number: int) -> Reply:
     """A place in a reply: beyond 63 bits it is no integer there."""
     return number if number <= LLONG_MAX else BigNumber(number)
 
 
-def _to_write(ctx: Context, key: bytes) -> Array:
+def _get_or_create_array(ctx: Context, key: bytes) -> Array:
     """The array at `key`, made when there is none."""
     found = ctx.write_as(key, Array)
     if found is None:
@@ -49,19 +49,19 @@ def _to_write(ctx: Context, key: bytes) -> Array:
     return found
 
 
-def _changed(ctx: Context, event: str, key: bytes, changes: int) -> None:
+def _record_changes(ctx: Context, event: str, key: bytes, changes: int) -> None:
     ctx.modified(event, key)
     ctx.dirty += changes - 1
 
 
-def _emptied(ctx: Context, event: str, key: bytes, found: Array, count: int) -> Reply:
+def _record_deletions(ctx: Context, event: str, key: bytes, found: Array, count: int) -> Reply:
     """So many places were emptied: tell, and remove the key with the last."""
     if count:
         if not len(found):
             ctx.discard(key)
-        _changed(ctx, event, key, count)
+        _record_changes(ctx, event, key, count)
         if not len(found) and ctx.node.observers:
-            ctx.node.observe(ctx.database, "del", key)
+            ctx.node.notify_observers(ctx.database, "del", key)
     return count
 
 
@@ -79,11 +79,11 @@ def _emptied(ctx: Context, event: str, key: bytes, found: Array, count: int) -> 
     complexity="O(N) for N values.",
 )
 def arset(ctx: Context, args: Args) -> Reply:
-    start = place_of(args[2])
+    start = parse_array_index(args[2])
     texts = args[3:]
-    if start + len(texts) - 1 > PLACE_MAX:
+    if start + len(texts) - 1 > INDEX_MAX:
         raise CommandError("ERR array index overflow")
-    return _write(ctx, "arset", args[1], range(start, start + len(texts)), texts)
+    return _write_values(ctx, "arset", args[1], range(start, start + len(texts)), texts)
 
 
 @group.command(
@@ -98,16 +98,16 @@ def arset(ctx: Context, args: Args) -> Reply:
 )
 def armset(ctx: Context, args: Args) -> Reply:
     if len(args) % 2:
-        raise wrong_arity("armset")
-    return _write(ctx, "armset", args[1], [place_of(text) for text in args[2::2]], args[3::2])
+        raise arity_error("armset")
+    return _write_values(ctx, "armset", args[1], [parse_array_index(text) for text in args[2::2]], args[3::2])
 
 
-def _write(ctx: Context, event: str, key: bytes, places: Sequence[int], texts: Args) -> Reply:
-    found = _to_write(ctx, key)
+def _write_values(ctx: Context, event: str, key: bytes, places: Sequence[int], texts: Args) -> Reply:
+    found = _get_or_create_array(ctx, key)
     before = len(found)
     for place, text in zip(places, texts, strict=True):
         found.set(place, text)
-    _changed(ctx, event, key, len(texts))
+    _record_changes(ctx, event, key, len(texts))
     return len(found) - before
 
 
@@ -122,7 +122,7 @@ def _write(ctx: Context, event: str, key: bytes, places: Sequence[int], texts: A
 )
 def arget(ctx: Context, args: Args) -> Reply:
     found = ctx.read_as(args[1], Array)
-    place = place_of(args[2])
+    place = parse_array_index(args[2])
     return None if found is None else found.get(place)
 
 
@@ -138,7 +138,7 @@ def arget(ctx: Context, args: Args) -> Reply:
 )
 def armget(ctx: Context, args: Args) -> Reply:
     found = ctx.read_as(args[1], Array)
-    places = [place_of(text) for text in args[2:]]
+    places = [parse_array_index(text) for text in args[2:]]
     return [None if found is None else found.get(place) for place in places]
 
 
@@ -153,11 +153,11 @@ def armget(ctx: Context, args: Args) -> Reply:
     complexity="O(N) for N places.",
 )
 def ardel(ctx: Context, args: Args) -> Reply:
-    places = [place_of(text) for text in args[2:]]
+    places = [parse_array_index(text) for text in args[2:]]
     found = ctx.write_as(args[1], Array)
     if found is None:
         return 0
-    return _emptied(ctx, "ardel", args[1], found, sum([found.delete(place) for place in places]))
+    return _record_deletions(ctx, "ardel", args[1], found, sum([found.delete(place) for place in places]))
 
 
 @group.command(
@@ -172,14 +172,14 @@ def ardel(ctx: Context, args: Args) -> Reply:
 )
 def ardelrange(ctx: Context, args: Args) -> Reply:
     if len(args) % 2:
-        raise wrong_arity("ardelrange")
-    places = [place_of(text) for text in args[2:]]
+        raise arity_error("ardelrange")
+    places = [parse_array_index(text) for text in args[2:]]
     found = ctx.write_as(args[1], Array)
     if found is None:
         return 0
     ranges = zip(places[::2], places[1::2], strict=True)
     count = sum([found.delete_range(min(start, end), max(start, end)) for start, end in ranges])
-    return _emptied(ctx, "ardelrange", args[1], found, count)
+    return _record_deletions(ctx, "ardelrange", args[1], found, count)
 
 
 # As a whole -----------------------------------------------------------------------------------------------------------
@@ -196,7 +196,7 @@ def ardelrange(ctx: Context, args: Args) -> Reply:
 )
 def arlen(ctx: Context, args: Args) -> Reply:
     found = ctx.read_as(args[1], Array)
-    return 0 if found is None else place_shown(found.length)
+    return 0 if found is None else index_reply(found.length)
 
 
 @group.command(
@@ -229,12 +229,12 @@ def arinfo(ctx: Context, args: Args) -> Reply:
     found = ctx.read_as(args[1], Array)
     if found is None:
         raise CommandError("ERR no such key")
-    sizes = found.slice_sizes()
-    places, blocks = found.directory()
+    sizes = found.get_slice_sizes()
+    places, blocks = found.get_directory_size()
     told: dict[bytes, Reply] = {
         b"count": len(found),
-        b"len": place_shown(found.length),
-        b"next-insert-index": place_shown(found.cursor) if found.cursor <= PLACE_MAX else 0,
+        b"len": index_reply(found.length),
+        b"next-insert-index": index_reply(found.cursor) if found.cursor <= INDEX_MAX else 0,
         b"slices": len(sizes),
         b"directory-size": places,
         b"super-dir-entries": blocks,
@@ -262,12 +262,12 @@ def arinfo(ctx: Context, args: Args) -> Reply:
 def arinsert(ctx: Context, args: Args) -> Reply:
     found = ctx.write_as(args[1], Array)
     if found is None:
-        found = _to_write(ctx, args[1])
+        found = _get_or_create_array(ctx, args[1])
     last = found.insert(args[2:])
     if last is None:
         raise CommandError(_OVERFLOW)
-    _changed(ctx, "arinsert", args[1], len(args) - 2)
-    return place_shown(last)
+    _record_changes(ctx, "arinsert", args[1], len(args) - 2)
+    return index_reply(last)
 
 
 @group.command(
@@ -286,8 +286,8 @@ def arring(ctx: Context, args: Args) -> Reply:
         raise CommandError("ERR invalid size")
     if size <= 0:
         raise CommandError("ERR size must be positive")
-    last = _to_write(ctx, args[1]).insert_in_ring(size, args[3:])
-    _changed(ctx, "arring", args[1], len(args) - 3)
+    last = _get_or_create_array(ctx, args[1]).insert_in_ring(size, args[3:])
+    _record_changes(ctx, "arring", args[1], len(args) - 3)
     return last
 
 
@@ -304,7 +304,7 @@ def arnext(ctx: Context, args: Args) -> Reply:
     found = ctx.read_as(args[1], Array)
     if found is None:
         return 0
-    return place_shown(found.cursor) if found.cursor <= PLACE_MAX else None
+    return index_reply(found.cursor) if found.cursor <= INDEX_MAX else None
 
 
 @group.command(
@@ -317,7 +317,7 @@ def arnext(ctx: Context, args: Args) -> Reply:
     summary="Moves the cursor of an array that is there.",
 )
 def arseek(ctx: Context, args: Args) -> Reply:
-    place = place_of(args[2], PLACE_MAX + 1)
+    place = parse_array_index(args[2], INDEX_MAX + 1)
     found = ctx.write_as(args[1], Array)
     if found is None:
         return 0
@@ -343,12 +343,12 @@ def arlastitems(ctx: Context, args: Args) -> Reply:
     if count <= 0:
         return []
     if len(args) > 4:
-        raise wrong_arity("arlastitems")
+        raise arity_error("arlastitems")
     if len(args) == 4 and args[3].upper() != b"REV":
         raise CommandError(SYNTAX)
     found = ctx.read_as(args[1], Array)
     if found is None:
         return []
-    latest = found.latest(count)
+    latest = found.get_latest(count)
     return latest if len(args) == 4 else latest[::-1]
 

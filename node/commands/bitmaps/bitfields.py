@@ -8,48 +8,48 @@ from __future__ import annotations
 
 from msgspec import Struct
 
-from hashslot.node.commands.arguments import integer
-from hashslot.node.commands.bitmaps.commands import bit_offset, opened, string_at
+from hashslot.node.commands.arguments import parse_integer
+from hashslot.node.commands.bitmaps.commands import get_or_create_bitmap, lookup_bitmap, parse_bit_offset
 from hashslot.node.engine.context import Context
 from hashslot.node.engine.errors import SYNTAX, CommandError
-from hashslot.node.engine.registry import KEY_READ, Args, Flag, Group, KeySpec
+from hashslot.node.engine.registry import KEY_READ, Args, CommandGroup, Flag, KeySpec
 from hashslot.node.engine.resp import Reply
 from hashslot.node.text.numbers import LLONG_MAX, parse_int
-from hashslot.node.types.string_snapshot import will_change
+from hashslot.node.types.string_snapshot import before_overwrite
 
-group = Group("bitmap")
+group = CommandGroup("bitmap")
 
 _BAD_TYPE = (
     "ERR Invalid bitfield type. Use something like i16 u8. Note that u64 is not supported but i64 is."
 )
-_OVERFLOWS = (b"WRAP", b"SAT", b"FAIL")
-_ARGUMENTS = {b"GET": 2, b"SET": 3, b"INCRBY": 3, b"OVERFLOW": 1}
+_OVERFLOW_MODES = (b"WRAP", b"SAT", b"FAIL")
+_ARGUMENT_COUNTS = {b"GET": 2, b"SET": 3, b"INCRBY": 3, b"OVERFLOW": 1}
 
 
-class _Type(Struct, frozen=True):
+class _FieldType(Struct, frozen=True):
     """An integer of so many bits, i8 or u63."""
 
     signed: bool
     bits: int
 
     @property
-    def low(self) -> int:
+    def min_value(self) -> int:
         return -(1 << self.bits - 1) if self.signed else 0
 
     @property
-    def high(self) -> int:
+    def max_value(self) -> int:
         return (1 << self.bits - 1) - 1 if self.signed else (1 << self.bits) - 1
 
-    def wrapped(self, number: int) -> int:
+    def wrap(self, number: int) -> int:
         """The low bits of a number that does not fit."""
         number &= (1 << self.bits) - 1
-        return number - (1 << self.bits) if self.signed and number > self.high else number
+        return number - (1 << self.bits) if self.signed and number > self.max_value else number
 
     def read(self, text: bytes | bytearray, offset: int) -> int:
         """The number at bit `offset`; what is behind the end of `text` is zeros."""
         first, end = offset >> 3, (offset + self.bits + 7) >> 3
         number = int.from_bytes(text[first:end].ljust(end - first, b"\0"), "big")
-        return self.wrapped(number >> (-(offset + self.bits) & 7))
+        return self.wrap(number >> (-(offset + self.bits) & 7))
 
     def write(self, buffer: bytearray, offset: int, number: int) -> None:
         """Put a number that fits at bit `offset` of a long enough buffer."""
@@ -58,85 +58,85 @@ class _Type(Struct, frozen=True):
         mask = (1 << self.bits) - 1
         whole = int.from_bytes(buffer[first:end], "big")
         whole = whole & ~(mask << shift) | (number & mask) << shift
-        will_change(buffer, first, end)
+        before_overwrite(buffer, first, end)
         buffer[first:end] = whole.to_bytes(end - first, "big")
 
-    def fitted(self, number: int, overflow: bytes, *, too_high: bool) -> int | None:
+    def resolve_overflow(self, number: int, overflow: bytes, *, too_high: bool) -> int | None:
         """What a number that does not fit becomes; None for nothing at all."""
         if overflow == b"FAIL":
             return None
         if overflow == b"SAT":
-            return self.high if too_high else self.low
-        return self.wrapped(number)
+            return self.max_value if too_high else self.min_value
+        return self.wrap(number)
 
 
-class _Operation(Struct, frozen=True):
+class _FieldOperation(Struct, frozen=True):
     """One of GET, SET and INCRBY, with the OVERFLOW that was said last before it. amount: 0 for GET."""
 
-    word: bytes
-    type: _Type
+    subcommand: bytes
+    type: _FieldType
     offset: int
     amount: int
     overflow: bytes
 
 
-def _type(text: bytes) -> _Type:
+def _parse_field_type(text: bytes) -> _FieldType:
     signed = text[:1] == b"i"
     bits = parse_int(text[1:])
     if text[:1] not in (b"i", b"u") or bits is None or not 1 <= bits <= (64 if signed else 63):
         raise CommandError(_BAD_TYPE)
-    return _Type(signed, bits)
+    return _FieldType(signed, bits)
 
 
-def _operations(ctx: Context, args: Args) -> list[_Operation]:
+def _parse_operations(ctx: Context, args: Args) -> list[_FieldOperation]:
     """The operations behind the key. CommandError for the first that is wrong."""
-    operations: list[_Operation] = []
+    operations: list[_FieldOperation] = []
     overflow = b"WRAP"
     at = 2
     while at < len(args):
         word = args[at].upper()
-        needed = _ARGUMENTS.get(word)
+        needed = _ARGUMENT_COUNTS.get(word)
         if needed is None or len(args) - at - 1 < needed:
             raise CommandError(SYNTAX)
         if word == b"OVERFLOW":
             overflow = args[at + 1].upper()
-            if overflow not in _OVERFLOWS:
+            if overflow not in _OVERFLOW_MODES:
                 raise CommandError("ERR Invalid OVERFLOW type specified")
         else:
-            kind = _type(args[at + 1])
-            offset = bit_offset(ctx, args[at + 2], kind.bits)
-            amount = integer(args[at + 3]) if needed == 3 else 0
-            operations.append(_Operation(word, kind, offset, amount, overflow))
+            kind = _parse_field_type(args[at + 1])
+            offset = parse_bit_offset(ctx, args[at + 2], kind.bits)
+            amount = parse_integer(args[at + 3]) if needed == 3 else 0
+            operations.append(_FieldOperation(word, kind, offset, amount, overflow))
         at += needed + 1
     return operations
 
 
-def _new_number(operation: _Operation, before: int) -> int | None:
+def _compute_new_value(operation: _FieldOperation, before: int) -> int | None:
     """What the field becomes; None when it stays because its new number does not fit."""
     kind = operation.type
-    if operation.word == b"SET":
+    if operation.subcommand == b"SET":
         number = operation.amount
         if not kind.signed:
             # A negative number is taken for the unsigned one with the same 64 bits: too high, never too low.
             number &= (1 << 64) - 1
         # Redis computes the room above the number in 64 bits: below this there seems to be none.
-        too_high = number > kind.high or (kind.bits < 64 and kind.high - number > LLONG_MAX)
+        too_high = number > kind.max_value or (kind.bits < 64 and kind.max_value - number > LLONG_MAX)
     else:
         number = before + operation.amount
-        too_high = number > kind.high
-    if not too_high and number >= kind.low:
+        too_high = number > kind.max_value
+    if not too_high and number >= kind.min_value:
         return number
-    return kind.fitted(number, operation.overflow, too_high=too_high)
+    return kind.resolve_overflow(number, operation.overflow, too_high=too_high)
 
 
-def _apply(buffer: bytearray, operation: _Operation) -> tuple[Reply, bool]:
+def _apply_write(buffer: bytearray, operation: _FieldOperation) -> tuple[Reply, bool]:
     """The reply to one SET or INCRBY, and whether it changed the buffer."""
     before = operation.type.read(buffer, operation.offset)
-    after = _new_number(operation, before)
+    after = _compute_new_value(operation, before)
     if after is None:
         return None, False
     operation.type.write(buffer, operation.offset, after)
-    return before if operation.word == b"SET" else after, after != before
+    return before if operation.subcommand == b"SET" else after, after != before
 
 
 @group.command(
@@ -151,19 +151,19 @@ def _apply(buffer: bytearray, operation: _Operation) -> tuple[Reply, bool]:
     complexity="O(1) per operation.",
 )
 def bitfield(ctx: Context, args: Args) -> Reply:
-    operations = _operations(ctx, args)
-    ends = [one.offset + one.type.bits for one in operations if one.word != b"GET"]
+    operations = _parse_operations(ctx, args)
+    ends = [one.offset + one.type.bits for one in operations if one.subcommand != b"GET"]
     if not ends:
-        return _read_all(ctx, args[1], operations)
+        return _read_fields(ctx, args[1], operations)
     key = args[1]
-    buffer, grew = opened(ctx, key, (max(ends) + 7) >> 3)
+    buffer, grew = get_or_create_bitmap(ctx, key, (max(ends) + 7) >> 3)
     replies: list[Reply] = []
     changes = 0
     for operation in operations:
-        if operation.word == b"GET":
+        if operation.subcommand == b"GET":
             replies.append(operation.type.read(buffer, operation.offset))
             continue
-        reply, changed = _apply(buffer, operation)
+        reply, changed = _apply_write(buffer, operation)
         replies.append(reply)
         changes += changed or (grew and reply is not None)
     if changes:
@@ -182,12 +182,12 @@ def bitfield(ctx: Context, args: Args) -> Reply:
     complexity="O(1) per operation.",
 )
 def bitfield_ro(ctx: Context, args: Args) -> Reply:
-    operations = _operations(ctx, args)
-    if any(operation.word != b"GET" for operation in operations):
+    operations = _parse_operations(ctx, args)
+    if any(operation.subcommand != b"GET" for operation in operations):
         raise CommandError("ERR BITFIELD_RO only supports the GET subcommand")
-    return _read_all(ctx, args[1], operations)
+    return _read_fields(ctx, args[1], operations)
 
 
-def _read_all(ctx: Context, key: bytes, operations: list[_Operation]) -> Reply:
-    text = string_at(ctx, key) or b""
+def _read_fields(ctx: Context, key: bytes, operations: list[_FieldOperation]) -> Reply:
+    text = lookup_bitmap(ctx, key) or b""
     return [operation.type.read(text, operation.offset) for operation in operations]

@@ -9,31 +9,31 @@ from collections.abc import Callable, Sequence
 from functools import reduce
 from operator import and_, or_, xor
 
-from hashslot.node.commands.arguments import integer
+from hashslot.node.commands.arguments import parse_integer
 from hashslot.node.engine.context import Context
 from hashslot.node.engine.errors import SYNTAX, WRONG_TYPE, CommandError
-from hashslot.node.engine.registry import KEY_ACCESS_UPDATE, KEY_READ, Args, Flag, Group, KeySpec
+from hashslot.node.engine.registry import KEY_ACCESS_UPDATE, KEY_READ, Args, CommandGroup, Flag, KeySpec
 from hashslot.node.engine.resp import Reply
 from hashslot.node.text.numbers import parse_int
-from hashslot.node.types.string import STRING_TYPES, StringValue, buffer_of
-from hashslot.node.types.string_snapshot import will_change
+from hashslot.node.types.string import STRING_TYPES, StringValue, to_buffer
+from hashslot.node.types.string_snapshot import before_overwrite
 
-group = Group("bitmap")
+group = CommandGroup("bitmap")
 
 BAD_OFFSET = "ERR bit offset is not an integer or out of range"
 _BAD_BIT = "ERR bit is not an integer or out of range"
 
-_CHUNK = 1 << 16
+_CHUNK_BYTES = 1 << 16
 """Bytes looked at in one go, so that looking at a long string takes no second one of its size."""
-_ZEROS = bytes(_CHUNK)
-_ONES = b"\xff" * _CHUNK
-_ALL = (1 << 8 * _CHUNK) - 1
+_ZEROS = bytes(_CHUNK_BYTES)
+_ONES = b"\xff" * _CHUNK_BYTES
+_CHUNK_MASK = (1 << 8 * _CHUNK_BYTES) - 1
 
 
 # Strings --------------------------------------------------------------------------------------------------------------
 
 
-def string_at(ctx: Context, key: bytes) -> bytes | bytearray | None:
+def lookup_bitmap(ctx: Context, key: bytes) -> bytes | bytearray | None:
     """The string at `key` to look into; None when there is none. CommandError for another type."""
     value: StringValue | None = ctx.read(key)
     if value is None:
@@ -43,7 +43,7 @@ def string_at(ctx: Context, key: bytes) -> bytes | bytearray | None:
     return b"%d" % value if isinstance(value, int) else value
 
 
-def opened(ctx: Context, key: bytes, size: int) -> tuple[bytearray, bool]:
+def get_or_create_bitmap(ctx: Context, key: bytes, size: int) -> tuple[bytearray, bool]:
     """The string at `key` to change in place, made if there is none, with at least `size` bytes; and whether it grew.
 
     CommandError for another type.
@@ -51,7 +51,7 @@ def opened(ctx: Context, key: bytes, size: int) -> tuple[bytearray, bool]:
     value: StringValue | None = ctx.write(key)
     if value is not None and type(value) not in STRING_TYPES:
         raise CommandError(WRONG_TYPE)
-    buffer = bytearray() if value is None else buffer_of(value)
+    buffer = bytearray() if value is None else to_buffer(value)
     missing = size - len(buffer)
     if missing > 0:
         buffer.extend(bytes(missing))
@@ -62,7 +62,7 @@ def opened(ctx: Context, key: bytes, size: int) -> tuple[bytearray, bool]:
     return buffer, missing > 0
 
 
-def bit_offset(ctx: Context, text: bytes, bits: int = 0) -> int:
+def parse_bit_offset(ctx: Context, text: bytes, bits: int = 0) -> int:
     """A bit's place. With `bits` given, "#3" is the place of the fourth field of so many bits.
 
     CommandError when it is none, or beyond the longest string; what our primary sends is never refused for its length.
@@ -91,15 +91,15 @@ def bit_offset(ctx: Context, text: bytes, bits: int = 0) -> int:
 )
 def setbit(ctx: Context, args: Args) -> Reply:
     key = args[1]
-    offset = bit_offset(ctx, args[2])
+    offset = parse_bit_offset(ctx, args[2])
     if args[3] not in (b"0", b"1"):
         raise CommandError(_BAD_BIT)
     at, mask = offset >> 3, 128 >> (offset & 7)
-    buffer, grew = opened(ctx, key, at + 1)
+    buffer, grew = get_or_create_bitmap(ctx, key, at + 1)
     before = buffer[at]
     after = before | mask if args[3] == b"1" else before & ~mask
     if grew or after != before:
-        will_change(buffer, at, at + 1)
+        before_overwrite(buffer, at, at + 1)
         buffer[at] = after
         ctx.modified("setbit", key)
     return int(before & mask != 0)
@@ -114,8 +114,8 @@ def setbit(ctx: Context, args: Args) -> Reply:
     summary="Reads one bit of a string; behind its end all bits are 0.",
 )
 def getbit(ctx: Context, args: Args) -> Reply:
-    offset = bit_offset(ctx, args[2])
-    text = string_at(ctx, args[1])
+    offset = parse_bit_offset(ctx, args[2])
+    text = lookup_bitmap(ctx, args[1])
     at = offset >> 3
     return text[at] >> (7 - (offset & 7)) & 1 if text is not None and at < len(text) else 0
 
@@ -123,7 +123,7 @@ def getbit(ctx: Context, args: Args) -> Reply:
 # Counting and finding -------------------------------------------------------------------------------------------------
 
 
-class _Range:
+class _BitRange:
     """The part of a string that `start end [BYTE | BIT]` names: bits from `first` up to but not including `end`."""
 
     __slots__ = ("end", "first")
@@ -139,7 +139,7 @@ class _Range:
         self.end = (stop + 1) * scale
 
 
-def _in_bits(args: Args, at: int) -> bool:
+def _is_bit_unit(args: Args, at: int) -> bool:
     """Whether a range is in bits, as the word args[at] says. CommandError for another word."""
     if at >= len(args):
         return False
@@ -149,12 +149,12 @@ def _in_bits(args: Args, at: int) -> bool:
     return unit == b"BIT"
 
 
-def _ones(text: bytes | bytearray, first: int, end: int) -> int:
+def _count_set_bits(text: bytes | bytearray, first: int, end: int) -> int:
     """How many bits are set from bit `first` up to bit `end`."""
     low, high = first >> 3, (end + 7) >> 3
     with memoryview(text) as view:
         count = sum(
-            int.from_bytes(view[at : min(at + _CHUNK, high)], "little").bit_count() for at in range(low, high, _CHUNK)
+            int.from_bytes(view[at : min(at + _CHUNK_BYTES, high)], "little").bit_count() for at in range(low, high, _CHUNK_BYTES)
         )
     count -= (text[low] >> (8 - (first & 7))).bit_count() if first & 7 else 0
     count -= (text[high - 1] & (1 << (-end & 7)) - 1).bit_count()
@@ -174,16 +174,16 @@ def _ones(text: bytes | bytearray, first: int, end: int) -> int:
 def bitcount(ctx: Context, args: Args) -> Reply:
     if len(args) == 3 or len(args) > 5:
         raise CommandError(SYNTAX)
-    start, stop = (integer(args[2]), integer(args[3])) if len(args) > 2 else (0, -1)
-    in_bits = _in_bits(args, 4)
-    text = string_at(ctx, args[1])
+    start, stop = (parse_integer(args[2]), parse_integer(args[3])) if len(args) > 2 else (0, -1)
+    in_bits = _is_bit_unit(args, 4)
+    text = lookup_bitmap(ctx, args[1])
     if not text or (start < 0 and stop < 0 and start > stop):
         return 0
-    part = _Range(start, stop, len(text), in_bits=in_bits)
-    return _ones(text, part.first, part.end) if part.first < part.end else 0
+    part = _BitRange(start, stop, len(text), in_bits=in_bits)
+    return _count_set_bits(text, part.first, part.end) if part.first < part.end else 0
 
 
-def _first(text: bytes | bytearray, bit: int, first: int, end: int) -> int | None:
+def _find_first_bit(text: bytes | bytearray, bit: int, first: int, end: int) -> int | None:
     """The place of the first bit that is `bit`, from bit `first` up to bit `end`; None when there is none."""
     other = _ZEROS if bit else _ONES
     size = len(other)
@@ -217,21 +217,21 @@ def _first(text: bytes | bytearray, bit: int, first: int, end: int) -> int | Non
     history=(("7.0.0", "Takes `BYTE|BIT`."),),
 )
 def bitpos(ctx: Context, args: Args) -> Reply:
-    bit = integer(args[2])
+    bit = parse_integer(args[2])
     if bit not in (0, 1):
         raise CommandError("ERR The bit argument must be 1 or 0.")
     if len(args) > 6:
         raise CommandError(SYNTAX)
-    start = integer(args[3]) if len(args) > 3 else 0
-    in_bits = _in_bits(args, 5)
-    stop = integer(args[4]) if len(args) > 4 else -1
-    text = string_at(ctx, args[1])
+    start = parse_integer(args[3]) if len(args) > 3 else 0
+    in_bits = _is_bit_unit(args, 5)
+    stop = parse_integer(args[4]) if len(args) > 4 else -1
+    text = lookup_bitmap(ctx, args[1])
     if text is None:
         return -1 if bit else 0
-    part = _Range(start, stop, len(text), in_bits=in_bits)
+    part = _BitRange(start, stop, len(text), in_bits=in_bits)
     if part.first >= part.end:
         return -1
-    place = _first(text, bit, part.first, part.end)
+    place = _find_first_bit(text, bit, part.first, part.end)
     if place is None:
         # Without an end the zeros behind the string count too.
         return part.end if not bit and len(args) < 5 else -1
@@ -241,7 +241,7 @@ def bitpos(ctx: Context, args: Args) -> Reply:
 # Whole strings --------------------------------------------------------------------------------------------------------
 
 
-def _only_one(numbers: Sequence[int]) -> int:
+def _select_bits_set_once(numbers: Sequence[int]) -> int:
     """The bits that are set in exactly one of the numbers."""
     once = more = 0
     for number in numbers:
@@ -250,9 +250,9 @@ def _only_one(numbers: Sequence[int]) -> int:
     return once & ~more
 
 
-def _inverted(numbers: Sequence[int]) -> int:
+def _invert_chunk(numbers: Sequence[int]) -> int:
     """The bits of one chunk that are not set in the only number."""
-    return numbers[0] ^ _ALL
+    return numbers[0] ^ _CHUNK_MASK
 
 
 _OPERATIONS: dict[bytes, Callable[[Sequence[int]], int]] = {
@@ -262,19 +262,19 @@ _OPERATIONS: dict[bytes, Callable[[Sequence[int]], int]] = {
     b"DIFF": lambda numbers: numbers[0] & ~reduce(or_, numbers[1:]),
     b"DIFF1": lambda numbers: reduce(or_, numbers[1:]) & ~numbers[0],
     b"ANDOR": lambda numbers: numbers[0] & reduce(or_, numbers[1:]),
-    b"ONE": _only_one,
+    b"ONE": _select_bits_set_once,
 }
-_NEED_TWO = (b"DIFF", b"DIFF1", b"ANDOR")
+_NEED_TWO_SOURCES = (b"DIFF", b"DIFF1", b"ANDOR")
 
 
-def _combined(
+def _combine_bitmaps(
     texts: Sequence[bytes | bytearray], size: int, operation: Callable[[Sequence[int]], int]
 ) -> bytearray:
     """What an operation makes of these strings, the longest of which has `size` bytes."""
     made = bytearray()
-    for at in range(0, size, _CHUNK):
-        chunk = operation([int.from_bytes(text[at : at + _CHUNK], "little") for text in texts])
-        made += chunk.to_bytes(_CHUNK, "little")[: size - at]
+    for at in range(0, size, _CHUNK_BYTES):
+        chunk = operation([int.from_bytes(text[at : at + _CHUNK_BYTES], "little") for text in texts])
+        made += chunk.to_bytes(_CHUNK_BYTES, "little")[: size - at]
     return made
 
 
@@ -295,14 +295,14 @@ def bitop(ctx: Context, args: Args) -> Reply:
         raise CommandError(SYNTAX)
     if word == b"NOT" and len(keys) != 1:
         raise CommandError("ERR BITOP NOT must be called with a single source key.")
-    if word in _NEED_TWO and len(keys) < 2:
+    if word in _NEED_TWO_SOURCES and len(keys) < 2:
         raise CommandError(f"ERR BITOP {word.decode()} must be called with at least two source keys.")
-    texts = [string_at(ctx, key) or b"" for key in keys]
+    texts = [lookup_bitmap(ctx, key) or b"" for key in keys]
     size = max(map(len, texts))
     if not size:
         if ctx.delete(target):
             ctx.modified("del", target)
         return 0
-    ctx.set(target, _combined(texts, size, operation or _inverted))
+    ctx.set(target, _combine_bitmaps(texts, size, operation or _invert_chunk))
     ctx.modified("set", target)
     return size

@@ -11,25 +11,25 @@ from typing import Any
 
 from hashslot.cluster import views
 from hashslot.cluster.events import ClusterError, Effect
-from hashslot.cluster.machine import Cluster
-from hashslot.cluster.manual_failover import Manner
+from hashslot.cluster.machine import ClusterMachine
+from hashslot.cluster.manual_failover import FailoverMode
 from hashslot.gossip.ids import BUS_PORT_OFFSET, NodeId
 from hashslot.node.commands.help import container_help
 from hashslot.node.engine import redirection
-from hashslot.node.engine.client import Unusual
+from hashslot.node.engine.client import SlowPathFlags
 from hashslot.node.engine.context import Context
 from hashslot.node.engine.errors import NOT_AN_INTEGER, NOT_CLUSTERED, SYNTAX, CommandError
-from hashslot.node.engine.registry import Args, Flag, Group, Handler
+from hashslot.node.engine.registry import Args, CommandGroup, Flag, Handler
 from hashslot.node.engine.resp import OK, Reply, Verbatim
-from hashslot.node.migration.setslot_batch import not_saved
+from hashslot.node.migration.setslot_batch import format_save_error
 from hashslot.node.text.numbers import parse_int
 
-group = Group("cluster")
+group = CommandGroup("cluster")
 
-ASKS = Flag.STALE
-TELLS = Flag.LOADING | Flag.STALE
-CHANGES = Flag.ADMIN | Flag.STALE | Flag.NO_ASYNC_LOADING
-VARIES = ("nondeterministic_output",)
+QUERY_FLAGS = Flag.STALE
+STATUS_FLAGS = Flag.LOADING | Flag.STALE
+ADMIN_FLAGS = Flag.ADMIN | Flag.STALE | Flag.NO_ASYNC_LOADING
+NONDETERMINISTIC = ("nondeterministic_output",)
 
 _MODE_FLAGS = Flag.LOADING | Flag.STALE | Flag.FAST
 
@@ -44,7 +44,7 @@ def subcommand(syntax: str, **facts: Any) -> Callable[[Handler], Handler]:
     return group.command(syntax, of="CLUSTER", **facts)
 
 
-def cluster_of(ctx: Context) -> Cluster:
+def require_cluster(ctx: Context) -> ClusterMachine:
     """The cluster's machine. CommandError on a standalone server."""
     cluster = ctx.node.cluster
     if cluster is None:
@@ -52,24 +52,24 @@ def cluster_of(ctx: Context) -> Cluster:
     return cluster
 
 
-def carry_out(ctx: Context, operation: Callable[[], Sequence[Effect]]) -> Reply:
+def run_cluster_operation(ctx: Context, operation: Callable[[], Sequence[Effect]]) -> Reply:
     """Do an operation of the machine, and all that follows from it, then answer OK. CommandError when it can't be."""
     try:
-        save_and_tell(ctx, operation())
+        apply_cluster_effects(ctx, operation())
     except ClusterError as error:
         raise CommandError(str(error)) from None
     return OK
 
 
-def save_and_tell(ctx: Context, effects: Sequence[Effect]) -> None:
+def apply_cluster_effects(ctx: Context, effects: Sequence[Effect]) -> None:
     """Carry out effects. CommandError when nodes.conf can't be written: then nobody was told what rests on it."""
     try:
-        ctx.node.io.carry_out(effects)
+        ctx.node.io.apply_effects(effects)
     except OSError as error:
-        raise CommandError(not_saved(error)) from error
+        raise CommandError(format_save_error(error)) from error
 
 
-def integer(text: bytes) -> int:
+def parse_integer(text: bytes) -> int:
     """A 64-bit number. CommandError in Redis's words for anything else."""
     number = parse_int(text)
     if number is None:
@@ -77,7 +77,7 @@ def integer(text: bytes) -> int:
     return number
 
 
-def node_id(text: bytes) -> NodeId:
+def parse_node_id(text: bytes) -> NodeId:
     """A node's id as a client wrote it; whether there is such a node is for the machine to say."""
     return NodeId(text.decode("utf-8", "surrogateescape"))
 
@@ -87,7 +87,7 @@ def has_keys(ctx: Context) -> bool:
     return any(len(database) for database in ctx.node.databases)
 
 
-def wrong_shape(args: Args) -> CommandError:
+def subcommand_arity_error(args: Args) -> CommandError:
     name = args[1][:128].decode("utf-8", "surrogateescape")
     return CommandError(f"ERR unknown subcommand or wrong number of arguments for '{name}'. Try CLUSTER HELP.")
 
@@ -98,73 +98,73 @@ def wrong_shape(args: Args) -> CommandError:
 @subcommand(
     "CLUSTER INFO",
     arity=2,
-    flags=TELLS,
+    flags=STATUS_FLAGS,
     since="3.0.0",
     summary="Reports whether the cluster is whole, and what goes over its bus.",
-    hints=VARIES,
+    hints=NONDETERMINISTIC,
 )
 def info(ctx: Context, args: Args) -> Reply:
-    cluster = cluster_of(ctx)
-    return Verbatim(views.info_text(cluster.view(), cluster.counters))
+    cluster = require_cluster(ctx)
+    return Verbatim(views.format_info_reply(cluster.view(), cluster.counters))
 
 
 @subcommand(
     "CLUSTER NODES",
     arity=2,
-    flags=TELLS,
+    flags=STATUS_FLAGS,
     since="3.0.0",
     summary="Describes every node that this one knows, one a line.",
     complexity="O(N) for N nodes.",
-    hints=VARIES,
+    hints=NONDETERMINISTIC,
 )
 def nodes(ctx: Context, args: Args) -> Reply:
-    view = cluster_of(ctx).view()
-    return Verbatim(views.nodes_text(view, redirection.viewer_of(ctx.node, ctx.client)))
+    view = require_cluster(ctx).view()
+    return Verbatim(views.format_nodes_reply(view, redirection.get_viewer(ctx.node, ctx.client)))
 
 
 @subcommand(
     "CLUSTER SLOTS",
     arity=2,
-    flags=TELLS,
+    flags=STATUS_FLAGS,
     since="3.0.0",
     summary="Lists ranges of slots, each with the nodes that serve it.",
     complexity="O(N) for N nodes.",
-    hints=VARIES,
+    hints=NONDETERMINISTIC,
     history=(("4.0.0", "Tells the IDs of nodes."), ("7.0.0", "Tells other addresses of nodes as well.")),
     deprecated_since="7.0.0",
     replaced_by="`CLUSTER SHARDS`",
 )
 def slots(ctx: Context, args: Args) -> Reply:
-    view = cluster_of(ctx).view()
-    return views.slots_list(view, redirection.viewer_of(ctx.node, ctx.client))
+    view = require_cluster(ctx).view()
+    return views.build_slots_reply(view, redirection.get_viewer(ctx.node, ctx.client))
 
 
 @subcommand(
     "CLUSTER SHARDS",
     arity=2,
-    flags=TELLS,
+    flags=STATUS_FLAGS,
     since="7.0.0",
     summary="Describes every shard: its slots, and its nodes with their state.",
     complexity="O(N) for N nodes.",
-    hints=VARIES,
+    hints=NONDETERMINISTIC,
 )
 def shards(ctx: Context, args: Args) -> Reply:
-    view = cluster_of(ctx).view()
-    return views.shards_list(view, redirection.viewer_of(ctx.node, ctx.client))
+    view = require_cluster(ctx).view()
+    return views.build_shards_reply(view, redirection.get_viewer(ctx.node, ctx.client))
 
 
 @subcommand(
     "CLUSTER LINKS",
     arity=2,
-    flags=ASKS,
+    flags=QUERY_FLAGS,
     since="7.0.0",
     summary="Describes the bus connections from and to other nodes.",
     complexity="O(N) for N nodes.",
-    hints=VARIES,
+    hints=NONDETERMINISTIC,
 )
 def links(ctx: Context, args: Args) -> Reply:
-    cluster_of(ctx)
-    return views.links_list(ctx.node.io.link_views())
+    require_cluster(ctx)
+    return views.build_links_reply(ctx.node.io.list_bus_links())
 
 
 @subcommand(
@@ -174,10 +174,10 @@ def links(ctx: Context, args: Args) -> Reply:
     since="5.0.0",
     summary="Describes the replicas of a primary.",
     complexity="O(N) for N replicas.",
-    hints=VARIES,
+    hints=NONDETERMINISTIC,
 )
 def replicas(ctx: Context, args: Args) -> Reply:
-    return _replicas(ctx, args)
+    return _list_replicas(ctx, args)
 
 
 @subcommand(
@@ -187,40 +187,40 @@ def replicas(ctx: Context, args: Args) -> Reply:
     since="3.0.0",
     summary="The old name of CLUSTER REPLICAS.",
     complexity="O(N) for N replicas.",
-    hints=VARIES,
+    hints=NONDETERMINISTIC,
     deprecated_since="5.0.0",
     replaced_by="`CLUSTER REPLICAS`",
 )
 def slaves(ctx: Context, args: Args) -> Reply:
-    return _replicas(ctx, args)
+    return _list_replicas(ctx, args)
 
 
-def _replicas(ctx: Context, args: Args) -> Reply:
-    cluster = cluster_of(ctx)
-    asked = node_id(args[2])
+def _list_replicas(ctx: Context, args: Args) -> Reply:
+    cluster = require_cluster(ctx)
+    asked = parse_node_id(args[2])
     member = cluster.members.get(asked)
     if member is None:
         raise CommandError(f"ERR Unknown node {asked}")
     if member.is_replica:
         raise CommandError("ERR The specified node is not a master")
-    return views.replicas_lines(cluster.view(), redirection.viewer_of(ctx.node, ctx.client), asked)
+    return views.build_replicas_reply(cluster.view(), redirection.get_viewer(ctx.node, ctx.client), asked)
 
 
-@subcommand("CLUSTER MYID", arity=2, flags=TELLS, since="3.0.0", summary="Tells this node's ID.")
+@subcommand("CLUSTER MYID", arity=2, flags=STATUS_FLAGS, since="3.0.0", summary="Tells this node's ID.")
 def myid(ctx: Context, args: Args) -> Reply:
-    return cluster_of(ctx).myself.id.encode()
+    return require_cluster(ctx).myself.id.encode()
 
 
 @subcommand(
     "CLUSTER MYSHARDID",
     arity=2,
-    flags=TELLS,
+    flags=STATUS_FLAGS,
     since="7.2.0",
     summary="Tells the ID of this node's shard, which a primary shares with its replicas.",
-    hints=VARIES,
+    hints=NONDETERMINISTIC,
 )
 def myshardid(ctx: Context, args: Args) -> Reply:
-    return (cluster_of(ctx).myself.shard_id or "").encode()
+    return (require_cluster(ctx).myself.shard_id or "").encode()
 
 
 @subcommand(
@@ -230,14 +230,14 @@ def myshardid(ctx: Context, args: Args) -> Reply:
     since="3.0.0",
     summary="Counts the nodes that say of another one that it does not answer.",
     complexity="O(N) for N reports.",
-    hints=VARIES,
+    hints=NONDETERMINISTIC,
 )
 def count_failure_reports(ctx: Context, args: Args) -> Reply:
-    cluster = cluster_of(ctx)
-    asked = node_id(args[2])
+    cluster = require_cluster(ctx)
+    asked = parse_node_id(args[2])
     if asked not in cluster.members:
         raise CommandError(f"ERR Unknown node {asked}")
-    return cluster.failure_reports(asked, ctx.node.io.steady_ms())
+    return cluster.count_failure_reports(asked, ctx.node.io.monotonic_ms())
 
 
 # Who is in it ---------------------------------------------------------------------------------------------------------
@@ -246,52 +246,52 @@ def count_failure_reports(ctx: Context, args: Args) -> Reply:
 @subcommand(
     "CLUSTER MEET ip port [cluster-bus-port]",
     arity=-4,
-    flags=CHANGES,
+    flags=ADMIN_FLAGS,
     since="3.0.0",
     summary="Introduces this node to another one, which joins the two clusters.",
     history=(("4.0.0", "Takes `cluster_bus_port`."),),
 )
 def meet(ctx: Context, args: Args) -> Reply:
-    cluster = cluster_of(ctx)
+    cluster = require_cluster(ctx)
     if len(args) > 5:
-        raise wrong_shape(args)
+        raise subcommand_arity_error(args)
     port = parse_int(args[3])
     if port is None:
-        raise CommandError(f"ERR Invalid TCP base port specified: {_shown(args[3])}")
+        raise CommandError(f"ERR Invalid TCP base port specified: {_decode_argument(args[3])}")
     bus_port: int | None = port + BUS_PORT_OFFSET
     if len(args) == 5 and (bus_port := parse_int(args[4])) is None:
-        raise CommandError(f"ERR Invalid TCP bus port specified: {_shown(args[4])}")
+        raise CommandError(f"ERR Invalid TCP bus port specified: {_decode_argument(args[4])}")
     assert bus_port is not None
     at = bus_port
-    return carry_out(ctx, lambda: cluster.operations.meet(_shown(args[2]), port, at, ctx.node.io.steady_ms()))
+    return run_cluster_operation(ctx, lambda: cluster.operations.meet(_decode_argument(args[2]), port, at, ctx.node.io.monotonic_ms()))
 
 
-def _shown(text: bytes) -> str:
+def _decode_argument(text: bytes) -> str:
     return text.decode("utf-8", "surrogateescape")
 
 
 @subcommand(
     "CLUSTER FORGET node-id",
     arity=3,
-    flags=CHANGES,
+    flags=ADMIN_FLAGS,
     since="3.0.0",
     summary="Makes this node drop another one from its list.",
 )
 def forget(ctx: Context, args: Args) -> Reply:
-    cluster = cluster_of(ctx)
-    return carry_out(ctx, lambda: cluster.operations.forget(node_id(args[2]), ctx.node.io.steady_ms()))
+    cluster = require_cluster(ctx)
+    return run_cluster_operation(ctx, lambda: cluster.operations.forget(parse_node_id(args[2]), ctx.node.io.monotonic_ms()))
 
 
 @subcommand(
     "CLUSTER REPLICATE node-id",
     arity=3,
-    flags=CHANGES,
+    flags=ADMIN_FLAGS,
     since="3.0.0",
     summary="Makes this node a replica of a primary.",
 )
 def replicate(ctx: Context, args: Args) -> Reply:
-    cluster = cluster_of(ctx)
-    return carry_out(ctx, lambda: cluster.operations.replicate(node_id(args[2]), has_keys(ctx), ctx.node.io.steady_ms()))
+    cluster = require_cluster(ctx)
+    return run_cluster_operation(ctx, lambda: cluster.operations.replicate(parse_node_id(args[2]), has_keys(ctx), ctx.node.io.monotonic_ms()))
 
 
 @subcommand(
@@ -303,75 +303,75 @@ def replicate(ctx: Context, args: Args) -> Reply:
     complexity="O(N) for N nodes. A replica deletes its data too, as FLUSHALL would.",
 )
 def reset(ctx: Context, args: Args) -> Reply:
-    cluster = cluster_of(ctx)
+    cluster = require_cluster(ctx)
     if len(args) > 3:
-        raise wrong_shape(args)
+        raise subcommand_arity_error(args)
     how = args[2].lower() if len(args) == 3 else b"soft"
     if how not in (b"hard", b"soft"):
         raise CommandError(SYNTAX)
-    return carry_out(ctx, lambda: cluster.operations.reset(how == b"hard", has_keys(ctx), ctx.node.io.steady_ms()))
+    return run_cluster_operation(ctx, lambda: cluster.operations.reset(how == b"hard", has_keys(ctx), ctx.node.io.monotonic_ms()))
 
 
 @subcommand(
     "CLUSTER FAILOVER [FORCE | TAKEOVER]",
     arity=-2,
-    flags=CHANGES,
+    flags=ADMIN_FLAGS,
     since="3.0.0",
     summary="Makes this replica take over from its primary.",
 )
 def failover(ctx: Context, args: Args) -> Reply:
     """OK says that it has begun; ROLE or INFO says how it ends."""
-    cluster = cluster_of(ctx)
+    cluster = require_cluster(ctx)
     if len(args) > 3:
-        raise wrong_shape(args)
+        raise subcommand_arity_error(args)
     try:
-        manner = Manner(args[2].decode("utf-8", "replace").lower()) if len(args) == 3 else Manner.AGREED
+        manner = FailoverMode(args[2].decode("utf-8", "replace").lower()) if len(args) == 3 else FailoverMode.DEFAULT
     except ValueError:
         raise CommandError(SYNTAX) from None
-    if len(args) == 3 and manner is Manner.AGREED:
+    if len(args) == 3 and manner is FailoverMode.DEFAULT:
         raise CommandError(SYNTAX)
-    return carry_out(ctx, lambda: cluster.operations.failover(manner, ctx.node.io.steady_ms()))
+    return run_cluster_operation(ctx, lambda: cluster.operations.failover(manner, ctx.node.io.monotonic_ms()))
 
 
 @subcommand(
     "CLUSTER BUMPEPOCH",
     arity=2,
-    flags=CHANGES,
+    flags=ADMIN_FLAGS,
     since="3.0.0",
     summary="Gives this node a configuration epoch above all others, unless it has the highest.",
-    hints=VARIES,
+    hints=NONDETERMINISTIC,
 )
 def bumpepoch(ctx: Context, args: Args) -> Reply:
-    bumped, epoch, effects = cluster_of(ctx).operations.bump_epoch(ctx.node.io.steady_ms())
-    save_and_tell(ctx, effects)
+    bumped, epoch, effects = require_cluster(ctx).operations.bump_epoch(ctx.node.io.monotonic_ms())
+    apply_cluster_effects(ctx, effects)
     return f"{'BUMPED' if bumped else 'STILL'} {epoch}"
 
 
 @subcommand(
     "CLUSTER SET-CONFIG-EPOCH config-epoch",
     arity=3,
-    flags=CHANGES,
+    flags=ADMIN_FLAGS,
     since="3.0.0",
     summary="Gives a new node its first configuration epoch.",
 )
 def set_config_epoch(ctx: Context, args: Args) -> Reply:
-    cluster = cluster_of(ctx)
-    epoch = integer(args[2])
+    cluster = require_cluster(ctx)
+    epoch = parse_integer(args[2])
     if epoch < 0:
         raise CommandError(f"ERR Invalid config epoch specified: {epoch}")
-    return carry_out(ctx, lambda: cluster.operations.set_config_epoch(epoch, ctx.node.io.steady_ms()))
+    return run_cluster_operation(ctx, lambda: cluster.operations.set_config_epoch(epoch, ctx.node.io.monotonic_ms()))
 
 
 @subcommand(
     "CLUSTER SAVECONFIG",
     arity=2,
-    flags=CHANGES,
+    flags=ADMIN_FLAGS,
     since="3.0.0",
     summary="Writes nodes.conf at once.",
 )
 def saveconfig(ctx: Context, args: Args) -> Reply:
-    cluster = cluster_of(ctx)
-    return carry_out(ctx, lambda: cluster.operations.save_config(ctx.node.io.steady_ms()))
+    cluster = require_cluster(ctx)
+    return run_cluster_operation(ctx, lambda: cluster.operations.save_config(ctx.node.io.monotonic_ms()))
 
 
 # How a connection is served -------------------------------------------------------------------------------------------
@@ -387,8 +387,8 @@ def saveconfig(ctx: Context, args: Args) -> Reply:
 )
 def asking(ctx: Context, args: Args) -> Reply:
     """The next request of this client may use a slot that is just being imported."""
-    cluster_of(ctx)
-    ctx.client.mark(Unusual.ASKING, True)
+    require_cluster(ctx)
+    ctx.client.set_slow_path_flag(SlowPathFlags.ASKING, True)
     return OK
 
 
@@ -401,9 +401,9 @@ def asking(ctx: Context, args: Args) -> Reply:
     acl=("connection",),
 )
 def readonly(ctx: Context, args: Args) -> Reply:
-    if not ctx.client.redirects:  # Who has said that it knows replicas without a cluster, too.
-        cluster_of(ctx)
-    ctx.client.mark(Unusual.READONLY, True)
+    if not ctx.client.supports_redirect:  # Who has said that it knows replicas without a cluster, too.
+        require_cluster(ctx)
+    ctx.client.set_slow_path_flag(SlowPathFlags.READONLY, True)
     return OK
 
 
@@ -416,9 +416,9 @@ def readonly(ctx: Context, args: Args) -> Reply:
     acl=("connection",),
 )
 def readwrite(ctx: Context, args: Args) -> Reply:
-    if not ctx.client.redirects:  # Who has said that it knows replicas without a cluster, too.
-        cluster_of(ctx)
-    ctx.client.mark(Unusual.READONLY, False)
+    if not ctx.client.supports_redirect:  # Who has said that it knows replicas without a cluster, too.
+        require_cluster(ctx)
+    ctx.client.set_slow_path_flag(SlowPathFlags.READONLY, False)
     return OK
 
 
@@ -432,5 +432,5 @@ def readwrite(ctx: Context, args: Args) -> Reply:
     summary="Lists the subcommands, with a line on each.",
 )
 def help(ctx: Context, args: Args) -> Reply:
-    cluster_of(ctx)
+    require_cluster(ctx)
     return container_help(ctx, args)

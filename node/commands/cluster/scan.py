@@ -11,38 +11,38 @@ from typing import TYPE_CHECKING
 
 from hashslot.cluster.slots import key_slot
 from hashslot.gossip.messages import SLOT_COUNT
-from hashslot.node.commands.cluster.commands import cluster_of
-from hashslot.node.commands.generic.commands import chosen, scan_options
+from hashslot.node.commands.cluster.commands import require_cluster
+from hashslot.node.commands.generic.commands import filter_scanned_keys, parse_scan_options
 from hashslot.node.engine.errors import CommandError
-from hashslot.node.engine.registry import Args, Flag, Group, KeySpec
+from hashslot.node.engine.registry import Args, CommandGroup, Flag, KeySpec
 from hashslot.node.engine.resp import Reply
 from hashslot.node.text.numbers import parse_int
 
 if TYPE_CHECKING:
     from hashslot.node.commands.context import Context
 
-group = Group("cluster")
+group = CommandGroup("cluster")
 
-_LETTERS = 6
-_FIRST = 0x68
+_TAG_LENGTH = 6
+_FIRST_TAG_LETTER = 0x68
 """The first of eight letters, h to o: with three bits each, six of them reach every slot."""
 _NO_LAYOUT = b"0"
 _SLOT_BITS = 14
-_SLOTS_A_CALL = 2048
+_MAX_SLOTS_PER_CALL = 2048
 """Through so many slots, empty ones too, one call goes."""
 
 
-def _letters(bits: int) -> bytes:
-    return bytes(_FIRST | bits >> 3 * at & 7 for at in range(_LETTERS))
+def _encode_tag(bits: int) -> bytes:
+    return bytes(_FIRST_TAG_LETTER | bits >> 3 * at & 7 for at in range(_TAG_LENGTH))
 
 
 @cache
-def _turns() -> dict[int, tuple[int, int]]:
+def _compute_crc_basis() -> dict[int, tuple[int, int]]:
     """A checksum is linear: to turn a bit of the text turns the same bits of the slot, whatever else is there. By the
     highest bit that it turns in the slot: all of those, and what to turn in the text."""
-    begin, found = key_slot(_letters(0)), dict[int, tuple[int, int]]()
-    for at in range(3 * _LETTERS):
-        slot, text = key_slot(_letters(1 << at)) ^ begin, 1 << at
+    begin, found = key_slot(_encode_tag(0)), dict[int, tuple[int, int]]()
+    for at in range(3 * _TAG_LENGTH):
+        slot, text = key_slot(_encode_tag(1 << at)) ^ begin, 1 << at
         while slot and slot.bit_length() in found:
             other = found[slot.bit_length()]
             slot, text = slot ^ other[0], text ^ other[1]
@@ -51,17 +51,17 @@ def _turns() -> dict[int, tuple[int, int]]:
     return found
 
 
-def tag_of(slot: int) -> bytes:
+def find_tag_for_slot(slot: int) -> bytes:
     """Six letters in this slot."""
-    missing, text = slot ^ key_slot(_letters(0)), 0
+    missing, text = slot ^ key_slot(_encode_tag(0)), 0
     while missing:
-        turned = _turns()[missing.bit_length()]
+        turned = _compute_crc_basis()[missing.bit_length()]
         missing, text = missing ^ turned[0], text ^ turned[1]
-    return _letters(text)
+    return _encode_tag(text)
 
 
-def _cursor(layout: bytes, slot: int, place: int) -> bytes:
-    return b"%b-{%b}-%d" % (layout, tag_of(slot), place)
+def _format_cursor(layout: bytes, slot: int, place: int) -> bytes:
+    return b"%b-{%b}-%d" % (layout, find_tag_for_slot(slot), place)
 
 
 @group.command(
@@ -76,17 +76,17 @@ def _cursor(layout: bytes, slot: int, place: int) -> bytes:
     hints=("nondeterministic_output", "request_policy:special", "response_policy:special"),
 )
 def clusterscan(ctx: Context, args: Args) -> Reply:
-    cluster_of(ctx)
-    options = scan_options(ctx, args, takes_slot=True)
+    require_cluster(ctx)
+    options = parse_scan_options(ctx, args, allow_slot=True)
     only = options.slot
     if args[1] == b"0":
-        return [_cursor(_NO_LAYOUT, only or 0, 0), []]
-    layout, slot, place = _read(args[1])
+        return [_format_cursor(_NO_LAYOUT, only or 0, 0), []]
+    layout, slot, place = _parse_cursor(args[1])
     if only is not None and slot != only:
         raise CommandError("ERR Cursor slot mismatch with SLOT argument")
     own = ctx.node.identity.run_id[:8].encode()
     place, found = place if layout == own else 0, list[bytes]()
-    database, last = ctx.database, slot + _SLOTS_A_CALL
+    database, last = ctx.database, slot + _MAX_SLOTS_PER_CALL
     while len(found) < options.count and slot < last:
         if database.slots[slot]:
             cursor, more = database.scan(place << _SLOT_BITS | slot, options.count - len(found), slot)
@@ -96,13 +96,13 @@ def clusterscan(ctx: Context, args: Args) -> Reply:
                 break
         slot, place = slot + 1, 0
         if slot == SLOT_COUNT or only is not None:
-            return [b"0", chosen(ctx, found, options)]
-        if not ctx.node.executor.serves(slot):
-            return [_cursor(_NO_LAYOUT, slot, 0), chosen(ctx, found, options)]
-    return [_cursor(own, slot, place), chosen(ctx, found, options)]
+            return [b"0", filter_scanned_keys(ctx, found, options)]
+        if not ctx.node.executor.serves_slot(slot):
+            return [_format_cursor(_NO_LAYOUT, slot, 0), filter_scanned_keys(ctx, found, options)]
+    return [_format_cursor(own, slot, place), filter_scanned_keys(ctx, found, options)]
 
 
-def _read(cursor: bytes) -> tuple[bytes, int, int]:
+def _parse_cursor(cursor: bytes) -> tuple[bytes, int, int]:
     """Layout, slot and place."""
     parts = cursor.split(b"-")
     place = parse_int(parts[-1])

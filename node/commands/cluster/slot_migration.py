@@ -6,45 +6,45 @@ CLUSTER's own subcommands like those of `cluster.py`, in whose group they are de
 
 from __future__ import annotations
 
-from hashslot.cluster.machine import Cluster
-from hashslot.cluster.migration import ENDED, Export, Import, Job, Stage, Word
+from hashslot.cluster.machine import ClusterMachine
+from hashslot.cluster.migration import FINAL_STAGES, ExportJob, ImportJob, MigrationJob, Stage, SyncSlotsMessage
 from hashslot.cluster.slots import SlotError, SlotRange, parse_slot
 from hashslot.gossip.ids import NodeId
 from hashslot.node.commands.cluster import commands as cluster_commands
-from hashslot.node.commands.cluster.commands import cluster_of, subcommand
+from hashslot.node.commands.cluster.commands import require_cluster, subcommand
 from hashslot.node.commands.context import Context
-from hashslot.node.engine.errors import SYNTAX, CommandError, wrong_arity
+from hashslot.node.engine.errors import SYNTAX, CommandError, arity_error
 from hashslot.node.engine.registry import Args, Flag
-from hashslot.node.engine.resp import OK, SILENCE, Reply
+from hashslot.node.engine.resp import NO_REPLY, OK, Reply
 from hashslot.node.text.numbers import parse_int
 
 group = cluster_commands.group
 """CLUSTER and its companions, with what is declared here."""
 
 _ID_LENGTH = 40
-_ORDERS = Flag.ADMIN | Flag.STALE | Flag.NO_ASYNC_LOADING
-_SPOKEN = {word.encode(): word for word in Word}
+_ADMIN_FLAGS = Flag.ADMIN | Flag.STALE | Flag.NO_ASYNC_LOADING
+_SYNCSLOTS_VERBS = {word.encode(): word for word in SyncSlotsMessage}
 
 
 # Arguments --------------------------------------------------------------------------------------------------------------
 
 
-def _slot(text: bytes) -> int:
+def _parse_slot_argument(text: bytes) -> int:
     try:
         return parse_slot(text)
     except SlotError as error:
         raise CommandError(f"ERR {error}") from None
 
 
-def _ranges(cluster: Cluster, args: Args, at: int) -> tuple[list[SlotRange], NodeId, int]:
+def _parse_slot_ranges(cluster: ClusterMachine, args: Args, at: int) -> tuple[list[SlotRange], NodeId, int]:
     """The ranges that begin at `at`, whose they all are, and where the arguments go on. CommandError in Valkey's words."""
     ranges: list[SlotRange] = []
     owner: NodeId | None = None
     while at < len(args) and parse_int(args[at]) is not None:
-        first = _slot(args[at])
+        first = _parse_slot_argument(args[at])
         if at + 1 >= len(args):
             raise CommandError("ERR No end slot for final slot range")
-        last = _slot(args[at + 1])
+        last = _parse_slot_argument(args[at + 1])
         if first > last:
             raise CommandError(f"ERR Start slot number {first} is greater than end slot number {last}.")
         for slot in range(first, last + 1):
@@ -65,11 +65,11 @@ def _ranges(cluster: Cluster, args: Args, at: int) -> tuple[list[SlotRange], Nod
     return ranges, owner, at
 
 
-def _slots_in(ranges: list[SlotRange]) -> list[int]:
+def _expand_ranges(ranges: list[SlotRange]) -> list[int]:
     return [slot for first, last in ranges for slot in range(first, last + 1)]
 
 
-def _check_may_start(cluster: Cluster) -> None:
+def _check_migration_allowed(cluster: ClusterMachine) -> None:
     if cluster.myself.is_replica:
         raise CommandError("ERR Slot migration can only be used on primary nodes.")
     if cluster.slotmap.importing:
@@ -78,13 +78,13 @@ def _check_may_start(cluster: Cluster) -> None:
         raise CommandError("ERR Slots are being manually migrated")
 
 
-def refuse_moving(ctx: Context, slot: int) -> None:
+def check_no_atomic_migration(ctx: Context, slot: int) -> None:
     """CommandError when the slot is being migrated as a whole: SETSLOT would come in its way."""
     migrations = ctx.node.migrations
     if migrations.jobs:
-        if migrations.involves(Export, [slot]) is not None:
+        if migrations.find_migrating_slot(ExportJob, [slot]) is not None:
             raise CommandError("ERR Slot export in progress.")
-        if migrations.involves(Import, [slot]) is not None and not ctx.client.is_primary:
+        if migrations.find_migrating_slot(ImportJob, [slot]) is not None and not ctx.client.is_primary:
             raise CommandError("ERR Slot import in progress.")
 
 
@@ -94,14 +94,14 @@ def refuse_moving(ctx: Context, slot: int) -> None:
 @subcommand(
     "CLUSTER MIGRATESLOTS <SLOTSRANGE start-slot end-slot [start-slot end-slot ...] NODE node-id> [...]",
     arity=-4,
-    flags=_ORDERS,
+    flags=_ADMIN_FLAGS,
     since="9.0.0",
     summary="Moves whole slots with their keys to other nodes.",
     complexity="O(N) for N slots.",
 )
 def migrateslots(ctx: Context, args: Args) -> Reply:
-    cluster = cluster_of(ctx)
-    _check_may_start(cluster)
+    cluster = require_cluster(ctx)
+    _check_migration_allowed(cluster)
     migrations = ctx.node.migrations
     wanted: list[tuple[NodeId, list[SlotRange]]] = []
     seen: set[int] = set()
@@ -109,11 +109,11 @@ def migrateslots(ctx: Context, args: Args) -> Reply:
     while at < len(args):
         if args[at].lower() != b"slotsrange":
             raise CommandError(SYNTAX)
-        ranges, owner, at = _ranges(cluster, args, at + 1)
+        ranges, owner, at = _parse_slot_ranges(cluster, args, at + 1)
         if owner != cluster.myself.id:
             raise CommandError("ERR Slots are not served by this node.")
-        slots = _slots_in(ranges)
-        busy = migrations.involves(Export, slots)
+        slots = _expand_ranges(ranges)
+        busy = migrations.find_migrating_slot(ExportJob, slots)
         if busy is not None:
             raise CommandError(f"ERR I am already migrating slot {busy}.")
         if not seen.isdisjoint(slots):
@@ -121,14 +121,14 @@ def migrateslots(ctx: Context, args: Args) -> Reply:
         seen.update(slots)
         if at + 1 >= len(args) or args[at].lower() != b"node":
             raise CommandError(SYNTAX)
-        wanted.append((_target(cluster, args[at + 1]), ranges))
+        wanted.append((_parse_target_node(cluster, args[at + 1]), ranges))
         at += 2
     for target, ranges in wanted:
-        migrations.export(target, ranges)
+        migrations.start_export(target, ranges)
     return OK
 
 
-def _target(cluster: Cluster, text: bytes) -> NodeId:
+def _parse_target_node(cluster: ClusterMachine, text: bytes) -> NodeId:
     name = text.decode("utf-8", "surrogateescape")
     if len(text) != _ID_LENGTH:
         raise CommandError(f"ERR Invalid node name: {name}")
@@ -143,28 +143,28 @@ def _target(cluster: Cluster, text: bytes) -> NodeId:
 @subcommand(
     "CLUSTER GETSLOTMIGRATIONS",
     arity=2,
-    flags=_ORDERS,
+    flags=_ADMIN_FLAGS,
     since="9.0.0",
     summary="Lists the moves of whole slots that go on, and the latest that have ended.",
     complexity="O(N) for N moves to and from this node.",
 )
 def getslotmigrations(ctx: Context, args: Args) -> Reply:
-    cluster_of(ctx)
-    return [_shown(ctx, job) for job in ctx.node.migrations.jobs]
+    require_cluster(ctx)
+    return [_describe_job(ctx, job) for job in ctx.node.migrations.jobs]
 
 
-def _shown(ctx: Context, job: Job) -> dict[bytes, Reply]:
+def _describe_job(ctx: Context, job: MigrationJob) -> dict[bytes, Reply]:
     migrations = ctx.node.migrations
-    sender = migrations.sender(job)
+    sender = migrations.get_sender(job)
     ends: dict[bytes, Reply] = {b"target_node": job.target.encode(), b"source_node": job.source.encode()}
     return {
         b"name": job.name.encode(),
         b"operation": job.operation.encode(),
         b"slot_ranges": job.ranges_text.encode(),
-        **({} if isinstance(job, Import) and not job.source else ends),
-        b"create_time": migrations.shown_ms(job.created_ms) // 1000,
-        b"last_update_time": migrations.shown_ms(job.updated_ms) // 1000,
-        b"last_ack_time": migrations.shown_ms(job.acked_ms) // 1000,
+        **({} if isinstance(job, ImportJob) and not job.source else ends),
+        b"create_time": migrations.to_unix_ms(job.created_ms) // 1000,
+        b"last_update_time": migrations.to_unix_ms(job.updated_ms) // 1000,
+        b"last_ack_time": migrations.to_unix_ms(job.acked_ms) // 1000,
         b"state": job.stage.encode(),
         b"message": job.message.encode(),
         b"cow_size": 0,
@@ -175,15 +175,15 @@ def _shown(ctx: Context, job: Job) -> dict[bytes, Reply]:
 @subcommand(
     "CLUSTER CANCELSLOTMIGRATIONS",
     arity=2,
-    flags=_ORDERS,
+    flags=_ADMIN_FLAGS,
     since="9.0.0",
     summary="Stops every move of whole slots away from this node.",
     complexity="O(N) for N moves from this node.",
 )
 def cancelslotmigrations(ctx: Context, args: Args) -> Reply:
-    cluster_of(ctx)
+    require_cluster(ctx)
     migrations = ctx.node.migrations
-    exports = [job for job in migrations.active(Export) if job.in_progress]
+    exports = [job for job in migrations.active_jobs(ExportJob) if job.in_progress]
     if not exports:
         raise CommandError("ERR No migrations ongoing")
     migrations.cancel(exports)
@@ -197,38 +197,38 @@ def cancelslotmigrations(ctx: Context, args: Args) -> Reply:
     "CLUSTER MIGRATION <IMPORT start-slot end-slot [start-slot end-slot ...] | CANCEL <ID task-id | ALL> |"
     " STATUS <ID task-id | ALL>>",
     arity=-4,
-    flags=_ORDERS,
+    flags=_ADMIN_FLAGS,
     since="8.4.0",
     summary="Fetches whole slots from other nodes; also shows such moves and cancels them.",
     complexity="O(N) for N slots.",
 )
 def migration(ctx: Context, args: Args) -> Reply:
-    cluster = cluster_of(ctx)
+    cluster = require_cluster(ctx)
     what = args[2].lower()
     if what == b"import":
-        return _import(ctx, cluster, args)
+        return _start_import_task(ctx, cluster, args)
     if what not in (b"status", b"cancel"):
         raise CommandError("ERR unknown argument")
     if len(args) > 5:
-        raise wrong_arity("cluster|migration")
+        raise arity_error("cluster|migration")
     which = args[3].lower()
     if which not in (b"id", b"all"):
         raise CommandError("ERR unknown argument")
     if len(args) != (5 if which == b"id" else 4):
-        raise wrong_arity("cluster|migration")
+        raise arity_error("cluster|migration")
     wanted = args[4].decode("utf-8", "surrogateescape") if which == b"id" else None
     tasks = ctx.node.migrations.tasks
     return tasks.status(wanted) if what == b"status" else tasks.cancel(wanted)
 
 
-def _import(ctx: Context, cluster: Cluster, args: Args) -> Reply:
+def _start_import_task(ctx: Context, cluster: ClusterMachine, args: Args) -> Reply:
     if len(args) % 2 == 0:
-        raise wrong_arity("cluster|migration")
-    ranges = [(_slot(args[at]), _slot(args[at + 1])) for at in range(3, len(args), 2)]
+        raise arity_error("cluster|migration")
+    ranges = [(_parse_slot_argument(args[at]), _parse_slot_argument(args[at + 1])) for at in range(3, len(args), 2)]
     for first, last in ranges:
         if first > last:
             raise CommandError(f"ERR start slot number {first} is greater than end slot number {last}")
-    slots = _slots_in(ranges)
+    slots = _expand_ranges(ranges)
     if len(set(slots)) != len(slots):
         twice = next(slot for slot in slots if slots.count(slot) > 1)
         raise CommandError(f"ERR Slot {twice} specified multiple times")
@@ -238,7 +238,7 @@ def _import(ctx: Context, cluster: Cluster, args: Args) -> Reply:
         raise CommandError("ERR all slot states must be STABLE to start a slot migration task.")
     migrations = ctx.node.migrations
     for one in ranges:
-        if migrations.involves(Import, range(one[0], one[1] + 1)) is not None:
+        if migrations.find_migrating_slot(ImportJob, range(one[0], one[1] + 1)) is not None:
             raise CommandError(f"ERR overlapping import exists for slot range: {one[0]}-{one[1]}")
     source: NodeId | None = None
     for slot in slots:
@@ -250,7 +250,7 @@ def _import(ctx: Context, cluster: Cluster, args: Args) -> Reply:
         source = owner
     if source is None or source == cluster.myself.id:
         raise CommandError("ERR this node is already the owner of the slot range")
-    if migrations.tasks.is_waiting or any(job.stage not in ENDED for job in migrations.jobs):
+    if migrations.tasks.has_unstarted_task or any(job.stage not in FINAL_STAGES for job in migrations.jobs):
         raise CommandError("ERR another ASM task is already in progress")
     return migrations.tasks.create(source, ranges).encode()
 
@@ -261,34 +261,34 @@ def _import(ctx: Context, cluster: Cluster, args: Args) -> Reply:
 @subcommand(
     "CLUSTER SYNCSLOTS [arg [arg ...]]",
     arity=-3,
-    flags=_ORDERS,
+    flags=_ADMIN_FLAGS,
     since="9.0.0",
     summary="The two nodes of a move of whole slots talk to each other with it.",
     complexity="O(1)",
 )
 def syncslots(ctx: Context, args: Args) -> Reply:
-    cluster = cluster_of(ctx)
+    cluster = require_cluster(ctx)
     what = args[2].lower()
     if what == b"establish":
-        return _establish(ctx, cluster, args)
+        return _syncslots_establish(ctx, cluster, args)
     if what == b"finish":
-        return _finish(ctx, args)
+        return _syncslots_finish(ctx, args)
     migrations = ctx.node.migrations
-    job = migrations.job_of(ctx.client)
+    job = migrations.get_import(ctx.client)
     if job is None and ctx.client.is_primary:
-        return SILENCE  # Our primary's affair.
+        return NO_REPLY  # Our primary's affair.
     if what == b"capa":
-        return SILENCE
-    word = _SPOKEN.get(what.upper())
+        return NO_REPLY
+    word = _SYNCSLOTS_VERBS.get(what.upper())
     if word is None:
         raise CommandError(SYNTAX)
     if job is None:
         raise CommandError(f"ERR CLUSTER SYNCSLOTS {word} should only be used by slot migration clients")
-    migrations.said(ctx.client, word)
-    return SILENCE
+    migrations.on_source_message(ctx.client, word)
+    return NO_REPLY
 
 
-def _fields(args: Args, names: tuple[bytes, ...]) -> dict[bytes, bytes]:
+def _parse_named_fields(args: Args, names: tuple[bytes, ...]) -> dict[bytes, bytes]:
     """Pairs of name and value. CommandError when there is anything else, or a name twice, or an id that is none."""
     found: dict[bytes, bytes] = {}
     for at in range(0, len(args), 2):
@@ -301,13 +301,13 @@ def _fields(args: Args, names: tuple[bytes, ...]) -> dict[bytes, bytes]:
     return found
 
 
-def _establish(ctx: Context, cluster: Cluster, args: Args) -> Reply:
+def _syncslots_establish(ctx: Context, cluster: ClusterMachine, args: Args) -> Reply:
     obeys = ctx.client.is_primary
     if not obeys:
-        _check_may_start(cluster)
+        _check_migration_allowed(cluster)
     lowered = [arg.lower() for arg in args]
     begin = lowered.index(b"slotsrange") if b"slotsrange" in lowered else len(args)
-    fields = _fields(args[3:begin], (b"source", b"name"))
+    fields = _parse_named_fields(args[3:begin], (b"source", b"name"))
     if begin == len(args):
         raise CommandError(SYNTAX)
     source = None
@@ -317,36 +317,36 @@ def _establish(ctx: Context, cluster: Cluster, args: Args) -> Reply:
             raise CommandError("ERR Target node does not know the source node")
         if source is cluster.myself:
             raise CommandError("ERR Source node is target node itself")
-    ranges, owner, end = _ranges(cluster, args, begin + 1)
-    fields |= _fields(args[end:], (b"source", b"name"))
+    ranges, owner, end = _parse_slot_ranges(cluster, args, begin + 1)
+    fields |= _parse_named_fields(args[end:], (b"source", b"name"))
     migrations = ctx.node.migrations
-    if not obeys and migrations.involves(Import, _slots_in(ranges)) is not None:
+    if not obeys and migrations.find_migrating_slot(ImportJob, _expand_ranges(ranges)) is not None:
         raise CommandError("ERR Slot is already being imported on the target by a different migration")
     if b"name" not in fields or (source is None and not obeys):
         raise CommandError(SYNTAX)
     if source is not None and source.id != owner and not obeys:
         raise CommandError("ERR Target node does not agree about current slot ownership")
-    migrations.establish(ctx.client, fields[b"name"].decode(), None if source is None else source.id, ranges)
+    migrations.start_import(ctx.client, fields[b"name"].decode(), None if source is None else source.id, ranges)
     if not obeys:
         ctx.client.send(b"+OK\r\n")
     ctx.propagate(*args)
     ctx.dirty += 1
-    return SILENCE
+    return NO_REPLY
 
 
-def _finish(ctx: Context, args: Args) -> Reply:
-    fields = _fields(args[3:], (b"state", b"name", b"message"))
+def _syncslots_finish(ctx: Context, args: Args) -> Reply:
+    fields = _parse_named_fields(args[3:], (b"state", b"name", b"message"))
     state = fields.get(b"state", b"").lower()
     if b"name" not in fields or b"state" not in fields:
         raise CommandError(SYNTAX)
     migrations = ctx.node.migrations
     name = fields[b"name"].decode("utf-8", "surrogateescape")
-    job = next((one for one in migrations.jobs if one.name == name and isinstance(one, Import)), None)
-    if not isinstance(job, Import):
+    job = next((one for one in migrations.jobs if one.name == name and isinstance(one, ImportJob)), None)
+    if not isinstance(job, ImportJob):
         raise CommandError("ERR No such slot migration job")
     if state not in (b"success", b"failed"):
         raise CommandError(SYNTAX)
     if ctx.client.is_primary:
         stage = Stage.SUCCESS if state == b"success" else Stage.FAILED
-        migrations.finished_elsewhere(job, stage, fields.get(b"message", b"").decode("utf-8", "replace"))
+        migrations.on_primary_finished_import(job, stage, fields.get(b"message", b"").decode("utf-8", "replace"))
     return OK

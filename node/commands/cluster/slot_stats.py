@@ -5,14 +5,14 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable
 from operator import itemgetter
 
-from hashslot.cluster.machine import Cluster
+from hashslot.cluster.machine import ClusterMachine
 from hashslot.gossip.messages import SLOT_COUNT
 from hashslot.node.commands.cluster import slots as cluster_slots
-from hashslot.node.commands.cluster.commands import cluster_of, subcommand, wrong_shape
+from hashslot.node.commands.cluster.commands import require_cluster, subcommand, subcommand_arity_error
 from hashslot.node.commands.context import Context
 from hashslot.node.engine.errors import SYNTAX, CommandError
 from hashslot.node.engine.registry import Args, Flag
-from hashslot.node.engine.resp import ANY_INTEGER, Alike, Reply
+from hashslot.node.engine.resp import ANY_INTEGER, Reply, TemplateArray
 from hashslot.node.text.numbers import parse_int
 
 group = cluster_slots.group
@@ -32,56 +32,56 @@ _BAD_LIMIT = f"ERR Limit has to lie in between 1 and {SLOT_COUNT} (maximum numbe
     hints=("nondeterministic_output", "request_policy:all_shards"),
 )
 def slot_stats(ctx: Context, args: Args) -> Reply:
-    cluster = cluster_of(ctx)
+    cluster = require_cluster(ctx)
     how = args[2].lower()
     if how == b"slotsrange" and len(args) == 5:
-        return _of_range(ctx, cluster, args)
+        return _slot_stats_by_range(ctx, cluster, args)
     if how == b"orderby":
-        return _ordered(ctx, cluster, args)
-    raise wrong_shape(args)
+        return _slot_stats_by_metric(ctx, cluster, args)
+    raise subcommand_arity_error(args)
 
 
-def _own(cluster: Cluster, first: int = 0, last: int = SLOT_COUNT - 1) -> list[int]:
+def _list_shard_slots(cluster: ClusterMachine, first: int = 0, last: int = SLOT_COUNT - 1) -> list[int]:
     """The slots of this node's shard, from one to another."""
-    ranges = cluster.slotmap.slots_of(cluster.shard_head(cluster.myself).id)
+    ranges = cluster.slotmap.ranges_of(cluster.shard_primary(cluster.myself).id)
     return [slot for begin, end in ranges for slot in range(max(begin, first), min(end, last) + 1)]
 
 
-def _told(metrics: Iterable[bytes], rows: Collection[tuple[int, ...]]) -> Reply:
+def _build_stats_reply(metrics: Iterable[bytes], rows: Collection[tuple[int, ...]]) -> Reply:
     """rows: of each slot its number, and the values of these metrics."""
-    return Alike([ANY_INTEGER, dict.fromkeys(metrics, ANY_INTEGER)], rows)
+    return TemplateArray([ANY_INTEGER, dict.fromkeys(metrics, ANY_INTEGER)], rows)
 
 
-def _of_range(ctx: Context, cluster: Cluster, args: Args) -> Reply:
-    first, last = _slot(args[3]), _slot(args[4])
+def _slot_stats_by_range(ctx: Context, cluster: ClusterMachine, args: Args) -> Reply:
+    first, last = _parse_slot_argument(args[3]), _parse_slot_argument(args[4])
     if first > last:
         raise CommandError(f"ERR Start slot number {first} is greater than end slot number {last}")
-    slots = _own(cluster, first, last)
-    found = ctx.node.slot_stats.of(slots)
-    return _told(found, list(zip(slots, *found.values(), strict=True)))
+    slots = _list_shard_slots(cluster, first, last)
+    found = ctx.node.slot_stats.get_metrics(slots)
+    return _build_stats_reply(found, list(zip(slots, *found.values(), strict=True)))
 
 
-def _slot(text: bytes) -> int:
+def _parse_slot_argument(text: bytes) -> int:
     slot = parse_int(text)
     if slot is None or not 0 <= slot < SLOT_COUNT:
         raise CommandError(_BAD_SLOT)
     return slot
 
 
-def _ordered(ctx: Context, cluster: Cluster, args: Args) -> Reply:
-    slots = _own(cluster)
-    found = ctx.node.slot_stats.of(slots)
+def _slot_stats_by_metric(ctx: Context, cluster: ClusterMachine, args: Args) -> Reply:
+    slots = _list_shard_slots(cluster)
+    found = ctx.node.slot_stats.get_metrics(slots)
     metric = args[3].lower()
     if metric not in found:
         raise CommandError("ERR Unrecognized sort metric for ORDERBY.")
-    limit, ascending = _options(args)
+    limit, ascending = _parse_orderby_options(args)
     rows = list(zip(slots, *found.values(), strict=True))
     # Sorting keeps the order of equals, which is that of the slots, in both directions.
     rows.sort(key=itemgetter(1 + list(found).index(metric)), reverse=not ascending)
-    return _told(found, rows[:limit])
+    return _build_stats_reply(found, rows[:limit])
 
 
-def _options(args: Args) -> tuple[int, bool]:
+def _parse_orderby_options(args: Args) -> tuple[int, bool]:
     """LIMIT, and whether the least comes first."""
     limit: int | None = None
     ascending: bool | None = None

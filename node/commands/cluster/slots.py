@@ -8,26 +8,26 @@ from __future__ import annotations
 from itertools import islice
 
 from hashslot.cluster.events import ClusterError
-from hashslot.cluster.operations import SlotAction, SlotOrder
-from hashslot.cluster.slots import SlotError, key_slot, parse_slot, range_slots_to_assign, slots_to_assign
+from hashslot.cluster.operations import SetSlotRequest, SlotAction
+from hashslot.cluster.slots import SlotError, key_slot, parse_range_assignment, parse_slot, parse_slot_assignment
 from hashslot.gossip.messages import SLOT_COUNT
 from hashslot.node.commands.cluster import commands as cluster_commands
 from hashslot.node.commands.cluster.commands import (
-    ASKS,
-    CHANGES,
-    VARIES,
-    carry_out,
-    cluster_of,
+    ADMIN_FLAGS,
+    NONDETERMINISTIC,
+    QUERY_FLAGS,
+    apply_cluster_effects,
     has_keys,
-    integer,
-    node_id,
-    save_and_tell,
+    parse_integer,
+    parse_node_id,
+    require_cluster,
+    run_cluster_operation,
     subcommand,
-    wrong_shape,
+    subcommand_arity_error,
 )
-from hashslot.node.commands.cluster.slot_migration import refuse_moving
+from hashslot.node.commands.cluster.slot_migration import check_no_atomic_migration
 from hashslot.node.commands.context import Context
-from hashslot.node.engine.errors import NO_REPLICAS, SYNTAX, CommandError, wrong_arity
+from hashslot.node.engine.errors import NO_REPLICAS, SYNTAX, CommandError, arity_error
 from hashslot.node.engine.gate import Deferred
 from hashslot.node.engine.registry import Args, Flag
 from hashslot.node.engine.resp import OK, Reply
@@ -38,7 +38,7 @@ group = cluster_commands.group
 
 _REPLICAS_TIMEOUT_MS = 2000
 """How long SETSLOT waits for replicas unless told otherwise, as in Valkey."""
-_KEYS_TOLD = 1000
+_KEYS_PER_PROPAGATED_DEL = 1000
 """So many keys are in one request to replicas."""
 _BAD_SETSLOT = "ERR Invalid CLUSTER SETSLOT action or number of arguments. Try CLUSTER HELP"
 
@@ -49,75 +49,75 @@ _BAD_SETSLOT = "ERR Invalid CLUSTER SETSLOT action or number of arguments. Try C
 @subcommand(
     "CLUSTER ADDSLOTS slot [slot ...]",
     arity=-3,
-    flags=CHANGES,
+    flags=ADMIN_FLAGS,
     since="3.0.0",
     summary="Makes this node the owner of slots that have none.",
     complexity="O(N) for N slots.",
 )
 def addslots(ctx: Context, args: Args) -> Reply:
-    return _assign(ctx, args, adding=True)
+    return _add_or_delete_slots(ctx, args, adding=True)
 
 
 @subcommand(
     "CLUSTER DELSLOTS slot [slot ...]",
     arity=-3,
-    flags=CHANGES,
+    flags=ADMIN_FLAGS,
     since="3.0.0",
     summary="Makes this node forget who owns the slots.",
     complexity="O(N) for N slots.",
 )
 def delslots(ctx: Context, args: Args) -> Reply:
-    return _assign(ctx, args, adding=False)
+    return _add_or_delete_slots(ctx, args, adding=False)
 
 
 @subcommand(
     "CLUSTER ADDSLOTSRANGE start-slot end-slot [start-slot end-slot ...]",
     arity=-4,
-    flags=CHANGES,
+    flags=ADMIN_FLAGS,
     since="7.0.0",
     summary="Makes this node the owner of ranges of slots that have none.",
     complexity="O(N) for N slots in all ranges.",
 )
 def addslotsrange(ctx: Context, args: Args) -> Reply:
-    return _assign(ctx, args, adding=True, ranges=True)
+    return _add_or_delete_slots(ctx, args, adding=True, ranges=True)
 
 
 @subcommand(
     "CLUSTER DELSLOTSRANGE start-slot end-slot [start-slot end-slot ...]",
     arity=-4,
-    flags=CHANGES,
+    flags=ADMIN_FLAGS,
     since="7.0.0",
     summary="Makes this node forget who owns ranges of slots.",
     complexity="O(N) for N slots in all ranges.",
 )
 def delslotsrange(ctx: Context, args: Args) -> Reply:
-    return _assign(ctx, args, adding=False, ranges=True)
+    return _add_or_delete_slots(ctx, args, adding=False, ranges=True)
 
 
-def _assign(ctx: Context, args: Args, *, adding: bool, ranges: bool = False) -> Reply:
-    cluster = cluster_of(ctx)
+def _add_or_delete_slots(ctx: Context, args: Args, *, adding: bool, ranges: bool = False) -> Reply:
+    cluster = require_cluster(ctx)
     if ranges and len(args) % 2:
-        raise wrong_arity("cluster|" + args[1].lower().decode())
-    read = range_slots_to_assign if ranges else slots_to_assign
+        raise arity_error("cluster|" + args[1].lower().decode())
+    read = parse_range_assignment if ranges else parse_slot_assignment
     try:
         slots = read(args[2:], lambda slot: cluster.slotmap.owner_of(slot) is not None, adding=adding)
     except SlotError as error:
         raise CommandError(f"ERR {error}") from None
     operations = cluster.operations
     change = operations.add_slots if adding else operations.del_slots
-    return carry_out(ctx, lambda: change(slots, ctx.node.io.steady_ms()))
+    return run_cluster_operation(ctx, lambda: change(slots, ctx.node.io.monotonic_ms()))
 
 
 @subcommand(
     "CLUSTER FLUSHSLOTS",
     arity=2,
-    flags=CHANGES,
+    flags=ADMIN_FLAGS,
     since="3.0.0",
     summary="Makes this node give up all its slots.",
 )
 def flushslots(ctx: Context, args: Args) -> Reply:
-    cluster = cluster_of(ctx)
-    return carry_out(ctx, lambda: cluster.operations.flush_slots(has_keys(ctx), ctx.node.io.steady_ms()))
+    cluster = require_cluster(ctx)
+    return run_cluster_operation(ctx, lambda: cluster.operations.flush_slots(has_keys(ctx), ctx.node.io.monotonic_ms()))
 
 
 # Moving ---------------------------------------------------------------------------------------------------------------
@@ -126,7 +126,7 @@ def flushslots(ctx: Context, args: Args) -> Reply:
 @subcommand(
     "CLUSTER SETSLOT slot <IMPORTING node-id | MIGRATING node-id | NODE node-id | STABLE> [TIMEOUT timeout]",
     arity=-4,
-    flags=CHANGES,
+    flags=ADMIN_FLAGS,
     since="3.0.0",
     summary="Marks a slot as on the move, takes the mark away, or names the slot's owner.",
     history=(("8.0.0", "Takes `TIMEOUT`."),),
@@ -134,53 +134,53 @@ def flushslots(ctx: Context, args: Args) -> Reply:
 def setslot(ctx: Context, args: Args) -> Reply:
     """Redis's order: the role is looked at first, then the slot, then the rest. As in Valkey 8, our replicas note it
     before we do: whoever takes over in the middle of a move goes on with it."""
-    cluster = cluster_of(ctx)
+    cluster = require_cluster(ctx)
     obeying = ctx.client.is_primary
     operations = cluster.operations
     try:
-        operations.check_setslot(obeying=obeying)
+        operations.check_setslot_role(from_primary=obeying)
         slot = parse_slot(args[2])
-        refuse_moving(ctx, slot)
-        order, at = _slot_order(slot, args)
-        operations.check_slot_order(order, _holds(ctx, slot), obeying=obeying)
+        check_no_atomic_migration(ctx, slot)
+        order, at = _parse_setslot_action(slot, args)
+        operations.validate_setslot(order, _has_keys_in_slot(ctx, slot), from_primary=obeying)
     except ClusterError as error:
         raise CommandError(str(error)) from None
     except SlotError as error:
         raise CommandError(f"ERR {error}") from None
-    timeout_ms = _timeout(args, at)
+    timeout_ms = _parse_setslot_timeout(args, at)
     if obeying:
-        return _in_row(ctx, order, obeying=True)
-    replicas = ctx.node.replication.primary.online
-    told = bool(replicas) and all(peer.announced.setslot for peer in replicas)
+        return _apply_setslot_batched(ctx, order, obeying=True)
+    replicas = ctx.node.replication.primary_side.online_replicas
+    told = bool(replicas) and all(peer.capabilities.setslot for peer in replicas)
     if told:
         ctx.node.propagate(ctx.database, args[:at])
     if not ctx.may_block:
-        return carry_out(ctx, lambda: operations.set_slot(order, _holds(ctx, slot), ctx.node.io.steady_ms()))
-    return _after_replicas(ctx, order, len(replicas), timeout_ms) if told else _in_row(ctx, order)
+        return run_cluster_operation(ctx, lambda: operations.set_slot(order, _has_keys_in_slot(ctx, slot), ctx.node.io.monotonic_ms()))
+    return _apply_setslot_after_replicas(ctx, order, len(replicas), timeout_ms) if told else _apply_setslot_batched(ctx, order)
 
 
-def _in_row(ctx: Context, order: SlotOrder, *, obeying: bool = False) -> Deferred:
+def _apply_setslot_batched(ctx: Context, order: SetSlotRequest, *, obeying: bool = False) -> Deferred:
     """Carry it out. It is saved, and answered, with those that come behind it in a pipeline."""
-    set_slot = cluster_of(ctx).operations.set_slot
+    set_slot = require_cluster(ctx).operations.set_slot
     try:
-        effects = set_slot(order, _holds(ctx, order.slot), ctx.node.io.steady_ms(), obeying=obeying, in_row=True)
+        effects = set_slot(order, _has_keys_in_slot(ctx, order.slot), ctx.node.io.monotonic_ms(), from_primary=obeying, batched=True)
     except ClusterError as error:
         raise CommandError(str(error)) from None
     if effects:
-        save_and_tell(ctx, effects)
-    return ctx.node.slot_orders.answer()
+        apply_cluster_effects(ctx, effects)
+    return ctx.node.setslot_batch.defer_reply()
 
 
-def _slot_order(slot: int, args: Args) -> tuple[SlotOrder, int]:
+def _parse_setslot_action(slot: int, args: Args) -> tuple[SetSlotRequest, int]:
     """What is ordered, and where the options behind it begin."""
     try:
         action = SlotAction(args[3].lower().decode("ascii", "replace"))
     except ValueError:
         raise CommandError(_BAD_SETSLOT) from None
     if action is SlotAction.STABLE:
-        order, at = SlotOrder(slot, action), 4
+        order, at = SetSlotRequest(slot, action), 4
     elif len(args) >= 5:
-        order, at = SlotOrder(slot, action, node_id(args[4])), 5
+        order, at = SetSlotRequest(slot, action, parse_node_id(args[4])), 5
     else:
         raise CommandError(_BAD_SETSLOT)
     if (len(args) > at and args[at].lower() != b"timeout") or len(args) > at + 2:
@@ -188,7 +188,7 @@ def _slot_order(slot: int, args: Args) -> tuple[SlotOrder, int]:
     return order, at
 
 
-def _timeout(args: Args, at: int) -> int:
+def _parse_setslot_timeout(args: Args, at: int) -> int:
     """How long to wait for replicas, in ms; 0 for as long as it takes."""
     if len(args) == at:
         return _REPLICAS_TIMEOUT_MS
@@ -202,32 +202,32 @@ def _timeout(args: Args, at: int) -> int:
     return timeout_ms
 
 
-def _holds(ctx: Context, slot: int) -> bool:
+def _has_keys_in_slot(ctx: Context, slot: int) -> bool:
     return bool(ctx.node.databases[0].slots[slot])
 
 
-def _after_replicas(ctx: Context, order: SlotOrder, replicas: int, timeout_ms: int) -> Deferred:
+def _apply_setslot_after_replicas(ctx: Context, order: SetSlotRequest, replicas: int, timeout_ms: int) -> Deferred:
     """Carry it out when all replicas have noted it, or refuse when they do not in time."""
     node = ctx.node
     offset = node.replication.offset
-    reply = Deferred(pauses=True)
+    reply = Deferred(blocks_client=True)
 
     def have_noted() -> Reply:
-        return node.gate.replicas_at(offset) >= min(replicas, len(node.replication.primary.online))
+        return node.reply_gate.count_replicas_at(offset) >= min(replicas, len(node.replication.primary_side.online_replicas))
 
     def go_on() -> None:
         if not gated.value:
             reply.resolve(CommandError(NO_REPLICAS))
             return
         try:
-            saved = _in_row(ctx, order)
+            saved = _apply_setslot_batched(ctx, order)
         except CommandError as error:
             reply.resolve(error)
         else:
             saved.when_ready(lambda: reply.resolve(saved.value))
 
-    deadline_ms = node.io.steady_ms() + timeout_ms if timeout_ms else None
-    gated = node.gate.wait(offset, have_noted, replicas=replicas, deadline_ms=deadline_ms)
+    deadline_ms = node.io.monotonic_ms() + timeout_ms if timeout_ms else None
+    gated = node.reply_gate.wait(offset, have_noted, replicas=replicas, deadline_ms=deadline_ms)
     node.replication.request_acks()
     # Carried out even when the client leaves meanwhile, since the replicas have noted it: so the gate must not know
     # the client's own Deferred, which it would forget then.
@@ -241,26 +241,26 @@ def _after_replicas(ctx: Context, order: SlotOrder, replicas: int, timeout_ms: i
 @subcommand(
     "CLUSTER KEYSLOT key",
     arity=3,
-    flags=ASKS,
+    flags=QUERY_FLAGS,
     since="3.0.0",
     summary="Computes to which slot a key belongs.",
     complexity="O(N) for a key of N bytes.",
 )
 def keyslot(ctx: Context, args: Args) -> Reply:
-    cluster_of(ctx)
+    require_cluster(ctx)
     return key_slot(args[2])
 
 
 @subcommand(
     "CLUSTER COUNTKEYSINSLOT slot",
     arity=3,
-    flags=ASKS,
+    flags=QUERY_FLAGS,
     since="3.0.0",
     summary="Counts the keys that this node has in a slot.",
 )
 def countkeysinslot(ctx: Context, args: Args) -> Reply:
-    cluster_of(ctx)
-    slot = integer(args[2])
+    require_cluster(ctx)
+    slot = parse_integer(args[2])
     if not 0 <= slot < SLOT_COUNT:
         raise CommandError("ERR Invalid slot")
     return len(ctx.node.databases[0].slots[slot])
@@ -269,15 +269,15 @@ def countkeysinslot(ctx: Context, args: Args) -> Reply:
 @subcommand(
     "CLUSTER GETKEYSINSLOT slot count",
     arity=4,
-    flags=ASKS,
+    flags=QUERY_FLAGS,
     since="3.0.0",
     summary="Lists up to so many of the keys that this node has in a slot.",
     complexity="O(N) for a count of N.",
-    hints=VARIES,
+    hints=NONDETERMINISTIC,
 )
 def getkeysinslot(ctx: Context, args: Args) -> Reply:
-    cluster_of(ctx)
-    slot, count = integer(args[2]), integer(args[3])
+    require_cluster(ctx)
+    slot, count = parse_integer(args[2]), parse_integer(args[3])
     if not 0 <= slot < SLOT_COUNT or count < 0:
         raise CommandError("ERR Invalid slot or number of keys")
     return list(islice(ctx.node.databases[0].slots[slot], count))
@@ -294,20 +294,20 @@ def getkeysinslot(ctx: Context, args: Args) -> Reply:
 )
 def flushslot(ctx: Context, args: Args) -> Reply:
     """Big values are freed little by little either way. Replicas that do not know this command are told the keys."""
-    cluster_of(ctx)
+    require_cluster(ctx)
     if len(args) > 4:
-        raise wrong_shape(args)
+        raise subcommand_arity_error(args)
     try:
         slot = parse_slot(args[2])
     except SlotError as error:
         raise CommandError(f"ERR {error}") from None
     if args[3:] and args[3].upper() not in (b"ASYNC", b"SYNC"):
         raise CommandError(SYNTAX)
-    ctx.point_at(ctx.database, slot)
+    ctx.select_slot(ctx.database, slot)
     keys = list(ctx.keys)
     for key in keys:
         ctx.discard(key)
         ctx.modified("del", key)
-    for at in range(0, len(keys), _KEYS_TOLD):
-        ctx.propagate(b"DEL", *keys[at : at + _KEYS_TOLD])
+    for at in range(0, len(keys), _KEYS_PER_PROPAGATED_DEL):
+        ctx.propagate(b"DEL", *keys[at : at + _KEYS_PER_PROPAGATED_DEL])
     return OK

@@ -5,16 +5,16 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from hashslot.cluster.slots import SlotError, parse_ranges
-from hashslot.node.commands.arguments import integer
-from hashslot.node.commands.cluster.commands import cluster_of
+from hashslot.node.commands.arguments import parse_integer
+from hashslot.node.commands.cluster.commands import require_cluster
 from hashslot.node.engine.errors import CommandError
-from hashslot.node.engine.registry import Args, Flag, Group
+from hashslot.node.engine.registry import Args, CommandGroup, Flag
 from hashslot.node.engine.resp import OK, Reply
 
 if TYPE_CHECKING:
     from hashslot.node.commands.context import Context
 
-group = Group("server")
+group = CommandGroup("server")
 
 
 @group.command(
@@ -27,10 +27,10 @@ group = Group("server")
     complexity="O(N) for N keys in these slots.",
 )
 def trimslots(ctx: Context, args: Args) -> Reply:
-    cluster = cluster_of(ctx)
+    cluster = require_cluster(ctx)
     if args[1].upper() != b"RANGES":
         raise CommandError("ERR missing ranges argument")
-    count = integer(args[2])
+    count = parse_integer(args[2])
     if count < 1 or count * 2 != len(args) - 3:
         raise CommandError("ERR invalid number of ranges")
     try:
@@ -38,25 +38,25 @@ def trimslots(ctx: Context, args: Args) -> Reply:
     except SlotError as error:
         raise CommandError(f"ERR {error}") from None
     if ctx.client.is_primary:
-        _remove(ctx, slots)
+        _delete_slot_keys(ctx, slots)
         return OK
     served = next((slot for slot in slots if cluster.slotmap.owner_of(slot) == cluster.myself.id), None)
     if served is not None:
         raise CommandError(f"ERR the slot {served} is served by this node")
-    ctx.node.migrations.cleaner.clean(slots)
+    ctx.node.migrations.cleaner.clean_slots(slots)
     ctx.propagate_nothing()
     return OK
 
 
-def _remove(ctx: Context, slots: list[int]) -> None:
+def _delete_slot_keys(ctx: Context, slots: list[int]) -> None:
     """What our primary says is done at once: what comes behind it in the stream rests on it."""
     node, database = ctx.node, ctx.database
     for slot in slots:
         keys = list(database.slots[slot])
         if keys:
-            ctx.point_at(database, slot)
+            ctx.select_slot(database, slot)
             for key in keys:
                 ctx.discard(key)
             ctx.dirty += len(keys)
-            node.watches.touch(keys)
-            node.tracking.touch(keys)
+            node.watches.touch_migrated_keys(keys)
+            node.tracking.invalidate_migrated_keys(keys)

@@ -4,34 +4,34 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from hashslot.node.clients.disconnect import hang_up
-from hashslot.node.clients.redirects import redirect
-from hashslot.node.commands.arguments import integer
-from hashslot.node.commands.connection.client_filters import FILTERS, chosen_clients, flags_of
-from hashslot.node.commands.connection.commands import checked_name
+from hashslot.node.clients.disconnect import disconnect_client
+from hashslot.node.clients.redirects import update_redirect_flag
+from hashslot.node.commands.arguments import parse_integer
+from hashslot.node.commands.connection.client_filters import FILTER_SYNTAX, format_client_flags, select_clients
+from hashslot.node.commands.connection.commands import validate_client_name
 from hashslot.node.commands.help import add_help
 from hashslot.node.engine import errors
-from hashslot.node.engine.client import Client, Kind, Subscriptions, Unusual
+from hashslot.node.engine.client import Client, SlowPathFlags, SubscriptionKind, Subscriptions
 from hashslot.node.engine.errors import CommandError
-from hashslot.node.engine.registry import Args, CommandTable, Flag, Group
-from hashslot.node.engine.resp import OK, SILENCE, Reply, Verbatim
-from hashslot.node.memory.clients import memory_of, queued_bytes
+from hashslot.node.engine.registry import Args, CommandGroup, CommandTable, Flag
+from hashslot.node.engine.resp import NO_REPLY, OK, Reply, Verbatim
+from hashslot.node.memory.clients import estimate_client_memory, get_queued_bytes
 from hashslot.node.text.numbers import parse_int
 
 if TYPE_CHECKING:
     from hashslot.node.commands.context import Context
 
-group = Group("connection")
+group = CommandGroup("connection")
 
 _OUTPUT_BLOCK = 16 * 1024
 _NO_SUBSCRIPTIONS = Subscriptions()
 _UNBLOCKED = "UNBLOCKED client unblocked via CLIENT UNBLOCK"
 
 
-def describe(client: Client, now_ms: int, table: CommandTable) -> str:
+def format_client_line(client: Client, now_ms: int, table: CommandTable) -> str:
     """One line of CLIENT LIST, with the fields and the order of Redis 7.2."""
     names = (client.subscriptions or _NO_SUBSCRIPTIONS).names
-    transaction, (received, sent, served) = client.transaction, client.totals()
+    transaction, (received, sent, served) = client.transaction, client.get_native_totals()
     parts = {
         "id": client.id,
         "addr": client.address,
@@ -40,28 +40,28 @@ def describe(client: Client, now_ms: int, table: CommandTable) -> str:
         "name": client.name.decode("latin-1"),
         "age": (now_ms - client.created_ms) // 1000,
         "idle": (now_ms - client.last_seen_ms) // 1000,
-        "flags": flags_of(client),
-        "capa": "r" if client.redirects else "",
+        "flags": format_client_flags(client),
+        "capa": "r" if client.supports_redirect else "",
         "db": client.database.index,
-        "sub": len(names[Kind.CHANNEL]),
-        "psub": len(names[Kind.PATTERN]),
-        "ssub": len(names[Kind.SHARD]),
+        "sub": len(names[SubscriptionKind.CHANNEL]),
+        "psub": len(names[SubscriptionKind.PATTERN]),
+        "ssub": len(names[SubscriptionKind.SHARD]),
         "multi": -1 if transaction is None or transaction.queued is None else len(transaction.queued),
         "watch": 0 if transaction is None else len(transaction.watched),
         "qbuf": client.query_bytes,
         "qbuf-free": 0,
         "argv-mem": client.arg_bytes,
-        "multi-mem": queued_bytes(client),
+        "multi-mem": get_queued_bytes(client),
         "rbs": 0,
         "rbp": 0,
         "obl": 0,
         "oll": -(-client.output_bytes // _OUTPUT_BLOCK),  # As many as a real server would have.
         "omem": client.output_bytes,
-        "tot-mem": memory_of(client),
+        "tot-mem": estimate_client_memory(client),
         "events": "r" if not client.output_bytes else "rw",
-        "cmd": _command_of(client, table),
+        "cmd": _last_command_name(client, table),
         "user": client.user,
-        "redir": -1 if client.caching is None else client.caching.redirect,
+        "redir": -1 if client.tracking is None else client.tracking.redirect,
         "resp": client.resp,
         "lib-name": client.lib_name.decode("latin-1"),
         "lib-ver": client.lib_version.decode("latin-1"),
@@ -72,7 +72,7 @@ def describe(client: Client, now_ms: int, table: CommandTable) -> str:
     return " ".join(f"{name}={value}" for name, value in parts.items())
 
 
-def _command_of(client: Client, table: CommandTable) -> str:
+def _last_command_name(client: Client, table: CommandTable) -> str:
     """The name of the client's last command, "NULL" when there was none."""
     try:
         return table.resolve(client.last_request).name if client.last_request else "NULL"
@@ -80,7 +80,7 @@ def _command_of(client: Client, table: CommandTable) -> str:
         return "NULL"
 
 
-def _switch(text: bytes, first: bytes = b"on", second: bytes = b"off") -> bool:
+def _parse_on_off(text: bytes, first: bytes = b"on", second: bytes = b"off") -> bool:
     if text.lower() not in (first, second):
         raise CommandError(errors.SYNTAX)
     return text.lower() == first
@@ -128,7 +128,7 @@ def client_getname(ctx: Context, args: Args) -> Reply:
     of="CLIENT",
 )
 def client_setname(ctx: Context, args: Args) -> Reply:
-    ctx.client.name = checked_name(args[2])
+    ctx.client.name = validate_client_name(args[2])
     return OK
 
 
@@ -150,7 +150,7 @@ def client_setinfo(ctx: Context, args: Args) -> Reply:
         shown = args[2].decode("utf-8", "surrogateescape")
         raise CommandError(f"ERR Unrecognized option '{shown}'")
     name = args[2].decode()
-    value = checked_name(args[3], f"ERR {name} cannot contain spaces, newlines or special characters.")
+    value = validate_client_name(args[3], f"ERR {name} cannot contain spaces, newlines or special characters.")
     if option == b"lib-name":
         ctx.client.lib_name = value
     else:
@@ -168,8 +168,8 @@ def client_setinfo(ctx: Context, args: Args) -> Reply:
 )
 def client_capa(ctx: Context, args: Args) -> Reply:
     if any(word.lower() == b"redirect" for word in args[2:]):
-        ctx.client.redirects = True
-        redirect(ctx.node, ctx.client)
+        ctx.client.supports_redirect = True
+        update_redirect_flag(ctx.node, ctx.client)
     return OK
 
 
@@ -184,12 +184,12 @@ def client_capa(ctx: Context, args: Args) -> Reply:
 )
 def client_info(ctx: Context, args: Args) -> Reply:
     ctx.client.last_request = args[:2]
-    return Verbatim(_text([ctx.client], ctx))
+    return Verbatim(_format_client_list([ctx.client], ctx))
 
 
-def _text(clients: list[Client], ctx: Context) -> bytes:
+def _format_client_list(clients: list[Client], ctx: Context) -> bytes:
     table = ctx.node.commands
-    return "".join(describe(client, ctx.now_ms, table) + "\n" for client in clients).encode("utf-8", "surrogateescape")
+    return "".join(format_client_line(client, ctx.now_ms, table) + "\n" for client in clients).encode("utf-8", "surrogateescape")
 
 
 @group.command(
@@ -201,7 +201,7 @@ def _text(clients: list[Client], ctx: Context) -> bytes:
     of="CLIENT",
 )
 def client_no_evict(ctx: Context, args: Args) -> Reply:
-    ctx.client.no_evict = _switch(args[2])
+    ctx.client.no_evict = _parse_on_off(args[2])
     return OK
 
 
@@ -214,8 +214,8 @@ def client_no_evict(ctx: Context, args: Args) -> Reply:
     of="CLIENT",
 )
 def client_no_touch(ctx: Context, args: Args) -> Reply:
-    ctx.client.no_touch = _switch(args[2])
-    ctx.client.mark(Unusual.NOTED, ctx.client.no_touch)  # Native handlers know of no such client.
+    ctx.client.no_touch = _parse_on_off(args[2])
+    ctx.client.set_slow_path_flag(SlowPathFlags.RECORDING_ACCESS, ctx.client.no_touch)  # Native handlers know of no such client.
     return OK
 
 
@@ -230,7 +230,7 @@ def client_no_touch(ctx: Context, args: Args) -> Reply:
 def client_import_source(ctx: Context, args: Args) -> Reply:
     if not ctx.node.config.import_mode and args[2].lower() != b"off":
         raise CommandError("ERR Server is not in import mode")
-    ctx.client.is_import_source = _switch(args[2])
+    ctx.client.is_import_source = _parse_on_off(args[2])
     return OK
 
 
@@ -246,15 +246,15 @@ def client_reply(ctx: Context, args: Args) -> Reply:
     mode = args[2].lower().decode("latin-1")
     if mode not in ("on", "off", "skip"):
         raise CommandError(errors.SYNTAX)
-    ctx.client.set_replies(mode)
-    return OK if mode == "on" else SILENCE
+    ctx.client.set_reply_mode(mode)
+    return OK if mode == "on" else NO_REPLY
 
 
 # About others ---------------------------------------------------------------------------------------------------------
 
 
 @group.command(
-    f"CLIENT LIST {FILTERS}",
+    f"CLIENT LIST {FILTER_SYNTAX}",
     arity=-2,
     flags=Flag.ADMIN | Flag.NOSCRIPT | Flag.LOADING | Flag.STALE,
     since="2.4.0",
@@ -279,12 +279,12 @@ def client_list(ctx: Context, args: Args) -> Reply:
     if numbers and args[2].lower() == b"id" and None not in numbers:
         chosen = [clients[number] for number in numbers if number in clients]  # In the order asked for.
     else:
-        chosen = chosen_clients(ctx, args, spares_me=False)
-    return Verbatim(_text(chosen, ctx))
+        chosen = select_clients(ctx, args, skip_me=False)
+    return Verbatim(_format_client_list(chosen, ctx))
 
 
 @group.command(
-    f"CLIENT KILL <ip:port | {FILTERS}>",
+    f"CLIENT KILL <ip:port | {FILTER_SYNTAX}>",
     arity=-3,
     flags=Flag.ADMIN | Flag.NOSCRIPT | Flag.LOADING | Flag.STALE,
     since="2.4.0",
@@ -306,17 +306,17 @@ def client_kill(ctx: Context, args: Args) -> Reply:
         victims = [client for client in ctx.node.clients.values() if client.address == address]
         if not victims:
             raise CommandError(errors.CLIENT_GONE)
-        _kill(ctx, victims)
+        _disconnect_clients(ctx, victims)
         return OK
-    victims = chosen_clients(ctx, args, spares_me=True)
-    _kill(ctx, victims)
+    victims = select_clients(ctx, args, skip_me=True)
+    _disconnect_clients(ctx, victims)
     return len(victims)
 
 
-def _kill(ctx: Context, victims: list[Client]) -> None:
+def _disconnect_clients(ctx: Context, victims: list[Client]) -> None:
     """Close these connections; the caller's own only after its reply is out."""
     for client in victims:
-        hang_up(ctx.node, client)
+        disconnect_client(ctx.node, client)
 
 
 # What stops and goes on -----------------------------------------------------------------------------------------------
@@ -377,20 +377,20 @@ def client_unblock(ctx: Context, args: Args) -> Reply:
         if args[3].lower() not in (b"timeout", b"error"):
             raise CommandError("ERR CLIENT UNBLOCK reason should be TIMEOUT or ERROR")
         with_error = args[3].lower() == b"error"
-    client = ctx.node.clients.get(integer(args[2]))
+    client = ctx.node.clients.get(parse_integer(args[2]))
     if client is None:
         return 0
     blocking = ctx.node.blocking
     if blocking.unblock(client, CommandError(_UNBLOCKED)) if with_error else blocking.time_out(client):
         return 1
-    waiting = client.waits_for
+    waiting = client.blocked_on
     if waiting is None:
         return 0
     if with_error:
-        ctx.node.gate.abandon(waiting)
+        ctx.node.reply_gate.cancel(waiting)
         waiting.resolve(CommandError(_UNBLOCKED))
         return 1
-    return int(ctx.node.gate.time_out(waiting))
+    return int(ctx.node.reply_gate.time_out(waiting))
 
 
 add_help(group, "CLIENT", since="5.0.0")

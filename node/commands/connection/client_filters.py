@@ -6,7 +6,7 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING
 
 from hashslot.node.engine import errors
-from hashslot.node.engine.client import Client, Unusual
+from hashslot.node.engine.client import Client, SlowPathFlags
 from hashslot.node.engine.errors import CommandError
 from hashslot.node.engine.registry import Args
 from hashslot.node.text.numbers import parse_int
@@ -14,9 +14,9 @@ from hashslot.node.text.numbers import parse_int
 if TYPE_CHECKING:
     from hashslot.node.commands.context import Context
 
-Filter = Callable[[Client], bool]
+ClientFilter = Callable[[Client], bool]
 
-FILTERS = (
+FILTER_SYNTAX = (
     "[ID client-id [client-id ...]] [TYPE <NORMAL | MASTER | PRIMARY | SLAVE | REPLICA | PUBSUB>] [USER username] "
     "[ADDR ip:port] [LADDR ip:port] [SKIPME <YES | NO>] [MAXAGE maxage] [NAME name] [IDLE idle] [FLAGS flags] "
     "[LIB-NAME lib-name] [LIB-VER lib-ver] [DB db] [CAPA capa] [IP ip] [NOT-ID client-id [client-id ...]] "
@@ -25,25 +25,25 @@ FILTERS = (
 )
 """As the syntax of both commands has them."""
 
-_TYPES = ("normal", "master", "replica", "pubsub")
-_FLAGS = "OSMPxbtRBcrUeTudAIiEN"
-_NO_NEGATION = frozenset((b"maxage", b"idle"))
+_CLIENT_TYPES = ("normal", "master", "replica", "pubsub")
+_FLAG_LETTERS = "OSMPxbtRBcrUeTudAIiEN"
+_AGE_FILTERS = frozenset((b"maxage", b"idle"))
 
 
-def flags_of(client: Client) -> str:
+def format_client_flags(client: Client) -> str:
     """As CLIENT LIST shows them: a letter each."""
     chosen = (
         ("O", client.is_monitor),
         ("S", client.is_replica and not client.is_monitor),
         ("M", client.is_primary),
-        ("P", bool(client.unusual & Unusual.SUBSCRIBED)),
+        ("P", bool(client.slow_path_flags & SlowPathFlags.SUBSCRIBED)),
         ("x", client.transaction is not None and client.transaction.queued is not None),
-        ("b", client.waits_for is not None or client.postponed),
-        ("t", client.caching is not None),
-        ("R", client.caching is not None and client.caching.broken),
-        ("B", client.caching is not None and client.caching.prefixes is not None),
+        ("b", client.blocked_on is not None or client.postponed),
+        ("t", client.tracking is not None),
+        ("R", client.tracking is not None and client.tracking.redirect_broken),
+        ("B", client.tracking is not None and client.tracking.prefixes is not None),
         ("c", client.closing),
-        ("r", bool(client.unusual & Unusual.READONLY)),
+        ("r", bool(client.slow_path_flags & SlowPathFlags.READONLY)),
         ("U", client.unix),
         ("e", client.no_evict),
         ("T", client.no_touch),
@@ -52,104 +52,104 @@ def flags_of(client: Client) -> str:
     return "".join(letter for letter, holds in chosen if holds) or "N"
 
 
-def kind_of(client: Client) -> str:
+def get_client_type(client: Client) -> str:
     """The client's type, as TYPE filters have it."""
     if client.is_primary:
         return "master"
     if client.is_replica and not client.is_monitor:
         return "replica"
-    return "pubsub" if client.unusual & Unusual.SUBSCRIBED else "normal"
+    return "pubsub" if client.slow_path_flags & SlowPathFlags.SUBSCRIBED else "normal"
 
 
-def _kind(text: bytes) -> str:
+def _parse_client_type(text: bytes) -> str:
     kind = text.lower().decode("utf-8", "surrogateescape")
     kind = {"slave": "replica", "primary": "master"}.get(kind, kind)
-    if kind not in _TYPES:
+    if kind not in _CLIENT_TYPES:
         raise CommandError(f"ERR Unknown client type '{text.decode('utf-8', 'surrogateescape')}'")
     return kind
 
 
-def chosen_clients(ctx: Context, args: Args, *, spares_me: bool) -> list[Client]:
+def select_clients(ctx: Context, args: Args, *, skip_me: bool) -> list[Client]:
     """The clients that pass all filters from the third word of a request on. spares_me: unless SKIPME says otherwise."""
-    filters: list[Filter] = []
+    filters: list[ClientFilter] = []
     at = 2
     while at < len(args):
         name, at = args[at].lower(), at + 1
         if at == len(args):
             raise CommandError(errors.SYNTAX)
         if name in (b"id", b"not-id"):
-            ids = {_client_id(args[at])}
+            ids = {_parse_client_id(args[at])}
             at += 1
             while at < len(args) and parse_int(args[at]) is not None:
-                ids.add(_client_id(args[at]))
+                ids.add(_parse_client_id(args[at]))
                 at += 1
-            filters.append(_among(ids, wanted=name == b"id"))
+            filters.append(_build_id_filter(ids, wanted=name == b"id"))
             continue
         if name == b"skipme":
-            spares_me = _yes(args[at])
+            skip_me = _parse_yes_no(args[at])
         else:
-            filters.append(_filter(ctx, name, args[at]))
+            filters.append(_build_filter(ctx, name, args[at]))
         at += 1
     found = [client for client in ctx.node.clients.values() if all(holds(client) for holds in filters)]
-    return [client for client in found if client is not ctx.client] if spares_me else found
+    return [client for client in found if client is not ctx.client] if skip_me else found
 
 
-def _client_id(text: bytes) -> int:
-    return _positive(text, "ERR client-id should be greater than 0", "ERR client-id should be greater than 0")
+def _parse_client_id(text: bytes) -> int:
+    return _parse_positive(text, "ERR client-id should be greater than 0", "ERR client-id should be greater than 0")
 
 
-def _among(ids: set[int], *, wanted: bool) -> Filter:
+def _build_id_filter(ids: set[int], *, wanted: bool) -> ClientFilter:
     return lambda client: (client.id in ids) is wanted
 
 
-def _yes(text: bytes) -> bool:
+def _parse_yes_no(text: bytes) -> bool:
     if text.lower() not in (b"yes", b"no"):
         raise CommandError(errors.SYNTAX)
     return text.lower() == b"yes"
 
 
-def _positive(text: bytes, no_number: str, too_small: str) -> int:
+def _parse_positive(text: bytes, no_number: str, too_small: str) -> int:
     number = parse_int(text)
     if number is None or number <= 0:
         raise CommandError(no_number if number is None else too_small)
     return number
 
 
-def _filter(ctx: Context, name: bytes, value: bytes) -> Filter:
+def _build_filter(ctx: Context, name: bytes, value: bytes) -> ClientFilter:
     """One condition, by its name in lower case. CommandError where there is none such, or not with this value."""
     plain = name.removeprefix(b"not-")
     if plain != name:
-        if plain in _NO_NEGATION:
+        if plain in _AGE_FILTERS:
             raise CommandError(errors.SYNTAX)
-        holds = _filter(ctx, plain, value)
+        holds = _build_filter(ctx, plain, value)
         return lambda client: not holds(client)
     text, now_ms = value.decode("utf-8", "surrogateescape"), ctx.now_ms
-    if name in _NO_NEGATION:
+    if name in _AGE_FILTERS:
         word = name.decode()
         problems = f"ERR {word} is not an integer or out of range", f"ERR {word} should be greater than 0"
-        then_ms = now_ms - _positive(value, *problems) * 1000
+        then_ms = now_ms - _parse_positive(value, *problems) * 1000
         return (lambda one: one.created_ms <= then_ms) if word == "maxage" else (lambda one: one.last_seen_ms <= then_ms)
     if name == b"type":
-        kind = _kind(value)
-        return lambda client: kind_of(client) == kind
+        kind = _parse_client_type(value)
+        return lambda client: get_client_type(client) == kind
     if name == b"user" and ctx.node.users.get(text) is None:
         raise CommandError(f"ERR No such user '{text}'")
     if name == b"db":
-        return _of_database(ctx, value)
+        return _build_database_filter(ctx, value)
     if name in (b"flags", b"capa"):
-        unknown = set(text) - set(_FLAGS if name == b"flags" else "r")
+        unknown = set(text) - set(_FLAG_LETTERS if name == b"flags" else "r")
         if unknown or not text:
             raise CommandError(f"ERR Unknown {name.decode()} found in the provided filter: {text}")
         if name == b"capa":
-            return lambda client: client.redirects
-        return lambda client: set(text) <= set(flags_of(client))
-    if name not in _PLAIN:
+            return lambda client: client.supports_redirect
+        return lambda client: set(text) <= set(format_client_flags(client))
+    if name not in _TEXT_FILTERS:
         raise CommandError(errors.SYNTAX)
-    fact = _PLAIN[name]
+    fact = _TEXT_FILTERS[name]
     return lambda client: fact(client) == value
 
 
-def _of_database(ctx: Context, value: bytes) -> Filter:
+def _build_database_filter(ctx: Context, value: bytes) -> ClientFilter:
     number, last = parse_int(value), len(ctx.node.databases) - 1
     if number is None:
         raise CommandError("ERR DB is not an integer or out of range")
@@ -158,7 +158,7 @@ def _of_database(ctx: Context, value: bytes) -> Filter:
     return lambda client: client.database.index == number
 
 
-_PLAIN: dict[bytes, Callable[[Client], bytes]] = {
+_TEXT_FILTERS: dict[bytes, Callable[[Client], bytes]] = {
     b"addr": lambda client: client.address.encode(),
     b"laddr": lambda client: client.local_address.encode(),
     b"ip": lambda client: client.ip.encode(),

@@ -5,11 +5,11 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from hashslot.node.clients.tracking_table import overlap
-from hashslot.node.commands.arguments import integer
+from hashslot.node.clients.tracking_table import find_overlap
+from hashslot.node.commands.arguments import parse_integer
 from hashslot.node.commands.connection.client import group as client_group
 from hashslot.node.engine import errors
-from hashslot.node.engine.client import Caching
+from hashslot.node.engine.client import TrackingOptions
 from hashslot.node.engine.errors import CommandError
 from hashslot.node.engine.registry import Args, Flag
 from hashslot.node.engine.resp import OK, OrderedSet, Reply
@@ -31,7 +31,7 @@ _OTHER_MODE: Final = "before disabling tracking for this client, and then re-ena
     of="CLIENT",
 )
 def client_getredir(ctx: Context, args: Args) -> Reply:
-    caching = ctx.client.caching
+    caching = ctx.client.tracking
     return -1 if caching is None else caching.redirect
 
 
@@ -44,17 +44,17 @@ def client_getredir(ctx: Context, args: Args) -> Reply:
     of="CLIENT",
 )
 def client_trackinginfo(ctx: Context, args: Args) -> Reply:
-    caching = ctx.client.caching
+    caching = ctx.client.tracking
     if caching is None:
         return {b"flags": OrderedSet([b"off"]), b"redirect": -1, b"prefixes": []}
     flags = {
         b"on": True,
         b"bcast": caching.prefixes is not None,
-        caching.choice.encode(): bool(caching.choice),
-        b"caching-yes": caching.chosen and caching.choice == "optin",
-        b"caching-no": caching.chosen and caching.choice == "optout",
+        caching.opt_mode.encode(): bool(caching.opt_mode),
+        b"caching-yes": caching.caching_requested and caching.opt_mode == "optin",
+        b"caching-no": caching.caching_requested and caching.opt_mode == "optout",
         b"noloop": caching.noloop,
-        b"broken_redirect": caching.broken,
+        b"broken_redirect": caching.redirect_broken,
     }
     return {
         b"flags": OrderedSet(flag for flag, holds in flags.items() if holds),
@@ -72,7 +72,7 @@ def client_trackinginfo(ctx: Context, args: Args) -> Reply:
     of="CLIENT",
 )
 def client_caching(ctx: Context, args: Args) -> Reply:
-    caching = ctx.client.caching
+    caching = ctx.client.tracking
     if caching is None:
         raise CommandError(
             "ERR CLIENT CACHING can be called only when the client is in tracking mode with OPTIN or OPTOUT mode enabled"
@@ -81,11 +81,11 @@ def client_caching(ctx: Context, args: Args) -> Reply:
     if word not in (b"yes", b"no"):
         raise CommandError(errors.SYNTAX)
     choice = "optin" if word == b"yes" else "optout"
-    if caching.choice != choice:
+    if caching.opt_mode != choice:
         raise CommandError(
             f"ERR CLIENT CACHING {word.decode().upper()} is only valid when tracking is enabled in {choice.upper()} mode."
         )
-    caching.chosen = True
+    caching.caching_requested = True
     return OK
 
 
@@ -103,29 +103,29 @@ def client_caching(ctx: Context, args: Args) -> Reply:
 )
 def client_tracking(ctx: Context, args: Args) -> Reply:
     node, client = ctx.node, ctx.client
-    redirect, prefixes, words = _options(ctx, args)
+    redirect, prefixes, words = _parse_tracking_options(ctx, args)
     switch = args[2].lower()
     if switch == b"off":
-        node.tracking.stop(client)
+        node.tracking.disable(client)
         return OK
     if switch != b"on":
         raise CommandError(errors.SYNTAX)
-    before = client.caching
-    _check(before, prefixes, words)
-    node.tracking.start(
+    before = client.tracking
+    _check_tracking_options(before, prefixes, words)
+    node.tracking.enable(
         client,
-        Caching(
+        TrackingOptions(
             redirect,
             frozenset(prefixes or (b"",)) if b"bcast" in words else None,
             "optin" if b"optin" in words else "optout" if b"optout" in words else "",
             noloop=b"noloop" in words,
-            chosen=before is not None and before.chosen,
+            caching_requested=before is not None and before.caching_requested,
         ),
     )
     return OK
 
 
-def _options(ctx: Context, args: Args) -> tuple[int, list[bytes], set[bytes]]:
+def _parse_tracking_options(ctx: Context, args: Args) -> tuple[int, list[bytes], set[bytes]]:
     """The client to redirect to, prefixes, and the words that stand alone."""
     redirect, prefixes, words = 0, [], set()
     at = 3
@@ -135,7 +135,7 @@ def _options(ctx: Context, args: Args) -> tuple[int, list[bytes], set[bytes]]:
         if word == b"redirect" and more:
             if redirect:
                 raise CommandError("ERR A client can only redirect to a single other client")
-            redirect = integer(args[at + 1])
+            redirect = parse_integer(args[at + 1])
             if redirect not in ctx.node.clients:
                 raise CommandError("ERR The client ID you want redirect to does not exist")
             at += 1
@@ -150,7 +150,7 @@ def _options(ctx: Context, args: Args) -> tuple[int, list[bytes], set[bytes]]:
     return redirect, prefixes, words
 
 
-def _check(before: Caching | None, prefixes: list[bytes], words: set[bytes]) -> None:
+def _check_tracking_options(before: TrackingOptions | None, prefixes: list[bytes], words: set[bytes]) -> None:
     """Whether these options go together, and with how the client is told now. CommandError when not."""
     broadcast, choices = b"bcast" in words, words & {b"optin", b"optout"}
     if prefixes and not broadcast:
@@ -161,17 +161,17 @@ def _check(before: Caching | None, prefixes: list[bytes], words: set[bytes]) -> 
         raise CommandError("ERR OPTIN and OPTOUT are not compatible with BCAST")
     if len(choices) > 1:
         raise CommandError("ERR You can't specify both OPTIN mode and OPTOUT mode")
-    if before is not None and before.choice and choices and before.choice.encode() not in choices:
+    if before is not None and before.opt_mode and choices and before.opt_mode.encode() not in choices:
         raise CommandError(f"ERR You can't switch OPTIN/OPTOUT mode {_OTHER_MODE}")
     rule = "Prefixes for a single client must not overlap."
-    if before is not None and (found := overlap(prefixes, sorted(before.prefixes or ()))):
-        raise CommandError(f"ERR Prefix '{_shown(found[0])}' overlaps with an existing prefix '{_shown(found[1])}'. {rule}")
+    if before is not None and (found := find_overlap(prefixes, sorted(before.prefixes or ()))):
+        raise CommandError(f"ERR Prefix '{_decode_prefix(found[0])}' overlaps with an existing prefix '{_decode_prefix(found[1])}'. {rule}")
     for at, prefix in enumerate(prefixes):
-        if found := overlap([prefix], prefixes[at + 1 :]):
+        if found := find_overlap([prefix], prefixes[at + 1 :]):
             raise CommandError(
-                f"ERR Prefix '{_shown(found[0])}' overlaps with another provided prefix '{_shown(found[1])}'. {rule}"
+                f"ERR Prefix '{_decode_prefix(found[0])}' overlaps with another provided prefix '{_decode_prefix(found[1])}'. {rule}"
             )
 
 
-def _shown(prefix: bytes) -> str:
+def _decode_prefix(prefix: bytes) -> str:
     return prefix.decode("utf-8", "surrogateescape")

@@ -4,21 +4,21 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from hashslot.node.commands.arguments import small_integer
-from hashslot.node.commands.common import database_at
+from hashslot.node.commands.arguments import parse_int32
+from hashslot.node.commands.common import get_database
 from hashslot.node.engine import errors
-from hashslot.node.engine.client import Unusual
-from hashslot.node.engine.errors import CommandError, wrong_arity
-from hashslot.node.engine.registry import Args, Flag, Group
+from hashslot.node.engine.client import SlowPathFlags
+from hashslot.node.engine.errors import CommandError, arity_error
+from hashslot.node.engine.registry import Args, CommandGroup, Flag
 from hashslot.node.engine.resp import OK, Reply
 from hashslot.node.runtime.version import REDIS_VERSION
-from hashslot.node.stats.info import modules
+from hashslot.node.stats.info import list_modules
 from hashslot.node.text.numbers import parse_int
 
 if TYPE_CHECKING:
     from hashslot.node.commands.context import Context
 
-group = Group("connection")
+group = CommandGroup("connection")
 
 NO_PASSWORD_SET = (
     "ERR AUTH <password> called without any password configured for the default user."
@@ -32,7 +32,7 @@ BAD_NAME = "ERR Client names cannot contain spaces, newlines or special characte
 _DEFAULT_USER = b"default"
 
 
-def checked_name(name: bytes, error: str = BAD_NAME) -> bytes:
+def validate_client_name(name: bytes, error: str = BAD_NAME) -> bytes:
     """A name without spaces and unprintable bytes, so that CLIENT LIST can be read. CommandError otherwise."""
     if not all(33 <= byte <= 126 for byte in name):
         raise CommandError(error)
@@ -54,7 +54,7 @@ def auth(ctx: Context, args: Args) -> Reply:
     users = ctx.node.users
     if len(args) == 2 and users.default.needs_no_password:
         raise CommandError(NO_PASSWORD_SET)
-    users.log_in(ctx.client, args[1] if len(args) == 3 else _DEFAULT_USER, args[-1], args)
+    users.authenticate(ctx.client, args[1] if len(args) == 3 else _DEFAULT_USER, args[-1], args)
     return OK
 
 
@@ -68,10 +68,10 @@ def auth(ctx: Context, args: Args) -> Reply:
 )
 def hello(ctx: Context, args: Args) -> Reply:
     node, client = ctx.node, ctx.client
-    version = _protocol_version(args)
-    login, name = _hello_options(args)
+    version = _parse_protocol_version(args)
+    login, name = _parse_hello_options(args)
     if login is not None:
-        node.users.log_in(client, *login, args)
+        node.users.authenticate(client, *login, args)
     if not client.authenticated:
         raise CommandError(HELLO_FIRST)
     if name is not None:
@@ -84,12 +84,12 @@ def hello(ctx: Context, args: Args) -> Reply:
         b"proto": client.resp,
         b"id": client.id,
         b"mode": b"cluster" if node.clustered else b"standalone",
-        b"role": b"replica" if node.unusual & Unusual.REPLICA else b"master",
-        b"modules": modules(),
+        b"role": b"replica" if node.slow_path_flags & SlowPathFlags.REPLICA else b"master",
+        b"modules": list_modules(),
     }
 
 
-def _protocol_version(args: Args) -> int:
+def _parse_protocol_version(args: Args) -> int:
     """The protocol asked for, 0 for none."""
     if len(args) < 2:
         return 0
@@ -101,7 +101,7 @@ def _protocol_version(args: Args) -> int:
     return version
 
 
-def _hello_options(args: Args) -> tuple[tuple[bytes, bytes] | None, bytes | None]:
+def _parse_hello_options(args: Args) -> tuple[tuple[bytes, bytes] | None, bytes | None]:
     """User and password, and the name to set."""
     login, name = None, None
     at = 2
@@ -111,7 +111,7 @@ def _hello_options(args: Args) -> tuple[tuple[bytes, bytes] | None, bytes | None
             login = (args[at + 1], args[at + 2])
             at += 3
         elif option == b"setname" and more:
-            name = checked_name(args[at + 1])
+            name = validate_client_name(args[at + 1])
             at += 2
         else:
             shown = args[at].decode("utf-8", "surrogateescape")
@@ -143,8 +143,8 @@ def echo(ctx: Context, args: Args) -> Reply:
 )
 def ping(ctx: Context, args: Args) -> Reply:
     if len(args) > 2:
-        raise wrong_arity("ping")
-    if ctx.client.resp == 2 and ctx.client.unusual & Unusual.SUBSCRIBED:
+        raise arity_error("ping")
+    if ctx.client.resp == 2 and ctx.client.slow_path_flags & SlowPathFlags.SUBSCRIBED:
         return [b"pong", args[1] if len(args) == 2 else b""]
     return "PONG" if len(args) == 1 else args[1]
 
@@ -156,7 +156,7 @@ def ping(ctx: Context, args: Args) -> Reply:
     since="1.0.0",
     summary="Replies OK and hangs up.",
 )
-def quit_client(ctx: Context, args: Args) -> Reply:
+def quit_command(ctx: Context, args: Args) -> Reply:
     ctx.client.closing = True
     return OK
 
@@ -172,18 +172,18 @@ def reset(ctx: Context, args: Args) -> Reply:
     node, client = ctx.node, ctx.client
     node.stop_monitoring(client)
     node.watches.end(client)
-    node.pubsub.forget(client)
-    node.tracking.stop(client)
-    node.notices.stop(client)
+    node.pubsub.remove_client(client)
+    node.tracking.disable(client)
+    node.maint_notifications.disable(client)
     client.database = node.databases[0]
     client.set_protocol(2)
     client.name = b""
     client.no_touch = client.no_evict = False
-    client.mark(Unusual.NOTED, False)
-    client.set_replies("on")
-    client.mark(Unusual.ASKING, False)
-    client.mark(Unusual.READONLY, False)
-    node.users.welcome(client)
+    client.set_slow_path_flag(SlowPathFlags.RECORDING_ACCESS, False)
+    client.set_reply_mode("on")
+    client.set_slow_path_flag(SlowPathFlags.ASKING, False)
+    client.set_slow_path_flag(SlowPathFlags.READONLY, False)
+    node.users.assign_default_user(client)
     return "RESET"
 
 
@@ -195,8 +195,8 @@ def reset(ctx: Context, args: Args) -> Reply:
     summary="Chooses the database for this connection.",
 )
 def select(ctx: Context, args: Args) -> Reply:
-    index = small_integer(args[1])
+    index = parse_int32(args[1])
     if ctx.node.clustered and index:
         raise CommandError("ERR SELECT is not allowed in cluster mode")
-    ctx.client.database = database_at(ctx.node, index)
+    ctx.client.database = get_database(ctx.node, index)
     return OK

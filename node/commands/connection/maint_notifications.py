@@ -39,9 +39,9 @@ def client_maint_notifications(ctx: Context, args: Args) -> Reply:
         if kind not in ENDPOINT_TYPES:
             raise CommandError(f"ERR moving-endpoint-type must be one of {', '.join(ENDPOINT_TYPES)}")
     if switch == b"off":
-        ctx.node.notices.stop(ctx.client)
+        ctx.node.maint_notifications.disable(ctx.client)
         return OK
     if ctx.client.protocol != 3:
         raise CommandError("ERR Maintenance notifications are push messages, which need RESP3: send HELLO 3 first")
-    ctx.node.notices.start(ctx.client, kind)
+    ctx.node.maint_notifications.enable(ctx.client, kind)
     return OK

@@ -10,20 +10,20 @@ from typing import TYPE_CHECKING
 from msgspec import Struct
 
 from hashslot.gossip.messages import SLOT_COUNT
-from hashslot.node.commands.arguments import scan_count, scan_cursor, scan_pattern
-from hashslot.node.commands.common import store
+from hashslot.node.commands.arguments import parse_scan_count, parse_scan_cursor, parse_scan_pattern
+from hashslot.node.commands.common import store_value
 from hashslot.node.engine import errors
 from hashslot.node.engine.errors import CommandError
-from hashslot.node.engine.registry import KEY_LOOK, Args, Flag, Group, KeySpec
+from hashslot.node.engine.registry import KEY_METADATA, Args, CommandGroup, Flag, KeySpec
 from hashslot.node.engine.resp import OK, Reply
 from hashslot.node.text.glob import Matcher, compile_glob
 from hashslot.node.text.numbers import parse_int
-from hashslot.node.types import type_name
+from hashslot.node.types import get_type_name
 
 if TYPE_CHECKING:
     from hashslot.node.engine.context import Context
 
-group = Group("generic")
+group = CommandGroup("generic")
 
 _SCAN_COUNT = 10
 _RANDOM_TRIES = 100
@@ -115,11 +115,11 @@ def touch(ctx: Context, args: Args) -> Reply:
     flags=Flag.READONLY | Flag.FAST,
     since="1.0.0",
     summary="Tells which type of value a key holds.",
-    keys=KEY_LOOK,
+    keys=KEY_METADATA,
 )
-def type_of(ctx: Context, args: Args) -> Reply:
+def type_command(ctx: Context, args: Args) -> Reply:
     value = ctx.read(args[1])
-    return "none" if value is None else type_name(value)
+    return "none" if value is None else get_type_name(value)
 
 
 @group.command(
@@ -141,7 +141,7 @@ def type_of(ctx: Context, args: Args) -> Reply:
 def keys(ctx: Context, args: Args) -> Reply:
     matches = compile_glob(args[1])
     all_of_them = args[1] == b"*"  # the empty key too, which no other pattern with a star matches
-    deadlines, all_keys, seen_ms = ctx.expires, ctx.database.keys(), -1 if ctx.sees_expired else ctx.now_ms
+    deadlines, all_keys, seen_ms = ctx.expires, ctx.database.keys(), -1 if ctx.sees_expired_keys else ctx.now_ms
     return [key for key in all_keys if (all_of_them or matches(key)) and deadlines.get(key, seen_ms + 1) > seen_ms]
 
 
@@ -160,10 +160,10 @@ def keys(ctx: Context, args: Args) -> Reply:
     history=(("6.0.0", "Takes `TYPE`."),),
 )
 def scan(ctx: Context, args: Args) -> Reply:
-    cursor = scan_cursor(args[1])
-    options = scan_options(ctx, args)
+    cursor = parse_scan_cursor(args[1])
+    options = parse_scan_options(ctx, args)
     cursor, found = ctx.database.scan(cursor, options.count)
-    return [b"%d" % cursor, chosen(ctx, found, options)]
+    return [b"%d" % cursor, filter_scanned_keys(ctx, found, options)]
 
 
 class ScanOptions(Struct):
@@ -171,11 +171,11 @@ class ScanOptions(Struct):
 
     matches: Matcher | None = None
     count: int = _SCAN_COUNT
-    kind: str | None = None
+    type_filter: str | None = None
     slot: int | None = None
 
 
-def scan_options(ctx: Context, args: Args, *, takes_slot: bool = False) -> ScanOptions:
+def parse_scan_options(ctx: Context, args: Args, *, allow_slot: bool = False) -> ScanOptions:
     """The options behind the cursor. CommandError for bad ones."""
     found = ScanOptions()
     for at in range(2, len(args), 2):
@@ -184,12 +184,12 @@ def scan_options(ctx: Context, args: Args, *, takes_slot: bool = False) -> ScanO
             raise CommandError(errors.SYNTAX)
         value = args[at + 1]
         if option == b"count":
-            found.count = scan_count(value)
+            found.count = parse_scan_count(value)
         elif option == b"match":
-            found.matches = scan_pattern(value)
+            found.matches = parse_scan_pattern(value)
         elif option == b"type":
-            found.kind = value.lower().decode("latin-1")
-        elif option == b"slot" and takes_slot:
+            found.type_filter = value.lower().decode("latin-1")
+        elif option == b"slot" and allow_slot:
             found.slot = parse_int(value)
             if found.slot is None or not 0 <= found.slot < SLOT_COUNT:
                 raise CommandError("ERR Invalid or out of range slot")
@@ -198,19 +198,19 @@ def scan_options(ctx: Context, args: Args, *, takes_slot: bool = False) -> ScanO
     return found
 
 
-def chosen(ctx: Context, keys: list[bytes], options: ScanOptions) -> list[bytes]:
+def filter_scanned_keys(ctx: Context, keys: list[bytes], options: ScanOptions) -> list[bytes]:
     """Those of these keys that are wanted, and have not expired."""
     database = ctx.database
     if options.matches is not None:
         keys = list(filter(options.matches, keys))
-    if options.kind is not None:
-        keys = [key for key in keys if type_name(database.keys_of(key)[key]).lower() == options.kind]
-    return [key for key in keys if key not in ctx.expires or _alive(ctx, key)]
+    if options.type_filter is not None:
+        keys = [key for key in keys if get_type_name(database.get_mapping(key)[key]).lower() == options.type_filter]
+    return [key for key in keys if key not in ctx.expires or _is_live_key(ctx, key)]
 
 
-def _alive(ctx: Context, key: bytes) -> bool:
+def _is_live_key(ctx: Context, key: bytes) -> bool:
     """Whether a key that may be of any slot has not expired; it is removed when it has."""
-    ctx.point_at(ctx.database, ctx.database.slot_of(key))
+    ctx.select_slot(ctx.database, ctx.database.get_slot(key))
     return ctx.peek(key) is not None
 
 
@@ -226,11 +226,11 @@ def _alive(ctx: Context, key: bytes) -> bool:
         "nondeterministic_output",
     ),
 )
-def random_key(ctx: Context, args: Args) -> Reply:
+def randomkey(ctx: Context, args: Args) -> Reply:
     key = None
     for _ in range(_RANDOM_TRIES):
         key = ctx.database.random_key(ctx.node.random)
-        if key is None or _alive(ctx, key):
+        if key is None or _is_live_key(ctx, key):
             return key
     return key
 
@@ -250,7 +250,7 @@ def random_key(ctx: Context, args: Args) -> Reply:
     ),
 )
 def rename(ctx: Context, args: Args) -> Reply:
-    _rename(ctx, args[1], args[2], replace=True)
+    _rename_key(ctx, args[1], args[2], replace=True)
     return OK
 
 
@@ -266,24 +266,24 @@ def rename(ctx: Context, args: Args) -> Reply:
     ),
     history=(("3.2.0", "The new name can be the old one, which was an error before."),),
 )
-def rename_if_free(ctx: Context, args: Args) -> Reply:
-    return int(_rename(ctx, args[1], args[2], replace=False))
+def renamenx(ctx: Context, args: Args) -> Reply:
+    return int(_rename_key(ctx, args[1], args[2], replace=False))
 
 
-def _rename(ctx: Context, source: bytes, target: bytes, replace: bool) -> bool:
+def _rename_key(ctx: Context, source: bytes, target: bytes, replace: bool) -> bool:
     """False when the target is there and must not be replaced, or is the source itself."""
     value = ctx.write(source)
     if value is None:
         raise CommandError(errors.NO_SUCH_KEY)
     if source == target or (not replace and ctx.peek(target) is not None):
         return False
-    deadline_ms = ctx.deadline_ms(source)
+    deadline_ms = ctx.get_expiry_ms(source)
     ctx.discard(source)
     before = ctx.peek(target)
     ctx.delete(target)
-    store(ctx, target, value, deadline_ms)
+    store_value(ctx, target, value, deadline_ms)
     ctx.modified("rename_from", source)
     ctx.modified("rename_to", target)
-    ctx.tell_overwritten(target, before, value)
+    ctx.notify_overwritten(target, before, value)
     ctx.dirty -= 1
     return True

@@ -4,17 +4,17 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from hashslot.node.commands.arguments import integer
-from hashslot.node.commands.common import removal_of
+from hashslot.node.commands.arguments import parse_integer
+from hashslot.node.commands.common import get_expiry_delete_command
 from hashslot.node.engine.errors import CommandError
-from hashslot.node.engine.registry import KEY_READ, KEY_UPDATE, Args, Flag, Group
+from hashslot.node.engine.registry import KEY_READ, KEY_UPDATE, Args, CommandGroup, Flag
 from hashslot.node.engine.resp import Reply
 from hashslot.node.text.numbers import LLONG_MAX, LLONG_MIN
 
 if TYPE_CHECKING:
     from hashslot.node.engine.context import Context
 
-group = Group("generic")
+group = CommandGroup("generic")
 
 _CONDITIONS = frozenset((b"NX", b"XX", b"GT", b"LT"))
 
@@ -29,7 +29,7 @@ _CONDITIONS = frozenset((b"NX", b"XX", b"GT", b"LT"))
     history=(("7.0.0", "Takes `NX`, `XX`, `GT` and `LT`."),),
 )
 def expire(ctx: Context, args: Args) -> Reply:
-    return _expire(ctx, args, "expire", 1000, relative=True)
+    return _set_key_expiry(ctx, args, "expire", 1000, relative=True)
 
 
 @group.command(
@@ -42,7 +42,7 @@ def expire(ctx: Context, args: Args) -> Reply:
     history=(("7.0.0", "Takes `NX`, `XX`, `GT` and `LT`."),),
 )
 def pexpire(ctx: Context, args: Args) -> Reply:
-    return _expire(ctx, args, "pexpire", 1, relative=True)
+    return _set_key_expiry(ctx, args, "pexpire", 1, relative=True)
 
 
 @group.command(
@@ -55,7 +55,7 @@ def pexpire(ctx: Context, args: Args) -> Reply:
     history=(("7.0.0", "Takes `NX`, `XX`, `GT` and `LT`."),),
 )
 def expireat(ctx: Context, args: Args) -> Reply:
-    return _expire(ctx, args, "expireat", 1000, relative=False)
+    return _set_key_expiry(ctx, args, "expireat", 1000, relative=False)
 
 
 @group.command(
@@ -68,12 +68,12 @@ def expireat(ctx: Context, args: Args) -> Reply:
     history=(("7.0.0", "Takes `NX`, `XX`, `GT` and `LT`."),),
 )
 def pexpireat(ctx: Context, args: Args) -> Reply:
-    return _expire(ctx, args, "pexpireat", 1, relative=False)
+    return _set_key_expiry(ctx, args, "pexpireat", 1, relative=False)
 
 
-def _expire(ctx: Context, args: Args, name: str, unit_ms: int, relative: bool) -> int:
-    conditions = _conditions(args)
-    amount = integer(args[2])
+def _set_key_expiry(ctx: Context, args: Args, name: str, unit_ms: int, relative: bool) -> int:
+    conditions = _parse_conditions(args)
+    amount = parse_integer(args[2])
     deadline_ms = amount * unit_ms
     invalid = not LLONG_MIN <= deadline_ms <= LLONG_MAX
     if relative:
@@ -81,21 +81,21 @@ def _expire(ctx: Context, args: Args, name: str, unit_ms: int, relative: bool) -
     if invalid or deadline_ms > LLONG_MAX:
         raise CommandError(f"ERR invalid expire time in '{name}' command")
     key = args[1]
-    if ctx.write(key) is None or not _allowed(conditions, ctx.deadline_ms(key), deadline_ms):
+    if ctx.write(key) is None or not _meets_conditions(conditions, ctx.get_expiry_ms(key), deadline_ms):
         return 0
-    if deadline_ms <= ctx.now_ms and ctx.node.may_expire():
+    if deadline_ms <= ctx.now_ms and ctx.node.can_expire_keys():
         ctx.discard(key)
         ctx.modified("del", key)
-        ctx.propagate(removal_of(ctx), key)
+        ctx.propagate(get_expiry_delete_command(ctx), key)
         return 1
-    ctx.set_deadline(key, deadline_ms)
+    ctx.set_expiry(key, deadline_ms)
     ctx.modified("expire", key)
     if name != "pexpireat":
         ctx.propagate(b"PEXPIREAT", key, b"%d" % deadline_ms, *args[3:])
     return 1
 
 
-def _conditions(args: Args) -> frozenset[bytes]:
+def _parse_conditions(args: Args) -> frozenset[bytes]:
     """The options of a request. CommandError for an unknown one and for those that exclude each other."""
     for option in args[3:]:
         if option.upper() not in _CONDITIONS:
@@ -108,7 +108,7 @@ def _conditions(args: Args) -> frozenset[bytes]:
     return found
 
 
-def _allowed(conditions: frozenset[bytes], current_ms: int | None, wanted_ms: int) -> bool:
+def _meets_conditions(conditions: frozenset[bytes], current_ms: int | None, wanted_ms: int) -> bool:
     """Whether the options let this deadline replace the current one. A key without one counts as living for ever."""
     if not conditions:
         return True
@@ -129,9 +129,9 @@ def _allowed(conditions: frozenset[bytes], current_ms: int | None, wanted_ms: in
 )
 def persist(ctx: Context, args: Args) -> Reply:
     key = args[1]
-    if ctx.write(key) is None or ctx.deadline_ms(key) is None:
+    if ctx.write(key) is None or ctx.get_expiry_ms(key) is None:
         return 0
-    ctx.set_deadline(key, None)
+    ctx.set_expiry(key, None)
     ctx.modified("persist", key)
     return 1
 
@@ -147,7 +147,7 @@ def persist(ctx: Context, args: Args) -> Reply:
     history=(("2.8.0", "Replies -2 for a key that is not there."),),
 )
 def ttl(ctx: Context, args: Args) -> Reply:
-    return _seconds(_time_left(ctx, args[1]))
+    return _round_to_seconds(_get_ttl_ms(ctx, args[1]))
 
 
 @group.command(
@@ -161,7 +161,7 @@ def ttl(ctx: Context, args: Args) -> Reply:
     history=(("2.8.0", "Replies -2 for a key that is not there."),),
 )
 def pttl(ctx: Context, args: Args) -> Reply:
-    return _time_left(ctx, args[1])
+    return _get_ttl_ms(ctx, args[1])
 
 
 @group.command(
@@ -173,7 +173,7 @@ def pttl(ctx: Context, args: Args) -> Reply:
     keys=KEY_READ,
 )
 def expiretime(ctx: Context, args: Args) -> Reply:
-    return _seconds(_deadline(ctx, args[1]))
+    return _round_to_seconds(_get_expiry_ms(ctx, args[1]))
 
 
 @group.command(
@@ -185,21 +185,21 @@ def expiretime(ctx: Context, args: Args) -> Reply:
     keys=KEY_READ,
 )
 def pexpiretime(ctx: Context, args: Args) -> Reply:
-    return _deadline(ctx, args[1])
+    return _get_expiry_ms(ctx, args[1])
 
 
-def _deadline(ctx: Context, key: bytes) -> int:
+def _get_expiry_ms(ctx: Context, key: bytes) -> int:
     """Unix time in ms; -1 for a key without a deadline, -2 for no key."""
     if ctx.read(key) is None:
         return -2
-    deadline_ms = ctx.deadline_ms(key)
+    deadline_ms = ctx.get_expiry_ms(key)
     return -1 if deadline_ms is None else deadline_ms
 
 
-def _time_left(ctx: Context, key: bytes) -> int:
-    deadline_ms = _deadline(ctx, key)
+def _get_ttl_ms(ctx: Context, key: bytes) -> int:
+    deadline_ms = _get_expiry_ms(ctx, key)
     return deadline_ms if deadline_ms < 0 else max(0, deadline_ms - ctx.now_ms)
 
 
-def _seconds(ms: int) -> int:
+def _round_to_seconds(ms: int) -> int:
     return ms if ms < 0 else (ms + 500) // 1000

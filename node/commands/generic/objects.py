@@ -7,15 +7,15 @@ from typing import TYPE_CHECKING
 from hashslot.node.commands.help import add_help
 from hashslot.node.engine.errors import CommandError
 from hashslot.node.engine.keyspace import Value
-from hashslot.node.engine.registry import Args, Flag, Group, KeySpec
+from hashslot.node.engine.registry import Args, CommandGroup, Flag, KeySpec
 from hashslot.node.engine.resp import Reply
 from hashslot.node.text.numbers import INT_MAX
-from hashslot.node.types import encoding_of
+from hashslot.node.types import get_encoding
 
 if TYPE_CHECKING:
     from hashslot.node.commands.context import Context
 
-group = Group("generic")
+group = CommandGroup("generic")
 
 NO_FREQUENCY = (
     "ERR An LFU maxmemory policy is not selected, access frequency not tracked. Please note that when switching"
@@ -25,7 +25,7 @@ NO_IDLE_TIME = (
     "ERR An LFU maxmemory policy is selected, idle time not tracked. Please note that when switching"
     " between policies at runtime LRU and LFU data will take some time to adjust."
 )
-SHARED_REFERENCES = INT_MAX
+SHARED_REFCOUNT = INT_MAX
 _SHARED_BELOW = 10_000
 
 group.container("OBJECT", since="2.2.3", summary="Commands that show how a value is kept.", acl=())
@@ -43,7 +43,7 @@ group.container("OBJECT", since="2.2.3", summary="Commands that show how a value
 )
 def object_encoding(ctx: Context, args: Args) -> Reply:
     value = ctx.inspect(args[2])
-    return None if value is None else encoding_of(value, ctx.node.config).encode()
+    return None if value is None else get_encoding(value, ctx.node.config).encode()
 
 
 @group.command(
@@ -56,13 +56,13 @@ def object_encoding(ctx: Context, args: Args) -> Reply:
     hints=("nondeterministic_output",),
     of="OBJECT",
 )
-def object_frequency(ctx: Context, args: Args) -> Reply:
+def object_freq(ctx: Context, args: Args) -> Reply:
     if ctx.inspect(args[2]) is None:
         return None
-    access = ctx.node.access
-    if not access.by_frequency:
+    access = ctx.node.key_access
+    if not access.is_lfu:
         raise CommandError(NO_FREQUENCY)
-    return access.frequency(ctx.database, args[2])
+    return access.get_frequency(ctx.database, args[2])
 
 
 @group.command(
@@ -75,13 +75,13 @@ def object_frequency(ctx: Context, args: Args) -> Reply:
     hints=("nondeterministic_output",),
     of="OBJECT",
 )
-def object_idle_time(ctx: Context, args: Args) -> Reply:
+def object_idletime(ctx: Context, args: Args) -> Reply:
     if ctx.inspect(args[2]) is None:
         return None
-    access = ctx.node.access
-    if access.by_frequency:
+    access = ctx.node.key_access
+    if access.is_lfu:
         raise CommandError(NO_IDLE_TIME)
-    return access.idle_ms(ctx.database, args[2]) // 1000
+    return access.get_idle_ms(ctx.database, args[2]) // 1000
 
 
 @group.command(
@@ -94,16 +94,16 @@ def object_idle_time(ctx: Context, args: Args) -> Reply:
     hints=("nondeterministic_output",),
     of="OBJECT",
 )
-def object_references(ctx: Context, args: Args) -> Reply:
+def object_refcount(ctx: Context, args: Args) -> Reply:
     value = ctx.inspect(args[2])
-    return None if value is None else references(ctx, value)
+    return None if value is None else emulate_refcount(ctx, value)
 
 
-def references(ctx: Context, value: Value) -> int:
+def emulate_refcount(ctx: Context, value: Value) -> int:
     """Redis shares small integers, unless it has to keep an access time for each key."""
     config = ctx.node.config
     shares = not config.maxmemory or not config.maxmemory_policy.endswith(("lru", "lrm", "lfu"))
-    return SHARED_REFERENCES if shares and type(value) is int and 0 <= value < _SHARED_BELOW else 1
+    return SHARED_REFCOUNT if shares and type(value) is int and 0 <= value < _SHARED_BELOW else 1
 
 
 add_help(group, "OBJECT", since="6.2.0")

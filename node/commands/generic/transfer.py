@@ -4,31 +4,31 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
-from hashslot.node.commands.arguments import integer, small_integer
-from hashslot.node.commands.common import database_at, removal_of, save_options, store
+from hashslot.node.commands.arguments import parse_int32, parse_integer
+from hashslot.node.commands.common import build_save_options, get_database, get_expiry_delete_command, store_value
 from hashslot.node.engine import errors
 from hashslot.node.engine.errors import CommandError
 from hashslot.node.engine.keyspace import Value
-from hashslot.node.engine.registry import KEY_ACCESS_UPDATE, KEY_OVERWRITE, KEY_READ, Args, Flag, Group, KeySpec
+from hashslot.node.engine.registry import KEY_ACCESS_UPDATE, KEY_OVERWRITE, KEY_READ, Args, CommandGroup, Flag, KeySpec
 from hashslot.node.engine.resp import OK, Reply
 from hashslot.node.persistence.errors import PayloadError
+from hashslot.node.persistence.payload import downgrade_payload
 from hashslot.node.persistence.payload import dump as dump_value
-from hashslot.node.persistence.payload import for_the_oldest
 from hashslot.node.persistence.payload import restore as restore_value
-from hashslot.node.types import copy_of
+from hashslot.node.types import copy_value
 from hashslot.node.types.hash import Hash
 
 if TYPE_CHECKING:
     from hashslot.node.commands.context import Context
 
-group = Group("generic")
-server_group = Group("server")
+group = CommandGroup("generic")
+server_group = CommandGroup("server")
 """Where Redis has RESTORE-ASKING."""
 
 BUSY_KEY = "BUSYKEY Target key name already exists."
 SAME_OBJECT = "ERR source and destination objects are the same"
 
-_FIELDS_AT_ONCE = 256
+_FIELDS_PER_HPEXPIREAT = 256
 
 
 @group.command(
@@ -44,23 +44,23 @@ def move(ctx: Context, args: Args) -> Reply:
     if node.clustered:
         raise CommandError("ERR MOVE is not allowed in cluster mode")
     source = ctx.database
-    target = database_at(node, small_integer(args[2]))
+    target = get_database(node, parse_int32(args[2]))
     if target is source:
         raise CommandError(SAME_OBJECT)
     key = args[1]
     value = ctx.write(key)
     if value is None:
         return 0
-    deadline_ms = ctx.deadline_ms(key)
-    ctx.point_at(target, 0)
+    deadline_ms = ctx.get_expiry_ms(key)
+    ctx.select_slot(target, 0)
     if ctx.peek(key) is not None:
-        ctx.point_at(source, 0)
+        ctx.select_slot(source, 0)
         return 0
-    store(ctx, key, value, deadline_ms)
-    ctx.point_at(source, 0)
+    store_value(ctx, key, value, deadline_ms)
+    ctx.select_slot(source, 0)
     ctx.discard(key)
     ctx.modified("move_from", key)
-    ctx.node.observe(target, "move_to", key)
+    ctx.node.notify_observers(target, "move_to", key)
     return 1
 
 
@@ -87,9 +87,9 @@ def copy(ctx: Context, args: Args) -> Reply:
             replace = True
         elif option == b"db" and at + 1 < len(args):
             at += 1
-            wanted = small_integer(args[at])
+            wanted = parse_int32(args[at])
             if not node.clustered:
-                target = database_at(node, wanted)
+                target = get_database(node, wanted)
             elif not 0 <= wanted < node.config.databases:
                 raise CommandError(errors.INVALID_DB)
         else:
@@ -102,17 +102,17 @@ def copy(ctx: Context, args: Args) -> Reply:
     value = ctx.read(args[1])
     if value is None:
         return 0
-    deadline_ms = ctx.deadline_ms(args[1])
+    deadline_ms = ctx.get_expiry_ms(args[1])
     slot = ctx.slot
-    ctx.point_at(target, slot)
+    ctx.select_slot(target, slot)
     before = ctx.peek(args[2])
     done = replace or before is None
     if done:
         ctx.delete(args[2])
-        store(ctx, args[2], copy_of(value), deadline_ms)
+        store_value(ctx, args[2], copy_value(value), deadline_ms)
         ctx.modified("copy_to", args[2])
-        ctx.tell_overwritten(args[2], before, value)
-    ctx.point_at(source, slot)
+        ctx.notify_overwritten(args[2], before, value)
+    ctx.select_slot(source, slot)
     return int(done)
 
 
@@ -131,7 +131,7 @@ def copy(ctx: Context, args: Args) -> Reply:
 )
 def dump(ctx: Context, args: Args) -> Reply:
     value = ctx.read(args[1])
-    return None if value is None else dump_value(value, save_options(ctx.node))
+    return None if value is None else dump_value(value, build_save_options(ctx.node))
 
 
 @group.command(
@@ -157,11 +157,11 @@ def dump(ctx: Context, args: Args) -> Reply:
 )
 def restore(ctx: Context, args: Args) -> Reply:
     key = args[1]
-    options = _restore_options(args)
+    options = _parse_restore_options(args)
     before = ctx.peek(key)
     if not options["replace"] and before is not None:
         raise CommandError(BUSY_KEY)
-    ttl_ms = integer(args[2])
+    ttl_ms = parse_integer(args[2])
     if ttl_ms < 0:
         raise CommandError("ERR Invalid TTL value, must be >= 0")
     try:
@@ -171,35 +171,35 @@ def restore(ctx: Context, args: Args) -> Reply:
         raise CommandError(f"ERR {error}") from None
     replaced = options["replace"] and ctx.delete(key)
     deadline_ms = ttl_ms if options["absttl"] or not ttl_ms else ttl_ms + ctx.now_ms
-    if deadline_ms and deadline_ms <= ctx.now_ms and ctx.node.may_expire():
+    if deadline_ms and deadline_ms <= ctx.now_ms and ctx.node.can_expire_keys():
         if replaced:
             ctx.modified("del", key)
-            ctx.propagate(removal_of(ctx), key)
+            ctx.propagate(get_expiry_delete_command(ctx), key)
         return OK
-    store(ctx, key, value, deadline_ms or None)
+    store_value(ctx, key, value, deadline_ms or None)
     idle, frequency = options["idletime"], options["freq"]
     if idle is not None or frequency is not None:
-        ctx.node.access.restore(ctx.database, key, None if idle is None else idle * 1000, frequency)
+        ctx.node.key_access.restore_access(ctx.database, key, None if idle is None else idle * 1000, frequency)
     ctx.modified("restore", key)
-    ctx.tell_overwritten(key, before, value)
-    if ctx.node.propagates:
-        _tell_restored(ctx, args, value, deadline_ms, absolute=options["absttl"] or not deadline_ms)
+    ctx.notify_overwritten(key, before, value)
+    if ctx.node.is_propagating:
+        _propagate_restore(ctx, args, value, deadline_ms, absolute=options["absttl"] or not deadline_ms)
     return OK
 
 
-def _tell_restored(ctx: Context, args: Args, value: Value, deadline_ms: int, *, absolute: bool) -> None:
+def _propagate_restore(ctx: Context, args: Args, value: Value, deadline_ms: int, *, absolute: bool) -> None:
     """Tell replicas of a restored value in a payload that each of them reads: it may have come from a newer server."""
-    payload = for_the_oldest(args[3], value, save_options(ctx.node))
+    payload = downgrade_payload(args[3], value, build_save_options(ctx.node))
     if absolute:
         ctx.propagate(b"RESTORE", *args[1:3], payload, *args[4:])
     else:
         ctx.propagate(b"RESTORE", args[1], b"%d" % deadline_ms, payload, *args[4:], b"ABSTTL")
-    if type(value) is Hash and value.deadlines is not None:
-        for at_ms, fields in value.deadlines.by_time(_FIELDS_AT_ONCE):
+    if type(value) is Hash and value.expiries is not None:
+        for at_ms, fields in value.expiries.group_by_time(_FIELDS_PER_HPEXPIREAT):
             ctx.propagate(b"HPEXPIREAT", args[1], b"%d" % at_ms, b"FIELDS", b"%d" % len(fields), *fields)
 
 
-def _restore_options(args: Args) -> dict[str, Any]:
+def _parse_restore_options(args: Args) -> dict[str, Any]:
     found: dict[str, Any] = {"replace": False, "absttl": False, "idletime": None, "freq": None}
     at = 4
     while at < len(args):
@@ -208,12 +208,12 @@ def _restore_options(args: Args) -> dict[str, Any]:
             found[option] = True
         elif option == "idletime" and at + 1 < len(args) and found["freq"] is None:
             at += 1
-            found[option] = integer(args[at])
+            found[option] = parse_integer(args[at])
             if found[option] < 0:
                 raise CommandError("ERR Invalid IDLETIME value, must be >= 0")
         elif option == "freq" and at + 1 < len(args) and found["idletime"] is None:
             at += 1
-            found[option] = integer(args[at])
+            found[option] = parse_integer(args[at])
             if not 0 <= found[option] <= 255:
                 raise CommandError("ERR Invalid FREQ value, must be >= 0 and <= 255")
         else:

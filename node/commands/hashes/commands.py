@@ -2,23 +2,23 @@
 
 from __future__ import annotations
 
-from hashslot.node.commands.arguments import integer, integer_between
-from hashslot.node.commands.collection_scan import begun, page
+from hashslot.node.commands.arguments import parse_integer, parse_integer_between
+from hashslot.node.commands.collection_scan import scan_page, start_scan
 from hashslot.node.engine.context import Context
-from hashslot.node.engine.errors import NOT_A_FLOAT, OVERFLOW, SYNTAX, WRONG_TYPE, CommandError, wrong_arity
+from hashslot.node.engine.errors import NOT_A_FLOAT, OVERFLOW, SYNTAX, WRONG_TYPE, CommandError, arity_error
 from hashslot.node.engine.registry import (
     KEY_ACCESS_UPDATE,
     KEY_DELETE,
     KEY_INSERT,
-    KEY_LOOK,
+    KEY_METADATA,
     KEY_READ,
     KEY_UPDATE,
     Args,
+    CommandGroup,
     Flag,
-    Group,
 )
-from hashslot.node.engine.reply_cache import Repeats
-from hashslot.node.engine.resp import OK, FlatMap, Pairs, Reply, Texts
+from hashslot.node.engine.reply_cache import ReplyCache
+from hashslot.node.engine.resp import OK, BulkStrings, FlatMap, Pairs, Reply
 from hashslot.node.text.numbers import (
     LLONG_MAX,
     LLONG_MIN,
@@ -29,10 +29,10 @@ from hashslot.node.text.numbers import (
     parse_float,
     parse_int,
 )
-from hashslot.node.types.field_tables import Table
+from hashslot.node.types.field_tables import AnyFieldTable
 from hashslot.node.types.hash import Hash
 
-group = Group("hash")
+group = CommandGroup("hash")
 
 _READ = Flag.READONLY
 _FAST_READ = Flag.READONLY | Flag.FAST
@@ -40,16 +40,16 @@ _FAST_WRITE = Flag.WRITE | Flag.DENYOOM | Flag.FAST
 _ANY_ORDER = ("nondeterministic_output_order",)
 _RANDOM = ("nondeterministic_output",)
 
-_REPEATED_MAX = 1 << 22
-_REPEATED_BYTES_MAX = 1 << 30
+_RANDOM_FIELDS_MAX = 1 << 22
+_RANDOM_BYTES_MAX = 1 << 30
 """HRANDFIELD with a negative count repeats fields as often as asked. Redis goes on until memory or the client's output
 limit ends; a node of ours refuses to draw more fields than this, or to reply with more bytes."""
 
 
-_repeats = Repeats()
+_reply_cache = ReplyCache()
 
 
-def _shown(ctx: Context, key: bytes) -> Hash:
+def _lookup_visible_hash(ctx: Context, key: bytes) -> Hash:
     """The hash at `key` as a command that reads all of it may see it, an empty one when there is none.
 
     Expired fields are there only where nobody may remove them: on a replica that has not heard of it, or while writes
@@ -58,19 +58,19 @@ def _shown(ctx: Context, key: bytes) -> Hash:
     found = ctx.read_as(key, Hash)
     if found is None:
         return Hash({})
-    if found.deadlines is not None and not ctx.sees_expired:
+    if found.expiries is not None and not ctx.sees_expired_keys:
         return found.without_expired(ctx.now_ms)
     return found
 
 
-def _value(ctx: Context, found: Hash, field: bytes) -> bytes | None:
+def _get_visible_value(ctx: Context, found: Hash, field: bytes) -> bytes | None:
     """The value of one field to read, None for one that has expired."""
-    if found.deadlines is not None and found.is_expired(field, ctx.now_ms) and not ctx.sees_expired:
+    if found.expiries is not None and found.is_expired(field, ctx.now_ms) and not ctx.sees_expired_keys:
         return None
     return found.get(field)
 
 
-def _opened(ctx: Context, key: bytes) -> Hash:
+def _get_or_create_hash(ctx: Context, key: bytes) -> Hash:
     """The hash at `key` to write into, made when there is none. CommandError for another type."""
     found = ctx.write(key)
     if type(found) is Hash:
@@ -97,7 +97,7 @@ def hget(ctx: Context, args: Args) -> Reply:
     found = ctx.read_as(args[1], Hash)
     if found is None:
         return None
-    return found.get(args[2]) if found.deadlines is None else _value(ctx, found, args[2])
+    return found.get(args[2]) if found.expiries is None else _get_visible_value(ctx, found, args[2])
 
 
 @group.command(
@@ -113,7 +113,7 @@ def hmget(ctx: Context, args: Args) -> Reply:
     found = ctx.read_as(args[1], Hash)
     if found is None:
         return [None] * (len(args) - 2)
-    return [_value(ctx, found, field) for field in args[2:]]
+    return [_get_visible_value(ctx, found, field) for field in args[2:]]
 
 
 @group.command(
@@ -127,11 +127,11 @@ def hmget(ctx: Context, args: Args) -> Reply:
     complexity="O(N) for a hash of N fields.",
 )
 def hgetall(ctx: Context, args: Args) -> Reply:
-    found = _shown(ctx, args[1])
+    found = _lookup_visible_hash(ctx, args[1])
     store = found.store
     if not isinstance(store, bytes):
-        return FlatMap(found.flat())
-    return _repeats.find(store, None) or _repeats.keep(store, None, FlatMap(found.flat()))
+        return FlatMap(found.flatten())
+    return _reply_cache.find(store, None) or _reply_cache.store(store, None, FlatMap(found.flatten()))
 
 
 @group.command(
@@ -145,7 +145,7 @@ def hgetall(ctx: Context, args: Args) -> Reply:
     complexity="O(N) for a hash of N fields.",
 )
 def hkeys(ctx: Context, args: Args) -> Reply:
-    return Texts(_shown(ctx, args[1]).names())
+    return BulkStrings(_lookup_visible_hash(ctx, args[1]).list_fields())
 
 
 @group.command(
@@ -159,14 +159,14 @@ def hkeys(ctx: Context, args: Args) -> Reply:
     complexity="O(N) for a hash of N fields.",
 )
 def hvals(ctx: Context, args: Args) -> Reply:
-    return Texts(_shown(ctx, args[1]).values())
+    return BulkStrings(_lookup_visible_hash(ctx, args[1]).values())
 
 
 @group.command(
     "HLEN key",
     arity=2,
     flags=_FAST_READ,
-    keys=KEY_LOOK,
+    keys=KEY_METADATA,
     since="2.0.0",
     summary="Counts the fields of a hash.",
 )
@@ -179,26 +179,26 @@ def hlen(ctx: Context, args: Args) -> Reply:
     "HEXISTS key field",
     arity=3,
     flags=_FAST_READ,
-    keys=KEY_LOOK,
+    keys=KEY_METADATA,
     since="2.0.0",
     summary="Tells whether a hash has this field.",
 )
 def hexists(ctx: Context, args: Args) -> Reply:
     found = ctx.read_as(args[1], Hash)
-    return int(found is not None and _value(ctx, found, args[2]) is not None)
+    return int(found is not None and _get_visible_value(ctx, found, args[2]) is not None)
 
 
 @group.command(
     "HSTRLEN key field",
     arity=3,
     flags=_FAST_READ,
-    keys=KEY_LOOK,
+    keys=KEY_METADATA,
     since="3.2.0",
     summary="Counts the bytes of a field's value.",
 )
 def hstrlen(ctx: Context, args: Args) -> Reply:
     found = ctx.read_as(args[1], Hash)
-    return 0 if found is None else len(_value(ctx, found, args[2]) or b"")
+    return 0 if found is None else len(_get_visible_value(ctx, found, args[2]) or b"")
 
 
 # Writing --------------------------------------------------------------------------------------------------------------
@@ -224,21 +224,21 @@ def hset(ctx: Context, args: Args) -> Reply:
     ):  # what `_set_all` does, for one field of a hash of which nobody wants to know
         ctx.dirty += 1
         if found.table:
-            fields: Table = found.store  # type: ignore[assignment]
+            fields: AnyFieldTable = found.store  # type: ignore[assignment]
             before = len(fields)
             fields[args[2]] = args[3]
             if len(fields) != before:
-                found.added(args[2])
+                found.on_added(args[2])
                 return 1
             created = 0
         else:
             created = int(found.put(args[2], args[3], ctx.node.config))
-        if found.deadlines is not None:
+        if found.expiries is not None:
             found.persist((args[2],))
         return created
     if len(args) & 1:
-        raise wrong_arity("hset")
-    return _set_all(ctx, args)
+        raise arity_error("hset")
+    return _set_fields(ctx, args)
 
 
 @group.command(
@@ -254,24 +254,24 @@ def hset(ctx: Context, args: Args) -> Reply:
 )
 def hmset(ctx: Context, args: Args) -> Reply:
     if len(args) & 1:
-        raise wrong_arity("hmset")
-    _set_all(ctx, args)
+        raise arity_error("hmset")
+    _set_fields(ctx, args)
     return OK
 
 
-def _set_all(ctx: Context, args: Args) -> int:
+def _set_fields(ctx: Context, args: Args) -> int:
     """Set the pairs of a request. Returns how many fields are new."""
     key = args[1]
-    found = _opened(ctx, key)
+    found = _get_or_create_hash(ctx, key)
     if len(args) == 4:
         created = int(found.put(args[2], args[3], ctx.node.config))
     else:
         created = found.put_all(args[2:], ctx.node.config)
-    if found.deadlines is not None:
+    if found.expiries is not None:
         found.persist(args[2::2])
     ctx.modified("hset", key)
-    if ctx.tells_fields:
-        ctx.tell_fields("hset", key, args[2::2])
+    if ctx.notifies_fields:
+        ctx.notify_fields("hset", key, args[2::2])
     ctx.dirty += len(args) // 2 - 2
     return created
 
@@ -285,12 +285,12 @@ def _set_all(ctx: Context, args: Args) -> int:
     summary="Writes a field only if the hash lacks it.",
 )
 def hsetnx(ctx: Context, args: Args) -> Reply:
-    found = _opened(ctx, args[1])
+    found = _get_or_create_hash(ctx, args[1])
     if args[2] in found:
         return 0
     found.put(args[2], args[3], ctx.node.config)
     ctx.modified("hset", args[1])
-    ctx.tell_fields("hset", args[1], [args[2]])
+    ctx.notify_fields("hset", args[1], [args[2]])
     return 1
 
 
@@ -309,16 +309,16 @@ def hdel(ctx: Context, args: Args) -> Reply:
     found = ctx.write_as(key, Hash)
     if found is None:
         return 0
-    found.is_table(ctx.node.config)
+    found.is_hashtable(ctx.node.config)
     removed = [field for field in args[2:] if found.remove(field)]
     if removed:
         ctx.modified("hdel", key)
-        ctx.tell_fields("hdel", key, removed)
+        ctx.notify_fields("hdel", key, removed)
         ctx.dirty += len(removed) - 1
         if found.is_empty:
             ctx.discard(key)
             if ctx.node.observers:
-                ctx.node.observe(ctx.database, "del", key)
+                ctx.node.notify_observers(ctx.database, "del", key)
     return len(removed)
 
 
@@ -332,8 +332,8 @@ def hdel(ctx: Context, args: Args) -> Reply:
 )
 def hincrby(ctx: Context, args: Args) -> Reply:
     key, field = args[1], args[2]
-    amount = integer(args[3])
-    found = _opened(ctx, key)
+    amount = parse_integer(args[3])
+    found = _get_or_create_hash(ctx, key)
     text = found.get(field)
     before = 0 if text is None else parse_int(text)
     if before is None:
@@ -343,7 +343,7 @@ def hincrby(ctx: Context, args: Args) -> Reply:
         raise CommandError(OVERFLOW)
     found.put(field, b"%d" % number, ctx.node.config)
     ctx.modified("hincrby", key)
-    ctx.tell_fields("hincrby", key, [field])
+    ctx.notify_fields("hincrby", key, [field])
     return number
 
 
@@ -362,7 +362,7 @@ def hincrbyfloat(ctx: Context, args: Args) -> Reply:
         raise CommandError(NOT_A_FLOAT)
     if amount.is_infinite:
         raise CommandError("ERR value is NaN or Infinity")
-    found = _opened(ctx, key)
+    found = _get_or_create_hash(ctx, key)
     text = found.get(field)
     before = ZERO if text is None else parse_float(text)
     if before is None:
@@ -373,9 +373,9 @@ def hincrbyfloat(ctx: Context, args: Args) -> Reply:
     text = format_long_double(total)
     found.put(field, text, ctx.node.config)
     ctx.modified("hincrbyfloat", key)
-    ctx.tell_fields("hincrbyfloat", key, [field])
+    ctx.notify_fields("hincrbyfloat", key, [field])
     ctx.propagate(b"HSET", key, field, text)
-    deadline_ms = found.deadline_of(field)
+    deadline_ms = found.get_expiry_ms(field)
     if deadline_ms is not None:
         ctx.propagate(b"HPEXPIREAT", key, b"%d" % deadline_ms, b"FIELDS", b"1", field)  # which HSET has taken away
     return text
@@ -397,23 +397,23 @@ def hincrbyfloat(ctx: Context, args: Args) -> Reply:
 def hrandfield(ctx: Context, args: Args) -> Reply:
     random = ctx.node.random
     if len(args) == 2:
-        found = _shown(ctx, args[1])
-        return None if found.is_empty else found.random_fields(1, random)[0]
-    count = integer_between(args[2], -LONG_MAX, LONG_MAX)
+        found = _lookup_visible_hash(ctx, args[1])
+        return None if found.is_empty else found.sample_fields(1, random)[0]
+    count = parse_integer_between(args[2], -LONG_MAX, LONG_MAX)
     with_values = len(args) == 4 and args[3].upper() == b"WITHVALUES"
     if len(args) > 4 or (len(args) == 4 and not with_values):
         raise CommandError(SYNTAX)
     if with_values and abs(count) > LONG_MAX // 2:
         raise CommandError("ERR value is out of range")
-    found = _shown(ctx, args[1])
+    found = _lookup_visible_hash(ctx, args[1])
     if found.is_empty or count == 0:
         return []
-    if count < -_REPEATED_MAX:
+    if count < -_RANDOM_FIELDS_MAX:
         raise CommandError("ERR value is out of range")
-    drawn = found.distinct_random_fields(count, random) if count > 0 else found.random_fields(-count, random)
-    fields = found.lookup()
+    drawn = found.sample_distinct_fields(count, random) if count > 0 else found.sample_fields(-count, random)
+    fields = found.as_mapping()
     reply = Pairs([text for field in drawn for text in (field, fields[field])]) if with_values else drawn
-    if count < -len(fields) and sum(map(len, reply)) > _REPEATED_BYTES_MAX:
+    if count < -len(fields) and sum(map(len, reply)) > _RANDOM_BYTES_MAX:
         raise CommandError("ERR value is out of range")
     return reply
 
@@ -429,11 +429,11 @@ def hrandfield(ctx: Context, args: Args) -> Reply:
     complexity="O(1) for each step, O(N) for a whole walk through N elements.",
 )
 def hscan(ctx: Context, args: Args) -> Reply:
-    found, at = begun(ctx, args, Hash)
+    found, at = start_scan(ctx, args, Hash)
     if found is None:
         return [b"0", []]
-    fields = found.lookup()
-    cursor, names, bare = page(ctx, args, at, fields if found.is_table(ctx.node.config) else list(fields))
-    if found.deadlines is not None and not ctx.sees_expired:
+    fields = found.as_mapping()
+    cursor, names, bare = scan_page(ctx, args, at, fields if found.is_hashtable(ctx.node.config) else list(fields))
+    if found.expiries is not None and not ctx.sees_expired_keys:
         names = [name for name in names if not found.is_expired(name, ctx.now_ms)]
     return [cursor, names if bare else [text for name in names for text in (name, fields[name])]]

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from hashslot.node.commands.common import track_fields
+from hashslot.node.commands.common import track_field_expiry
 from hashslot.node.engine.context import Context
 from hashslot.node.engine.errors import NOT_AN_INTEGER, CommandError
 from hashslot.node.engine.registry import (
@@ -16,8 +16,8 @@ from hashslot.node.engine.registry import (
     KEY_READ,
     KEY_UPDATE,
     Args,
+    CommandGroup,
     Flag,
-    Group,
     Handler,
     KeySpec,
 )
@@ -25,36 +25,36 @@ from hashslot.node.engine.resp import Reply
 from hashslot.node.text.numbers import parse_int
 from hashslot.node.types.hash import Hash
 
-group = Group("hash")
+group = CommandGroup("hash")
 
 _FAST_WRITE = Flag.WRITE | Flag.FAST
-_O_N = "O(N) for N fields."
-_LATEST_MS = (1 << 46) - 1
+_FIELDS_COMPLEXITY = "O(N) for N fields."
+_EXPIRY_MAX_MS = (1 << 46) - 1
 """The latest deadline of a field that Redis takes, in unix ms."""
 _CONDITIONS = (b"NX", b"XX", b"GT", b"LT")
-_NO_FIELDS = "ERR Mandatory argument FIELDS is missing or not at the right position"
+_FIELDS_MISPLACED = "ERR Mandatory argument FIELDS is missing or not at the right position"
 _FIELDS_TWICE = "ERR FIELDS keyword specified multiple times"
-_NO_FIELDS_AT_ALL = "ERR missing FIELDS argument"
-_OTHER_COUNT = "ERR The `numfields` parameter must match the number of arguments"
-_SCALES = {b"EX": 1000, b"PX": 1, b"EXAT": 1000, b"PXAT": 1}
+_FIELDS_MISSING = "ERR missing FIELDS argument"
+_COUNT_MISMATCH = "ERR The `numfields` parameter must match the number of arguments"
+_MS_PER_UNIT = {b"EX": 1000, b"PX": 1, b"EXAT": 1000, b"PXAT": 1}
 
 
 # Arguments ------------------------------------------------------------------------------------------------------------
 
 
-def _fields_at(args: Args, at: int, bad_count: str) -> Args:
+def _parse_fields(args: Args, at: int, bad_count: str) -> Args:
     """The fields of `FIELDS numfields field ...`, which begins at args[at] and ends the request."""
     if args[at].upper() != b"FIELDS":
-        raise CommandError(_NO_FIELDS)
+        raise CommandError(_FIELDS_MISPLACED)
     count = parse_int(args[at + 1]) if at + 1 < len(args) else None
     if count is None or count < 1:
         raise CommandError(bad_count)
     if count != len(args) - at - 2:
-        raise CommandError(_OTHER_COUNT)
+        raise CommandError(_COUNT_MISMATCH)
     return args[at + 2 :]
 
 
-def _condition_and_fields(args: Args) -> tuple[bytes, Args]:
+def _parse_condition_and_fields(args: Args) -> tuple[bytes, Args]:
     """NX, XX, GT, LT (empty for none) and the fields of HEXPIRE and its kin: since Redis 8.4 in any order."""
     conditions: set[bytes] = set()
     fields: Args | None = None
@@ -78,39 +78,39 @@ def _condition_and_fields(args: Args) -> tuple[bytes, Args]:
         elif word in _CONDITIONS:
             conditions.add(word)
         else:
-            raise CommandError(_unknown(args[at - 1]))
+            raise CommandError(_format_unknown_argument(args[at - 1]))
     if fields is None:
-        raise CommandError(_NO_FIELDS_AT_ALL)
+        raise CommandError(_FIELDS_MISSING)
     if len(conditions) > 1:
         raise CommandError("ERR Multiple condition flags specified")
     return conditions.pop() if conditions else b"", fields
 
 
-def _unknown(word: bytes) -> str:
+def _format_unknown_argument(word: bytes) -> str:
     return f"ERR unknown argument: {word.decode('utf-8', 'surrogateescape')}"
 
 
-def _deadline_ms(text: bytes, scale: int, base_ms: int, command: str) -> int:
+def _parse_expiry_ms(text: bytes, scale: int, base_ms: int, command: str) -> int:
     """A deadline in unix ms. scale: ms in a unit of `text`; base_ms: what it counts from."""
     number = parse_int(text)
     if number is None:
         raise CommandError(NOT_AN_INTEGER)
     if number < 0:
         raise CommandError("ERR invalid expire time, must be >= 0")
-    if number * scale > _LATEST_MS - base_ms:
+    if number * scale > _EXPIRY_MAX_MS - base_ms:
         raise CommandError(f"ERR invalid expire time in '{command}' command")
     return number * scale + base_ms
 
 
-class _Options:
+class _FieldExpiryOptions:
     """What stands before and in `FIELDS`, of HGETEX and HSETEX. condition: FNX or FXX. values: a field is two words."""
 
-    __slots__ = ("condition", "deadline_ms", "fields", "word")
+    __slots__ = ("condition", "expires_at_ms", "fields", "expiry_option")
 
     def __init__(self, ctx: Context, args: Args, command: str, kept: bytes, *, values: bool) -> None:
         """kept: the option that may stand in place of a deadline, PERSIST or KEEPTTL."""
-        self.condition = self.word = b""
-        self.deadline_ms: int | None = None
+        self.condition = self.expiry_option = b""
+        self.expires_at_ms: int | None = None
         self.fields: Args | None = None
         at, size = 2, len(args)
         while at < size:
@@ -119,26 +119,26 @@ class _Options:
             if word == b"FIELDS":
                 if self.fields is not None:
                     raise CommandError(_FIELDS_TWICE)
-                at = self._take_fields(args, at, values)
+                at = self._parse_field_list(args, at, values)
             elif values and word in (b"FNX", b"FXX"):
                 if self.condition:
                     raise CommandError("ERR Only one of FXX or FNX arguments can be specified")
                 self.condition = word
-            elif word == kept or (word in _SCALES and at < size):
-                if self.word:
+            elif word == kept or (word in _MS_PER_UNIT and at < size):
+                if self.expiry_option:
                     text = f"ERR Only one of EX, PX, EXAT, PXAT or {kept.decode()} arguments can be specified"
                     raise CommandError(text)
-                self.word = word
+                self.expiry_option = word
                 if word != kept:
                     base_ms = ctx.now_ms if len(word) == 2 else 0
-                    self.deadline_ms = _deadline_ms(args[at], _SCALES[word], base_ms, command)
+                    self.expires_at_ms = _parse_expiry_ms(args[at], _MS_PER_UNIT[word], base_ms, command)
                     at += 1
             else:
-                raise CommandError(_unknown(args[at - 1]))
+                raise CommandError(_format_unknown_argument(args[at - 1]))
         if self.fields is None:
-            raise CommandError(_NO_FIELDS_AT_ALL)
+            raise CommandError(_FIELDS_MISSING)
 
-    def _take_fields(self, args: Args, at: int, values: bool) -> int:
+    def _parse_field_list(self, args: Args, at: int, values: bool) -> int:
         count = parse_int(args[at]) if at < len(args) else None
         if count is None or not 1 <= count < 1 << 31:
             raise CommandError("ERR invalid number of fields")
@@ -152,58 +152,58 @@ class _Options:
 # Changing deadlines ---------------------------------------------------------------------------------------------------
 
 
-def _tell(ctx: Context, event: str, key: bytes) -> None:
+def _notify(ctx: Context, event: str, key: bytes) -> None:
     if ctx.node.observers:
-        ctx.node.observe(ctx.database, event, key)
+        ctx.node.notify_observers(ctx.database, event, key)
 
 
-def _is_past(ctx: Context, deadline_ms: int) -> bool:
+def _is_already_expired(ctx: Context, deadline_ms: int) -> bool:
     """Whether fields with this deadline go at once. What comes from elsewhere with its own deadlines is taken as it is."""
-    return deadline_ms <= ctx.now_ms and not ctx.sees_expired
+    return deadline_ms <= ctx.now_ms and not ctx.sees_expired_keys
 
 
-def _expire(ctx: Context, key: bytes, found: Hash, fields: Sequence[bytes], deadline_ms: int) -> None:
+def _expire_fields(ctx: Context, key: bytes, found: Hash, fields: Sequence[bytes], deadline_ms: int) -> None:
     """Give fields that are there a deadline, or remove them when it is past; tell."""
     if not fields:
         return
-    if _is_past(ctx, deadline_ms):
+    if _is_already_expired(ctx, deadline_ms):
         ctx.node.stats.expired_subkeys += len(fields)
-        _remove(ctx, key, found, fields)
+        _delete_fields(ctx, key, found, fields)
         return
     for field in fields:
         found.expire_at(field, deadline_ms)
-    track_fields(ctx, key, found)
+    track_field_expiry(ctx, key, found)
     ctx.modified("hexpire", key)
-    ctx.tell_fields("hexpire", key, fields)
+    ctx.notify_fields("hexpire", key, fields)
     ctx.dirty += len(fields) - 1
     ctx.propagate(b"HPEXPIREAT", key, b"%d" % deadline_ms, b"FIELDS", b"%d" % len(fields), *fields)
 
 
-def _persist(ctx: Context, key: bytes, found: Hash, fields: Sequence[bytes]) -> None:
+def _persist_fields(ctx: Context, key: bytes, found: Hash, fields: Sequence[bytes]) -> None:
     """Take their deadlines from fields that have one; tell."""
     if fields:
         found.persist(fields)
         ctx.modified("hpersist", key)
-        ctx.tell_fields("hpersist", key, fields)
+        ctx.notify_fields("hpersist", key, fields)
         ctx.dirty += len(fields) - 1
         ctx.propagate(b"HPERSIST", key, b"FIELDS", b"%d" % len(fields), *fields)
 
 
-def _remove(ctx: Context, key: bytes, found: Hash, fields: Sequence[bytes]) -> None:
+def _delete_fields(ctx: Context, key: bytes, found: Hash, fields: Sequence[bytes]) -> None:
     """Remove fields that are there, and the key with the last; tell."""
     gone = [field for field in fields if found.remove(field)]
     if not gone:
         return
     ctx.modified("hdel", key)
-    ctx.tell_fields("hdel", key, gone)
+    ctx.notify_fields("hdel", key, gone)
     ctx.dirty += len(gone) - 1
     ctx.propagate(b"HDEL", key, *gone)
     if found.is_empty:
         ctx.discard(key)
-        _tell(ctx, "del", key)
+        _notify(ctx, "del", key)
 
 
-def _allows(condition: bytes, before_ms: int | None, deadline_ms: int) -> bool:
+def _is_condition_met(condition: bytes, before_ms: int | None, deadline_ms: int) -> bool:
     """Whether NX, XX, GT or LT lets a deadline take the place of another (None: never)."""
     if condition == b"NX":
         return before_ms is None
@@ -212,32 +212,32 @@ def _allows(condition: bytes, before_ms: int | None, deadline_ms: int) -> bool:
     return before_ms is not None and (condition == b"XX" or deadline_ms > before_ms)
 
 
-def _expire_command(ctx: Context, args: Args, scale: int, *, relative: bool) -> Reply:
+def _execute_expire(ctx: Context, args: Args, scale: int, *, relative: bool) -> Reply:
     key, command = args[1], args[0].decode().lower()
     found = ctx.write_as(key, Hash)
-    deadline_ms = _deadline_ms(args[2], scale, ctx.now_ms if relative else 0, command)
-    condition, fields = _condition_and_fields(args)
+    deadline_ms = _parse_expiry_ms(args[2], scale, ctx.now_ms if relative else 0, command)
+    condition, fields = _parse_condition_and_fields(args)
     if found is None:
         return [-2] * len(fields)
     replies: list[int] = []
-    past = _is_past(ctx, deadline_ms)
+    past = _is_already_expired(ctx, deadline_ms)
     changed: dict[bytes, None] = {}
     for field in fields:
         if field not in found or (past and field in changed):
             replies.append(-2)
-        elif condition and not _allows(
-            condition, deadline_ms if field in changed else found.deadline_of(field), deadline_ms
+        elif condition and not _is_condition_met(
+            condition, deadline_ms if field in changed else found.get_expiry_ms(field), deadline_ms
         ):
             replies.append(0)
         else:
             changed[field] = None
             replies.append(2 if past else 1)
-    found.is_table(ctx.node.config)
-    _expire(ctx, key, found, list(changed), deadline_ms)
+    found.is_hashtable(ctx.node.config)
+    _expire_fields(ctx, key, found, list(changed), deadline_ms)
     return replies
 
 
-def _declare_expire(name: str, argument: str, summary: str, scale: int, *, relative: bool) -> Handler:
+def _register_expire_command(name: str, argument: str, summary: str, scale: int, *, relative: bool) -> Handler:
     @group.command(
         f"{name} key {argument} [NX | XX | GT | LT] FIELDS <numfields field [field ...]>",
         arity=-6,
@@ -245,18 +245,18 @@ def _declare_expire(name: str, argument: str, summary: str, scale: int, *, relat
         keys=KEY_UPDATE,
         since="7.4.0",
         summary=summary,
-        complexity=_O_N,
+        complexity=_FIELDS_COMPLEXITY,
     )
     def expire(ctx: Context, args: Args) -> Reply:
-        return _expire_command(ctx, args, scale, relative=relative)
+        return _execute_expire(ctx, args, scale, relative=relative)
 
     return expire
 
 
-_declare_expire("HEXPIRE", "seconds", "Lets fields expire after so many seconds.", 1000, relative=True)
-_declare_expire("HPEXPIRE", "milliseconds", "Lets fields expire after so many milliseconds.", 1, relative=True)
-_declare_expire("HEXPIREAT", "unix-time-seconds", "Lets fields expire at a Unix time in seconds.", 1000, relative=False)
-_declare_expire(
+_register_expire_command("HEXPIRE", "seconds", "Lets fields expire after so many seconds.", 1000, relative=True)
+_register_expire_command("HPEXPIRE", "milliseconds", "Lets fields expire after so many milliseconds.", 1, relative=True)
+_register_expire_command("HEXPIREAT", "unix-time-seconds", "Lets fields expire at a Unix time in seconds.", 1000, relative=False)
+_register_expire_command(
     "HPEXPIREAT",
     "unix-time-milliseconds",
     "Lets fields expire at a Unix time in milliseconds.",
@@ -272,12 +272,12 @@ _declare_expire(
     keys=KEY_UPDATE,
     since="7.4.0",
     summary="Lifts the expiry of fields: they stay until they are removed.",
-    complexity=_O_N,
+    complexity=_FIELDS_COMPLEXITY,
 )
 def hpersist(ctx: Context, args: Args) -> Reply:
     key = args[1]
     found = ctx.write_as(key, Hash)
-    fields = _fields_at(args, 2, "ERR Number of fields must be a positive integer")
+    fields = _parse_fields(args, 2, "ERR Number of fields must be a positive integer")
     if found is None:
         return [-2] * len(fields)
     persisted: dict[bytes, None] = {}
@@ -285,19 +285,19 @@ def hpersist(ctx: Context, args: Args) -> Reply:
     for field in fields:
         if field not in found:
             replies.append(-2)
-        elif found.deadline_of(field) is None or field in persisted:
+        elif found.get_expiry_ms(field) is None or field in persisted:
             replies.append(-1)
         else:
             persisted[field] = None
             replies.append(1)
-    _persist(ctx, key, found, list(persisted))
+    _persist_fields(ctx, key, found, list(persisted))
     return replies
 
 
 # Looking at deadlines -------------------------------------------------------------------------------------------------
 
 
-def _declare_look(name: str, summary: str, scale: int, *, relative: bool) -> Handler:
+def _register_ttl_command(name: str, summary: str, scale: int, *, relative: bool) -> Handler:
     @group.command(
         f"{name} key FIELDS <numfields field [field ...]>",
         arity=-5,
@@ -306,32 +306,32 @@ def _declare_look(name: str, summary: str, scale: int, *, relative: bool) -> Han
         hints=("nondeterministic_output",) if relative else (),
         since="7.4.0",
         summary=summary,
-        complexity=_O_N,
+        complexity=_FIELDS_COMPLEXITY,
     )
     def look(ctx: Context, args: Args) -> Reply:
         found = ctx.read_as(args[1], Hash)
-        fields = _fields_at(args, 2, "ERR Number of fields must be a positive integer")
+        fields = _parse_fields(args, 2, "ERR Number of fields must be a positive integer")
         base_ms = ctx.now_ms if relative else 0
         if found is None:
             return [-2] * len(fields)
-        seen_ms = 0 if ctx.sees_expired else ctx.now_ms
-        return [-2 if found.is_expired(field, seen_ms) else _told(found, field, base_ms, scale) for field in fields]
+        seen_ms = 0 if ctx.sees_expired_keys else ctx.now_ms
+        return [-2 if found.is_expired(field, seen_ms) else _get_field_ttl(found, field, base_ms, scale) for field in fields]
 
     return look
 
 
-def _told(found: Hash, field: bytes, base_ms: int, scale: int) -> int:
+def _get_field_ttl(found: Hash, field: bytes, base_ms: int, scale: int) -> int:
     """-2 for no field, -1 for no deadline, else the deadline from `base_ms` on, rounded up to whole units."""
     if field not in found:
         return -2
-    deadline_ms = found.deadline_of(field)
+    deadline_ms = found.get_expiry_ms(field)
     return -1 if deadline_ms is None else (max(deadline_ms - base_ms, 0) + scale - 1) // scale
 
 
-_declare_look("HTTL", "Tells how many seconds each field has left.", 1000, relative=True)
-_declare_look("HPTTL", "Tells how many milliseconds each field has left.", 1, relative=True)
-_declare_look("HEXPIRETIME", "Tells the Unix time in seconds at which each field expires.", 1000, relative=False)
-_declare_look("HPEXPIRETIME", "Tells the Unix time in milliseconds at which each field expires.", 1, relative=False)
+_register_ttl_command("HTTL", "Tells how many seconds each field has left.", 1000, relative=True)
+_register_ttl_command("HPTTL", "Tells how many milliseconds each field has left.", 1, relative=True)
+_register_ttl_command("HEXPIRETIME", "Tells the Unix time in seconds at which each field expires.", 1000, relative=False)
+_register_ttl_command("HPEXPIRETIME", "Tells the Unix time in milliseconds at which each field expires.", 1, relative=False)
 
 
 # Values and deadlines in one ------------------------------------------------------------------------------------------
@@ -344,21 +344,21 @@ _declare_look("HPEXPIRETIME", "Tells the Unix time in milliseconds at which each
     keys=KEY_ACCESS_DELETE,
     since="8.0.0",
     summary="Reads fields and removes them from their hash.",
-    complexity=_O_N,
+    complexity=_FIELDS_COMPLEXITY,
 )
 def hgetdel(ctx: Context, args: Args) -> Reply:
     key = args[1]
     found = ctx.write_as(key, Hash)
-    fields = _fields_at(args, 2, "ERR Number of fields must be a positive integer")
+    fields = _parse_fields(args, 2, "ERR Number of fields must be a positive integer")
     if found is None:
         return [None] * len(fields)
-    found.is_table(ctx.node.config)
+    found.is_hashtable(ctx.node.config)
     replies: list[bytes | None] = []
     gone: set[bytes] = set()
     for field in fields:
         replies.append(None if field in gone else found.get(field))
         gone.add(field)
-    _remove(ctx, key, found, fields)
+    _delete_fields(ctx, key, found, fields)
     return replies
 
 
@@ -370,22 +370,22 @@ def hgetdel(ctx: Context, args: Args) -> Reply:
     keys=(KeySpec("RW access update", notes="It can change when fields expire: hence RW and UPDATE"),),
     since="8.0.0",
     summary="Reads fields, and sets or lifts their expiry.",
-    complexity=_O_N,
+    complexity=_FIELDS_COMPLEXITY,
 )
 def hgetex(ctx: Context, args: Args) -> Reply:
     key = args[1]
     found = ctx.write_as(key, Hash)
-    options = _Options(ctx, args, "hgetex", b"PERSIST", values=False)
+    options = _FieldExpiryOptions(ctx, args, "hgetex", b"PERSIST", values=False)
     fields = options.fields or []
     if found is None:
         return [None] * len(fields)
     replies = [found.get(field) for field in fields]
     there = [field for field in dict.fromkeys(fields) if field in found]
-    if options.deadline_ms is not None:
-        found.is_table(ctx.node.config)
-        _expire(ctx, key, found, there, options.deadline_ms)
-    elif options.word == b"PERSIST":
-        _persist(ctx, key, found, [field for field in there if found.deadline_of(field) is not None])
+    if options.expires_at_ms is not None:
+        found.is_hashtable(ctx.node.config)
+        _expire_fields(ctx, key, found, there, options.expires_at_ms)
+    elif options.expiry_option == b"PERSIST":
+        _persist_fields(ctx, key, found, [field for field in there if found.get_expiry_ms(field) is not None])
     return replies
 
 
@@ -401,7 +401,7 @@ def hgetex(ctx: Context, args: Args) -> Reply:
 )
 def hsetex(ctx: Context, args: Args) -> Reply:
     key = args[1]
-    options = _Options(ctx, args, "hsetex", b"KEEPTTL", values=True)
+    options = _FieldExpiryOptions(ctx, args, "hsetex", b"KEEPTTL", values=True)
     found = ctx.write_as(key, Hash)
     pairs = options.fields or []
     fields = pairs[::2]
@@ -413,17 +413,17 @@ def hsetex(ctx: Context, args: Args) -> Reply:
         ctx.set(key, found)
     found.put_all(pairs, ctx.node.config)
     ctx.modified("hset", key)
-    ctx.tell_fields("hset", key, fields)
+    ctx.notify_fields("hset", key, fields)
     ctx.dirty += len(fields) - 1
     ctx.propagate(b"HSET", key, *pairs)
     distinct = list(dict.fromkeys(fields))
-    if options.word == b"KEEPTTL":
+    if options.expiry_option == b"KEEPTTL":
         for field in distinct:
-            kept_ms = found.deadline_of(field)
+            kept_ms = found.get_expiry_ms(field)
             if kept_ms is not None:
                 ctx.propagate(b"HPEXPIREAT", key, b"%d" % kept_ms, b"FIELDS", b"1", field)
     else:
         found.persist(distinct)
-        if options.deadline_ms is not None:
-            _expire(ctx, key, found, distinct, options.deadline_ms)
+        if options.expires_at_ms is not None:
+            _expire_fields(ctx, key, found, distinct, options.expires_at_ms)
     return 1

@@ -5,43 +5,43 @@ from __future__ import annotations
 from hashslot.node.commands.context import Context
 from hashslot.node.engine.choice import NATIVE
 from hashslot.node.engine.errors import WRONG_TYPE, CommandError
-from hashslot.node.engine.registry import KEY_INSERT, Args, Flag, Group, KeySpec
+from hashslot.node.engine.registry import KEY_INSERT, Args, CommandGroup, Flag, KeySpec
 from hashslot.node.engine.resp import OK, Reply
 from hashslot.node.types import hyperloglog as hll
-from hashslot.node.types.string import STRING_TYPES, StringValue, buffer_of
-from hashslot.node.types.string_snapshot import will_change
+from hashslot.node.types.string import STRING_TYPES, StringValue, to_buffer
+from hashslot.node.types.string_snapshot import before_overwrite
 
 if NATIVE:
     from hashslot.node.engine.native.core import add_all
 else:
     add_all = hll.add_all
 
-group = Group("hyperloglog")
+group = CommandGroup("hyperloglog")
 
-_NOT_ONE = "WRONGTYPE Key is not a valid HyperLogLog string value."
+_NOT_A_HYPERLOGLOG = "WRONGTYPE Key is not a valid HyperLogLog string value."
 _CORRUPTED = "INVALIDOBJ Corrupted HLL object detected"
 
 
-def _checked(value: StringValue | None) -> bytes | bytearray | None:
+def _check_hyperloglog(value: StringValue | None) -> bytes | bytearray | None:
     """A value that is a HyperLogLog; None for none. CommandError for any other."""
     if value is None:
         return None
     if type(value) not in STRING_TYPES:
         raise CommandError(WRONG_TYPE)
     if isinstance(value, int) or not hll.is_valid(value):
-        raise CommandError(_NOT_ONE)
+        raise CommandError(_NOT_A_HYPERLOGLOG)
     return value
 
 
-def _opened(ctx: Context, key: bytes) -> bytearray | None:
+def _lookup_for_write(ctx: Context, key: bytes) -> bytearray | None:
     """The HyperLogLog at `key` to change in place; None when there is none. CommandError when it is not one."""
-    value = _checked(ctx.write(key))
+    value = _check_hyperloglog(ctx.write(key))
     if value is None:
         return None
-    buffer = buffer_of(value)
+    buffer = to_buffer(value)
     if buffer is not value:
         ctx.put(key, buffer)
-    will_change(buffer, 0, len(buffer))
+    before_overwrite(buffer, 0, len(buffer))
     return buffer
 
 
@@ -56,10 +56,10 @@ def _opened(ctx: Context, key: bytes) -> bytearray | None:
 )
 def pfadd(ctx: Context, args: Args) -> Reply:
     key = args[1]
-    buffer = _opened(ctx, key)
+    buffer = _lookup_for_write(ctx, key)
     updated = 0
     if buffer is None:
-        buffer = hll.empty()
+        buffer = hll.create_empty()
         ctx.set(key, buffer)
         updated = 1
     sparse_max = ctx.node.config.hll_sparse_max_bytes
@@ -69,7 +69,7 @@ def pfadd(ctx: Context, args: Args) -> Reply:
         raise CommandError(_CORRUPTED) from None
     if not updated:
         return 0
-    hll.forget_count(buffer)
+    hll.invalidate_cached_count(buffer)
     ctx.modified("pfadd", key)
     ctx.dirty += updated - 1
     return 1
@@ -86,36 +86,36 @@ def pfadd(ctx: Context, args: Args) -> Reply:
 )
 def pfcount(ctx: Context, args: Args) -> Reply:
     try:
-        return _count(ctx, args[1]) if len(args) == 2 else hll.count_registers(_union(ctx, args[1:])[0])
+        return _count_and_cache(ctx, args[1]) if len(args) == 2 else hll.count_registers(_merge_registers(ctx, args[1:])[0])
     except hll.CorruptedError:
         raise CommandError(_CORRUPTED) from None
 
 
-def _count(ctx: Context, key: bytes) -> int:
+def _count_and_cache(ctx: Context, key: bytes) -> int:
     """The cardinality of one key, noted in it: a change that is propagated, though PFCOUNT is no write."""
-    if _checked(ctx.read(key)) is None:
+    if _check_hyperloglog(ctx.read(key)) is None:
         return 0
-    buffer = _opened(ctx, key)
+    buffer = _lookup_for_write(ctx, key)
     assert buffer is not None
-    cached = hll.cached_count(buffer)
+    cached = hll.get_cached_count(buffer)
     if cached is not None:
         return cached
     count = hll.count(buffer)
-    hll.cache_count(buffer, count)
+    hll.set_cached_count(buffer, count)
     ctx.dirty += 1
-    ctx.node.watches.changed(ctx.database, "", key)  # no keyspace event, but a change for those who watch the key
+    ctx.node.watches.on_key_changed(ctx.database, "", key)  # no keyspace event, but a change for those who watch the key
     return count
 
 
-def _union(ctx: Context, keys: Args) -> tuple[bytes, bool]:
+def _merge_registers(ctx: Context, keys: Args) -> tuple[bytes, bool]:
     """The highest of each register in any key, and whether any of them is dense."""
     highest = bytes(hll.REGISTERS)
     dense = False
     for key in keys:
-        text = _checked(ctx.read(key))
+        text = _check_hyperloglog(ctx.read(key))
         if text is not None:
             dense = dense or not hll.is_sparse(text)
-            highest = bytes(map(max, highest, hll.registers(text)))
+            highest = bytes(map(max, highest, hll.decode_registers(text)))
     return highest, dense
 
 
@@ -131,17 +131,17 @@ def _union(ctx: Context, keys: Args) -> tuple[bytes, bool]:
 def pfmerge(ctx: Context, args: Args) -> Reply:
     key = args[1]
     try:
-        highest, dense = _union(ctx, args[1:])
-        buffer = _opened(ctx, key)
+        highest, dense = _merge_registers(ctx, args[1:])
+        buffer = _lookup_for_write(ctx, key)
         if buffer is None:
-            buffer = hll.empty()
+            buffer = hll.create_empty()
             ctx.set(key, buffer)
         if dense:
             hll.to_dense(buffer)
-        hll.write_all(buffer, highest, ctx.node.config.hll_sparse_max_bytes)
+        hll.merge_registers(buffer, highest, ctx.node.config.hll_sparse_max_bytes)
     except hll.CorruptedError:
         raise CommandError(_CORRUPTED) from None
-    hll.forget_count(buffer)
+    hll.invalidate_cached_count(buffer)
     ctx.modified("pfadd", key)
     return OK
 
@@ -160,7 +160,7 @@ def pfmerge(ctx: Context, args: Args) -> Reply:
 )
 def pfdebug(ctx: Context, args: Args) -> Reply:
     key = args[2]
-    buffer = _opened(ctx, key)
+    buffer = _lookup_for_write(ctx, key)
     if buffer is None:
         raise CommandError("ERR The specified key does not exist")
     word = args[1].upper()
@@ -169,7 +169,7 @@ def pfdebug(ctx: Context, args: Args) -> Reply:
     if word == b"DECODE":
         if not hll.is_sparse(buffer):
             raise CommandError("ERR HLL encoding is not sparse")
-        return b" ".join([_shown(*run) for run in hll.opcodes(buffer)])
+        return b" ".join([_format_opcode(*run) for run in hll.decode_opcodes(buffer)])
     if word not in (b"GETREG", b"TODENSE"):
         raise CommandError(f"ERR Unknown PFDEBUG subcommand '{args[1].decode('utf-8', 'surrogateescape')}'")
     converted = hll.is_sparse(buffer)
@@ -179,10 +179,10 @@ def pfdebug(ctx: Context, args: Args) -> Reply:
         except hll.CorruptedError:
             raise CommandError(_CORRUPTED) from None
         ctx.dirty += 1
-    return list(hll.registers(buffer)) if word == b"GETREG" else int(converted)
+    return list(hll.decode_registers(buffer)) if word == b"GETREG" else int(converted)
 
 
-def _shown(size: int, length: int, number: int) -> bytes:
+def _format_opcode(size: int, length: int, number: int) -> bytes:
     """One opcode as PFDEBUG DECODE writes it."""
     if number:
         return b"v:%d,%d" % (number, length)
@@ -199,7 +199,7 @@ def _shown(size: int, length: int, number: int) -> bytes:
 )
 def pfselftest(ctx: Context, args: Args) -> Reply:
     """Sparse and dense ones agree on every register, and on a number that is right within six standard errors."""
-    sparse, dense = hll.empty(), hll.empty()
+    sparse, dense = hll.create_empty(), hll.create_empty()
     hll.to_dense(dense)
     for number in range(1, 1001):
         element = b"%d" % number
@@ -207,6 +207,6 @@ def pfselftest(ctx: Context, args: Args) -> Reply:
         hll.add(dense, element, 0)
         if number in (1, 10, 100, 1000) and abs(hll.count(dense) - number) > 6 * 0.0082 * number:
             raise CommandError(f"TESTFAILED Too big error. card:{number}")
-    if hll.registers(sparse) != hll.registers(dense) or hll.count(sparse) != hll.count(dense):
+    if hll.decode_registers(sparse) != hll.decode_registers(dense) or hll.count(sparse) != hll.count(dense):
         raise CommandError("TESTFAILED dense/sparse disagree")
     return OK

@@ -4,44 +4,44 @@ from __future__ import annotations
 
 from typing import Any
 
-from hashslot.node.commands.json.commands import native, reply_format
+from hashslot.node.commands.json.commands import convert_to_resp3, parse_reply_format
 from hashslot.node.commands.json.common import (
     ACL,
     KEY_CHANGED,
-    changed,
     check_depth,
     check_size,
-    existing,
-    first_of,
-    index_of,
-    matches_of,
-    no_path,
-    path_at,
-    path_of,
-    selected,
-    to_read,
-    to_write,
-    value_of,
-    values_of,
-    wrong_type,
+    find_first_value,
+    find_matches,
+    find_values,
+    lookup_for_read,
+    lookup_for_write,
+    missing_path_error,
+    parse_index_argument,
+    parse_json_argument,
+    parse_optional_path,
+    parse_path_argument,
+    require_document,
+    select_matches,
+    update_matches,
+    wrong_type_error,
 )
 from hashslot.node.engine.context import Context
-from hashslot.node.engine.errors import CommandError, wrong_arity
-from hashslot.node.engine.registry import KEY_READ, Args, Flag, Group
+from hashslot.node.engine.errors import CommandError, arity_error
+from hashslot.node.engine.registry import KEY_READ, Args, CommandGroup, Flag
 from hashslot.node.engine.resp import Reply
 from hashslot.node.text.numbers import LLONG_MAX, parse_int
-from hashslot.node.types.json import Json, copied, same, to_text
-from hashslot.node.types.json_path import ROOT, Match, Path
+from hashslot.node.types.json import Json, deep_copy, is_equal, serialize
+from hashslot.node.types.json_path import ROOT, JsonMatch, JsonPath
 
-group = Group("module")
+group = CommandGroup("module")
 
 _WRITE = Flag.WRITE | Flag.DENYOOM
 _NOT_AN_ARRAY = "not an array"
-_OVER_SIZE_OF_ARRAY = "O(N) for one array of size N; O(N) for a document of size N if the path matches several."
+_ARRAY_COMPLEXITY = "O(N) for one array of size N; O(N) for a document of size N if the path matches several."
 
 
-def _arrays(document: Json, path: Path) -> list[Match | None]:
-    return selected(document, path, (list,), _NOT_AN_ARRAY)
+def _select_arrays(document: Json, path: JsonPath) -> list[JsonMatch | None]:
+    return select_matches(document, path, (list,), _NOT_AN_ARRAY)
 
 
 @group.command(
@@ -55,19 +55,19 @@ def _arrays(document: Json, path: Path) -> list[Match | None]:
     complexity="O(1) if the path matches once, else O(N) for a document of size N.",
 )
 def json_arrappend(ctx: Context, args: Args) -> Reply:
-    path = path_of(args[2])
-    values = [value_of(text) for text in args[3:]]
-    document = existing(to_write(ctx, args[1]))
-    targets = _arrays(document, path)
+    path = parse_path_argument(args[2])
+    values = [parse_json_argument(text) for text in args[3:]]
+    document = require_document(lookup_for_write(ctx, args[1]))
+    targets = _select_arrays(document, path)
     arrays = [match for match in targets if match]
     check_depth(arrays, values, below=1)
     check_size(len(arrays), sum(map(len, args[3:])))
 
-    def append(match: Match) -> int:
-        match.value.extend(map(copied, values))
+    def append(match: JsonMatch) -> int:
+        match.value.extend(map(deep_copy, values))
         return len(match.value)
 
-    return changed(ctx, args[1], "json.arrappend", path, targets, append)
+    return update_matches(ctx, args[1], "json.arrappend", path, targets, append)
 
 
 @group.command(
@@ -78,25 +78,25 @@ def json_arrappend(ctx: Context, args: Args) -> Reply:
     acl=ACL,
     since="1.0.0",
     summary="Inserts values into arrays, before the element at an index.",
-    complexity=_OVER_SIZE_OF_ARRAY,
+    complexity=_ARRAY_COMPLEXITY,
 )
 def json_arrinsert(ctx: Context, args: Args) -> Reply:
-    path, index = path_of(args[2]), index_of(args[3])
-    values = [value_of(text) for text in args[4:]]
-    document = existing(to_write(ctx, args[1]))
-    targets = _arrays(document, path)
+    path, index = parse_path_argument(args[2]), parse_index_argument(args[3])
+    values = [parse_json_argument(text) for text in args[4:]]
+    document = require_document(lookup_for_write(ctx, args[1]))
+    targets = _select_arrays(document, path)
     arrays = [match for match in targets if match]
     if any(not -len(match.value) <= index <= len(match.value) for match in arrays):
         raise CommandError("ERR index out of bounds")
     check_depth(arrays, values, below=1)
     check_size(len(arrays), sum(map(len, args[4:])))
 
-    def insert(match: Match) -> int:
+    def insert(match: JsonMatch) -> int:
         at = index if index >= 0 else len(match.value) + index
-        match.value[at:at] = map(copied, values)
+        match.value[at:at] = map(deep_copy, values)
         return len(match.value)
 
-    return changed(ctx, args[1], "json.arrinsert", path, targets, insert)
+    return update_matches(ctx, args[1], "json.arrinsert", path, targets, insert)
 
 
 @group.command(
@@ -115,25 +115,25 @@ def json_arrinsert(ctx: Context, args: Args) -> Reply:
 def json_arrpop(ctx: Context, args: Args) -> Reply:
     format, rest = b"STRINGS", args[2:]
     if len(rest) > 1 and rest[0].upper() == b"FORMAT":
-        format = reply_format(ctx, rest[1], (b"STRINGS", b"EXPAND1", b"EXPAND"))
+        format = parse_reply_format(ctx, rest[1], (b"STRINGS", b"EXPAND1", b"EXPAND"))
         rest = rest[2:]
-    path = path_of(rest[0]) if rest else ROOT
+    path = parse_path_argument(rest[0]) if rest else ROOT
     index = parse_int(rest[1]) if len(rest) > 1 else None
-    document = existing(to_write(ctx, args[1]))
+    document = require_document(lookup_for_write(ctx, args[1]))
     if path.legacy and format != b"STRINGS":
         raise CommandError("ERR Legacy paths are supported only with FORMAT STRINGS")
     popped = 0
 
-    def pop(match: Match) -> Reply:
+    def pop(match: JsonMatch) -> Reply:
         nonlocal popped
         array = match.value
         if not array:
             return None
         popped += 1
-        value = array.pop(_start(-1 if index is None else index, len(array)))
-        return to_text(value) if format == b"STRINGS" else native(value, format)
+        value = array.pop(_clamp_index(-1 if index is None else index, len(array)))
+        return serialize(value) if format == b"STRINGS" else convert_to_resp3(value, format)
 
-    replies = [None if match is None else pop(match) for match in _arrays(document, path)]
+    replies = [None if match is None else pop(match) for match in _select_arrays(document, path)]
     if popped:
         ctx.modified("json.arrpop", args[1])
         if format != b"STRINGS":
@@ -141,7 +141,7 @@ def json_arrpop(ctx: Context, args: Args) -> Reply:
     return replies[-1] if path.legacy else replies
 
 
-def _start(index: int, count: int) -> int:
+def _clamp_index(index: int, count: int) -> int:
     """An index from the start of an array that is not empty: what is outside is the first or the last element."""
     return max(0, count + index) if index < 0 else min(index, count - 1)
 
@@ -154,23 +154,23 @@ def _start(index: int, count: int) -> int:
     acl=ACL,
     since="1.0.0",
     summary="Keeps what lies between two positions of an array, both included, and removes the rest.",
-    complexity=_OVER_SIZE_OF_ARRAY,
+    complexity=_ARRAY_COMPLEXITY,
 )
 def json_arrtrim(ctx: Context, args: Args) -> Reply:
-    path, start, stop = path_of(args[2]), index_of(args[3]), index_of(args[4])
-    document = existing(to_write(ctx, args[1]))
+    path, start, stop = parse_path_argument(args[2]), parse_index_argument(args[3]), parse_index_argument(args[4])
+    document = require_document(lookup_for_write(ctx, args[1]))
 
-    def trim(match: Match) -> int:
+    def trim(match: JsonMatch) -> int:
         array, count = match.value, len(match.value)
         if start >= count:
             array.clear()
         else:
-            first, last = _start(start, count), _start(stop, count)
+            first, last = _clamp_index(start, count), _clamp_index(stop, count)
             del array[last + 1 :]
             del array[:first]
         return len(array)
 
-    return changed(ctx, args[1], "json.arrtrim", path, _arrays(document, path), trim)
+    return update_matches(ctx, args[1], "json.arrtrim", path, _select_arrays(document, path), trim)
 
 
 @group.command(
@@ -184,15 +184,15 @@ def json_arrtrim(ctx: Context, args: Args) -> Reply:
     complexity="O(1) if the path matches once, else O(N) for a document of size N.",
 )
 def json_arrlen(ctx: Context, args: Args) -> Reply:
-    document, path = to_read(ctx, args[1]), path_at(args, 2)
+    document, path = lookup_for_read(ctx, args[1]), parse_optional_path(args, 2)
     if path.legacy:
         if document is None:
             return None
-        first = next((match.value for match in matches_of(document, path)), None)
+        first = next((match.value for match in find_matches(document, path)), None)
         if type(first) is not list:
-            raise no_path(Path(path.original, path.original, legacy=True), _NOT_AN_ARRAY)
+            raise missing_path_error(JsonPath(path.original, path.original, legacy=True), _NOT_AN_ARRAY)
         return len(first)
-    return [len(value) if type(value) is list else None for value in values_of(existing(document), path)]
+    return [len(value) if type(value) is list else None for value in find_values(require_document(document), path)]
 
 
 @group.command(
@@ -203,27 +203,27 @@ def json_arrlen(ctx: Context, args: Args) -> Reply:
     acl=ACL,
     since="1.0.0",
     summary="Finds at which index of an array a value first stands.",
-    complexity=_OVER_SIZE_OF_ARRAY,
+    complexity=_ARRAY_COMPLEXITY,
 )
 def json_arrindex(ctx: Context, args: Args) -> Reply:
     if len(args) > 6:
-        raise wrong_arity("json.arrindex")
-    path = path_of(args[2])
-    start = index_of(args[4]) if len(args) > 4 else 0
-    stop = index_of(args[5]) if len(args) > 5 else 0
-    document = to_read(ctx, args[1])
-    wanted = value_of(args[3])
+        raise arity_error("json.arrindex")
+    path = parse_path_argument(args[2])
+    start = parse_index_argument(args[4]) if len(args) > 4 else 0
+    stop = parse_index_argument(args[5]) if len(args) > 5 else 0
+    document = lookup_for_read(ctx, args[1])
+    wanted = parse_json_argument(args[3])
     if document is None:
-        raise no_path(Path(path.original, path.original, legacy=True))
+        raise missing_path_error(JsonPath(path.original, path.original, legacy=True))
     if not path.legacy:
-        return [_found_at(value, wanted, start, stop) for value in values_of(document, path)]
-    array = first_of(document, path)
+        return [_find_index(value, wanted, start, stop) for value in find_values(document, path)]
+    array = find_first_value(document, path)
     if type(array) is not list:
-        raise wrong_type("array", array)
-    return _found_at(array, wanted, start, stop)
+        raise wrong_type_error("array", array)
+    return _find_index(array, wanted, start, stop)
 
 
-def _found_at(array: Any, wanted: Any, start: int, stop: int) -> int | None:
+def _find_index(array: Any, wanted: Any, start: int, stop: int) -> int | None:
     """Where the value is between start and stop, stop excluded and 0 for the end: -1 for nowhere, None for no array."""
     if type(array) is not list:
         return None
@@ -231,4 +231,4 @@ def _found_at(array: Any, wanted: Any, start: int, stop: int) -> int | None:
     if not count:
         return -1
     end = max(0, count + stop) if stop < 0 else min(stop or LLONG_MAX, count)
-    return next((at for at in range(_start(start, count), end) if same(array[at], wanted)), -1)
+    return next((at for at in range(_clamp_index(start, count), end) if is_equal(array[at], wanted)), -1)

@@ -11,119 +11,119 @@ from hashslot.node.commands.json.common import (
     KEY_CHANGED,
     NEW_NOT_AT_ROOT,
     check_size,
-    existing,
-    failed,
-    first_of,
-    matches_of,
-    no_path,
-    path_at,
-    path_of,
-    query_of,
-    resp_number,
-    to_read,
-    to_write,
-    value_of,
-    values_of,
+    compile_path,
+    find_first_value,
+    find_matches,
+    find_values,
+    lookup_for_read,
+    lookup_for_write,
+    missing_path_error,
+    number_reply,
+    parse_json_argument,
+    parse_optional_path,
+    parse_path_argument,
+    require_document,
+    to_command_error,
 )
 from hashslot.node.engine.context import Context
-from hashslot.node.engine.errors import SYNTAX, CommandError, wrong_arity
-from hashslot.node.engine.registry import KEY_READ, Args, Flag, Group, KeySpec
+from hashslot.node.engine.errors import SYNTAX, CommandError, arity_error
+from hashslot.node.engine.registry import KEY_READ, Args, CommandGroup, Flag, KeySpec
 from hashslot.node.engine.resp import OK, Reply
 from hashslot.node.types.json import (
     DOCUMENT_DEPTH_MAX,
     TOO_DEEP,
     Json,
-    copied,
-    count_of,
-    depth_of,
-    merged,
-    to_spaced_text,
-    to_text,
+    apply_merge_patch,
+    count_values,
+    deep_copy,
+    measure_depth,
+    serialize,
+    serialize_pretty,
 )
-from hashslot.node.types.json_floats import TYPES, narrowed
-from hashslot.node.types.json_path import ROOT, Match, MissingLibrary, Path, PathError
+from hashslot.node.types.json_floats import TYPES, narrow_floats
+from hashslot.node.types.json_path import ROOT, JsonMatch, JsonPath, MissingLibrary, PathError
 
-group = Group("module")
+group = CommandGroup("module")
 
 _WRITE = Flag.WRITE | Flag.DENYOOM
-_FORMATS_IN = (b"STRING", b"JSON")
-_FEW = 16
+_INPUT_FORMATS = (b"STRING", b"JSON")
+_DELETE_IN_PLACE_MAX = 16
 """So many elements are taken out of an array one by one: the processor then moves those behind them."""
 _WRONG_REPLY_FORMAT = "ERR wrong reply format"
 _NO_FORMAT_IN_RESP2 = "ERR FORMAT argument is not supported on RESP2"
 
 Location = tuple[str | int, ...]
-_ROOT_PLACE: list[tuple[Location, bool]] = [((), False)]
+_ROOT_TARGET: list[tuple[Location, bool]] = [((), False)]
 
 
 # Places in a document -------------------------------------------------------------------------------------------------
 
 
-def _places(document: Json, path: Path, replaces: bool = True) -> list[tuple[Location, bool]]:
+def _find_write_targets(document: Json, path: JsonPath, replaces: bool = True) -> list[tuple[Location, bool]]:
     """Where JSON.SET puts a value: places that are there (False) or one new member of an object (True).
 
     replaces: whether values that are there may be replaced. CommandError when nothing is found and the path does not
     say exactly one place.
     """
-    query = query_of(path)
+    query = compile_path(path)
     if replaces:
-        found = matches_of(document, path)
+        found = find_matches(document, path)
         if found:
             return [(match.location(), False) for match in found]
-    if query.fixed is None:
+    if query.fixed_keys is None:
         raise CommandError("ERR wrong static path")
-    if not query.fixed:
+    if not query.fixed_keys:
         return []
-    name = query.fixed[-1]
+    name = query.fixed_keys[-1]
     if type(name) is int:
-        if not query.matches(document.root):
+        if not query.find_matches(document.root):
             raise CommandError("ERR array index out of range")
         return []
-    return [((*match.location(), name), True) for match in query.of_parent().matches(document.root)]
+    return [((*match.location(), name), True) for match in query.without_last_step().find_matches(document.root)]
 
 
-def _check(places: list[tuple[Location, bool]], value: Any, text: bytes) -> None:
+def _check_value_fits(places: list[tuple[Location, bool]], value: Any, text: bytes) -> None:
     """CommandError when the value does not fit there: it would nest too deep, or be copied too often."""
     check_size(len(places), len(text))
-    if places and max(len(place) for place, _ in places) + depth_of(value) > DOCUMENT_DEPTH_MAX:
+    if places and max(len(place) for place, _ in places) + measure_depth(value) > DOCUMENT_DEPTH_MAX:
         raise CommandError(f"ERR {TOO_DEEP}")
 
 
-def _holder(document: Json, place: Location) -> Any:
+def _find_container(document: Json, place: Location) -> Any:
     """What holds the place now, None when what led to it is gone."""
     holder = document.root
     for key in place[:-1]:
-        if not _holds(holder, key):
+        if not _has_child(holder, key):
             return None
         holder = holder[key]
     return holder
 
 
-def _holds(holder: Any, key: str | int) -> bool:
+def _has_child(holder: Any, key: str | int) -> bool:
     if type(holder) is dict:
         return key in holder
     return type(holder) is list and type(key) is int and key < len(holder)
 
 
-def _put(document: Json, places: list[tuple[Location, bool]], value: Any, merges: bool = False) -> bool:
+def _write_to_targets(document: Json, places: list[tuple[Location, bool]], value: Any, merges: bool = False) -> bool:
     """Put a copy of the value at all places. A place that an earlier one took away is passed over.
 
     Whether anything was put.
     """
     done = False
     for number, (place, is_new) in enumerate(places):
-        own = copied(value) if number < len(places) - 1 else value
+        own = deep_copy(value) if number < len(places) - 1 else value
         if not place:
-            document.root = merged(document.root, own) if merges else own
+            document.root = apply_merge_patch(document.root, own) if merges else own
             done = True
             continue
-        holder, key = _holder(document, place), place[-1]
+        holder, key = _find_container(document, place), place[-1]
         if is_new:
             if type(holder) is dict and key not in holder:
                 holder[key] = own
                 done = True
-        elif _holds(holder, key):
-            holder[key] = merged(holder[key], own) if merges else own
+        elif _has_child(holder, key):
+            holder[key] = apply_merge_patch(holder[key], own) if merges else own
             done = True
     return done
 
@@ -142,13 +142,13 @@ def _put(document: Json, places: list[tuple[Location, bool]], value: Any, merges
     complexity="O(M+N) for an old value of size M and a new one of size N.",
 )
 def json_set(ctx: Context, args: Args) -> Reply:
-    key, path = args[1], path_of(args[2])
-    condition, floats = _set_options(args)
-    document = to_write(ctx, key)
-    value = value_of(args[3])
+    key, path = args[1], parse_path_argument(args[2])
+    condition, floats = _parse_set_options(args)
+    document = lookup_for_write(ctx, key)
+    value = parse_json_argument(args[3])
     if floats:
         try:
-            value = narrowed(value, floats)
+            value = narrow_floats(value, floats)
         except OverflowError:
             raise CommandError(f"ERR value out of range for {floats.decode()}") from None
     if document is None:
@@ -162,16 +162,16 @@ def json_set(ctx: Context, args: Args) -> Reply:
             return None
         document.root = value
     else:
-        nothing_there = condition == b"XX" and not matches_of(document, path)
-        places = [] if nothing_there else _places(document, path, replaces=condition != b"NX")
-        _check(places, value, args[3])
-        if not _put(document, places, value):
+        nothing_there = condition == b"XX" and not find_matches(document, path)
+        places = [] if nothing_there else _find_write_targets(document, path, replaces=condition != b"NX")
+        _check_value_fits(places, value, args[3])
+        if not _write_to_targets(document, places, value):
             return None
     ctx.modified("json.set", key)
     return OK
 
 
-def _set_options(args: Args) -> tuple[bytes, bytes]:
+def _parse_set_options(args: Args) -> tuple[bytes, bytes]:
     """NX, XX or "", and the type of FPHA, "" without it."""
     condition = floats = b""
     rest = iter(args[4:])
@@ -180,7 +180,7 @@ def _set_options(args: Args) -> tuple[bytes, bytes]:
         if word in (b"NX", b"XX") and not condition:
             condition = word
         elif word == b"FORMAT":
-            if next(rest, b"") not in _FORMATS_IN:
+            if next(rest, b"") not in _INPUT_FORMATS:
                 raise CommandError("ERR wrong format")
         elif word != b"FPHA" or (floats := next(rest, b"").upper()) not in TYPES:
             raise CommandError(SYNTAX)
@@ -199,25 +199,25 @@ def _set_options(args: Args) -> tuple[bytes, bytes]:
 )
 def json_mset(ctx: Context, args: Args) -> Reply:
     if (len(args) - 1) % 3:
-        raise wrong_arity("json.mset")
+        raise arity_error("json.mset")
     tasks: list[tuple[bytes, list[tuple[Location, bool]] | None, Any]] = []
     for at in range(1, len(args), 3):
-        document, path = to_write(ctx, args[at]), path_of(args[at + 1])
+        document, path = lookup_for_write(ctx, args[at]), parse_path_argument(args[at + 1])
         places = None
         if not path.is_root:
             if document is None:
                 raise CommandError(NEW_NOT_AT_ROOT)
-            places = _places(document, path)
-        value = value_of(args[at + 2])
-        _check(places or [], value, args[at + 2])
+            places = _find_write_targets(document, path)
+        value = parse_json_argument(args[at + 2])
+        _check_value_fits(places or [], value, args[at + 2])
         tasks.append((args[at], places, value))
     for key, places, value in tasks:
-        document = to_write(ctx, key)
+        document = lookup_for_write(ctx, key)
         if document is None:
             ctx.set(key, Json(value))
         elif places is None:
             document.root = value
-        elif not _put(document, places, value):
+        elif not _write_to_targets(document, places, value):
             continue
         ctx.modified("json.mset", key)
     return OK
@@ -234,25 +234,25 @@ def json_mset(ctx: Context, args: Args) -> Reply:
     complexity="O(M+N) for an old value of size M and a new one of size N, if the path matches once.",
 )
 def json_merge(ctx: Context, args: Args) -> Reply:
-    key, path = args[1], path_of(args[2])
-    if len(args) > 4 and (len(args) != 6 or args[4].upper() != b"FORMAT" or args[5] not in _FORMATS_IN):
+    key, path = args[1], parse_path_argument(args[2])
+    if len(args) > 4 and (len(args) != 6 or args[4].upper() != b"FORMAT" or args[5] not in _INPUT_FORMATS):
         raise CommandError(SYNTAX)
-    document = to_write(ctx, key)
-    value = value_of(args[3])
+    document = lookup_for_write(ctx, key)
+    value = parse_json_argument(args[3])
     if document is None:
         if not path.is_root:
             raise CommandError(NEW_NOT_AT_ROOT)
         ctx.set(key, Json(value))
     else:
-        places = _ROOT_PLACE if path.is_root else _places(document, path)
-        _check(places, value, args[3])
-        if not _put(document, places, value, merges=True):
+        places = _ROOT_TARGET if path.is_root else _find_write_targets(document, path)
+        _check_value_fits(places, value, args[3])
+        if not _write_to_targets(document, places, value, merges=True):
             return None
     ctx.modified("json.merge", key)
     return OK
 
 
-_DELETION: dict[str, Any] = {
+_DELETE_METADATA: dict[str, Any] = {
     "arity": -2,
     "flags": Flag.WRITE,
     "keys": (KeySpec("RW delete"),),
@@ -263,24 +263,24 @@ _DELETION: dict[str, Any] = {
 }
 
 
-@group.command("JSON.DEL key [path]", **_DELETION)
-@group.command("JSON.FORGET key [path]", **_DELETION)
+@group.command("JSON.DEL key [path]", **_DELETE_METADATA)
+@group.command("JSON.FORGET key [path]", **_DELETE_METADATA)
 def json_del(ctx: Context, args: Args) -> Reply:
-    key, path = args[1], path_at(args, 2)
-    document = to_write(ctx, key)
+    key, path = args[1], parse_optional_path(args, 2)
+    document = lookup_for_write(ctx, key)
     if document is None:
         return 0
     if path.is_root:
         ctx.discard(key)
         ctx.modified("json.del", key)
         return 1
-    deleted = _delete(matches_of(document, path))
+    deleted = _delete_matches(find_matches(document, path))
     if deleted:
         ctx.modified("json.del", key)
     return deleted
 
 
-def _delete(matches: list[Match]) -> int:
+def _delete_matches(matches: list[JsonMatch]) -> int:
     """Take the values out of what they are in. How many there were: those inside of others are not counted."""
     places = {(id(match.parent.value), match.key): match for match in matches if match.parent is not None}
     leaving: dict[int, tuple[Any, set[str | int]]] = {}
@@ -293,7 +293,7 @@ def _delete(matches: list[Match]) -> int:
             leaving.setdefault(holder, (match.parent.value, set()))[1].add(key)  # type: ignore[union-attr]
             deleted += 1
     for value, keys in leaving.values():
-        if type(value) is list and len(keys) > _FEW:
+        if type(value) is list and len(keys) > _DELETE_IN_PLACE_MAX:
             value[:] = [part for at, part in enumerate(value) if at not in keys]
         else:
             for key in sorted(keys, reverse=True) if type(value) is list else keys:
@@ -312,14 +312,14 @@ def _delete(matches: list[Match]) -> int:
     complexity="O(N) for one value of size N; O(N) for a document of size N if the path matches several.",
 )
 def json_clear(ctx: Context, args: Args) -> Reply:
-    document = existing(to_write(ctx, args[1]))
+    document = require_document(lookup_for_write(ctx, args[1]))
     cleared = 0
-    for match in matches_of(document, path_at(args, 2)):
+    for match in find_matches(document, parse_optional_path(args, 2)):
         value, place = match.value, match.location()
         if not value or type(value) in (bool, str):
             continue
-        holder: Any = _holder(document, place) if place else None
-        if place and not _holds(holder, place[-1]):
+        holder: Any = _find_container(document, place) if place else None
+        if place and not _has_child(holder, place[-1]):
             continue  # what it was in has been cleared
         if type(value) in (dict, list):
             value.clear()
@@ -336,34 +336,34 @@ def json_clear(ctx: Context, args: Args) -> Reply:
 # Reading --------------------------------------------------------------------------------------------------------------
 
 
-class _Form:
+class _OutputFormat:
     """How JSON.GET answers: the strings between values, and the format asked for in RESP3."""
 
     def __init__(self) -> None:
         self.format = b"STRING"
-        self.between = {b"INDENT": b"", b"NEWLINE": b"", b"SPACE": b""}
+        self.separators = {b"INDENT": b"", b"NEWLINE": b"", b"SPACE": b""}
 
-    def text(self, value: Any) -> bytes:
-        indent, newline, space = self.between.values()
+    def serialize(self, value: Any) -> bytes:
+        indent, newline, space = self.separators.values()
         if not (indent or newline or space):
-            return to_text(value)
-        check_size(count_of(value), len(newline) + len(space) + len(indent) * depth_of(value))
-        return to_spaced_text(value, indent, newline, space)
+            return serialize(value)
+        check_size(count_values(value), len(newline) + len(space) + len(indent) * measure_depth(value))
+        return serialize_pretty(value, indent, newline, space)
 
-    def native(self, value: Any) -> Reply:
+    def to_resp3(self, value: Any) -> Reply:
         """A value in RESP3; unless all is to be expanded, strings, arrays and objects stay JSON."""
         kind = type(value)
         if value is None or kind is bool:
             return value
         if kind is int or kind is float:
-            return resp_number(value)
+            return number_reply(value)
         if self.format != b"EXPAND":
-            return self.text(value)
+            return self.serialize(value)
         if kind is str:
             return value.encode()
         if kind is list:
-            return [self.native(part) for part in value]
-        return {name.encode(): self.native(part) for name, part in value.items()}
+            return [self.to_resp3(part) for part in value]
+        return {name.encode(): self.to_resp3(part) for name, part in value.items()}
 
 
 @group.command(
@@ -377,54 +377,54 @@ class _Form:
     complexity="O(N) for a document of size N.",
 )
 def json_get(ctx: Context, args: Args) -> Reply:
-    form, paths = _get_options(ctx, args)
-    document = to_read(ctx, args[1])
+    form, paths = _parse_get_options(ctx, args)
+    document = lookup_for_read(ctx, args[1])
     if document is None:
         return None
     if form.format != b"STRING":
-        return [[form.native(value) for value in _lenient(document, path) or ()] for path in paths]
+        return [[form.to_resp3(value) for value in _find_values_or_none(document, path) or ()] for path in paths]
     legacy = all(path.legacy for path in paths)
     if len(paths) == 1:
-        return form.text(first_of(document, paths[0]) if legacy else values_of(document, paths[0]))
-    found = {path: _lenient(document, path) for path in paths}
+        return form.serialize(find_first_value(document, paths[0]) if legacy else find_values(document, paths[0]))
+    found = {path: _find_values_or_none(document, path) for path in paths}
     if not legacy:
-        return form.text({path.original: values for path, values in found.items() if values is not None})
+        return form.serialize({path.original: values for path, values in found.items() if values is not None})
     missing = next((path for path, values in found.items() if values == []), None)
     if missing is not None:
-        raise no_path(Path(missing.original, missing.original, legacy=True))
-    return form.text({path.original: values[0] for path, values in found.items() if values})
+        raise missing_path_error(JsonPath(missing.original, missing.original, legacy=True))
+    return form.serialize({path.original: values[0] for path, values in found.items() if values})
 
 
-def _lenient(document: Json, path: Path) -> list[Any] | None:
+def _find_values_or_none(document: Json, path: JsonPath) -> list[Any] | None:
     """What a path finds that is one of several: None, not an error, when it is no path."""
     try:
-        return path.query().values(document.root)
+        return path.compile().find_values(document.root)
     except MissingLibrary as error:
-        raise failed(error) from None
+        raise to_command_error(error) from None
     except PathError:
         return None
 
 
-def _get_options(ctx: Context, args: Args) -> tuple[_Form, list[Path]]:
-    form = _Form()
-    paths: list[Path] = []
+def _parse_get_options(ctx: Context, args: Args) -> tuple[_OutputFormat, list[JsonPath]]:
+    form = _OutputFormat()
+    paths: list[JsonPath] = []
     rest = iter(args[2:])
     for word in rest:
         upper = word.upper() if len(word) <= 8 else b""
-        if upper in form.between or upper == b"FORMAT":
+        if upper in form.separators or upper == b"FORMAT":
             value = next(rest, None)
             if value is None:
-                raise wrong_arity("json.get")
+                raise arity_error("json.get")
             if upper == b"FORMAT":
-                form.format = reply_format(ctx, value, (b"STRING", b"JSON", b"EXPAND1", b"EXPAND"))
+                form.format = parse_reply_format(ctx, value, (b"STRING", b"JSON", b"EXPAND1", b"EXPAND"))
             else:
-                form.between[upper] = value
+                form.separators[upper] = value
         elif upper != b"NOESCAPE":
-            paths.append(path_of(word))
+            paths.append(parse_path_argument(word))
     return form, paths or [ROOT]
 
 
-def reply_format(ctx: Context, word: bytes, known: Iterable[bytes]) -> bytes:
+def parse_reply_format(ctx: Context, word: bytes, known: Iterable[bytes]) -> bytes:
     """The format that a client of RESP3 asks for. CommandError when there is none of that name, and in RESP2."""
     if ctx.client.resp < 3:
         raise CommandError(_NO_FORMAT_IN_RESP2)
@@ -433,11 +433,11 @@ def reply_format(ctx: Context, word: bytes, known: Iterable[bytes]) -> bytes:
     return word
 
 
-def native(value: Any, format: bytes) -> Reply:
+def convert_to_resp3(value: Any, format: bytes) -> Reply:
     """A value as a RESP3 client gets it in EXPAND or EXPAND1."""
-    form = _Form()
+    form = _OutputFormat()
     form.format = format
-    return form.native(value)
+    return form.to_resp3(value)
 
 
 @group.command(
@@ -455,15 +455,15 @@ def native(value: Any, format: bytes) -> Reply:
     hints=("request_policy:multi_shard",),
 )
 def json_mget(ctx: Context, args: Args) -> Reply:
-    path = path_of(args[-1])
+    path = parse_path_argument(args[-1])
     replies: list[bytes | None] = []
     for key in args[1:-1]:
         document = ctx.read(key)
-        values = _lenient(document, path) if type(document) is Json else None
+        values = _find_values_or_none(document, path) if type(document) is Json else None
         if values is None or (path.legacy and not values):
             replies.append(None)
         else:
-            replies.append(to_text(values[0] if path.legacy else values))
+            replies.append(serialize(values[0] if path.legacy else values))
     return replies
 
 
@@ -478,13 +478,13 @@ def json_mget(ctx: Context, args: Args) -> Reply:
     complexity="O(N) for one value of size N; O(N) for a document of size N if the path matches several.",
 )
 def json_resp(ctx: Context, args: Args) -> Reply:
-    document, path = to_read(ctx, args[1]), path_at(args, 2)
+    document, path = lookup_for_read(ctx, args[1]), parse_optional_path(args, 2)
     if document is None:
         return None
-    return _in_resp(first_of(document, path)) if path.legacy else [_in_resp(one) for one in values_of(document, path)]
+    return _convert_to_resp(find_first_value(document, path)) if path.legacy else [_convert_to_resp(one) for one in find_values(document, path)]
 
 
-def _in_resp(value: Any) -> Reply:
+def _convert_to_resp(value: Any) -> Reply:
     kind = type(value)
     if value is None:
         return None
@@ -493,7 +493,7 @@ def _in_resp(value: Any) -> Reply:
     if kind is str:
         return value.encode()
     if kind is list:
-        return ["[", *map(_in_resp, value)]
+        return ["[", *map(_convert_to_resp, value)]
     if kind is dict:
-        return ["{", *chain.from_iterable((name.encode(), _in_resp(part)) for name, part in value.items())]
-    return resp_number(value)
+        return ["{", *chain.from_iterable((name.encode(), _convert_to_resp(part)) for name, part in value.items())]
+    return number_reply(value)

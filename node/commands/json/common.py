@@ -18,8 +18,8 @@ from hashslot.node.engine.registry import KeySpec
 from hashslot.node.engine.resp import Reply
 from hashslot.node.text.numbers import LLONG_MAX, LLONG_MIN, parse_int
 from hashslot.node.types import json_path
-from hashslot.node.types.json import DOCUMENT_DEPTH_MAX, TOO_DEEP, Json, JsonError, depth_of, parse, type_name
-from hashslot.node.types.json_path import Match, Path, PathError, Query
+from hashslot.node.types.json import DOCUMENT_DEPTH_MAX, TOO_DEEP, Json, JsonError, get_type_name, measure_depth, parse
+from hashslot.node.types.json_path import CompiledPath, JsonMatch, JsonPath, PathError
 
 ACL = ("json",)
 KEY_CHANGED = (KeySpec("RW access update"),)
@@ -31,98 +31,98 @@ NEW_NOT_AT_ROOT = "ERR new objects must be created at the root"
 SIZE_MAX = 512 << 20
 """How many bytes of JSON one request may put into places, or have made of spaces: a path multiplies both."""
 
-Step = Callable[[Match], Reply]
+MatchUpdater = Callable[[JsonMatch], Reply]
 
 
-def _document(value: object) -> Json | None:
+def _check_document_type(value: object) -> Json | None:
     if value is None or type(value) is Json:
         return value
     raise CommandError(NOT_JSON)
 
 
-def to_read(ctx: Context, key: bytes) -> Json | None:
+def lookup_for_read(ctx: Context, key: bytes) -> Json | None:
     """The document at `key`; None when there is none. CommandError for a value of another type."""
-    return _document(ctx.read(key))
+    return _check_document_type(ctx.read(key))
 
 
-def to_write(ctx: Context, key: bytes) -> Json | None:
+def lookup_for_write(ctx: Context, key: bytes) -> Json | None:
     """Likewise, about to be changed in place."""
-    return _document(ctx.write(key))
+    return _check_document_type(ctx.write(key))
 
 
-def existing(document: Json | None) -> Json:
+def require_document(document: Json | None) -> Json:
     """The document, or CommandError for none."""
     if document is None:
         raise CommandError(NO_DOCUMENT)
     return document
 
 
-def value_of(text: bytes) -> Any:
+def parse_json_argument(text: bytes) -> Any:
     """An argument that is JSON. CommandError when it is not."""
     try:
         return parse(text)
     except JsonError as error:
-        raise failed(error) from None
+        raise to_command_error(error) from None
 
 
-def failed(error: JsonError | PathError) -> CommandError:
+def to_command_error(error: JsonError | PathError) -> CommandError:
     """What a client is told of it."""
     return CommandError(f"ERR {error.text}")
 
 
-def path_of(argument: bytes) -> Path:
+def parse_path_argument(argument: bytes) -> JsonPath:
     """An argument that is a path. CommandError when it is not UTF-8."""
     try:
-        return json_path.path_of(argument)
+        return json_path.parse_path_argument(argument)
     except PathError as error:
-        raise failed(error) from None
+        raise to_command_error(error) from None
 
 
-def path_at(args: list[bytes], position: int) -> Path:
+def parse_optional_path(args: list[bytes], position: int) -> JsonPath:
     """The path at this position, or the root where the request has none."""
-    return path_of(args[position]) if len(args) > position else json_path.ROOT
+    return parse_path_argument(args[position]) if len(args) > position else json_path.ROOT
 
 
-def query_of(path: Path) -> Query:
+def compile_path(path: JsonPath) -> CompiledPath:
     """The path compiled. CommandError when it is none."""
     try:
-        return path.query()
+        return path.compile()
     except PathError as error:
-        raise failed(error) from None
+        raise to_command_error(error) from None
 
 
-def matches_of(document: Json, path: Path) -> list[Match]:
+def find_matches(document: Json, path: JsonPath) -> list[JsonMatch]:
     """All values that the path finds. CommandError when it is no path, or visits too many values."""
     try:
-        return path.query().matches(document.root)
+        return path.compile().find_matches(document.root)
     except PathError as error:
-        raise failed(error) from None
+        raise to_command_error(error) from None
 
 
-def values_of(document: Json, path: Path) -> list[Any]:
+def find_values(document: Json, path: JsonPath) -> list[Any]:
     """Likewise, without their places."""
-    return [match.value for match in matches_of(document, path)]
+    return [match.value for match in find_matches(document, path)]
 
 
-def first_of(document: Json, path: Path) -> Any:
+def find_first_value(document: Json, path: JsonPath) -> Any:
     """The first value that the path finds. CommandError when it finds none."""
-    found = matches_of(document, path)
+    found = find_matches(document, path)
     if not found:
-        raise no_path(path)
+        raise missing_path_error(path)
     return found[0].value
 
 
-def no_path(path: Path, otherwise: str = "") -> CommandError:
+def missing_path_error(path: JsonPath, otherwise: str = "") -> CommandError:
     """The path finds nothing; `otherwise`: or nothing of the right type."""
     return CommandError(f"ERR Path '{path.text}' does not exist{otherwise and ' or ' + otherwise}")
 
 
-def wrong_type(expected: str, found: Any) -> CommandError:
+def wrong_type_error(expected: str, found: Any) -> CommandError:
     """The value found is of another type."""
-    return CommandError(f"WRONGTYPE wrong type of path value - expected {expected} but found {type_name(found)}")
+    return CommandError(f"WRONGTYPE wrong type of path value - expected {expected} but found {get_type_name(found)}")
 
 
-def index_of(argument: bytes) -> int:
+def parse_index_argument(argument: bytes) -> int:
     """An integer argument. CommandError when it is none."""
     number = parse_int(argument)
     if number is None:
@@ -130,9 +130,9 @@ def index_of(argument: bytes) -> int:
     return number
 
 
-def check_depth(matches: list[Match], values: list[Any], below: int = 0) -> None:
+def check_depth(matches: list[JsonMatch], values: list[Any], below: int = 0) -> None:
     """CommandError when putting one of `values` at a match, or `below` levels under it, nests too deep."""
-    depth = below + max(map(depth_of, values)) + max((len(match.location()) for match in matches), default=0)
+    depth = below + max(map(measure_depth, values)) + max((len(match.location()) for match in matches), default=0)
     if depth > DOCUMENT_DEPTH_MAX:
         raise CommandError(f"ERR {TOO_DEEP}")
 
@@ -143,7 +143,7 @@ def check_size(count: int, size: int) -> None:
         raise CommandError(STRING_TOO_LONG)
 
 
-def resp_number(value: int | float) -> int | float:
+def number_reply(value: int | float) -> int | float:
     """A number as a reply: an integer beyond 64 bits with a sign has no other form than a float."""
     return value if type(value) is float or LLONG_MIN <= value <= LLONG_MAX else float(value)
 
@@ -151,21 +151,21 @@ def resp_number(value: int | float) -> int | float:
 # Both ways to answer --------------------------------------------------------------------------------------------------
 
 
-def selected(document: Json, path: Path, kinds: tuple[type, ...], otherwise: str) -> list[Match | None]:
+def select_matches(document: Json, path: JsonPath, kinds: tuple[type, ...], otherwise: str) -> list[JsonMatch | None]:
     """What to work on: for `$` an entry for each match, None for one of another type; else matches of the type alone.
 
     CommandError when the path is an older one and there are none; `otherwise` is what the error says of the type.
     """
-    found = matches_of(document, path)
+    found = find_matches(document, path)
     if not path.legacy:
         return [match if type(match.value) in kinds else None for match in found]
-    fitting: list[Match | None] = [match for match in found if type(match.value) in kinds]
+    fitting: list[JsonMatch | None] = [match for match in found if type(match.value) in kinds]
     if not fitting:
-        raise no_path(path, otherwise)
+        raise missing_path_error(path, otherwise)
     return fitting
 
 
-def changed(ctx: Context, key: bytes, event: str, path: Path, targets: list[Match | None], change: Step) -> Reply:
+def update_matches(ctx: Context, key: bytes, event: str, path: JsonPath, targets: list[JsonMatch | None], change: MatchUpdater) -> Reply:
     """Change all targets and answer for them; told as `event` when there was any."""
     replies = [None if match is None else change(match) for match in targets]
     if any(match is not None for match in targets):
@@ -173,12 +173,12 @@ def changed(ctx: Context, key: bytes, event: str, path: Path, targets: list[Matc
     return replies[-1] if path.legacy else replies
 
 
-def present(document: Json, match: Match) -> Any:
+def get_current_value(document: Json, match: JsonMatch) -> Any:
     """The value at the place of a match now. The values above it must not have been replaced since."""
     return document.root if match.parent is None else match.parent.value[match.key]
 
 
-def store(document: Json, match: Match, value: Any) -> None:
+def replace_value(document: Json, match: JsonMatch, value: Any) -> None:
     """Replace the value at the place of a match. The values above it must not have been replaced since."""
     if match.parent is None:
         document.root = value

@@ -7,35 +7,35 @@ from typing import Any
 from hashslot.node.commands.json.common import (
     ACL,
     KEY_CHANGED,
-    changed,
-    existing,
-    failed,
-    first_of,
-    matches_of,
-    no_path,
-    path_at,
-    path_of,
-    present,
-    resp_number,
-    selected,
-    store,
-    to_read,
-    to_write,
-    value_of,
-    values_of,
-    wrong_type,
+    find_first_value,
+    find_matches,
+    find_values,
+    get_current_value,
+    lookup_for_read,
+    lookup_for_write,
+    missing_path_error,
+    number_reply,
+    parse_json_argument,
+    parse_optional_path,
+    parse_path_argument,
+    replace_value,
+    require_document,
+    select_matches,
+    to_command_error,
+    update_matches,
+    wrong_type_error,
 )
 from hashslot.node.engine.context import Context
-from hashslot.node.engine.errors import CommandError, wrong_arity
-from hashslot.node.engine.registry import KEY_READ, Args, Flag, Group, KeySpec
+from hashslot.node.engine.errors import CommandError, arity_error
+from hashslot.node.engine.registry import KEY_READ, Args, CommandGroup, Flag, KeySpec
 from hashslot.node.engine.resp import Reply
-from hashslot.node.types.json import Json, JsonError, calculated, is_number, memory_of, to_text, type_name
-from hashslot.node.types.json_path import Match, Path
+from hashslot.node.types.json import Json, JsonError, add_or_multiply, estimate_memory, get_type_name, is_number, serialize
+from hashslot.node.types.json_path import JsonMatch, JsonPath
 
-group = Group("module")
+group = CommandGroup("module")
 
-_EACH = "O(1) if the path matches once, else O(N) for a document of size N."
-_NUMBERS = (int, float)
+_PATH_COMPLEXITY = "O(1) if the path matches once, else O(N) for a document of size N."
+_NUMBER_TYPES = (int, float)
 
 
 @group.command(
@@ -46,13 +46,13 @@ _NUMBERS = (int, float)
     acl=ACL,
     since="1.0.0",
     summary="Names the types of the values at a path.",
-    complexity=_EACH,
+    complexity=_PATH_COMPLEXITY,
 )
 def json_type(ctx: Context, args: Args) -> Reply:
-    document, path = to_read(ctx, args[1]), path_at(args, 2)
+    document, path = lookup_for_read(ctx, args[1]), parse_optional_path(args, 2)
     reply: Reply = None
     if document is not None:
-        names = [type_name(value).encode() for value in values_of(document, path)]
+        names = [get_type_name(value).encode() for value in find_values(document, path)]
         reply = names if not path.legacy else names[0] if names else None
     return [reply] if ctx.client.resp == 3 else reply
 
@@ -60,43 +60,43 @@ def json_type(ctx: Context, args: Args) -> Reply:
 # Numbers --------------------------------------------------------------------------------------------------------------
 
 
-def _calculate(ctx: Context, args: Args, event: str, multiplies: bool) -> Reply:
+def _execute_arithmetic(ctx: Context, args: Args, event: str, multiplies: bool) -> Reply:
     """JSON.NUMINCRBY and JSON.NUMMULTBY: all numbers that the path finds, or none when one has no result."""
-    key, path = args[1], path_of(args[2])
-    document = existing(to_write(ctx, key))
+    key, path = args[1], parse_path_argument(args[2])
+    document = require_document(lookup_for_write(ctx, key))
     in_resp3 = ctx.client.resp == 3
     if path.legacy and not in_resp3:
-        targets = selected(document, path, _NUMBERS, "does not contains a number")
+        targets = select_matches(document, path, _NUMBER_TYPES, "does not contains a number")
     else:
-        every = Path(path.original, path.text, legacy=False) if path.legacy else path
-        targets = selected(document, every, _NUMBERS, "")
+        every = JsonPath(path.original, path.text, legacy=False) if path.legacy else path
+        targets = select_matches(document, every, _NUMBER_TYPES, "")
     numbers = [match for match in targets if match is not None]
-    results = iter(_calculated(document, numbers, args[3], multiplies))
+    results = iter(_update_numbers(document, numbers, args[3], multiplies))
     if numbers:
         ctx.modified(event, key)
     replies = [None if match is None else next(results) for match in targets]
     if in_resp3:
-        return [None if number is None else resp_number(number) for number in replies]
-    return to_text(replies[-1] if path.legacy else replies)
+        return [None if number is None else number_reply(number) for number in replies]
+    return serialize(replies[-1] if path.legacy else replies)
 
 
-def _calculated(document: Json, numbers: list[Match], text: bytes, multiplies: bool) -> list[int | float]:
+def _update_numbers(document: Json, numbers: list[JsonMatch], text: bytes, multiplies: bool) -> list[int | float]:
     """Replace numbers by their sums or products, and return these. On an error all are as they were."""
     if not numbers:
         return []
-    operand = value_of(text)
+    operand = parse_json_argument(text)
     if not is_number(operand):
         raise CommandError("ERR bad input number")
     results = []
     try:
         for match in numbers:
-            result = calculated(present(document, match), operand, multiplies)
-            store(document, match, result)
+            result = add_or_multiply(get_current_value(document, match), operand, multiplies)
+            replace_value(document, match, result)
             results.append(result)
     except JsonError as error:
         for match in numbers:
-            store(document, match, match.value)
-        raise failed(error) from None
+            replace_value(document, match, match.value)
+        raise to_command_error(error) from None
     return results
 
 
@@ -108,10 +108,10 @@ def _calculated(document: Json, numbers: list[Match], text: bytes, multiplies: b
     acl=ACL,
     since="1.0.0",
     summary="Adds to the numbers at a path.",
-    complexity=_EACH,
+    complexity=_PATH_COMPLEXITY,
 )
 def json_numincrby(ctx: Context, args: Args) -> Reply:
-    return _calculate(ctx, args, "json.numincrby", multiplies=False)
+    return _execute_arithmetic(ctx, args, "json.numincrby", multiplies=False)
 
 
 @group.command(
@@ -122,10 +122,10 @@ def json_numincrby(ctx: Context, args: Args) -> Reply:
     acl=ACL,
     since="1.0.0",
     summary="Multiplies the numbers at a path.",
-    complexity=_EACH,
+    complexity=_PATH_COMPLEXITY,
 )
 def json_nummultby(ctx: Context, args: Args) -> Reply:
-    return _calculate(ctx, args, "json.nummultby", multiplies=True)
+    return _execute_arithmetic(ctx, args, "json.nummultby", multiplies=True)
 
 
 # Booleans -------------------------------------------------------------------------------------------------------------
@@ -139,18 +139,18 @@ def json_nummultby(ctx: Context, args: Args) -> Reply:
     acl=ACL,
     since="2.0.0",
     summary="Turns true into false and false into true.",
-    complexity=_EACH,
+    complexity=_PATH_COMPLEXITY,
 )
 def json_toggle(ctx: Context, args: Args) -> Reply:
-    path = path_of(args[2])
-    document = existing(to_write(ctx, args[1]))
+    path = parse_path_argument(args[2])
+    document = require_document(lookup_for_write(ctx, args[1]))
 
-    def toggle(match: Match) -> Reply:
-        value = not present(document, match)
-        store(document, match, value)
-        return to_text(value) if path.legacy else int(value)
+    def toggle(match: JsonMatch) -> Reply:
+        value = not get_current_value(document, match)
+        replace_value(document, match, value)
+        return serialize(value) if path.legacy else int(value)
 
-    return changed(ctx, args[1], "json.toggle", path, selected(document, path, (bool,), "not a bool"), toggle)
+    return update_matches(ctx, args[1], "json.toggle", path, select_matches(document, path, (bool,), "not a bool"), toggle)
 
 
 # Strings --------------------------------------------------------------------------------------------------------------
@@ -164,23 +164,23 @@ def json_toggle(ctx: Context, args: Args) -> Reply:
     acl=ACL,
     since="1.0.0",
     summary="Adds text to the end of the strings at a path.",
-    complexity=_EACH,
+    complexity=_PATH_COMPLEXITY,
 )
 def json_strappend(ctx: Context, args: Args) -> Reply:
-    path, text = path_at(args[:-1], 2), args[3] if len(args) > 3 else args[2]
-    document = existing(to_write(ctx, args[1]))
-    targets = selected(document, path, (str,), "not a string")
-    addition = value_of(text) if any(targets) else ""
+    path, text = parse_optional_path(args[:-1], 2), args[3] if len(args) > 3 else args[2]
+    document = require_document(lookup_for_write(ctx, args[1]))
+    targets = select_matches(document, path, (str,), "not a string")
+    addition = parse_json_argument(text) if any(targets) else ""
     if type(addition) is not str:
         shown = text.decode("utf-8", "surrogateescape")
         raise CommandError(f"WRONGTYPE wrong type of path value - expected string but found {shown}")
 
-    def append(match: Match) -> int:
-        value = present(document, match) + addition
-        store(document, match, value)
+    def append(match: JsonMatch) -> int:
+        value = get_current_value(document, match) + addition
+        replace_value(document, match, value)
         return len(value.encode())
 
-    return changed(ctx, args[1], "json.strappend", path, targets, append)
+    return update_matches(ctx, args[1], "json.strappend", path, targets, append)
 
 
 @group.command(
@@ -191,21 +191,21 @@ def json_strappend(ctx: Context, args: Args) -> Reply:
     acl=ACL,
     since="1.0.0",
     summary="Counts the bytes of the strings at a path, in UTF-8.",
-    complexity=_EACH,
+    complexity=_PATH_COMPLEXITY,
 )
 def json_strlen(ctx: Context, args: Args) -> Reply:
-    document, path = to_read(ctx, args[1]), path_at(args, 2)
+    document, path = lookup_for_read(ctx, args[1]), parse_optional_path(args, 2)
     if not path.legacy:
-        return [_length(value) if type(value) is str else None for value in values_of(existing(document), path)]
+        return [_count_utf8_bytes(value) if type(value) is str else None for value in find_values(require_document(document), path)]
     if document is None:
         return None
-    value = first_of(document, path)
+    value = find_first_value(document, path)
     if type(value) is not str:
-        raise wrong_type("string", value)
-    return _length(value)
+        raise wrong_type_error("string", value)
+    return _count_utf8_bytes(value)
 
 
-def _length(text: str) -> int:
+def _count_utf8_bytes(text: str) -> int:
     """In bytes of UTF-8, as RedisJSON counts."""
     return len(text) if text.isascii() else len(text.encode())
 
@@ -221,21 +221,21 @@ def _length(text: str) -> int:
     acl=ACL,
     since="1.0.0",
     summary="Lists the names of the members that objects have.",
-    complexity=_EACH,
+    complexity=_PATH_COMPLEXITY,
 )
 def json_objkeys(ctx: Context, args: Args) -> Reply:
-    document, path = to_read(ctx, args[1]), path_at(args, 2)
+    document, path = lookup_for_read(ctx, args[1]), parse_optional_path(args, 2)
     if not path.legacy:
-        return [_names(value) if type(value) is dict else None for value in values_of(existing(document), path)]
-    matches = matches_of(document, path) if document is not None else []
+        return [_encode_member_names(value) if type(value) is dict else None for value in find_values(require_document(document), path)]
+    matches = find_matches(document, path) if document is not None else []
     if not matches:
         return None
     if type(matches[0].value) is not dict:
-        raise no_path(path, "not an object")
-    return _names(matches[0].value)
+        raise missing_path_error(path, "not an object")
+    return _encode_member_names(matches[0].value)
 
 
-def _names(value: dict[str, Any]) -> list[bytes]:
+def _encode_member_names(value: dict[str, Any]) -> list[bytes]:
     return [name.encode() for name in value]
 
 
@@ -247,26 +247,26 @@ def _names(value: dict[str, Any]) -> list[bytes]:
     acl=ACL,
     since="1.0.0",
     summary="Counts the members of objects.",
-    complexity=_EACH,
+    complexity=_PATH_COMPLEXITY,
 )
 def json_objlen(ctx: Context, args: Args) -> Reply:
-    document, path = to_read(ctx, args[1]), path_at(args, 2)
+    document, path = lookup_for_read(ctx, args[1]), parse_optional_path(args, 2)
     if not path.legacy:
         if document is None:
-            raise no_path(path, "not an object")
-        return [len(value) if type(value) is dict else None for value in values_of(document, path)]
-    matches = matches_of(document, path) if document is not None else []
+            raise missing_path_error(path, "not an object")
+        return [len(value) if type(value) is dict else None for value in find_values(document, path)]
+    matches = find_matches(document, path) if document is not None else []
     if not matches:
         return None
     if type(matches[0].value) is not dict:
-        raise wrong_type("object", matches[0].value)
+        raise wrong_type_error("object", matches[0].value)
     return len(matches[0].value)
 
 
 # Debugging ------------------------------------------------------------------------------------------------------------
 
 
-def _debugged_key(args: Args) -> list[int]:
+def _find_debug_keys(args: Args) -> list[int]:
     return [2] if len(args) > 2 and args[1].upper() == b"MEMORY" else []
 
 
@@ -275,7 +275,7 @@ def _debugged_key(args: Args) -> list[int]:
     arity=-2,
     flags=Flag.READONLY,
     keys=(KeySpec("RO", begin=2),),
-    find_keys=_debugged_key,
+    find_keys=_find_debug_keys,
     acl=ACL,
     since="1.0.0",
     summary="Estimates the memory that the values at a path take.",
@@ -288,10 +288,10 @@ def json_debug(ctx: Context, args: Args) -> Reply:
     if word != b"MEMORY":
         raise CommandError("ERR unknown subcommand - try `JSON.DEBUG HELP`")
     if len(args) < 3:
-        raise wrong_arity("json.debug")
-    document, path = to_read(ctx, args[2]), path_at(args, 3)
+        raise arity_error("json.debug")
+    document, path = lookup_for_read(ctx, args[2]), parse_optional_path(args, 3)
     if document is None:
         return 0 if path.legacy else []
     if path.legacy:
-        return memory_of(first_of(document, path))
-    return [memory_of(value) for value in values_of(document, path)]
+        return estimate_memory(find_first_value(document, path))
+    return [estimate_memory(value) for value in find_values(document, path)]

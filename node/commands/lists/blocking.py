@@ -2,31 +2,37 @@
 
 from __future__ import annotations
 
-from hashslot.node.commands.arguments import timeout_ms
-from hashslot.node.commands.lists.commands import end_of, lmpop_arguments, moved, popped_from, taken_from
+from hashslot.node.commands.arguments import parse_timeout_ms
+from hashslot.node.commands.lists.commands import (
+    move_element,
+    parse_direction,
+    parse_lmpop_arguments,
+    pop_for_lmpop,
+    record_pop,
+)
 from hashslot.node.engine.context import Context
-from hashslot.node.engine.registry import Args, Flag, Group, KeySpec
+from hashslot.node.engine.registry import Args, CommandGroup, Flag, KeySpec
 from hashslot.node.engine.resp import NULL_ARRAY, Reply
 from hashslot.node.types.list import List
 
-group = Group("list")
+group = CommandGroup("list")
 
-_BLOCKS = Flag.WRITE | Flag.BLOCKING
+_BLOCKING_WRITE = Flag.WRITE | Flag.BLOCKING
 _KEYS = (KeySpec("RW access delete", last=-2),)
-_KEYS_MOVED = (KeySpec("RW access delete"), KeySpec("RW insert", begin=2))
+_KEYS_MOVE = (KeySpec("RW access delete"), KeySpec("RW insert", begin=2))
 _KEYS_COUNTED = (KeySpec("RW access delete", begin=2, count_at=0),)
-_DOUBLE = (("6.0.0", "`timeout` can have decimals."),)
+_TIMEOUT_HISTORY = (("6.0.0", "`timeout` can have decimals."),)
 
 
-def _pop_or_wait(ctx: Context, args: Args, head: bool) -> Reply:
+def _pop_or_block(ctx: Context, args: Args, head: bool) -> Reply:
     """BLPOP and BRPOP: an element of the first list that has one, with its key."""
-    wait_ms = timeout_ms(args[-1], ctx.now_ms)
+    wait_ms = parse_timeout_ms(args[-1], ctx.now_ms)
     keys = args[1:-1]
     for key in keys:
         found = ctx.write_as(key, List)
         if found is not None:
             value = found.pop(head, ctx.node.config)
-            taken_from(ctx, key, found, head, 1)
+            record_pop(ctx, key, found, head, 1)
             ctx.propagate(b"LPOP" if head else b"RPOP", key)
             return [key, value]
     return ctx.block(args, keys, List, wait_ms, NULL_ARRAY)
@@ -35,43 +41,43 @@ def _pop_or_wait(ctx: Context, args: Args, head: bool) -> Reply:
 @group.command(
     "BLPOP key [key ...] timeout",
     arity=-3,
-    flags=_BLOCKS,
+    flags=_BLOCKING_WRITE,
     keys=_KEYS,
     since="2.0.0",
     summary="Takes the first element out of the first list that has any, and waits while none has.",
     complexity="O(N) for N keys.",
-    history=_DOUBLE,
+    history=_TIMEOUT_HISTORY,
 )
 def blpop(ctx: Context, args: Args) -> Reply:
-    return _pop_or_wait(ctx, args, True)
+    return _pop_or_block(ctx, args, True)
 
 
 @group.command(
     "BRPOP key [key ...] timeout",
     arity=-3,
-    flags=_BLOCKS,
+    flags=_BLOCKING_WRITE,
     keys=_KEYS,
     since="2.0.0",
     summary="Takes the last element out of the first list that has any, and waits while none has.",
     complexity="O(N) for N keys.",
-    history=_DOUBLE,
+    history=_TIMEOUT_HISTORY,
 )
 def brpop(ctx: Context, args: Args) -> Reply:
-    return _pop_or_wait(ctx, args, False)
+    return _pop_or_block(ctx, args, False)
 
 
 @group.command(
     "BLMOVE source destination <LEFT | RIGHT> <LEFT | RIGHT> timeout",
     arity=6,
-    flags=_BLOCKS | Flag.DENYOOM,
-    keys=_KEYS_MOVED,
+    flags=_BLOCKING_WRITE | Flag.DENYOOM,
+    keys=_KEYS_MOVE,
     since="6.2.0",
     summary="Does what LMOVE does, and waits while there is nothing to move.",
 )
 def blmove(ctx: Context, args: Args) -> Reply:
-    from_head, to_head = end_of(args[3]), end_of(args[4])
-    wait_ms = timeout_ms(args[5], ctx.now_ms)
-    value = moved(ctx, args[1], args[2], from_head, to_head)
+    from_head, to_head = parse_direction(args[3]), parse_direction(args[4])
+    wait_ms = parse_timeout_ms(args[5], ctx.now_ms)
+    value = move_element(ctx, args[1], args[2], from_head, to_head)
     if value is None:
         return ctx.block(args, args[1:2], List, wait_ms, None)
     ctx.propagate(b"LMOVE", *args[1:5])
@@ -81,17 +87,17 @@ def blmove(ctx: Context, args: Args) -> Reply:
 @group.command(
     "BRPOPLPUSH source destination timeout",
     arity=4,
-    flags=_BLOCKS | Flag.DENYOOM,
-    keys=_KEYS_MOVED,
+    flags=_BLOCKING_WRITE | Flag.DENYOOM,
+    keys=_KEYS_MOVE,
     since="2.2.0",
     summary="Does what RPOPLPUSH does, and waits while there is nothing to move.",
-    history=_DOUBLE,
+    history=_TIMEOUT_HISTORY,
     deprecated_since="6.2.0",
     replaced_by="`BLMOVE` with the `RIGHT` and `LEFT` arguments",
 )
 def brpoplpush(ctx: Context, args: Args) -> Reply:
-    wait_ms = timeout_ms(args[3], ctx.now_ms)
-    value = moved(ctx, args[1], args[2], False, True)
+    wait_ms = parse_timeout_ms(args[3], ctx.now_ms)
+    value = move_element(ctx, args[1], args[2], False, True)
     if value is None:
         return ctx.block(args, args[1:2], List, wait_ms, None)
     ctx.propagate(b"RPOPLPUSH", *args[1:3])
@@ -108,10 +114,10 @@ def brpoplpush(ctx: Context, args: Args) -> Reply:
     complexity="O(N+M) for N keys and M elements taken.",
 )
 def blmpop(ctx: Context, args: Args) -> Reply:
-    wait_ms = timeout_ms(args[1], ctx.now_ms)
-    keys, head, count = lmpop_arguments(args, 2)
+    wait_ms = parse_timeout_ms(args[1], ctx.now_ms)
+    keys, head, count = parse_lmpop_arguments(args, 2)
     for key in keys:
         found = ctx.write_as(key, List)
         if found is not None:
-            return popped_from(ctx, key, found, head, count)
+            return pop_for_lmpop(ctx, key, found, head, count)
     return ctx.block(args, keys, List, wait_ms, NULL_ARRAY)

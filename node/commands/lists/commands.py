@@ -2,48 +2,48 @@
 
 from __future__ import annotations
 
-from hashslot.node.commands.arguments import Options, integer, integer_between, positive_integer
+from hashslot.node.commands.arguments import OptionReader, parse_integer, parse_integer_between, parse_non_negative_integer
 from hashslot.node.engine.context import Context
-from hashslot.node.engine.errors import NO_SUCH_KEY, OUT_OF_RANGE, SYNTAX, CommandError, wrong_arity
+from hashslot.node.engine.errors import NO_SUCH_KEY, OUT_OF_RANGE, SYNTAX, CommandError, arity_error
 from hashslot.node.engine.registry import (
     KEY_ACCESS_DELETE,
     KEY_DELETE,
     KEY_INSERT,
     KEY_UPDATE,
     Args,
+    CommandGroup,
     Flag,
-    Group,
     KeySpec,
 )
 from hashslot.node.engine.resp import NULL_ARRAY, OK, Reply
 from hashslot.node.text.numbers import LONG_MAX, parse_int
 from hashslot.node.types.list import List
 
-group = Group("list")
+group = CommandGroup("list")
 
 _READ = Flag.READONLY
 _WRITE = Flag.WRITE | Flag.DENYOOM
 _FAST_WRITE = Flag.WRITE | Flag.DENYOOM | Flag.FAST
-_KEYS_MOVED = (KeySpec("RW access delete"), KeySpec("RW insert", begin=2))
+_KEYS_MOVE = (KeySpec("RW access delete"), KeySpec("RW insert", begin=2))
 KEYS_COUNTED = (KeySpec("RW access delete", begin=1, count_at=0),)
 """numkeys, then so many keys, of the first of which elements are popped."""
 
-_PUSH_COST = "O(1) for one element, O(N) for N."
-_MANY_ELEMENTS = "Takes more than one `element`."
-_ENDS = {b"LEFT": True, b"RIGHT": False}
-_EVENTS_OF_POP = {True: "lpop", False: "rpop"}
-_EVENTS_OF_PUSH = {True: "lpush", False: "rpush"}
+_PUSH_COMPLEXITY = "O(1) for one element, O(N) for N."
+_MULTIPLE_ELEMENTS_HISTORY = "Takes more than one `element`."
+_IS_HEAD_BY_DIRECTION = {b"LEFT": True, b"RIGHT": False}
+_POP_EVENTS = {True: "lpop", False: "rpop"}
+_PUSH_EVENTS = {True: "lpush", False: "rpush"}
 
 
-def end_of(text: bytes) -> bool:
+def parse_direction(text: bytes) -> bool:
     """Whether LEFT or RIGHT means the head. CommandError for any other word."""
-    head = _ENDS.get(text.upper())
+    head = _IS_HEAD_BY_DIRECTION.get(text.upper())
     if head is None:
         raise CommandError(SYNTAX)
     return head
 
 
-def key_count(args: Args, at: int) -> int:
+def parse_numkeys(args: Args, at: int) -> int:
     """The number of keys that stands at args[at], before the keys. CommandError when it is not a number above 0."""
     number = parse_int(args[at])
     if number is None or number < 1:
@@ -51,12 +51,12 @@ def key_count(args: Args, at: int) -> int:
     return number
 
 
-def _push(ctx: Context, args: Args, head: bool, make: bool = True) -> int:
+def _execute_push(ctx: Context, args: Args, head: bool, create: bool = True) -> int:
     """Add args[2:] to the list at args[1], made when there is none and `make` says so. Returns its length."""
     key = args[1]
     found = ctx.write_as(key, List)
     if found is None:
-        if not make:
+        if not create:
             return 0
         found = List()
         ctx.set(key, found)
@@ -64,30 +64,30 @@ def _push(ctx: Context, args: Args, head: bool, make: bool = True) -> int:
     found.push(values, head, ctx.node.config)
     ctx.dirty += len(values)
     if ctx.observers:
-        ctx.node.observe(ctx.database, _EVENTS_OF_PUSH[head], key)
+        ctx.node.notify_observers(ctx.database, _PUSH_EVENTS[head], key)
     return found.count
 
 
-def taken_from(ctx: Context, key: bytes, found: List, head: bool, count: int) -> None:
+def record_pop(ctx: Context, key: bytes, found: List, head: bool, count: int) -> None:
     """`count` elements were taken from one end of the list at `key`: tell, and remove an empty list."""
     ctx.dirty += count
     if ctx.observers:
-        ctx.node.observe(ctx.database, _EVENTS_OF_POP[head], key)
+        ctx.node.notify_observers(ctx.database, _POP_EVENTS[head], key)
     if not found.count or (found.fill is not None and len(found.blocks) == 1):
-        _removed_from(ctx, key, found)
+        _shrink_or_delete_list(ctx, key, found)
 
 
-def _removed_from(ctx: Context, key: bytes, found: List) -> None:
+def _shrink_or_delete_list(ctx: Context, key: bytes, found: List) -> None:
     """Elements are gone from the list at `key`: remove it when it is empty."""
     if found.count:
-        found.shrink(ctx.node.config)
+        found.try_convert_to_listpack(ctx.node.config)
         return
     ctx.discard(key)
     if ctx.observers:
-        ctx.node.observe(ctx.database, "del", key)
+        ctx.node.notify_observers(ctx.database, "del", key)
 
 
-def moved(ctx: Context, source: bytes, destination: bytes, from_head: bool, to_head: bool) -> bytes | None:
+def move_element(ctx: Context, source: bytes, destination: bytes, from_head: bool, to_head: bool) -> bytes | None:
     """Move an element from one list to another or the same (LMOVE). None when there is no source."""
     taken_list = ctx.write_as(source, List)
     if taken_list is None:
@@ -100,8 +100,8 @@ def moved(ctx: Context, source: bytes, destination: bytes, from_head: bool, to_h
         ctx.set(destination, given_list)
     given_list.push([value], to_head, limits)
     if ctx.observers:
-        ctx.node.observe(ctx.database, _EVENTS_OF_PUSH[to_head], destination)
-    taken_from(ctx, source, taken_list, from_head, 1)
+        ctx.node.notify_observers(ctx.database, _PUSH_EVENTS[to_head], destination)
+    record_pop(ctx, source, taken_list, from_head, 1)
     return value
 
 
@@ -115,11 +115,11 @@ def moved(ctx: Context, source: bytes, destination: bytes, from_head: bool, to_h
     keys=KEY_INSERT,
     since="1.0.0",
     summary="Puts elements at the head of a list, which is created if need be.",
-    complexity=_PUSH_COST,
-    history=(("2.4.0", _MANY_ELEMENTS),),
+    complexity=_PUSH_COMPLEXITY,
+    history=(("2.4.0", _MULTIPLE_ELEMENTS_HISTORY),),
 )
 def lpush(ctx: Context, args: Args) -> Reply:
-    return _push(ctx, args, True)
+    return _execute_push(ctx, args, True)
 
 
 @group.command(
@@ -129,11 +129,11 @@ def lpush(ctx: Context, args: Args) -> Reply:
     keys=KEY_INSERT,
     since="1.0.0",
     summary="Puts elements at the tail of a list, which is created if need be.",
-    complexity=_PUSH_COST,
-    history=(("2.4.0", _MANY_ELEMENTS),),
+    complexity=_PUSH_COMPLEXITY,
+    history=(("2.4.0", _MULTIPLE_ELEMENTS_HISTORY),),
 )
 def rpush(ctx: Context, args: Args) -> Reply:
-    return _push(ctx, args, False)
+    return _execute_push(ctx, args, False)
 
 
 @group.command(
@@ -143,11 +143,11 @@ def rpush(ctx: Context, args: Args) -> Reply:
     keys=KEY_INSERT,
     since="2.2.0",
     summary="Puts elements at the head of a list, if there is one.",
-    complexity=_PUSH_COST,
-    history=(("4.0.0", _MANY_ELEMENTS),),
+    complexity=_PUSH_COMPLEXITY,
+    history=(("4.0.0", _MULTIPLE_ELEMENTS_HISTORY),),
 )
 def lpushx(ctx: Context, args: Args) -> Reply:
-    return _push(ctx, args, True, make=False)
+    return _execute_push(ctx, args, True, create=False)
 
 
 @group.command(
@@ -157,11 +157,11 @@ def lpushx(ctx: Context, args: Args) -> Reply:
     keys=KEY_INSERT,
     since="2.2.0",
     summary="Puts elements at the tail of a list, if there is one.",
-    complexity=_PUSH_COST,
-    history=(("4.0.0", _MANY_ELEMENTS),),
+    complexity=_PUSH_COMPLEXITY,
+    history=(("4.0.0", _MULTIPLE_ELEMENTS_HISTORY),),
 )
 def rpushx(ctx: Context, args: Args) -> Reply:
-    return _push(ctx, args, False, make=False)
+    return _execute_push(ctx, args, False, create=False)
 
 
 @group.command(
@@ -175,7 +175,7 @@ def rpushx(ctx: Context, args: Args) -> Reply:
     history=(("6.2.0", "Takes `count`."),),
 )
 def lpop(ctx: Context, args: Args) -> Reply:
-    return _pop(ctx, args, True)
+    return _execute_pop(ctx, args, True)
 
 
 @group.command(
@@ -189,28 +189,28 @@ def lpop(ctx: Context, args: Args) -> Reply:
     history=(("6.2.0", "Takes `count`."),),
 )
 def rpop(ctx: Context, args: Args) -> Reply:
-    return _pop(ctx, args, False)
+    return _execute_pop(ctx, args, False)
 
 
-def _pop(ctx: Context, args: Args, head: bool) -> Reply:
+def _execute_pop(ctx: Context, args: Args, head: bool) -> Reply:
     key = args[1]
     if len(args) == 2:
         found = ctx.write_as(key, List)
         if found is None:
             return None
         value = found.pop(head, ctx.node.config)
-        taken_from(ctx, key, found, head, 1)
+        record_pop(ctx, key, found, head, 1)
         return value
     if len(args) > 3:
-        raise wrong_arity("lpop" if head else "rpop")
-    count = positive_integer(args[2])
+        raise arity_error("lpop" if head else "rpop")
+    count = parse_non_negative_integer(args[2])
     found = ctx.write_as(key, List)
     if found is None:
         return NULL_ARRAY
     if not count:
         return []
     values = found.pop_many(count, head, ctx.node.config)
-    taken_from(ctx, key, found, head, len(values))
+    record_pop(ctx, key, found, head, len(values))
     return values
 
 
@@ -224,36 +224,36 @@ def _pop(ctx: Context, args: Args, head: bool) -> Reply:
     complexity="O(N+M) for N keys and M elements taken.",
 )
 def lmpop(ctx: Context, args: Args) -> Reply:
-    keys, head, count = lmpop_arguments(args, 1)
+    keys, head, count = parse_lmpop_arguments(args, 1)
     for key in keys:
         found = ctx.write_as(key, List)
         if found is not None:
-            return popped_from(ctx, key, found, head, count)
+            return pop_for_lmpop(ctx, key, found, head, count)
     return NULL_ARRAY
 
 
-def lmpop_arguments(args: Args, at: int) -> tuple[list[bytes], bool, int]:
+def parse_lmpop_arguments(args: Args, at: int) -> tuple[list[bytes], bool, int]:
     """Keys, whether LEFT, and COUNT of a request whose number of keys stands at args[at]. CommandError for bad ones."""
     first = at + 1
-    end = first + key_count(args, at)
+    end = first + parse_numkeys(args, at)
     if end >= len(args):
         raise CommandError(SYNTAX)
-    head = end_of(args[end])
+    head = parse_direction(args[end])
     count = 0
-    options = Options(args, end + 1)
+    options = OptionReader(args, end + 1)
     for word in options:
         if word != b"COUNT" or count:
             raise CommandError(SYNTAX)
-        count = parse_int(options.value()) or 0
+        count = parse_int(options.next_value()) or 0
         if count < 1:
             raise CommandError("ERR count should be greater than 0")
     return args[first:end], head, count or 1
 
 
-def popped_from(ctx: Context, key: bytes, found: List, head: bool, count: int) -> Reply:
+def pop_for_lmpop(ctx: Context, key: bytes, found: List, head: bool, count: int) -> Reply:
     """The reply of LMPOP, with elements taken from the list at `key`; told to replicas as LPOP or RPOP."""
     values = found.pop_many(count, head, ctx.node.config)
-    taken_from(ctx, key, found, head, len(values))
+    record_pop(ctx, key, found, head, len(values))
     ctx.propagate(b"LPOP" if head else b"RPOP", key, b"%d" % len(values))
     return [key, values]
 
@@ -262,27 +262,27 @@ def popped_from(ctx: Context, key: bytes, found: List, head: bool, count: int) -
     "LMOVE source destination <LEFT | RIGHT> <LEFT | RIGHT>",
     arity=5,
     flags=_WRITE,
-    keys=_KEYS_MOVED,
+    keys=_KEYS_MOVE,
     since="6.2.0",
     summary="Takes an element from one end of a list and puts it at an end of another.",
 )
 def lmove(ctx: Context, args: Args) -> Reply:
-    from_head = end_of(args[3])
-    return moved(ctx, args[1], args[2], from_head, end_of(args[4]))
+    from_head = parse_direction(args[3])
+    return move_element(ctx, args[1], args[2], from_head, parse_direction(args[4]))
 
 
 @group.command(
     "RPOPLPUSH source destination",
     arity=3,
     flags=_WRITE,
-    keys=_KEYS_MOVED,
+    keys=_KEYS_MOVE,
     since="1.2.0",
     summary="Takes the last element of a list and puts it at the head of another.",
     deprecated_since="6.2.0",
     replaced_by="`LMOVE` with the `RIGHT` and `LEFT` arguments",
 )
 def rpoplpush(ctx: Context, args: Args) -> Reply:
-    return moved(ctx, args[1], args[2], False, True)
+    return move_element(ctx, args[1], args[2], False, True)
 
 
 # Writing --------------------------------------------------------------------------------------------------------------
@@ -302,8 +302,8 @@ def lset(ctx: Context, args: Args) -> Reply:
     found = ctx.write_as(key, List)
     if found is None:
         raise CommandError(NO_SUCH_KEY)
-    index = integer(args[2])
-    found.grow(args[3:], ctx.node.config)
+    index = parse_integer(args[2])
+    found.prepare_to_add(args[3:], ctx.node.config)
     if index < 0:
         index += found.count
     if not 0 <= index < found.count:
@@ -329,7 +329,7 @@ def linsert(ctx: Context, args: Args) -> Reply:
     found = ctx.write_as(key, List)
     if found is None:
         return 0
-    found.grow(args[4:], ctx.node.config)
+    found.prepare_to_add(args[4:], ctx.node.config)
     if not found.insert(args[3], args[4], place == b"AFTER"):
         return -1
     ctx.modified("linsert", key)
@@ -347,7 +347,7 @@ def linsert(ctx: Context, args: Args) -> Reply:
 )
 def lrem(ctx: Context, args: Args) -> Reply:
     key = args[1]
-    count = integer_between(args[2], -LONG_MAX, LONG_MAX)
+    count = parse_integer_between(args[2], -LONG_MAX, LONG_MAX)
     found = ctx.write_as(key, List)
     if found is None:
         return 0
@@ -355,7 +355,7 @@ def lrem(ctx: Context, args: Args) -> Reply:
     if removed:
         ctx.modified("lrem", key)
         ctx.dirty += removed - 1
-        _removed_from(ctx, key, found)
+        _shrink_or_delete_list(ctx, key, found)
     return removed
 
 
@@ -370,7 +370,7 @@ def lrem(ctx: Context, args: Args) -> Reply:
 )
 def ltrim(ctx: Context, args: Args) -> Reply:
     key = args[1]
-    start, stop = integer(args[2]), integer(args[3])
+    start, stop = parse_integer(args[2]), parse_integer(args[3])
     found = ctx.write_as(key, List)
     if found is None:
         return OK
@@ -381,5 +381,5 @@ def ltrim(ctx: Context, args: Args) -> Reply:
     found.trim(before, behind, ctx.node.config)
     ctx.modified("ltrim", key)
     ctx.dirty += before + behind - 1
-    _removed_from(ctx, key, found)
+    _shrink_or_delete_list(ctx, key, found)
     return OK

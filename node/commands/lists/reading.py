@@ -2,16 +2,16 @@
 
 from __future__ import annotations
 
-from hashslot.node.commands.arguments import Options, integer, integer_between
+from hashslot.node.commands.arguments import OptionReader, parse_integer, parse_integer_between
 from hashslot.node.engine.context import Context
 from hashslot.node.engine.errors import SYNTAX, CommandError
-from hashslot.node.engine.registry import KEY_LOOK, KEY_READ, Args, Flag, Group
-from hashslot.node.engine.reply_cache import Repeats
-from hashslot.node.engine.resp import Reply, Texts
+from hashslot.node.engine.registry import KEY_METADATA, KEY_READ, Args, CommandGroup, Flag
+from hashslot.node.engine.reply_cache import ReplyCache
+from hashslot.node.engine.resp import BulkStrings, Reply
 from hashslot.node.text.numbers import LONG_MAX, parse_int
 from hashslot.node.types.list import List
 
-group = Group("list")
+group = CommandGroup("list")
 
 _READ = Flag.READONLY
 _RANK_ZERO = (
@@ -19,8 +19,8 @@ _RANK_ZERO = (
     " the end of the list"
 )
 
-_repeats = Repeats()
-_KEPT_MIN, _KEPT_MAX, _KEPT_BYTES_MAX = 8, 1000, 8192
+_reply_cache = ReplyCache()
+_CACHED_ELEMENTS_MIN, _CACHED_ELEMENTS_MAX, _CACHED_BYTES_MAX = 8, 1000, 8192
 """Of how many elements, and of how many bytes together, replies of LRANGE are kept until the list changes."""
 
 
@@ -28,7 +28,7 @@ _KEPT_MIN, _KEPT_MAX, _KEPT_BYTES_MAX = 8, 1000, 8192
     "LLEN key",
     arity=2,
     flags=Flag.READONLY | Flag.FAST,
-    keys=KEY_LOOK,
+    keys=KEY_METADATA,
     since="1.0.0",
     summary="Counts the elements of a list.",
 )
@@ -50,10 +50,10 @@ def lindex(ctx: Context, args: Args) -> Reply:
     found = ctx.read_as(args[1], List)
     if found is None:
         return None
-    index = integer(args[2])
+    index = parse_integer(args[2])
     if index < 0:
         index += found.count
-    return found.at(index) if 0 <= index < found.count else None
+    return found.get_element(index) if 0 <= index < found.count else None
 
 
 @group.command(
@@ -66,7 +66,7 @@ def lindex(ctx: Context, args: Args) -> Reply:
     complexity="O(S+N) for N elements that begin S from the head, or in a long list from the nearer end.",
 )
 def lrange(ctx: Context, args: Args) -> Reply:
-    start, stop = integer(args[2]), integer(args[3])
+    start, stop = parse_integer(args[2]), parse_integer(args[3])
     found = ctx.read_as(args[1], List)
     if found is None:
         return []
@@ -74,15 +74,15 @@ def lrange(ctx: Context, args: Args) -> Reply:
     if start < 0:
         start = max(start + size, 0)
     stop = min(stop + size if stop < 0 else stop, size - 1)
-    if not _KEPT_MIN <= stop + 1 - start <= _KEPT_MAX:
-        return Texts(found.range(start, stop))
-    stamp, asked = found.stamp(), (start, stop)
-    kept = _repeats.find(stamp, asked)
+    if not _CACHED_ELEMENTS_MIN <= stop + 1 - start <= _CACHED_ELEMENTS_MAX:
+        return BulkStrings(found.range(start, stop))
+    stamp, asked = found.get_version_token(), (start, stop)
+    kept = _reply_cache.find(stamp, asked)
     if kept is None:
-        values = Texts(found.range(start, stop))
-        if sum(map(len, values)) > _KEPT_BYTES_MAX:
+        values = BulkStrings(found.range(start, stop))
+        if sum(map(len, values)) > _CACHED_BYTES_MAX:
             return values
-        kept = _repeats.keep(stamp, asked, values)
+        kept = _reply_cache.store(stamp, asked, values)
     return kept
 
 
@@ -99,28 +99,28 @@ def lpos(ctx: Context, args: Args) -> Reply:
     rank = 1
     count: int | None = None
     compared_max = 0
-    options = Options(args, 3)
+    options = OptionReader(args, 3)
     for word in options:
         if word == b"RANK":
-            rank = integer_between(options.value(), -LONG_MAX, LONG_MAX)
+            rank = parse_integer_between(options.next_value(), -LONG_MAX, LONG_MAX)
             if rank == 0:
                 raise CommandError(_RANK_ZERO)
         elif word == b"COUNT":
-            count = _not_negative(options.value(), "COUNT")
+            count = _parse_non_negative(options.next_value(), "COUNT")
         elif word == b"MAXLEN":
-            compared_max = _not_negative(options.value(), "MAXLEN")
+            compared_max = _parse_non_negative(options.next_value(), "MAXLEN")
         else:
             raise CommandError(SYNTAX)
     found = ctx.read_as(args[1], List)
     if found is None:
         return None if count is None else []
-    places = found.positions(args[2], rank, 1 if count is None else count, compared_max)
+    places = found.find_positions(args[2], rank, 1 if count is None else count, compared_max)
     if count is None:
         return places[0] if places else None
     return places
 
 
-def _not_negative(text: bytes, option: str) -> int:
+def _parse_non_negative(text: bytes, option: str) -> int:
     number = parse_int(text)
     if number is None or number < 0:
         raise CommandError(f"ERR {option} can't be negative")

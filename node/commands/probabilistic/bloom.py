@@ -4,21 +4,21 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from hashslot.node.commands.arguments import Options
+from hashslot.node.commands.arguments import OptionReader
 from hashslot.node.commands.probabilistic.common import (
     EXISTS,
     NOT_FOUND,
-    changed,
-    double_or,
-    fraction_or,
-    integer_or,
-    only,
-    to_change,
-    to_read,
+    parse_double_or_raise,
+    parse_fraction_or_raise,
+    parse_int_or_raise,
+    record_changes,
+    require_for_read,
+    require_for_write,
+    unwrap_single_reply,
 )
 from hashslot.node.engine.context import Context
-from hashslot.node.engine.errors import SYNTAX, WRONG_TYPE, CommandError, wrong_arity
-from hashslot.node.engine.registry import KEY_INSERT, KEY_READ, KEY_UPDATE, Args, Flag, Group
+from hashslot.node.engine.errors import SYNTAX, WRONG_TYPE, CommandError, arity_error
+from hashslot.node.engine.registry import KEY_INSERT, KEY_READ, KEY_UPDATE, Args, CommandGroup, Flag
 from hashslot.node.engine.resp import OK, Reply
 from hashslot.node.types.bloom import (
     DEFAULT_CAPACITY,
@@ -31,31 +31,31 @@ from hashslot.node.types.bloom import (
     FilterTooLarge,
 )
 
-group = Group("module")
+group = CommandGroup("module")
 
 _ACL = ("bloom",)
 _WRITE = Flag.WRITE | Flag.DENYOOM
 _READ = Flag.READONLY | Flag.FAST
-_COST = "O(k) for the k hash functions of the newest sub-filter."
-_COST_OF_MANY = "O(k * n) for k hash functions and n items."
+_ONE_ITEM_COMPLEXITY = "O(k) for the k hash functions of the newest sub-filter."
+_MANY_ITEMS_COMPLEXITY = "O(k * n) for k hash functions and n items."
 
 _TOO_LARGE = "ERR could not create filter"
 _FULL = "ERR non scaling filter is full"
 _CANNOT_GROW = "ERR filter is full and may not grow further"
 _BAD_DUMP = "ERR received bad data"
 
-Creator = Callable[[], Bloom]
+FilterFactory = Callable[[], Bloom]
 
 
-def _create(capacity: int, error_rate: float, expansion: int) -> Bloom:
+def _create_filter(capacity: int, error_rate: float, expansion: int) -> Bloom:
     try:
         return Bloom(capacity, error_rate, expansion)
     except FilterTooLarge:
         raise CommandError(_TOO_LARGE) from None
 
 
-def _usual() -> Bloom:
-    return _create(DEFAULT_CAPACITY, DEFAULT_ERROR_RATE, DEFAULT_EXPANSION)
+def _create_default_filter() -> Bloom:
+    return _create_filter(DEFAULT_CAPACITY, DEFAULT_ERROR_RATE, DEFAULT_EXPANSION)
 
 
 @group.command(
@@ -69,23 +69,23 @@ def _usual() -> Bloom:
 )
 def bf_reserve(ctx: Context, args: Args) -> Reply:
     if len(args) > 7:
-        raise wrong_arity("bf.reserve")
-    error_rate = double_or(args[2], "ERR bad error rate")
+        raise arity_error("bf.reserve")
+    error_rate = parse_double_or_raise(args[2], "ERR bad error rate")
     if not 0 < error_rate < 1:
         raise CommandError("ERR (0 < error rate range < 1)")
-    capacity = integer_or(args[3], "ERR bad capacity", -(1 << 63))
+    capacity = parse_int_or_raise(args[3], "ERR bad capacity", -(1 << 63))
     if capacity <= 0:
         raise CommandError("ERR (capacity should be larger than 0)")
     expansion: int | None = None
     scales = True
-    options = Options(args, 4)
+    options = OptionReader(args, 4)
     for word in options:
         if word == b"NONSCALING":
             scales = False
         elif word == b"EXPANSION":
-            if not options.left():
+            if not options.count_remaining():
                 raise CommandError("ERR no expansion")
-            expansion = integer_or(options.value(), "ERR bad expansion", 0, EXPANSION_MAX)
+            expansion = parse_int_or_raise(options.next_value(), "ERR bad expansion", 0, EXPANSION_MAX)
         else:
             raise CommandError(SYNTAX)
     if not scales and expansion:
@@ -94,12 +94,12 @@ def bf_reserve(ctx: Context, args: Args) -> Reply:
     if ctx.write_as(key, Bloom) is not None:
         raise CommandError(EXISTS)
     usual = DEFAULT_EXPANSION if expansion is None else expansion
-    ctx.set(key, _create(capacity, error_rate, usual if scales else 0))
-    changed(ctx, "bf.reserve", key)
+    ctx.set(key, _create_filter(capacity, error_rate, usual if scales else 0))
+    record_changes(ctx, "bf.reserve", key)
     return OK
 
 
-def _add_all(ctx: Context, key: bytes, items: list[bytes], create: Creator | None) -> list[Reply]:
+def _add_items(ctx: Context, key: bytes, items: list[bytes], create: FilterFactory | None) -> list[Reply]:
     """Add items, up to the first that does not fit, whose reply is an error. create: None to add to no new filter."""
     found = ctx.write_as(key, Bloom)
     is_new = found is None
@@ -119,7 +119,7 @@ def _add_all(ctx: Context, key: bytes, items: list[bytes], create: Creator | Non
         replies.append(fresh)
     if is_new:
         ctx.set(key, found)
-    changed(ctx, "bf.add", key, max(added, int(is_new)))
+    record_changes(ctx, "bf.add", key, max(added, int(is_new)))
     return replies
 
 
@@ -131,10 +131,10 @@ def _add_all(ctx: Context, key: bytes, items: list[bytes], create: Creator | Non
     acl=_ACL,
     since="1.0.0",
     summary="Puts an item into a Bloom filter, which is made if need be.",
-    complexity=_COST,
+    complexity=_ONE_ITEM_COMPLEXITY,
 )
 def bf_add(ctx: Context, args: Args) -> Reply:
-    return only(_add_all(ctx, args[1], args[2:], _usual))
+    return unwrap_single_reply(_add_items(ctx, args[1], args[2:], _create_default_filter))
 
 
 @group.command(
@@ -145,10 +145,10 @@ def bf_add(ctx: Context, args: Args) -> Reply:
     acl=_ACL,
     since="1.0.0",
     summary="Puts items into a Bloom filter, which is made if need be.",
-    complexity=_COST_OF_MANY,
+    complexity=_MANY_ITEMS_COMPLEXITY,
 )
 def bf_madd(ctx: Context, args: Args) -> Reply:
-    return _add_all(ctx, args[1], args[2:], _usual)
+    return _add_items(ctx, args[1], args[2:], _create_default_filter)
 
 
 @group.command(
@@ -160,16 +160,16 @@ def bf_madd(ctx: Context, args: Args) -> Reply:
     acl=_ACL,
     since="1.0.0",
     summary="Puts items into a Bloom filter; options say whether and how it is made if need be.",
-    complexity=_COST_OF_MANY,
+    complexity=_MANY_ITEMS_COMPLEXITY,
 )
 def bf_insert(ctx: Context, args: Args) -> Reply:
     capacity, error_rate, expansion = DEFAULT_CAPACITY, DEFAULT_ERROR_RATE, DEFAULT_EXPANSION
     creates = scales = True
     items: list[bytes] = []
-    options = Options(args, 2)
+    options = OptionReader(args, 2)
     for word in options:
         if word == b"ITEMS":
-            items = args[len(args) - options.left() :]
+            items = args[len(args) - options.count_remaining() :]
             break
         if word == b"NOCREATE":
             creates = False
@@ -177,21 +177,21 @@ def bf_insert(ctx: Context, args: Args) -> Reply:
             scales = False
         elif word not in (b"CAPACITY", b"ERROR", b"EXPANSION"):
             raise CommandError("Unknown argument received")
-        elif not options.left():
-            raise wrong_arity("bf.insert")
+        elif not options.count_remaining():
+            raise arity_error("bf.insert")
         elif word == b"CAPACITY":
-            capacity = integer_or(options.value(), "Bad capacity", 1)
+            capacity = parse_int_or_raise(options.next_value(), "Bad capacity", 1)
         elif word == b"ERROR":
-            error_rate = fraction_or(options.value(), "Bad error rate")
+            error_rate = parse_fraction_or_raise(options.next_value(), "Bad error rate")
         else:
-            expansion = integer_or(options.value(), "Bad expansion", 0, EXPANSION_MAX)
+            expansion = parse_int_or_raise(options.next_value(), "Bad expansion", 0, EXPANSION_MAX)
     if not items:
-        raise wrong_arity("bf.insert")
+        raise arity_error("bf.insert")
 
     def create() -> Bloom:
-        return _create(capacity, error_rate, expansion if scales else 0)
+        return _create_filter(capacity, error_rate, expansion if scales else 0)
 
-    return _add_all(ctx, args[1], items, create if creates else None)
+    return _add_items(ctx, args[1], items, create if creates else None)
 
 
 @group.command(
@@ -217,7 +217,7 @@ def bf_exists(ctx: Context, args: Args) -> Reply:
     acl=_ACL,
     since="1.0.0",
     summary="Tells for each of several items whether a Bloom filter may have seen it. A no is certain.",
-    complexity=_COST_OF_MANY,
+    complexity=_MANY_ITEMS_COMPLEXITY,
 )
 def bf_mexists(ctx: Context, args: Args) -> Reply:
     found = ctx.read_as(args[1], Bloom)
@@ -238,7 +238,7 @@ def bf_card(ctx: Context, args: Args) -> Reply:
     return 0 if found is None else found.items
 
 
-_FACTS: dict[bytes, tuple[str, Callable[[Bloom], int | None]]] = {
+_INFO_FIELDS: dict[bytes, tuple[str, Callable[[Bloom], int | None]]] = {
     b"CAPACITY": ("Capacity", lambda found: found.capacity),
     b"SIZE": ("Size", lambda found: found.memory),
     b"FILTERS": ("Number of filters", lambda found: len(found.layers)),
@@ -258,11 +258,11 @@ _FACTS: dict[bytes, tuple[str, Callable[[Bloom], int | None]]] = {
 )
 def bf_info(ctx: Context, args: Args) -> Reply:
     if len(args) > 3:
-        raise wrong_arity("bf.info")
-    found = to_read(ctx, args[1], Bloom, NOT_FOUND)
+        raise arity_error("bf.info")
+    found = require_for_read(ctx, args[1], Bloom, NOT_FOUND)
     if len(args) == 2:
-        return {name: tell(found) for name, tell in _FACTS.values()}
-    fact = _FACTS.get(args[2].upper())
+        return {name: tell(found) for name, tell in _INFO_FIELDS.values()}
+    fact = _INFO_FIELDS.get(args[2].upper())
     if fact is None:
         raise CommandError("ERR Invalid information value")
     return [fact[1](found)]
@@ -279,7 +279,7 @@ def bf_info(ctx: Context, args: Args) -> Reply:
     complexity="O(n) for n sub-filters.",
 )
 def bf_debug(ctx: Context, args: Args) -> Reply:
-    found = to_read(ctx, args[1], Bloom, NOT_FOUND)
+    found = require_for_read(ctx, args[1], Bloom, NOT_FOUND)
     rows = [
         f"bytes:{len(one.bits)} bits:{one.size} hashes:{one.hashes} hashwidth:64 capacity:{one.capacity} size:{one.count}"
         f" ratio:{one.error_rate:g}"
@@ -299,11 +299,11 @@ def bf_debug(ctx: Context, args: Args) -> Reply:
     complexity="O(n) for a capacity of n.",
 )
 def bf_scandump(ctx: Context, args: Args) -> Reply:
-    number = integer_or(args[2], "ERR Second argument must be numeric", 0)
-    found = to_read(ctx, args[1], Bloom, NOT_FOUND)
+    number = parse_int_or_raise(args[2], "ERR Second argument must be numeric", 0)
+    found = require_for_read(ctx, args[1], Bloom, NOT_FOUND)
     if number == 0:
-        return [1, found.header()]
-    return list(found.chunk(number))
+        return [1, found.dump_header()]
+    return list(found.dump_chunk(number))
 
 
 @group.command(
@@ -318,17 +318,17 @@ def bf_scandump(ctx: Context, args: Args) -> Reply:
 )
 def bf_loadchunk(ctx: Context, args: Args) -> Reply:
     key = args[1]
-    number = integer_or(args[2], "ERR Second argument must be numeric", 1)
+    number = parse_int_or_raise(args[2], "ERR Second argument must be numeric", 1)
     try:
         if number == 1:  # the header: what was there is overwritten
             if type(ctx.write(key)) not in (Bloom, type(None)):
                 raise CommandError(WRONG_TYPE)
             ctx.set(key, Bloom.from_header(args[3]))
         else:
-            to_change(ctx, key, Bloom, NOT_FOUND).load_chunk(number, args[3])
+            require_for_write(ctx, key, Bloom, NOT_FOUND).load_chunk(number, args[3])
     except BadDump:
         raise CommandError(_BAD_DUMP) from None
     except FilterTooLarge:
         raise CommandError(_TOO_LARGE) from None
-    changed(ctx, "bf.loadchunk", key)
+    record_changes(ctx, "bf.loadchunk", key)
     return OK

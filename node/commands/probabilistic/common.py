@@ -15,7 +15,7 @@ NOT_FOUND = "ERR not found"
 EXISTS = "ERR item exists"
 
 
-def to_read(ctx: Context, key: bytes, kind: type[T], missing: str) -> T:
+def require_for_read(ctx: Context, key: bytes, kind: type[T], missing: str) -> T:
     """The value at `key`. CommandError with the text `missing` when there is none, WRONGTYPE for another type."""
     found = ctx.read_as(key, kind)
     if found is None:
@@ -23,7 +23,7 @@ def to_read(ctx: Context, key: bytes, kind: type[T], missing: str) -> T:
     return found
 
 
-def to_change(ctx: Context, key: bytes, kind: type[T], missing: str) -> T:
+def require_for_write(ctx: Context, key: bytes, kind: type[T], missing: str) -> T:
     """Like `to_read`, for a value about to be changed in place."""
     found = ctx.write_as(key, kind)
     if found is None:
@@ -31,7 +31,7 @@ def to_change(ctx: Context, key: bytes, kind: type[T], missing: str) -> T:
     return found
 
 
-def integer_or(text: bytes, error: str, low: int, high: int = (1 << 63) - 1) -> int:
+def parse_int_or_raise(text: bytes, error: str, low: int, high: int = (1 << 63) - 1) -> int:
     """An integer from `low` to `high`; CommandError with the text `error` otherwise."""
     number = parse_int(text)
     if number is None or not low <= number <= high:
@@ -39,7 +39,7 @@ def integer_or(text: bytes, error: str, low: int, high: int = (1 << 63) - 1) -> 
     return number
 
 
-def double_or(text: bytes, error: str) -> float:
+def parse_double_or_raise(text: bytes, error: str) -> float:
     """A floating point number; CommandError with the text `error` otherwise."""
     number = parse_double(text)
     if number is None:
@@ -47,15 +47,15 @@ def double_or(text: bytes, error: str) -> float:
     return number
 
 
-def fraction_or(text: bytes, error: str) -> float:
+def parse_fraction_or_raise(text: bytes, error: str) -> float:
     """A number above 0 and below 1; CommandError with the text `error` otherwise."""
-    number = double_or(text, error)
+    number = parse_double_or_raise(text, error)
     if not 0 < number < 1:
         raise CommandError(error)
     return number
 
 
-def only(replies: list[Reply]) -> Reply:
+def unwrap_single_reply(replies: list[Reply]) -> Reply:
     """The reply for the only item; raised when it is an error."""
     reply = replies[0]
     if isinstance(reply, CommandError):
@@ -63,7 +63,7 @@ def only(replies: list[Reply]) -> Reply:
     return reply
 
 
-def changed(ctx: Context, event: str, key: bytes, changes: int = 1) -> None:
+def record_changes(ctx: Context, event: str, key: bytes, changes: int = 1) -> None:
     """Say that `key` was changed so many times."""
     if changes:
         ctx.modified(event, key)

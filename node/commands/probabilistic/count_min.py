@@ -2,14 +2,20 @@
 
 from __future__ import annotations
 
-from hashslot.node.commands.probabilistic.common import changed, fraction_or, integer_or, to_change, to_read
+from hashslot.node.commands.probabilistic.common import (
+    parse_fraction_or_raise,
+    parse_int_or_raise,
+    record_changes,
+    require_for_read,
+    require_for_write,
+)
 from hashslot.node.engine.context import Context
-from hashslot.node.engine.errors import CommandError, wrong_arity
-from hashslot.node.engine.registry import KEY_INSERT, KEY_READ, KEY_UPDATE, Args, Flag, Group, KeySpec
+from hashslot.node.engine.errors import CommandError, arity_error
+from hashslot.node.engine.registry import KEY_INSERT, KEY_READ, KEY_UPDATE, Args, CommandGroup, Flag, KeySpec
 from hashslot.node.engine.resp import OK, Reply
-from hashslot.node.types.count_min import COUNTER_MAX, CountMin, SketchOverflow, SketchTooLarge, dimensions
+from hashslot.node.types.count_min import COUNTER_MAX, CountMin, CountMinOverflow, CountMinTooLarge, compute_dimensions
 
-group = Group("module")
+group = CommandGroup("module")
 
 _ACL = ("cms",)
 _WRITE = Flag.WRITE | Flag.DENYOOM
@@ -20,12 +26,12 @@ _EXISTS = "CMS: key already exists"
 _TOO_LARGE = "CMS: invalid init arguments"
 
 
-def _create(ctx: Context, key: bytes, width: int, depth: int) -> Reply:
+def _store_new_sketch(ctx: Context, key: bytes, width: int, depth: int) -> Reply:
     try:
         ctx.set(key, CountMin(width, depth))
-    except SketchTooLarge:
+    except CountMinTooLarge:
         raise CommandError(_TOO_LARGE) from None
-    changed(ctx, "cms.init", key)
+    record_changes(ctx, "cms.init", key)
     return OK
 
 
@@ -41,8 +47,8 @@ def _create(ctx: Context, key: bytes, width: int, depth: int) -> Reply:
 def cms_initbydim(ctx: Context, args: Args) -> Reply:
     if ctx.peek(args[1]) is not None:
         raise CommandError(_EXISTS)
-    width = integer_or(args[2], "CMS: invalid width", 1)
-    return _create(ctx, args[1], width, integer_or(args[3], "CMS: invalid depth", 1))
+    width = parse_int_or_raise(args[2], "CMS: invalid width", 1)
+    return _store_new_sketch(ctx, args[1], width, parse_int_or_raise(args[3], "CMS: invalid depth", 1))
 
 
 @group.command(
@@ -57,13 +63,13 @@ def cms_initbydim(ctx: Context, args: Args) -> Reply:
 def cms_initbyprob(ctx: Context, args: Args) -> Reply:
     if ctx.peek(args[1]) is not None:
         raise CommandError(_EXISTS)
-    error = fraction_or(args[2], "CMS: invalid overestimation value")
-    probability = fraction_or(args[3], "CMS: invalid prob value")
+    error = parse_fraction_or_raise(args[2], "CMS: invalid overestimation value")
+    probability = parse_fraction_or_raise(args[3], "CMS: invalid prob value")
     try:
-        width, depth = dimensions(error, probability)
+        width, depth = compute_dimensions(error, probability)
     except OverflowError:  # an error rate so small that the width is infinite
         raise CommandError(_TOO_LARGE) from None
-    return _create(ctx, args[1], width, depth)
+    return _store_new_sketch(ctx, args[1], width, depth)
 
 
 @group.command(
@@ -78,14 +84,14 @@ def cms_initbyprob(ctx: Context, args: Args) -> Reply:
 )
 def cms_incrby(ctx: Context, args: Args) -> Reply:
     if len(args) % 2:
-        raise wrong_arity("cms.incrby")
+        raise arity_error("cms.incrby")
     key = args[1]
-    found = to_change(ctx, key, CountMin, _MISSING)
-    increments = [integer_or(text, "CMS: Cannot parse number", -(1 << 63)) for text in args[3::2]]
+    found = require_for_write(ctx, key, CountMin, _MISSING)
+    increments = [parse_int_or_raise(text, "CMS: Cannot parse number", -(1 << 63)) for text in args[3::2]]
     if min(increments) < 0:
         raise CommandError("CMS: Number cannot be negative")
     counts = [found.add(item, count) for item, count in zip(args[2::2], increments, strict=True)]
-    changed(ctx, "cms.incrby", key, len(counts))
+    record_changes(ctx, "cms.incrby", key, len(counts))
     return [count if count < COUNTER_MAX else CommandError("CMS: INCRBY overflow") for count in counts]
 
 
@@ -100,7 +106,7 @@ def cms_incrby(ctx: Context, args: Args) -> Reply:
     complexity="O(n) for n items.",
 )
 def cms_query(ctx: Context, args: Args) -> Reply:
-    found = to_read(ctx, args[1], CountMin, _MISSING)
+    found = require_for_read(ctx, args[1], CountMin, _MISSING)
     return [found.query(item) for item in args[2:]]
 
 
@@ -116,8 +122,8 @@ def cms_query(ctx: Context, args: Args) -> Reply:
 )
 def cms_merge(ctx: Context, args: Args) -> Reply:
     key = args[1]
-    found = to_change(ctx, key, CountMin, _MISSING)
-    count = integer_or(args[2], "CMS: invalid numkeys", -(1 << 63))
+    found = require_for_write(ctx, key, CountMin, _MISSING)
+    count = parse_int_or_raise(args[2], "CMS: invalid numkeys", -(1 << 63))
     if count <= 0:
         raise CommandError("CMS: Number of keys must be positive")
     rest = args[3:]
@@ -125,17 +131,17 @@ def cms_merge(ctx: Context, args: Args) -> Reply:
     if b"WEIGHTS" in [word.upper() for word in rest[count : count + 1]]:
         if len(rest) != 2 * count + 1:
             raise CommandError("CMS: wrong number of keys/weights")
-        weights = [integer_or(text, "CMS: invalid weight value", -(1 << 63)) for text in rest[count + 1 :]]
+        weights = [parse_int_or_raise(text, "CMS: invalid weight value", -(1 << 63)) for text in rest[count + 1 :]]
     elif len(rest) != count:
         raise CommandError("CMS: wrong number of keys")
-    sources = [to_read(ctx, source, CountMin, _MISSING) for source in rest[:count]]
+    sources = [require_for_read(ctx, source, CountMin, _MISSING) for source in rest[:count]]
     if any((one.width, one.depth) != (found.width, found.depth) for one in sources):
         raise CommandError("CMS: width/depth is not equal")
     try:
         found.merge(sources, weights)
-    except SketchOverflow:
+    except CountMinOverflow:
         raise CommandError("CMS: MERGE overflow") from None
-    changed(ctx, "cms.merge", key)
+    record_changes(ctx, "cms.merge", key)
     return OK
 
 
@@ -149,5 +155,5 @@ def cms_merge(ctx: Context, args: Args) -> Reply:
     summary="Tells a sketch's width, depth and total count.",
 )
 def cms_info(ctx: Context, args: Args) -> Reply:
-    found = to_read(ctx, args[1], CountMin, _MISSING)
+    found = require_for_read(ctx, args[1], CountMin, _MISSING)
     return {"width": found.width, "depth": found.depth, "count": found.total}

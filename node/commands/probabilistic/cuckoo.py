@@ -2,11 +2,19 @@
 
 from __future__ import annotations
 
-from hashslot.node.commands.arguments import Options
-from hashslot.node.commands.probabilistic.common import EXISTS, NOT_FOUND, changed, integer_or, only, to_change, to_read
+from hashslot.node.commands.arguments import OptionReader
+from hashslot.node.commands.probabilistic.common import (
+    EXISTS,
+    NOT_FOUND,
+    parse_int_or_raise,
+    record_changes,
+    require_for_read,
+    require_for_write,
+    unwrap_single_reply,
+)
 from hashslot.node.engine.context import Context
-from hashslot.node.engine.errors import SYNTAX, WRONG_TYPE, CommandError, wrong_arity
-from hashslot.node.engine.registry import KEY_DELETE, KEY_INSERT, KEY_READ, KEY_UPDATE, Args, Flag, Group
+from hashslot.node.engine.errors import SYNTAX, WRONG_TYPE, CommandError, arity_error
+from hashslot.node.engine.registry import KEY_DELETE, KEY_INSERT, KEY_READ, KEY_UPDATE, Args, CommandGroup, Flag
 from hashslot.node.engine.resp import OK, Reply
 from hashslot.node.types.bloom import BadDump, FilterFull, FilterTooLarge
 from hashslot.node.types.cuckoo import (
@@ -20,24 +28,24 @@ from hashslot.node.types.cuckoo import (
     Cuckoo,
 )
 
-group = Group("module")
+group = CommandGroup("module")
 
 _ACL = ("cuckoo",)
 _WRITE = Flag.WRITE | Flag.DENYOOM
 _READ = Flag.READONLY | Flag.FAST
-_COST_OF_ADDING = "O(k + i) for k sub-filters and at most i moves (MAXITERATIONS)."
-_COST_OF_ADDING_MANY = "O(n * (k + i)) for n items, k sub-filters and at most i moves for each (MAXITERATIONS)."
-_COST = "O(k) for k sub-filters."
-_COST_OF_MANY = "O(k * n) for k sub-filters and n items."
+_ADD_COMPLEXITY = "O(k + i) for k sub-filters and at most i moves (MAXITERATIONS)."
+_ADD_MANY_COMPLEXITY = "O(n * (k + i)) for n items, k sub-filters and at most i moves for each (MAXITERATIONS)."
+_LOOKUP_COMPLEXITY = "O(k) for k sub-filters."
+_LOOKUP_MANY_COMPLEXITY = "O(k * n) for k sub-filters and n items."
 
 _NO_FILTER = "Not found"
 _TOO_LARGE = "Couldn't create Cuckoo Filter"
 _TOO_SMALL = "Capacity must be at least (BucketSize * 2)"
 _FULL = "Filter is full"
-_MOST_LAYERS = "Maximum expansions reached"
+_MAX_EXPANSIONS = "Maximum expansions reached"
 
 
-def _create(
+def _create_filter(
     capacity: int,
     bucket_size: int = DEFAULT_BUCKET_SIZE,
     max_iterations: int = DEFAULT_MAX_ITERATIONS,
@@ -62,31 +70,31 @@ def _create(
 )
 def cf_reserve(ctx: Context, args: Args) -> Reply:
     if len(args) % 2 == 0:
-        raise wrong_arity("cf.reserve")
-    capacity = integer_or(args[2], "Bad capacity", 1)
+        raise arity_error("cf.reserve")
+    capacity = parse_int_or_raise(args[2], "Bad capacity", 1)
     bucket_size, max_iterations, expansion = DEFAULT_BUCKET_SIZE, DEFAULT_MAX_ITERATIONS, DEFAULT_EXPANSION
-    options = Options(args, 3)
+    options = OptionReader(args, 3)
     for word in options:
         if word == b"BUCKETSIZE":
             error = f"BUCKETSIZE: value must be an integer between 1 and {BUCKET_SIZE_MAX}, inclusive."
-            bucket_size = integer_or(options.value(), error, 1, BUCKET_SIZE_MAX)
+            bucket_size = parse_int_or_raise(options.next_value(), error, 1, BUCKET_SIZE_MAX)
         elif word == b"MAXITERATIONS":
             error = f"MAXITERATIONS: value must be an integer between 1 and {MAX_ITERATIONS_MAX}, inclusive."
-            max_iterations = integer_or(options.value(), error, 1, MAX_ITERATIONS_MAX)
+            max_iterations = parse_int_or_raise(options.next_value(), error, 1, MAX_ITERATIONS_MAX)
         elif word == b"EXPANSION":
             error = f"EXPANSION: value must be an integer between 0 and {EXPANSION_MAX}, inclusive."
-            expansion = integer_or(options.value(), error, 0, EXPANSION_MAX)
+            expansion = parse_int_or_raise(options.next_value(), error, 0, EXPANSION_MAX)
         else:
             raise CommandError(SYNTAX)
     key = args[1]
     if ctx.write_as(key, Cuckoo) is not None:
         raise CommandError(EXISTS)
-    ctx.set(key, _create(capacity, bucket_size, max_iterations, expansion))
-    changed(ctx, "cf.reserve", key)
+    ctx.set(key, _create_filter(capacity, bucket_size, max_iterations, expansion))
+    record_changes(ctx, "cf.reserve", key)
     return OK
 
 
-def _add_all(ctx: Context, args: Args, items: list[bytes], *, unique: bool, capacity: int | None) -> list[Reply]:
+def _add_items(ctx: Context, args: Args, items: list[bytes], *, unique: bool, capacity: int | None) -> list[Reply]:
     """Add items to the filter at args[1]: True, False (for an item that is there), or the error why not, for each.
 
     capacity: of the filter to create if there is none; None to create none.
@@ -97,7 +105,7 @@ def _add_all(ctx: Context, args: Args, items: list[bytes], *, unique: bool, capa
     if found is None:
         if capacity is None:
             raise CommandError(NOT_FOUND)
-        found = _create(capacity)
+        found = _create_filter(capacity)
     replies: list[Reply] = []
     added = 0
     for item in items:
@@ -107,13 +115,13 @@ def _add_all(ctx: Context, args: Args, items: list[bytes], *, unique: bool, capa
         try:
             found.add(item)
         except (FilterFull, FilterTooLarge) as error:
-            replies.append(CommandError(_FULL if isinstance(error, FilterFull) else _MOST_LAYERS))
+            replies.append(CommandError(_FULL if isinstance(error, FilterFull) else _MAX_EXPANSIONS))
         else:
             added += 1
             replies.append(True)
     if is_new:
         ctx.set(key, found)
-    changed(ctx, "cf.add", key, max(added, int(is_new)))
+    record_changes(ctx, "cf.add", key, max(added, int(is_new)))
     return replies
 
 
@@ -125,10 +133,10 @@ def _add_all(ctx: Context, args: Args, items: list[bytes], *, unique: bool, capa
     acl=_ACL,
     since="1.0.0",
     summary="Puts an item into a cuckoo filter, once more if it is there already.",
-    complexity=_COST_OF_ADDING,
+    complexity=_ADD_COMPLEXITY,
 )
 def cf_add(ctx: Context, args: Args) -> Reply:
-    return only(_add_all(ctx, args, args[2:], unique=False, capacity=DEFAULT_CAPACITY))
+    return unwrap_single_reply(_add_items(ctx, args, args[2:], unique=False, capacity=DEFAULT_CAPACITY))
 
 
 @group.command(
@@ -139,34 +147,34 @@ def cf_add(ctx: Context, args: Args) -> Reply:
     acl=_ACL,
     since="1.0.0",
     summary="Puts an item into a cuckoo filter, unless it seems to be there.",
-    complexity=_COST_OF_ADDING,
+    complexity=_ADD_COMPLEXITY,
 )
 def cf_addnx(ctx: Context, args: Args) -> Reply:
-    return only(_add_all(ctx, args, args[2:], unique=True, capacity=DEFAULT_CAPACITY))
+    return unwrap_single_reply(_add_items(ctx, args, args[2:], unique=True, capacity=DEFAULT_CAPACITY))
 
 
-def _insert(ctx: Context, args: Args, *, unique: bool) -> Reply:
+def _execute_insert(ctx: Context, args: Args, *, unique: bool) -> Reply:
     """CF.INSERT and CF.INSERTNX: an item that does not fit is replied to with -1."""
     capacity, creates = DEFAULT_CAPACITY, True
     items: list[bytes] = []
-    options = Options(args, 2)
+    options = OptionReader(args, 2)
     for word in options:
         if word == b"ITEMS":
-            items = args[len(args) - options.left() :]
+            items = args[len(args) - options.count_remaining() :]
             break
         if word == b"NOCREATE":
             creates = False
         elif word != b"CAPACITY":
             raise CommandError("Unknown argument received")
-        elif not options.left():
-            raise wrong_arity(args[0].decode("latin-1").lower())
+        elif not options.count_remaining():
+            raise arity_error(args[0].decode("latin-1").lower())
         else:
-            capacity = integer_or(options.value(), "Bad capacity", 1)
+            capacity = parse_int_or_raise(options.next_value(), "Bad capacity", 1)
             if capacity < DEFAULT_BUCKET_SIZE * 2:
                 raise CommandError(_TOO_SMALL)
     if not items:
-        raise wrong_arity(args[0].decode("latin-1").lower())
-    replies = _add_all(ctx, args, items, unique=unique, capacity=capacity if creates else None)
+        raise arity_error(args[0].decode("latin-1").lower())
+    replies = _add_items(ctx, args, items, unique=unique, capacity=capacity if creates else None)
     return [-1 if isinstance(reply, CommandError) else reply for reply in replies]
 
 
@@ -178,10 +186,10 @@ def _insert(ctx: Context, args: Args, *, unique: bool) -> Reply:
     acl=_ACL,
     since="1.0.0",
     summary="Puts items into a cuckoo filter; options say whether and how it is made if need be.",
-    complexity=_COST_OF_ADDING_MANY,
+    complexity=_ADD_MANY_COMPLEXITY,
 )
 def cf_insert(ctx: Context, args: Args) -> Reply:
-    return _insert(ctx, args, unique=False)
+    return _execute_insert(ctx, args, unique=False)
 
 
 @group.command(
@@ -192,10 +200,10 @@ def cf_insert(ctx: Context, args: Args) -> Reply:
     acl=_ACL,
     since="1.0.0",
     summary="Puts items into a cuckoo filter, except those that seem to be there.",
-    complexity=_COST_OF_ADDING_MANY,
+    complexity=_ADD_MANY_COMPLEXITY,
 )
 def cf_insertnx(ctx: Context, args: Args) -> Reply:
-    return _insert(ctx, args, unique=True)
+    return _execute_insert(ctx, args, unique=True)
 
 
 @group.command(
@@ -206,7 +214,7 @@ def cf_insertnx(ctx: Context, args: Args) -> Reply:
     acl=_ACL,
     since="1.0.0",
     summary="Tells whether an item may be in a cuckoo filter. A no is certain.",
-    complexity=_COST,
+    complexity=_LOOKUP_COMPLEXITY,
 )
 def cf_exists(ctx: Context, args: Args) -> Reply:
     found = ctx.read_as(args[1], Cuckoo)
@@ -221,7 +229,7 @@ def cf_exists(ctx: Context, args: Args) -> Reply:
     acl=_ACL,
     since="1.0.0",
     summary="Tells for each of several items whether it may be in a cuckoo filter. A no is certain.",
-    complexity=_COST_OF_MANY,
+    complexity=_LOOKUP_MANY_COMPLEXITY,
 )
 def cf_mexists(ctx: Context, args: Args) -> Reply:
     found = ctx.read_as(args[1], Cuckoo)
@@ -236,7 +244,7 @@ def cf_mexists(ctx: Context, args: Args) -> Reply:
     acl=_ACL,
     since="1.0.0",
     summary="Estimates how many times an item is in a cuckoo filter.",
-    complexity=_COST,
+    complexity=_LOOKUP_COMPLEXITY,
 )
 def cf_count(ctx: Context, args: Args) -> Reply:
     found = ctx.read_as(args[1], Cuckoo)
@@ -251,11 +259,11 @@ def cf_count(ctx: Context, args: Args) -> Reply:
     acl=_ACL,
     since="1.0.0",
     summary="Takes an item out of a cuckoo filter, once.",
-    complexity=_COST,
+    complexity=_LOOKUP_COMPLEXITY,
 )
 def cf_del(ctx: Context, args: Args) -> Reply:
-    deleted = to_change(ctx, args[1], Cuckoo, _NO_FILTER).delete(args[2])
-    changed(ctx, "cf.del", args[1], int(deleted))
+    deleted = require_for_write(ctx, args[1], Cuckoo, _NO_FILTER).delete(args[2])
+    record_changes(ctx, "cf.del", args[1], int(deleted))
     return deleted
 
 
@@ -269,7 +277,7 @@ def cf_del(ctx: Context, args: Args) -> Reply:
     summary="Describes a cuckoo filter.",
 )
 def cf_debug(ctx: Context, args: Args) -> Reply:
-    found = to_read(ctx, args[1], Cuckoo, NOT_FOUND)
+    found = require_for_read(ctx, args[1], Cuckoo, NOT_FOUND)
     text = (
         f"bktsize:{found.bucket_size} buckets:{found.buckets} items:{found.items} deletes:{found.deleted}"
         f" filters:{len(found.layers)} max_iterations:{found.max_iterations} expansion:{found.expansion}"
@@ -287,7 +295,7 @@ def cf_debug(ctx: Context, args: Args) -> Reply:
     summary="Tells a cuckoo filter's size, buckets, sub-filters, items and rate of growth.",
 )
 def cf_info(ctx: Context, args: Args) -> Reply:
-    found = to_read(ctx, args[1], Cuckoo, NOT_FOUND)
+    found = require_for_read(ctx, args[1], Cuckoo, NOT_FOUND)
     return {
         "Size": found.memory,
         "Number of buckets": found.buckets,
@@ -311,11 +319,11 @@ def cf_info(ctx: Context, args: Args) -> Reply:
     complexity="O(n) for a capacity of n.",
 )
 def cf_scandump(ctx: Context, args: Args) -> Reply:
-    number = integer_or(args[2], "Invalid position", 0)
-    found = to_read(ctx, args[1], Cuckoo, NOT_FOUND)
+    number = parse_int_or_raise(args[2], "Invalid position", 0)
+    found = require_for_read(ctx, args[1], Cuckoo, NOT_FOUND)
     if number == 0:
-        return [1, found.header()]
-    number, piece = found.chunk(number)
+        return [1, found.dump_header()]
+    number, piece = found.dump_chunk(number)
     return [number, piece or None]
 
 
@@ -331,7 +339,7 @@ def cf_scandump(ctx: Context, args: Args) -> Reply:
 )
 def cf_loadchunk(ctx: Context, args: Args) -> Reply:
     key = args[1]
-    number = integer_or(args[2], "Invalid position", 1)
+    number = parse_int_or_raise(args[2], "Invalid position", 1)
     try:
         if number == 1:  # the header: what was there is overwritten
             if type(ctx.write(key)) not in (Cuckoo, type(None)):
@@ -340,10 +348,10 @@ def cf_loadchunk(ctx: Context, args: Args) -> Reply:
             found.layers = [bytearray(size) for size in sizes]
             ctx.set(key, found)
         else:
-            to_change(ctx, key, Cuckoo, NOT_FOUND).load_chunk(number, args[3])
+            require_for_write(ctx, key, Cuckoo, NOT_FOUND).load_chunk(number, args[3])
     except BadDump:
         raise CommandError("Invalid header" if number == 1 else "Couldn't load chunk!") from None
     except FilterTooLarge:
         raise CommandError(_TOO_LARGE) from None
-    changed(ctx, "cf.loadchunk", key)
+    record_changes(ctx, "cf.loadchunk", key)
     return OK

@@ -4,48 +4,54 @@ from __future__ import annotations
 
 import math
 
-from hashslot.node.commands.arguments import Options
-from hashslot.node.commands.probabilistic.common import changed, double_or, integer_or, to_change, to_read
+from hashslot.node.commands.arguments import OptionReader
+from hashslot.node.commands.probabilistic.common import (
+    parse_double_or_raise,
+    parse_int_or_raise,
+    record_changes,
+    require_for_read,
+    require_for_write,
+)
 from hashslot.node.engine.context import Context
-from hashslot.node.engine.errors import CommandError, wrong_arity
-from hashslot.node.engine.registry import KEY_INSERT, KEY_READ, KEY_UPDATE, Args, Flag, Group, KeySpec
+from hashslot.node.engine.errors import CommandError, arity_error
+from hashslot.node.engine.registry import KEY_INSERT, KEY_READ, KEY_UPDATE, Args, CommandGroup, Flag, KeySpec
 from hashslot.node.engine.resp import OK, Reply
-from hashslot.node.types.tdigest import DEFAULT_COMPRESSION, WEIGHT_MAX, DigestOverflow, DigestTooLarge, TDigest, View
+from hashslot.node.types.tdigest import DEFAULT_COMPRESSION, WEIGHT_MAX, DigestOverflow, DigestTooLarge, DigestView, TDigest
 
-group = Group("module")
+group = CommandGroup("module")
 
 _ACL = ("tdigest",)
 _WRITE = Flag.WRITE | Flag.DENYOOM
 _READ = Flag.READONLY | Flag.FAST
 _LONG_MIN = -(1 << 63)
-_COST_OF_MANY = "O(N) for N arguments."
+_PER_ARGUMENT_COMPLEXITY = "O(N) for N arguments."
 
 _MISSING = "ERR T-Digest: key does not exist"
 _EXISTS = "ERR T-Digest: key already exists"
 _TOO_LARGE = "ERR T-Digest: allocation failed"
 _OVERFLOW = "ERR T-Digest: overflow detected"
-_WRONG_WORD = "ERR T-Digest: wrong keyword"
+_WRONG_KEYWORD = "ERR T-Digest: wrong keyword"
 
 _EMPTY_RANK = -2
 """What RANK replies for a digest without observations."""
 
 
-def _compression(text: bytes) -> int:
-    number = integer_or(text, "ERR T-Digest: error parsing compression parameter", _LONG_MIN)
+def _parse_compression(text: bytes) -> int:
+    number = parse_int_or_raise(text, "ERR T-Digest: error parsing compression parameter", _LONG_MIN)
     if number <= 0:
         raise CommandError("ERR T-Digest: compression parameter needs to be a positive integer")
     return number
 
 
-def _new(compression: int) -> TDigest:
+def _create_digest(compression: int) -> TDigest:
     try:
         return TDigest(compression)
     except DigestTooLarge:
         raise CommandError(_TOO_LARGE) from None
 
 
-def _view(ctx: Context, key: bytes) -> View | None:
-    return to_read(ctx, key, TDigest, _MISSING).view()
+def _lookup_view(ctx: Context, key: bytes) -> DigestView | None:
+    return require_for_read(ctx, key, TDigest, _MISSING).view()
 
 
 @group.command(
@@ -59,17 +65,17 @@ def _view(ctx: Context, key: bytes) -> View | None:
 )
 def tdigest_create(ctx: Context, args: Args) -> Reply:
     if len(args) not in (2, 4):
-        raise wrong_arity("tdigest.create")
+        raise arity_error("tdigest.create")
     key = args[1]
     if ctx.write_as(key, TDigest) is not None:
         raise CommandError(_EXISTS)
     compression = DEFAULT_COMPRESSION
     if len(args) == 4:
         if args[2].upper() != b"COMPRESSION":
-            raise CommandError(_WRONG_WORD)
-        compression = _compression(args[3])
-    ctx.set(key, _new(compression))
-    changed(ctx, "tdigest.create", key)
+            raise CommandError(_WRONG_KEYWORD)
+        compression = _parse_compression(args[3])
+    ctx.set(key, _create_digest(compression))
+    record_changes(ctx, "tdigest.create", key)
     return OK
 
 
@@ -83,8 +89,8 @@ def tdigest_create(ctx: Context, args: Args) -> Reply:
     summary="Makes a t-digest forget its numbers.",
 )
 def tdigest_reset(ctx: Context, args: Args) -> Reply:
-    to_change(ctx, args[1], TDigest, _MISSING).reset()
-    changed(ctx, "tdigest.reset", args[1])
+    require_for_write(ctx, args[1], TDigest, _MISSING).reset()
+    record_changes(ctx, "tdigest.reset", args[1])
     return OK
 
 
@@ -99,15 +105,15 @@ def tdigest_reset(ctx: Context, args: Args) -> Reply:
     complexity="O(N) for N numbers.",
 )
 def tdigest_add(ctx: Context, args: Args) -> Reply:
-    found = to_change(ctx, args[1], TDigest, _MISSING)
-    values = [double_or(text, "ERR T-Digest: error parsing val parameter") for text in args[2:]]
+    found = require_for_write(ctx, args[1], TDigest, _MISSING)
+    values = [parse_double_or_raise(text, "ERR T-Digest: error parsing val parameter") for text in args[2:]]
     if not all(map(math.isfinite, values)):
         raise CommandError("ERR T-Digest: val parameter needs to be a finite number")
     if found.total + len(values) > WEIGHT_MAX:
         raise CommandError(_OVERFLOW)
     for value in values:
         found.add(value)
-    changed(ctx, "tdigest.add", args[1], len(values))
+    record_changes(ctx, "tdigest.add", args[1], len(values))
     return OK
 
 
@@ -124,35 +130,35 @@ def tdigest_add(ctx: Context, args: Args) -> Reply:
 def tdigest_merge(ctx: Context, args: Args) -> Reply:
     key = args[1]
     destination = ctx.write_as(key, TDigest)
-    count = integer_or(args[2], "ERR T-Digest: error parsing numkeys", _LONG_MIN)
+    count = parse_int_or_raise(args[2], "ERR T-Digest: error parsing numkeys", _LONG_MIN)
     if count <= 0:
         raise CommandError("ERR T-Digest: numkeys needs to be a positive integer")
     if count > len(args) - 3:
-        raise wrong_arity("tdigest.merge")
+        raise arity_error("tdigest.merge")
     compression: int | None = None
     overrides = False
-    options = Options(args, 3 + count)
+    options = OptionReader(args, 3 + count)
     for word in options:
         if word == b"OVERRIDE":
             overrides = True
         elif word != b"COMPRESSION":
-            raise CommandError(_WRONG_WORD)
-        elif not options.left():
-            raise wrong_arity("tdigest.merge")
+            raise CommandError(_WRONG_KEYWORD)
+        elif not options.count_remaining():
+            raise arity_error("tdigest.merge")
         else:
-            compression = _compression(options.value())
-    sources = [to_read(ctx, source, TDigest, _MISSING) for source in args[3 : 3 + count]]
+            compression = _parse_compression(options.next_value())
+    sources = [require_for_read(ctx, source, TDigest, _MISSING) for source in args[3 : 3 + count]]
     start = None if overrides else destination
     if compression is None:
         compression = max(one.compression for one in sources) if start is None else start.compression
-    merged = _new(compression)
+    merged = _create_digest(compression)
     try:
         for source in sources if start is None else [start, *sources]:
             merged.merge(source)
     except DigestOverflow:
         raise CommandError(_OVERFLOW) from None
     ctx.set(key, merged)
-    changed(ctx, "tdigest.merge", key)
+    record_changes(ctx, "tdigest.merge", key)
     return OK
 
 
@@ -169,7 +175,7 @@ def tdigest_merge(ctx: Context, args: Args) -> Reply:
     summary="Tells the lowest number that a t-digest has seen.",
 )
 def tdigest_min(ctx: Context, args: Args) -> Reply:
-    found = to_read(ctx, args[1], TDigest, _MISSING)
+    found = require_for_read(ctx, args[1], TDigest, _MISSING)
     return found.low if found.low <= found.high else math.nan
 
 
@@ -183,7 +189,7 @@ def tdigest_min(ctx: Context, args: Args) -> Reply:
     summary="Tells the highest number that a t-digest has seen.",
 )
 def tdigest_max(ctx: Context, args: Args) -> Reply:
-    found = to_read(ctx, args[1], TDigest, _MISSING)
+    found = require_for_read(ctx, args[1], TDigest, _MISSING)
     return found.high if found.low <= found.high else math.nan
 
 
@@ -195,17 +201,17 @@ def tdigest_max(ctx: Context, args: Args) -> Reply:
     acl=_ACL,
     since="2.4.0",
     summary="Estimates below which number each of these fractions of all numbers lies.",
-    complexity=_COST_OF_MANY,
+    complexity=_PER_ARGUMENT_COMPLEXITY,
 )
 def tdigest_quantile(ctx: Context, args: Args) -> Reply:
-    found = to_read(ctx, args[1], TDigest, _MISSING)
-    quantiles = [double_or(text, "ERR T-Digest: error parsing quantile") for text in args[2:]]
+    found = require_for_read(ctx, args[1], TDigest, _MISSING)
+    quantiles = [parse_double_or_raise(text, "ERR T-Digest: error parsing quantile") for text in args[2:]]
     if not all(0 <= quantile <= 1 for quantile in quantiles):
         raise CommandError("ERR T-Digest: quantile should be in [0,1]")
     view = found.view()
     if view is None:
         return [math.nan] * len(quantiles)
-    return [view.value_at(quantile * view.total) for quantile in quantiles]
+    return [view.value_at_rank(quantile * view.total) for quantile in quantiles]
 
 
 @group.command(
@@ -216,20 +222,20 @@ def tdigest_quantile(ctx: Context, args: Args) -> Reply:
     acl=_ACL,
     since="2.4.0",
     summary="Estimates which fraction of all numbers lies below each value. Those that equal it count half.",
-    complexity=_COST_OF_MANY,
+    complexity=_PER_ARGUMENT_COMPLEXITY,
 )
 def tdigest_cdf(ctx: Context, args: Args) -> Reply:
-    found = to_read(ctx, args[1], TDigest, _MISSING)
-    values = [double_or(text, "ERR T-Digest: error parsing cdf") for text in args[2:]]
+    found = require_for_read(ctx, args[1], TDigest, _MISSING)
+    values = [parse_double_or_raise(text, "ERR T-Digest: error parsing cdf") for text in args[2:]]
     view = found.view()
     if view is None:
         return [math.nan] * len(values)
     return [view.rank(value) / view.total for value in values]
 
 
-def _ranks(ctx: Context, args: Args, *, reverse: bool) -> list[int]:
-    found = to_read(ctx, args[1], TDigest, _MISSING)
-    values = [double_or(text, "ERR T-Digest: error parsing value") for text in args[2:]]
+def _estimate_ranks(ctx: Context, args: Args, *, reverse: bool) -> list[int]:
+    found = require_for_read(ctx, args[1], TDigest, _MISSING)
+    values = [parse_double_or_raise(text, "ERR T-Digest: error parsing value") for text in args[2:]]
     view = found.view()
     if view is None:
         return [_EMPTY_RANK] * len(values)
@@ -254,10 +260,10 @@ def _ranks(ctx: Context, args: Args, *, reverse: bool) -> list[int]:
     acl=_ACL,
     since="2.4.0",
     summary="Estimates how many numbers lie below each value. Those that equal it count half.",
-    complexity=_COST_OF_MANY,
+    complexity=_PER_ARGUMENT_COMPLEXITY,
 )
 def tdigest_rank(ctx: Context, args: Args) -> Reply:
-    return _ranks(ctx, args, reverse=False)
+    return _estimate_ranks(ctx, args, reverse=False)
 
 
 @group.command(
@@ -268,15 +274,15 @@ def tdigest_rank(ctx: Context, args: Args) -> Reply:
     acl=_ACL,
     since="2.4.0",
     summary="Estimates how many numbers lie above each value. Those that equal it count half.",
-    complexity=_COST_OF_MANY,
+    complexity=_PER_ARGUMENT_COMPLEXITY,
 )
 def tdigest_revrank(ctx: Context, args: Args) -> Reply:
-    return _ranks(ctx, args, reverse=True)
+    return _estimate_ranks(ctx, args, reverse=True)
 
 
-def _values(ctx: Context, args: Args, *, reverse: bool) -> list[float]:
-    found = to_read(ctx, args[1], TDigest, _MISSING)
-    ranks = [integer_or(text, "ERR T-Digest: error parsing rank", _LONG_MIN) for text in args[2:]]
+def _estimate_values_by_rank(ctx: Context, args: Args, *, reverse: bool) -> list[float]:
+    found = require_for_read(ctx, args[1], TDigest, _MISSING)
+    ranks = [parse_int_or_raise(text, "ERR T-Digest: error parsing rank", _LONG_MIN) for text in args[2:]]
     if min(ranks) < 0:
         raise CommandError("ERR T-Digest: rank needs to be non negative")
     view = found.view()
@@ -284,7 +290,7 @@ def _values(ctx: Context, args: Args, *, reverse: bool) -> list[float]:
         return [math.nan] * len(ranks)
     beyond = -math.inf if reverse else math.inf
     return [
-        beyond if rank >= view.total else view.value_at(view.total - 1 - rank if reverse else rank) for rank in ranks
+        beyond if rank >= view.total else view.value_at_rank(view.total - 1 - rank if reverse else rank) for rank in ranks
     ]
 
 
@@ -296,10 +302,10 @@ def _values(ctx: Context, args: Args, *, reverse: bool) -> list[float]:
     acl=_ACL,
     since="2.4.0",
     summary="Estimates which number stands at each rank, from the lowest up.",
-    complexity=_COST_OF_MANY,
+    complexity=_PER_ARGUMENT_COMPLEXITY,
 )
 def tdigest_byrank(ctx: Context, args: Args) -> Reply:
-    return _values(ctx, args, reverse=False)
+    return _estimate_values_by_rank(ctx, args, reverse=False)
 
 
 @group.command(
@@ -310,10 +316,10 @@ def tdigest_byrank(ctx: Context, args: Args) -> Reply:
     acl=_ACL,
     since="2.4.0",
     summary="Estimates which number stands at each rank, from the highest down.",
-    complexity=_COST_OF_MANY,
+    complexity=_PER_ARGUMENT_COMPLEXITY,
 )
 def tdigest_byrevrank(ctx: Context, args: Args) -> Reply:
-    return _values(ctx, args, reverse=True)
+    return _estimate_values_by_rank(ctx, args, reverse=True)
 
 
 @group.command(
@@ -327,9 +333,9 @@ def tdigest_byrevrank(ctx: Context, args: Args) -> Reply:
     complexity="O(N) for N centroids.",
 )
 def tdigest_trimmed_mean(ctx: Context, args: Args) -> Reply:
-    found = to_read(ctx, args[1], TDigest, _MISSING)
-    low = double_or(args[2], "ERR T-Digest: error parsing low_cut_percentile")
-    high = double_or(args[3], "ERR T-Digest: error parsing high_cut_percentile")
+    found = require_for_read(ctx, args[1], TDigest, _MISSING)
+    low = parse_double_or_raise(args[2], "ERR T-Digest: error parsing low_cut_percentile")
+    high = parse_double_or_raise(args[3], "ERR T-Digest: error parsing high_cut_percentile")
     if not (0 <= low <= 1 and 0 <= high <= 1):
         raise CommandError("ERR T-Digest: low_cut_percentile and high_cut_percentile should be in [0,1]")
     if low >= high:
@@ -348,14 +354,14 @@ def tdigest_trimmed_mean(ctx: Context, args: Args) -> Reply:
     summary="Tells a t-digest's compression, centroids, count and memory.",
 )
 def tdigest_info(ctx: Context, args: Args) -> Reply:
-    found = to_read(ctx, args[1], TDigest, _MISSING)
+    found = require_for_read(ctx, args[1], TDigest, _MISSING)
     return {
         "Compression": found.compression,
         "Capacity": found.capacity,
         "Merged nodes": len(found.means),
-        "Unmerged nodes": len(found.gathered),
+        "Unmerged nodes": len(found.unmerged),
         "Merged weight": sum(found.weights),
-        "Unmerged weight": sum(found.gathered_weights),
+        "Unmerged weight": sum(found.unmerged_weights),
         "Observations": found.total,
         "Total compressions": found.compressions,
         "Memory usage": found.memory,

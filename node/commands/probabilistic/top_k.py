@@ -2,21 +2,27 @@
 
 from __future__ import annotations
 
-from hashslot.node.commands.probabilistic.common import changed, double_or, integer_or, to_change, to_read
+from hashslot.node.commands.probabilistic.common import (
+    parse_double_or_raise,
+    parse_int_or_raise,
+    record_changes,
+    require_for_read,
+    require_for_write,
+)
 from hashslot.node.engine.context import Context
-from hashslot.node.engine.errors import CommandError, wrong_arity
-from hashslot.node.engine.registry import KEY_INSERT, KEY_READ, KEY_UPDATE, Args, Flag, Group
+from hashslot.node.engine.errors import CommandError, arity_error
+from hashslot.node.engine.registry import KEY_INSERT, KEY_READ, KEY_UPDATE, Args, CommandGroup, Flag
 from hashslot.node.engine.resp import OK, Reply
 from hashslot.node.types.top_k import (
     DEFAULT_DECAY,
     DEFAULT_DEPTH,
     DEFAULT_WIDTH,
     INCREMENT_MAX,
-    SketchTooLarge,
     TopK,
+    TopKTooLarge,
 )
 
-group = Group("module")
+group = CommandGroup("module")
 
 _ACL = ("topk",)
 _WRITE = Flag.WRITE | Flag.DENYOOM
@@ -40,23 +46,23 @@ _BAD_INCREMENT = "TopK: increment must be an integer greater or equal to 0 and s
 )
 def topk_reserve(ctx: Context, args: Args) -> Reply:
     if len(args) not in (3, 6):
-        raise wrong_arity("topk.reserve")
+        raise arity_error("topk.reserve")
     key = args[1]
     if ctx.peek(key) is not None:
         raise CommandError(_EXISTS)
-    k = integer_or(args[2], "TopK: invalid k", 1)
+    k = parse_int_or_raise(args[2], "TopK: invalid k", 1)
     width, depth, decay = DEFAULT_WIDTH, DEFAULT_DEPTH, DEFAULT_DECAY
     if len(args) == 6:
-        width = integer_or(args[3], "TopK: invalid width", 1)
-        depth = integer_or(args[4], "TopK: invalid depth", 1)
-        decay = double_or(args[5], _BAD_DECAY)
+        width = parse_int_or_raise(args[3], "TopK: invalid width", 1)
+        depth = parse_int_or_raise(args[4], "TopK: invalid depth", 1)
+        decay = parse_double_or_raise(args[5], _BAD_DECAY)
         if not 0 < decay <= 1:
             raise CommandError(_BAD_DECAY)
     try:
         ctx.set(key, TopK(k, width, depth, decay))
-    except SketchTooLarge:
+    except TopKTooLarge:
         raise CommandError(_TOO_LARGE) from None
-    changed(ctx, "topk.reserve", key)
+    record_changes(ctx, "topk.reserve", key)
     return OK
 
 
@@ -71,9 +77,9 @@ def topk_reserve(ctx: Context, args: Args) -> Reply:
     complexity="O(n * k) for n items and a depth of k.",
 )
 def topk_add(ctx: Context, args: Args) -> Reply:
-    found = to_change(ctx, args[1], TopK, _MISSING)
+    found = require_for_write(ctx, args[1], TopK, _MISSING)
     expelled = [found.add(item) for item in args[2:]]
-    changed(ctx, "topk.add", args[1], len(expelled))
+    record_changes(ctx, "topk.add", args[1], len(expelled))
     return expelled
 
 
@@ -89,12 +95,12 @@ def topk_add(ctx: Context, args: Args) -> Reply:
 )
 def topk_incrby(ctx: Context, args: Args) -> Reply:
     if len(args) % 2:
-        raise wrong_arity("topk.incrby")
-    found = to_change(ctx, args[1], TopK, _MISSING)
-    increments = [integer_or(text, _BAD_INCREMENT, 0, INCREMENT_MAX) for text in args[3::2]]
+        raise arity_error("topk.incrby")
+    found = require_for_write(ctx, args[1], TopK, _MISSING)
+    increments = [parse_int_or_raise(text, _BAD_INCREMENT, 0, INCREMENT_MAX) for text in args[3::2]]
     pairs = zip(args[2::2], increments, strict=True)
     expelled = [found.add(item, count) if count else None for item, count in pairs]
-    changed(ctx, "topk.incrby", args[1], len(expelled))
+    record_changes(ctx, "topk.incrby", args[1], len(expelled))
     return expelled
 
 
@@ -109,7 +115,7 @@ def topk_incrby(ctx: Context, args: Args) -> Reply:
     complexity="O(n) for n items.",
 )
 def topk_query(ctx: Context, args: Args) -> Reply:
-    found = to_read(ctx, args[1], TopK, _MISSING)
+    found = require_for_read(ctx, args[1], TopK, _MISSING)
     return [item in found.top for item in args[2:]]
 
 
@@ -125,7 +131,7 @@ def topk_query(ctx: Context, args: Args) -> Reply:
     deprecated_since="2.4.0",
 )
 def topk_count(ctx: Context, args: Args) -> Reply:
-    found = to_read(ctx, args[1], TopK, _MISSING)
+    found = require_for_read(ctx, args[1], TopK, _MISSING)
     return [found.query(item) for item in args[2:]]
 
 
@@ -141,10 +147,10 @@ def topk_count(ctx: Context, args: Args) -> Reply:
 )
 def topk_list(ctx: Context, args: Args) -> Reply:
     if len(args) > 3:
-        raise wrong_arity("topk.list")
+        raise arity_error("topk.list")
     if len(args) == 3 and args[2].upper() != b"WITHCOUNT":
         raise CommandError("WITHCOUNT keyword expected")
-    ranking = to_read(ctx, args[1], TopK, _MISSING).ranking()
+    ranking = require_for_read(ctx, args[1], TopK, _MISSING).ranking()
     if len(args) == 2:
         return [item for item, _ in ranking]
     return [part for pair in ranking for part in pair]
@@ -160,5 +166,5 @@ def topk_list(ctx: Context, args: Args) -> Reply:
     summary="Tells a Top-K sketch's k, width, depth and decay.",
 )
 def topk_info(ctx: Context, args: Args) -> Reply:
-    found = to_read(ctx, args[1], TopK, _MISSING)
+    found = require_for_read(ctx, args[1], TopK, _MISSING)
     return {"k": found.k, "width": found.width, "depth": found.depth, "decay": found.decay}

@@ -5,17 +5,17 @@ from __future__ import annotations
 from hashslot.node.clients.pubsub import Subscribers
 from hashslot.node.commands.context import Context
 from hashslot.node.commands.help import add_help
-from hashslot.node.engine.client import Kind
+from hashslot.node.engine.client import SubscriptionKind
 from hashslot.node.engine.errors import CommandError
-from hashslot.node.engine.registry import Args, Flag, Group, KeySpec
+from hashslot.node.engine.registry import Args, CommandGroup, Flag, KeySpec
 from hashslot.node.engine.resp import Reply
 from hashslot.node.text.glob import compile_glob
 
-group = Group("pubsub")
+group = CommandGroup("pubsub")
 
-_LISTENING = Flag.PUBSUB | Flag.NOSCRIPT | Flag.LOADING | Flag.STALE
-_TELLING = Flag.PUBSUB | Flag.LOADING | Flag.STALE | Flag.FAST | Flag.MAY_REPLICATE
-_ASKING = Flag.PUBSUB | Flag.LOADING | Flag.STALE
+_SUBSCRIBE_FLAGS = Flag.PUBSUB | Flag.NOSCRIPT | Flag.LOADING | Flag.STALE
+_PUBLISH_FLAGS = Flag.PUBSUB | Flag.LOADING | Flag.STALE | Flag.FAST | Flag.MAY_REPLICATE
+_QUERY_FLAGS = Flag.PUBSUB | Flag.LOADING | Flag.STALE
 
 _SHARD_CHANNELS = (KeySpec("not_key", last=-1),)
 """Shard channels belong to slots and are routed as keys are."""
@@ -27,86 +27,86 @@ _SHARD_CHANNELS = (KeySpec("not_key", last=-1),)
 @group.command(
     "SUBSCRIBE channel [channel ...]",
     arity=-2,
-    flags=_LISTENING,
+    flags=_SUBSCRIBE_FLAGS,
     since="2.0.0",
     summary="Delivers to this client what is published to the channels.",
     complexity="O(N) for N channels.",
 )
 def subscribe(ctx: Context, args: Args) -> Reply:
-    return ctx.node.pubsub.subscribe(ctx.client, Kind.CHANNEL, args[1:])
+    return ctx.node.pubsub.subscribe(ctx.client, SubscriptionKind.CHANNEL, args[1:])
 
 
 @group.command(
     "UNSUBSCRIBE [channel [channel ...]]",
     arity=-1,
-    flags=_LISTENING,
+    flags=_SUBSCRIBE_FLAGS,
     since="2.0.0",
     summary="Ends subscriptions to channels: the named ones, or all.",
     complexity="O(N) for N channels.",
 )
 def unsubscribe(ctx: Context, args: Args) -> Reply:
-    return ctx.node.pubsub.unsubscribe(ctx.client, Kind.CHANNEL, args[1:])
+    return ctx.node.pubsub.unsubscribe(ctx.client, SubscriptionKind.CHANNEL, args[1:])
 
 
 @group.command(
     "PSUBSCRIBE pattern [pattern ...]",
     arity=-2,
-    flags=_LISTENING,
+    flags=_SUBSCRIBE_FLAGS,
     since="2.0.0",
     summary="Delivers to this client what is published to channels whose names match a pattern.",
     complexity="O(N) for N patterns.",
 )
 def psubscribe(ctx: Context, args: Args) -> Reply:
-    return ctx.node.pubsub.subscribe(ctx.client, Kind.PATTERN, args[1:])
+    return ctx.node.pubsub.subscribe(ctx.client, SubscriptionKind.PATTERN, args[1:])
 
 
 @group.command(
     "PUNSUBSCRIBE [pattern [pattern ...]]",
     arity=-1,
-    flags=_LISTENING,
+    flags=_SUBSCRIBE_FLAGS,
     since="2.0.0",
     summary="Ends subscriptions to patterns: the named ones, or all.",
     complexity="O(N) for N patterns.",
 )
 def punsubscribe(ctx: Context, args: Args) -> Reply:
-    return ctx.node.pubsub.unsubscribe(ctx.client, Kind.PATTERN, args[1:])
+    return ctx.node.pubsub.unsubscribe(ctx.client, SubscriptionKind.PATTERN, args[1:])
 
 
 @group.command(
     "SSUBSCRIBE shardchannel [shardchannel ...]",
     arity=-2,
-    flags=_LISTENING,
+    flags=_SUBSCRIBE_FLAGS,
     keys=_SHARD_CHANNELS,
     since="7.0.0",
     summary="Delivers to this client what is published to shard channels, which belong to a slot as keys do.",
     complexity="O(N) for N shard channels.",
 )
 def ssubscribe(ctx: Context, args: Args) -> Reply:
-    return ctx.node.pubsub.subscribe(ctx.client, Kind.SHARD, args[1:])
+    return ctx.node.pubsub.subscribe(ctx.client, SubscriptionKind.SHARD, args[1:])
 
 
 @group.command(
     "SUNSUBSCRIBE [shardchannel [shardchannel ...]]",
     arity=-1,
-    flags=_LISTENING,
+    flags=_SUBSCRIBE_FLAGS,
     keys=_SHARD_CHANNELS,
     since="7.0.0",
     summary="Ends subscriptions to shard channels: the named ones, or all.",
     complexity="O(N) for N shard channels.",
 )
 def sunsubscribe(ctx: Context, args: Args) -> Reply:
-    return ctx.node.pubsub.unsubscribe(ctx.client, Kind.SHARD, args[1:])
+    return ctx.node.pubsub.unsubscribe(ctx.client, SubscriptionKind.SHARD, args[1:])
 
 
 # Telling --------------------------------------------------------------------------------------------------------------
 
 
-def _publish(ctx: Context, args: Args, sharded: bool) -> int:
+def _publish_message(ctx: Context, args: Args, sharded: bool) -> int:
     """Hand the message out here, and to whoever else has listeners: the bus's nodes in a cluster, else the replicas."""
     node = ctx.node
     receivers = node.pubsub.publish(args[1], args[2], sharded)
     if node.cluster is not None:
-        node.spread(args[1], args[2], sharded)
+        node.broadcast_message(args[1], args[2], sharded)
     else:
         ctx.propagate(*args)
     return receivers
@@ -115,26 +115,26 @@ def _publish(ctx: Context, args: Args, sharded: bool) -> int:
 @group.command(
     "PUBLISH channel message",
     arity=3,
-    flags=_TELLING,
+    flags=_PUBLISH_FLAGS,
     since="2.0.0",
     summary="Sends a message to a channel's subscribers and counts them.",
     complexity="O(N+M) for N subscribers of the channel and M patterns that any client is subscribed to.",
 )
 def publish(ctx: Context, args: Args) -> Reply:
-    return _publish(ctx, args, sharded=False)
+    return _publish_message(ctx, args, sharded=False)
 
 
 @group.command(
     "SPUBLISH shardchannel message",
     arity=3,
-    flags=_TELLING,
+    flags=_PUBLISH_FLAGS,
     keys=(KeySpec("not_key"),),
     since="7.0.0",
     summary="Sends a message to a shard channel's subscribers and counts them.",
     complexity="O(N) for N subscribers of the shard channel.",
 )
 def spublish(ctx: Context, args: Args) -> Reply:
-    return _publish(ctx, args, sharded=True)
+    return _publish_message(ctx, args, sharded=True)
 
 
 # Looking --------------------------------------------------------------------------------------------------------------
@@ -142,7 +142,7 @@ def spublish(ctx: Context, args: Args) -> Reply:
 group.container("PUBSUB", since="2.8.0", summary="Commands that show subscriptions.")
 
 
-def _matching(known: dict[bytes, Subscribers], args: Args) -> list[bytes]:
+def _list_matching_channels(known: dict[bytes, Subscribers], args: Args) -> list[bytes]:
     """The names, of those that somebody listens to, that match the pattern of a request, or all."""
     if len(args) == 2:
         return list(known)
@@ -155,7 +155,7 @@ def _matching(known: dict[bytes, Subscribers], args: Args) -> list[bytes]:
     return [name for name in known if matches(name)]
 
 
-def _counts(known: dict[bytes, Subscribers], names: list[bytes]) -> list[bytes | int]:
+def _count_subscribers(known: dict[bytes, Subscribers], names: list[bytes]) -> list[bytes | int]:
     """Each name with the number of its subscribers behind it."""
     return [item for name in names for item in (name, len(known.get(name, ())))]
 
@@ -163,20 +163,20 @@ def _counts(known: dict[bytes, Subscribers], names: list[bytes]) -> list[bytes |
 @group.command(
     "PUBSUB CHANNELS [pattern]",
     arity=-2,
-    flags=_ASKING,
+    flags=_QUERY_FLAGS,
     since="2.8.0",
     summary="Lists the channels that have subscribers, on request only those that match a pattern.",
     complexity="O(N) for N channels with subscribers, as long as names and pattern are short.",
     of="PUBSUB",
 )
 def pubsub_channels(ctx: Context, args: Args) -> Reply:
-    return _matching(ctx.node.pubsub.channels, args)
+    return _list_matching_channels(ctx.node.pubsub.channels, args)
 
 
 @group.command(
     "PUBSUB NUMPAT",
     arity=2,
-    flags=_ASKING,
+    flags=_QUERY_FLAGS,
     since="2.8.0",
     summary="Counts the different patterns that clients are subscribed to.",
     of="PUBSUB",
@@ -188,40 +188,40 @@ def pubsub_numpat(ctx: Context, args: Args) -> Reply:
 @group.command(
     "PUBSUB NUMSUB [channel [channel ...]]",
     arity=-2,
-    flags=_ASKING,
+    flags=_QUERY_FLAGS,
     since="2.8.0",
     summary="Counts the subscribers of each named channel.",
     complexity="O(N) for N named channels.",
     of="PUBSUB",
 )
 def pubsub_numsub(ctx: Context, args: Args) -> Reply:
-    return _counts(ctx.node.pubsub.channels, args[2:])
+    return _count_subscribers(ctx.node.pubsub.channels, args[2:])
 
 
 @group.command(
     "PUBSUB SHARDCHANNELS [pattern]",
     arity=-2,
-    flags=_ASKING,
+    flags=_QUERY_FLAGS,
     since="7.0.0",
     summary="Lists the shard channels that have subscribers, on request only those that match a pattern.",
     complexity="O(N) for N shard channels with subscribers, as long as names and pattern are short.",
     of="PUBSUB",
 )
 def pubsub_shardchannels(ctx: Context, args: Args) -> Reply:
-    return _matching(ctx.node.pubsub.shard_channels, args)
+    return _list_matching_channels(ctx.node.pubsub.shard_channels, args)
 
 
 @group.command(
     "PUBSUB SHARDNUMSUB [shardchannel [shardchannel ...]]",
     arity=-2,
-    flags=_ASKING,
+    flags=_QUERY_FLAGS,
     since="7.0.0",
     summary="Counts the subscribers of each named shard channel.",
     complexity="O(N) for N named shard channels.",
     of="PUBSUB",
 )
 def pubsub_shardnumsub(ctx: Context, args: Args) -> Reply:
-    return _counts(ctx.node.pubsub.shard_channels, args[2:])
+    return _count_subscribers(ctx.node.pubsub.shard_channels, args[2:])
 
 
 add_help(group, "PUBSUB", since="6.2.0")

@@ -7,50 +7,50 @@ from __future__ import annotations
 
 from hashslot.node.commands.context import Context
 from hashslot.node.commands.help import container_help
-from hashslot.node.commands.scripting.scripts import ANY_USE, RUNS, script_keys
+from hashslot.node.commands.scripting.scripts import SCRIPT_RUN_FLAGS, UNKNOWN_KEY_USE_NOTE, build_script_key_specs
 from hashslot.node.engine.errors import CommandError
-from hashslot.node.engine.registry import Args, Flag, Group
+from hashslot.node.engine.registry import Args, CommandGroup, Flag
 from hashslot.node.engine.resp import OK, OrderedSet, Reply
 from hashslot.node.persistence.errors import PayloadError
 from hashslot.node.persistence.options import SaveOptions
 from hashslot.node.persistence.payload import dump_functions, restore_functions
-from hashslot.node.scripts.busy import Kind
-from hashslot.node.scripts.libraries import Function, Library
+from hashslot.node.scripts.busy import ScriptKind
+from hashslot.node.scripts.libraries import Library, LibraryFunction
 from hashslot.node.text.glob import compile_glob
 
-group = Group("scripting")
+group = CommandGroup("scripting")
 
 _ACL = ("scripting",)
-_CHANGES = Flag.NOSCRIPT | Flag.WRITE
+_WRITE_FLAGS = Flag.NOSCRIPT | Flag.WRITE
 _ON_ALL_SHARDS = ("request_policy:all_shards", "response_policy:all_succeeded")
 
 
 @group.command(
     "FCALL function numkeys [key ...] [arg ...]",
     arity=-3,
-    flags=RUNS | Flag.MAY_REPLICATE,
-    keys=script_keys("RW access update", ANY_USE),
+    flags=SCRIPT_RUN_FLAGS | Flag.MAY_REPLICATE,
+    keys=build_script_key_specs("RW access update", UNKNOWN_KEY_USE_NOTE),
     acl=_ACL,
     since="7.0.0",
     summary="Calls a function of a library.",
     complexity="Depends on the function.",
 )
 def fcall(ctx: Context, args: Args) -> Reply:
-    return ctx.node.libraries.run(ctx.client, args, only_reads=False)
+    return ctx.node.libraries.run(ctx.client, args, read_only=False)
 
 
 @group.command(
     "FCALL_RO function numkeys [key ...] [arg ...]",
     arity=-3,
-    flags=RUNS | Flag.READONLY,
-    keys=script_keys("RO access", ANY_USE),
+    flags=SCRIPT_RUN_FLAGS | Flag.READONLY,
+    keys=build_script_key_specs("RO access", UNKNOWN_KEY_USE_NOTE),
     acl=_ACL,
     since="7.0.0",
     summary="Calls a function that only reads.",
     complexity="Depends on the function.",
 )
 def fcall_ro(ctx: Context, args: Args) -> Reply:
-    return ctx.node.libraries.run(ctx.client, args, only_reads=True)
+    return ctx.node.libraries.run(ctx.client, args, read_only=True)
 
 
 group.container("FUNCTION", since="7.0.0", summary="Commands for libraries of functions.", acl=())
@@ -60,7 +60,7 @@ group.container("FUNCTION", since="7.0.0", summary="Commands for libraries of fu
     "FUNCTION LOAD [REPLACE] function-code",
     of="FUNCTION",
     arity=-3,
-    flags=_CHANGES | Flag.DENYOOM,
+    flags=_WRITE_FLAGS | Flag.DENYOOM,
     acl=_ACL,
     hints=_ON_ALL_SHARDS,
     since="7.0.0",
@@ -81,7 +81,7 @@ def function_load(ctx: Context, args: Args) -> Reply:
     "FUNCTION DELETE library-name",
     of="FUNCTION",
     arity=3,
-    flags=_CHANGES,
+    flags=_WRITE_FLAGS,
     acl=_ACL,
     hints=_ON_ALL_SHARDS,
     since="7.0.0",
@@ -97,7 +97,7 @@ def function_delete(ctx: Context, args: Args) -> Reply:
     "FUNCTION FLUSH [ASYNC|SYNC]",
     of="FUNCTION",
     arity=-2,
-    flags=_CHANGES,
+    flags=_WRITE_FLAGS,
     acl=_ACL,
     hints=_ON_ALL_SHARDS,
     since="7.0.0",
@@ -114,15 +114,15 @@ def function_flush(ctx: Context, args: Args) -> Reply:
     return OK
 
 
-def _function_told(function: Function) -> Reply:
+def _describe_function(function: LibraryFunction) -> Reply:
     return {b"name": function.name, b"description": function.description, b"flags": OrderedSet(function.flag_names)}
 
 
-def _library_told(library: Library, with_code: bool) -> Reply:
+def _describe_library(library: Library, with_code: bool) -> Reply:
     told: dict[bytes, Reply] = {
         b"library_name": library.name.encode(),
         b"engine": b"LUA",
-        b"functions": [_function_told(function) for function in library.functions],
+        b"functions": [_describe_function(function) for function in library.functions],
     }
     return told | {b"library_code": library.code} if with_code else told
 
@@ -152,7 +152,7 @@ def function_list(ctx: Context, args: Args) -> Reply:
             raise CommandError(f"ERR Unknown argument {word.decode('utf-8', 'surrogateescape')}")
     matches = compile_glob(b"*" if pattern is None else pattern, nocase=True)
     libraries = ctx.node.libraries.by_name.values()
-    return [_library_told(library, with_code) for library in libraries if matches(library.name.encode())]
+    return [_describe_library(library, with_code) for library in libraries if matches(library.name.encode())]
 
 
 @group.command(
@@ -166,11 +166,11 @@ def function_list(ctx: Context, args: Args) -> Reply:
     summary="Tells which function runs, and how many there are.",
 )
 def function_stats(ctx: Context, args: Args) -> Reply:
-    libraries, busy = ctx.node.libraries, ctx.node.runner.busy
-    if busy.aside and busy.kind is Kind.SCRIPT:
-        raise CommandError(busy.refusal)
+    libraries, busy = ctx.node.libraries, ctx.node.script_runner.busy
+    if busy.is_suspended and busy.kind is ScriptKind.SCRIPT:
+        raise CommandError(busy.busy_error)
     counts = {b"libraries_count": len(libraries.by_name), b"functions_count": libraries.functions_count}
-    return {b"running_script": busy.told(), b"engines": {b"LUA": counts}}
+    return {b"running_script": busy.describe_running_script(), b"engines": {b"LUA": counts}}
 
 
 @group.command(
@@ -185,14 +185,14 @@ def function_stats(ctx: Context, args: Args) -> Reply:
 )
 def function_dump(ctx: Context, args: Args) -> Reply:
     options = SaveOptions(compress=ctx.node.config.rdbcompression)
-    return dump_functions(ctx.node.libraries.codes(), options)
+    return dump_functions(ctx.node.libraries.list_sources(), options)
 
 
 @group.command(
     "FUNCTION RESTORE serialized-value [FLUSH|APPEND|REPLACE]",
     of="FUNCTION",
     arity=-3,
-    flags=_CHANGES | Flag.DENYOOM,
+    flags=_WRITE_FLAGS | Flag.DENYOOM,
     acl=_ACL,
     hints=_ON_ALL_SHARDS,
     since="7.0.0",
@@ -225,7 +225,7 @@ def function_restore(ctx: Context, args: Args) -> Reply:
     summary="Ends the function that runs, if it has written nothing.",
 )
 def function_kill(ctx: Context, args: Args) -> Reply:
-    ctx.node.runner.kill(Kind.FUNCTION)
+    ctx.node.script_runner.kill(ScriptKind.FUNCTION)
     return OK
 
 

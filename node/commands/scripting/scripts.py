@@ -5,29 +5,29 @@ from __future__ import annotations
 from hashslot.node.commands.context import Context
 from hashslot.node.commands.help import container_help
 from hashslot.node.engine.errors import CommandError
-from hashslot.node.engine.registry import Args, Flag, Group, KeySpec
+from hashslot.node.engine.registry import Args, CommandGroup, Flag, KeySpec
 from hashslot.node.engine.resp import OK, Reply
-from hashslot.node.scripts.busy import Kind
+from hashslot.node.scripts.busy import ScriptKind
 
-group = Group("scripting")
+group = CommandGroup("scripting")
 
-RUNS = Flag.NOSCRIPT | Flag.SKIP_MONITOR | Flag.NO_MANDATORY_KEYS | Flag.STALE | Flag.MOVABLEKEYS
+SCRIPT_RUN_FLAGS = Flag.NOSCRIPT | Flag.SKIP_MONITOR | Flag.NO_MANDATORY_KEYS | Flag.STALE | Flag.MOVABLEKEYS
 _ACL = ("scripting",)
 _COMPLEXITY = "Depends on the script."
 
 
-def script_keys(flags: str, notes: str = "") -> tuple[KeySpec, ...]:
+def build_script_key_specs(flags: str, notes: str = "") -> tuple[KeySpec, ...]:
     return (KeySpec(flags, begin=2, count_at=0, first_at=1, notes=notes),)
 
 
-ANY_USE = "What a script does with its keys is its own affair."
+UNKNOWN_KEY_USE_NOTE = "What a script does with its keys is its own affair."
 
 
 @group.command(
     "EVAL script numkeys [key ...] [arg ...]",
     arity=-3,
-    flags=RUNS | Flag.MAY_REPLICATE,
-    keys=script_keys("RW access update", ANY_USE),
+    flags=SCRIPT_RUN_FLAGS | Flag.MAY_REPLICATE,
+    keys=build_script_key_specs("RW access update", UNKNOWN_KEY_USE_NOTE),
     acl=_ACL,
     since="2.6.0",
     summary="Runs a script.",
@@ -35,14 +35,14 @@ ANY_USE = "What a script does with its keys is its own affair."
 )
 def eval_(ctx: Context, args: Args) -> Reply:
     scripts = ctx.node.scripts
-    return scripts.run(ctx.client, scripts.load(args[1]), args, only_reads=False)
+    return scripts.run(ctx.client, scripts.load(args[1]), args, read_only=False)
 
 
 @group.command(
     "EVALSHA sha1 numkeys [key ...] [arg ...]",
     arity=-3,
-    flags=RUNS | Flag.MAY_REPLICATE,
-    keys=script_keys("RW access update"),
+    flags=SCRIPT_RUN_FLAGS | Flag.MAY_REPLICATE,
+    keys=build_script_key_specs("RW access update"),
     acl=_ACL,
     since="2.6.0",
     summary="Runs a script that the node knows, by its SHA-1.",
@@ -50,14 +50,14 @@ def eval_(ctx: Context, args: Args) -> Reply:
 )
 def evalsha(ctx: Context, args: Args) -> Reply:
     scripts = ctx.node.scripts
-    return scripts.run(ctx.client, scripts.named(args[1]), args, only_reads=False)
+    return scripts.run(ctx.client, scripts.find_by_sha(args[1]), args, read_only=False)
 
 
 @group.command(
     "EVAL_RO script numkeys [key ...] [arg ...]",
     arity=-3,
-    flags=RUNS | Flag.READONLY,
-    keys=script_keys("RO access", ANY_USE),
+    flags=SCRIPT_RUN_FLAGS | Flag.READONLY,
+    keys=build_script_key_specs("RO access", UNKNOWN_KEY_USE_NOTE),
     acl=_ACL,
     since="7.0.0",
     summary="Runs a script that only reads.",
@@ -65,14 +65,14 @@ def evalsha(ctx: Context, args: Args) -> Reply:
 )
 def eval_ro(ctx: Context, args: Args) -> Reply:
     scripts = ctx.node.scripts
-    return scripts.run(ctx.client, scripts.load(args[1]), args, only_reads=True)
+    return scripts.run(ctx.client, scripts.load(args[1]), args, read_only=True)
 
 
 @group.command(
     "EVALSHA_RO sha1 numkeys [key ...] [arg ...]",
     arity=-3,
-    flags=RUNS | Flag.READONLY,
-    keys=script_keys("RO access"),
+    flags=SCRIPT_RUN_FLAGS | Flag.READONLY,
+    keys=build_script_key_specs("RO access"),
     acl=_ACL,
     since="7.0.0",
     summary="Runs a script that only reads and that the node knows, by its SHA-1.",
@@ -80,7 +80,7 @@ def eval_ro(ctx: Context, args: Args) -> Reply:
 )
 def evalsha_ro(ctx: Context, args: Args) -> Reply:
     scripts = ctx.node.scripts
-    return scripts.run(ctx.client, scripts.named(args[1]), args, only_reads=True)
+    return scripts.run(ctx.client, scripts.find_by_sha(args[1]), args, read_only=True)
 
 
 group.container("SCRIPT", since="2.6.0", summary="Commands for the scripts that a node knows.", acl=())
@@ -98,7 +98,7 @@ group.container("SCRIPT", since="2.6.0", summary="Commands for the scripts that 
 def script_debug(ctx: Context, args: Args) -> Reply:
     if not ctx.may_block:
         raise CommandError("ERR SCRIPT DEBUG must be called outside a pipeline")
-    ctx.node.debugging.choose(ctx.client, args[2])
+    ctx.node.script_debugging.set_mode(ctx.client, args[2])
     return OK
 
 
@@ -148,7 +148,7 @@ def script_exists(ctx: Context, args: Args) -> Reply:
 def script_flush(ctx: Context, args: Args) -> Reply:
     if len(args) > 3 or (len(args) == 3 and args[2].lower() not in (b"async", b"sync")):
         raise CommandError("ERR SCRIPT FLUSH only support SYNC|ASYNC option")
-    ctx.node.scripts.forget_all()
+    ctx.node.scripts.flush()
     return OK
 
 
@@ -163,7 +163,7 @@ def script_flush(ctx: Context, args: Args) -> Reply:
     summary="Ends the script that runs, if it has written nothing.",
 )
 def script_kill(ctx: Context, args: Args) -> Reply:
-    ctx.node.runner.kill(Kind.SCRIPT)
+    ctx.node.script_runner.kill(ScriptKind.SCRIPT)
     return OK
 
 
@@ -177,7 +177,7 @@ def script_kill(ctx: Context, args: Args) -> Reply:
     summary="Shows the text of a script that the node knows.",
 )
 def script_show(ctx: Context, args: Args) -> Reply:
-    return ctx.node.scripts.named(args[2]).text
+    return ctx.node.scripts.find_by_sha(args[2]).text
 
 
 @group.command(

@@ -6,13 +6,13 @@ import logging
 from itertools import islice
 from typing import TYPE_CHECKING
 
-from hashslot.node.access.permissions import Place, denial
+from hashslot.node.access.permissions import DatabaseScope, find_denial
 from hashslot.node.access.selectors import Selector
-from hashslot.node.access.users import explained
-from hashslot.node.commands.arguments import integer
+from hashslot.node.access.users import format_denial
+from hashslot.node.commands.arguments import parse_integer
 from hashslot.node.commands.help import add_help
 from hashslot.node.engine.errors import CommandError
-from hashslot.node.engine.registry import Args, Flag, Group
+from hashslot.node.engine.registry import Args, CommandGroup, Flag
 from hashslot.node.engine.resp import OK, OrderedSet, Reply
 from hashslot.node.settings.setting_types import to_text
 
@@ -21,18 +21,18 @@ if TYPE_CHECKING:
 
 log = logging.getLogger("hashslot")
 
-group = Group("server")
+group = CommandGroup("server")
 
-_ASKING = Flag.NOSCRIPT | Flag.LOADING | Flag.STALE
-_RULING = _ASKING | Flag.ADMIN
+_QUERY_FLAGS = Flag.NOSCRIPT | Flag.LOADING | Flag.STALE
+_ADMIN_FLAGS = _QUERY_FLAGS | Flag.ADMIN
 
-_NO_FILE = (
+_NO_ACL_FILE = (
     "ERR This Redis instance is not configured to use an ACL file. You may want to specify users via the ACL SETUSER "
     "command and then issue a CONFIG REWRITE (assuming you have a Redis configuration file set) in order to store users in "
     "the Redis configuration."
 )
 _PASSWORD_BITS_MAX = 4096
-_ENTRIES = 10
+_DEFAULT_LOG_COUNT = 10
 
 group.container("ACL", since="6.0.0", summary="Commands about users and what they may do.")
 
@@ -43,7 +43,7 @@ group.container("ACL", since="6.0.0", summary="Commands about users and what the
 @group.command(
     "ACL SETUSER username [rule [rule ...]]",
     arity=-3,
-    flags=_RULING,
+    flags=_ADMIN_FLAGS,
     since="6.0.0",
     summary="Makes a user, or changes one, by rules.",
     complexity="O(N) for N rules.",
@@ -55,14 +55,14 @@ group.container("ACL", since="6.0.0", summary="Commands about users and what the
     of="ACL",
 )
 def acl_setuser(ctx: Context, args: Args) -> Reply:
-    ctx.node.users.change(args[2], args[3:])
+    ctx.node.users.set_user(args[2], args[3:])
     return OK
 
 
 @group.command(
     "ACL DELUSER username [username ...]",
     arity=-3,
-    flags=_RULING,
+    flags=_ADMIN_FLAGS,
     since="6.0.0",
     summary="Removes users, and disconnects their clients.",
     complexity="O(1) for each user, and O(N) for N clients.",
@@ -78,7 +78,7 @@ def acl_deluser(ctx: Context, args: Args) -> Reply:
 @group.command(
     "ACL GETUSER username",
     arity=3,
-    flags=_RULING,
+    flags=_ADMIN_FLAGS,
     since="6.0.0",
     summary="Shows the rules of a user.",
     complexity="O(N) for N rules.",
@@ -96,17 +96,17 @@ def acl_getuser(ctx: Context, args: Args) -> Reply:
     return {
         b"flags": OrderedSet(user.flags),
         b"passwords": list(user.passwords),
-        **_described(first),
-        b"selectors": [_described(one) for one in others],
+        **_describe_selector(first),
+        b"selectors": [_describe_selector(one) for one in others],
     }
 
 
-def _described(selector: Selector) -> dict[bytes, object]:
-    limits = {} if selector.databases is None else {b"databases": selector.written_databases}  # Only Valkey has these.
+def _describe_selector(selector: Selector) -> dict[bytes, object]:
+    limits = {} if selector.databases is None else {b"databases": selector.database_rules}  # Only Valkey has these.
     return {
-        b"commands": selector.written_commands,
-        b"keys": selector.written_keys,
-        b"channels": selector.written_channels,
+        b"commands": selector.command_rules,
+        b"keys": selector.key_rules,
+        b"channels": selector.channel_rules,
         **limits,
     }
 
@@ -114,20 +114,20 @@ def _described(selector: Selector) -> dict[bytes, object]:
 @group.command(
     "ACL LIST",
     arity=2,
-    flags=_RULING,
+    flags=_ADMIN_FLAGS,
     since="6.0.0",
     summary="Shows all users with their rules, as a file has them.",
     complexity="O(N) for N users.",
     of="ACL",
 )
 def acl_list(ctx: Context, args: Args) -> Reply:
-    return ctx.node.users.lines()
+    return ctx.node.users.format_acl_lines()
 
 
 @group.command(
     "ACL USERS",
     arity=2,
-    flags=_RULING,
+    flags=_ADMIN_FLAGS,
     since="6.0.0",
     summary="Lists the names of all users.",
     complexity="O(N) for N users.",
@@ -140,7 +140,7 @@ def acl_users(ctx: Context, args: Args) -> Reply:
 @group.command(
     "ACL WHOAMI",
     arity=2,
-    flags=_ASKING,
+    flags=_QUERY_FLAGS,
     since="6.0.0",
     summary="Tells this connection's user.",
     of="ACL",
@@ -155,7 +155,7 @@ def acl_whoami(ctx: Context, args: Args) -> Reply:
 @group.command(
     "ACL CAT [category]",
     arity=-2,
-    flags=_ASKING,
+    flags=_QUERY_FLAGS,
     since="6.0.0",
     summary="Lists the categories of commands, or the commands in one.",
     complexity="O(1), since categories and commands are a fixed number.",
@@ -163,8 +163,8 @@ def acl_whoami(ctx: Context, args: Args) -> Reply:
 )
 def acl_cat(ctx: Context, args: Args) -> Reply:
     if len(args) > 3:
-        raise _wrong_number(args)
-    categories = ctx.node.users.catalogue.categories
+        raise _subcommand_arity_error(args)
+    categories = ctx.node.users.catalog.categories
     if len(args) == 2:
         return list(categories)
     found = categories.get(args[2].lower())
@@ -176,7 +176,7 @@ def acl_cat(ctx: Context, args: Args) -> Reply:
 @group.command(
     "ACL DRYRUN username command [arg [arg ...]]",
     arity=-4,
-    flags=_RULING,
+    flags=_ADMIN_FLAGS,
     since="7.0.0",
     summary="Tells whether a user may make a request, without making it.",
     of="ACL",
@@ -191,36 +191,36 @@ def acl_dryrun(ctx: Context, args: Args) -> Reply:
     except CommandError:
         raise CommandError(f"ERR Command '{to_text(request[0])}' not found") from None
     command.check_arity(request)
-    place = Place(ctx.client.database.index, len(node.databases))
-    found = denial(node.users.rights_of(user), command, request, place)
-    return OK if found is None else explained(found, user.name, command, request).encode("utf-8", "surrogateescape")
+    place = DatabaseScope(ctx.client.database.index, len(node.databases))
+    found = find_denial(node.users.get_permissions(user), command, request, place)
+    return OK if found is None else format_denial(found, user.name, command, request).encode("utf-8", "surrogateescape")
 
 
 @group.command(
     "ACL GENPASS [bits]",
     arity=-2,
-    flags=_ASKING,
+    flags=_QUERY_FLAGS,
     since="6.0.0",
     summary="Draws a password that nobody guesses.",
     of="ACL",
 )
 def acl_genpass(ctx: Context, args: Args) -> Reply:
     if len(args) > 3:
-        raise _wrong_number(args)
-    bits = integer(args[2]) if len(args) == 3 else 256
+        raise _subcommand_arity_error(args)
+    bits = parse_integer(args[2]) if len(args) == 3 else 256
     if not 0 < bits <= _PASSWORD_BITS_MAX:
         raise CommandError(
             "ERR ACL GENPASS argument must be the number of bits for the output password, a positive number up to "
             f"{_PASSWORD_BITS_MAX}"
         )
     digits = (bits + 3) // 4
-    return ctx.node.io.secret((digits + 1) // 2).hex()[:digits].encode()
+    return ctx.node.io.generate_secret((digits + 1) // 2).hex()[:digits].encode()
 
 
 @group.command(
     "ACL LOG [count | RESET]",
     arity=-2,
-    flags=_RULING,
+    flags=_ADMIN_FLAGS,
     since="6.0.0",
     summary="Shows what was refused to whom, the newest first, or forgets it.",
     complexity="O(N) for N entries.",
@@ -229,16 +229,16 @@ def acl_genpass(ctx: Context, args: Args) -> Reply:
 )
 def acl_log(ctx: Context, args: Args) -> Reply:
     if len(args) > 3:
-        raise _wrong_number(args)
+        raise _subcommand_arity_error(args)
     entries = ctx.node.users.log.entries
     if len(args) == 3 and args[2].lower() == b"reset":
         entries.clear()
         return OK
-    count = max(0, integer(args[2])) if len(args) == 3 else _ENTRIES
-    return [entry.described(ctx.now_ms) for entry in islice(entries, count)]
+    count = max(0, parse_integer(args[2])) if len(args) == 3 else _DEFAULT_LOG_COUNT
+    return [entry.to_reply(ctx.now_ms) for entry in islice(entries, count)]
 
 
-def _wrong_number(args: Args) -> CommandError:
+def _subcommand_arity_error(args: Args) -> CommandError:
     return CommandError(
         f"ERR unknown subcommand or wrong number of arguments for '{to_text(args[1])}'. Try ACL HELP."
     )
@@ -250,20 +250,20 @@ def _wrong_number(args: Args) -> CommandError:
 @group.command(
     "ACL LOAD",
     arity=2,
-    flags=_RULING,
+    flags=_ADMIN_FLAGS,
     since="6.0.0",
     summary="Replaces all users by those of the file that `aclfile` names.",
     complexity="O(N) for N users.",
     of="ACL",
 )
 def acl_load(ctx: Context, args: Args) -> Reply:
-    from hashslot.node.access.file import FileError
+    from hashslot.node.access.file import AclFileError
 
     if not ctx.node.config.aclfile:
-        raise CommandError(_NO_FILE)
+        raise CommandError(_NO_ACL_FILE)
     try:
         ctx.node.users.load()
-    except FileError as error:
+    except AclFileError as error:
         raise CommandError(
             f"ERR {error}WARNING: ACL errors detected, no change to the previously active ACL rules was performed"
         ) from None
@@ -273,7 +273,7 @@ def acl_load(ctx: Context, args: Args) -> Reply:
 @group.command(
     "ACL SAVE",
     arity=2,
-    flags=_RULING,
+    flags=_ADMIN_FLAGS,
     since="6.0.0",
     summary="Writes all users into the file that `aclfile` names.",
     complexity="O(N) for N users.",
@@ -282,7 +282,7 @@ def acl_load(ctx: Context, args: Args) -> Reply:
 )
 def acl_save(ctx: Context, args: Args) -> Reply:
     if not ctx.node.config.aclfile:
-        raise CommandError(_NO_FILE)
+        raise CommandError(_NO_ACL_FILE)
     try:
         ctx.node.users.save()
     except OSError as error:

@@ -4,24 +4,24 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from hashslot.node.commands.arguments import integer
-from hashslot.node.commands.common import database_at
-from hashslot.node.commands.server.lolwut import schotter, slot_ring
+from hashslot.node.commands.arguments import parse_integer
+from hashslot.node.commands.common import get_database
+from hashslot.node.commands.server.lolwut import draw_schotter, draw_slot_ring
 from hashslot.node.engine import errors
-from hashslot.node.engine.client import Unusual
+from hashslot.node.engine.client import SlowPathFlags
 from hashslot.node.engine.errors import CommandError
-from hashslot.node.engine.registry import Args, Flag, Group
-from hashslot.node.engine.resp import OK, SILENCE, Reply, Verbatim
+from hashslot.node.engine.registry import Args, CommandGroup, Flag
+from hashslot.node.engine.resp import NO_REPLY, OK, Reply, Verbatim
 from hashslot.node.runtime.version import HASHSLOT_VERSION, REDIS_VERSION
-from hashslot.node.stats.info import info
+from hashslot.node.stats.info import format_info
 from hashslot.node.text.numbers import INT_MAX, INT_MIN, parse_int
 
 if TYPE_CHECKING:
     from hashslot.node.commands.context import Context
 
-group = Group("server")
+group = CommandGroup("server")
 
-_SHUTDOWN_WORDS = frozenset(("nosave", "save", "now", "force", "safe", "failover", "abort"))
+_SHUTDOWN_OPTIONS = frozenset(("nosave", "save", "now", "force", "safe", "failover", "abort"))
 
 # Data -----------------------------------------------------------------------------------------------------------------
 
@@ -63,10 +63,10 @@ def dbsize(ctx: Context, args: Args) -> Reply:
     ),
 )
 def flushall(ctx: Context, args: Args) -> Reply:
-    _check_flush(args)
-    removed = ctx.node.flush(ctx.node.databases)
-    ctx.node.saving.emptied()
-    return _flushed(ctx, args, removed)
+    _check_flush_options(args)
+    removed = ctx.node.flush_databases(ctx.node.databases)
+    ctx.node.rdb_saver.on_flushall()
+    return _finish_flush(ctx, args, removed)
 
 
 @group.command(
@@ -90,17 +90,17 @@ def flushall(ctx: Context, args: Args) -> Reply:
     ),
 )
 def flushdb(ctx: Context, args: Args) -> Reply:
-    _check_flush(args)
-    return _flushed(ctx, args, ctx.node.flush([ctx.database]))
+    _check_flush_options(args)
+    return _finish_flush(ctx, args, ctx.node.flush_databases([ctx.database]))
 
 
-def _check_flush(args: Args) -> None:
+def _check_flush_options(args: Args) -> None:
     """ASYNC and SYNC are the same here: memory is always freed little by little, and counts as free at once."""
     if len(args) > 2 or (len(args) == 2 and args[1].lower() not in (b"async", b"sync")):
         raise CommandError(errors.SYNTAX)
 
 
-def _flushed(ctx: Context, args: Args, removed: int) -> Reply:
+def _finish_flush(ctx: Context, args: Args, removed: int) -> Reply:
     """Told to replicas even when there was nothing here: they may have more than we know."""
     ctx.dirty += removed
     ctx.propagate(*args)
@@ -123,19 +123,19 @@ def swapdb(ctx: Context, args: Args) -> Reply:
     node = ctx.node
     if node.clustered:
         raise CommandError("ERR SWAPDB is not allowed in cluster mode")
-    first, second = _index(args[1], "first"), _index(args[2], "second")
-    one, other = database_at(node, first), database_at(node, second)
+    first, second = _parse_db_index(args[1], "first"), _parse_db_index(args[2], "second")
+    one, other = get_database(node, first), get_database(node, second)
     if one is not other:
         for observer in ctx.node.observers:
-            observer.replaced(one, other)
-            observer.replaced(other, one)
+            observer.on_database_replaced(one, other)
+            observer.on_database_replaced(other, one)
         one.swap(other)
-        node.access.swap(one, other)
+        node.key_access.swap(one, other)
     ctx.dirty += 1
     return OK
 
 
-def _index(text: bytes, which: str) -> int:
+def _parse_db_index(text: bytes, which: str) -> int:
     index = parse_int(text)
     if index is None or not INT_MIN <= index <= INT_MAX:
         raise CommandError(f"ERR invalid {which} DB index")
@@ -161,7 +161,7 @@ def _index(text: bytes, which: str) -> int:
 )
 def info_command(ctx: Context, args: Args) -> Reply:
     asked = [section.lower().decode("latin-1") for section in args[1:]]
-    return Verbatim(info(ctx.node, asked).encode("utf-8", "surrogateescape"))
+    return Verbatim(format_info(ctx.node, asked).encode("utf-8", "surrogateescape"))
 
 
 @group.command(
@@ -187,10 +187,10 @@ def time_command(ctx: Context, args: Args) -> Reply:
 def monitor(ctx: Context, args: Args) -> Reply:
     node, client = ctx.node, ctx.client
     if client.is_replica:
-        return SILENCE
+        return NO_REPLY
     client.is_monitor = True
     node.monitors[client.id] = client
-    node.mark(Unusual.MONITORED, True)
+    node.set_slow_path_flag(SlowPathFlags.MONITORED, True)
     return OK
 
 
@@ -204,21 +204,21 @@ def monitor(ctx: Context, args: Args) -> Reply:
 def lolwut(ctx: Context, args: Args) -> Reply:
     version, sizes = 0, args[1:]
     if len(args) >= 3 and args[1].lower() == b"version":
-        version = integer(args[2])
+        version = parse_integer(args[2])
         sizes = args[3:]
-    numbers = [integer(size) for size in sizes[:3]]
+    numbers = [parse_integer(size) for size in sizes[:3]]
     signature = f"Redis ver. {REDIS_VERSION} (hashslot {HASHSLOT_VERSION})\n"
     random = ctx.node.random
     if version == 5:
         columns, per_row, rows = (numbers + [66, 8, 12][len(numbers) :])[:3]
-        picture = schotter(_within(columns, 1000), _within(per_row, 200), _within(rows, 200), random)
+        picture = draw_schotter(_clamp_size(columns, 1000), _clamp_size(per_row, 200), _clamp_size(rows, 200), random)
         return Verbatim(f"{picture}\nGeorg Nees - schotter, plotter on paper, 1968. {signature}".encode())
     shards, radius = (numbers + [6, 30][len(numbers) :])[:2]
-    picture = slot_ring(_within(shards, 200), _within(radius, 500), random)
-    return Verbatim(f"{picture}\n16384 slots, {_within(shards, 200)} shards. {signature}".encode())
+    picture = draw_slot_ring(_clamp_size(shards, 200), _clamp_size(radius, 500), random)
+    return Verbatim(f"{picture}\n16384 slots, {_clamp_size(shards, 200)} shards. {signature}".encode())
 
 
-def _within(number: int, most: int) -> int:
+def _clamp_size(number: int, most: int) -> int:
     return min(max(1, number), most)
 
 
@@ -236,11 +236,11 @@ def _within(number: int, most: int) -> int:
 )
 def shutdown(ctx: Context, args: Args) -> Reply:
     words = {word.lower().decode("latin-1") for word in args[1:]}
-    if words - _SHUTDOWN_WORDS or {"save", "nosave"} <= words or ("abort" in words and len(args) > 2):
+    if words - _SHUTDOWN_OPTIONS or {"save", "nosave"} <= words or ("abort" in words and len(args) > 2):
         raise CommandError(errors.SYNTAX)
     if "abort" in words:
-        ctx.node.closing.abort()
+        ctx.node.shutdown.abort()
         return OK
     if "failover" in words and not ctx.node.clustered:
         raise CommandError("ERR SHUTDOWN FAILOVER is only supported in cluster mode.")
-    return ctx.node.closing.ask(words)
+    return ctx.node.shutdown.request(words)

@@ -7,15 +7,15 @@ from typing import TYPE_CHECKING
 from hashslot.node.commands.help import add_help
 from hashslot.node.engine import errors
 from hashslot.node.engine.errors import CommandError
-from hashslot.node.engine.registry import Args, Flag, Group
+from hashslot.node.engine.registry import Args, CommandGroup, Flag
 from hashslot.node.engine.resp import OK, Reply
 from hashslot.node.settings.config import ConfigError
-from hashslot.node.settings.config_rewrite import rewrite
+from hashslot.node.settings.config_rewrite import rewrite_config_file
 
 if TYPE_CHECKING:
     from hashslot.node.commands.context import Context
 
-group = Group("server")
+group = CommandGroup("server")
 
 group.container("CONFIG", since="2.0.0", summary="Commands about the settings of the running server.")
 
@@ -76,7 +76,7 @@ def config_rewrite(ctx: Context, args: Args) -> Reply:
     if not path:
         raise CommandError("ERR The server is running without a config file")
     try:
-        rewrite(path, node.config, node.users.lines_of_configuration())
+        rewrite_config_file(path, node.config, node.users.format_config_lines())
     except OSError as error:
         raise CommandError(f"ERR Rewriting config file: {error.strerror}") from None
     return OK
@@ -98,9 +98,9 @@ def config_resetstat(ctx: Context, args: Args) -> Reply:
     node = ctx.node
     node.stats.reset()
     node.slot_stats.reset()
-    node.commands.forget_calls()
-    for counting in (node.command_log.slow, node.memory, node.saving, node.aof):
-        counting.forget_counts()
+    node.commands.reset_stats()
+    for counting in (node.command_log.slow, node.memory, node.rdb_saver, node.aof):
+        counting.reset_stats()
     return OK
 
 

@@ -14,23 +14,23 @@ import time
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
-from hashslot.node.commands.arguments import integer
-from hashslot.node.commands.common import save_options
-from hashslot.node.commands.generic.objects import references
+from hashslot.node.commands.arguments import parse_integer
+from hashslot.node.commands.common import build_save_options
+from hashslot.node.commands.generic.objects import emulate_refcount
 from hashslot.node.engine import errors
 from hashslot.node.engine.errors import CommandError
 from hashslot.node.engine.keyspace import Database, Value
-from hashslot.node.engine.registry import Args, Flag, Group
+from hashslot.node.engine.registry import Args, CommandGroup, Flag
 from hashslot.node.engine.resp import OK, Attributed, BigNumber, OrderedSet, Push, Reply, Verbatim
 from hashslot.node.persistence.encodings import SAVERS
 from hashslot.node.persistence.options import SaveOptions
 from hashslot.node.persistence.payload import dump
-from hashslot.node.persistence.rdb_loader import LoadError, load_at_once
-from hashslot.node.settings.config_rewrite import rewrite
+from hashslot.node.persistence.rdb_loader import LoadError, load_rdb_blocking
+from hashslot.node.settings.config_rewrite import rewrite_config_file
 from hashslot.node.text.glob import match
 from hashslot.node.text.numbers import ULLONG_MAX, format_double, parse_int, parse_memory
-from hashslot.node.text.quoting import quoted
-from hashslot.node.types import encoding_of, type_name
+from hashslot.node.text.quoting import quote_bytes
+from hashslot.node.types import get_encoding, get_type_name
 from hashslot.node.types.hash import Hash
 from hashslot.node.types.list import List
 from hashslot.node.types.set import Set
@@ -44,7 +44,7 @@ if TYPE_CHECKING:
 
 log = logging.getLogger("hashslot")
 
-group = Group("server")
+group = CommandGroup("server")
 
 NOT_ALLOWED = (
     'ERR DEBUG command not allowed. If the enable-debug-command option is set to "local", you can run it from a'
@@ -55,145 +55,145 @@ _WRONG_TYPE_NAME = (
     "|attrib|push|verbatim|true|false"
 )
 _LEADING_FLOAT = re.compile(rb"\s*[+-]?(\d+\.?\d*|\.\d+)([eE][+-]?\d+)?")
-_BYTES_AROUND_BODY = 11
+_PAYLOAD_OVERHEAD_BYTES = 11
 """Of a payload: the type before the body, version and checksum behind it."""
 _PACKED_MAX = 4 << 30
 
 
 # DIGEST ---------------------------------------------------------------------------------------------------------------
 
-_EMPTY = bytes(20)
+_EMPTY_DIGEST = bytes(20)
 _TYPE_NUMBERS = {"string": 0, "list": 1, "set": 2, "zset": 3, "hash": 4, "stream": 6}
-_MODULE = 5
+_MODULE_TYPE_NUMBER = 5
 
 
-def _mixed(digest: bytes, data: bytes) -> bytes:
+def _mix_ordered(digest: bytes, data: bytes) -> bytes:
     """Mix in data so that order counts."""
-    return hashlib.sha1(_added(digest, data)).digest()
+    return hashlib.sha1(_mix_unordered(digest, data)).digest()
 
 
-def _added(digest: bytes, data: bytes) -> bytes:
+def _mix_unordered(digest: bytes, data: bytes) -> bytes:
     """Mix in data so that order does not count."""
-    return _xor(digest, hashlib.sha1(data).digest())
+    return _xor_digests(digest, hashlib.sha1(data).digest())
 
 
-def _xor(one: bytes, other: bytes) -> bytes:
+def _xor_digests(one: bytes, other: bytes) -> bytes:
     return (int.from_bytes(one, "big") ^ int.from_bytes(other, "big")).to_bytes(20, "big")
 
 
-def value_digest(value: Value, expires: bool, digest: bytes = _EMPTY) -> bytes:
+def compute_value_digest(value: Value, expires: bool, digest: bytes = _EMPTY_DIGEST) -> bytes:
     """The digest of a value (DEBUG DIGEST-VALUE), going on from `digest`: equal on servers that hold equal data."""
-    digest = _mixed(digest, _TYPE_NUMBERS.get(type_name(value), _MODULE).to_bytes(4, "big"))
+    digest = _mix_ordered(digest, _TYPE_NUMBERS.get(get_type_name(value), _MODULE_TYPE_NUMBER).to_bytes(4, "big"))
     if isinstance(value, Hash):
-        for field, text in value.lookup().items():
-            digest = _added(digest, _mixed(_mixed(_EMPTY, field), text))
+        for field, text in value.as_mapping().items():
+            digest = _mix_unordered(digest, _mix_ordered(_mix_ordered(_EMPTY_DIGEST, field), text))
     elif isinstance(value, List):
         for element in value:
-            digest = _mixed(digest, element)
+            digest = _mix_ordered(digest, element)
     elif isinstance(value, Stream):
         for number, items in value.entries():
-            digest = _mixed(digest, b"%d.%d" % (number >> 64, number & ULLONG_MAX))
+            digest = _mix_ordered(digest, b"%d.%d" % (number >> 64, number & ULLONG_MAX))
             for item in items:
-                digest = _mixed(digest, item)
+                digest = _mix_ordered(digest, item)
     elif isinstance(value, ZSet):
-        for member, score in value.lookup().items():
-            digest = _added(digest, _mixed(_mixed(_EMPTY, member), format_double(score)))
+        for member, score in value.as_mapping().items():
+            digest = _mix_unordered(digest, _mix_ordered(_mix_ordered(_EMPTY_DIGEST, member), format_double(score)))
     elif isinstance(value, VectorSet):  # Links differ from node to node.
-        for node in value.nodes.values():
-            digest = _added(digest, _mixed(_mixed(_mixed(_EMPTY, node.name), value.graph.vector(node.id)), node.attributes))
-    elif type_name(value) not in _TYPE_NUMBERS:  # another module's: what is saved of it
-        digest = _mixed(digest, SAVERS[type(value)](value, SaveOptions(compress=False))[1])
+        for node in value.by_id.values():
+            digest = _mix_unordered(digest, _mix_ordered(_mix_ordered(_mix_ordered(_EMPTY_DIGEST, node.name), value.graph.vector(node.id)), node.attributes))
+    elif get_type_name(value) not in _TYPE_NUMBERS:  # another module's: what is saved of it
+        digest = _mix_ordered(digest, SAVERS[type(value)](value, SaveOptions(compress=False))[1])
     elif isinstance(value, Set):
         for member in value.members():
-            digest = _added(digest, member)
+            digest = _mix_unordered(digest, member)
     else:
-        digest = _mixed(digest, b"%d" % value if isinstance(value, int) else bytes(value))
-    return _added(digest, b"!!expire!!") if expires else digest
+        digest = _mix_ordered(digest, b"%d" % value if isinstance(value, int) else bytes(value))
+    return _mix_unordered(digest, b"!!expire!!") if expires else digest
 
 
-def dataset_digest(databases: list[Database]) -> bytes:
+def compute_dataset_digest(databases: list[Database]) -> bytes:
     """The digest of all data (DEBUG DIGEST), zeros when there is none."""
-    total = _EMPTY
+    total = _EMPTY_DIGEST
     for database in databases:
         if not len(database):
             continue
-        total = _mixed(total, database.index.to_bytes(4, "big"))
+        total = _mix_ordered(total, database.index.to_bytes(4, "big"))
         for keys in database.slots:
             for key, value in keys.items():
-                total = _added(total, value_digest(value, key in database.expires, _mixed(_EMPTY, key)))
+                total = _mix_unordered(total, compute_value_digest(value, key in database.expires, _mix_ordered(_EMPTY_DIGEST, key)))
     return total
 
 
 # Subcommands ----------------------------------------------------------------------------------------------------------
 
 
-def _digest(ctx: Context, args: Args) -> Reply:
-    return dataset_digest(ctx.node.databases).hex()
+def _debug_digest(ctx: Context, args: Args) -> Reply:
+    return compute_dataset_digest(ctx.node.databases).hex()
 
 
-def _digest_value(ctx: Context, args: Args) -> Reply:
+def _debug_digest_value(ctx: Context, args: Args) -> Reply:
     digests = []
     for key in args[2:]:
-        value = ctx.database.keys_of(key).get(key)
-        digests.append((_EMPTY if value is None else value_digest(value, key in ctx.expires)).hex())
+        value = ctx.database.get_mapping(key).get(key)
+        digests.append((_EMPTY_DIGEST if value is None else compute_value_digest(value, key in ctx.expires)).hex())
     return digests
 
 
-def _sleep(ctx: Context, args: Args) -> Reply:
+def _debug_sleep(ctx: Context, args: Args) -> Reply:
     found = _LEADING_FLOAT.match(args[2])
     time.sleep(max(0.0, float(found.group())) if found else 0)
     return OK
 
 
-def _value(ctx: Context, key: bytes) -> Value:
-    value = ctx.database.keys_of(key).get(key)
+def _require_value(ctx: Context, key: bytes) -> Value:
+    value = ctx.database.get_mapping(key).get(key)
     if value is None:
         raise CommandError(errors.NO_SUCH_KEY)
     return value
 
 
-def _object(ctx: Context, args: Args) -> Reply:
-    value = _value(ctx, args[2])
-    access = ctx.node.access
-    idle_s = 0 if access.by_frequency else access.idle_ms(ctx.database, args[2]) // 1000
-    body_size = len(dump(value, save_options(ctx.node))) - _BYTES_AROUND_BODY
+def _debug_object(ctx: Context, args: Args) -> Reply:
+    value = _require_value(ctx, args[2])
+    access = ctx.node.key_access
+    idle_s = 0 if access.is_lfu else access.get_idle_ms(ctx.database, args[2]) // 1000
+    body_size = len(dump(value, build_save_options(ctx.node))) - _PAYLOAD_OVERHEAD_BYTES
     last_used = (ctx.now_ms // 1000 - idle_s) & (1 << 24) - 1
     return (
-        f"Value at:{id(value):#x} refcount:{references(ctx, value)} encoding:{encoding_of(value, ctx.node.config)}"
+        f"Value at:{id(value):#x} refcount:{emulate_refcount(ctx, value)} encoding:{get_encoding(value, ctx.node.config)}"
         f" serializedlength:{body_size} lru:{last_used} lru_seconds_idle:{idle_s}"
     )
 
 
-def _listpack(ctx: Context, args: Args) -> Reply:
-    value = _value(ctx, args[2])
-    if encoding_of(value, ctx.node.config) != "listpack":
+def _debug_listpack(ctx: Context, args: Args) -> Reply:
+    value = _require_value(ctx, args[2])
+    if get_encoding(value, ctx.node.config) != "listpack":
         raise CommandError("ERR Not a listpack encoded object.")
-    body = dump(value, save_options(ctx.node))
-    print(f"{quoted(args[2]).decode()}: {len(body)} bytes {quoted(body).decode()}", flush=True)
+    body = dump(value, build_save_options(ctx.node))
+    print(f"{quote_bytes(args[2]).decode()}: {len(body)} bytes {quote_bytes(body).decode()}", flush=True)
     return "Listpack structure printed on stdout"
 
 
-def _positive(text: bytes) -> int:
+def _parse_non_negative(text: bytes) -> int:
     number = parse_int(text)
     if number is None or number < 0:
         raise CommandError("ERR value is out of range, must be positive")
     return number
 
 
-def _populate(ctx: Context, args: Args) -> Reply:
-    count = _positive(args[2])
+def _debug_populate(ctx: Context, args: Args) -> Reply:
+    count = _parse_non_negative(args[2])
     prefix = args[3] if len(args) > 3 else b"key"
-    size = _positive(args[4]) if len(args) > 4 else 0
+    size = _parse_non_negative(args[4]) if len(args) > 4 else 0
     database = ctx.database
     for number in range(count):
         key, value = b"%b:%d" % (prefix, number), b"value:%d" % number
-        keys = database.keys_of(key)
+        keys = database.get_mapping(key)
         if key not in keys:
             keys[key] = value if not size else value[:size].ljust(size, b"\0")
     return OK
 
 
-_PROTOCOL: dict[bytes, Callable[[], Reply]] = {
+_SAMPLE_REPLIES: dict[bytes, Callable[[], Reply]] = {
     b"string": lambda: b"Hello World",
     b"integer": lambda: 12345,
     b"double": lambda: 3.141,
@@ -209,25 +209,25 @@ _PROTOCOL: dict[bytes, Callable[[], Reply]] = {
 }
 
 
-def _protocol(ctx: Context, args: Args) -> Reply:
+def _debug_protocol(ctx: Context, args: Args) -> Reply:
     kind = args[2].lower()
     if kind == b"push":
         if ctx.client.resp < 3:
             raise CommandError("ERR RESP2 is not supported by this command")
         ctx.client.push(Push([b"server-cpu-usage", 42]))
         return b"Some real reply following the push reply"
-    reply = _PROTOCOL.get(kind)
+    reply = _SAMPLE_REPLIES.get(kind)
     if reply is None:
         raise CommandError(_WRONG_TYPE_NAME)
     return reply()
 
 
-def _set_active_expire(ctx: Context, args: Args) -> Reply:
-    ctx.node.debug.active_expire = _as_c_int(args[2]) != 0
+def _debug_set_active_expire(ctx: Context, args: Args) -> Reply:
+    ctx.node.debug.active_expire = _atoi(args[2]) != 0
     return OK
 
 
-def _reload(ctx: Context, args: Args) -> Reply:
+def _debug_reload(ctx: Context, args: Args) -> Reply:
     """Save, drop all data and load it again. Replicas are told nothing: they have what is loaded."""
     words = {word.upper() for word in args[2:]}
     if words - {b"MERGE", b"NOFLUSH", b"NOSAVE"}:
@@ -235,47 +235,47 @@ def _reload(ctx: Context, args: Args) -> Reply:
     node = ctx.node
     try:
         if b"NOSAVE" not in words:
-            node.saving.save_now()
+            node.rdb_saver.save_blocking()
         if b"NOFLUSH" not in words:
-            node.flush(node.databases)
-        load_at_once(node, node.saving.path, merge=b"MERGE" in words)
+            node.flush_databases(node.databases)
+        load_rdb_blocking(node, node.rdb_saver.path, merge=b"MERGE" in words)
     except (OSError, LoadError) as error:
         log.warning("DEBUG RELOAD: %s", error)
         raise CommandError("ERR Error trying to load the RDB dump, check server logs.") from None
-    node.aof.data_came()
+    node.aof.on_full_sync_loaded()
     log.warning("DB reloaded by DEBUG RELOAD")
     return OK
 
 
-def _log(ctx: Context, args: Args) -> Reply:
+def _debug_log(ctx: Context, args: Args) -> Reply:
     log.warning("DEBUG LOG: %s", args[2].decode("utf-8", "backslashreplace"))
     return OK
 
 
-def _pause_cron(ctx: Context, args: Args) -> Reply:
-    ctx.node.debug.pause_cron = _as_c_int(args[2]) != 0
+def _debug_pause_cron(ctx: Context, args: Args) -> Reply:
+    ctx.node.debug.pause_cron = _atoi(args[2]) != 0
     return OK
 
 
-def _allow_in_scripts(ctx: Context, args: Args) -> Reply:
-    ctx.node.debug.disable_deny_scripts = _as_c_int(args[2]) != 0
+def _debug_set_disable_deny_scripts(ctx: Context, args: Args) -> Reply:
+    ctx.node.debug.disable_deny_scripts = _atoi(args[2]) != 0
     return OK
 
 
-def _reply_buffer(ctx: Context, args: Args) -> Reply:
+def _debug_replybuffer(ctx: Context, args: Args) -> Reply:
     if args[2].upper() == b"PEAK-RESET-TIME":
         if args[3].lower() not in (b"never", b"reset"):
-            integer(args[3])
+            parse_integer(args[3])
     elif args[2].upper() != b"RESIZING":
-        raise _unknown(args)
+        raise _unknown_subcommand_error(args)
     return OK
 
 
-def _stringmatch(ctx: Context, args: Args) -> Reply:
+def _debug_stringmatch_len(ctx: Context, args: Args) -> Reply:
     return int(match(args[2], args[3]))
 
 
-def _quicklist_threshold(ctx: Context, args: Args) -> Reply:
+def _debug_quicklist_packed_threshold(ctx: Context, args: Args) -> Reply:
     size = parse_memory(args[2])
     if size is None or size > _PACKED_MAX:
         raise CommandError("ERR argument must be a memory value bigger than 1 and smaller than 4gb")
@@ -283,43 +283,43 @@ def _quicklist_threshold(ctx: Context, args: Args) -> Reply:
     return OK
 
 
-def _nothing_to_do(ctx: Context, args: Args) -> Reply:
+def _debug_no_op(ctx: Context, args: Args) -> Reply:
     return OK
 
 
-def _change_repl_id(ctx: Context, args: Args) -> Reply:
+def _debug_change_repl_id(ctx: Context, args: Args) -> Reply:
     ctx.node.replication.change_id()
     return OK
 
 
-def _replicate(ctx: Context, args: Args) -> Reply:
+def _debug_replicate(ctx: Context, args: Args) -> Reply:
     ctx.propagate(*args[2:])
     return OK
 
 
-def _drop_filter(ctx: Context, args: Args) -> Reply:
-    ctx.node.debug.drop_packet_filter = integer(args[2])
+def _debug_drop_cluster_packet_filter(ctx: Context, args: Args) -> Reply:
+    ctx.node.debug.drop_packet_filter = parse_integer(args[2])
     return OK
 
 
-def _close_on_drop(ctx: Context, args: Args) -> Reply:
-    ctx.node.debug.close_link_on_drop = _as_c_int(args[2]) != 0
+def _debug_close_link_on_packet_drop(ctx: Context, args: Args) -> Reply:
+    ctx.node.debug.close_link_on_drop = _atoi(args[2]) != 0
     return OK
 
 
-def _as_c_int(text: bytes) -> int:
+def _atoi(text: bytes) -> int:
     """What C's `atoi` makes of it: the digits that it begins with."""
     found = re.match(rb"\s*[+-]?\d+", text)
     return int(found.group()) if found else 0
 
 
-def _restart(ctx: Context, args: Args) -> Reply:
-    delay_ms = integer(args[2]) if len(args) > 2 else 0
+def _debug_restart(ctx: Context, args: Args) -> Reply:
+    delay_ms = parse_integer(args[2]) if len(args) > 2 else 0
     node = ctx.node
     path = node.identity.config_file or node.config.file
     if path:
         try:
-            rewrite(path, node.config, node.users.lines_of_configuration())
+            rewrite_config_file(path, node.config, node.users.format_config_lines())
         except OSError:
             raise CommandError("ERR failed to restart the server. Check server logs.") from None
     node.io.call_later(max(0, delay_ms), lambda: _shut_down_to_restart(node))
@@ -327,73 +327,73 @@ def _restart(ctx: Context, args: Args) -> Reply:
 
 
 def _shut_down_to_restart(node: Node) -> None:
-    node.closing.restart()
+    node.shutdown.restart()
 
 
-def _panic(ctx: Context, args: Args) -> Reply:
+def _debug_panic(ctx: Context, args: Args) -> Reply:
     os.abort()
 
 
-def _error(ctx: Context, args: Args) -> Reply:
+def _debug_error(ctx: Context, args: Args) -> Reply:
     raise CommandError(args[2].decode("utf-8", "surrogateescape").replace("\r", " ").replace("\n", " "))
 
 
-Action = Callable[["Context", Args], Reply]
+SubcommandHandler = Callable[["Context", Args], Reply]
 
-_ACTIONS: dict[bytes, tuple[int, int, Action, str, str]] = {
+_SUBCOMMANDS: dict[bytes, tuple[int, int, SubcommandHandler, str, str]] = {
     b"CHANGE-REPL-ID": (
         2,
         2,
-        _change_repl_id,
+        _debug_change_repl_id,
         "",
         "Give the replication history a new id, so that replicas sync anew.",
     ),
-    b"CLOSE-CLUSTER-LINK-ON-PACKET-DROP": (3, 3, _close_on_drop, "<0|1>", "Close a bus link whose packet is dropped."),
-    b"DICT-RESIZING": (3, 3, _nothing_to_do, "<0|1>", "Accepted; tables that grow are no matter of settings here."),
-    b"DIGEST": (2, 2, _digest, "", "A hex digest of all data, equal on servers with equal data."),
-    b"DIGEST-VALUE": (2, 1 << 30, _digest_value, "<key> [<key> ...]", "A hex digest of each of these values."),
-    b"DROP-CLUSTER-PACKET-FILTER": (3, 3, _drop_filter, "<packet-type>", "Drop bus packets of this type; -1 for none."),
-    b"ERROR": (3, 3, _error, "<string>", "Reply with this error."),
-    b"JMAP": (2, 1 << 30, _nothing_to_do, "", "Accepted; there is no such heap here."),
-    b"LISTPACK": (3, 3, _listpack, "<key>", "Print the serialized form of a small hash to standard output."),
-    b"LOG": (3, 3, _log, "<message>", "Write this to the log."),
-    b"OBJECT": (3, 4, _object, "<key>", "How a value is kept, and its size when dumped."),
-    b"PANIC": (2, 2, _panic, "", "Kill this process on the spot."),
-    b"PAUSE-CRON": (3, 3, _pause_cron, "<0|1>", "Whether what time alone brings about stands still."),
-    b"POPULATE": (3, 5, _populate, "<count> [<prefix>] [<size>]", "Create strings; replicas are not told."),
-    b"PROTOCOL": (3, 3, _protocol, "<type>", "Reply with a value of this type."),
-    b"QUICKLIST-PACKED-THRESHOLD": (3, 3, _quicklist_threshold, "<size>", "Accepted; there are no quicklists here."),
-    b"RELOAD": (2, 5, _reload, "[NOSAVE] [NOFLUSH] [MERGE]", "Save all data, drop it, and load it from the file."),
-    b"REPLICATE": (3, 1 << 30, _replicate, "<command> [<arg> ...]", "Send this to replicas without running it here."),
+    b"CLOSE-CLUSTER-LINK-ON-PACKET-DROP": (3, 3, _debug_close_link_on_packet_drop, "<0|1>", "Close a bus link whose packet is dropped."),
+    b"DICT-RESIZING": (3, 3, _debug_no_op, "<0|1>", "Accepted; tables that grow are no matter of settings here."),
+    b"DIGEST": (2, 2, _debug_digest, "", "A hex digest of all data, equal on servers with equal data."),
+    b"DIGEST-VALUE": (2, 1 << 30, _debug_digest_value, "<key> [<key> ...]", "A hex digest of each of these values."),
+    b"DROP-CLUSTER-PACKET-FILTER": (3, 3, _debug_drop_cluster_packet_filter, "<packet-type>", "Drop bus packets of this type; -1 for none."),
+    b"ERROR": (3, 3, _debug_error, "<string>", "Reply with this error."),
+    b"JMAP": (2, 1 << 30, _debug_no_op, "", "Accepted; there is no such heap here."),
+    b"LISTPACK": (3, 3, _debug_listpack, "<key>", "Print the serialized form of a small hash to standard output."),
+    b"LOG": (3, 3, _debug_log, "<message>", "Write this to the log."),
+    b"OBJECT": (3, 4, _debug_object, "<key>", "How a value is kept, and its size when dumped."),
+    b"PANIC": (2, 2, _debug_panic, "", "Kill this process on the spot."),
+    b"PAUSE-CRON": (3, 3, _debug_pause_cron, "<0|1>", "Whether what time alone brings about stands still."),
+    b"POPULATE": (3, 5, _debug_populate, "<count> [<prefix>] [<size>]", "Create strings; replicas are not told."),
+    b"PROTOCOL": (3, 3, _debug_protocol, "<type>", "Reply with a value of this type."),
+    b"QUICKLIST-PACKED-THRESHOLD": (3, 3, _debug_quicklist_packed_threshold, "<size>", "Accepted; there are no quicklists here."),
+    b"RELOAD": (2, 5, _debug_reload, "[NOSAVE] [NOFLUSH] [MERGE]", "Save all data, drop it, and load it from the file."),
+    b"REPLICATE": (3, 1 << 30, _debug_replicate, "<command> [<arg> ...]", "Send this to replicas without running it here."),
     b"REPLYBUFFER": (
         4,
         4,
-        _reply_buffer,
+        _debug_replybuffer,
         "PEAK-RESET-TIME <milliseconds|NEVER|RESET> | RESIZING <0|1>",
         "Accepted; buffers for replies have no size of their own here.",
     ),
-    b"RESTART": (2, 3, _restart, "[<milliseconds>]", "Write the settings to the file and start again."),
-    b"SET-ACTIVE-EXPIRE": (3, 3, _set_active_expire, "<0|1>", "Whether keys expire that nobody reads."),
-    b"SET-DISABLE-DENY-SCRIPTS": (3, 3, _allow_in_scripts, "<0|1>", "Let scripts call what only clients may."),
-    b"SLEEP": (3, 3, _sleep, "<seconds>", "Hold the whole server. Decimals allowed."),
-    b"STRINGMATCH-LEN": (4, 4, _stringmatch, "<pattern> <string>", "Whether a glob pattern matches a string."),
+    b"RESTART": (2, 3, _debug_restart, "[<milliseconds>]", "Write the settings to the file and start again."),
+    b"SET-ACTIVE-EXPIRE": (3, 3, _debug_set_active_expire, "<0|1>", "Whether keys expire that nobody reads."),
+    b"SET-DISABLE-DENY-SCRIPTS": (3, 3, _debug_set_disable_deny_scripts, "<0|1>", "Let scripts call what only clients may."),
+    b"SLEEP": (3, 3, _debug_sleep, "<seconds>", "Hold the whole server. Decimals allowed."),
+    b"STRINGMATCH-LEN": (4, 4, _debug_stringmatch_len, "<pattern> <string>", "Whether a glob pattern matches a string."),
 }
 """By name: fewest and most arguments (counted from the command's name), what to do, syntax, and the line in HELP."""
 
 
-def _help() -> list[str]:
+def _format_help() -> list[str]:
     lines = ["DEBUG <subcommand> [<arg> [value] [opt] ...]. Subcommands are:"]
-    for name, (_, _, _, syntax, summary) in _ACTIONS.items():
+    for name, (_, _, _, syntax, summary) in _SUBCOMMANDS.items():
         lines += [f"{name.decode()} {syntax}".rstrip(), f"    {summary}"]
     return [*lines, "HELP", "    Shows these lines."]
 
 
-def _unknown(args: Args) -> CommandError:
+def _unknown_subcommand_error(args: Args) -> CommandError:
     shown = args[1][:128].decode("utf-8", "surrogateescape")
     return CommandError(f"ERR unknown subcommand or wrong number of arguments for '{shown}'. Try DEBUG HELP.")
 
 
-def _allowed(ctx: Context) -> bool:
+def _is_debug_allowed(ctx: Context) -> bool:
     setting = ctx.node.config.enable_debug_command
     return setting == "yes" or (setting == "local" and ctx.client.is_local)
 
@@ -407,12 +407,12 @@ def _allowed(ctx: Context) -> bool:
     complexity="Depends on the subcommand.",
 )
 def debug(ctx: Context, args: Args) -> Reply:
-    if not _allowed(ctx):
+    if not _is_debug_allowed(ctx):
         raise CommandError(NOT_ALLOWED)
     name = args[1].upper()
     if name == b"HELP" and len(args) == 2:
-        return _help()
-    known = _ACTIONS.get(name)
+        return _format_help()
+    known = _SUBCOMMANDS.get(name)
     if known is None or not known[0] <= len(args) <= known[1]:
-        raise _unknown(args)
+        raise _unknown_subcommand_error(args)
     return known[2](ctx, args)

@@ -5,19 +5,19 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from hashslot.gossip.messages import SLOT_COUNT
-from hashslot.node.commands.arguments import Options
+from hashslot.node.commands.arguments import OptionReader
 from hashslot.node.commands.help import add_help
 from hashslot.node.engine import errors
 from hashslot.node.engine.errors import CommandError
-from hashslot.node.engine.registry import Args, Flag, Group
+from hashslot.node.engine.registry import Args, CommandGroup, Flag
 from hashslot.node.engine.resp import OK, Reply
-from hashslot.node.stats.hotkeys import Wish
+from hashslot.node.stats.hotkeys import HotKeysOptions
 from hashslot.node.text.numbers import INT_MAX, parse_int
 
 if TYPE_CHECKING:
     from hashslot.node.commands.context import Context
 
-group = Group("server")
+group = CommandGroup("server")
 
 _METRICS = ("cpu", "net")
 _COUNT_MAX = 64
@@ -38,30 +38,30 @@ group.container("HOTKEYS", since="8.6.0", summary="Commands about the keys that 
     of="HOTKEYS",
 )
 def hotkeys_start(ctx: Context, args: Args) -> Reply:
-    if ctx.node.hotkeys.counts:
+    if ctx.node.hotkeys.is_active:
         raise CommandError("ERR hotkey tracking session already in progress")
     if len(args) < 4 or args[2].lower() != b"metrics":
         raise CommandError("ERR METRICS parameter is required")
-    wanted = _within(args[3], 1, len(_METRICS), _BAD_METRICS)
-    metrics, options = _metrics(args[4 : 4 + wanted], wanted), Options(args, 4 + wanted)
+    wanted = _parse_bounded(args[3], 1, len(_METRICS), _BAD_METRICS)
+    metrics, options = _parse_metrics(args[4 : 4 + wanted], wanted), OptionReader(args, 4 + wanted)
     count, duration_s, sample, slots = 10, 0, 1, frozenset[int]()
     for option in options:
         if option == b"COUNT":
-            count = _within(options.value(), 1, _COUNT_MAX, f"ERR COUNT must be between 1 and {_COUNT_MAX}")
+            count = _parse_bounded(options.next_value(), 1, _COUNT_MAX, f"ERR COUNT must be between 1 and {_COUNT_MAX}")
         elif option == b"DURATION":
             problem = f"ERR DURATION must be between 1 and {_SECONDS_MAX}"
-            duration_s = _within(options.value(), 1, _SECONDS_MAX, problem)
+            duration_s = _parse_bounded(options.next_value(), 1, _SECONDS_MAX, problem)
         elif option == b"SAMPLE":
-            sample = _within(options.value(), 1, INT_MAX, "ERR SAMPLE ratio must be positive")
+            sample = _parse_bounded(options.next_value(), 1, INT_MAX, "ERR SAMPLE ratio must be positive")
         elif option == b"SLOTS":
-            slots = _slots(ctx, options)
+            slots = _parse_slots(ctx, options)
         else:
             raise CommandError(errors.SYNTAX)
-    ctx.node.hotkeys.start(Wish(metrics, count, duration_s * 1000, sample, slots))
+    ctx.node.hotkeys.start(HotKeysOptions(metrics, count, duration_s * 1000, sample, slots))
     return OK
 
 
-def _metrics(words: Args, wanted: int) -> list[str]:
+def _parse_metrics(words: Args, wanted: int) -> list[str]:
     """The metrics that these words name."""
     found: list[str] = []
     for name in (word.lower().decode("latin-1") for word in words):
@@ -76,22 +76,22 @@ def _metrics(words: Args, wanted: int) -> list[str]:
     return found
 
 
-def _slots(ctx: Context, options: Options) -> frozenset[int]:
+def _parse_slots(ctx: Context, options: OptionReader) -> frozenset[int]:
     if not ctx.node.clustered:
         raise CommandError("ERR SLOTS parameter cannot be used in non-cluster mode")
-    count = _within(options.value(), 1, SLOT_COUNT, _BAD_SLOTS)
-    if options.left() < count:
+    count = _parse_bounded(options.next_value(), 1, SLOT_COUNT, _BAD_SLOTS)
+    if options.count_remaining() < count:
         raise CommandError("ERR not enough slot numbers provided")
     slots: set[int] = set()
     for _ in range(count):
-        slot = _within(options.value(), 0, SLOT_COUNT - 1, "ERR Invalid or out of range slot")
+        slot = _parse_bounded(options.next_value(), 0, SLOT_COUNT - 1, "ERR Invalid or out of range slot")
         if slot in slots:
             raise CommandError("ERR duplicate slot number")
         slots.add(slot)
     return frozenset(slots)
 
 
-def _within(text: bytes, least: int, most: int, problem: str) -> int:
+def _parse_bounded(text: bytes, least: int, most: int, problem: str) -> int:
     """A number in these bounds. CommandError with this text for another."""
     number = parse_int(text)
     if number is None or not least <= number <= most:
@@ -110,7 +110,7 @@ def _within(text: bytes, least: int, most: int, problem: str) -> int:
     of="HOTKEYS",
 )
 def hotkeys_get(ctx: Context, args: Args) -> Reply:
-    told = ctx.node.hotkeys.told()
+    told = ctx.node.hotkeys.build_reply()
     return None if told is None else [told]
 
 
@@ -137,9 +137,9 @@ def hotkeys_stop(ctx: Context, args: Args) -> Reply:
     of="HOTKEYS",
 )
 def hotkeys_reset(ctx: Context, args: Args) -> Reply:
-    if ctx.node.hotkeys.counts:
+    if ctx.node.hotkeys.is_active:
         raise CommandError("ERR hotkey tracking session in progress, stop tracking first")
-    ctx.node.hotkeys.forget()
+    ctx.node.hotkeys.reset()
     return OK
 
 

@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING
 from hashslot.node.commands.help import add_help
 from hashslot.node.engine import errors
 from hashslot.node.engine.errors import CommandError
-from hashslot.node.engine.key_flags import key_uses
-from hashslot.node.engine.registry import Args, Command, Flag, Group, KeySpec
+from hashslot.node.engine.key_flags import find_keys_and_flags
+from hashslot.node.engine.registry import Args, Command, CommandGroup, Flag, KeySpec
 from hashslot.node.engine.resp import OrderedSet, Reply
 from hashslot.node.text.command_syntax import Argument, parse_syntax
 from hashslot.node.text.glob import compile_glob
@@ -17,7 +17,7 @@ from hashslot.node.text.glob import compile_glob
 if TYPE_CHECKING:
     from hashslot.node.engine.context import Context
 
-group = Group("server")
+group = CommandGroup("server")
 
 _FLAG_NAMES = [(flag, (flag.name or "").lower()) for flag in Flag if flag and flag is not Flag.PROTECTED]
 
@@ -25,12 +25,12 @@ _FLAG_NAMES = [(flag, (flag.name or "").lower()) for flag in Flag if flag and fl
 # COMMAND INFO ---------------------------------------------------------------------------------------------------------
 
 
-def flag_names(command: Command) -> list[str]:
+def list_flag_names(command: Command) -> list[str]:
     """The flags as COMMAND INFO prints them."""
     return [name for flag, name in _FLAG_NAMES if command.flags & flag]
 
 
-def key_range(command: Command) -> tuple[int, int, int]:
+def compute_legacy_key_range(command: Command) -> tuple[int, int, int]:
     """First key, last key and step, as COMMAND told them before there were key specs; zeros where they can't say."""
     first, last, step, previous = 0, 0, 0, 0
     for spec in command.keys:
@@ -42,7 +42,7 @@ def key_range(command: Command) -> tuple[int, int, int]:
     return first, last, step
 
 
-def described_spec(spec: KeySpec) -> dict[bytes, object]:
+def describe_key_spec(spec: KeySpec) -> dict[bytes, object]:
     """One key spec as COMMAND INFO prints it."""
     names = spec.flags.split()
     if spec.incomplete and "incomplete" not in names:
@@ -70,17 +70,17 @@ def described_spec(spec: KeySpec) -> dict[bytes, object]:
     return told
 
 
-def described(command: Command) -> list[object]:
+def describe_command(command: Command) -> list[object]:
     """A command as COMMAND INFO prints it."""
     return [
         command.name.encode(),
         command.arity,
-        OrderedSet(flag_names(command)),
-        *key_range(command),
-        OrderedSet(command.categories()),
+        OrderedSet(list_flag_names(command)),
+        *compute_legacy_key_range(command),
+        OrderedSet(command.get_categories()),
         OrderedSet(hint.encode() for hint in command.hints),
-        OrderedSet(described_spec(spec) for spec in command.keys),
-        OrderedSet(described(subcommand) for subcommand in command.subcommands.values()),
+        OrderedSet(describe_key_spec(spec) for spec in command.keys),
+        OrderedSet(describe_command(subcommand) for subcommand in command.subcommands.values()),
     ]
 
 
@@ -95,7 +95,7 @@ def described(command: Command) -> list[object]:
     hints=("nondeterministic_output_order",),
 )
 def command(ctx: Context, args: Args) -> Reply:
-    return [described(one) for one in ctx.node.commands]
+    return [describe_command(one) for one in ctx.node.commands]
 
 
 @group.command(
@@ -125,15 +125,15 @@ def command_count(ctx: Context, args: Args) -> Reply:
 )
 def command_info(ctx: Context, args: Args) -> Reply:
     if len(args) == 2:
-        return [described(one) for one in ctx.node.commands]
-    found = [ctx.node.commands.named(name) for name in args[2:]]
-    return [None if one is None else described(one) for one in found]
+        return [describe_command(one) for one in ctx.node.commands]
+    found = [ctx.node.commands.find_by_full_name(name) for name in args[2:]]
+    return [None if one is None else describe_command(one) for one in found]
 
 
 # COMMAND DOCS ---------------------------------------------------------------------------------------------------------
 
 
-def documented(command: Command) -> dict[bytes, object]:
+def build_command_docs(command: Command) -> dict[bytes, object]:
     """A command as COMMAND DOCS prints it."""
     told: dict[bytes, object] = {
         b"summary": command.summary.encode(),
@@ -149,20 +149,20 @@ def documented(command: Command) -> dict[bytes, object]:
         told[b"history"] = OrderedSet([version.encode(), change.encode()] for version, change in command.history)
     arguments = parse_syntax(command.syntax, 2 if "|" in command.name else 1)
     if arguments:
-        told[b"arguments"] = _documented_arguments(arguments, _spec_numbers(command))
+        told[b"arguments"] = _build_argument_docs(arguments, _iter_key_spec_indexes(command))
     if command.subcommands:
-        told[b"subcommands"] = {one.name.encode(): documented(one) for one in command.subcommands.values()}
+        told[b"subcommands"] = {one.name.encode(): build_command_docs(one) for one in command.subcommands.values()}
     return told
 
 
-def _spec_numbers(command: Command) -> Iterator[int]:
+def _iter_key_spec_indexes(command: Command) -> Iterator[int]:
     """Which key spec finds each argument that is a key: one each, and the last one all that are left."""
     yield from range(len(command.keys))
     while command.keys:
         yield len(command.keys) - 1
 
 
-def _documented_arguments(arguments: Iterable[Argument], specs: Iterator[int]) -> list[dict[bytes, object]]:
+def _build_argument_docs(arguments: Iterable[Argument], specs: Iterator[int]) -> list[dict[bytes, object]]:
     """`specs`: the numbers of the command's key specs, of which each argument that is a key takes the next."""
     told = []
     for argument in arguments:
@@ -178,7 +178,7 @@ def _documented_arguments(arguments: Iterable[Argument], specs: Iterator[int]) -
         if argument.flags:
             one[b"flags"] = OrderedSet(argument.flags)
         if argument.arguments:
-            one[b"arguments"] = _documented_arguments(argument.arguments, specs)
+            one[b"arguments"] = _build_argument_docs(argument.arguments, specs)
         told.append(one)
     return told
 
@@ -196,8 +196,8 @@ def _documented_arguments(arguments: Iterable[Argument], specs: Iterator[int]) -
 )
 def command_docs(ctx: Context, args: Args) -> Reply:
     table = ctx.node.commands
-    chosen = list(table) if len(args) == 2 else [one for name in args[2:] if (one := table.named(name)) is not None]
-    return {one.name.encode(): documented(one) for one in chosen}
+    chosen = list(table) if len(args) == 2 else [one for name in args[2:] if (one := table.find_by_full_name(name)) is not None]
+    return {one.name.encode(): build_command_docs(one) for one in chosen}
 
 
 # COMMAND LIST ---------------------------------------------------------------------------------------------------------
@@ -215,25 +215,25 @@ def command_docs(ctx: Context, args: Args) -> Reply:
     of="COMMAND",
 )
 def command_list(ctx: Context, args: Args) -> Reply:
-    chosen: Callable[[Command], bool] = _every
+    chosen: Callable[[Command], bool] = _match_all
     if len(args) == 5 and args[2].lower() == b"filterby":
-        chosen = _filter(args[3].lower(), args[4])
+        chosen = _build_command_filter(args[3].lower(), args[4])
     elif len(args) != 2:
         raise CommandError(errors.SYNTAX)
     everything = [one for parent in ctx.node.commands for one in (parent, *parent.subcommands.values())]
     return [one.name.encode() for one in everything if chosen(one)]
 
 
-def _every(command: Command) -> bool:
+def _match_all(command: Command) -> bool:
     return True
 
 
-def _filter(kind: bytes, wanted: bytes) -> Callable[[Command], bool]:
+def _build_command_filter(kind: bytes, wanted: bytes) -> Callable[[Command], bool]:
     if kind == b"module":
         return lambda command: False
     if kind == b"aclcat":
         category = "@" + wanted.lower().decode("latin-1")
-        return lambda command: category in command.categories()
+        return lambda command: category in command.get_categories()
     if kind == b"pattern":
         matches = compile_glob(wanted, True)
         return lambda command: matches(command.name.encode())
@@ -255,7 +255,7 @@ def _filter(kind: bytes, wanted: bytes) -> Callable[[Command], bool]:
 )
 def command_getkeys(ctx: Context, args: Args) -> Reply:
     request = args[2:]
-    return [request[at] for at, _ in _keys(ctx, request)]
+    return [request[at] for at, _ in _find_request_keys(ctx, request)]
 
 
 @group.command(
@@ -270,10 +270,10 @@ def command_getkeys(ctx: Context, args: Args) -> Reply:
 )
 def command_getkeysandflags(ctx: Context, args: Args) -> Reply:
     request = args[2:]
-    return [[request[at], OrderedSet(flags.split())] for at, flags in _keys(ctx, request)]
+    return [[request[at], OrderedSet(flags.split())] for at, flags in _find_request_keys(ctx, request)]
 
 
-def _keys(ctx: Context, request: Args) -> list[tuple[int, str]]:
+def _find_request_keys(ctx: Context, request: Args) -> list[tuple[int, str]]:
     """Where the keys of a request stand, each with the flags of its key spec. CommandError with Redis's reasons."""
     try:
         found = ctx.node.commands.resolve(request)
@@ -285,7 +285,7 @@ def _keys(ctx: Context, request: Args) -> list[tuple[int, str]]:
         found.check_arity(request)
     except CommandError:
         raise CommandError("ERR Invalid number of arguments specified for command") from None
-    places = key_uses(found, request)
+    places = find_keys_and_flags(found, request)
     if not places and not found.flags & Flag.NO_MANDATORY_KEYS:
         raise CommandError("ERR Invalid arguments specified for command")
     return places

@@ -6,19 +6,19 @@ from typing import TYPE_CHECKING
 
 from hashslot.node.commands.help import add_help
 from hashslot.node.engine.errors import CommandError
-from hashslot.node.engine.registry import Args, Flag, Group
+from hashslot.node.engine.registry import Args, CommandGroup, Flag
 from hashslot.node.engine.resp import Reply, Verbatim
 
 if TYPE_CHECKING:
     from hashslot.node.commands.context import Context
 
-group = Group("server")
+group = CommandGroup("server")
 
-_LOOKS = Flag.ADMIN | Flag.NOSCRIPT | Flag.LOADING | Flag.STALE
-_TOLD_BY_EACH = ("nondeterministic_output", "request_policy:all_nodes", "response_policy:special")
+_ADMIN_FLAGS = Flag.ADMIN | Flag.NOSCRIPT | Flag.LOADING | Flag.STALE
+_PER_NODE_HINTS = ("nondeterministic_output", "request_policy:all_nodes", "response_policy:special")
 
 
-def _text(name: bytes) -> str:
+def _decode_event_name(name: bytes) -> str:
     return name.decode("utf-8", "surrogateescape")
 
 
@@ -28,10 +28,10 @@ group.container("LATENCY", since="2.8.13", summary="Commands about what takes lo
 @group.command(
     "LATENCY LATEST",
     arity=2,
-    flags=_LOOKS,
+    flags=_ADMIN_FLAGS,
     since="2.8.13",
     summary="Tells of each event when it happened last, for how many milliseconds, and the most that it ever took.",
-    hints=_TOLD_BY_EACH,
+    hints=_PER_NODE_HINTS,
     of="LATENCY",
 )
 def latency_latest(ctx: Context, args: Args) -> Reply:
@@ -44,77 +44,77 @@ def latency_latest(ctx: Context, args: Args) -> Reply:
 @group.command(
     "LATENCY HISTORY event",
     arity=3,
-    flags=_LOOKS,
+    flags=_ADMIN_FLAGS,
     since="2.8.13",
     summary="Tells the last 160 times at which an event happened, each with its milliseconds.",
-    hints=_TOLD_BY_EACH,
+    hints=_PER_NODE_HINTS,
     of="LATENCY",
 )
 def latency_history(ctx: Context, args: Args) -> Reply:
-    series = ctx.node.latency.events.get(_text(args[2]))
+    series = ctx.node.latency.events.get(_decode_event_name(args[2]))
     return [] if series is None else [[sample.time_s, sample.ms] for sample in series.samples]
 
 
 @group.command(
     "LATENCY GRAPH event",
     arity=3,
-    flags=_LOOKS,
+    flags=_ADMIN_FLAGS,
     since="2.8.13",
     summary="Draws the same, the newest on the right.",
-    hints=_TOLD_BY_EACH,
+    hints=_PER_NODE_HINTS,
     of="LATENCY",
 )
 def latency_graph(ctx: Context, args: Args) -> Reply:
-    event = _text(args[2])
+    event = _decode_event_name(args[2])
     if event not in ctx.node.latency.events:
         raise CommandError(f"ERR No samples available for event '{event}'")
-    return Verbatim(ctx.node.latency.graph(event).encode())
+    return Verbatim(ctx.node.latency.format_graph(event).encode())
 
 
 @group.command(
     "LATENCY DOCTOR",
     arity=2,
-    flags=_LOOKS,
+    flags=_ADMIN_FLAGS,
     since="2.8.13",
     summary="Says in sentences what has happened, and what can be done about it.",
-    hints=_TOLD_BY_EACH,
+    hints=_PER_NODE_HINTS,
     of="LATENCY",
 )
 def latency_doctor(ctx: Context, args: Args) -> Reply:
-    return Verbatim(ctx.node.latency.report().encode())
+    return Verbatim(ctx.node.latency.format_report().encode())
 
 
 @group.command(
     "LATENCY RESET [event [event ...]]",
     arity=-2,
-    flags=_LOOKS,
+    flags=_ADMIN_FLAGS,
     since="2.8.13",
     summary="Forgets the events of these names, or all.",
     hints=("request_policy:all_nodes", "response_policy:agg_sum"),
     of="LATENCY",
 )
 def latency_reset(ctx: Context, args: Args) -> Reply:
-    return ctx.node.latency.forget([_text(name) for name in args[2:]])
+    return ctx.node.latency.reset([_decode_event_name(name) for name in args[2:]])
 
 
 @group.command(
     "LATENCY HISTOGRAM [command [command ...]]",
     arity=-2,
-    flags=_LOOKS,
+    flags=_ADMIN_FLAGS,
     since="7.0.0",
     summary="Tells for each command how many calls were done within 1, 2, 4 ... microseconds.",
     complexity="O(N) for N commands that are told of.",
-    hints=_TOLD_BY_EACH,
+    hints=_PER_NODE_HINTS,
     of="LATENCY",
 )
 def latency_histogram(ctx: Context, args: Args) -> Reply:
     table = ctx.node.commands
-    asked = [one for name in args[2:] if (one := table.named(name)) is not None]
-    chosen = [one for parent in asked for one in (parent, *parent.subcommands.values())] if len(args) > 2 else table.every()
+    asked = [one for name in args[2:] if (one := table.find_by_full_name(name)) is not None]
+    chosen = [one for parent in asked for one in (parent, *parent.subcommands.values())] if len(args) > 2 else table.iter_with_subcommands()
     return {
-        one.name.encode(): {b"calls": one.spans.total, b"histogram_usec": one.spans.by_level()}
+        one.name.encode(): {b"calls": one.histogram.total, b"histogram_usec": one.histogram.compute_cumulative_counts()}
         for one in chosen
-        if one.spans is not None and one.spans.total
+        if one.histogram is not None and one.histogram.total
     }
 
 

@@ -22,18 +22,18 @@ class Canvas:
         self.height = height
         self._cells = [bytearray((width + 1) // 2) for _ in range((height + 3) // 4)]
 
-    def dot(self, x: int, y: int) -> None:
+    def draw_dot(self, x: int, y: int) -> None:
         """Set a dot; one outside of the grid is nothing."""
         if 0 <= x < self.width and 0 <= y < self.height:
             self._cells[y // 4][x // 2] |= _DOTS[y % 4][x % 2]
 
-    def line(self, x0: int, y0: int, x1: int, y1: int) -> None:
+    def draw_line(self, x0: int, y0: int, x1: int, y1: int) -> None:
         """A straight line, both ends included."""
         steps = max(abs(x1 - x0), abs(y1 - y0), 1)
         for step in range(steps + 1):
-            self.dot(round(x0 + (x1 - x0) * step / steps), round(y0 + (y1 - y0) * step / steps))
+            self.draw_dot(round(x0 + (x1 - x0) * step / steps), round(y0 + (y1 - y0) * step / steps))
 
-    def square(self, x: float, y: float, side: float, angle: float) -> None:
+    def draw_square(self, x: float, y: float, side: float, angle: float) -> None:
         """A square around (x, y), turned by `angle` radians."""
         reach = side / math.sqrt(2)
         corners = [
@@ -41,14 +41,14 @@ class Canvas:
             for turn in (math.pi / 4 + math.pi / 2 * number for number in range(4))
         ]
         for (x0, y0), (x1, y1) in zip(corners, corners[1:] + corners[:1], strict=True):
-            self.line(x0, y0, x1, y1)
+            self.draw_line(x0, y0, x1, y1)
 
-    def text(self) -> str:
+    def render(self) -> str:
         """The picture, one line a row of characters."""
         return "".join("".join(chr(0x2800 + cell) for cell in row) + "\n" for row in self._cells)
 
 
-def schotter(columns: int, per_row: int, rows: int, random: RandomSource) -> str:
+def draw_schotter(columns: int, per_row: int, rows: int, random: RandomSource) -> str:
     """`rows` rows of `per_row` squares on `columns` characters; disorder begins below the second row."""
     width = columns * 2
     padding = 2 if width > 4 else 0
@@ -60,14 +60,14 @@ def schotter(columns: int, per_row: int, rows: int, random: RandomSource) -> str
             angle = 0.0
             if row > 1:
                 disorder = (row - 1) / max(1, rows - 1)
-                angle = _between(random, -1, 1) * disorder
-                x += _between(random, -1, 1) * disorder * side / 3
-                y += _between(random, -1, 1) * disorder * side / 3
-            canvas.square(x, y, side, angle)
-    return canvas.text()
+                angle = _random_between(random, -1, 1) * disorder
+                x += _random_between(random, -1, 1) * disorder * side / 3
+                y += _random_between(random, -1, 1) * disorder * side / 3
+            canvas.draw_square(x, y, side, angle)
+    return canvas.render()
 
 
-def slot_ring(shards: int, radius: int, random: RandomSource) -> str:
+def draw_slot_ring(shards: int, radius: int, random: RandomSource) -> str:
     """The slots as a ring: `shards` arcs with gaps between them, and keys as dots that fall onto their slots."""
     size = 2 * radius + 4
     canvas = Canvas(size, size)
@@ -78,13 +78,13 @@ def slot_ring(shards: int, radius: int, random: RandomSource) -> str:
             continue
         angle = place * math.tau
         for depth in (radius, radius * 0.8):
-            canvas.dot(round(middle + depth * math.sin(angle)), round(middle - depth * math.cos(angle)))
+            canvas.draw_dot(round(middle + depth * math.sin(angle)), round(middle - depth * math.cos(angle)))
     for _ in range(shards * 12):
-        angle = _between(random, 0, 1) * math.tau
-        depth = radius * 0.7 * math.sqrt(_between(random, 0, 1))
-        canvas.dot(round(middle + depth * math.sin(angle)), round(middle - depth * math.cos(angle)))
-    return canvas.text()
+        angle = _random_between(random, 0, 1) * math.tau
+        depth = radius * 0.7 * math.sqrt(_random_between(random, 0, 1))
+        canvas.draw_dot(round(middle + depth * math.sin(angle)), round(middle - depth * math.cos(angle)))
+    return canvas.render()
 
 
-def _between(random: RandomSource, low: float, high: float) -> float:
+def _random_between(random: RandomSource, low: float, high: float) -> float:
     return low + (high - low) * random.randrange(1 << 24) / (1 << 24)

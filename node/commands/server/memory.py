@@ -6,26 +6,26 @@ import gc
 from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
-from hashslot.node.commands.arguments import integer
+from hashslot.node.commands.arguments import parse_integer
 from hashslot.node.commands.help import add_help
 from hashslot.node.engine import errors
 from hashslot.node.engine.errors import CommandError
-from hashslot.node.engine.registry import Args, Flag, Group, KeySpec
+from hashslot.node.engine.registry import Args, CommandGroup, Flag, KeySpec
 from hashslot.node.engine.resp import OK, Reply, Verbatim
-from hashslot.node.memory.clients import clients_limit
-from hashslot.node.memory.process import give_back
-from hashslot.node.memory.report import Report, report
-from hashslot.node.memory.sizes import SAMPLES, size_in
+from hashslot.node.memory.clients import get_client_memory_limit
+from hashslot.node.memory.process import trim_heap
+from hashslot.node.memory.report import MemoryReport, build_memory_report
+from hashslot.node.memory.sizes import SAMPLES, estimate_key_size
 
 if TYPE_CHECKING:
     from hashslot.node.commands.context import Context
     from hashslot.node.commands.interfaces import Node
 
-group = Group("server")
+group = CommandGroup("server")
 
-_LITTLE = 5 << 20
-_MUCH = 10 << 20
-_OF_EACH_NODE = ("nondeterministic_output", "request_policy:all_shards", "response_policy:special")
+_IDLE_GROWTH_BYTES = 5 << 20
+_SIGNIFICANT_BYTES = 10 << 20
+_PER_SHARD_HINTS = ("nondeterministic_output", "request_policy:all_shards", "response_policy:special")
 
 group.container("MEMORY", since="4.0.0", summary="Commands about the memory that the server takes.")
 
@@ -35,20 +35,20 @@ group.container("MEMORY", since="4.0.0", summary="Commands about the memory that
     arity=2,
     since="4.0.0",
     summary="Says in words whether anything about the memory looks wrong.",
-    hints=_OF_EACH_NODE,
+    hints=_PER_SHARD_HINTS,
     of="MEMORY",
 )
 def memory_doctor(ctx: Context, args: Args) -> Reply:
-    found = report(ctx.node)
-    troubles = list(_troubles(ctx.node, found))
-    if not troubles and found.used - found.startup < _LITTLE:
+    found = build_memory_report(ctx.node)
+    troubles = list(_diagnose_memory(ctx.node, found))
+    if not troubles and found.used - found.startup < _IDLE_GROWTH_BYTES:
         return Verbatim(b"This node has hardly grown since it started: there is nothing to look for.\n")
     if not troubles:
         return Verbatim(b"No memory problem found.\n")
     return Verbatim("".join(f" * {trouble}\n" for trouble in troubles).encode())
 
 
-def _troubles(node: Node, found: Report) -> Iterator[str]:
+def _diagnose_memory(node: Node, found: MemoryReport) -> Iterator[str]:
     """What looks wrong, and what to do about it."""
     config = node.config
     if config.maxmemory and found.used - found.uncounted > config.maxmemory:
@@ -58,13 +58,13 @@ def _troubles(node: Node, found: Report) -> Iterator[str]:
         )
     if config.maxmemory and found.startup > config.maxmemory // 2:
         yield f"Little room: the program itself takes {found.startup} bytes, which maxmemory includes. Raise maxmemory."
-    if found.peak > 1.5 * found.used and found.peak - found.used > _MUCH:
+    if found.peak > 1.5 * found.used and found.peak - found.used > _SIGNIFICANT_BYTES:
         yield "Peak: half as much again as now was once in use. That may come again, so leave room for it."
-    if found.idle > max(_MUCH, found.used // 4):
+    if found.idle > max(_SIGNIFICANT_BYTES, found.used // 4):
         yield "Free memory: much of what the process holds waits for new data. MEMORY PURGE returns what it can."
-    if found.replicas > _MUCH:
+    if found.replicas > _SIGNIFICANT_BYTES:
         yield "Replicas: one of them does not read the stream as fast as it is written. Look at its machine and its network."
-    if found.clients > max(_MUCH, clients_limit(node) // 2):
+    if found.clients > max(_SIGNIFICANT_BYTES, get_client_memory_limit(node) // 2):
         yield "Clients: much that was asked for is not read. CLIENT LIST tells by whom (omem); maxmemory-clients bounds it."
 
 
@@ -75,7 +75,7 @@ def _troubles(node: Node, found: Report) -> Iterator[str]:
     since="4.0.0",
     summary="Asks for figures of the allocator, which has none here.",
     complexity="Depends on how much memory is in use, and can take long.",
-    hints=_OF_EACH_NODE,
+    hints=_PER_SHARD_HINTS,
     of="MEMORY",
 )
 def memory_malloc_stats(ctx: Context, args: Args) -> Reply:
@@ -97,7 +97,7 @@ def memory_malloc_stats(ctx: Context, args: Args) -> Reply:
 )
 def memory_purge(ctx: Context, args: Args) -> Reply:
     gc.collect()
-    give_back()
+    trim_heap()
     ctx.node.memory.measure()
     return OK
 
@@ -107,12 +107,12 @@ def memory_purge(ctx: Context, args: Args) -> Reply:
     arity=2,
     since="4.0.0",
     summary="Reports what the memory is used for.",
-    hints=_OF_EACH_NODE,
+    hints=_PER_SHARD_HINTS,
     of="MEMORY",
 )
 def memory_stats(ctx: Context, args: Args) -> Reply:
     node = ctx.node
-    found, keys = report(node), sum(map(len, node.databases))
+    found, keys = build_memory_report(node), sum(map(len, node.databases))
     active = found.used + found.idle
     databases: dict[bytes, object] = {
         b"db.%d" % index: {b"overhead.hashtable.main": size, b"overhead.hashtable.expires": 0}
@@ -125,10 +125,10 @@ def memory_stats(ctx: Context, args: Args) -> Reply:
         b"replication.backlog": found.backlog,
         b"clients.slaves": found.replicas,
         b"clients.normal": found.clients,
-        b"cluster.links": sum(link.send_buffer_allocated for link in node.io.link_views()),
-        b"aof.buffer": node.aof.tail.queued,
+        b"cluster.links": sum(link.send_buffer_allocated for link in node.io.list_bus_links()),
+        b"aof.buffer": node.aof.writer.queued,
         b"lua.caches": sum(len(script.text) for script in node.scripts.by_name.values()),
-        b"functions.caches": sum(map(len, node.libraries.codes())),
+        b"functions.caches": sum(map(len, node.libraries.list_sources())),
         **databases,
         b"overhead.total": found.overhead,
         b"keys.count": keys,
@@ -166,11 +166,11 @@ def memory_usage(ctx: Context, args: Args) -> Reply:
     while at < len(args):
         if args[at].lower() != b"samples" or at + 1 == len(args):
             raise CommandError(errors.SYNTAX)
-        samples = integer(args[at + 1])
+        samples = parse_integer(args[at + 1])
         if samples < 0:
             raise CommandError(errors.SYNTAX)
         at += 2
-    size = size_in(ctx.database, args[2], samples)  # First: to look at a small collection makes an object of it.
+    size = estimate_key_size(ctx.database, args[2], samples)  # First: to look at a small collection makes an object of it.
     return None if ctx.peek(args[2]) is None else size
 
 

@@ -6,17 +6,17 @@ from typing import TYPE_CHECKING
 
 from hashslot.node.commands.help import add_help
 from hashslot.node.engine.errors import CommandError
-from hashslot.node.engine.registry import Args, Flag, Group
+from hashslot.node.engine.registry import Args, CommandGroup, Flag
 from hashslot.node.engine.resp import Reply
-from hashslot.node.stats.info import modules
+from hashslot.node.stats.info import list_modules
 
 if TYPE_CHECKING:
     from hashslot.node.commands.context import Context
 
-group = Group("server")
+group = CommandGroup("server")
 
-_NOTHING_TO_LOAD = "ERR No module can be loaded: JSON and the probabilistic types are built in, and MODULE LIST shows them"
-_CHANGES = Flag.ADMIN | Flag.NOSCRIPT | Flag.NO_ASYNC_LOADING
+_MODULES_UNSUPPORTED = "ERR No module can be loaded: JSON and the probabilistic types are built in, and MODULE LIST shows them"
+_LOAD_FLAGS = Flag.ADMIN | Flag.NOSCRIPT | Flag.NO_ASYNC_LOADING
 
 group.container("MODULE", since="4.0.0", summary="Commands about modules.")
 
@@ -32,43 +32,43 @@ group.container("MODULE", since="4.0.0", summary="Commands about modules.")
     of="MODULE",
 )
 def module_list(ctx: Context, args: Args) -> Reply:
-    return modules()
+    return list_modules()
 
 
 @group.command(
     "MODULE LOAD path [arg [arg ...]]",
     arity=-3,
-    flags=_CHANGES,
+    flags=_LOAD_FLAGS,
     since="4.0.0",
     summary="Is refused: there is nothing to load.",
     of="MODULE",
 )
 def module_load(ctx: Context, args: Args) -> Reply:
-    raise CommandError(_NOTHING_TO_LOAD)
+    raise CommandError(_MODULES_UNSUPPORTED)
 
 
 @group.command(
     "MODULE LOADEX path [CONFIG name value [CONFIG name value ...]] [ARGS args [args ...]]",
     arity=-3,
-    flags=_CHANGES,
+    flags=_LOAD_FLAGS,
     since="7.0.0",
     summary="Is refused likewise.",
     of="MODULE",
 )
 def module_loadex(ctx: Context, args: Args) -> Reply:
-    raise CommandError(_NOTHING_TO_LOAD)
+    raise CommandError(_MODULES_UNSUPPORTED)
 
 
 @group.command(
     "MODULE UNLOAD name",
     arity=3,
-    flags=_CHANGES,
+    flags=_LOAD_FLAGS,
     since="4.0.0",
     summary="Is refused: what is built in stays.",
     of="MODULE",
 )
 def module_unload(ctx: Context, args: Args) -> Reply:
-    raise CommandError(_NOTHING_TO_LOAD)
+    raise CommandError(_MODULES_UNSUPPORTED)
 
 
 add_help(group, "MODULE", since="5.0.0")

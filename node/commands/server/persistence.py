@@ -6,12 +6,12 @@ import logging
 
 from hashslot.node.commands.context import Context
 from hashslot.node.engine.errors import SYNTAX, CommandError
-from hashslot.node.engine.registry import Args, Flag, Group
+from hashslot.node.engine.registry import Args, CommandGroup, Flag
 from hashslot.node.engine.resp import OK, Reply
 
 log = logging.getLogger("hashslot")
 
-group = Group("server")
+group = CommandGroup("server")
 
 _IN_PROGRESS = "ERR Background save already in progress"
 
@@ -25,11 +25,11 @@ _IN_PROGRESS = "ERR Background save already in progress"
     complexity="O(N) for N keys in all databases.",
 )
 def save(ctx: Context, args: Args) -> Reply:
-    saving = ctx.node.saving
-    if saving.is_asked_for:
+    saving = ctx.node.rdb_saver
+    if saving.has_requested_save:
         raise CommandError(_IN_PROGRESS)
     try:
-        saving.save_now()
+        saving.save_blocking()
     except (OSError, TypeError) as error:
         log.warning("Error saving DB on disk: %s", error)
         raise CommandError("ERR") from error
@@ -49,14 +49,14 @@ def bgsave(ctx: Context, args: Args) -> Reply:
     option = args[1].lower() if len(args) == 2 else b""
     if len(args) > 1 and option not in (b"schedule", b"cancel"):
         raise CommandError(SYNTAX)
-    saving = ctx.node.saving
+    saving = ctx.node.rdb_saver
     if option == b"cancel":
-        if not saving.cancel():
+        if not saving.cancel_requested_save():
             raise CommandError("ERR Background saving is currently not in progress or scheduled")
         return "Background saving cancelled"
-    if saving.is_asked_for:
+    if saving.has_requested_save:
         raise CommandError(_IN_PROGRESS)
-    saving.begin()
+    saving.start_background_save()
     return "Background saving started"
 
 
@@ -68,7 +68,7 @@ def bgsave(ctx: Context, args: Args) -> Reply:
     summary="Writes the append-only file anew, as short as the data allows, while clients are served.",
 )
 def bgrewriteaof(ctx: Context, args: Args) -> Reply:
-    return ctx.node.aof.rewrite()
+    return ctx.node.aof.request_rewrite()
 
 
 @group.command(

@@ -6,17 +6,17 @@ import logging
 
 from hashslot.node.commands.context import Context
 from hashslot.node.engine.errors import NOT_AN_INTEGER, SYNTAX, CommandError
-from hashslot.node.engine.registry import Args, Flag, Group
-from hashslot.node.engine.resp import OK, SILENCE, Reply
+from hashslot.node.engine.registry import Args, CommandGroup, Flag
+from hashslot.node.engine.resp import NO_REPLY, OK, Reply
 from hashslot.node.replication import failover
-from hashslot.node.replication.compatibility import OWN_CAPABILITY
-from hashslot.node.replication.connected_replica import Phase, notes_setslot
+from hashslot.node.replication.compatibility import HASHSLOT_CAPABILITY
+from hashslot.node.replication.connected_replica import ReplicaPhase, supports_replicated_setslot
 from hashslot.node.runtime.logs import NOTICE
 from hashslot.node.text.numbers import parse_int
 
 log = logging.getLogger("hashslot")
 
-group = Group("server")
+group = CommandGroup("server")
 
 _SYNC_FLAGS = Flag.ADMIN | Flag.NO_ASYNC_LOADING | Flag.NO_MULTI | Flag.NOSCRIPT
 _ROLE_FLAGS = Flag.ADMIN | Flag.NOSCRIPT | Flag.STALE | Flag.NO_ASYNC_LOADING
@@ -24,7 +24,7 @@ _ADDRESS_MAX = 255
 _PORT_MAX = 65535
 
 
-def _integer(text: bytes) -> int:
+def _parse_integer(text: bytes) -> int:
     number = parse_int(text)
     if number is None:
         raise CommandError(NOT_AN_INTEGER)
@@ -42,7 +42,7 @@ def _integer(text: bytes) -> int:
     summary="Makes this server follow another one; NO ONE makes it a primary.",
 )
 def replicaof(ctx: Context, args: Args) -> Reply:
-    return _replicaof(ctx, args)
+    return _change_primary(ctx, args)
 
 
 @group.command(
@@ -55,10 +55,10 @@ def replicaof(ctx: Context, args: Args) -> Reply:
     replaced_by="`REPLICAOF`",
 )
 def slaveof(ctx: Context, args: Args) -> Reply:
-    return _replicaof(ctx, args)
+    return _change_primary(ctx, args)
 
 
-def _replicaof(ctx: Context, args: Args) -> Reply:
+def _change_primary(ctx: Context, args: Args) -> Reply:
     node = ctx.node
     replication = node.replication
     if node.clustered:
@@ -74,7 +74,7 @@ def _replicaof(ctx: Context, args: Args) -> Reply:
     if port is None or not 0 <= port <= _PORT_MAX:
         raise CommandError("ERR Invalid master port")
     host = args[1].decode("utf-8", "surrogateescape")
-    following = replication.following
+    following = replication.replica_side
     if following is not None and (following.host.lower(), following.port) == (host.lower(), port):
         return "OK Already connected to specified master"
     replication.follow(host, port)
@@ -105,14 +105,14 @@ def role(ctx: Context, args: Args) -> Reply:
 )
 def psync(ctx: Context, args: Args) -> Reply:
     if len(args) > 3 and args[3].lower() == b"failover" and not ctx.client.is_replica:
-        _promote(ctx, args[1])
-    _check_sync(ctx)
-    first_missing = _integer(args[2])
+        _accept_psync_failover(ctx, args[1])
+    _check_sync_allowed(ctx)
+    first_missing = _parse_integer(args[2])
     cluster = ctx.node.cluster
-    if cluster is not None and args[1] != b"?" and cluster.defers_sync(first_missing - 1):
+    if cluster is not None and args[1] != b"?" and cluster.should_defer_full_sync(first_missing - 1):
         raise CommandError("NOMASTERLINK Can't SYNC while a replica that may have more data can take over")
-    ctx.node.replication.primary.ask(ctx.client, (args[1], first_missing))
-    return SILENCE
+    ctx.node.replication.primary_side.request_sync(ctx.client, (args[1], first_missing))
+    return NO_REPLY
 
 
 @group.command(
@@ -123,12 +123,12 @@ def psync(ctx: Context, args: Args) -> Reply:
     summary="A replica that does not know PSYNC asks for all data with it.",
 )
 def sync(ctx: Context, args: Args) -> Reply:
-    _check_sync(ctx)
-    ctx.node.replication.primary.ask(ctx.client, None)
-    return SILENCE
+    _check_sync_allowed(ctx)
+    ctx.node.replication.primary_side.request_sync(ctx.client, None)
+    return NO_REPLY
 
 
-def _promote(ctx: Context, replid: bytes) -> None:
+def _accept_psync_failover(ctx: Context, replid: bytes) -> None:
     """Our primary wants us in its place, and has stopped its writes: be one, if we follow the same history."""
     replication = ctx.node.replication
     log.warning("Failover request received for replid %s.", replid.decode("latin-1"))
@@ -142,12 +142,12 @@ def _promote(ctx: Context, replid: bytes) -> None:
     log.log(NOTICE, "MASTER MODE enabled (failover request from '%s')", ctx.client.address)
 
 
-def _check_sync(ctx: Context) -> None:
+def _check_sync_allowed(ctx: Context) -> None:
     """A replica that does not follow its own primary yet has nothing to give; a primary that hands over gives no more."""
     if ctx.node.replication.failover.state != failover.NONE and not ctx.client.is_replica:
         raise CommandError("NOMASTERLINK Can't SYNC while failing over")
-    following = ctx.node.replication.following
-    if following is not None and not following.connected:
+    following = ctx.node.replication.replica_side
+    if following is not None and not following.is_connected:
         raise CommandError("NOMASTERLINK Can't SYNC while not connected with my master")
 
 
@@ -167,21 +167,21 @@ def replconf(ctx: Context, args: Args) -> Reply:
         if option == b"ack":
             if ctx.client.is_replica and (offset := parse_int(value)) is not None:
                 on_disk = parse_int(args[at + 3]) if len(args) > at + 3 and args[at + 2].lower() == b"fack" else None
-                ctx.node.replication.primary.acknowledge(ctx.client, offset, on_disk)
-            return SILENCE
+                ctx.node.replication.primary_side.on_ack(ctx.client, offset, on_disk)
+            return NO_REPLY
         if option == b"getack":
-            if ctx.node.replication.following is not None:
-                ctx.node.replication.following.acknowledge()
-            return SILENCE
-        _announce(ctx, option, value)
+            if ctx.node.replication.replica_side is not None:
+                ctx.node.replication.replica_side.send_ack()
+            return NO_REPLY
+        _apply_replconf_option(ctx, option, value)
     return OK
 
 
-def _announce(ctx: Context, option: bytes, value: bytes) -> None:
+def _apply_replconf_option(ctx: Context, option: bytes, value: bytes) -> None:
     """One fact. CommandError for an unknown one; an unknown capability is none of ours."""
-    announced = ctx.node.replication.primary.announced(ctx.client)
+    announced = ctx.node.replication.primary_side.get_capabilities(ctx.client)
     if option == b"listening-port":
-        announced.port = _integer(value)
+        announced.port = _parse_integer(value)
     elif option == b"ip-address":
         if len(value) > _ADDRESS_MAX:
             raise CommandError(f"ERR REPLCONF ip-address provided by replica instance is too long: {len(value)} bytes")
@@ -191,12 +191,12 @@ def _announce(ctx: Context, option: bytes, value: bytes) -> None:
         announced.psync2 = announced.psync2 or value.lower() == b"psync2"
         announced.setslot = announced.setslot or value.lower() == b"setslot"
         announced.rdb_channel = announced.rdb_channel or value.lower() == b"rdb-channel-repl"
-        announced.own = announced.own or value.lower() == OWN_CAPABILITY
+        announced.is_hashslot = announced.is_hashslot or value.lower() == HASHSLOT_CAPABILITY
     elif option == b"version":
         announced.version = value.decode("utf-8", "replace")
-        announced.setslot = announced.setslot or notes_setslot(announced.version)
+        announced.setslot = announced.setslot or supports_replicated_setslot(announced.version)
     elif option == b"rdb-only":
-        announced.rdb_only = bool(_integer(value))
+        announced.rdb_only = bool(_parse_integer(value))
     elif option == b"rdb-filter-only":
         wanted = value.split()
         if unknown := [word for word in wanted if word.lower() != b"functions"]:
@@ -228,38 +228,38 @@ def failover_command(ctx: Context, args: Args) -> Reply:
             raise CommandError("ERR No failover in progress.")
         replication.failover.abort("Failover manually aborted")
         return OK
-    target, timeout_ms, force = _failover_options(args)
+    target, timeout_ms, force = _parse_failover_options(args)
     if replication.failover.state != failover.NONE:
         raise CommandError("ERR FAILOVER already in progress.")
     if replication.is_replica:
         raise CommandError("ERR FAILOVER is not valid when server is a replica.")
-    if not replication.primary.peers:
+    if not replication.primary_side.replicas:
         raise CommandError("ERR FAILOVER requires connected replicas.")
     if force and not (timeout_ms and target):
         raise CommandError("ERR FAILOVER with force option requires both a timeout and target HOST and IP.")
     if target is not None:
-        peer = replication.failover.find(*target)
+        peer = replication.failover.find_replica(*target)
         if peer is None:
             raise CommandError("ERR FAILOVER target HOST and PORT is not a replica.")
-        if peer.phase is not Phase.ONLINE:
+        if peer.phase is not ReplicaPhase.ONLINE:
             raise CommandError("ERR FAILOVER target replica is not online.")
     replication.failover.start(target, timeout_ms, force)
     return OK
 
 
-def _failover_options(args: Args) -> tuple[tuple[str, int] | None, int, bool]:
+def _parse_failover_options(args: Args) -> tuple[tuple[str, int] | None, int, bool]:
     """Target, time (ms, 0 for as long as it takes), FORCE."""
     target: tuple[str, int] | None = None
     timeout_ms, force, at = 0, False, 1
     while at < len(args):
         word = args[at].lower()
         if word == b"timeout" and at + 1 < len(args) and not timeout_ms:
-            timeout_ms = _integer(args[at + 1])
+            timeout_ms = _parse_integer(args[at + 1])
             if timeout_ms <= 0:
                 raise CommandError("ERR FAILOVER timeout must be greater than 0")
             at += 2
         elif word == b"to" and at + 2 < len(args) and target is None:
-            target = args[at + 1].decode("utf-8", "surrogateescape"), _integer(args[at + 2])
+            target = args[at + 1].decode("utf-8", "surrogateescape"), _parse_integer(args[at + 2])
             at += 3
         elif word == b"force" and not force:
             force = True
@@ -271,7 +271,7 @@ def _failover_options(args: Args) -> tuple[tuple[str, int] | None, int, bool]:
 
 # Waiting for replicas -------------------------------------------------------------------------------------------------
 
-wait_group = Group("generic")
+wait_group = CommandGroup("generic")
 
 
 @wait_group.command(
@@ -293,19 +293,19 @@ def wait(ctx: Context, args: Args) -> Reply:
             "configured to be writable (which is not the default) writes to replicas are just local and are not "
             "propagated."
         )
-    wanted = _integer(args[1])
-    timeout_ms = _patience(args[2])
+    wanted = _parse_integer(args[1])
+    timeout_ms = _parse_wait_timeout(args[2])
     offset = ctx.client.write_offset
     replication.flush()
-    reached = node.gate.replicas_at(offset)
+    reached = node.reply_gate.count_replicas_at(offset)
     if reached >= wanted:
         return reached
     replication.request_acks()
-    deadline_ms = node.io.steady_ms() + timeout_ms if timeout_ms else None
-    return node.gate.wait(offset, lambda: node.gate.replicas_at(offset), replicas=wanted, deadline_ms=deadline_ms)
+    deadline_ms = node.io.monotonic_ms() + timeout_ms if timeout_ms else None
+    return node.reply_gate.wait(offset, lambda: node.reply_gate.count_replicas_at(offset), replicas=wanted, deadline_ms=deadline_ms)
 
 
-def _patience(text: bytes) -> int:
+def _parse_wait_timeout(text: bytes) -> int:
     """For how many ms to wait; 0 for as long as it takes."""
     timeout_ms = parse_int(text)
     if timeout_ms is None:
@@ -327,30 +327,30 @@ def _patience(text: bytes) -> int:
 def waitaof(ctx: Context, args: Args) -> Reply:
     """Whoever waits need not wait for the next second: the file is synced at once."""
     node = ctx.node
-    replication, gate, tail = node.replication, node.gate, node.aof.tail
-    local, wanted = _integer(args[1]), parse_int(args[2])
+    replication, gate, tail = node.replication, node.reply_gate, node.aof.writer
+    local, wanted = _parse_integer(args[1]), parse_int(args[2])
     if not 0 <= local <= 1:
         raise CommandError("ERR value is out of range, value must between 0 and 1")
     if wanted is None or wanted < 0:
         raise CommandError("ERR value is out of range, must be positive")
-    timeout_ms = _patience(args[3])
+    timeout_ms = _parse_wait_timeout(args[3])
     if replication.is_replica:
         raise CommandError(
             "ERR WAITAOF cannot be used with replica instances. Please also note that writes to replicas are just local "
             "and are not propagated."
         )
-    if local and not node.aof.is_on:
+    if local and not node.aof.is_enabled:
         raise CommandError("ERR WAITAOF cannot be used when numlocal is set but appendonly is disabled.")
     offset = ctx.client.write_offset
     replication.flush()
 
     def reply() -> Reply:
-        return [int(node.aof.is_on and gate.fsynced_offset >= offset), gate.replicas_at(offset, on_disk=True)]
+        return [int(node.aof.is_enabled and gate.fsynced_offset >= offset), gate.count_replicas_at(offset, on_disk=True)]
 
-    if gate.replicas_at(offset, on_disk=True) >= wanted and (not local or gate.fsynced_offset >= offset):
+    if gate.count_replicas_at(offset, on_disk=True) >= wanted and (not local or gate.fsynced_offset >= offset):
         return reply()
     if local:
-        tail.sync_all()
+        tail.request_sync()
     replication.request_acks()
-    deadline_ms = node.io.steady_ms() + timeout_ms if timeout_ms else None
+    deadline_ms = node.io.monotonic_ms() + timeout_ms if timeout_ms else None
     return gate.wait(offset, reply, replicas=wanted, fsynced=bool(local), on_disk=True, deadline_ms=deadline_ms)

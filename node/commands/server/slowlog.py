@@ -7,37 +7,37 @@ from typing import TYPE_CHECKING
 
 from hashslot.node.commands.help import add_help
 from hashslot.node.engine.errors import CommandError
-from hashslot.node.engine.registry import Args, Flag, Group
+from hashslot.node.engine.registry import Args, CommandGroup, Flag
 from hashslot.node.engine.resp import OK, Reply
-from hashslot.node.stats.command_log import Log
+from hashslot.node.stats.command_log import ThresholdLog
 from hashslot.node.text.numbers import parse_int
 
 if TYPE_CHECKING:
     from hashslot.node.commands.context import Context
 
-group = Group("server")
+group = CommandGroup("server")
 
-_LOOKS = Flag.ADMIN | Flag.LOADING | Flag.STALE
-_USUAL_COUNT = 10
-_KIND = "<SLOW | LARGE-REQUEST | LARGE-REPLY>"
+_ADMIN_FLAGS = Flag.ADMIN | Flag.LOADING | Flag.STALE
+_DEFAULT_COUNT = 10
+_LOG_TYPE_SYNTAX = "<SLOW | LARGE-REQUEST | LARGE-REPLY>"
 
 
-def _entries(log: Log, count: int) -> Reply:
+def _format_entries(log: ThresholdLog, count: int) -> Reply:
     """The newest entries as replies tell them. count: -1 for all."""
     return [
-        [entry.number, entry.time_s, entry.value, entry.args, entry.address.encode("utf-8", "surrogateescape"), entry.name]
+        [entry.entry_id, entry.time_s, entry.value, entry.args, entry.address.encode("utf-8", "surrogateescape"), entry.name]
         for entry in islice(log.entries, None if count == -1 else count)
     ]
 
 
-def _count(text: bytes) -> int:
+def _parse_count(text: bytes) -> int:
     count = parse_int(text)
     if count is None or count < -1:
         raise CommandError("ERR count should be greater than or equal to -1")
     return count
 
 
-def _log(ctx: Context, kind: bytes) -> Log:
+def _select_log(ctx: Context, kind: bytes) -> ThresholdLog:
     log = ctx.node.command_log
     logs = {b"slow": log.slow, b"large-request": log.requests, b"large-reply": log.replies}
     if kind.lower() not in logs:
@@ -51,7 +51,7 @@ group.container("SLOWLOG", since="2.2.12", summary="Commands about the log of sl
 @group.command(
     "SLOWLOG GET [count]",
     arity=-2,
-    flags=_LOOKS,
+    flags=_ADMIN_FLAGS,
     since="2.2.12",
     summary="Shows the last slow requests: number, time, microseconds, the request, address and name of its client.",
     complexity="O(N) for N entries.",
@@ -62,13 +62,13 @@ group.container("SLOWLOG", since="2.2.12", summary="Commands about the log of sl
 def slowlog_get(ctx: Context, args: Args) -> Reply:
     if len(args) > 3:
         raise CommandError("ERR unknown subcommand or wrong number of arguments for 'GET'. Try SLOWLOG HELP.")
-    return _entries(ctx.node.command_log.slow, _count(args[2]) if len(args) == 3 else _USUAL_COUNT)
+    return _format_entries(ctx.node.command_log.slow, _parse_count(args[2]) if len(args) == 3 else _DEFAULT_COUNT)
 
 
 @group.command(
     "SLOWLOG LEN",
     arity=2,
-    flags=_LOOKS,
+    flags=_ADMIN_FLAGS,
     since="2.2.12",
     summary="Counts the slow requests that are kept.",
     hints=("request_policy:all_nodes", "response_policy:agg_sum", "nondeterministic_output"),
@@ -81,7 +81,7 @@ def slowlog_len(ctx: Context, args: Args) -> Reply:
 @group.command(
     "SLOWLOG RESET",
     arity=2,
-    flags=_LOOKS,
+    flags=_ADMIN_FLAGS,
     since="2.2.12",
     summary="Forgets them.",
     complexity="O(N) for N entries.",
@@ -100,9 +100,9 @@ group.container("COMMANDLOG", since="8.1.0", summary="Commands about logs of slo
 
 
 @group.command(
-    f"COMMANDLOG GET count {_KIND}",
+    f"COMMANDLOG GET count {_LOG_TYPE_SYNTAX}",
     arity=4,
-    flags=_LOOKS,
+    flags=_ADMIN_FLAGS,
     since="8.1.0",
     summary="Shows the last entries of a log, as SLOWLOG GET does; for sizes, bytes stand in place of microseconds.",
     complexity="O(N) for N entries.",
@@ -110,27 +110,27 @@ group.container("COMMANDLOG", since="8.1.0", summary="Commands about logs of slo
     of="COMMANDLOG",
 )
 def commandlog_get(ctx: Context, args: Args) -> Reply:
-    count = _count(args[2])
-    return _entries(_log(ctx, args[3]), count)
+    count = _parse_count(args[2])
+    return _format_entries(_select_log(ctx, args[3]), count)
 
 
 @group.command(
-    f"COMMANDLOG LEN {_KIND}",
+    f"COMMANDLOG LEN {_LOG_TYPE_SYNTAX}",
     arity=3,
-    flags=_LOOKS,
+    flags=_ADMIN_FLAGS,
     since="8.1.0",
     summary="Counts the entries of a log.",
     hints=("request_policy:all_nodes", "response_policy:agg_sum", "nondeterministic_output"),
     of="COMMANDLOG",
 )
 def commandlog_len(ctx: Context, args: Args) -> Reply:
-    return len(_log(ctx, args[2]).entries)
+    return len(_select_log(ctx, args[2]).entries)
 
 
 @group.command(
-    f"COMMANDLOG RESET {_KIND}",
+    f"COMMANDLOG RESET {_LOG_TYPE_SYNTAX}",
     arity=3,
-    flags=_LOOKS,
+    flags=_ADMIN_FLAGS,
     since="8.1.0",
     summary="Empties a log.",
     complexity="O(N) for N entries.",
@@ -138,7 +138,7 @@ def commandlog_len(ctx: Context, args: Args) -> Reply:
     of="COMMANDLOG",
 )
 def commandlog_reset(ctx: Context, args: Args) -> Reply:
-    _log(ctx, args[2]).entries.clear()
+    _select_log(ctx, args[2]).entries.clear()
     return OK
 
 

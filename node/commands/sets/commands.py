@@ -2,27 +2,27 @@
 
 from __future__ import annotations
 
-from hashslot.node.commands.arguments import Options, integer_between, positive_integer
-from hashslot.node.commands.collection_scan import begun, page
-from hashslot.node.commands.lists.commands import key_count
+from hashslot.node.commands.arguments import OptionReader, parse_integer_between, parse_non_negative_integer
+from hashslot.node.commands.collection_scan import scan_page, start_scan
+from hashslot.node.commands.lists.commands import parse_numkeys
 from hashslot.node.engine.context import Context
 from hashslot.node.engine.errors import SYNTAX, CommandError
 from hashslot.node.engine.registry import (
     KEY_ACCESS_DELETE,
     KEY_DELETE,
     KEY_INSERT,
-    KEY_LOOK,
+    KEY_METADATA,
     KEY_READ,
     Args,
+    CommandGroup,
     Flag,
-    Group,
     KeySpec,
 )
 from hashslot.node.engine.resp import OrderedSet, Reply
 from hashslot.node.text.numbers import LONG_MAX, parse_int
 from hashslot.node.types.set import Set, difference, intersection, union
 
-group = Group("set")
+group = CommandGroup("set")
 
 _READ = Flag.READONLY
 _FAST_READ = Flag.READONLY | Flag.FAST
@@ -32,27 +32,27 @@ _ANY_ORDER = ("nondeterministic_output_order",)
 _RANDOM = ("nondeterministic_output",)
 
 _KEYS_READ = (KeySpec("RO access", last=-1),)
-_KEYS_STORED = (KeySpec("OW update"), KeySpec("RO access", begin=2, last=-1))
+_KEYS_STORE = (KeySpec("OW update"), KeySpec("RO access", begin=2, last=-1))
 _KEYS_COUNTED = (KeySpec("RO access", begin=1, count_at=0),)
-_KEYS_MOVED = (KeySpec("RW access delete"), KeySpec("RW insert", begin=2))
+_KEYS_MOVE = (KeySpec("RW access delete"), KeySpec("RW insert", begin=2))
 
-_ALL_SETS = "O(N) for N members in all the sets together."
-_SMALLEST_SET = "O(N*M) at worst, for M sets, the smallest of N members."
-_MANY_MEMBERS = "Takes more than one `member`."
+_ALL_SETS_COMPLEXITY = "O(N) for N members in all the sets together."
+_INTERSECTION_COMPLEXITY = "O(N*M) at worst, for M sets, the smallest of N members."
+_MULTIPLE_MEMBERS_HISTORY = "Takes more than one `member`."
 
 _RANDOM_MEMBERS_MAX = 1 << 23
 """SRANDMEMBER with a negative count repeats members without end; a reply beyond this many would only exhaust memory."""
-_REMOVED_AT_ONCE = 1024
+_SREM_BATCH_SIZE = 1024
 """SPOP of many members is told to replicas as SREMs of at most so many each."""
 
 
-def _emptied(ctx: Context, key: bytes, found: Set) -> None:
+def _delete_if_empty(ctx: Context, key: bytes, found: Set) -> None:
     """Remove the set at `key` if nothing is left in it."""
     if not found.is_empty:
         return
     ctx.discard(key)
     if ctx.observers:
-        ctx.node.observe(ctx.database, "del", key)
+        ctx.node.notify_observers(ctx.database, "del", key)
 
 
 # One set --------------------------------------------------------------------------------------------------------------
@@ -66,23 +66,23 @@ def _emptied(ctx: Context, key: bytes, found: Set) -> None:
     since="1.0.0",
     summary="Puts members into a set and counts the new ones.",
     complexity="O(1) for one member, O(N) for N.",
-    history=(("2.4.0", _MANY_MEMBERS),),
+    history=(("2.4.0", _MULTIPLE_MEMBERS_HISTORY),),
 )
 def sadd(ctx: Context, args: Args) -> Reply:
     key = args[1]
     limits = ctx.node.config
     found = ctx.write_as(key, Set)
     if found is None:
-        found = Set.of(args[2], len(args) - 2, limits)
+        found = Set.create_for(args[2], len(args) - 2, limits)
         ctx.set(key, found)
     if len(args) == 3:
         if not found.add(args[2], limits):
             return 0
         ctx.dirty += 1
         if ctx.observers:
-            ctx.node.observe(ctx.database, "sadd", key)
+            ctx.node.notify_observers(ctx.database, "sadd", key)
         return 1
-    found.expect(len(args) - 2, limits)
+    found.prepare_to_add(len(args) - 2, limits)
     added = found.update(args[2:], limits)
     if added:
         ctx.modified("sadd", key)
@@ -98,7 +98,7 @@ def sadd(ctx: Context, args: Args) -> Reply:
     since="1.0.0",
     summary="Removes members from a set; when the last one goes, so does the key.",
     complexity="O(N) for N members.",
-    history=(("2.4.0", _MANY_MEMBERS),),
+    history=(("2.4.0", _MULTIPLE_MEMBERS_HISTORY),),
 )
 def srem(ctx: Context, args: Args) -> Reply:
     key = args[1]
@@ -110,7 +110,7 @@ def srem(ctx: Context, args: Args) -> Reply:
     if removed:
         ctx.modified("srem", key)
         ctx.dirty += removed - 1
-        _emptied(ctx, key, found)
+        _delete_if_empty(ctx, key, found)
     return removed
 
 
@@ -118,7 +118,7 @@ def srem(ctx: Context, args: Args) -> Reply:
     "SMOVE source destination member",
     arity=4,
     flags=Flag.WRITE | Flag.FAST,
-    keys=_KEYS_MOVED,
+    keys=_KEYS_MOVE,
     since="1.0.0",
     summary="Takes a member out of one set and puts it into another.",
 )
@@ -134,9 +134,9 @@ def smove(ctx: Context, args: Args) -> Reply:
     if not found.remove(member, limits):
         return 0
     ctx.modified("srem", source)
-    _emptied(ctx, source, found)
+    _delete_if_empty(ctx, source, found)
     if target is None:
-        target = Set.of(member, 1, limits)
+        target = Set.create_for(member, 1, limits)
         ctx.set(destination, target)
     if target.add(member, limits):
         ctx.modified("sadd", destination)
@@ -147,7 +147,7 @@ def smove(ctx: Context, args: Args) -> Reply:
     "SCARD key",
     arity=2,
     flags=_FAST_READ,
-    keys=KEY_LOOK,
+    keys=KEY_METADATA,
     since="1.0.0",
     summary="Counts the members of a set.",
 )
@@ -160,7 +160,7 @@ def scard(ctx: Context, args: Args) -> Reply:
     "SISMEMBER key member",
     arity=3,
     flags=_FAST_READ,
-    keys=KEY_LOOK,
+    keys=KEY_METADATA,
     since="1.0.0",
     summary="Tells whether a set has this member.",
 )
@@ -217,27 +217,27 @@ def smembers(ctx: Context, args: Args) -> Reply:
 def spop(ctx: Context, args: Args) -> Reply:
     key = args[1]
     if len(args) > 2:
-        return _spop_many(ctx, args)
+        return _spop_with_count(ctx, args)
     found = ctx.write_as(key, Set)
     if found is None:
         return None
     node = ctx.node
-    member = found.take(node.random, node.config)
+    member = found.pop_random(node.random, node.config)
     ctx.dirty += 1
     if ctx.observers:
-        node.observe(ctx.database, "spop", key)
-    if node.replication.feeding or node.unusual:  # Somebody may want to hear of it.
+        node.notify_observers(ctx.database, "spop", key)
+    if node.replication.is_feeding or node.slow_path_flags:  # Somebody may want to hear of it.
         ctx.propagate(b"SREM", key, member)
     if len(found.store) < 2:  # Only then it can be empty, in any form.
-        _emptied(ctx, key, found)
+        _delete_if_empty(ctx, key, found)
     return member
 
 
-def _spop_many(ctx: Context, args: Args) -> Reply:
+def _spop_with_count(ctx: Context, args: Args) -> Reply:
     if len(args) > 3:
         raise CommandError(SYNTAX)
     key = args[1]
-    count = positive_integer(args[2])
+    count = parse_non_negative_integer(args[2])
     found = ctx.write_as(key, Set)
     if found is None or not count:
         return OrderedSet()
@@ -247,12 +247,12 @@ def _spop_many(ctx: Context, args: Args) -> Reply:
         members = found.members()
         ctx.discard(key)
         if ctx.observers:
-            ctx.node.observe(ctx.database, "del", key)
+            ctx.node.notify_observers(ctx.database, "del", key)
         ctx.propagate(b"UNLINK" if config.lazyfree_lazy_server_del else b"DEL", key)
     else:
-        members = found.take_many(count, ctx.node.random, config)
-        for at in range(0, count, _REMOVED_AT_ONCE):
-            ctx.propagate(b"SREM", key, *members[at : at + _REMOVED_AT_ONCE])
+        members = found.pop_random_many(count, ctx.node.random, config)
+        for at in range(0, count, _SREM_BATCH_SIZE):
+            ctx.propagate(b"SREM", key, *members[at : at + _SREM_BATCH_SIZE])
     ctx.dirty += len(members) - 1
     return OrderedSet(members)
 
@@ -272,18 +272,18 @@ def srandmember(ctx: Context, args: Args) -> Reply:
     random = ctx.node.random
     if len(args) == 2:
         found = ctx.read_as(args[1], Set)
-        return None if found is None else found.draw(1, random)[0]
+        return None if found is None else found.sample_members(1, random)[0]
     if len(args) > 3:
         raise CommandError(SYNTAX)
-    count = integer_between(args[2], -LONG_MAX, LONG_MAX)
+    count = parse_integer_between(args[2], -LONG_MAX, LONG_MAX)
     found = ctx.read_as(args[1], Set)
     if found is None or count == 0:
         return []
     if count > 0:
-        return found.draw_distinct(count, random)
+        return found.sample_distinct_members(count, random)
     if count < -_RANDOM_MEMBERS_MAX:
         raise CommandError("ERR value is out of range")
-    return found.draw(-count, random)
+    return found.sample_members(-count, random)
 
 
 @group.command(
@@ -297,33 +297,33 @@ def srandmember(ctx: Context, args: Args) -> Reply:
     complexity="O(1) for each step, O(N) for a whole walk through N elements.",
 )
 def sscan(ctx: Context, args: Args) -> Reply:
-    found, at = begun(ctx, args, Set)
+    found, at = start_scan(ctx, args, Set)
     if found is None:
         return [b"0", []]
     big = found.encoding(ctx.node.config) == "hashtable"
-    cursor, members, _ = page(ctx, args, at, found.lookup() if big else found.members())
+    cursor, members, _ = scan_page(ctx, args, at, found.as_mapping() if big else found.members())
     return [cursor, members]
 
 
 # Several sets ---------------------------------------------------------------------------------------------------------
 
 
-def _sets(ctx: Context, keys: list[bytes]) -> list[Set | None]:
+def _lookup_sets(ctx: Context, keys: list[bytes]) -> list[Set | None]:
     """The sets at these keys. CommandError when one of them is something else, even behind a key that is not there."""
     return [ctx.read_as(key, Set) for key in keys]
 
 
-def _common(ctx: Context, keys: list[bytes], limit: int = 0) -> list[bytes]:
-    sets = _sets(ctx, keys)
+def _compute_intersection(ctx: Context, keys: list[bytes], limit: int = 0) -> list[bytes]:
+    sets = _lookup_sets(ctx, keys)
     present = [one for one in sets if one is not None]
     return intersection(present, limit) if len(present) == len(sets) else []
 
 
-def _united(ctx: Context, keys: list[bytes]) -> list[bytes]:
-    return union([one for one in _sets(ctx, keys) if one is not None])
+def _compute_union(ctx: Context, keys: list[bytes]) -> list[bytes]:
+    return union([one for one in _lookup_sets(ctx, keys) if one is not None])
 
 
-def _store(ctx: Context, key: bytes, event: str, result: Set) -> int:
+def _store_result(ctx: Context, key: bytes, event: str, result: Set) -> int:
     """Put the result of a STORE form at `key`; an empty one removes it. Returns its size."""
     size = len(result)
     if size:
@@ -342,10 +342,10 @@ def _store(ctx: Context, key: bytes, event: str, result: Set) -> int:
     hints=_ANY_ORDER,
     since="1.0.0",
     summary="Finds the members that all the sets share.",
-    complexity=_SMALLEST_SET,
+    complexity=_INTERSECTION_COMPLEXITY,
 )
 def sinter(ctx: Context, args: Args) -> Reply:
-    return OrderedSet(_common(ctx, args[1:]))
+    return OrderedSet(_compute_intersection(ctx, args[1:]))
 
 
 @group.command(
@@ -355,43 +355,43 @@ def sinter(ctx: Context, args: Args) -> Reply:
     keys=_KEYS_COUNTED,
     since="7.0.0",
     summary="Counts the members that all the sets share; LIMIT ends the count early.",
-    complexity=_SMALLEST_SET,
+    complexity=_INTERSECTION_COMPLEXITY,
 )
 def sintercard(ctx: Context, args: Args) -> Reply:
-    count = key_count(args, 1)
+    count = parse_numkeys(args, 1)
     if count > len(args) - 2:
         raise CommandError("ERR Number of keys can't be greater than number of args")
     limit: int | None = 0
-    options = Options(args, 2 + count)
+    options = OptionReader(args, 2 + count)
     for word in options:
         if word != b"LIMIT":
             raise CommandError(SYNTAX)
-        limit = parse_int(options.value())
+        limit = parse_int(options.next_value())
         if limit is None or limit < 0:
             raise CommandError("ERR LIMIT can't be negative")
-    return len(_common(ctx, args[2 : 2 + count], limit or 0))
+    return len(_compute_intersection(ctx, args[2 : 2 + count], limit or 0))
 
 
 @group.command(
     "SINTERSTORE destination key [key ...]",
     arity=-3,
     flags=_WRITE,
-    keys=_KEYS_STORED,
+    keys=_KEYS_STORE,
     since="1.0.0",
     summary="Stores the members that all the sets share.",
-    complexity=_SMALLEST_SET,
+    complexity=_INTERSECTION_COMPLEXITY,
 )
 def sinterstore(ctx: Context, args: Args) -> Reply:
     limits = ctx.node.config
-    sets = [one for one in _sets(ctx, args[2:]) if one is not None]
+    sets = [one for one in _lookup_sets(ctx, args[2:]) if one is not None]
     if len(sets) < len(args) - 2:
-        return _store(ctx, args[1], "sinterstore", Set.empty(integers=True))
+        return _store_result(ctx, args[1], "sinterstore", Set.empty(integers=True))
     members = intersection(sets)
     result = Set.empty(integers=min(sets, key=len).encoding(limits) == "intset")
     result.update(members, limits)
     if all(parse_int(member) is not None for member in members):
-        result.to_intset(limits)
-    return _store(ctx, args[1], "sinterstore", result)
+        result.try_convert_to_intset(limits)
+    return _store_result(ctx, args[1], "sinterstore", result)
 
 
 @group.command(
@@ -402,25 +402,25 @@ def sinterstore(ctx: Context, args: Args) -> Reply:
     hints=_ANY_ORDER,
     since="1.0.0",
     summary="Joins sets: every member of any of them, once.",
-    complexity=_ALL_SETS,
+    complexity=_ALL_SETS_COMPLEXITY,
 )
 def sunion(ctx: Context, args: Args) -> Reply:
-    return OrderedSet(_united(ctx, args[1:]))
+    return OrderedSet(_compute_union(ctx, args[1:]))
 
 
 @group.command(
     "SUNIONSTORE destination key [key ...]",
     arity=-3,
     flags=_WRITE,
-    keys=_KEYS_STORED,
+    keys=_KEYS_STORE,
     since="1.0.0",
     summary="Joins sets and stores what comes out.",
-    complexity=_ALL_SETS,
+    complexity=_ALL_SETS_COMPLEXITY,
 )
 def sunionstore(ctx: Context, args: Args) -> Reply:
     result = Set.empty(integers=True)
-    result.update(_united(ctx, args[2:]), ctx.node.config)
-    return _store(ctx, args[1], "sunionstore", result)
+    result.update(_compute_union(ctx, args[2:]), ctx.node.config)
+    return _store_result(ctx, args[1], "sunionstore", result)
 
 
 @group.command(
@@ -431,10 +431,10 @@ def sunionstore(ctx: Context, args: Args) -> Reply:
     hints=_ANY_ORDER,
     since="1.0.0",
     summary="Finds the members of the first set that none of the others has.",
-    complexity=_ALL_SETS,
+    complexity=_ALL_SETS_COMPLEXITY,
 )
 def sdiff(ctx: Context, args: Args) -> Reply:
-    first, *others = _sets(ctx, args[1:])
+    first, *others = _lookup_sets(ctx, args[1:])
     return OrderedSet(() if first is None else difference(first, [one for one in others if one is not None]))
 
 
@@ -442,28 +442,28 @@ def sdiff(ctx: Context, args: Args) -> Reply:
     "SDIFFSTORE destination key [key ...]",
     arity=-3,
     flags=_WRITE,
-    keys=_KEYS_STORED,
+    keys=_KEYS_STORE,
     since="1.0.0",
     summary="Stores the members of the first set that none of the others has.",
-    complexity=_ALL_SETS,
+    complexity=_ALL_SETS_COMPLEXITY,
 )
 def sdiffstore(ctx: Context, args: Args) -> Reply:
     limits = ctx.node.config
-    first, *given = _sets(ctx, args[2:])
+    first, *given = _lookup_sets(ctx, args[2:])
     result = Set.empty(integers=True)
     if first is not None:
         others = [one for one in given if one is not None]
-        if _starts_from_all(first, others):
+        if _should_copy_and_subtract(first, others):
             result.update(first.members(), limits)
             for other in others:
                 for member in other.members():
                     result.remove(member, limits)
         else:
             result.update(difference(first, others), limits)
-    return _store(ctx, args[1], "sdiffstore", result)
+    return _store_result(ctx, args[1], "sdiffstore", result)
 
 
-def _starts_from_all(first: Set, others: list[Set]) -> bool:
+def _should_copy_and_subtract(first: Set, others: list[Set]) -> bool:
     """Whether Redis would copy the first set and take the others away; that shows in the encoding of what is left."""
     if any(other is first for other in others):
         return False

@@ -2,29 +2,29 @@
 
 from __future__ import annotations
 
-from hashslot.node.commands.arguments import timeout_ms
-from hashslot.node.commands.sorted_sets.common import opened, pop, popped_from, zmpop_arguments
+from hashslot.node.commands.arguments import parse_timeout_ms
+from hashslot.node.commands.sorted_sets.common import lookup_for_write, parse_zmpop_arguments, pop_for_zmpop, pop_members
 from hashslot.node.engine.context import Context
-from hashslot.node.engine.registry import Args, Flag, Group, KeySpec
+from hashslot.node.engine.registry import Args, CommandGroup, Flag, KeySpec
 from hashslot.node.engine.resp import NULL_ARRAY, Reply
 from hashslot.node.types.zset import ZSet
 
-group = Group("sorted-set")
+group = CommandGroup("sorted-set")
 
-_BLOCKS = Flag.WRITE | Flag.BLOCKING | Flag.FAST
+_BLOCKING_WRITE = Flag.WRITE | Flag.BLOCKING | Flag.FAST
 _KEYS = (KeySpec("RW access delete", last=-2),)
-_COST = "O(log(N)) in a sorted set of N members."
-_DOUBLE = (("6.0.0", "`timeout` can have decimals."),)
+_POP_COMPLEXITY = "O(log(N)) in a sorted set of N members."
+_TIMEOUT_HISTORY = (("6.0.0", "`timeout` can have decimals."),)
 
 
-def _pop_or_wait(ctx: Context, args: Args, highest: bool) -> Reply:
+def _pop_or_block(ctx: Context, args: Args, highest: bool) -> Reply:
     """BZPOPMIN and BZPOPMAX: a member of the first sorted set that has one, with its key and score."""
-    wait_ms = timeout_ms(args[-1], ctx.now_ms)
+    wait_ms = parse_timeout_ms(args[-1], ctx.now_ms)
     keys = args[1:-1]
     for key in keys:
-        found = opened(ctx, key)
+        found = lookup_for_write(ctx, key)
         if found is not None:
-            [(member, score)] = pop(ctx, key, found, highest, 1)
+            [(member, score)] = pop_members(ctx, key, found, highest, 1)
             ctx.propagate(b"ZPOPMAX" if highest else b"ZPOPMIN", key)
             return [key, member, score]
     return ctx.block(args, keys, ZSet, wait_ms, NULL_ARRAY)
@@ -33,31 +33,31 @@ def _pop_or_wait(ctx: Context, args: Args, highest: bool) -> Reply:
 @group.command(
     "BZPOPMIN key [key ...] timeout",
     arity=-3,
-    flags=_BLOCKS,
+    flags=_BLOCKING_WRITE,
     keys=_KEYS,
     acl=("sortedset",),
     since="5.0.0",
     summary="Takes the lowest score out of the first sorted set that has any member, and waits while none has.",
-    complexity=_COST,
-    history=_DOUBLE,
+    complexity=_POP_COMPLEXITY,
+    history=_TIMEOUT_HISTORY,
 )
 def bzpopmin(ctx: Context, args: Args) -> Reply:
-    return _pop_or_wait(ctx, args, False)
+    return _pop_or_block(ctx, args, False)
 
 
 @group.command(
     "BZPOPMAX key [key ...] timeout",
     arity=-3,
-    flags=_BLOCKS,
+    flags=_BLOCKING_WRITE,
     keys=_KEYS,
     acl=("sortedset",),
     since="5.0.0",
     summary="Takes the highest score out of the first sorted set that has any member, and waits while none has.",
-    complexity=_COST,
-    history=_DOUBLE,
+    complexity=_POP_COMPLEXITY,
+    history=_TIMEOUT_HISTORY,
 )
 def bzpopmax(ctx: Context, args: Args) -> Reply:
-    return _pop_or_wait(ctx, args, True)
+    return _pop_or_block(ctx, args, True)
 
 
 @group.command(
@@ -71,10 +71,10 @@ def bzpopmax(ctx: Context, args: Args) -> Reply:
     complexity="O(K) + O(M*log(N)) for K keys, to take out M of N members.",
 )
 def bzmpop(ctx: Context, args: Args) -> Reply:
-    wait_ms = timeout_ms(args[1], ctx.now_ms)
-    keys, highest, count = zmpop_arguments(args, 2)
+    wait_ms = parse_timeout_ms(args[1], ctx.now_ms)
+    keys, highest, count = parse_zmpop_arguments(args, 2)
     for key in keys:
-        found = opened(ctx, key)
+        found = lookup_for_write(ctx, key)
         if found is not None:
-            return popped_from(ctx, key, found, highest, count)
+            return pop_for_zmpop(ctx, key, found, highest, count)
     return ctx.block(args, keys, ZSet, wait_ms, NULL_ARRAY)

@@ -5,42 +5,42 @@ Ranges are in `sorted_sets_ranges`, operations on several sets in `sorted_sets_a
 
 from __future__ import annotations
 
-from hashslot.node.commands.arguments import integer_between, positive_integer
-from hashslot.node.commands.collection_scan import begun, page
+from hashslot.node.commands.arguments import parse_integer_between, parse_non_negative_integer
+from hashslot.node.commands.collection_scan import scan_page, start_scan
 from hashslot.node.commands.sorted_sets.common import (
-    emptied,
-    opened,
-    pop,
-    popped_from,
-    read_score,
-    with_scores,
-    zmpop_arguments,
+    delete_if_empty,
+    interleave_scores,
+    lookup_for_write,
+    parse_score,
+    parse_zmpop_arguments,
+    pop_for_zmpop,
+    pop_members,
 )
 from hashslot.node.engine.context import Context
-from hashslot.node.engine.errors import SYNTAX, CommandError, wrong_arity
+from hashslot.node.engine.errors import SYNTAX, CommandError, arity_error
 from hashslot.node.engine.registry import (
     KEY_ACCESS_DELETE,
     KEY_ACCESS_UPDATE,
     KEY_DELETE,
-    KEY_LOOK,
+    KEY_METADATA,
     KEY_READ,
     KEY_UPDATE,
     Args,
+    CommandGroup,
     Flag,
-    Group,
     KeySpec,
 )
 from hashslot.node.engine.resp import NULL_ARRAY, Reply
 from hashslot.node.text.numbers import LONG_MAX, format_double, format_double_17g
 from hashslot.node.types.zset import ZSet
 
-group = Group("sorted-set")
+group = CommandGroup("sorted-set")
 
 _READ = Flag.READONLY
 _FAST_READ = Flag.READONLY | Flag.FAST
 _FAST_WRITE = Flag.WRITE | Flag.DENYOOM | Flag.FAST
 _RANDOM = ("nondeterministic_output",)
-_SEVERAL = (("2.4.0", "Takes more than one member."),)
+_MULTIPLE_MEMBERS_HISTORY = (("2.4.0", "Takes more than one member."),)
 
 _NOT_A_SCORE = "ERR resulting score is not a number (NaN)"
 _RANDOM_MEMBERS_MAX = 1 << 23
@@ -50,16 +50,16 @@ _RANDOM_MEMBERS_MAX = 1 << 23
 # Adding ---------------------------------------------------------------------------------------------------------------
 
 
-class _Conditions:
+class _ZaddOptions:
     """The options of ZADD."""
 
-    __slots__ = ("changes", "greater", "increment", "less", "new_only", "old_only")
+    __slots__ = ("count_changed", "greater_only", "increment", "less_only", "new_only", "existing_only")
 
     def __init__(self, increment: bool) -> None:
-        self.new_only = self.old_only = self.greater = self.less = self.changes = False
+        self.new_only = self.existing_only = self.greater_only = self.less_only = self.count_changed = False
         self.increment = increment
 
-    def read(self, args: Args) -> int:
+    def parse(self, args: Args) -> int:
         """Take the options from args[2] on. Returns where scores and members begin."""
         at = 2
         while at < len(args):
@@ -67,13 +67,13 @@ class _Conditions:
             if word == b"NX":
                 self.new_only = True
             elif word == b"XX":
-                self.old_only = True
+                self.existing_only = True
             elif word == b"GT":
-                self.greater = True
+                self.greater_only = True
             elif word == b"LT":
-                self.less = True
+                self.less_only = True
             elif word == b"CH":
-                self.changes = True
+                self.count_changed = True
             elif word == b"INCR":
                 self.increment = True
             else:
@@ -81,26 +81,26 @@ class _Conditions:
             at += 1
         return at
 
-    def check(self, elements: int) -> None:
+    def check_compatible(self, elements: int) -> None:
         """CommandError for options that exclude each other."""
-        if self.new_only and self.old_only:
+        if self.new_only and self.existing_only:
             raise CommandError("ERR XX and NX options at the same time are not compatible")
-        if self.greater + self.less + self.new_only > 1:
+        if self.greater_only + self.less_only + self.new_only > 1:
             raise CommandError("ERR GT, LT, and/or NX options at the same time are not compatible")
         if self.increment and elements > 1:
             raise CommandError("ERR INCR option supports a single increment-element pair")
 
-    def new_score(self, before: float | None, score: float) -> float | None:
+    def compute_new_score(self, before: float | None, score: float) -> float | None:
         """The score that a member gets, its present one if nothing is to change; None when it is not to be touched."""
         if before is None:
-            return None if self.old_only else score
+            return None if self.existing_only else score
         if self.new_only:
             return None
         if self.increment:
             score += before
             if score != score:
                 raise CommandError(_NOT_A_SCORE)
-        if (self.less and score >= before) or (self.greater and score <= before):
+        if (self.less_only and score >= before) or (self.greater_only and score <= before):
             return None
         return score
 
@@ -114,20 +114,20 @@ class _Conditions:
     summary="Puts members with their scores into a sorted set; one that is there gets the new score.",
     complexity="O(log(N)) per member, in a sorted set of N.",
     history=(
-        *_SEVERAL,
+        *_MULTIPLE_MEMBERS_HISTORY,
         ("3.0.2", "Takes `XX`, `NX`, `CH` and `INCR`."),
         ("6.2.0", "Takes `GT` and `LT`."),
     ),
 )
 def zadd(ctx: Context, args: Args) -> Reply:
     if len(args) != 4:
-        return _add(ctx, args, increment=False)
+        return _execute_zadd(ctx, args, increment=False)
     _, key, text, member = args
-    if text.isdigit() and len(text) < _DIGITS_MAX:
+    if text.isdigit() and len(text) < _FAST_SCORE_DIGITS_MAX:
         score = float(text)
     else:
-        score = read_score(text, SYNTAX if text.upper() in _OPTIONS else "ERR value is not a valid float")
-    found = opened(ctx, key)
+        score = parse_score(text, SYNTAX if text.upper() in _ZADD_OPTIONS else "ERR value is not a valid float")
+    found = lookup_for_write(ctx, key)
     if found is None:
         found = ZSet()
         ctx.set(key, found)
@@ -136,13 +136,13 @@ def zadd(ctx: Context, args: Args) -> Reply:
         return 0
     ctx.dirty += 1
     if ctx.observers:
-        ctx.node.observe(ctx.database, "zadd", key)
+        ctx.node.notify_observers(ctx.database, "zadd", key)
     return 1 if added else 0
 
 
-_DIGITS_MAX = 16
+_FAST_SCORE_DIGITS_MAX = 16
 """A score of fewer digits needs no closer look."""
-_OPTIONS = frozenset((b"NX", b"XX", b"GT", b"LT", b"CH", b"INCR"))
+_ZADD_OPTIONS = frozenset((b"NX", b"XX", b"GT", b"LT", b"CH", b"INCR"))
 
 
 @group.command(
@@ -156,9 +156,9 @@ _OPTIONS = frozenset((b"NX", b"XX", b"GT", b"LT", b"CH", b"INCR"))
 )
 def zincrby(ctx: Context, args: Args) -> Reply:
     _, key, text, member = args
-    if not text.isdigit() or len(text) >= _DIGITS_MAX:
-        return _add(ctx, args, increment=True)
-    found = opened(ctx, key)
+    if not text.isdigit() or len(text) >= _FAST_SCORE_DIGITS_MAX:
+        return _execute_zadd(ctx, args, increment=True)
+    found = lookup_for_write(ctx, key)
     if found is None:
         found = ZSet()
         ctx.set(key, found)
@@ -168,30 +168,30 @@ def zincrby(ctx: Context, args: Args) -> Reply:
     return score
 
 
-def _add(ctx: Context, args: Args, increment: bool) -> Reply:
+def _execute_zadd(ctx: Context, args: Args, increment: bool) -> Reply:
     """ZADD and ZINCRBY."""
-    conditions = _Conditions(increment)
-    first = conditions.read(args)
+    conditions = _ZaddOptions(increment)
+    first = conditions.parse(args)
     elements, rest = divmod(len(args) - first, 2)
     if rest or not elements:
         raise CommandError(SYNTAX)
-    conditions.check(elements)
-    scores = [read_score(text) for text in args[first::2]]
+    conditions.check_compatible(elements)
+    scores = [parse_score(text) for text in args[first::2]]
     key = args[1]
     limits = ctx.node.config
-    found = opened(ctx, key)
+    found = lookup_for_write(ctx, key)
     if found is None:
-        if conditions.old_only:
+        if conditions.existing_only:
             return None if conditions.increment else 0
         found = ZSet()
         ctx.set(key, found)
     if elements > limits.zset_max_listpack_entries and not found.skiplist:
-        found.become_skiplist()
+        found.convert_to_skiplist()
     added = updated = 0
     after: float | None = None
     for score, member in zip(scores, args[first + 1 :: 2], strict=True):
         before = found.get(member)
-        after = conditions.new_score(before, score)
+        after = conditions.compute_new_score(before, score)
         if after is None or after == before:
             continue
         found.put(member, before, after, limits)
@@ -204,7 +204,7 @@ def _add(ctx: Context, args: Args, increment: bool) -> Reply:
         ctx.dirty += added + updated - 1
     if conditions.increment:
         return after
-    return added + updated if conditions.changes else added
+    return added + updated if conditions.count_changed else added
 
 
 # Removing -------------------------------------------------------------------------------------------------------------
@@ -218,18 +218,18 @@ def _add(ctx: Context, args: Args, increment: bool) -> Reply:
     since="1.2.0",
     summary="Removes members from a sorted set; when the last one goes, so does the key.",
     complexity="O(M*log(N)) to remove M of N members.",
-    history=_SEVERAL,
+    history=_MULTIPLE_MEMBERS_HISTORY,
 )
 def zrem(ctx: Context, args: Args) -> Reply:
     key = args[1]
-    found = opened(ctx, key)
+    found = lookup_for_write(ctx, key)
     if found is None:
         return 0
     removed = sum([found.remove(member) for member in args[2:]])
     if removed:
         ctx.modified("zrem", key)
         ctx.dirty += removed - 1
-        emptied(ctx, key, found)
+        delete_if_empty(ctx, key, found)
     return removed
 
 
@@ -243,7 +243,7 @@ def zrem(ctx: Context, args: Args) -> Reply:
     complexity="O(log(N)*M) to take out M of N members.",
 )
 def zpopmin(ctx: Context, args: Args) -> Reply:
-    return _pop(ctx, args, highest=False)
+    return _execute_pop(ctx, args, highest=False)
 
 
 @group.command(
@@ -256,20 +256,20 @@ def zpopmin(ctx: Context, args: Args) -> Reply:
     complexity="O(log(N)*M) to take out M of N members.",
 )
 def zpopmax(ctx: Context, args: Args) -> Reply:
-    return _pop(ctx, args, highest=True)
+    return _execute_pop(ctx, args, highest=True)
 
 
-def _pop(ctx: Context, args: Args, highest: bool) -> Reply:
+def _execute_pop(ctx: Context, args: Args, highest: bool) -> Reply:
     if len(args) > 3:
         raise CommandError(SYNTAX)
-    count = positive_integer(args[2]) if len(args) == 3 else 1
-    found = opened(ctx, args[1])
+    count = parse_non_negative_integer(args[2]) if len(args) == 3 else 1
+    found = lookup_for_write(ctx, args[1])
     if found is None or count == 0:
         return []
-    popped = pop(ctx, args[1], found, highest, count)
+    popped = pop_members(ctx, args[1], found, highest, count)
     if len(args) == 2:
         return list(popped[0])
-    return with_scores([member for member, _ in popped], [score for _, score in popped])
+    return interleave_scores([member for member, _ in popped], [score for _, score in popped])
 
 
 @group.command(
@@ -282,11 +282,11 @@ def _pop(ctx: Context, args: Args, highest: bool) -> Reply:
     complexity="O(K) + O(M*log(N)) for K keys, to take out M of N members.",
 )
 def zmpop(ctx: Context, args: Args) -> Reply:
-    keys, highest, count = zmpop_arguments(args, 1)
+    keys, highest, count = parse_zmpop_arguments(args, 1)
     for key in keys:
-        found = opened(ctx, key)
+        found = lookup_for_write(ctx, key)
         if found is not None:
-            return popped_from(ctx, key, found, highest, count)
+            return pop_for_zmpop(ctx, key, found, highest, count)
     return NULL_ARRAY
 
 
@@ -297,7 +297,7 @@ def zmpop(ctx: Context, args: Args) -> Reply:
     "ZCARD key",
     arity=2,
     flags=_FAST_READ,
-    keys=KEY_LOOK,
+    keys=KEY_METADATA,
     since="1.2.0",
     summary="Counts the members of a sorted set.",
 )
@@ -344,7 +344,7 @@ def zmscore(ctx: Context, args: Args) -> Reply:
     history=(("7.2.0", "Takes `WITHSCORE`."),),
 )
 def zrank(ctx: Context, args: Args) -> Reply:
-    return _rank(ctx, args, "zrank", from_end=False)
+    return _execute_rank(ctx, args, "zrank", from_end=False)
 
 
 @group.command(
@@ -358,12 +358,12 @@ def zrank(ctx: Context, args: Args) -> Reply:
     history=(("7.2.0", "Takes `WITHSCORE`."),),
 )
 def zrevrank(ctx: Context, args: Args) -> Reply:
-    return _rank(ctx, args, "zrevrank", from_end=True)
+    return _execute_rank(ctx, args, "zrevrank", from_end=True)
 
 
-def _rank(ctx: Context, args: Args, name: str, from_end: bool) -> Reply:
+def _execute_rank(ctx: Context, args: Args, name: str, from_end: bool) -> Reply:
     if len(args) > 4:
-        raise wrong_arity(name)
+        raise arity_error(name)
     with_score = len(args) == 4
     if with_score and args[3].upper() != b"WITHSCORE":
         raise CommandError(SYNTAX)
@@ -393,8 +393,8 @@ def zrandmember(ctx: Context, args: Args) -> Reply:
     random = ctx.node.random
     if len(args) == 2:
         found = ctx.read_as(args[1], ZSet)
-        return None if found is None else found.random_members(1, random)[0]
-    count = integer_between(args[2], -LONG_MAX, LONG_MAX)
+        return None if found is None else found.sample_members(1, random)[0]
+    count = parse_integer_between(args[2], -LONG_MAX, LONG_MAX)
     scored = len(args) == 4 and args[3].upper() == b"WITHSCORES"
     if len(args) > 4 or (len(args) == 4 and not scored):
         raise CommandError(SYNTAX)
@@ -405,11 +405,11 @@ def zrandmember(ctx: Context, args: Args) -> Reply:
         return []
     if count < -_RANDOM_MEMBERS_MAX:
         raise CommandError("ERR value is out of range")
-    drawn = found.distinct_random_members(count, random) if count > 0 else found.random_members(-count, random)
+    drawn = found.sample_distinct_members(count, random) if count > 0 else found.sample_members(-count, random)
     if not scored:
         return drawn
-    scores = found.lookup()
-    return with_scores(drawn, [scores[member] for member in drawn])
+    scores = found.as_mapping()
+    return interleave_scores(drawn, [scores[member] for member in drawn])
 
 
 @group.command(
@@ -423,12 +423,12 @@ def zrandmember(ctx: Context, args: Args) -> Reply:
     complexity="O(1) for each step, O(N) for a whole walk through N elements.",
 )
 def zscan(ctx: Context, args: Args) -> Reply:
-    found, at = begun(ctx, args, ZSet)
+    found, at = start_scan(ctx, args, ZSet)
     if found is None:
         return [b"0", []]
     big = found.encoding(ctx.node.config) == "skiplist"
-    scores = found.lookup()
-    cursor, members, bare = page(ctx, args, at, scores if big else found.members(0, len(found)))
+    scores = found.as_mapping()
+    cursor, members, bare = scan_page(ctx, args, at, scores if big else found.members(0, len(found)))
     if bare:
         return [cursor, members]
     written = format_double_17g if big else format_double

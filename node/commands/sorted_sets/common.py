@@ -5,16 +5,16 @@ from __future__ import annotations
 import re
 from collections.abc import Sequence
 
-from hashslot.node.commands.arguments import Options
+from hashslot.node.commands.arguments import OptionReader
 from hashslot.node.engine.context import Context
 from hashslot.node.engine.errors import NOT_A_FLOAT, SYNTAX, CommandError
 from hashslot.node.engine.registry import Args, KeySpec
-from hashslot.node.engine.resp import Scored
+from hashslot.node.engine.resp import ScoredMembers
 from hashslot.node.text.numbers import parse_double, parse_int
 from hashslot.node.types.zset import LexBound, LexRange, ScoreRange, ZSet
 
 KEYS_COUNTED = (KeySpec("RO access", begin=1, count_at=0),)
-KEYS_STORED = (KeySpec("OW update"), KeySpec("RO access", begin=2, count_at=0))
+KEYS_STORE = (KeySpec("OW update"), KeySpec("RO access", begin=2, count_at=0))
 
 _PLAIN_NUMBER = b"0123456789.-"
 _PLAIN_DIGITS_MAX = 32
@@ -29,7 +29,7 @@ _LOWEST, _HIGHEST = LexBound(b"", infinite=-1), LexBound(b"", infinite=1)
 # Numbers --------------------------------------------------------------------------------------------------------------
 
 
-def read_score(text: bytes, error: str = NOT_A_FLOAT) -> float:
+def parse_score(text: bytes, error: str = NOT_A_FLOAT) -> float:
     """A score or weight: any double but NaN. CommandError with this text when it is none."""
     if len(text) <= _PLAIN_DIGITS_MAX and not text.strip(_PLAIN_NUMBER):
         try:
@@ -42,15 +42,15 @@ def read_score(text: bytes, error: str = NOT_A_FLOAT) -> float:
     return score
 
 
-def score_range(low: bytes, high: bytes) -> ScoreRange:
+def parse_score_range(low: bytes, high: bytes) -> ScoreRange:
     """The scores between two bounds such as `1.5`, `(1.5` and `-inf`. CommandError when one is no bound."""
     without_low, without_high = low[:1] == b"(", high[:1] == b"("
     return ScoreRange(
-        _bound(low[1:] if without_low else low), _bound(high[1:] if without_high else high), without_low, without_high
+        _parse_score_bound(low[1:] if without_low else low), _parse_score_bound(high[1:] if without_high else high), without_low, without_high
     )
 
 
-def _bound(text: bytes) -> float:
+def _parse_score_bound(text: bytes) -> float:
     """A bound is read more leniently than a score (C's `strtod`): empty is 0, spaces may lead, out of range is inf."""
     text = text.partition(b"\0")[0]
     if not text:
@@ -64,12 +64,12 @@ def _bound(text: bytes) -> float:
     raise CommandError(_BAD_SCORE_RANGE)
 
 
-def lex_range(low: bytes, high: bytes) -> LexRange:
+def parse_lex_range(low: bytes, high: bytes) -> LexRange:
     """The members between two bounds such as `[a`, `(b`, `-` and `+`. CommandError when one is no bound."""
-    return LexRange(_lex_bound(low), _lex_bound(high))
+    return LexRange(_parse_lex_bound(low), _parse_lex_bound(high))
 
 
-def _lex_bound(text: bytes) -> LexBound:
+def _parse_lex_bound(text: bytes) -> LexBound:
     first = text[:1]
     if first == b"[":
         return LexBound(text[1:])
@@ -85,26 +85,26 @@ def _lex_bound(text: bytes) -> LexBound:
 # Values ---------------------------------------------------------------------------------------------------------------
 
 
-def opened(ctx: Context, key: bytes) -> ZSet | None:
+def lookup_for_write(ctx: Context, key: bytes) -> ZSet | None:
     """The sorted set at `key` to change; None when there is none. CommandError for another type."""
     found = ctx.write_as(key, ZSet)
     if found is not None and found.skiplist is None:
-        found.settle(ctx.node.config)
+        found.normalize_encoding(ctx.node.config)
     return found
 
 
-def emptied(ctx: Context, key: bytes, found: ZSet) -> None:
+def delete_if_empty(ctx: Context, key: bytes, found: ZSet) -> None:
     """Remove the sorted set at `key` if nothing is left in it."""
     if not len(found):
         ctx.discard(key)
         if ctx.node.observers:
-            ctx.node.observe(ctx.database, "del", key)
+            ctx.node.notify_observers(ctx.database, "del", key)
 
 
-def store(ctx: Context, key: bytes, event: str, scores: dict[bytes, float]) -> int:
+def store_result(ctx: Context, key: bytes, event: str, scores: dict[bytes, float]) -> int:
     """Put the result of a STORE form at `key`; an empty one removes it. Returns its size."""
     if scores:
-        ctx.set(key, ZSet.stored(scores, ctx.node.config))
+        ctx.set(key, ZSet.from_scores(scores, ctx.node.config))
         ctx.modified(event, key)
     elif ctx.delete(key):
         ctx.modified("del", key)
@@ -114,18 +114,18 @@ def store(ctx: Context, key: bytes, event: str, scores: dict[bytes, float]) -> i
 # Replies --------------------------------------------------------------------------------------------------------------
 
 
-def with_scores(members: Sequence[bytes], scores: Sequence[float]) -> Scored:
+def interleave_scores(members: Sequence[bytes], scores: Sequence[float]) -> ScoredMembers:
     """Members, each with its score behind it."""
     reply: list[object] = [None] * (2 * len(members))
     reply[::2] = members
     reply[1::2] = scores
-    return Scored(reply)
+    return ScoredMembers(reply)
 
 
 # Popping --------------------------------------------------------------------------------------------------------------
 
 
-def zmpop_arguments(args: Args, at: int) -> tuple[list[bytes], bool, int]:
+def parse_zmpop_arguments(args: Args, at: int) -> tuple[list[bytes], bool, int]:
     """Keys, whether MAX, and COUNT of a request whose number of keys stands at args[at]. CommandError for bad ones."""
     number = parse_int(args[at])
     if number is None or number < 1:
@@ -137,17 +137,17 @@ def zmpop_arguments(args: Args, at: int) -> tuple[list[bytes], bool, int]:
     if where not in (b"MIN", b"MAX"):
         raise CommandError(SYNTAX)
     count = 0
-    options = Options(args, end + 1)
+    options = OptionReader(args, end + 1)
     for word in options:
         if word != b"COUNT" or count:
             raise CommandError(SYNTAX)
-        count = parse_int(options.value()) or 0
+        count = parse_int(options.next_value()) or 0
         if count < 1:
             raise CommandError("ERR count should be greater than 0")
     return args[at + 1 : end], where == b"MAX", count or 1
 
 
-def pop(ctx: Context, key: bytes, found: ZSet, highest: bool, count: int) -> list[tuple[bytes, float]]:
+def pop_members(ctx: Context, key: bytes, found: ZSet, highest: bool, count: int) -> list[tuple[bytes, float]]:
     """Take `count` members from an end of the sorted set at `key`, from the end inwards, and tell observers."""
     size = len(found)
     count = min(count, size)
@@ -156,12 +156,12 @@ def pop(ctx: Context, key: bytes, found: ZSet, highest: bool, count: int) -> lis
         popped.reverse()
     ctx.modified("zpopmax" if highest else "zpopmin", key)
     ctx.dirty += count - 1
-    emptied(ctx, key, found)
+    delete_if_empty(ctx, key, found)
     return popped
 
 
-def popped_from(ctx: Context, key: bytes, found: ZSet, highest: bool, count: int) -> list[object]:
+def pop_for_zmpop(ctx: Context, key: bytes, found: ZSet, highest: bool, count: int) -> list[object]:
     """The reply of ZMPOP, with members taken from the sorted set at `key`; told to replicas as ZPOPMIN or ZPOPMAX."""
-    popped = pop(ctx, key, found, highest, count)
+    popped = pop_members(ctx, key, found, highest, count)
     ctx.propagate(b"ZPOPMAX" if highest else b"ZPOPMIN", key, b"%d" % len(popped))
     return [key, [list(one) for one in popped]]

@@ -4,47 +4,54 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from hashslot.node.commands.arguments import integer
-from hashslot.node.commands.sorted_sets.common import emptied, lex_range, opened, score_range, store, with_scores
+from hashslot.node.commands.arguments import parse_integer
+from hashslot.node.commands.sorted_sets.common import (
+    delete_if_empty,
+    interleave_scores,
+    lookup_for_write,
+    parse_lex_range,
+    parse_score_range,
+    store_result,
+)
 from hashslot.node.engine.context import Context
 from hashslot.node.engine.errors import SYNTAX, CommandError
-from hashslot.node.engine.registry import KEY_DELETE, KEY_READ, Args, Flag, Group, KeySpec
-from hashslot.node.engine.reply_cache import Repeats
-from hashslot.node.engine.resp import Reply, Texts
+from hashslot.node.engine.registry import KEY_DELETE, KEY_READ, Args, CommandGroup, Flag, KeySpec
+from hashslot.node.engine.reply_cache import ReplyCache
+from hashslot.node.engine.resp import BulkStrings, Reply
 from hashslot.node.types.zset import ZSet
 
-group = Group("sorted-set")
+group = CommandGroup("sorted-set")
 
-_repeats = Repeats()
+_reply_cache = ReplyCache()
 
 _READ = Flag.READONLY
 _FAST_READ = Flag.READONLY | Flag.FAST
 
-_LOG_RETURNED = "O(log(N)+M) to read M of N members."
-_LOG_BEING_RETURNED = "O(log(N)+M) to read M of N members: O(log(N)) while LIMIT keeps M small."
-_LOG_REMOVED = "O(log(N)+M) to remove M of N members."
-_LOG = "O(log(N)) in a sorted set of N members."
-_ONLY_WITH_LIMIT = "ERR syntax error, LIMIT is only supported in combination with either BYSCORE or BYLEX"
+_READ_COMPLEXITY = "O(log(N)+M) to read M of N members."
+_READ_WITH_LIMIT_COMPLEXITY = "O(log(N)+M) to read M of N members: O(log(N)) while LIMIT keeps M small."
+_REMOVE_COMPLEXITY = "O(log(N)+M) to remove M of N members."
+_COUNT_COMPLEXITY = "O(log(N)) in a sorted set of N members."
+_NO_LIMIT_BY_RANK = "ERR syntax error, LIMIT is only supported in combination with either BYSCORE or BYLEX"
 _NO_SCORES_BY_LEX = "ERR syntax error, WITHSCORES not supported in combination with BYLEX"
 
 
-class _Options(NamedTuple):
+class _RangeOptions(NamedTuple):
     """What stands behind the bounds. by: RANK, SCORE or LEX. limit: negative for all."""
 
     by: bytes
     reverse: bool
-    scored: bool
+    with_scores: bool
     offset: int
     limit: int
 
 
-_PLAIN = _Options(b"RANK", False, False, 0, -1)
+_DEFAULT_OPTIONS = _RangeOptions(b"RANK", False, False, 0, -1)
 
 
-def _read_options(args: Args, at: int, by: bytes | None, reverse: bool | None, stores: bool) -> _Options:
+def _parse_range_options(args: Args, at: int, by: bytes | None, reverse: bool | None, stores: bool) -> _RangeOptions:
     """The options from args[at] on. by, reverse: None where an option may choose them. CommandError for bad ones."""
     if by is None and not stores and len(args) == at:
-        return _PLAIN
+        return _DEFAULT_OPTIONS
     scored = stores
     offset, limit = 0, -1
     while at < len(args):
@@ -53,7 +60,7 @@ def _read_options(args: Args, at: int, by: bytes | None, reverse: bool | None, s
         if word == b"WITHSCORES" and not stores:
             scored = True
         elif word == b"LIMIT" and at + 1 < len(args):
-            offset, limit = integer(args[at]), integer(args[at + 1])
+            offset, limit = parse_integer(args[at]), parse_integer(args[at + 1])
             at += 2
         elif word == b"REV" and reverse is None:
             reverse = True
@@ -65,13 +72,13 @@ def _read_options(args: Args, at: int, by: bytes | None, reverse: bool | None, s
             raise CommandError(SYNTAX)
     by = by or b"RANK"
     if limit != -1 and by == b"RANK":
-        raise CommandError(_ONLY_WITH_LIMIT)
+        raise CommandError(_NO_LIMIT_BY_RANK)
     if scored and by == b"LEX" and not stores:
         raise CommandError(_NO_SCORES_BY_LEX)
-    return _Options(by, bool(reverse), scored, offset, limit)
+    return _RangeOptions(by, bool(reverse), scored, offset, limit)
 
 
-def _located(ctx: Context, key: bytes, low: bytes, high: bytes, options: _Options) -> tuple[ZSet | None, int, int]:
+def _resolve_range(ctx: Context, key: bytes, low: bytes, high: bytes, options: _RangeOptions) -> tuple[ZSet | None, int, int]:
     """The sorted set at `key`, None when there is none, and the ranks (from, up to but without) of a range in it.
 
     low, high: the bounds as sent; a reversed range by score or bytes is sent from its high end. CommandError for bounds
@@ -79,49 +86,49 @@ def _located(ctx: Context, key: bytes, low: bytes, high: bytes, options: _Option
     """
     by, reverse, _, offset, limit = options
     if by == b"RANK":
-        first, last = integer(low), integer(high)
+        first, last = parse_integer(low), parse_integer(high)
         found = ctx.read_as(key, ZSet)
         if found is None:
             return None, 0, 0
-        start, stop = _ranks(first, last, len(found))
+        start, stop = _indexes_to_ranks(first, last, len(found))
         if reverse:
             start, stop = len(found) - stop, len(found) - start
     else:
         if reverse:
             low, high = high, low
         if by == b"SCORE":
-            scores = score_range(low, high)
+            scores = parse_score_range(low, high)
             found = ctx.read_as(key, ZSet)
             if found is None:
                 return None, 0, 0
-            start, stop = found.ranks_by_score(scores)
+            start, stop = found.find_ranks_by_score(scores)
         else:
-            texts = lex_range(low, high)
+            texts = parse_lex_range(low, high)
             found = ctx.read_as(key, ZSet)
             if found is None:
                 return None, 0, 0
-            start, stop = found.ranks_by_lex(texts)
-        start, stop = _limited(start, stop, reverse, offset, limit)
+            start, stop = found.find_ranks_by_lex(texts)
+        start, stop = _apply_limit(start, stop, reverse, offset, limit)
     return found, start, stop
 
 
-def _taken(found: ZSet, start: int, stop: int, options: _Options) -> tuple[list[bytes], list[float]]:
+def _read_range(found: ZSet, start: int, stop: int, options: _RangeOptions) -> tuple[list[bytes], list[float]]:
     """Members of these ranks in the order asked for, and their scores if asked for."""
-    members, scores = found.slice(start, stop) if options.scored else (found.members(start, stop), [])
+    members, scores = found.slice(start, stop) if options.with_scores else (found.members(start, stop), [])
     if options.reverse:
         members.reverse()
         scores.reverse()
     return members, scores
 
 
-def _ranks(first: int, last: int, size: int) -> tuple[int, int]:
+def _indexes_to_ranks(first: int, last: int, size: int) -> tuple[int, int]:
     """The ranks (from, up to but without) that two indices mean, which may be negative and both count."""
     start = max(0, first + size if first < 0 else first)
     stop = min(size, (last + size if last < 0 else last) + 1)
     return (start, stop) if start < stop else (0, 0)
 
 
-def _limited(start: int, stop: int, reverse: bool, offset: int, limit: int) -> tuple[int, int]:
+def _apply_limit(start: int, stop: int, reverse: bool, offset: int, limit: int) -> tuple[int, int]:
     """What LIMIT leaves of a range of ranks; a negative offset leaves nothing."""
     if offset < 0 or offset >= stop - start:
         return 0, 0
@@ -132,20 +139,20 @@ def _limited(start: int, stop: int, reverse: bool, offset: int, limit: int) -> t
     return start, (stop if limit < 0 else min(stop, start + limit))
 
 
-def _reply(ctx: Context, args: Args, by: bytes | None, reverse: bool | None) -> Reply:
+def _execute_range(ctx: Context, args: Args, by: bytes | None, reverse: bool | None) -> Reply:
     """The reply of a command that reads a range."""
-    options = _read_options(args, 4, by, reverse, stores=False)
-    found, start, stop = _located(ctx, args[1], args[2], args[3], options)
+    options = _parse_range_options(args, 4, by, reverse, stores=False)
+    found, start, stop = _resolve_range(ctx, args[1], args[2], args[3], options)
     if found is None:
         return []
     packed = found.packed
-    asked = start, stop, options.reverse, options.scored
-    kept = None if packed is None else _repeats.find(packed, asked)
+    asked = start, stop, options.reverse, options.with_scores
+    kept = None if packed is None else _reply_cache.find(packed, asked)
     if kept is not None:
         return kept
-    members, scores = _taken(found, start, stop, options)
-    reply = with_scores(members, scores) if options.scored else Texts(members)
-    return reply if packed is None else _repeats.keep(packed, asked, reply)
+    members, scores = _read_range(found, start, stop, options)
+    reply = interleave_scores(members, scores) if options.with_scores else BulkStrings(members)
+    return reply if packed is None else _reply_cache.store(packed, asked, reply)
 
 
 # Reading --------------------------------------------------------------------------------------------------------------
@@ -158,11 +165,11 @@ def _reply(ctx: Context, args: Args, by: bytes | None, reverse: bool | None) -> 
     keys=KEY_READ,
     since="1.2.0",
     summary="Reads the members between two ranks, or with an option between two scores or texts.",
-    complexity=_LOG_RETURNED,
+    complexity=_READ_COMPLEXITY,
     history=(("6.2.0", "Takes `REV`, `BYSCORE`, `BYLEX` and `LIMIT`."),),
 )
 def zrange(ctx: Context, args: Args) -> Reply:
-    return _reply(ctx, args, None, None)
+    return _execute_range(ctx, args, None, None)
 
 
 @group.command(
@@ -172,12 +179,12 @@ def zrange(ctx: Context, args: Args) -> Reply:
     keys=KEY_READ,
     since="1.2.0",
     summary="Reads the members between two ranks, from the highest score down.",
-    complexity=_LOG_RETURNED,
+    complexity=_READ_COMPLEXITY,
     deprecated_since="6.2.0",
     replaced_by="`ZRANGE` with the `REV` argument",
 )
 def zrevrange(ctx: Context, args: Args) -> Reply:
-    return _reply(ctx, args, b"RANK", True)
+    return _execute_range(ctx, args, b"RANK", True)
 
 
 @group.command(
@@ -187,13 +194,13 @@ def zrevrange(ctx: Context, args: Args) -> Reply:
     keys=KEY_READ,
     since="1.0.5",
     summary="Reads the members between two scores, lowest first.",
-    complexity=_LOG_BEING_RETURNED,
+    complexity=_READ_WITH_LIMIT_COMPLEXITY,
     history=(("2.0.0", "Takes `WITHSCORES`."),),
     deprecated_since="6.2.0",
     replaced_by="`ZRANGE` with the `BYSCORE` argument",
 )
 def zrangebyscore(ctx: Context, args: Args) -> Reply:
-    return _reply(ctx, args, b"SCORE", False)
+    return _execute_range(ctx, args, b"SCORE", False)
 
 
 @group.command(
@@ -203,13 +210,13 @@ def zrangebyscore(ctx: Context, args: Args) -> Reply:
     keys=KEY_READ,
     since="2.2.0",
     summary="Reads the members between two scores, highest first.",
-    complexity=_LOG_BEING_RETURNED,
+    complexity=_READ_WITH_LIMIT_COMPLEXITY,
     history=(("2.1.6", "The range can leave out `min` and `max` themselves."),),
     deprecated_since="6.2.0",
     replaced_by="`ZRANGE` with the `REV` and `BYSCORE` arguments",
 )
 def zrevrangebyscore(ctx: Context, args: Args) -> Reply:
-    return _reply(ctx, args, b"SCORE", True)
+    return _execute_range(ctx, args, b"SCORE", True)
 
 
 @group.command(
@@ -219,12 +226,12 @@ def zrevrangebyscore(ctx: Context, args: Args) -> Reply:
     keys=KEY_READ,
     since="2.8.9",
     summary="Reads the members between two texts in byte order, where all scores are equal.",
-    complexity=_LOG_BEING_RETURNED,
+    complexity=_READ_WITH_LIMIT_COMPLEXITY,
     deprecated_since="6.2.0",
     replaced_by="`ZRANGE` with the `BYLEX` argument",
 )
 def zrangebylex(ctx: Context, args: Args) -> Reply:
-    return _reply(ctx, args, b"LEX", False)
+    return _execute_range(ctx, args, b"LEX", False)
 
 
 @group.command(
@@ -234,12 +241,12 @@ def zrangebylex(ctx: Context, args: Args) -> Reply:
     keys=KEY_READ,
     since="2.8.9",
     summary="Reads the members between two texts, last in byte order first, where all scores are equal.",
-    complexity=_LOG_BEING_RETURNED,
+    complexity=_READ_WITH_LIMIT_COMPLEXITY,
     deprecated_since="6.2.0",
     replaced_by="`ZRANGE` with the `REV` and `BYLEX` arguments",
 )
 def zrevrangebylex(ctx: Context, args: Args) -> Reply:
-    return _reply(ctx, args, b"LEX", True)
+    return _execute_range(ctx, args, b"LEX", True)
 
 
 @group.command(
@@ -252,10 +259,10 @@ def zrevrangebylex(ctx: Context, args: Args) -> Reply:
     complexity="O(log(N)+M) to store M of N members.",
 )
 def zrangestore(ctx: Context, args: Args) -> Reply:
-    options = _read_options(args, 5, None, None, stores=True)
-    found, start, stop = _located(ctx, args[2], args[3], args[4], options)
-    members, scores = ([], []) if found is None else _taken(found, start, stop, options)
-    return store(ctx, args[1], "zrangestore", dict(zip(members, scores, strict=True)))
+    options = _parse_range_options(args, 5, None, None, stores=True)
+    found, start, stop = _resolve_range(ctx, args[2], args[3], args[4], options)
+    members, scores = ([], []) if found is None else _read_range(found, start, stop, options)
+    return store_result(ctx, args[1], "zrangestore", dict(zip(members, scores, strict=True)))
 
 
 # Counting -------------------------------------------------------------------------------------------------------------
@@ -268,14 +275,14 @@ def zrangestore(ctx: Context, args: Args) -> Reply:
     keys=KEY_READ,
     since="2.0.0",
     summary="Counts the members between two scores.",
-    complexity=_LOG,
+    complexity=_COUNT_COMPLEXITY,
 )
 def zcount(ctx: Context, args: Args) -> Reply:
-    scores = score_range(args[2], args[3])
+    scores = parse_score_range(args[2], args[3])
     found = ctx.read_as(args[1], ZSet)
     if found is None:
         return 0
-    start, stop = found.ranks_by_score(scores)
+    start, stop = found.find_ranks_by_score(scores)
     return stop - start
 
 
@@ -286,27 +293,27 @@ def zcount(ctx: Context, args: Args) -> Reply:
     keys=KEY_READ,
     since="2.8.9",
     summary="Counts the members between two texts in byte order, where all scores are equal.",
-    complexity=_LOG,
+    complexity=_COUNT_COMPLEXITY,
 )
 def zlexcount(ctx: Context, args: Args) -> Reply:
-    texts = lex_range(args[2], args[3])
+    texts = parse_lex_range(args[2], args[3])
     found = ctx.read_as(args[1], ZSet)
     if found is None:
         return 0
-    start, stop = found.ranks_by_lex(texts)
+    start, stop = found.find_ranks_by_lex(texts)
     return stop - start
 
 
 # Removing -------------------------------------------------------------------------------------------------------------
 
 
-def _remove(ctx: Context, key: bytes, found: ZSet, ranks: tuple[int, int], event: str) -> int:
+def _remove_rank_range(ctx: Context, key: bytes, found: ZSet, ranks: tuple[int, int], event: str) -> int:
     """Remove the members of these ranks. Returns how many there were."""
     removed = len(found.remove_ranks(*ranks))
     if removed:
         ctx.modified(event, key)
         ctx.dirty += removed - 1
-        emptied(ctx, key, found)
+        delete_if_empty(ctx, key, found)
     return removed
 
 
@@ -317,14 +324,14 @@ def _remove(ctx: Context, key: bytes, found: ZSet, ranks: tuple[int, int], event
     keys=KEY_DELETE,
     since="2.0.0",
     summary="Removes the members between two ranks.",
-    complexity=_LOG_REMOVED,
+    complexity=_REMOVE_COMPLEXITY,
 )
 def zremrangebyrank(ctx: Context, args: Args) -> Reply:
-    first, last = integer(args[2]), integer(args[3])
-    found = opened(ctx, args[1])
+    first, last = parse_integer(args[2]), parse_integer(args[3])
+    found = lookup_for_write(ctx, args[1])
     if found is None:
         return 0
-    return _remove(ctx, args[1], found, _ranks(first, last, len(found)), "zremrangebyrank")
+    return _remove_rank_range(ctx, args[1], found, _indexes_to_ranks(first, last, len(found)), "zremrangebyrank")
 
 
 @group.command(
@@ -334,14 +341,14 @@ def zremrangebyrank(ctx: Context, args: Args) -> Reply:
     keys=KEY_DELETE,
     since="1.2.0",
     summary="Removes the members between two scores.",
-    complexity=_LOG_REMOVED,
+    complexity=_REMOVE_COMPLEXITY,
 )
 def zremrangebyscore(ctx: Context, args: Args) -> Reply:
-    scores = score_range(args[2], args[3])
-    found = opened(ctx, args[1])
+    scores = parse_score_range(args[2], args[3])
+    found = lookup_for_write(ctx, args[1])
     if found is None:
         return 0
-    return _remove(ctx, args[1], found, found.ranks_by_score(scores), "zremrangebyscore")
+    return _remove_rank_range(ctx, args[1], found, found.find_ranks_by_score(scores), "zremrangebyscore")
 
 
 @group.command(
@@ -351,11 +358,11 @@ def zremrangebyscore(ctx: Context, args: Args) -> Reply:
     keys=KEY_DELETE,
     since="2.8.9",
     summary="Removes the members between two texts in byte order, where all scores are equal.",
-    complexity=_LOG_REMOVED,
+    complexity=_REMOVE_COMPLEXITY,
 )
 def zremrangebylex(ctx: Context, args: Args) -> Reply:
-    texts = lex_range(args[2], args[3])
-    found = opened(ctx, args[1])
+    texts = parse_lex_range(args[2], args[3])
+    found = lookup_for_write(ctx, args[1])
     if found is None:
         return 0
-    return _remove(ctx, args[1], found, found.ranks_by_lex(texts), "zremrangebylex")
+    return _remove_rank_range(ctx, args[1], found, found.find_ranks_by_lex(texts), "zremrangebylex")

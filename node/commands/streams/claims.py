@@ -6,21 +6,21 @@ from typing import TYPE_CHECKING
 
 from msgspec import Struct
 
-from hashslot.node.commands.arguments import integer
+from hashslot.node.commands.arguments import parse_integer
 from hashslot.node.commands.streams.common import (
-    consumer_at,
-    group_at,
-    no_group,
-    range_start,
-    render,
-    shown,
-    stream_id,
-    tell_delivery,
-    tell_group_id,
+    encode_entry,
+    format_name,
+    get_or_create_consumer,
+    lookup_group,
+    no_group_error,
+    parse_range_start,
+    parse_stream_id,
+    propagate_delivery,
+    propagate_group_position,
 )
 from hashslot.node.engine.errors import SYNTAX, CommandError
-from hashslot.node.engine.registry import KEY_UPDATE, Args, Flag, Group, KeySpec
-from hashslot.node.engine.resp import Reply, bulk, encoded_array
+from hashslot.node.engine.registry import KEY_UPDATE, Args, CommandGroup, Flag, KeySpec
+from hashslot.node.engine.resp import Reply, encode_bulk, join_encoded_array
 from hashslot.node.text.numbers import LONG_MAX, parse_int
 from hashslot.node.types.stream import Stream
 from hashslot.node.types.stream_groups import DELIVERIES_MAX, Consumer, ConsumerGroup
@@ -29,48 +29,48 @@ from hashslot.node.types.stream_id import format_id, parse_id
 if TYPE_CHECKING:
     from hashslot.node.engine.context import Context
 
-group = Group("stream")
+group = CommandGroup("stream")
 
 _ATTEMPTS_PER_ENTRY = 10
 _ENTRY_BYTES = 16
 
 
-def _number(text: bytes, what: str, command: str) -> int:
+def _parse_int_argument(text: bytes, what: str, command: str) -> int:
     number = parse_int(text)
     if number is None:
         raise CommandError(f"ERR Invalid {what} argument for {command}")
     return number
 
 
-def _released(ctx: Context, names: Args, found: ConsumerGroup, number: int, id_text: bytes) -> bool:
+def _release_deleted_entry(ctx: Context, names: Args, found: ConsumerGroup, number: int, id_text: bytes) -> bool:
     """An entry that is no longer there is not pending any more. False when it was not."""
     delivery = found.pending.get(number)
     if delivery is None:
         return False
-    tell_delivery(ctx, names, found, id_text, delivery)
-    found.release(number)
+    propagate_delivery(ctx, names, found, id_text, delivery)
+    found.remove_pending(number)
     ctx.dirty += 1
     return True
 
 
-def _shown(stream: Stream, number: int, just_id: bool) -> bytes:
+def _encode_claimed_entry(stream: Stream, number: int, just_id: bool) -> bytes:
     """One claimed entry in the reply."""
-    entry = None if just_id else stream.show_one(number, render)
-    return bulk(format_id(number)) if entry is None else entry
+    entry = None if just_id else stream.render_entry(number, encode_entry)
+    return encode_bulk(format_id(number)) if entry is None else entry
 
 
-class _Claim(Struct):
+class _ClaimOptions(Struct):
     """The options of XCLAIM. time_ms: when the entries count as delivered; None for now."""
 
     force: bool = False
     just_id: bool = False
     time_ms: int | None = None
-    count: int = -1
+    retry_count: int = -1
     last_id: int = 0
 
 
-def _claim_options(ctx: Context, args: Args, at: int) -> _Claim:
-    found = _Claim()
+def _parse_claim_options(ctx: Context, args: Args, at: int) -> _ClaimOptions:
+    found = _ClaimOptions()
     last = len(args) - 1
     while at <= last:
         word = args[at].upper()
@@ -81,23 +81,23 @@ def _claim_options(ctx: Context, args: Args, at: int) -> _Claim:
         elif at < last and word in (b"IDLE", b"TIME", b"RETRYCOUNT", b"LASTID"):
             text = args[at + 1]
             if word == b"IDLE":
-                found.time_ms = ctx.now_ms - _number(text, "IDLE option", "XCLAIM")
+                found.time_ms = ctx.now_ms - _parse_int_argument(text, "IDLE option", "XCLAIM")
             elif word == b"TIME":
-                found.time_ms = _number(text, "TIME option", "XCLAIM")
+                found.time_ms = _parse_int_argument(text, "TIME option", "XCLAIM")
             elif word == b"RETRYCOUNT":
-                found.count = _number(text, "RETRYCOUNT option", "XCLAIM")
+                found.retry_count = _parse_int_argument(text, "RETRYCOUNT option", "XCLAIM")
             else:
-                found.last_id = stream_id(text)
+                found.last_id = parse_stream_id(text)
             at += 1
         else:
-            raise CommandError(f"ERR Unrecognized XCLAIM option '{shown(args[at])}'")
+            raise CommandError(f"ERR Unrecognized XCLAIM option '{format_name(args[at])}'")
         at += 1
     if found.time_ms is not None and not 0 <= found.time_ms <= ctx.now_ms:
         found.time_ms = None
     return found
 
 
-def _gives_back(ctx: Context, args: Args, options: _Claim) -> bool:
+def _is_propagated_nack(ctx: Context, args: Args, options: _ClaimOptions) -> bool:
     """Whether this is how our primary says that entries are nobody's any more (`tell_delivery`)."""
     return not args[3] and options.time_ms == 0 and ctx.client.is_primary
 
@@ -114,47 +114,47 @@ def _gives_back(ctx: Context, args: Args, options: _Claim) -> bool:
     complexity="O(log N) for N pending entries of the group.",
 )
 def xclaim(ctx: Context, args: Args) -> Reply:
-    opened = group_at(ctx, args[1], args[2])
+    opened = lookup_group(ctx, args[1], args[2])
     if opened is None:
-        raise no_group(args[1], args[2])
+        raise no_group_error(args[1], args[2])
     stream, found = opened
-    idle_ms = max(0, _number(args[4], "min-idle-time", "XCLAIM"))
+    idle_ms = max(0, _parse_int_argument(args[4], "min-idle-time", "XCLAIM"))
     numbers: list[int] = []
     for text in args[5:]:
         number = parse_id(text)
         if number is None:
             break
         numbers.append(number)
-    options = _claim_options(ctx, args, 5 + len(numbers))
+    options = _parse_claim_options(ctx, args, 5 + len(numbers))
     moved = options.last_id > found.last_id
     if moved:
         found.last_id = options.last_id
     names = args[1:3]
     claimed: list[bytes] = []
     ctx.propagate_nothing()
-    if _gives_back(ctx, args, options):
+    if _is_propagated_nack(ctx, args, options):
         for number, id_text in zip(numbers, args[5:], strict=False):
-            tell_delivery(ctx, names, found, id_text, found.give_back(number, max(0, options.count)))
+            propagate_delivery(ctx, names, found, id_text, found.nack(number, max(0, options.retry_count)))
             ctx.dirty += 1
         return []
-    consumer, _ = consumer_at(ctx, args[1], found, args[3])
+    consumer, _ = get_or_create_consumer(ctx, args[1], found, args[3])
     for number, id_text in zip(numbers, args[5:], strict=False):
         if number not in stream:
-            if _released(ctx, names, found, number, id_text):
+            if _release_deleted_entry(ctx, names, found, number, id_text):
                 moved = False
-        elif _claimed(ctx, found, consumer, number, idle_ms, options):
-            tell_delivery(ctx, names, found, id_text, found.pending.entries[number])
+        elif _try_claim(ctx, found, consumer, number, idle_ms, options):
+            propagate_delivery(ctx, names, found, id_text, found.pending.entries[number])
             ctx.dirty += 1
             moved = False
-            claimed.append(_shown(stream, number, options.just_id))
+            claimed.append(_encode_claimed_entry(stream, number, options.just_id))
     if moved:
-        tell_group_id(ctx, names, found)
+        propagate_group_position(ctx, names, found)
         ctx.dirty += 1
-    return encoded_array(claimed)
+    return join_encoded_array(claimed)
 
 
-def _claimed(
-    ctx: Context, found: ConsumerGroup, consumer: Consumer, number: int, idle_ms: int, options: _Claim
+def _try_claim(
+    ctx: Context, found: ConsumerGroup, consumer: Consumer, number: int, idle_ms: int, options: _ClaimOptions
 ) -> bool:
     """Give a pending entry to a consumer if it may have it; with FORCE it need not be pending."""
     delivery = found.pending.get(number)
@@ -165,8 +165,8 @@ def _claimed(
         count = delivery.count
     elif not options.force:
         return False
-    if options.count >= 0:
-        count = options.count
+    if options.retry_count >= 0:
+        count = options.retry_count
     elif not options.just_id:
         count += 1
     found.assign(number, consumer, ctx.now_ms if options.time_ms is None else options.time_ms, count)
@@ -174,7 +174,7 @@ def _claimed(
     return True
 
 
-def _auto_options(args: Args) -> tuple[int, bool]:
+def _parse_autoclaim_options(args: Args) -> tuple[int, bool]:
     """COUNT and JUSTID of XAUTOCLAIM."""
     count, just_id = 100, False
     at = 6
@@ -208,43 +208,43 @@ def _auto_options(args: Args) -> tuple[int, bool]:
     ),
 )
 def xautoclaim(ctx: Context, args: Args) -> Reply:
-    idle_ms = max(0, _number(args[4], "min-idle-time", "XAUTOCLAIM"))
-    start = range_start(args[5])
-    count, just_id = _auto_options(args)
-    opened = group_at(ctx, args[1], args[2])
+    idle_ms = max(0, _parse_int_argument(args[4], "min-idle-time", "XAUTOCLAIM"))
+    start = parse_range_start(args[5])
+    count, just_id = _parse_autoclaim_options(args)
+    opened = lookup_group(ctx, args[1], args[2])
     if opened is None:
-        raise no_group(args[1], args[2])
+        raise no_group_error(args[1], args[2])
     stream, found = opened
-    consumer, _ = consumer_at(ctx, args[1], found, args[3])
-    options = _Claim(just_id=just_id)
+    consumer, _ = get_or_create_consumer(ctx, args[1], found, args[3])
+    options = _ClaimOptions(just_id=just_id)
     names = args[1:3]
     claimed: list[bytes] = []
     gone: list[bytes] = []
     after = 0
     attempts = count * _ATTEMPTS_PER_ENTRY
     ctx.propagate_nothing()
-    for number in found.pending.ids_from(start):
+    for number in found.pending.iter_ids_from(start):
         if not attempts or len(claimed) + len(gone) == count:
             after = number
             break
         attempts -= 1
         id_text = format_id(number)
         if number not in stream:
-            _released(ctx, names, found, number, id_text)
+            _release_deleted_entry(ctx, names, found, number, id_text)
             gone.append(id_text)
-        elif _claimed(ctx, found, consumer, number, idle_ms, options):
-            tell_delivery(ctx, names, found, id_text, found.pending.entries[number])
+        elif _try_claim(ctx, found, consumer, number, idle_ms, options):
+            propagate_delivery(ctx, names, found, id_text, found.pending.entries[number])
             ctx.dirty += 1
-            claimed.append(_shown(stream, number, just_id))
-    return [format_id(after), encoded_array(claimed), gone]
+            claimed.append(_encode_claimed_entry(stream, number, just_id))
+    return [format_id(after), join_encoded_array(claimed), gone]
 
 
 # Giving back ----------------------------------------------------------------------------------------------------------
 
-_MODES = (b"SILENT", b"FAIL", b"FATAL")
+_NACK_MODES = (b"SILENT", b"FAIL", b"FATAL")
 
 
-def _ids_and_options(args: Args) -> tuple[list[int], int | None, bool]:
+def _parse_nack_options(args: Args) -> tuple[list[int], int | None, bool]:
     """What stands behind XNACK's mode: ids, RETRYCOUNT or None, FORCE. CommandError for bad ones."""
     numbers: list[int] = []
     count: int | None = None
@@ -259,17 +259,17 @@ def _ids_and_options(args: Args) -> tuple[list[int], int | None, bool]:
             at += 2
             if ids > size - at:
                 raise CommandError("ERR number of IDs doesn't match numids")
-            numbers = [stream_id(text) for text in args[at : at + ids]]
+            numbers = [parse_stream_id(text) for text in args[at : at + ids]]
             at += ids - 1
         elif word == b"RETRYCOUNT" and at + 1 < size:
             at += 1
-            count = integer(args[at])
+            count = parse_integer(args[at])
             if count < 0:
                 raise CommandError("ERR Invalid RETRYCOUNT value, must be >= 0")
         elif word == b"FORCE":
             force = True
         else:
-            raise CommandError(f"ERR Unrecognized XNACK option '{shown(args[at])}'")
+            raise CommandError(f"ERR Unrecognized XNACK option '{format_name(args[at])}'")
         at += 1
     if not numbers:
         raise CommandError("ERR syntax error, expected IDS keyword")
@@ -286,14 +286,14 @@ def _ids_and_options(args: Args) -> tuple[list[int], int | None, bool]:
     complexity="O(1) per entry.",
 )
 def xnack(ctx: Context, args: Args) -> Reply:
-    opened = group_at(ctx, args[1], args[2])
+    opened = lookup_group(ctx, args[1], args[2])
     if opened is None:
-        raise no_group(args[1], args[2])
+        raise no_group_error(args[1], args[2])
     stream, found = opened
     mode = args[3].upper()
-    if mode not in _MODES:
+    if mode not in _NACK_MODES:
         raise CommandError("ERR mode must be SILENT, FAIL, or FATAL")
-    numbers, count, force = _ids_and_options(args)
+    numbers, count, force = _parse_nack_options(args)
     given_back = 0
     ctx.propagate_nothing()
     for number in numbers:
@@ -307,7 +307,7 @@ def xnack(ctx: Context, args: Args) -> Reply:
             deliveries = DELIVERIES_MAX
         elif mode == b"SILENT":
             deliveries = max(0, deliveries - 1)
-        tell_delivery(ctx, args[1:3], found, format_id(number), found.give_back(number, deliveries))
+        propagate_delivery(ctx, args[1:3], found, format_id(number), found.nack(number, deliveries))
         given_back += 1
     ctx.dirty += given_back
     return given_back

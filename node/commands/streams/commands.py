@@ -7,74 +7,74 @@ from typing import TYPE_CHECKING
 
 from msgspec import Struct, field
 
-from hashslot.node.commands.arguments import Options, integer
+from hashslot.node.commands.arguments import OptionReader, parse_integer
 from hashslot.node.commands.streams.common import (
     REFERENCE_POLICIES,
-    entries,
-    range_end,
-    range_start,
-    release_everywhere,
-    stream_id,
-    tell_deletion,
-    tell_release,
+    encode_range,
+    parse_range_end,
+    parse_range_start,
+    parse_stream_id,
+    propagate_acks,
+    propagate_deletions,
+    release_from_all_groups,
 )
-from hashslot.node.commands.streams.idempotency import note_message
-from hashslot.node.engine.errors import NO_SUCH_KEY, SYNTAX, CommandError, wrong_arity
-from hashslot.node.engine.registry import KEY_DELETE, KEY_LOOK, KEY_READ, KEY_UPDATE, Args, Flag, Group, KeySpec
+from hashslot.node.commands.streams.idempotency import record_idempotent_id
+from hashslot.node.engine.errors import NO_SUCH_KEY, SYNTAX, CommandError, arity_error
+from hashslot.node.engine.registry import KEY_DELETE, KEY_METADATA, KEY_READ, KEY_UPDATE, Args, CommandGroup, Flag, KeySpec
 from hashslot.node.engine.resp import NULL_ARRAY, OK, Reply
 from hashslot.node.text.numbers import parse_int
 from hashslot.node.types.stream import NODE_BYTES_MAX, Stream
 from hashslot.node.types.stream_id import ID_MAX, MS_SHIFT, SEQUENCE_MASK, format_id, parse_id
-from hashslot.node.types.stream_producers import fingerprint
+from hashslot.node.types.stream_producers import compute_message_id
 
 if TYPE_CHECKING:
     from hashslot.node.engine.context import Context
 
-group = Group("stream")
+group = CommandGroup("stream")
 
-_UNPREDICTABLE = ("nondeterministic_output",)
+_NONDETERMINISTIC = ("nondeterministic_output",)
 _TWO_STRATEGIES = "ERR syntax error, MAXLEN and MINID options at the same time are not compatible"
 _NODES_PER_TRIM = 100
 _ENTRIES_PER_TRIM = (10_000, 1_000_000)
 """How many entries an approximate trim removes at most: when nodes have no limit, and in any case."""
 
 
-class _Options(Struct):
+class _AddTrimOptions(Struct):
     """The options of XADD and XTRIM. at: where what follows them stands; for XADD that is the id.
 
     policy: KEEPREF, DELREF or ACKED: what becomes of entries that groups know of. removed: the ids of those that went by
     ACKED, which takes them from among others; released: by group, those that it has no longer pending, by DELREF.
     """
 
-    at: int = 2
-    number: int | None = None
+    id_index: int = 2
+    entry_id: int | None = None
     """The id that was given; None for "*"."""
-    any_sequence: bool = False
+    auto_sequence: bool = False
     """ "1234-*" was given."""
-    make: bool = True
+    create_stream: bool = True
     strategy: bytes = b""
     threshold: int = 0
-    threshold_at: int = 0
-    whole_nodes: bool = False
+    threshold_index: int = 0
+    approximate: bool = False
     limit: int | None = None
     policy: bytes = b""
     producer: bytes = b""
-    message: bytes = b""
+    idempotent_id: bytes = b""
     """Of XADD IDMP and IDMPAUTO, which has no message's id."""
-    removed: list[int] | None = None
-    released: dict[bytes, list[int]] = field(default_factory=dict)
+    deleted_ids: list[int] | None = None
+    released_ids: dict[bytes, list[int]] = field(default_factory=dict)
 
     def trim(self, ctx: Context, stream: Stream) -> int:
         """Trim as asked for. Returns how many entries went."""
         one_by_one = self.policy in (b"DELREF", b"ACKED")
-        whole_nodes = self.whole_nodes and not one_by_one
+        whole_nodes = self.approximate and not one_by_one
         if self.strategy == b"MAXLEN":
-            if stream.is_within(self.threshold, whole_nodes):
+            if stream.is_within_maxlen(self.threshold, whole_nodes):
                 return 0
         elif stream.first_id >= self.threshold:
             return 0
         limit = self.limit
-        if ctx.client.is_primary or not self.whole_nodes:
+        if ctx.client.is_primary or not self.approximate:
             limit = 0
         elif limit is None:
             usual, most = _ENTRIES_PER_TRIM
@@ -90,83 +90,83 @@ class _Options(Struct):
         acked = self.policy == b"ACKED"
         by_length = self.strategy == b"MAXLEN"
         most, lowest = (self.threshold, 0) if by_length else (None, self.threshold)
-        doomed = stream.doomed(most, lowest, limit, stream.is_referenced if acked else _kept_by_none)
+        doomed = stream.find_trimmable_ids(most, lowest, limit, stream.is_referenced if acked else _is_never_referenced)
         if acked:
-            self.removed = doomed
+            self.deleted_ids = doomed
             return sum([stream.delete(number) for number in doomed])
-        self.released = release_everywhere(stream, doomed)
+        self.released_ids = release_from_all_groups(stream, doomed)
         return stream.trim_to_length(stream.length - len(doomed), False, 0)
 
-    def exactly(self, args: Args, stream: Stream) -> Args:
+    def rewrite_as_exact_trim(self, args: Args, stream: Stream) -> Args:
         """The request in words that trim a replica's stream to what this one was trimmed to."""
-        if not self.whole_nodes:
+        if not self.approximate:
             return args
-        at = self.threshold_at
-        return [*args[: at - 1], b"=", self._reached(stream), *args[at + 1 :]]
+        at = self.threshold_index
+        return [*args[: at - 1], b"=", self._format_exact_threshold(stream), *args[at + 1 :]]
 
-    def _reached(self, stream: Stream) -> bytes:
-        return b"%d" % stream.length if self.strategy == b"MAXLEN" else format_id(stream.oldest_mark())
+    def _format_exact_threshold(self, stream: Stream) -> bytes:
+        return b"%d" % stream.length if self.strategy == b"MAXLEN" else format_id(stream.first_stored_id())
 
-    def tell(self, ctx: Context, args: Args, stream: Stream, entry: Args) -> None:
+    def propagate(self, ctx: Context, args: Args, stream: Stream, entry: Args) -> None:
         """Tell replicas what this request did, in words that every replica knows. entry: of XADD, the id and behind."""
         if not self.policy and not self.producer:
-            ctx.propagate(*self.exactly([*args[: len(args) - len(entry)], *entry], stream))
+            ctx.propagate(*self.rewrite_as_exact_trim([*args[: len(args) - len(entry)], *entry], stream))
             return
-        threshold = self._reached(stream) if self.whole_nodes else args[self.threshold_at]
-        trims = [self.strategy, b"=", threshold] if self.strategy and self.removed is None else []
+        threshold = self._format_exact_threshold(stream) if self.approximate else args[self.threshold_index]
+        trims = [self.strategy, b"=", threshold] if self.strategy and self.deleted_ids is None else []
         if entry or trims:
             ctx.propagate(args[0], args[1], *trims, *entry)
-        tell_deletion(ctx, args[1], self.removed or [])
-        tell_release(ctx, args[1], self.released)
+        propagate_deletions(ctx, args[1], self.deleted_ids or [])
+        propagate_acks(ctx, args[1], self.released_ids)
 
 
-def _kept_by_none(number: int) -> bool:
+def _is_never_referenced(number: int) -> bool:
     return False
 
 
-def _options(ctx: Context, args: Args, adding: bool) -> _Options:
-    found = _Options()
+def _parse_add_trim_options(ctx: Context, args: Args, adding: bool) -> _AddTrimOptions:
+    found = _AddTrimOptions()
     at, last = 2, len(args) - 1
     while at <= last:
         word = args[at].upper()
         if adding and word == b"*":
             break
         if word in (b"MAXLEN", b"MINID") and at < last:
-            at = _strategy(found, args, at, word)
+            at = _parse_trim_strategy(found, args, at, word)
         elif word == b"LIMIT" and at < last:
             at += 1
-            found.limit = integer(args[at])
+            found.limit = parse_integer(args[at])
             if found.limit < 0:
                 raise CommandError("ERR The LIMIT argument must be >= 0.")
         elif adding and word == b"NOMKSTREAM":
-            found.make = False
+            found.create_stream = False
         elif word in REFERENCE_POLICIES and not found.policy:
             found.policy = word
         elif adding and ((word == b"IDMP" and last - at >= 2) or (word == b"IDMPAUTO" and last > at)):
-            at = _producer(found, args, at, word)
+            at = _parse_producer_option(found, args, at, word)
         elif adding:
             text = args[at]
-            found.any_sequence = text.endswith(b"-*")
-            found.number = stream_id(text[:-2] if found.any_sequence else text)
-            if found.any_sequence and parse_id(text[:-1] + b"0") is None:
+            found.auto_sequence = text.endswith(b"-*")
+            found.entry_id = parse_stream_id(text[:-2] if found.auto_sequence else text)
+            if found.auto_sequence and parse_id(text[:-1] + b"0") is None:
                 raise CommandError("ERR Invalid stream ID specified as stream command argument")
             break
         else:
             raise CommandError(SYNTAX)
         at += 1
-    found.at = at
-    if found.producer and found.number is not None and not ctx.client.is_primary:
+    found.id_index = at
+    if found.producer and found.entry_id is not None and not ctx.client.is_primary:
         raise CommandError("ERR syntax error, IDMP/IDMPAUTO can be used only with auto-generated IDs")
     if found.limit and not found.strategy:
         raise CommandError("ERR syntax error, LIMIT cannot be used without specifying a trimming strategy")
     if not adding and not found.strategy:
         raise CommandError("ERR syntax error, XTRIM must be called with a trimming strategy")
-    if found.limit is not None and not found.whole_nodes and not ctx.client.is_primary:
+    if found.limit is not None and not found.approximate and not ctx.client.is_primary:
         raise CommandError("ERR syntax error, LIMIT cannot be used without the special ~ option")
     return found
 
 
-def _producer(found: _Options, args: Args, at: int, word: bytes) -> int:
+def _parse_producer_option(found: _AddTrimOptions, args: Args, at: int, word: bytes) -> int:
     """Read who sends the entry, and as which message. Returns where the last of that stands."""
     if found.producer:
         raise CommandError("ERR syntax error, IDMP/IDMPAUTO specified multiple times")
@@ -175,39 +175,39 @@ def _producer(found: _Options, args: Args, at: int, word: bytes) -> int:
         raise CommandError(f"ERR syntax error, {word.decode()} requires a non-empty producer ID")
     if word == b"IDMPAUTO":
         return at + 1
-    found.message = args[at + 2]
-    if not found.message:
+    found.idempotent_id = args[at + 2]
+    if not found.idempotent_id:
         raise CommandError("ERR syntax error, IDMP requires a non-empty idempotent ID")
     return at + 2
 
 
 @lru_cache(maxsize=256)
-def _usual_options(word: bytes, sign: bytes, threshold: bytes) -> _Options | None:
+def _parse_capped_options(word: bytes, sign: bytes, threshold: bytes) -> _AddTrimOptions | None:
     """The options that capped streams are written with, MAXLEN ~ 1000 *, not to be changed; None for others."""
     word = word.upper()
     number = parse_int(threshold) if word == b"MAXLEN" else parse_id(threshold) if word == b"MINID" else None
     if number is None or number < 0 or sign not in (b"~", b"="):
         return None
-    return _Options(at=5, strategy=word, threshold=number, threshold_at=4, whole_nodes=sign == b"~")
+    return _AddTrimOptions(id_index=5, strategy=word, threshold=number, threshold_index=4, approximate=sign == b"~")
 
 
-def _strategy(found: _Options, args: Args, at: int, word: bytes) -> int:
+def _parse_trim_strategy(found: _AddTrimOptions, args: Args, at: int, word: bytes) -> int:
     """Read MAXLEN or MINID at `at`. Returns where its threshold stands."""
     if found.strategy:
         raise CommandError(_TWO_STRATEGIES)
     at += 1
-    found.whole_nodes = False
+    found.approximate = False
     if args[at] in (b"~", b"=") and at < len(args) - 1:
-        found.whole_nodes = args[at] == b"~"
+        found.approximate = args[at] == b"~"
         at += 1
     if word == b"MAXLEN":
-        found.threshold = integer(args[at])
+        found.threshold = parse_integer(args[at])
         if found.threshold < 0:
             raise CommandError("ERR The MAXLEN argument must be >= 0.")
     else:
-        found.threshold = stream_id(args[at])
+        found.threshold = parse_stream_id(args[at])
     found.strategy = word
-    found.threshold_at = at
+    found.threshold_index = at
     return at
 
 
@@ -220,7 +220,7 @@ def _strategy(found: _Options, args: Args, at: int, word: bytes) -> int:
     arity=-5,
     flags=Flag.WRITE | Flag.DENYOOM | Flag.FAST,
     keys=(KeySpec("RW update", notes="It can trim entries as well: hence UPDATE, not INSERT"),),
-    hints=_UNPREDICTABLE,
+    hints=_NONDETERMINISTIC,
     since="5.0.0",
     summary="Adds an entry to the end of a stream; options trim the stream at the same time.",
     complexity="O(1) for the new entry, O(N) for N that are trimmed.",
@@ -235,36 +235,36 @@ def xadd(ctx: Context, args: Args) -> Reply:
     key = args[1]
     options, at = None, 2
     if args[2] != b"*":
-        if len(args) <= 5 or args[5] != b"*" or (options := _usual_options(args[2], args[3], args[4])) is None:
-            options = _options(ctx, args, True)
-        at = options.at
+        if len(args) <= 5 or args[5] != b"*" or (options := _parse_capped_options(args[2], args[3], args[4])) is None:
+            options = _parse_add_trim_options(ctx, args, True)
+        at = options.id_index
     size = len(args) - at
     if size == 3:  # One field is the usual case, and slices cost.
         field, value = args[-2], args[-1]
         fields, values = [field], [value]
         size = len(field) + len(value)
     elif size < 3 or not size & 1:
-        raise wrong_arity("xadd")
+        raise arity_error("xadd")
     else:
         fields, values = args[at + 1 :: 2], args[at + 2 :: 2]
         size = sum(map(len, fields)) + sum(map(len, values))
-    if options is not None and options.number == 0 and not options.any_sequence:
+    if options is not None and options.entry_id == 0 and not options.auto_sequence:
         raise CommandError("ERR The ID specified in XADD must be greater than 0-0")
     stream = found = ctx.write_as(key, Stream)
     if stream is None:
-        if options is not None and not options.make:
+        if options is not None and not options.create_stream:
             return None
         stream = Stream()
     if options is not None and options.producer:
-        options.message = options.message or fingerprint(fields, values)
-        if (sent := _sent_before(ctx, stream, options)) is not None:
+        options.idempotent_id = options.idempotent_id or compute_message_id(fields, values)
+        if (sent := _find_duplicate_id(ctx, stream, options)) is not None:
             return sent
     if size > NODE_BYTES_MAX:
         raise CommandError("ERR Elements are too large to be stored")
-    if (options is None or options.number is None) and stream.last_id < ID_MAX:
+    if (options is None or options.entry_id is None) and stream.last_id < ID_MAX:
         number, text = stream.next_id(ctx.now_ms)
     else:
-        number = _checked_id(stream, options)
+        number = _resolve_explicit_id(stream, options)
         text = format_id(number)
     if found is None:
         ctx.set(key, stream)
@@ -272,38 +272,38 @@ def xadd(ctx: Context, args: Args) -> Reply:
     stream.append(number, fields, values, size, node.config)
     ctx.dirty += 1
     if ctx.observers:
-        node.observe(ctx.database, "xadd", key)
+        node.notify_observers(ctx.database, "xadd", key)
     if options is not None and options.strategy and options.trim(ctx, stream) and ctx.observers:
-        node.observe(ctx.database, "xtrim", key)
-    if node.replication.feeding or node.unusual:  # Somebody may want to hear of it.
+        node.notify_observers(ctx.database, "xtrim", key)
+    if node.replication.is_feeding or node.slow_path_flags:  # Somebody may want to hear of it.
         if options is None:
             ctx.propagate(args[0], key, text, *args[3:])
         else:
-            definite = options.number is not None and not options.any_sequence
-            options.tell(ctx, args, stream, [args[at] if definite else text, *args[at + 1 :]])
+            definite = options.entry_id is not None and not options.auto_sequence
+            options.propagate(ctx, args, stream, [args[at] if definite else text, *args[at + 1 :]])
     if options is not None and options.producer:
-        note_message(ctx, key, stream, options.producer, options.message, number)
+        record_idempotent_id(ctx, key, stream, options.producer, options.idempotent_id, number)
     return text
 
 
-def _sent_before(ctx: Context, stream: Stream, options: _Options) -> bytes | None:
+def _find_duplicate_id(ctx: Context, stream: Stream, options: _AddTrimOptions) -> bytes | None:
     """The id of the entry that the producer's message is already; None when it is new."""
     producers = stream.producers
-    number = None if producers is None else producers.find(options.producer, options.message, ctx.now_ms)
+    number = None if producers is None else producers.find(options.producer, options.idempotent_id, ctx.now_ms)
     if producers is None or number is None:
         return None
     producers.duplicates += 1
     return format_id(number)
 
 
-def _checked_id(stream: Stream, options: _Options | None) -> int:
+def _resolve_explicit_id(stream: Stream, options: _AddTrimOptions | None) -> int:
     """The id that the new entry gets. CommandError when it can not have one."""
     last = stream.last_id
     if last == ID_MAX:
         raise CommandError("ERR The stream has exhausted the last possible ID, unable to add more items")
-    assert options is not None and options.number is not None
-    number = options.number
-    if options.any_sequence and last >> MS_SHIFT == number >> MS_SHIFT and last & SEQUENCE_MASK != SEQUENCE_MASK:
+    assert options is not None and options.entry_id is not None
+    number = options.entry_id
+    if options.auto_sequence and last >> MS_SHIFT == number >> MS_SHIFT and last & SEQUENCE_MASK != SEQUENCE_MASK:
         number = last + 1
     if number <= last:
         raise CommandError("ERR The ID specified in XADD is equal or smaller than the target stream top item")
@@ -315,14 +315,14 @@ def _checked_id(stream: Stream, options: _Options | None) -> int:
     arity=-4,
     flags=Flag.WRITE,
     keys=KEY_DELETE,
-    hints=_UNPREDICTABLE,
+    hints=_NONDETERMINISTIC,
     since="5.0.0",
     summary="Removes a stream's oldest entries, down to a length or up to an ID.",
     complexity="O(N) for N entries that go, with little work for each, since whole nodes of entries go at once.",
     history=(("6.2.0", "Takes `MINID` and `LIMIT`."), ("8.2.0", "Takes `KEEPREF`, `DELREF` and `ACKED`.")),
 )
 def xtrim(ctx: Context, args: Args) -> Reply:
-    options = _options(ctx, args, False)
+    options = _parse_add_trim_options(ctx, args, False)
     stream = ctx.write_as(args[1], Stream)
     if stream is None:
         return 0
@@ -330,7 +330,7 @@ def xtrim(ctx: Context, args: Args) -> Reply:
     if removed:
         ctx.modified("xtrim", args[1])
         ctx.dirty += removed - 1
-        options.tell(ctx, args, stream, [])
+        options.propagate(ctx, args, stream, [])
     return removed
 
 
@@ -344,17 +344,17 @@ def xtrim(ctx: Context, args: Args) -> Reply:
     history=(("7.0.0", "Takes `entries_added` and `max_deleted_entry_id`."),),
 )
 def xsetid(ctx: Context, args: Args) -> Reply:
-    number = stream_id(args[2])
+    number = parse_stream_id(args[2])
     added: int | None = None
     max_deleted = 0
-    options = Options(args, 3)
+    options = OptionReader(args, 3)
     for word in options:
         if word == b"ENTRIESADDED":
-            added = options.integer()
+            added = options.next_integer()
             if added < 0:
                 raise CommandError("ERR entries_added must be positive")
         elif word == b"MAXDELETEDID":
-            max_deleted = stream_id(options.value())
+            max_deleted = parse_stream_id(options.next_value())
             if number < max_deleted:
                 raise CommandError("ERR The ID specified in XSETID is smaller than the provided max_deleted_entry_id")
         else:
@@ -384,7 +384,7 @@ def xsetid(ctx: Context, args: Args) -> Reply:
     "XLEN key",
     arity=2,
     flags=Flag.READONLY | Flag.FAST,
-    keys=KEY_LOOK,
+    keys=KEY_METADATA,
     since="5.0.0",
     summary="Counts the entries of a stream.",
 )
@@ -393,20 +393,20 @@ def xlen(ctx: Context, args: Args) -> Reply:
     return 0 if stream is None else stream.length
 
 
-def _range(ctx: Context, args: Args, start: bytes, end: bytes, reverse: bool) -> Reply:
-    low, high = range_start(start), range_end(end)
+def _execute_range(ctx: Context, args: Args, start: bytes, end: bytes, reverse: bool) -> Reply:
+    low, high = parse_range_start(start), parse_range_end(end)
     count: int | None = None
-    options = Options(args, 4)
+    options = OptionReader(args, 4)
     for word in options:
         if word != b"COUNT":
             raise CommandError(SYNTAX)
-        count = max(0, options.integer())
+        count = max(0, options.next_integer())
     stream = ctx.read_as(args[1], Stream)
     if stream is None:
         return []
     if count == 0:
         return NULL_ARRAY
-    return entries(stream, low, high, count or 0, reverse)
+    return encode_range(stream, low, high, count or 0, reverse)
 
 
 @group.command(
@@ -420,7 +420,7 @@ def _range(ctx: Context, args: Args, start: bytes, end: bytes, reverse: bool) ->
     history=(("6.2.0", "The range can leave out the two IDs themselves."),),
 )
 def xrange(ctx: Context, args: Args) -> Reply:
-    return _range(ctx, args, args[2], args[3], False)
+    return _execute_range(ctx, args, args[2], args[3], False)
 
 
 @group.command(
@@ -434,4 +434,4 @@ def xrange(ctx: Context, args: Args) -> Reply:
     history=(("6.2.0", "The range can leave out the two IDs themselves."),),
 )
 def xrevrange(ctx: Context, args: Args) -> Reply:
-    return _range(ctx, args, args[3], args[2], True)
+    return _execute_range(ctx, args, args[3], args[2], True)

@@ -10,14 +10,14 @@ from typing import TYPE_CHECKING
 
 from hashslot.node.commands.streams.common import (
     REFERENCE_POLICIES,
-    group_at,
-    release_everywhere,
-    stream_id,
-    tell_deletion,
-    tell_release,
+    lookup_group,
+    parse_stream_id,
+    propagate_acks,
+    propagate_deletions,
+    release_from_all_groups,
 )
 from hashslot.node.engine.errors import SYNTAX, CommandError
-from hashslot.node.engine.registry import KEY_DELETE, Args, Flag, Group, KeySpec
+from hashslot.node.engine.registry import KEY_DELETE, Args, CommandGroup, Flag, KeySpec
 from hashslot.node.engine.resp import Reply
 from hashslot.node.text.numbers import parse_int
 from hashslot.node.types.stream import Stream
@@ -25,9 +25,9 @@ from hashslot.node.types.stream import Stream
 if TYPE_CHECKING:
     from hashslot.node.engine.context import Context
 
-group = Group("stream")
+group = CommandGroup("stream")
 
-_NONE_SUCH, _DELETED, _STILL_REFERENCED = -1, 1, 2
+_NOT_FOUND, _DELETED, _STILL_REFERENCED = -1, 1, 2
 
 
 @group.command(
@@ -43,7 +43,7 @@ def xdel(ctx: Context, args: Args) -> Reply:
     stream = ctx.write_as(args[1], Stream)
     if stream is None:
         return 0
-    numbers = [stream_id(text) for text in args[2:]]
+    numbers = [parse_stream_id(text) for text in args[2:]]
     removed = sum([stream.delete(number) for number in numbers])
     if removed:
         ctx.modified("xdel", args[1])
@@ -51,7 +51,7 @@ def xdel(ctx: Context, args: Args) -> Reply:
     return removed
 
 
-def _policy_and_ids(args: Args, at: int) -> tuple[bytes, Args]:
+def _parse_policy_and_ids(args: Args, at: int) -> tuple[bytes, Args]:
     """What stands from args[at] on: a policy, and IDS with their number, in any order. CommandError for bad ones."""
     policy = b""
     texts: Args = []
@@ -76,7 +76,7 @@ def _policy_and_ids(args: Args, at: int) -> tuple[bytes, Args]:
     return policy, texts
 
 
-def _finish(ctx: Context, key: bytes, deleted: list[int], released: dict[bytes, list[int]]) -> None:
+def _record_and_propagate(ctx: Context, key: bytes, deleted: list[int], released: dict[bytes, list[int]]) -> None:
     """Count and tell what was done."""
     if deleted:
         ctx.modified("xdel", key)
@@ -84,8 +84,8 @@ def _finish(ctx: Context, key: bytes, deleted: list[int], released: dict[bytes, 
     ctx.dirty += sum(map(len, released.values()))
     if ctx.dirty:
         ctx.propagate_nothing()
-        tell_release(ctx, key, released)
-        tell_deletion(ctx, key, deleted)
+        propagate_acks(ctx, key, released)
+        propagate_deletions(ctx, key, deleted)
 
 
 @group.command(
@@ -99,11 +99,11 @@ def _finish(ctx: Context, key: bytes, deleted: list[int], released: dict[bytes, 
 )
 def xdelex(ctx: Context, args: Args) -> Reply:
     stream = ctx.write_as(args[1], Stream)
-    policy, texts = _policy_and_ids(args, 2)
+    policy, texts = _parse_policy_and_ids(args, 2)
     if stream is None:
-        return [_NONE_SUCH] * len(texts)
-    numbers = list(map(stream_id, texts))
-    released = release_everywhere(stream, numbers) if policy == b"DELREF" else {}
+        return [_NOT_FOUND] * len(texts)
+    numbers = list(map(parse_stream_id, texts))
+    released = release_from_all_groups(stream, numbers) if policy == b"DELREF" else {}
     results: list[int] = []
     deleted: list[int] = []
     for number in numbers:
@@ -113,8 +113,8 @@ def xdelex(ctx: Context, args: Args) -> Reply:
             results.append(_DELETED)
             deleted.append(number)
         else:
-            results.append(_NONE_SUCH)
-    _finish(ctx, args[1], deleted, released)
+            results.append(_NOT_FOUND)
+    _record_and_propagate(ctx, args[1], deleted, released)
     return results
 
 
@@ -128,22 +128,22 @@ def xdelex(ctx: Context, args: Args) -> Reply:
     complexity="O(1) per entry.",
 )
 def xackdel(ctx: Context, args: Args) -> Reply:
-    opened = group_at(ctx, args[1], args[2])
-    policy, texts = _policy_and_ids(args, 3)
+    opened = lookup_group(ctx, args[1], args[2])
+    policy, texts = _parse_policy_and_ids(args, 3)
     if opened is None:
-        return [_NONE_SUCH] * len(texts)
+        return [_NOT_FOUND] * len(texts)
     stream, found = opened
-    numbers = list(map(stream_id, texts))
+    numbers = list(map(parse_stream_id, texts))
     results: list[int] = []
     deleted: list[int] = []
     released: dict[bytes, list[int]] = {}
     for number in numbers:
-        if not found.release(number):
-            results.append(_NONE_SUCH)
+        if not found.remove_pending(number):
+            results.append(_NOT_FOUND)
             continue
         released.setdefault(args[2], []).append(number)
         if policy == b"DELREF":
-            for name, gone in release_everywhere(stream, [number]).items():
+            for name, gone in release_from_all_groups(stream, [number]).items():
                 released.setdefault(name, []).extend(gone)
         elif policy == b"ACKED" and stream.is_referenced(number):
             results.append(_STILL_REFERENCED)
@@ -151,5 +151,5 @@ def xackdel(ctx: Context, args: Args) -> Reply:
         results.append(_DELETED)
         if stream.delete(number):
             deleted.append(number)
-    _finish(ctx, args[1], deleted, released)
+    _record_and_propagate(ctx, args[1], deleted, released)
     return results

@@ -4,20 +4,20 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from hashslot.node.commands.arguments import integer
+from hashslot.node.commands.arguments import parse_integer
 from hashslot.node.commands.help import add_help
 from hashslot.node.commands.streams.common import (
-    consumer_at,
-    group_at,
-    loose_id,
-    no_group,
-    range_end,
-    range_start,
-    shown,
-    stream_id,
+    format_name,
+    get_or_create_consumer,
+    lookup_group,
+    no_group_error,
+    parse_id_or_bound,
+    parse_range_end,
+    parse_range_start,
+    parse_stream_id,
 )
 from hashslot.node.engine.errors import SYNTAX, CommandError
-from hashslot.node.engine.registry import KEY_READ, KEY_UPDATE, Args, Flag, Group, KeySpec
+from hashslot.node.engine.registry import KEY_READ, KEY_UPDATE, Args, CommandGroup, Flag, KeySpec
 from hashslot.node.engine.resp import NULL_ARRAY, OK, Reply
 from hashslot.node.types.stream import Stream
 from hashslot.node.types.stream_groups import UNKNOWN, ConsumerGroup
@@ -26,7 +26,7 @@ from hashslot.node.types.stream_id import format_id
 if TYPE_CHECKING:
     from hashslot.node.engine.context import Context
 
-group = Group("stream")
+group = CommandGroup("stream")
 
 _NO_KEY = (
     "ERR The XGROUP subcommand requires the key to exist. Note that for CREATE you may want to use the MKSTREAM option"
@@ -36,15 +36,15 @@ _NO_KEY = (
 group.container("XGROUP", since="5.0.0", summary="Commands that manage consumer groups.", acl=())
 
 
-def wrong_subcommand(args: Args) -> CommandError:
+def wrong_subcommand_error(args: Args) -> CommandError:
     """The error for arguments that a subcommand does not take."""
     name = args[0].upper().decode("latin-1")
     return CommandError(
-        f"ERR unknown subcommand or wrong number of arguments for '{shown(args[1][:128])}'. Try {name} HELP."
+        f"ERR unknown subcommand or wrong number of arguments for '{format_name(args[1][:128])}'. Try {name} HELP."
     )
 
 
-def _options(args: Args, create: bool) -> tuple[bool, int]:
+def _parse_group_options(args: Args, create: bool) -> tuple[bool, int]:
     """What stands behind the id: whether to make the stream, and how many entries the group has read."""
     make = False
     entries_read = UNKNOWN
@@ -55,33 +55,33 @@ def _options(args: Args, create: bool) -> tuple[bool, int]:
             make = True
         elif word == b"ENTRIESREAD" and at + 1 < len(args):
             at += 1
-            entries_read = integer(args[at])
+            entries_read = parse_integer(args[at])
             if entries_read < 0 and entries_read != UNKNOWN:
                 raise CommandError("ERR value for ENTRIESREAD must be positive or -1")
         else:
-            raise wrong_subcommand(args)
+            raise wrong_subcommand_error(args)
         at += 1
     return make, entries_read
 
 
-def _stream_of(ctx: Context, key: bytes) -> Stream:
+def _require_stream(ctx: Context, key: bytes) -> Stream:
     stream = ctx.write_as(key, Stream)
     if stream is None:
         raise CommandError(_NO_KEY)
     return stream
 
 
-def _group_of(ctx: Context, args: Args) -> ConsumerGroup:
+def _require_group(ctx: Context, args: Args) -> ConsumerGroup:
     """The group that a subcommand needs. CommandError when the key or the group is missing."""
-    found = _stream_of(ctx, args[2]).groups.get(args[3])
+    found = _require_stream(ctx, args[2]).groups.get(args[3])
     if found is None:
-        raise no_such_group(args[2], args[3])
+        raise no_such_group_error(args[2], args[3])
     return found
 
 
-def no_such_group(key: bytes, name: bytes) -> CommandError:
+def no_such_group_error(key: bytes, name: bytes) -> CommandError:
     """The error for a missing group of a key that is there."""
-    return CommandError(f"NOGROUP No such consumer group '{shown(name)}' for key name '{shown(key)}'")
+    return CommandError(f"NOGROUP No such consumer group '{format_name(name)}' for key name '{format_name(key)}'")
 
 
 @group.command(
@@ -95,15 +95,15 @@ def no_such_group(key: bytes, name: bytes) -> CommandError:
     of="XGROUP",
 )
 def xgroup_create(ctx: Context, args: Args) -> Reply:
-    make, entries_read = _options(args, True)
+    make, entries_read = _parse_group_options(args, True)
     key = args[2]
     stream = ctx.write_as(key, Stream)
     if stream is None and not make:
         raise CommandError(_NO_KEY)
     if len(args) > 8:
-        raise wrong_subcommand(args)
+        raise wrong_subcommand_error(args)
     newest = 0 if stream is None else stream.last_id
-    last_id = newest if args[4] == b"$" else stream_id(args[4])
+    last_id = newest if args[4] == b"$" else parse_stream_id(args[4])
     if stream is None:
         stream = Stream()
         ctx.set(key, stream)
@@ -125,11 +125,11 @@ def xgroup_create(ctx: Context, args: Args) -> Reply:
     of="XGROUP",
 )
 def xgroup_setid(ctx: Context, args: Args) -> Reply:
-    _, entries_read = _options(args, False)
-    found = _group_of(ctx, args)
+    _, entries_read = _parse_group_options(args, False)
+    found = _require_group(ctx, args)
     if len(args) not in (5, 7):
-        raise wrong_subcommand(args)
-    found.last_id = _stream_of(ctx, args[2]).last_id if args[4] == b"$" else loose_id(args[4])
+        raise wrong_subcommand_error(args)
+    found.last_id = _require_stream(ctx, args[2]).last_id if args[4] == b"$" else parse_id_or_bound(args[4])
     found.entries_read = entries_read
     ctx.modified("xgroup-setid", args[2])
     return OK
@@ -146,7 +146,7 @@ def xgroup_setid(ctx: Context, args: Args) -> Reply:
     of="XGROUP",
 )
 def xgroup_destroy(ctx: Context, args: Args) -> Reply:
-    if _stream_of(ctx, args[2]).groups.pop(args[3], None) is None:
+    if _require_stream(ctx, args[2]).groups.pop(args[3], None) is None:
         return 0
     ctx.modified("xgroup-destroy", args[2])
     return 1
@@ -162,10 +162,10 @@ def xgroup_destroy(ctx: Context, args: Args) -> Reply:
     of="XGROUP",
 )
 def xgroup_createconsumer(ctx: Context, args: Args) -> Reply:
-    found = _group_of(ctx, args)
+    found = _require_group(ctx, args)
     if args[4] in found.consumers:
         return 0
-    consumer_at(ctx, args[2], found, args[4])
+    get_or_create_consumer(ctx, args[2], found, args[4])
     return 1
 
 
@@ -179,7 +179,7 @@ def xgroup_createconsumer(ctx: Context, args: Args) -> Reply:
     of="XGROUP",
 )
 def xgroup_delconsumer(ctx: Context, args: Args) -> Reply:
-    found = _group_of(ctx, args)
+    found = _require_group(ctx, args)
     if args[4] not in found.consumers:
         return 0
     pending = found.drop_consumer(args[4])
@@ -203,11 +203,11 @@ add_help(group, "XGROUP", since="5.0.0")
     complexity="O(1) per entry.",
 )
 def xack(ctx: Context, args: Args) -> Reply:
-    found = group_at(ctx, args[1], args[2])
+    found = lookup_group(ctx, args[1], args[2])
     if found is None:
         return 0
-    numbers = [stream_id(text) for text in args[3:]]
-    released = sum([found[1].release(number) for number in numbers])
+    numbers = [parse_stream_id(text) for text in args[3:]]
+    released = sum([found[1].remove_pending(number) for number in numbers])
     ctx.dirty += released
     return released
 
@@ -233,18 +233,18 @@ def xpending(ctx: Context, args: Args) -> Reply:
     at, idle_ms, low, high, count = 3, 0, 0, 0, 0
     if size > 3:
         if args[3].upper() == b"IDLE":
-            idle_ms = integer(args[4])
+            idle_ms = parse_integer(args[4])
             if size < 8:
                 raise CommandError(SYNTAX)
             at = 5
-        count = max(0, integer(args[at + 2]))
-        low, high = range_start(args[at]), range_end(args[at + 1])
+        count = max(0, parse_integer(args[at + 2]))
+        low, high = parse_range_start(args[at]), parse_range_end(args[at + 1])
     stream = ctx.read_as(args[1], Stream)
     found = None if stream is None else stream.groups.get(args[2])
     if found is None:
-        raise no_group(args[1], args[2])
+        raise no_group_error(args[1], args[2])
     if size == 3:
-        return _summary(found)
+        return _summarize_pending(found)
     pending = found.pending
     if at + 3 < size:
         consumer = found.consumers.get(args[at + 3])
@@ -253,24 +253,24 @@ def xpending(ctx: Context, args: Args) -> Reply:
         pending = consumer.pending
     rows: list[Reply] = []
     if count:
-        for number in pending.ids_from(low):
+        for number in pending.iter_ids_from(low):
             if number > high:
                 break
             one = pending.entries[number]
             idle = ctx.now_ms - one.time_ms
             if idle_ms and idle < idle_ms:
                 continue
-            rows.append([format_id(number), one.consumer.name, -1 if one.is_given_back else max(0, idle), one.count])
+            rows.append([format_id(number), one.consumer.name, -1 if one.is_nacked else max(0, idle), one.count])
             if len(rows) == count:
                 break
     return rows
 
 
-def _summary(found: ConsumerGroup) -> Reply:
+def _summarize_pending(found: ConsumerGroup) -> Reply:
     """How many entries are pending, from which id to which, and for whom."""
     pending = found.pending
     if not len(pending):
         return [0, None, None, NULL_ARRAY]
     names = sorted(name for name, consumer in found.consumers.items() if len(consumer.pending))
     counts = [[name, b"%d" % len(found.consumers[name].pending)] for name in names]
-    return [len(pending), format_id(pending.first()), format_id(pending.last()), counts]
+    return [len(pending), format_id(pending.first_id()), format_id(pending.last_id()), counts]

@@ -8,10 +8,10 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from hashslot.node.commands.arguments import Options
-from hashslot.node.commands.streams.common import stream_id
+from hashslot.node.commands.arguments import OptionReader
+from hashslot.node.commands.streams.common import parse_stream_id
 from hashslot.node.engine.errors import NO_SUCH_KEY, SYNTAX, CommandError
-from hashslot.node.engine.registry import KEY_UPDATE, Args, Flag, Group
+from hashslot.node.engine.registry import KEY_UPDATE, Args, CommandGroup, Flag
 from hashslot.node.engine.resp import OK, Reply
 from hashslot.node.types.stream import Stream
 from hashslot.node.types.stream_id import format_id
@@ -20,12 +20,12 @@ from hashslot.node.types.stream_producers import DURATION_S_LIMIT, MESSAGES_LIMI
 if TYPE_CHECKING:
     from hashslot.node.engine.context import Context
 
-group = Group("stream")
+group = CommandGroup("stream")
 
-_BOUNDS = {b"IDMP-DURATION": (DURATION_S_LIMIT, "seconds"), b"IDMP-MAXSIZE": (MESSAGES_LIMIT, "entries")}
+_OPTION_LIMITS = {b"IDMP-DURATION": (DURATION_S_LIMIT, "seconds"), b"IDMP-MAXSIZE": (MESSAGES_LIMIT, "entries")}
 
 
-def producers_of(ctx: Context, stream: Stream) -> Producers:
+def get_or_create_producers(ctx: Context, stream: Stream) -> Producers:
     """What the stream remembers; from now on it does."""
     if stream.producers is None:
         config = ctx.node.config
@@ -33,9 +33,9 @@ def producers_of(ctx: Context, stream: Stream) -> Producers:
     return stream.producers
 
 
-def note_message(ctx: Context, key: bytes, stream: Stream, producer: bytes, message: bytes, number: int) -> None:
+def record_idempotent_id(ctx: Context, key: bytes, stream: Stream, producer: bytes, message: bytes, number: int) -> None:
     """A producer's message has become this entry: remember, and tell."""
-    producers_of(ctx, stream).note(producer, message, number, ctx.now_ms)
+    get_or_create_producers(ctx, stream).record(producer, message, number, ctx.now_ms)
     ctx.propagate(b"XIDMPRECORD", key, producer, message, format_id(number))
 
 
@@ -52,20 +52,20 @@ def xcfgset(ctx: Context, args: Args) -> Reply:
     if stream is None:
         raise CommandError(NO_SUCH_KEY)
     found: dict[bytes, int] = {}
-    options = Options(args, 2)
+    options = OptionReader(args, 2)
     for word in options:
-        if word not in _BOUNDS or not options.left():
+        if word not in _OPTION_LIMITS or not options.count_remaining():
             raise CommandError(SYNTAX)
         name = word.decode()
         if word in found:
             raise CommandError(f"ERR {name} specified multiple times")
-        most, of = _BOUNDS[word]
-        found[word] = options.integer()
+        most, of = _OPTION_LIMITS[word]
+        found[word] = options.next_integer()
         if not 1 <= found[word] <= most:
             raise CommandError(f"ERR {name} must be between 1 and {most} {of}")
     if not found:
         raise CommandError("ERR At least one parameter must be specified")
-    producers = producers_of(ctx, stream)
+    producers = get_or_create_producers(ctx, stream)
     duration_s = found.get(b"IDMP-DURATION", producers.duration_s)
     if producers.configure(duration_s, found.get(b"IDMP-MAXSIZE", producers.messages_max)):
         ctx.dirty += 1
@@ -85,16 +85,16 @@ def xidmprecord(ctx: Context, args: Args) -> Reply:
     for name, part in (("producer", producer), ("idempotent", message)):
         if not part:
             raise CommandError(f"ERR {name} ID must be non-empty")
-    number = stream_id(text)
+    number = parse_stream_id(text)
     stream = ctx.write_as(key, Stream)
     if stream is None:
         raise CommandError(NO_SUCH_KEY)
     if number not in stream and not ctx.client.is_primary:  # It may have been trimmed at once.
         raise CommandError("ERR No such message in stream")
-    producers = producers_of(ctx, stream)
+    producers = get_or_create_producers(ctx, stream)
     before = producers.find(producer, message, ctx.now_ms)
     if before is None:
-        producers.note(producer, message, number, ctx.now_ms)
+        producers.record(producer, message, number, ctx.now_ms)
         ctx.dirty += 1
     elif before != number:
         raise CommandError("ERR IID already exists for this producer with a different stream ID")

@@ -5,29 +5,29 @@ from __future__ import annotations
 from itertools import islice
 from typing import TYPE_CHECKING, Any
 
-from hashslot.node.commands.arguments import integer
+from hashslot.node.commands.arguments import parse_integer
 from hashslot.node.commands.help import add_help
-from hashslot.node.commands.streams.common import entries, render
-from hashslot.node.commands.streams.groups import no_such_group, wrong_subcommand
+from hashslot.node.commands.streams.common import encode_entry, encode_range
+from hashslot.node.commands.streams.groups import no_such_group_error, wrong_subcommand_error
 from hashslot.node.engine.errors import NO_SUCH_KEY, CommandError
-from hashslot.node.engine.registry import Args, Flag, Group, KeySpec
+from hashslot.node.engine.registry import Args, CommandGroup, Flag, KeySpec
 from hashslot.node.engine.resp import EncodedArray, Reply
 from hashslot.node.types.stream import Stream
-from hashslot.node.types.stream_groups import NEVER, UNKNOWN, Consumer, ConsumerGroup, Pending
+from hashslot.node.types.stream_groups import NEVER, UNKNOWN, Consumer, ConsumerGroup, PendingEntries
 from hashslot.node.types.stream_id import ID_MAX, format_id
 
 if TYPE_CHECKING:
     from hashslot.node.engine.context import Context
 
-group = Group("stream")
+group = CommandGroup("stream")
 
 _KEY = (KeySpec("RO access", begin=2),)
-_ENTRIES_SHOWN = 10
+_DEFAULT_FULL_COUNT = 10
 
 group.container("XINFO", since="5.0.0", summary="Commands that describe streams, groups and consumers.", acl=())
 
 
-def _stream_of(ctx: Context, key: bytes) -> Stream:
+def _require_stream(ctx: Context, key: bytes) -> Stream:
     stream = ctx.read_as(key, Stream)
     if stream is None:
         raise CommandError(NO_SUCH_KEY)
@@ -46,13 +46,13 @@ def _stream_of(ctx: Context, key: bytes) -> Stream:
     of="XINFO",
 )
 def xinfo_consumers(ctx: Context, args: Args) -> Reply:
-    found = _stream_of(ctx, args[2]).groups.get(args[3])
+    found = _require_stream(ctx, args[2]).groups.get(args[3])
     if found is None:
-        raise no_such_group(args[2], args[3])
-    return [_consumer(found.consumers[name], ctx.now_ms) for name in sorted(found.consumers)]
+        raise no_such_group_error(args[2], args[3])
+    return [_describe_consumer(found.consumers[name], ctx.now_ms) for name in sorted(found.consumers)]
 
 
-def _consumer(consumer: Consumer, now_ms: int) -> dict[bytes, Any]:
+def _describe_consumer(consumer: Consumer, now_ms: int) -> dict[bytes, Any]:
     active_ms = consumer.active_ms
     return {
         b"name": consumer.name,
@@ -73,21 +73,21 @@ def _consumer(consumer: Consumer, now_ms: int) -> dict[bytes, Any]:
     of="XINFO",
 )
 def xinfo_groups(ctx: Context, args: Args) -> Reply:
-    stream = _stream_of(ctx, args[2])
+    stream = _require_stream(ctx, args[2])
     return [
         {
             b"name": name,
             b"consumers": len(found.consumers),
             b"pending": len(found.pending),
             b"last-delivered-id": format_id(found.last_id),
-            b"entries-read": _entries_read(found),
-            b"lag": stream.lag(found),
+            b"entries-read": _get_entries_read(found),
+            b"lag": stream.compute_lag(found),
         }
         for name, found in sorted(stream.groups.items())
     ]
 
 
-def _entries_read(found: ConsumerGroup) -> int | None:
+def _get_entries_read(found: ConsumerGroup) -> int | None:
     return None if found.entries_read == UNKNOWN else found.entries_read
 
 
@@ -112,34 +112,34 @@ def _entries_read(found: ConsumerGroup) -> int | None:
     of="XINFO",
 )
 def xinfo_stream(ctx: Context, args: Args) -> Reply:
-    stream = _stream_of(ctx, args[2])
+    stream = _require_stream(ctx, args[2])
     if len(args) == 3:
         return {
-            **_counters(stream),
-            **_producers(stream, ctx.now_ms),
+            **_describe_stream(stream),
+            **_describe_producers(stream, ctx.now_ms),
             b"groups": len(stream.groups),
-            b"first-entry": _edge(stream, False),
-            b"last-entry": _edge(stream, True),
+            b"first-entry": _encode_edge_entry(stream, False),
+            b"last-entry": _encode_edge_entry(stream, True),
         }
     if len(args) not in (4, 6) or args[3].upper() != b"FULL":
-        raise wrong_subcommand(args)
-    count = _ENTRIES_SHOWN
+        raise wrong_subcommand_error(args)
+    count = _DEFAULT_FULL_COUNT
     if len(args) == 6:
         if args[4].upper() != b"COUNT":
-            raise wrong_subcommand(args)
-        count = integer(args[5])
+            raise wrong_subcommand_error(args)
+        count = parse_integer(args[5])
         if count < 0:
-            count = _ENTRIES_SHOWN
-    groups = [_full_group(stream, name, found, count) for name, found in sorted(stream.groups.items())]
-    shown = entries(stream, 0, ID_MAX, count)
-    return {**_counters(stream), **_producers(stream, ctx.now_ms), b"entries": shown, b"groups": groups}
+            count = _DEFAULT_FULL_COUNT
+    groups = [_describe_group_in_full(stream, name, found, count) for name, found in sorted(stream.groups.items())]
+    shown = encode_range(stream, 0, ID_MAX, count)
+    return {**_describe_stream(stream), **_describe_producers(stream, ctx.now_ms), b"entries": shown, b"groups": groups}
 
 
-def _counters(stream: Stream) -> dict[bytes, Any]:
+def _describe_stream(stream: Stream) -> dict[bytes, Any]:
     return {
         b"length": stream.length,
         b"radix-tree-keys": stream.node_count(),
-        b"radix-tree-nodes": stream.radix_nodes(),
+        b"radix-tree-nodes": stream.count_radix_nodes(),
         b"last-generated-id": format_id(stream.last_id),
         b"max-deleted-entry-id": format_id(stream.max_deleted_id),
         b"entries-added": stream.entries_added,
@@ -147,12 +147,12 @@ def _counters(stream: Stream) -> dict[bytes, Any]:
     }
 
 
-def _producers(stream: Stream, now_ms: int) -> dict[bytes, int]:
+def _describe_producers(stream: Stream, now_ms: int) -> dict[bytes, int]:
     """What is remembered of producers; Redis 7.2 does not tell of them, so only streams that have some do."""
     found = stream.producers
     if found is None:
         return {}
-    producers, messages = found.tracked(now_ms)
+    producers, messages = found.count_tracked(now_ms)
     return {
         b"idmp-duration": found.duration_s,
         b"idmp-maxsize": found.messages_max,
@@ -163,41 +163,41 @@ def _producers(stream: Stream, now_ms: int) -> dict[bytes, int]:
     }
 
 
-def _edge(stream: Stream, last: bool) -> EncodedArray | None:
+def _encode_edge_entry(stream: Stream, last: bool) -> EncodedArray | None:
     """The first or the last entry, if there is one."""
-    shown = stream.show(0, ID_MAX, 1, render, last)
+    shown = stream.render_range(0, ID_MAX, 1, encode_entry, last)
     return EncodedArray(shown[0]) if shown else None
 
 
-def _full_group(stream: Stream, name: bytes, found: ConsumerGroup, count: int) -> dict[bytes, Any]:
+def _describe_group_in_full(stream: Stream, name: bytes, found: ConsumerGroup, count: int) -> dict[bytes, Any]:
     return {
         b"name": name,
         b"last-delivered-id": format_id(found.last_id),
-        b"entries-read": _entries_read(found),
-        b"lag": stream.lag(found),
+        b"entries-read": _get_entries_read(found),
+        b"lag": stream.compute_lag(found),
         b"pel-count": len(found.pending),
-        **({b"nacked-count": given_back} if (given_back := len(found.nobody.pending)) else {}),
-        b"pending": _deliveries(found.pending, count, True),
-        b"consumers": [_full_consumer(found.consumers[one], count) for one in sorted(found.consumers)],
+        **({b"nacked-count": given_back} if (given_back := len(found.nack_consumer.pending)) else {}),
+        b"pending": _describe_pending_entries(found.pending, count, True),
+        b"consumers": [_describe_consumer_in_full(found.consumers[one], count) for one in sorted(found.consumers)],
     }
 
 
-def _full_consumer(consumer: Consumer, count: int) -> dict[bytes, Any]:
+def _describe_consumer_in_full(consumer: Consumer, count: int) -> dict[bytes, Any]:
     return {
         b"name": consumer.name,
         b"seen-time": consumer.seen_ms,
         b"active-time": consumer.active_ms,
         b"pel-count": len(consumer.pending),
-        b"pending": _deliveries(consumer.pending, count, False),
+        b"pending": _describe_pending_entries(consumer.pending, count, False),
     }
 
 
-def _deliveries(pending: Pending, count: int, with_consumer: bool) -> list[Reply]:
+def _describe_pending_entries(pending: PendingEntries, count: int, with_consumer: bool) -> list[Reply]:
     rows: list[Reply] = []
-    for number in islice(pending.ids_from(0), count or None):
+    for number in islice(pending.iter_ids_from(0), count or None):
         one = pending.entries[number]
         whose = [one.consumer.name] if with_consumer else []
-        rows.append([format_id(number), *whose, one.shown_ms, one.count])
+        rows.append([format_id(number), *whose, one.reported_ms, one.count])
     return rows
 
 

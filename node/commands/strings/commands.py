@@ -2,24 +2,24 @@
 
 from __future__ import annotations
 
-from hashslot.node.commands.arguments import EXPIRY_UNITS, expiry_ms
+from hashslot.node.commands.arguments import EXPIRY_UNITS, parse_expiry_ms
 from hashslot.node.engine.context import Context
-from hashslot.node.engine.errors import SYNTAX, WRONG_TYPE, CommandError, wrong_arity
+from hashslot.node.engine.errors import SYNTAX, WRONG_TYPE, CommandError, arity_error
 from hashslot.node.engine.registry import (
     KEY_ACCESS_DELETE,
     KEY_ACCESS_UPDATE,
     KEY_OVERWRITE,
     KEY_READ,
     Args,
+    CommandGroup,
     Flag,
-    Group,
     KeySpec,
 )
 from hashslot.node.engine.resp import OK, Reply
-from hashslot.node.types.string import ABOVE_DIGITS, STRING_TYPES, StringValue, compact, text_of
+from hashslot.node.types.string import ABOVE_DIGITS, STRING_TYPES, StringValue, compact, to_bytes
 from hashslot.node.types.xxh3 import hex_digest
 
-group = Group("string")
+group = CommandGroup("string")
 
 _WRITE = Flag.WRITE | Flag.DENYOOM
 _FAST_WRITE = _WRITE | Flag.FAST
@@ -31,20 +31,20 @@ _KEY_NEW = (KeySpec("OW insert"),)
 _DIGEST_SIZE = 16
 
 
-def _found(ctx: Context, key: bytes) -> bytes | None:
+def _read_string(ctx: Context, key: bytes) -> bytes | None:
     """The string at `key` as a reply, counted as a read. CommandError when it is of another type."""
     value = ctx.read(key)
     if value is None or type(value) is bytes:
         return value
     if type(value) in STRING_TYPES:
-        return text_of(value)
+        return to_bytes(value)
     raise CommandError(WRONG_TYPE)
 
 
-def _tell(ctx: Context, event: str, key: bytes) -> None:
+def _notify(ctx: Context, event: str, key: bytes) -> None:
     """One more keyspace event of a change that is already counted."""
     if ctx.node.observers:
-        ctx.node.observe(ctx.database, event, key)
+        ctx.node.notify_observers(ctx.database, event, key)
 
 
 # Reading --------------------------------------------------------------------------------------------------------------
@@ -67,7 +67,7 @@ def get(ctx: Context, args: Args) -> Reply:
     if value is None or type(value) is bytes:
         return value
     if type(value) in STRING_TYPES:
-        return text_of(value)
+        return to_bytes(value)
     raise CommandError(WRONG_TYPE)
 
 
@@ -88,7 +88,7 @@ def mget(ctx: Context, args: Args) -> Reply:
         if type(value) is bytes:
             reply.append(value)
         else:
-            reply.append(text_of(value) if value is not None and type(value) in STRING_TYPES else None)
+            reply.append(to_bytes(value) if value is not None and type(value) in STRING_TYPES else None)
     return reply
 
 
@@ -98,7 +98,7 @@ def mget(ctx: Context, args: Args) -> Reply:
 class _SetOptions:
     """What stands behind SET's and GETEX's fixed arguments. match: what stands behind IFEQ and its kin."""
 
-    __slots__ = ("amount", "condition", "get", "keep_ttl", "match", "persist", "unit")
+    __slots__ = ("amount", "condition", "get", "keep_ttl", "compare_value", "persist", "unit")
 
     def __init__(self, args: Args, first: int, words: frozenset[bytes]) -> None:
         """CommandError (syntax error) for a word that is not in `words`, or that does not go with another."""
@@ -132,17 +132,17 @@ class _SetOptions:
                 keep_ttl = keep_ttl or word == b"KEEPTTL"
                 persist = persist or word == b"PERSIST"
         self.unit, self.amount, self.condition = unit, amount, condition
-        self.get, self.keep_ttl, self.persist, self.match = get, keep_ttl, persist, match
+        self.get, self.keep_ttl, self.persist, self.compare_value = get, keep_ttl, persist, match
 
 
 COMPARISONS = frozenset((b"IFEQ", b"IFNE", b"IFDEQ", b"IFDNE"))
 """Conditions on the string that is there: equal or not, or its digest."""
 
-_SET_WORDS = EXPIRY_UNITS | COMPARISONS | {b"NX", b"XX", b"GET", b"KEEPTTL"}
-_GETEX_WORDS = EXPIRY_UNITS | {b"PERSIST"}
+_SET_OPTIONS = EXPIRY_UNITS | COMPARISONS | {b"NX", b"XX", b"GET", b"KEEPTTL"}
+_GETEX_OPTIONS = EXPIRY_UNITS | {b"PERSIST"}
 
 
-def compares(ctx: Context, key: bytes, comparison: bytes, match: bytes) -> bool:
+def is_comparison_met(ctx: Context, key: bytes, comparison: bytes, match: bytes) -> bool:
     """Whether the string at `key` is as one of COMPARISONS says; none at all is not equal to anything.
 
     CommandError for a key of another type, and for a digest that is none.
@@ -151,13 +151,13 @@ def compares(ctx: Context, key: bytes, comparison: bytes, match: bytes) -> bool:
     if value is not None and type(value) not in STRING_TYPES:
         raise CommandError(WRONG_TYPE)
     if comparison in (b"IFEQ", b"IFNE"):
-        equal = value is not None and text_of(value) == match
+        equal = value is not None and to_bytes(value) == match
     elif value is None:
         equal = False
     else:
         if len(match) != _DIGEST_SIZE:
             raise CommandError("ERR must be exactly 16 hexadecimal characters")
-        equal = hex_digest(text_of(value)) == match.lower()
+        equal = hex_digest(to_bytes(value)) == match.lower()
     return equal == (comparison in (b"IFEQ", b"IFDEQ"))
 
 
@@ -192,18 +192,18 @@ def set_(ctx: Context, args: Args) -> Reply:
 
 
 def _set_with_options(ctx: Context, args: Args) -> Reply:
-    options = _SetOptions(args, 3, _SET_WORDS)
+    options = _SetOptions(args, 3, _SET_OPTIONS)
     key = args[1]
-    deadline_ms = expiry_ms(options.unit, options.amount, ctx.now_ms, "set") if options.unit else None
-    reply: Reply = _found(ctx, key) if options.get else OK
+    deadline_ms = parse_expiry_ms(options.unit, options.amount, ctx.now_ms, "set") if options.unit else None
+    reply: Reply = _read_string(ctx, key) if options.get else OK
     compared = options.condition in COMPARISONS
     if compared:
-        holds = compares(ctx, key, options.condition, options.match)
+        holds = is_comparison_met(ctx, key, options.condition, options.compare_value)
     else:
         holds = not options.condition or (ctx.peek(key) is None) == (options.condition == b"NX")
     if not holds:
         return reply if options.get else None
-    store(ctx, key, args[2], deadline_ms, keep_ttl=options.keep_ttl)
+    store_string(ctx, key, args[2], deadline_ms, keep_ttl=options.keep_ttl)
     if deadline_ms is not None:
         ctx.propagate(b"SET", key, args[2], b"PXAT", b"%d" % deadline_ms)
     elif compared:
@@ -214,7 +214,7 @@ def _set_with_options(ctx: Context, args: Args) -> Reply:
     return reply
 
 
-def store(ctx: Context, key: bytes, text: bytes, deadline_ms: int | None, *, keep_ttl: bool = False) -> None:
+def store_string(ctx: Context, key: bytes, text: bytes, deadline_ms: int | None, *, keep_ttl: bool = False) -> None:
     """Set a string, its expiry, and say so."""
     if keep_ttl:
         ctx.write(key)
@@ -223,8 +223,8 @@ def store(ctx: Context, key: bytes, text: bytes, deadline_ms: int | None, *, kee
         ctx.set(key, compact(text))
     ctx.modified("set", key)
     if deadline_ms is not None:
-        ctx.set_deadline(key, deadline_ms)
-        _tell(ctx, "expire", key)
+        ctx.set_expiry(key, deadline_ms)
+        _notify(ctx, "expire", key)
 
 
 @group.command(
@@ -240,13 +240,13 @@ def store(ctx: Context, key: bytes, text: bytes, deadline_ms: int | None, *, kee
 def setnx(ctx: Context, args: Args) -> Reply:
     if ctx.peek(args[1]) is not None:
         return 0
-    store(ctx, args[1], args[2], None)
+    store_string(ctx, args[1], args[2], None)
     return 1
 
 
-def _set_until(ctx: Context, args: Args, unit: bytes, command: str) -> Reply:
-    deadline_ms = expiry_ms(unit, args[2], ctx.now_ms, command)
-    store(ctx, args[1], args[3], deadline_ms)
+def _set_with_ttl(ctx: Context, args: Args, unit: bytes, command: str) -> Reply:
+    deadline_ms = parse_expiry_ms(unit, args[2], ctx.now_ms, command)
+    store_string(ctx, args[1], args[3], deadline_ms)
     ctx.propagate(b"SET", args[1], args[3], b"PXAT", b"%d" % deadline_ms)
     return OK
 
@@ -262,7 +262,7 @@ def _set_until(ctx: Context, args: Args, unit: bytes, command: str) -> Reply:
     replaced_by="`SET` with the `EX` argument",
 )
 def setex(ctx: Context, args: Args) -> Reply:
-    return _set_until(ctx, args, b"EX", "setex")
+    return _set_with_ttl(ctx, args, b"EX", "setex")
 
 
 @group.command(
@@ -276,7 +276,7 @@ def setex(ctx: Context, args: Args) -> Reply:
     replaced_by="`SET` with the `PX` argument",
 )
 def psetex(ctx: Context, args: Args) -> Reply:
-    return _set_until(ctx, args, b"PX", "psetex")
+    return _set_with_ttl(ctx, args, b"PX", "psetex")
 
 
 @group.command(
@@ -291,12 +291,12 @@ def psetex(ctx: Context, args: Args) -> Reply:
 )
 def mset(ctx: Context, args: Args) -> Reply:
     if not len(args) & 1:
-        raise wrong_arity("mset")
-    _set_all(ctx, args)
+        raise arity_error("mset")
+    _set_pairs(ctx, args)
     return OK
 
 
-def _set_all(ctx: Context, args: Args) -> None:
+def _set_pairs(ctx: Context, args: Args) -> None:
     if ctx.observers or ctx.database.walkers or ctx.expires:
         for key, text in zip(args[1::2], args[2::2], strict=True):
             ctx.set(key, compact(text))
@@ -319,10 +319,10 @@ def _set_all(ctx: Context, args: Args) -> None:
 )
 def msetnx(ctx: Context, args: Args) -> Reply:
     if not len(args) & 1:
-        raise wrong_arity("msetnx")
+        raise arity_error("msetnx")
     if any(ctx.peek(key) is not None for key in args[1::2]):
         return 0
-    _set_all(ctx, args)
+    _set_pairs(ctx, args)
     return 1
 
 
@@ -340,8 +340,8 @@ def msetnx(ctx: Context, args: Args) -> Reply:
     replaced_by="`SET` with the `!GET` argument",
 )
 def getset(ctx: Context, args: Args) -> Reply:
-    before = _found(ctx, args[1])
-    store(ctx, args[1], args[2], None)
+    before = _read_string(ctx, args[1])
+    store_string(ctx, args[1], args[2], None)
     ctx.propagate(b"SET", args[1], args[2])
     return before
 
@@ -356,7 +356,7 @@ def getset(ctx: Context, args: Args) -> Reply:
 )
 def getdel(ctx: Context, args: Args) -> Reply:
     key = args[1]
-    value = _found(ctx, key)
+    value = _read_string(ctx, key)
     if value is not None:
         ctx.discard(key)
         ctx.modified("del", key)
@@ -373,23 +373,23 @@ def getdel(ctx: Context, args: Args) -> Reply:
     summary="Reads a string, and sets or lifts its expiry.",
 )
 def getex(ctx: Context, args: Args) -> Reply:
-    options = _SetOptions(args, 2, _GETEX_WORDS)
+    options = _SetOptions(args, 2, _GETEX_OPTIONS)
     key = args[1]
-    value = _found(ctx, key)
+    value = _read_string(ctx, key)
     if value is None:
         return None
     if options.unit:
-        deadline_ms = expiry_ms(options.unit, options.amount, ctx.now_ms, "getex")
-        if deadline_ms <= ctx.now_ms and not ctx.node.is_told_what_expires:
+        deadline_ms = parse_expiry_ms(options.unit, options.amount, ctx.now_ms, "getex")
+        if deadline_ms <= ctx.now_ms and not ctx.node.is_expiry_external:
             ctx.discard(key)
             ctx.modified("del", key)
             ctx.propagate(b"UNLINK" if ctx.node.config.lazyfree_lazy_expire else b"DEL", key)
         else:
-            ctx.set_deadline(key, deadline_ms)
+            ctx.set_expiry(key, deadline_ms)
             ctx.modified("expire", key)
             ctx.propagate(b"PEXPIREAT", key, b"%d" % deadline_ms)
-    elif options.persist and ctx.deadline_ms(key) is not None:
-        ctx.set_deadline(key, None)
+    elif options.persist and ctx.get_expiry_ms(key) is not None:
+        ctx.set_expiry(key, None)
         ctx.modified("persist", key)
         ctx.propagate(b"PERSIST", key)
     return value

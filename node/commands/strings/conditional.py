@@ -5,17 +5,17 @@ Replicas are told of them in words that any server knows (SET, DEL).
 
 from __future__ import annotations
 
-from hashslot.node.commands.arguments import EXPIRY_UNITS, expiry_ms
-from hashslot.node.commands.strings.commands import COMPARISONS, compares, store
+from hashslot.node.commands.arguments import EXPIRY_UNITS, parse_expiry_ms
+from hashslot.node.commands.strings.commands import COMPARISONS, is_comparison_met, store_string
 from hashslot.node.engine.context import Context
-from hashslot.node.engine.errors import SYNTAX, WRONG_TYPE, CommandError, wrong_arity
-from hashslot.node.engine.registry import KEY_READ, Args, Flag, Group, KeySpec
+from hashslot.node.engine.errors import SYNTAX, WRONG_TYPE, CommandError, arity_error
+from hashslot.node.engine.registry import KEY_READ, Args, CommandGroup, Flag, KeySpec
 from hashslot.node.engine.resp import Reply
 from hashslot.node.text.numbers import INT_MAX, parse_int
-from hashslot.node.types.string import STRING_TYPES, text_of
+from hashslot.node.types.string import STRING_TYPES, to_bytes
 from hashslot.node.types.xxh3 import hex_digest
 
-group = Group("string")
+group = CommandGroup("string")
 
 
 @group.command(
@@ -33,10 +33,10 @@ def digest(ctx: Context, args: Args) -> Reply:
         return None
     if type(value) not in STRING_TYPES:
         raise CommandError(WRONG_TYPE)
-    return hex_digest(text_of(value))
+    return hex_digest(to_bytes(value))
 
 
-def _removed(ctx: Context, key: bytes) -> int:
+def _delete_key(ctx: Context, key: bytes) -> int:
     """Delete a key that is there, and say so."""
     ctx.discard(key)
     ctx.modified("del", key)
@@ -55,19 +55,19 @@ def _removed(ctx: Context, key: bytes) -> int:
 )
 def delex(ctx: Context, args: Args) -> Reply:
     if len(args) not in (2, 4):
-        raise wrong_arity("delex")
+        raise arity_error("delex")
     key = args[1]
     value = ctx.peek(key)
     if value is None:
         return 0
     if len(args) == 2:
-        return _removed(ctx, key)
+        return _delete_key(ctx, key)
     if type(value) not in STRING_TYPES:
         raise CommandError("ERR Key should be of string type if conditions are specified")
     comparison = args[2].upper()
     if comparison not in COMPARISONS:
         raise CommandError("ERR Invalid condition. Use IFEQ, IFNE, IFDEQ, or IFDNE")
-    return _removed(ctx, key) if compares(ctx, key, comparison, args[3]) else 0
+    return _delete_key(ctx, key) if is_comparison_met(ctx, key, comparison, args[3]) else 0
 
 
 @group.command(
@@ -79,7 +79,7 @@ def delex(ctx: Context, args: Args) -> Reply:
     summary="Deletes a key only if it holds exactly this string.",
 )
 def delifeq(ctx: Context, args: Args) -> Reply:
-    return _removed(ctx, args[1]) if compares(ctx, args[1], b"IFEQ", args[2]) else 0
+    return _delete_key(ctx, args[1]) if is_comparison_met(ctx, args[1], b"IFEQ", args[2]) else 0
 
 
 @group.command(
@@ -100,18 +100,18 @@ def msetex(ctx: Context, args: Args) -> Reply:
     first = 2 + count * 2
     if first > len(args):
         raise CommandError(SYNTAX)
-    condition, keep_ttl, deadline_ms = _options(ctx, args, first)
+    condition, keep_ttl, deadline_ms = _parse_msetex_options(ctx, args, first)
     keys, texts = args[2:first:2], args[3:first:2]
     if condition and any((ctx.peek(key) is None) != (condition == b"NX") for key in keys):
         return 0
     tail = [b"PXAT", b"%d" % deadline_ms] if deadline_ms is not None else [b"KEEPTTL"] if keep_ttl else []
     for key, text in zip(keys, texts, strict=True):
-        store(ctx, key, text, deadline_ms, keep_ttl=keep_ttl)
+        store_string(ctx, key, text, deadline_ms, keep_ttl=keep_ttl)
         ctx.propagate(b"SET", key, text, *tail)
     return 1
 
 
-def _options(ctx: Context, args: Args, first: int) -> tuple[bytes, bool, int | None]:
+def _parse_msetex_options(ctx: Context, args: Args, first: int) -> tuple[bytes, bool, int | None]:
     """NX or XX, whether KEEPTTL was said, when the keys expire (unix time in ms). CommandError for anything else."""
     condition, unit, amount = b"", b"", b""
     at = first
@@ -131,4 +131,4 @@ def _options(ctx: Context, args: Args, first: int) -> tuple[bytes, bool, int | N
             raise CommandError(SYNTAX)
     if unit == b"KEEPTTL":
         return condition, True, None
-    return condition, False, expiry_ms(unit, amount, ctx.now_ms, "msetex") if unit else None
+    return condition, False, parse_expiry_ms(unit, amount, ctx.now_ms, "msetex") if unit else None

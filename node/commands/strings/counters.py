@@ -2,20 +2,20 @@
 
 from __future__ import annotations
 
-from hashslot.node.commands.arguments import integer, long_double
+from hashslot.node.commands.arguments import parse_integer, parse_long_double
 from hashslot.node.engine.context import Context
 from hashslot.node.engine.errors import NOT_AN_INTEGER, OVERFLOW, WRONG_TYPE, CommandError
-from hashslot.node.engine.registry import KEY_ACCESS_UPDATE, Args, Flag, Group
+from hashslot.node.engine.registry import KEY_ACCESS_UPDATE, Args, CommandGroup, Flag
 from hashslot.node.engine.resp import Reply
 from hashslot.node.text.numbers import LLONG_MAX, LLONG_MIN, ZERO, add_float, format_long_double
-from hashslot.node.types.string import STRING_TYPES, integer_of, text_of
+from hashslot.node.types.string import STRING_TYPES, to_bytes, to_integer
 
-group = Group("string")
+group = CommandGroup("string")
 
 _FLAGS = Flag.WRITE | Flag.DENYOOM | Flag.FAST
 
 
-def _add(ctx: Context, key: bytes, amount: int) -> int:
+def _increment(ctx: Context, key: bytes, amount: int) -> int:
     """Add to the integer at `key`, 0 when there is none. CommandError for another type, no integer, an overflow."""
     value = ctx.write(key)
     if type(value) is int:
@@ -27,7 +27,7 @@ def _add(ctx: Context, key: bytes, amount: int) -> int:
     else:
         if type(value) not in STRING_TYPES:
             raise CommandError(WRONG_TYPE)
-        before = integer_of(value)
+        before = to_integer(value)
         if before is None:
             raise CommandError(NOT_AN_INTEGER)
         number = before + amount
@@ -57,7 +57,7 @@ def incr(ctx: Context, args: Args) -> Reply:
         value = ctx.keys[key] = value + 1
         ctx.dirty += 1
         return value
-    return _add(ctx, key, 1)
+    return _increment(ctx, key, 1)
 
 
 @group.command(
@@ -69,7 +69,7 @@ def incr(ctx: Context, args: Args) -> Reply:
     summary="Subtracts 1 from an integer; a missing key counts as 0.",
 )
 def decr(ctx: Context, args: Args) -> Reply:
-    return _add(ctx, args[1], -1)
+    return _increment(ctx, args[1], -1)
 
 
 @group.command(
@@ -81,7 +81,7 @@ def decr(ctx: Context, args: Args) -> Reply:
     summary="Adds a number to an integer; a missing key counts as 0.",
 )
 def incrby(ctx: Context, args: Args) -> Reply:
-    return _add(ctx, args[1], integer(args[2]))
+    return _increment(ctx, args[1], parse_integer(args[2]))
 
 
 @group.command(
@@ -93,10 +93,10 @@ def incrby(ctx: Context, args: Args) -> Reply:
     summary="Subtracts a number from an integer; a missing key counts as 0.",
 )
 def decrby(ctx: Context, args: Args) -> Reply:
-    amount = integer(args[2])
+    amount = parse_integer(args[2])
     if amount == LLONG_MIN:
         raise CommandError("ERR decrement would overflow")
-    return _add(ctx, args[1], -amount)
+    return _increment(ctx, args[1], -amount)
 
 
 @group.command(
@@ -112,8 +112,8 @@ def incrbyfloat(ctx: Context, args: Args) -> Reply:
     value = ctx.write(key)
     if value is not None and type(value) not in STRING_TYPES:
         raise CommandError(WRONG_TYPE)
-    before = ZERO if value is None else long_double(text_of(value))
-    total = add_float(before, long_double(args[2]))
+    before = ZERO if value is None else parse_long_double(to_bytes(value))
+    total = add_float(before, parse_long_double(args[2]))
     if total is None:
         raise CommandError("ERR increment would produce NaN or Infinity")
     text = format_long_double(total)

@@ -2,30 +2,30 @@
 
 from __future__ import annotations
 
-from hashslot.node.commands.arguments import Options, integer
+from hashslot.node.commands.arguments import OptionReader, parse_integer
 from hashslot.node.engine.context import Context
 from hashslot.node.engine.errors import STRING_TOO_LONG, SYNTAX, WRONG_TYPE, CommandError
-from hashslot.node.engine.registry import KEY_INSERT, KEY_LOOK, KEY_READ, Args, Flag, Group, KeySpec
+from hashslot.node.engine.registry import KEY_INSERT, KEY_METADATA, KEY_READ, Args, CommandGroup, Flag, KeySpec
 from hashslot.node.engine.resp import Reply
 from hashslot.node.types import lcs as subsequence
-from hashslot.node.types.string import STRING_TYPES, StringValue, buffer_of, compact, size_of, text_of
-from hashslot.node.types.string_snapshot import will_change
+from hashslot.node.types.string import STRING_TYPES, StringValue, compact, get_length, to_buffer, to_bytes
+from hashslot.node.types.string_snapshot import before_overwrite
 
-group = Group("string")
+group = CommandGroup("string")
 
 _WRITE = Flag.WRITE | Flag.DENYOOM
 
 _RANGE_COMPLEXITY = "O(N) for a part of N bytes, as good as O(1) for a short one."
 
 
-def _read(ctx: Context, key: bytes) -> StringValue | None:
+def _lookup_for_read(ctx: Context, key: bytes) -> StringValue | None:
     value: StringValue | None = ctx.read(key)
     if value is None or type(value) in STRING_TYPES:
         return value
     raise CommandError(WRONG_TYPE)
 
 
-def _write(ctx: Context, key: bytes) -> StringValue | None:
+def _lookup_for_write(ctx: Context, key: bytes) -> StringValue | None:
     value: StringValue | None = ctx.write(key)
     if value is None or type(value) in STRING_TYPES:
         return value
@@ -42,13 +42,13 @@ def _check_size(ctx: Context, size: int) -> None:
     "STRLEN key",
     arity=2,
     flags=Flag.READONLY | Flag.FAST,
-    keys=KEY_LOOK,
+    keys=KEY_METADATA,
     since="2.2.0",
     summary="Counts the bytes of a string.",
 )
 def strlen(ctx: Context, args: Args) -> Reply:
-    value = _read(ctx, args[1])
-    return 0 if value is None else size_of(value)
+    value = _lookup_for_read(ctx, args[1])
+    return 0 if value is None else get_length(value)
 
 
 @group.command(
@@ -62,14 +62,14 @@ def strlen(ctx: Context, args: Args) -> Reply:
 )
 def append(ctx: Context, args: Args) -> Reply:
     key, text = args[1], args[2]
-    value = _write(ctx, key)
+    value = _lookup_for_write(ctx, key)
     if value is None:
         ctx.set(key, compact(text))
         size = len(text)
     else:
-        size = size_of(value) + len(text)
+        size = get_length(value) + len(text)
         _check_size(ctx, size)
-        buffer = buffer_of(value)
+        buffer = to_buffer(value)
         buffer += text
         if buffer is not value:
             ctx.put(key, buffer)
@@ -88,18 +88,18 @@ def append(ctx: Context, args: Args) -> Reply:
 )
 def setrange(ctx: Context, args: Args) -> Reply:
     key, text = args[1], args[3]
-    offset = integer(args[2])
+    offset = parse_integer(args[2])
     if offset < 0:
         raise CommandError("ERR offset is out of range")
-    value = _write(ctx, key)
+    value = _lookup_for_write(ctx, key)
     if not text:
-        return 0 if value is None else size_of(value)
+        return 0 if value is None else get_length(value)
     end = offset + len(text)
     _check_size(ctx, end)
-    buffer = bytearray() if value is None else buffer_of(value)
+    buffer = bytearray() if value is None else to_buffer(value)
     if offset > len(buffer):
         buffer.extend(bytes(offset - len(buffer)))
-    will_change(buffer, offset, end)
+    before_overwrite(buffer, offset, end)
     buffer[offset:end] = text
     if value is None:
         ctx.set(key, buffer)
@@ -109,9 +109,9 @@ def setrange(ctx: Context, args: Args) -> Reply:
     return len(buffer)
 
 
-def _range(ctx: Context, args: Args) -> Reply:
-    start, end = integer(args[2]), integer(args[3])
-    value = _read(ctx, args[1])
+def _execute_getrange(ctx: Context, args: Args) -> Reply:
+    start, end = parse_integer(args[2]), parse_integer(args[3])
+    value = _lookup_for_read(ctx, args[1])
     if value is None or (start < 0 and end < 0 and start > end):
         return b""
     text = b"%d" % value if type(value) is int else value
@@ -132,7 +132,7 @@ def _range(ctx: Context, args: Args) -> Reply:
     complexity=_RANGE_COMPLEXITY,
 )
 def getrange(ctx: Context, args: Args) -> Reply:
-    return _range(ctx, args)
+    return _execute_getrange(ctx, args)
 
 
 @group.command(
@@ -147,7 +147,7 @@ def getrange(ctx: Context, args: Args) -> Reply:
     replaced_by="`GETRANGE`",
 )
 def substr(ctx: Context, args: Args) -> Reply:
-    return _range(ctx, args)
+    return _execute_getrange(ctx, args)
 
 
 # What two strings have in common --------------------------------------------------------------------------------------
@@ -159,7 +159,7 @@ class _LcsOptions:
     def __init__(self, args: Args) -> None:
         self.idx = self.len = self.with_match_len = False
         self.min_match_len = 0
-        options = Options(args, 3)
+        options = OptionReader(args, 3)
         for word in options:
             if word == b"IDX":
                 self.idx = True
@@ -168,7 +168,7 @@ class _LcsOptions:
             elif word == b"WITHMATCHLEN":
                 self.with_match_len = True
             elif word == b"MINMATCHLEN":
-                self.min_match_len = max(options.integer(), 0)
+                self.min_match_len = max(options.next_integer(), 0)
             else:
                 raise CommandError(SYNTAX)
         if self.idx and self.len:
@@ -189,22 +189,22 @@ def lcs(ctx: Context, args: Args) -> Reply:
     if any(value is not None and type(value) not in STRING_TYPES for value in values):
         raise CommandError("ERR The specified keys must contain string values")
     options = _LcsOptions(args)
-    first, second = (b"" if value is None else text_of(value) for value in values)
+    first, second = (b"" if value is None else to_bytes(value) for value in values)
     if 4 * (len(first) + 1) * (len(second) + 1) > ctx.node.config.proto_max_bulk_len:
         raise CommandError("ERR Insufficient memory, transient memory for LCS exceeds proto-max-bulk-len")
     if options.len:
-        return subsequence.length(first, second)
-    common, matches = subsequence.trace(first, second)
+        return subsequence.compute_length(first, second)
+    common, matches = subsequence.find_subsequence(first, second)
     if not options.idx:
         return common
     return {
         b"matches": [
-            _shown_match(match, options.with_match_len) for match in matches if match.length >= options.min_match_len
+            _build_match_reply(match, options.with_match_len) for match in matches if match.length >= options.min_match_len
         ],
         b"len": len(common),
     }
 
 
-def _shown_match(match: subsequence.Match, with_length: bool) -> list[Reply]:
+def _build_match_reply(match: subsequence.LcsMatch, with_length: bool) -> list[Reply]:
     shown: list[Reply] = [[match.first_start, match.first_end], [match.second_start, match.second_end]]
     return [*shown, match.length] if with_length else shown

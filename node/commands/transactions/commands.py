@@ -4,19 +4,19 @@ from __future__ import annotations
 
 from hashslot.node.commands.context import Context
 from hashslot.node.engine.errors import CommandError
-from hashslot.node.engine.registry import Args, Flag, Group, KeySpec
-from hashslot.node.engine.resp import NULL_ARRAY, OK, Reply, behind
+from hashslot.node.engine.registry import Args, CommandGroup, Flag, KeySpec
+from hashslot.node.engine.resp import NULL_ARRAY, OK, Reply, append_messages
 
-group = Group("transactions")
+group = CommandGroup("transactions")
 
-_FACTS = Flag.NOSCRIPT | Flag.LOADING | Flag.STALE | Flag.FAST | Flag.ALLOW_BUSY
+_TRANSACTION_FLAGS = Flag.NOSCRIPT | Flag.LOADING | Flag.STALE | Flag.FAST | Flag.ALLOW_BUSY
 _ACL = ("transaction",)
 
 
 @group.command(
     "MULTI",
     arity=1,
-    flags=_FACTS,
+    flags=_TRANSACTION_FLAGS,
     acl=_ACL,
     since="1.2.0",
     summary="Opens a transaction: commands are queued until EXEC.",
@@ -43,7 +43,7 @@ def exec_(ctx: Context, args: Args) -> Reply:
     transaction = client.transaction
     if transaction is None or transaction.queued is None:
         raise CommandError("ERR EXEC without MULTI")
-    queued, aborted, changed = transaction.queued, transaction.aborted, node.watches.has_changed(client)
+    queued, aborted, changed = transaction.queued, transaction.aborted, node.watches.has_watched_key_changed(client)
     node.watches.end(client)
     if aborted:
         raise CommandError("EXECABORT Transaction discarded because of previous errors.")
@@ -51,19 +51,19 @@ def exec_(ctx: Context, args: Args) -> Reply:
         return NULL_ARRAY
 
     def run() -> Reply:
-        with node.pubsub.holding(client) as messages:
-            replies = node.executor.execute_all(client, queued)
-        return behind(replies, messages)
+        with node.pubsub.buffer_own_messages(client) as messages:
+            replies = node.executor.execute_transaction(client, queued)
+        return append_messages(replies, messages)
 
     if any(command.group == "scripting" for command, _ in queued):
-        return node.runner.busy.run(run)
+        return node.script_runner.busy.run(run)
     return run()
 
 
 @group.command(
     "DISCARD",
     arity=1,
-    flags=_FACTS,
+    flags=_TRANSACTION_FLAGS,
     acl=_ACL,
     since="2.0.0",
     summary="Drops the queued commands and ends the transaction.",
@@ -80,7 +80,7 @@ def discard(ctx: Context, args: Args) -> Reply:
 @group.command(
     "WATCH key [key ...]",
     arity=-2,
-    flags=_FACTS,
+    flags=_TRANSACTION_FLAGS,
     keys=(KeySpec("RO", last=-1),),
     acl=_ACL,
     since="2.2.0",
@@ -97,7 +97,7 @@ def watch(ctx: Context, args: Args) -> Reply:
 @group.command(
     "UNWATCH",
     arity=1,
-    flags=_FACTS,
+    flags=_TRANSACTION_FLAGS,
     acl=_ACL,
     since="2.2.0",
     summary="Stops watching keys.",

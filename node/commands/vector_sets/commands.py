@@ -6,40 +6,40 @@ from array import array
 from bisect import bisect_left, bisect_right
 from collections.abc import Callable
 
-from hashslot.node.commands.probabilistic.common import integer_or
+from hashslot.node.commands.probabilistic.common import parse_int_or_raise
 from hashslot.node.engine.context import Context
-from hashslot.node.engine.errors import CommandError, wrong_arity
-from hashslot.node.engine.registry import KEY_DELETE, KEY_READ, KEY_UPDATE, Args, Flag, Group
+from hashslot.node.engine.errors import CommandError, arity_error
+from hashslot.node.engine.registry import KEY_DELETE, KEY_READ, KEY_UPDATE, Args, CommandGroup, Flag
 from hashslot.node.engine.resp import NULL_ARRAY, Reply
 from hashslot.node.text.numbers import parse_double
-from hashslot.node.text.vector_filter import FilterError, condition
-from hashslot.node.types.vector_graph import BITS, BYTES, FLOATS, largest
+from hashslot.node.text.vector_filter import FilterError, compile_filter
+from hashslot.node.types.vector_graph import BITS, BYTES, FLOATS, read_int8_range
 from hashslot.node.types.vector_set import (
     DEFAULT_EFFORT,
     DEFAULT_WIDTH,
     DIMENSIONS_MAX,
-    NAMES,
+    QUANTIZATION_NAMES,
     WIDTH_MAX,
     WIDTH_MIN,
-    Node,
+    VectorElement,
     VectorSet,
-    projection,
+    build_projection_matrix,
 )
 
-group = Group("module")
+group = CommandGroup("module")
 
 _READ = Flag.READONLY
 _FAST_READ = Flag.READONLY | Flag.FAST
 
-_EFFORT_MAX = 1_000_000
-_SEARCH_EFFORT = 100
-_TRIES = 100
+_EF_MAX = 1_000_000
+_DEFAULT_SEARCH_EF = 100
+_FILTER_EF_PER_RESULT = 100
 """So many names for each one wanted are asked whether they pass a filter."""
 _NO_VECTOR = "ERR invalid vector specification"
-_KINDS = {b"NOQUANT": FLOATS, b"Q8": BYTES, b"BIN": BITS}
+_QUANTIZATIONS = {b"NOQUANT": FLOATS, b"Q8": BYTES, b"BIN": BITS}
 
 
-def _vector(args: Args, at: int) -> tuple[bytes, int]:
+def _parse_vector(args: Args, at: int) -> tuple[bytes, int]:
     """The floats that stand at `args[at]`, as FP32 or VALUES, and where the next argument is."""
     form = args[at].upper()
     if form == b"FP32" and at + 1 < len(args):
@@ -49,7 +49,7 @@ def _vector(args: Args, at: int) -> tuple[bytes, int]:
         return given, at + 2
     if form != b"VALUES" or at + 1 >= len(args):
         raise CommandError(_NO_VECTOR)
-    end = at + 2 + integer_or(args[at + 1], _NO_VECTOR, 1, DIMENSIONS_MAX)
+    end = at + 2 + parse_int_or_raise(args[at + 1], _NO_VECTOR, 1, DIMENSIONS_MAX)
     numbers = array("f")
     for text in args[at + 2 : end]:
         number = parse_double(text)
@@ -64,72 +64,72 @@ def _vector(args: Args, at: int) -> tuple[bytes, int]:
 # Writing --------------------------------------------------------------------------------------------------------------
 
 
-class _Adding:
+class _VaddRequest:
     """What VADD asks for."""
 
     def __init__(self, args: Args) -> None:
-        at, self.reduced = 2, 0
+        at, self.reduced_dimensions = 2, 0
         if args[2].upper() == b"REDUCE":
-            self.reduced = integer_or(args[3], _NO_VECTOR, 1)
+            self.reduced_dimensions = parse_int_or_raise(args[3], _NO_VECTOR, 1)
             at = 4
-        self.given, at = _vector(args, at)
-        self.dimensions = len(self.given) // 4
-        if self.reduced > self.dimensions:
+        self.vector, at = _parse_vector(args, at)
+        self.dimensions = len(self.vector) // 4
+        if self.reduced_dimensions > self.dimensions:
             raise CommandError(_NO_VECTOR)
         if at >= len(args):
-            raise wrong_arity("vadd")
-        self.name = args[at]
-        self.effort, self.width, self.kind = DEFAULT_EFFORT, DEFAULT_WIDTH, BYTES
+            raise arity_error("vadd")
+        self.element = args[at]
+        self.ef, self.max_links, self.quantization = DEFAULT_EFFORT, DEFAULT_WIDTH, BYTES
         self.attributes: bytes | None = None
         at += 1
         while at < len(args):
             word, value = args[at].upper(), args[at + 1] if at + 1 < len(args) else None
             at += 1
-            if word in _KINDS:
-                self.kind = _KINDS[word]
+            if word in _QUANTIZATIONS:
+                self.quantization = _QUANTIZATIONS[word]
             elif word != b"CAS":  # That is about threads.
                 if value is None or word not in (b"EF", b"M", b"SETATTR"):
                     raise CommandError("ERR invalid option after element")
                 at += 1
                 if word == b"EF":
-                    self.effort = integer_or(value, "ERR invalid EF", 1, _EFFORT_MAX)
+                    self.ef = parse_int_or_raise(value, "ERR invalid EF", 1, _EF_MAX)
                 elif word == b"M":
-                    self.width = integer_or(value, "ERR invalid M", WIDTH_MIN, WIDTH_MAX)
+                    self.max_links = parse_int_or_raise(value, "ERR invalid M", WIDTH_MIN, WIDTH_MAX)
                 else:
                     self.attributes = value
 
-    def create(self) -> VectorSet:
+    def create_set(self) -> VectorSet:
         """A new set for the vector."""
-        if not self.reduced:
-            return VectorSet(self.kind, self.dimensions, self.width)
-        return VectorSet(self.kind, self.reduced, self.width, projection(self.reduced, self.dimensions))
+        if not self.reduced_dimensions:
+            return VectorSet(self.quantization, self.dimensions, self.max_links)
+        return VectorSet(self.quantization, self.reduced_dimensions, self.max_links, build_projection_matrix(self.reduced_dimensions, self.dimensions))
 
-    def check(self, found: VectorSet) -> None:
+    def check_compatible(self, found: VectorSet) -> None:
         """CommandError when the vector does not fit into the set that is there."""
-        if found.kind != self.kind:
+        if found.quantization != self.quantization:
             raise CommandError("ERR asked quantization mismatch with existing vector set")
-        if found.width != self.width:
+        if found.max_links != self.max_links:
             raise CommandError("ERR asked M value mismatch with existing vector set")
-        if found.dimensions != (self.reduced if found.matrix else self.dimensions):
-            raise _other_dimensions(self.dimensions, found)
-        if self.reduced and not found.matrix:
+        if found.dimensions != (self.reduced_dimensions if found.matrix else self.dimensions):
+            raise _dimension_mismatch_error(self.dimensions, found)
+        if self.reduced_dimensions and not found.matrix:
             raise CommandError("ERR cannot add projection to existing set without projection")
 
 
-def _other_dimensions(given: int, found: VectorSet) -> CommandError:
+def _dimension_mismatch_error(given: int, found: VectorSet) -> CommandError:
     return CommandError(f"ERR Vector dimension mismatch - got {given} but set has {found.dimensions}")
 
 
-def _projected(found: VectorSet, given: bytes) -> bytes:
+def _project_vector(found: VectorSet, given: bytes) -> bytes:
     """The vector as the set has them. CommandError when it has not the numbers that are expected."""
     if not found.matrix:
         return given
-    if len(given) != found.dimensions_given * 4:
+    if len(given) != found.input_dimensions * 4:
         raise CommandError(
             f"ERR Input dimension mismatch for projection - got {len(given) // 4} but projection expects "
-            f"{found.dimensions_given}"
+            f"{found.input_dimensions}"
         )
-    return found.projected(given)
+    return found.project(given)
 
 
 @group.command(
@@ -143,17 +143,17 @@ def _projected(found: VectorSet, given: bytes) -> bytes:
     complexity="O(log(N)) for N names.",
 )
 def vadd(ctx: Context, args: Args) -> Reply:
-    asked = _Adding(args)
+    asked = _VaddRequest(args)
     key = args[1]
     found = ctx.write_as(key, VectorSet)
     if found is None:
-        found = asked.create()
+        found = asked.create_set()
         ctx.set(key, found)
     else:
-        asked.check(found)
-    added = found.add(asked.name, _projected(found, asked.given), asked.effort)
+        asked.check_compatible(found)
+    added = found.add(asked.element, _project_vector(found, asked.vector), asked.ef)
     if asked.attributes is not None:
-        found.set_attributes(asked.name, asked.attributes)
+        found.set_attributes(asked.element, asked.attributes)
     ctx.modified("vadd", key)
     return added
 
@@ -196,61 +196,61 @@ def vsetattr(ctx: Context, args: Args) -> Reply:
 # Searching ------------------------------------------------------------------------------------------------------------
 
 
-class _Search:
+class _VsimOptions:
     """What VSIM asks for behind the vector."""
 
     def __init__(self, args: Args, at: int) -> None:
-        self.count, self.effort, self.tries, self.farthest = 10, 0, 0, 2.0
-        self.scores = self.attributes = self.exact = False
-        self.accepts: Callable[[bytes], bool] | None = None
+        self.count, self.ef, self.filter_ef, self.max_distance = 10, 0, 0, 2.0
+        self.with_scores = self.with_attributes = self.exact = False
+        self.attribute_filter: Callable[[bytes], bool] | None = None
         while at < len(args):
             word = args[at].upper()
             at += 1
             if word == b"WITHSCORES":
-                self.scores = True
+                self.with_scores = True
             elif word == b"WITHATTRIBS":
-                self.attributes = True
+                self.with_attributes = True
             elif word == b"TRUTH":
                 self.exact = True
             elif word != b"NOTHREAD":
                 if at >= len(args):
                     raise CommandError("ERR syntax error in VSIM command")
-                self._option(word, args[at])
+                self._parse_value_option(word, args[at])
                 at += 1
 
-    def _option(self, word: bytes, value: bytes) -> None:
+    def _parse_value_option(self, word: bytes, value: bytes) -> None:
         if word == b"COUNT":
-            self.count = integer_or(value, "ERR invalid COUNT", 1)
+            self.count = parse_int_or_raise(value, "ERR invalid COUNT", 1)
         elif word == b"EF":
-            self.effort = integer_or(value, "ERR invalid EF", 1, _EFFORT_MAX)
+            self.ef = parse_int_or_raise(value, "ERR invalid EF", 1, _EF_MAX)
         elif word == b"FILTER-EF":
-            self.tries = integer_or(value, "ERR invalid FILTER-EF", 1)
+            self.filter_ef = parse_int_or_raise(value, "ERR invalid FILTER-EF", 1)
         elif word == b"EPSILON":
             farthest = parse_double(value)
             if farthest is None or farthest <= 0:
                 raise CommandError("ERR invalid EPSILON")
-            self.farthest = farthest
+            self.max_distance = farthest
         elif word == b"FILTER":
             try:
-                self.accepts = condition(value.decode("utf-8", "surrogateescape"))
+                self.attribute_filter = compile_filter(value.decode("utf-8", "surrogateescape"))
             except FilterError as error:
                 raise CommandError(f"ERR syntax error in FILTER expression near: {error.near}") from None
         else:
             raise CommandError("ERR syntax error in VSIM command")
 
-    def run(self, found: VectorSet, vector: bytes) -> list[tuple[float, Node]]:
+    def find_nearest(self, found: VectorSet, vector: bytes) -> list[tuple[float, VectorElement]]:
         """Who is near enough, the nearest first."""
         count = min(self.count, len(found))
-        asks = self.accepts
-        near = found.near(
+        asks = self.attribute_filter
+        near = found.search(
             vector,
             count,
-            max(count, self.effort or _SEARCH_EFFORT),
+            max(count, self.ef or _DEFAULT_SEARCH_EF),
             None if asks is None else lambda node: asks(node.attributes),
-            self.tries or self.count * _TRIES,
+            self.filter_ef or self.count * _FILTER_EF_PER_RESULT,
             self.exact,
         )
-        return [(distance, node) for distance, node in near if distance / 2 <= self.farthest]
+        return [(distance, node) for distance, node in near if distance / 2 <= self.max_distance]
 
 
 @group.command(
@@ -271,20 +271,20 @@ def vsim(ctx: Context, args: Args) -> Reply:
         node = found.by_name.get(args[3])
         if node is None:
             raise CommandError("ERR element not found in set")
-        given, at = array("f", found.numbers(node)).tobytes(), 4
+        given, at = array("f", found.dequantize(node)).tobytes(), 4
     else:
-        given, at = _vector(args, 2)
+        given, at = _parse_vector(args, 2)
         if len(given) != found.dimensions * 4:
-            given = _projected(found, given)
+            given = _project_vector(found, given)
     if len(given) != found.dimensions * 4:
-        raise _other_dimensions(len(given) // 4, found)
-    search = _Search(args, at)
-    near = search.run(found, found.stored(given)[0])
-    if not search.scores and not search.attributes:
+        raise _dimension_mismatch_error(len(given) // 4, found)
+    search = _VsimOptions(args, at)
+    near = search.find_nearest(found, found.quantize(given)[0])
+    if not search.with_scores and not search.with_attributes:
         return [node.name for _, node in near]
-    if not search.attributes:
+    if not search.with_attributes:
         return {node.name: 1 - distance / 2 for distance, node in near}
-    if not search.scores:
+    if not search.with_scores:
         return {node.name: node.attributes or None for _, node in near}
     if ctx.client.protocol == 2:
         return [one for distance, node in near for one in (node.name, 1 - distance / 2, node.attributes or None)]
@@ -294,7 +294,7 @@ def vsim(ctx: Context, args: Args) -> Reply:
 # Reading --------------------------------------------------------------------------------------------------------------
 
 
-def _node(ctx: Context, args: Args) -> tuple[VectorSet, Node] | None:
+def _lookup_element(ctx: Context, args: Args) -> tuple[VectorSet, VectorElement] | None:
     """The name that a request asks for, in its set."""
     found = ctx.read_as(args[1], VectorSet)
     node = None if found is None else found.by_name.get(args[2])
@@ -341,16 +341,16 @@ def vdim(ctx: Context, args: Args) -> Reply:
 def vemb(ctx: Context, args: Args) -> Reply:
     if any(word.upper() != b"RAW" for word in args[3:]):
         raise CommandError("ERR invalid option")
-    asked = _node(ctx, args)
+    asked = _lookup_element(ctx, args)
     if asked is None:
         return None
     found, node = asked
     if len(args) == 3:
-        return list(found.numbers(node))
+        return list(found.dequantize(node))
     vector = found.graph.vector(node.id)
-    if found.kind != BYTES:
-        return [NAMES[found.kind], vector, node.length]
-    return [NAMES[BYTES], vector[: found.dimensions], node.length, largest(vector, found.dimensions)]
+    if found.quantization != BYTES:
+        return [QUANTIZATION_NAMES[found.quantization], vector, node.norm]
+    return [QUANTIZATION_NAMES[BYTES], vector[: found.dimensions], node.norm, read_int8_range(vector, found.dimensions)]
 
 
 @group.command(
@@ -362,7 +362,7 @@ def vemb(ctx: Context, args: Args) -> Reply:
     summary="Reads the attributes of a name.",
 )
 def vgetattr(ctx: Context, args: Args) -> Reply:
-    asked = _node(ctx, args)
+    asked = _lookup_element(ctx, args)
     return None if asked is None else asked[1].attributes or None
 
 
@@ -380,14 +380,14 @@ def vinfo(ctx: Context, args: Args) -> Reply:
     if found is None:
         return NULL_ARRAY
     return {
-        "quant-type": NAMES[found.kind],
-        "hnsw-m": found.width,
+        "quant-type": QUANTIZATION_NAMES[found.quantization],
+        "hnsw-m": found.max_links,
         "vector-dim": found.dimensions,
-        "projection-input-dim": found.dimensions_given,
+        "projection-input-dim": found.input_dimensions,
         "size": len(found),
-        "max-level": found.top,
-        "attributes-count": sum(1 for node in found.nodes.values() if node.attributes),
-        "vset-uid": found.number,
+        "max-level": found.max_level,
+        "attributes-count": sum(1 for node in found.by_id.values() if node.attributes),
+        "vset-uid": found.uid,
         "hnsw-max-node-uid": found.last_id,
     }
 
@@ -401,7 +401,7 @@ def vinfo(ctx: Context, args: Args) -> Reply:
     summary="Tells whether a name is in a vector set.",
 )
 def vismember(ctx: Context, args: Args) -> Reply:
-    return _node(ctx, args) is not None
+    return _lookup_element(ctx, args) is not None
 
 
 @group.command(
@@ -414,13 +414,13 @@ def vismember(ctx: Context, args: Args) -> Reply:
 )
 def vlinks(ctx: Context, args: Args) -> Reply:
     if len(args) > 4 or (len(args) == 4 and args[3].upper() != b"WITHSCORES"):
-        raise wrong_arity("vlinks")
-    asked = _node(ctx, args)
+        raise arity_error("vlinks")
+    asked = _lookup_element(ctx, args)
     if asked is None:
         return None
     found, node = asked
     layers = found.graph.links(node.id)[::-1]
-    names = [[found.nodes[one].name for one in links] for links in layers]
+    names = [[found.by_id[one].name for one in links] for links in layers]
     if len(args) == 3:
         return names
     vector = found.graph.vector(node.id)
@@ -442,10 +442,10 @@ def vlinks(ctx: Context, args: Args) -> Reply:
 )
 def vrandmember(ctx: Context, args: Args) -> Reply:
     if len(args) > 3:
-        raise wrong_arity("vrandmember")
+        raise arity_error("vrandmember")
     count = 1
     if len(args) == 3:
-        count = integer_or(args[2], "ERR COUNT value is not an integer", -(1 << 63))
+        count = parse_int_or_raise(args[2], "ERR COUNT value is not an integer", -(1 << 63))
         if not count:
             return []
     found = ctx.read_as(args[1], VectorSet)
@@ -453,20 +453,20 @@ def vrandmember(ctx: Context, args: Args) -> Reply:
     if found is None:
         return None if len(args) == 2 else []
     if len(args) == 2:
-        return found.draw(random)
+        return found.sample_name(random)
     if count < 0:
-        return [found.draw(random) for _ in range(-count)]
+        return [found.sample_name(random) for _ in range(-count)]
     if count * 2 >= len(found):
         names = list(found.by_name)
         start = random.randrange(len(names))
         return (names[start:] + names[:start])[:count]
     drawn: dict[bytes, None] = {}
     while len(drawn) < count:
-        drawn[found.draw(random)] = None
+        drawn[found.sample_name(random)] = None
     return list(drawn)
 
 
-def _end(text: bytes, which: str) -> bytes:
+def _check_range_bound(text: bytes, which: str) -> bytes:
     if text in (b"-", b"+") or (len(text) > 1 and text[:1] in (b"[", b"(")):
         return text
     raise CommandError(f"ERR invalid {which} range format")
@@ -483,15 +483,15 @@ def _end(text: bytes, which: str) -> bytes:
 )
 def vrange(ctx: Context, args: Args) -> Reply:
     if len(args) > 5:
-        raise wrong_arity("vrange")
-    count = -1 if len(args) == 4 else integer_or(args[4], "ERR invalid COUNT value", -(1 << 63))
-    start, end = _end(args[2], "start"), _end(args[3], "end")
+        raise arity_error("vrange")
+    count = -1 if len(args) == 4 else parse_int_or_raise(args[4], "ERR invalid COUNT value", -(1 << 63))
+    start, end = _check_range_bound(args[2], "start"), _check_range_bound(args[3], "end")
     if start == b"+" or end == b"-":
         raise CommandError("ERR '-' can only be used as first argument, '+' only as second")
     found = ctx.read_as(args[1], VectorSet)
     if found is None:
         return []
-    names = found.in_order()
+    names = found.get_sorted_names()
     first = 0 if start == b"-" else (bisect_left if start[:1] == b"[" else bisect_right)(names, start[1:])
     last = len(names) if end == b"+" else (bisect_right if end[:1] == b"[" else bisect_left)(names, end[1:])
     return names[first : last if count < 0 else min(last, first + count)]

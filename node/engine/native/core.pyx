@@ -14,31 +14,31 @@ from libc.stdint cimport SIZE_MAX
 from libc.stdlib cimport malloc
 from libc.string cimport memmove, memset
 
-from c_counted cimport *
+from c_counters cimport *
 from c_engine cimport *
 from c_requests cimport *
 from c_system cimport *
 
 cdef object log = logging.getLogger("hashslot")
 
-include "keyspace.pxi"
-include "fields.pxi"
-include "mappings.pxi"
-include "probabilistic.pxi"
-include "vectors.pxi"
-include "requests.pxi"
-include "limits.pxi"
-include "rdb.pxi"
-include "walks.pxi"
-include "counters.pxi"
-include "stream.pxi"
-include "grant.pxi"
-include "service.pxi"
-include "uncovered.pxi"
-include "scripting.pxi"
-include "applying.pxi"
-include "link.pxi"
-include "crowd.pxi"
-include "socket.pxi"
-include "encrypted.pxi"
-include "front.pxi"
+include "store/keyspace.pxi"
+include "store/fields.pxi"
+include "store/mappings.pxi"
+include "algorithms/probabilistic.pxi"
+include "algorithms/vectors.pxi"
+include "commands/testing.pxi"
+include "bridge/settings.pxi"
+include "rdb/rdb.pxi"
+include "rdb/snapshot.pxi"
+include "bridge/counters.pxi"
+include "net/replication.pxi"
+include "net/acl.pxi"
+include "net/service.pxi"
+include "net/held_replies.pxi"
+include "commands/scripting.pxi"
+include "net/applier.pxi"
+include "net/link.pxi"
+include "net/read_batcher.pxi"
+include "net/socket.pxi"
+include "net/tls.pxi"
+include "net/transport_adapter.pxi"

@@ -22,85 +22,85 @@ from hashslot.node.persistence.encodings import (
     vectors,
     zsets,
 )
-from hashslot.node.persistence.encodings.base import Encoding, Loader, PiecewiseSaver, Saver
-from hashslot.node.persistence.encodings.modules import TAG_MODULE_2, encoding_of_modules, is_old
-from hashslot.node.persistence.options import RDB_VERSION_FIELD_DEADLINES, RDB_VERSION_VALKEY, SaveOptions
+from hashslot.node.persistence.encodings.base import ChunkedSaver, RdbEncoding, ValueLoader, ValueSaver
+from hashslot.node.persistence.encodings.modules import TAG_MODULE_2, is_legacy_value, make_module_encoding
+from hashslot.node.persistence.options import RDB_VERSION_FIELD_EXPIRY, RDB_VERSION_VALKEY, SaveOptions
 from hashslot.node.persistence.primitives import encode_length
 
 if NATIVE:
     from hashslot.node.engine.native import core
 
-    lzf.use(core.compress, core.expand)
+    lzf.set_implementation(core.lzf_compress, core.lzf_decompress)
 
 _MODULES = (*bloom.MODULES, *cuckoo.MODULES, *count_min.MODULES, *top_k.MODULES, *tdigest.MODULES, *vectors.MODULES)
 
 MODULE_CLASSES = frozenset((*json.ENCODING.classes, *(module.value_class for module in _MODULES), *arrays.ENCODING.classes))
 """Of values that are a module's elsewhere, or that only the newest servers have: who lacks either can not read them."""
 
-OLD_HEADS = tuple(bytes((TAG_MODULE_2,)) + encode_length(module.number) for module in _MODULES if module.old)
+LEGACY_PAYLOAD_PREFIXES = tuple(bytes((TAG_MODULE_2,)) + encode_length(module.type_id) for module in _MODULES if module.legacy)
 """With what payloads of old values begin (`modules.py`)."""
 
 
 def is_readable(value: Any, options: SaveOptions) -> bool:
     """Whether a reader who is given this value has what it takes."""
-    return type(value) not in MODULE_CLASSES or (options.modules and (options.old or not is_old(value)))
+    return type(value) not in MODULE_CLASSES or (options.modules and (options.legacy_values or not is_legacy_value(value)))
 
 
-ENCODINGS: tuple[Encoding, ...] = (
+ENCODINGS: tuple[RdbEncoding, ...] = (
     arrays.ENCODING,
     strings.ENCODING,
     streams.ENCODING,
     hashes.ENCODING,
     json.ENCODING,
-    encoding_of_modules(_MODULES, others=json.load),
+    make_module_encoding(_MODULES, fallback_loader=json.load),
     lists.ENCODING,
     sets.ENCODING,
     zsets.ENCODING,
 )
 
-LOADERS: list[Loader | None] = [None] * 256
+LOADERS: list[ValueLoader | None] = [None] * 256
 """By RDB type tag."""
-SAVERS: dict[type, Saver] = {}
+SAVERS: dict[type, ValueSaver] = {}
 """By the exact class of the value."""
-PIECEWISE_SAVERS: dict[type, PiecewiseSaver] = {}
+CHUNKED_SAVERS: dict[type, ChunkedSaver] = {}
 
 for _encoding in ENCODINGS:
     for _tag, _loader in _encoding.loaders.items():
         LOADERS[_tag] = _loader
     for _class in _encoding.classes:
         SAVERS[_class] = _encoding.save
-        if _encoding.save_piecewise is not None:
-            PIECEWISE_SAVERS[_class] = _encoding.save_piecewise
+        if _encoding.save_chunked is not None:
+            CHUNKED_SAVERS[_class] = _encoding.save_chunked
 
 VALKEY_LOADERS = [loader if tag < hashes.TAG_HASH_VALKEY else None for tag, loader in enumerate(LOADERS)]
 """The same for what Valkey 9 and later write: from there on the two give the same tags to other types."""
 VALKEY_LOADERS[hashes.TAG_HASH_VALKEY] = hashes.load_valkey_table
 
-_UNREADABLE = {
+_UNSUPPORTED_TYPES = {
     6: "a module value of a release candidate of Redis 4.0",
     33: "a compressed bitmap",
     34: "a set whose members expire",
     35: "a set whose members expire",
     36: "a rate limiter",
 }
-_UNREADABLE_OF_VALKEY = {6: _UNREADABLE[6], 23: "a path hash", 24: "a set whose members expire"}
+_UNSUPPORTED_VALKEY_TYPES = {6: _UNSUPPORTED_TYPES[6], 23: "a path hash", 24: "a set whose members expire"}
 
-_INTRODUCED = ((16, 10), (20, 11), (22, RDB_VERSION_VALKEY), (23, RDB_VERSION_FIELD_DEADLINES), (26, 13), (27, 14))
+_VERSION_BY_FIRST_TAG = ((16, 10), (20, 11), (22, RDB_VERSION_VALKEY), (23, RDB_VERSION_FIELD_EXPIRY), (26, 13), (27, 14))
 """From this tag on, values need at least this RDB version; what is older is read by every server that has RESTORE. Tag 22
 is Valkey's."""
-_RESTORE_SINCE = 6
+_FIRST_VERSION_WITH_RESTORE = 6
 
 
-def unsupported(tag: int, of_valkey: bool) -> str:
+def describe_unsupported_type(tag: int, of_valkey: bool) -> str:
     """What a value of type `tag` is that has no loader; "" when nothing is known of the type."""
-    name = (_UNREADABLE_OF_VALKEY if of_valkey else _UNREADABLE).get(tag)
+    name = (_UNSUPPORTED_VALKEY_TYPES if of_valkey else _UNSUPPORTED_TYPES).get(tag)
     return "" if name is None else f"it is {name} (type {tag}), which is not supported"
 
 
-def version_needed(tag: int) -> int:
+def min_rdb_version(tag: int) -> int:
     """The lowest RDB version whose servers read a value of type `tag`."""
-    version = _RESTORE_SINCE
-    for first, needed in _INTRODUCED:
+    version = _FIRST_VERSION_WITH_RESTORE
+    for first, needed in _VERSION_BY_FIRST_TAG:
         if tag >= first:
             version = needed
     return version

@@ -7,12 +7,12 @@ import re
 from collections.abc import Iterator
 from struct import Struct
 
-from hashslot.node.persistence.encodings.base import Encoding, Pieces, Rest
+from hashslot.node.persistence.encodings.base import RdbEncoding, RemainingItems, ValueChunks
 from hashslot.node.persistence.errors import EmptyValue, RdbError
 from hashslot.node.persistence.options import SaveOptions
-from hashslot.node.persistence.primitives import Cursor, encode_length, encode_string
+from hashslot.node.persistence.primitives import RdbCursor, encode_length, encode_string
 from hashslot.node.text.numbers import format_double, parse_int
-from hashslot.node.types.array import PLACE_MAX, Array
+from hashslot.node.types.array import INDEX_MAX, Array
 
 TAG_ARRAY = 28
 
@@ -21,37 +21,37 @@ _SHORT_MAX = 7
 _INTEGER_BITS = 61
 _SPARE_BITS = 3
 """A double has these clear: Redis uses them for something else."""
-_POINT = re.compile(rb"-?\d*\.\d*\Z")
+_DECIMAL_PATTERN = re.compile(rb"-?\d*\.\d*\Z")
 _LONG, _FLOAT = Struct("<q"), Struct("<d")
-_AT_ONCE = 512
+_CHUNK_ELEMENTS = 512
 
 
-class _HalfRead:
+class _PartialArray:
     __slots__ = ("count", "cursor", "value")
 
-    def __init__(self, cursor: Cursor) -> None:
-        self.count = cursor.length()
+    def __init__(self, cursor: RdbCursor) -> None:
+        self.count = cursor.read_length()
         if not self.count:
             raise EmptyValue("an array without values")
         self.cursor = 0
-        if cursor.length():
-            self.cursor = cursor.length() + 1
-        if self.cursor > PLACE_MAX + 1:
+        if cursor.read_length():
+            self.cursor = cursor.read_length() + 1
+        if self.cursor > INDEX_MAX + 1:
             raise RdbError("an array's cursor is beyond its end")
         self.value = Array()
 
 
-def load(cursor: Cursor) -> Array:
+def load(cursor: RdbCursor) -> Array:
     """See `Loader`."""
-    half = cursor.progress
-    if not isinstance(half, _HalfRead):
-        half = cursor.progress = _HalfRead(cursor)
+    half = cursor.partial_value
+    if not isinstance(half, _PartialArray):
+        half = cursor.partial_value = _PartialArray(cursor)
         cursor.commit()
     value = half.value
     while len(value) < half.count:
-        place = cursor.length()
-        text = _read(cursor)
-        if place > PLACE_MAX or place < value.length:
+        place = cursor.read_length()
+        text = _read_element(cursor)
+        if place > INDEX_MAX or place < value.length:
             raise RdbError("the places of an array are not in order")
         value.set(place, text)
         cursor.commit()
@@ -59,55 +59,55 @@ def load(cursor: Cursor) -> Array:
     return value
 
 
-def _read(cursor: Cursor) -> bytes:
-    form = cursor.byte()
+def _read_element(cursor: RdbCursor) -> bytes:
+    form = cursor.read_byte()
     if form in (_TEXT, _SHORT):
-        return cursor.string()
+        return cursor.read_string()
     if form == _INTEGER:
-        return b"%d" % int.from_bytes(cursor.take(8), "little", signed=True)
+        return b"%d" % int.from_bytes(cursor.read_bytes(8), "little", signed=True)
     if form == _DOUBLE:
-        return _written(_FLOAT.unpack(cursor.take(8))[0])
+        return _format_array_double(_FLOAT.unpack(cursor.read_bytes(8))[0])
     raise RdbError(f"an array has a value of form {form}")
 
 
-def _written(number: float) -> bytes:
+def _format_array_double(number: float) -> bytes:
     """A double in an array always has a point, or an exponent."""
     text = format_double(number)
     return text if text.strip(b"-0123456789") else text + b".0"
 
 
-def _value(text: bytes, compress: bool) -> bytes:
+def _encode_element(text: bytes, compress: bool) -> bytes:
     number = parse_int(text)
     if number is not None and -1 << _INTEGER_BITS <= number < 1 << _INTEGER_BITS:
         return b"\1" + _LONG.pack(number)
-    if len(text) > 1 and _POINT.match(text) and text.strip(b"-."):
+    if len(text) > 1 and _DECIMAL_PATTERN.match(text) and text.strip(b"-."):
         bits = _FLOAT.pack(float(text))
-        if not bits[0] & _SPARE_BITS and _written(float(text)) == text:
+        if not bits[0] & _SPARE_BITS and _format_array_double(float(text)) == text:
             return b"\2" + bits
     return (b"\3" if len(text) <= _SHORT_MAX else b"\0") + encode_string(text, compress)
 
 
-def _head(value: Array) -> bytes:
+def _encode_header(value: Array) -> bytes:
     inserted = b"\1" + encode_length(value.cursor - 1) if value.cursor else b"\0"
     return encode_length(len(value)) + inserted
 
 
-def _pieces(head: bytes, rest: Rest[tuple[int, bytes]], compress: bool) -> Iterator[bytes]:
+def _encode_chunks(head: bytes, rest: RemainingItems[tuple[int, bytes]], compress: bool) -> Iterator[bytes]:
     yield head
-    while some := rest.take(_AT_ONCE):
-        yield b"".join([encode_length(place) + _value(text, compress) for place, text in some])
+    while some := rest.take(_CHUNK_ELEMENTS):
+        yield b"".join([encode_length(place) + _encode_element(text, compress) for place, text in some])
 
 
 def save(value: Array, options: SaveOptions) -> tuple[bytes, bytes]:
     """See `Saver`."""
-    rest = Rest(value.items(0, PLACE_MAX))
-    return b"\x1c", b"".join(_pieces(_head(value), rest, options.compress))
+    rest = RemainingItems(value.items(0, INDEX_MAX))
+    return b"\x1c", b"".join(_encode_chunks(_encode_header(value), rest, options.compress))
 
 
-def save_piecewise(value: Array, options: SaveOptions) -> Pieces:
+def save_chunked(value: Array, options: SaveOptions) -> ValueChunks:
     """See `PiecewiseSaver`."""
-    rest = Rest(value.items(0, PLACE_MAX))
-    return Pieces(_pieces(b"\x1c" + _head(value), rest, options.compress), rest.hold)
+    rest = RemainingItems(value.items(0, INDEX_MAX))
+    return ValueChunks(_encode_chunks(b"\x1c" + _encode_header(value), rest, options.compress), rest.detach)
 
 
-ENCODING = Encoding(name="array", loaders={TAG_ARRAY: load}, classes=(Array,), save=save, save_piecewise=save_piecewise)
+ENCODING = RdbEncoding(name="array", loaders={TAG_ARRAY: load}, classes=(Array,), save=save, save_chunked=save_chunked)

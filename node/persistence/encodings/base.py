@@ -10,68 +10,68 @@ from msgspec import Struct
 
 from hashslot.node.engine.choice import NATIVE
 from hashslot.node.persistence.options import SaveOptions
-from hashslot.node.persistence.primitives import Cursor
+from hashslot.node.persistence.primitives import RdbCursor
 
 if NATIVE or TYPE_CHECKING:
-    from hashslot.node.engine.native.core import Fields, FieldsWalk
+    from hashslot.node.engine.native.core import FieldTable, FieldTableSnapshot
 
-Loader = Callable[[Cursor], object]
+ValueLoader = Callable[[RdbCursor], object]
 """Reads one value, the tag already read. Raises RdbError, EmptyValue or NeedMore; after NeedMore it is called again at
 the cursor's mark (see Cursor). A loader that may read more than one string commits as it goes, so that a collection of
 any size is read once and not from its start for every chunk that arrives."""
 
-Saver = Callable[[Any, SaveOptions], tuple[bytes, bytes]]
+ValueSaver = Callable[[Any, SaveOptions], tuple[bytes, bytes]]
 """The tag, as one byte, and the value's bytes."""
 
-PiecewiseSaver = Callable[[Any, SaveOptions], Iterator[bytes]]
+ChunkedSaver = Callable[[Any, SaveOptions], Iterator[bytes]]
 """The same bytes, tag first, in pieces of some tens of kilobytes. The value must not change until it is exhausted; if what
 is returned is `Pieces`, until its `hold` was called."""
 
 T = TypeVar("T")
 
 
-class Pieces:
+class ValueChunks:
     """Pieces of a value's bytes. hold: the value is about to change; from here on the pieces are made without it, but for
     `held`, which nobody else may have at their end."""
 
-    __slots__ = ("_pieces", "held", "hold")
+    __slots__ = ("_chunks", "retained", "detach")
 
-    def __init__(self, pieces: Iterable[bytes], hold: Callable[[], None] = lambda: None, held: object = None) -> None:
-        self._pieces = iter(pieces)
-        self.hold = hold
-        self.held = held
+    def __init__(self, pieces: Iterable[bytes], detach: Callable[[], None] = lambda: None, retained: object = None) -> None:
+        self._chunks = iter(pieces)
+        self.detach = detach
+        self.retained = retained
 
     def __iter__(self) -> Iterator[bytes]:
         return self
 
     def __next__(self) -> bytes:
-        return next(self._pieces)
+        return next(self._chunks)
 
 
-def walk_over(table: object, pairs: bool) -> FieldsWalk | None:
+def snapshot_native_table(table: object, pairs: bool) -> FieldTableSnapshot | None:
     """Goes through a table of the native engine as it is now, whatever changes meanwhile. None for another one, or where
     many do so already. pairs: whether its values are of interest."""
-    return FieldsWalk.begin(table, pairs) if NATIVE and isinstance(table, Fields) else None
+    return FieldTableSnapshot.begin(table, pairs) if NATIVE and isinstance(table, FieldTable) else None
 
 
-class Rest(Generic[T]):
+class RemainingItems(Generic[T]):
     """What is left of a container while it is gone through. Nothing is copied unless it changes meanwhile.
 
     A list of a dict's names takes a fifth of the memory of a copy of the dict, which is what the time goes into, and gets
     shorter as it is gone through. copied: how to copy an item that may change itself.
     """
 
-    __slots__ = ("_copied", "_held", "_items")
+    __slots__ = ("_copy_item", "_detached_items", "_items")
 
     def __init__(self, items: Iterable[T], copied: Callable[[T], T] | None = None) -> None:
         self._items = iter(items)
-        self._copied = copied
-        self._held: list[T] | None = None
+        self._copy_item = copied
+        self._detached_items: list[T] | None = None
         """What is left, backwards, once it is held."""
 
     def take(self, count: int) -> list[T]:
         """The next items; [] when there are no more."""
-        held = self._held
+        held = self._detached_items
         if held is None:
             return list(islice(self._items, count))
         some = held[-count:]
@@ -79,20 +79,20 @@ class Rest(Generic[T]):
         del held[-count:]
         return some
 
-    def hold(self) -> None:
+    def detach(self) -> None:
         """The container is about to change: keep what is left of it."""
-        if self._held is None:
-            held = list(self._items if self._copied is None else map(self._copied, self._items))
+        if self._detached_items is None:
+            held = list(self._items if self._copy_item is None else map(self._copy_item, self._items))
             held.reverse()
-            self._held = held
+            self._detached_items = held
 
 
-class Encoding(Struct, frozen=True):
+class RdbEncoding(Struct, frozen=True):
     """One type of value: the RDB type tags that load as it, the Python classes it is in memory, and how they are saved."""
 
     name: str
-    loaders: Mapping[int, Loader]
+    loaders: Mapping[int, ValueLoader]
     classes: tuple[type, ...]
-    save: Saver
-    save_piecewise: PiecewiseSaver | None = None
+    save: ValueSaver
+    save_chunked: ChunkedSaver | None = None
     """For types whose values may be large; None: `save` is good enough."""

@@ -5,14 +5,14 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from hashslot.node.persistence.encodings.modules import ModuleType, Part, PartReader, sliced
+from hashslot.node.persistence.encodings.modules import ModulePart, ModuleType, PartReader, split_buffer
 from hashslot.node.persistence.errors import RdbError
-from hashslot.node.types.bloom import DEFAULT_EXPANSION, BadDump, Bloom, FilterTooLarge, Layer, layer_of
+from hashslot.node.types.bloom import DEFAULT_EXPANSION, BadDump, Bloom, BloomLayer, FilterTooLarge, restore_layer
 
 _SIZE_MAX = 1 << 62
 
 
-def _parts(value: Bloom) -> Iterator[Part]:
+def _to_parts(value: Bloom) -> Iterator[ModulePart]:
     yield from (value.items, len(value.layers), value.options, value.expansion or DEFAULT_EXPANSION)
     for layer in value.layers:
         yield from (layer.capacity, layer.error_rate, layer.hashes, layer.bits_per_item, layer.size, 0)
@@ -20,45 +20,45 @@ def _parts(value: Bloom) -> Iterator[Part]:
         yield layer.count
 
 
-def _build(parts: list[Part]) -> Bloom:
+def _from_parts(parts: list[ModulePart]) -> Bloom:
     reader = PartReader(parts)
-    reader.integer(0, _SIZE_MAX)
-    count, options, expansion = reader.integer(1, _SIZE_MAX), reader.integer(0, _SIZE_MAX), reader.integer(0, _SIZE_MAX)
-    layers: list[Layer] = []
+    reader.read_integer(0, _SIZE_MAX)
+    count, options, expansion = reader.read_integer(1, _SIZE_MAX), reader.read_integer(0, _SIZE_MAX), reader.read_integer(0, _SIZE_MAX)
+    layers: list[BloomLayer] = []
     try:
         while len(layers) < count:
-            capacity, error_rate, hashes = reader.integer(1, _SIZE_MAX), reader.double(), reader.integer(1, _SIZE_MAX)
-            reader.double()
-            size = reader.integer(1, _SIZE_MAX)
-            reader.integer(0, 0)  # Where it is another, sizes are powers of two, as RedisBloom had them before 2.2.
-            bits = reader.whole(size // 8)
-            layers.append(layer_of(capacity, reader.integer(0, _SIZE_MAX), error_rate, size, hashes))
+            capacity, error_rate, hashes = reader.read_integer(1, _SIZE_MAX), reader.read_double(), reader.read_integer(1, _SIZE_MAX)
+            reader.read_double()
+            size = reader.read_integer(1, _SIZE_MAX)
+            reader.read_integer(0, 0)  # Where it is another, sizes are powers of two, as RedisBloom had them before 2.2.
+            bits = reader.read_buffer(size // 8)
+            layers.append(restore_layer(capacity, reader.read_integer(0, _SIZE_MAX), error_rate, size, hashes))
             layers[-1].bits = bits
-        reader.end()
-        return Bloom.from_numbers(options, expansion, layers)
+        reader.expect_end()
+        return Bloom.from_parameters(options, expansion, layers)
     except (BadDump, FilterTooLarge):
         raise RdbError("no Bloom filter, or one of RedisBloom before 2.2") from None
 
 
-def _old_parts(value: Bloom) -> Iterator[Part]:
-    yield value.header()
+def _to_legacy_parts(value: Bloom) -> Iterator[ModulePart]:
+    yield value.dump_header()
     for layer in value.layers:
-        yield from sliced(layer.bits)
+        yield from split_buffer(layer.bits)
 
 
-def _build_old(parts: list[Part]) -> Bloom:
+def _from_legacy_parts(parts: list[ModulePart]) -> Bloom:
     reader = PartReader(parts)
     try:
-        value = Bloom.from_header(reader.text(), empty=False)
+        value = Bloom.from_header(reader.read_string(), empty=False)
     except (BadDump, FilterTooLarge):
         raise RdbError("no header of a Bloom filter") from None
     for layer in value.layers:
-        layer.bits = reader.buffer(layer.size // 8)
-    reader.end()
+        layer.bits = reader.read_split_buffer(layer.size // 8)
+    reader.expect_end()
     return value
 
 
 MODULES = (
-    ModuleType("MBbloom--", 4, Bloom, _parts, _build),
-    ModuleType("MBbloom--", 512, Bloom, _old_parts, _build_old, old=True),
+    ModuleType("MBbloom--", 4, Bloom, _to_parts, _from_parts),
+    ModuleType("MBbloom--", 512, Bloom, _to_legacy_parts, _from_legacy_parts, legacy=True),
 )

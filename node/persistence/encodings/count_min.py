@@ -5,40 +5,40 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from hashslot.node.persistence.encodings.modules import ModuleType, Part, PartReader, sliced
+from hashslot.node.persistence.encodings.modules import ModulePart, ModuleType, PartReader, split_buffer
 from hashslot.node.persistence.errors import RdbError
-from hashslot.node.types.count_min import CELLS_MAX, CountMin, array_of, bytes_of
+from hashslot.node.types.count_min import CELLS_MAX, CountMin, decode_array, encode_array
 
 
-def _parts(value: CountMin) -> Iterator[Part]:
+def _to_parts(value: CountMin) -> Iterator[ModulePart]:
     yield value.width
     yield value.depth
     yield value.total
-    yield from sliced(bytes_of(value.cells)) if value.old else (bytes_of(value.cells),)
+    yield from split_buffer(encode_array(value.cells)) if value.legacy else (encode_array(value.cells),)
 
 
-def _build(parts: list[Part]) -> CountMin:
-    return _built(PartReader(parts), old=False)
+def _from_parts(parts: list[ModulePart]) -> CountMin:
+    return _read_sketch(PartReader(parts), legacy=False)
 
 
-def _build_old(parts: list[Part]) -> CountMin:
-    return _built(PartReader(parts), old=True)
+def _from_legacy_parts(parts: list[ModulePart]) -> CountMin:
+    return _read_sketch(PartReader(parts), legacy=True)
 
 
-def _built(reader: PartReader, *, old: bool) -> CountMin:
-    width, depth = reader.integer(1, CELLS_MAX), reader.integer(1, CELLS_MAX)
+def _read_sketch(reader: PartReader, *, legacy: bool) -> CountMin:
+    width, depth = reader.read_integer(1, CELLS_MAX), reader.read_integer(1, CELLS_MAX)
     if width * depth > CELLS_MAX:
         raise RdbError("a count-min sketch with too many counters")
     value = CountMin.__new__(CountMin)
     value.width, value.depth = width, depth
-    value.total = reader.integer(0, (1 << 63) - 1)
-    value.old = old
-    value.cells = array_of("I", (reader.buffer if old else reader.whole)(width * depth * 4))
-    reader.end()
+    value.total = reader.read_integer(0, (1 << 63) - 1)
+    value.legacy = legacy
+    value.cells = decode_array("I", (reader.read_split_buffer if legacy else reader.read_buffer)(width * depth * 4))
+    reader.expect_end()
     return value
 
 
 MODULES = (
-    ModuleType("CMSk-TYPE", 0, CountMin, _parts, _build),
-    ModuleType("CMSk-TYPE", 512, CountMin, _parts, _build_old, old=True),
+    ModuleType("CMSk-TYPE", 0, CountMin, _to_parts, _from_parts),
+    ModuleType("CMSk-TYPE", 512, CountMin, _to_parts, _from_legacy_parts, legacy=True),
 )

@@ -5,7 +5,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from hashslot.node.persistence.encodings.modules import ModuleType, Part, PartReader, sliced
+from hashslot.node.persistence.encodings.modules import ModulePart, ModuleType, PartReader, split_buffer
 from hashslot.node.persistence.errors import RdbError
 from hashslot.node.types.bloom import BadDump, FilterTooLarge
 from hashslot.node.types.cuckoo import LAYERS_MAX, Cuckoo
@@ -13,7 +13,7 @@ from hashslot.node.types.cuckoo import LAYERS_MAX, Cuckoo
 _NUMBER_MAX = (1 << 63) - 1
 
 
-def _parts(value: Cuckoo) -> Iterator[Part]:
+def _to_parts(value: Cuckoo) -> Iterator[ModulePart]:
     yield from (len(value.layers), value.buckets, value.items, value.deleted)
     yield from (value.bucket_size, value.max_iterations, value.expansion)
     for layer in value.layers:
@@ -21,41 +21,41 @@ def _parts(value: Cuckoo) -> Iterator[Part]:
         yield layer
 
 
-def _build(parts: list[Part]) -> Cuckoo:
+def _from_parts(parts: list[ModulePart]) -> Cuckoo:
     reader = PartReader(parts)
-    count = reader.integer(1, LAYERS_MAX)
-    reader.integer(1, _NUMBER_MAX)
-    items, deleted, bucket_size, max_iterations, expansion = [reader.integer(0, _NUMBER_MAX) for _ in range(5)]
+    count = reader.read_integer(1, LAYERS_MAX)
+    reader.read_integer(1, _NUMBER_MAX)
+    items, deleted, bucket_size, max_iterations, expansion = [reader.read_integer(0, _NUMBER_MAX) for _ in range(5)]
     layers: list[bytearray] = []
     while len(layers) < count:
-        layers.append(reader.whole(reader.integer(1, _NUMBER_MAX) * bucket_size))
-    reader.end()
+        layers.append(reader.read_buffer(reader.read_integer(1, _NUMBER_MAX) * bucket_size))
+    reader.expect_end()
     try:
-        value = Cuckoo.from_numbers(bucket_size, max_iterations, expansion, items, deleted, list(map(len, layers)))
+        value = Cuckoo.from_parameters(bucket_size, max_iterations, expansion, items, deleted, list(map(len, layers)))
     except (BadDump, FilterTooLarge):
         raise RdbError("no cuckoo filter") from None
     value.layers = layers
     return value
 
 
-def _old_parts(value: Cuckoo) -> Iterator[Part]:
-    yield value.header()
+def _to_legacy_parts(value: Cuckoo) -> Iterator[ModulePart]:
+    yield value.dump_header()
     for layer in value.layers:
-        yield from sliced(layer)
+        yield from split_buffer(layer)
 
 
-def _build_old(parts: list[Part]) -> Cuckoo:
+def _from_legacy_parts(parts: list[ModulePart]) -> Cuckoo:
     reader = PartReader(parts)
     try:
-        value, sizes = Cuckoo.from_header(reader.text())
+        value, sizes = Cuckoo.from_header(reader.read_string())
     except (BadDump, FilterTooLarge):
         raise RdbError("no header of a cuckoo filter") from None
-    value.layers = [reader.buffer(size) for size in sizes]
-    reader.end()
+    value.layers = [reader.read_split_buffer(size) for size in sizes]
+    reader.expect_end()
     return value
 
 
 MODULES = (
-    ModuleType("MBbloomCF", 4, Cuckoo, _parts, _build),
-    ModuleType("MBbloomCF", 512, Cuckoo, _old_parts, _build_old, old=True),
+    ModuleType("MBbloomCF", 4, Cuckoo, _to_parts, _from_parts),
+    ModuleType("MBbloomCF", 512, Cuckoo, _to_legacy_parts, _from_legacy_parts, legacy=True),
 )

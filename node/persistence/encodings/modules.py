@@ -13,16 +13,16 @@ from dataclasses import dataclass
 from struct import Struct
 from typing import Any
 
-from hashslot.node.persistence.encodings.base import Encoding, Loader, Pieces
+from hashslot.node.persistence.encodings.base import RdbEncoding, ValueChunks, ValueLoader
 from hashslot.node.persistence.errors import RdbError
 from hashslot.node.persistence.options import SaveOptions
-from hashslot.node.persistence.primitives import Cursor, encode_length, encode_string
+from hashslot.node.persistence.primitives import RdbCursor, encode_length, encode_string
 
 TAG_MODULE_2 = 7
 
-Part = int | float | bytes | bytearray
+ModulePart = int | float | bytes | bytearray
 """Integers are those of 64 bits, with or without a sign."""
-Parts = Iterable[Part | list[int]]
+ModuleParts = Iterable[ModulePart | list[int]]
 """A list stands for so many parts that are integers, none of them below 0."""
 
 _LETTERS = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_"
@@ -33,7 +33,7 @@ _FLOATS = Struct("<f")
 _DOUBLES = Struct("<d")
 _INT64_MAX = (1 << 63) - 1
 
-_PIECE_BYTES = 32 * 1024
+_CHUNK_BYTES = 32 * 1024
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,14 +48,14 @@ class ModuleType:
     name: str
     version: int
     value_class: type
-    parts: Callable[[Any], Parts]
-    build: Callable[[list[Part]], object]
-    old: bool = False
-    part: Callable[[Any], None] | None = None
-    held: Callable[[Any], object] = lambda value: None
+    to_parts: Callable[[Any], ModuleParts]
+    from_parts: Callable[[list[ModulePart]], object]
+    legacy: bool = False
+    detach: Callable[[Any], None] | None = None
+    get_retained: Callable[[Any], object] = lambda value: None
 
     @property
-    def number(self) -> int:
+    def type_id(self) -> int:
         """The id that stands in front of a value."""
         number = 0
         for letter in self.name:
@@ -63,71 +63,71 @@ class ModuleType:
         return number << _VERSION_BITS | self.version
 
 
-def sliced(buffer: bytes | bytearray | memoryview) -> Iterator[bytes]:
+def split_buffer(buffer: bytes | bytearray | memoryview) -> Iterator[bytes]:
     """A buffer as parts of 32 KiB, so that a value of any size is written piece by piece."""
-    for at in range(0, len(buffer), _PIECE_BYTES):
-        yield bytes(buffer[at : at + _PIECE_BYTES])
+    for at in range(0, len(buffer), _CHUNK_BYTES):
+        yield bytes(buffer[at : at + _CHUNK_BYTES])
 
 
-def is_old(value: object) -> bool:
+def is_legacy_value(value: object) -> bool:
     """Whether a value goes by hashes that only nodes of our own kind know."""
-    return bool(getattr(value, "old", False))
+    return bool(getattr(value, "legacy", False))
 
 
 class PartReader:
     """The parts of a value one after the other, each of the type that is asked for; RdbError when it is not."""
 
-    def __init__(self, parts: list[Part]) -> None:
+    def __init__(self, parts: list[ModulePart]) -> None:
         self._parts = parts
-        self._at = 0
+        self._index = 0
 
-    def _next(self) -> Part:
-        if self._at >= len(self._parts):
+    def _next_part(self) -> ModulePart:
+        if self._index >= len(self._parts):
             raise RdbError("a module value has too few parts")
-        self._at += 1
-        return self._parts[self._at - 1]
+        self._index += 1
+        return self._parts[self._index - 1]
 
-    def integer(self, low: int, high: int) -> int:
+    def read_integer(self, low: int, high: int) -> int:
         """An integer from `low` to `high`."""
-        part = self._next()
+        part = self._next_part()
         if not isinstance(part, int) or not low <= part <= high:
             raise RdbError(f"a part of a module value is no integer from {low} to {high}")
         return part
 
-    def integers(self, count: int) -> list[int]:
+    def read_integers(self, count: int) -> list[int]:
         """So many integers, none of them below 0."""
-        found = [part for part in self._parts[self._at : self._at + count] if isinstance(part, int) and part >= 0]
+        found = [part for part in self._parts[self._index : self._index + count] if isinstance(part, int) and part >= 0]
         if len(found) != count:
             raise RdbError(f"a module value has not {count} integers where they have to be")
-        self._at += count
+        self._index += count
         return found
 
-    def double(self) -> float:
+    def read_double(self) -> float:
         """A double."""
-        part = self._next()
+        part = self._next_part()
         if not isinstance(part, float):
             raise RdbError("a part of a module value is no double")
         return part
 
-    def text(self) -> bytes:
+    def read_string(self) -> bytes:
         """A string."""
-        part = self._next()
+        part = self._next_part()
         if not isinstance(part, bytes):
             raise RdbError("a part of a module value is no string")
         return part
 
-    def whole(self, size: int) -> bytearray:
+    def read_buffer(self, size: int) -> bytearray:
         """A string of so many bytes, to be changed."""
-        part = self.text()
+        part = self.read_string()
         if len(part) != size:
             raise RdbError(f"a buffer of a module value has {len(part)} bytes instead of {size}")
         return bytearray(part)
 
-    def buffer(self, size: int) -> bytearray:
+    def read_split_buffer(self, size: int) -> bytearray:
         """What `sliced` took apart; `size` in bytes."""
         found = bytearray()
         while len(found) < size:
-            piece = self.text()
+            piece = self.read_string()
             if not piece:
                 raise RdbError("a part of a module value is empty")
             found += piece
@@ -135,13 +135,13 @@ class PartReader:
             raise RdbError(f"a buffer of a module value has {len(found)} bytes instead of {size}")
         return found
 
-    def end(self) -> None:
+    def expect_end(self) -> None:
         """RdbError when there are more parts."""
-        if self._at != len(self._parts):
+        if self._index != len(self._parts):
             raise RdbError("a module value has too many parts")
 
 
-def encode_part(part: Part, compress: bool) -> bytes:
+def encode_part(part: ModulePart, compress: bool) -> bytes:
     """One part with its kind in front."""
     if isinstance(part, bytes | bytearray):
         return encode_length(_STRING) + encode_string(bytes(part), compress)
@@ -152,73 +152,73 @@ def encode_part(part: Part, compress: bool) -> bytes:
     return encode_length(_UNSIGNED) + encode_length(part)
 
 
-def _read_part(kind: int, cursor: Cursor) -> Part:
+def _read_part(kind: int, cursor: RdbCursor) -> ModulePart:
     if kind == _STRING:
-        return cursor.string()
+        return cursor.read_string()
     if kind == _UNSIGNED:
-        return cursor.length()
+        return cursor.read_length()
     if kind == _SIGNED:
-        number = cursor.length()
+        number = cursor.read_length()
         return number - (1 << 64) if number > _INT64_MAX else number
     if kind == _DOUBLE:
-        double: float = _DOUBLES.unpack(cursor.take(8))[0]
+        double: float = _DOUBLES.unpack(cursor.read_bytes(8))[0]
         return double
     if kind == _FLOAT:
-        single: float = _FLOATS.unpack(cursor.take(4))[0]
+        single: float = _FLOATS.unpack(cursor.read_bytes(4))[0]
         return single
     raise RdbError(f"{kind} is no kind of part of a module value")
 
 
-class _Reading:
+class _PartialModuleValue:
     """A value half read."""
 
     __slots__ = ("module", "parts")
 
     def __init__(self, module: ModuleType) -> None:
         self.module = module
-        self.parts: list[Part] = []
+        self.parts: list[ModulePart] = []
 
 
-def encoding_of_modules(modules: Iterable[ModuleType], others: Loader) -> Encoding:
+def make_module_encoding(modules: Iterable[ModuleType], fallback_loader: ValueLoader) -> RdbEncoding:
     """How values of all these types are loaded and saved. There is one tag for all of them, hence one encoding.
 
     others: loads the values of any other module type, from its id on.
     """
-    by_number = {module.number: module for module in modules}
-    by_class = {(module.value_class, module.old): module for module in by_number.values()}
+    by_number = {module.type_id: module for module in modules}
+    by_class = {(module.value_class, module.legacy): module for module in by_number.values()}
 
-    def load(cursor: Cursor) -> object:
-        reading = cursor.progress
-        if not isinstance(reading, _Reading):
+    def load(cursor: RdbCursor) -> object:
+        reading = cursor.partial_value
+        if not isinstance(reading, _PartialModuleValue):
             start = cursor.pos
-            number = cursor.length()
+            number = cursor.read_length()
             if number not in by_number:
                 cursor.pos = start
-                return others(cursor)
-            reading = cursor.progress = _Reading(by_number[number])
+                return fallback_loader(cursor)
+            reading = cursor.partial_value = _PartialModuleValue(by_number[number])
             cursor.commit()
-        while (kind := cursor.length()) != _END:
+        while (kind := cursor.read_length()) != _END:
             reading.parts.append(_read_part(kind, cursor))
             if kind == _UNSIGNED:
-                reading.parts += cursor.lengths_behind(_UNSIGNED)
+                reading.parts += cursor.read_prefixed_lengths(_UNSIGNED)
             cursor.commit()
-        return reading.module.build(reading.parts)
+        return reading.module.from_parts(reading.parts)
 
     def save_piecewise(value: Any, options: SaveOptions) -> Iterator[bytes]:
-        module = by_class[type(value), is_old(value)]
-        made = pieces(module, module.parts(value), options)
-        part = module.part
-        return made if part is None else Pieces(made, lambda: part(value), module.held(value))
+        module = by_class[type(value), is_legacy_value(value)]
+        made = pieces(module, module.to_parts(value), options)
+        part = module.detach
+        return made if part is None else ValueChunks(made, lambda: part(value), module.get_retained(value))
 
-    def pieces(module: ModuleType, parts: Parts, options: SaveOptions) -> Iterator[bytes]:
-        yield bytes((TAG_MODULE_2,)) + encode_length(module.number)
+    def pieces(module: ModuleType, parts: ModuleParts, options: SaveOptions) -> Iterator[bytes]:
+        yield bytes((TAG_MODULE_2,)) + encode_length(module.type_id)
         gathered: list[bytes] = []
         unsigned = encode_length(_UNSIGNED)
         size = 0
         for part in parts:
-            if isinstance(part, bytes | bytearray) and len(part) > _PIECE_BYTES:
+            if isinstance(part, bytes | bytearray) and len(part) > _CHUNK_BYTES:
                 yield b"".join((*gathered, encode_length(_STRING), encode_length(len(part))))
-                yield from sliced(part)
+                yield from split_buffer(part)
                 gathered, size = [], 0
                 continue
             if isinstance(part, list):
@@ -227,7 +227,7 @@ def encoding_of_modules(modules: Iterable[ModuleType], others: Loader) -> Encodi
                 encoded = encode_part(part, options.compress)
             gathered.append(encoded)
             size += len(encoded)
-            if size >= _PIECE_BYTES:
+            if size >= _CHUNK_BYTES:
                 yield b"".join(gathered)
                 gathered = []
                 size = 0
@@ -237,4 +237,4 @@ def encoding_of_modules(modules: Iterable[ModuleType], others: Loader) -> Encodi
         whole = b"".join(save_piecewise(value, options))
         return whole[:1], whole[1:]
 
-    return Encoding("module value", {TAG_MODULE_2: load}, tuple({one for one, _ in by_class}), save, save_piecewise)
+    return RdbEncoding("module value", {TAG_MODULE_2: load}, tuple({one for one, _ in by_class}), save, save_piecewise)

@@ -10,11 +10,11 @@ from array import array
 from collections.abc import Callable, Iterator
 
 from hashslot.node.persistence import intset, listpack
-from hashslot.node.persistence.encodings.base import Encoding, Pieces, Rest, walk_over
+from hashslot.node.persistence.encodings.base import RdbEncoding, RemainingItems, ValueChunks, snapshot_native_table
 from hashslot.node.persistence.errors import EmptyValue, RdbError
 from hashslot.node.persistence.options import SaveOptions
-from hashslot.node.persistence.primitives import Cursor, encode_length, encode_string
-from hashslot.node.types.field_tables import table_for
+from hashslot.node.persistence.primitives import RdbCursor, encode_length, encode_string
+from hashslot.node.types.field_tables import create_table
 from hashslot.node.types.set import Set
 
 TAG_SET = 2
@@ -22,30 +22,30 @@ TAG_SET_INTSET = 11
 TAG_SET_LISTPACK = 20
 
 _VERSION_WITH_LISTPACKS = 11
-_PIECE_MEMBERS = 512
+_CHUNK_MEMBERS = 512
 _WIDTHS = {2: "h", 4: "i", 8: "q"}
 
 
-class _HalfRead:
+class _PartialSet:
     """How many members a set has, and those that arrived."""
 
     __slots__ = ("count", "members")
 
     def __init__(self, count: int) -> None:
         self.count = count
-        self.members = table_for(count)
+        self.members = create_table(count)
 
 
-def load_table(cursor: Cursor) -> Set:
+def load_table(cursor: RdbCursor) -> Set:
     """Type 2: a count, then that many members."""
-    half = cursor.progress
-    if not isinstance(half, _HalfRead):
-        half = cursor.progress = _HalfRead(cursor.length())
+    half = cursor.partial_value
+    if not isinstance(half, _PartialSet):
+        half = cursor.partial_value = _PartialSet(cursor.read_length())
         if half.count == 0:
             raise EmptyValue("a set without members")
         cursor.commit()
     members = half.members
-    string = cursor.string
+    string = cursor.read_string
     for _ in range(len(members), half.count):
         member = string()
         if member in members:
@@ -55,9 +55,9 @@ def load_table(cursor: Cursor) -> Set:
     return Set(members, table=True, loaded=True)
 
 
-def load_intset(cursor: Cursor) -> Set:
+def load_intset(cursor: RdbCursor) -> Set:
     """Type 11: an intset."""
-    data = cursor.string()
+    data = cursor.read_string()
     numbers = intset.decode(data)
     if not numbers:
         raise EmptyValue("a set without members")
@@ -65,18 +65,18 @@ def load_intset(cursor: Cursor) -> Set:
     return Set(array(_WIDTHS[width], numbers), loaded=True)
 
 
-def load_listpack(cursor: Cursor) -> Set:
+def load_listpack(cursor: RdbCursor) -> Set:
     """Type 20: a listpack."""
-    items = listpack.decode(cursor.string())
+    items = listpack.decode(cursor.read_string())
     if not items:
         raise EmptyValue("a set without members")
     members = dict.fromkeys(items)
     if len(members) != len(items):
         raise RdbError("a set has the same member twice")
-    return Set.listpack(items, loaded=True)
+    return Set.from_listpack(items, loaded=True)
 
 
-def _small(value: Set, options: SaveOptions) -> tuple[bytes, bytes] | None:
+def _encode_compact(value: Set, options: SaveOptions) -> tuple[bytes, bytes] | None:
     """Tag and bytes of a set that is not written as a table."""
     store = value.store
     if isinstance(store, array):
@@ -88,7 +88,7 @@ def _small(value: Set, options: SaveOptions) -> tuple[bytes, bytes] | None:
 
 def save(value: Set, options: SaveOptions) -> tuple[bytes, bytes]:
     """See `Saver`."""
-    small = _small(value, options)
+    small = _encode_compact(value, options)
     if small is not None:
         return small
     members = value.members()
@@ -96,30 +96,30 @@ def save(value: Set, options: SaveOptions) -> tuple[bytes, bytes]:
     return b"\x02", encode_length(len(members)) + b"".join([encode_string(member, compress) for member in members])
 
 
-def _table(take: Callable[[int], list[bytes]], count: int, compress: bool) -> Iterator[bytes]:
+def _encode_table_chunks(take: Callable[[int], list[bytes]], count: int, compress: bool) -> Iterator[bytes]:
     """A table in pieces, tag first."""
     yield b"\x02" + encode_length(count)
-    while some := take(_PIECE_MEMBERS):
+    while some := take(_CHUNK_MEMBERS):
         yield b"".join([encode_string(member, compress) for member in some])
 
 
-def save_piecewise(value: Set, options: SaveOptions) -> Pieces:
+def save_chunked(value: Set, options: SaveOptions) -> ValueChunks:
     """See `PiecewiseSaver`."""
-    small = _small(value, options)
+    small = _encode_compact(value, options)
     if small is not None:
-        return Pieces([b"".join(small)])
-    members = value.lookup()
-    walk = walk_over(members, False)
+        return ValueChunks([b"".join(small)])
+    members = value.as_mapping()
+    walk = snapshot_native_table(members, False)
     if walk is not None:
-        return Pieces(_table(walk.take, len(members), options.compress), held=members)
-    rest = Rest(members)
-    return Pieces(_table(rest.take, len(members), options.compress), rest.hold)
+        return ValueChunks(_encode_table_chunks(walk.take, len(members), options.compress), retained=members)
+    rest = RemainingItems(members)
+    return ValueChunks(_encode_table_chunks(rest.take, len(members), options.compress), rest.detach)
 
 
-ENCODING = Encoding(
+ENCODING = RdbEncoding(
     name="set",
     loaders={TAG_SET: load_table, TAG_SET_INTSET: load_intset, TAG_SET_LISTPACK: load_listpack},
     classes=(Set,),
     save=save,
-    save_piecewise=save_piecewise,
+    save_chunked=save_chunked,
 )

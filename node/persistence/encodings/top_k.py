@@ -10,25 +10,25 @@ from array import array
 from collections.abc import Iterator
 from struct import Struct
 
-from hashslot.node.persistence.encodings.modules import ModuleType, Part, PartReader, sliced
+from hashslot.node.persistence.encodings.modules import ModulePart, ModuleType, PartReader, split_buffer
 from hashslot.node.persistence.errors import RdbError
-from hashslot.node.types.count_min import array_of, bytes_of
-from hashslot.node.types.top_k import CELLS_MAX, COUNT_MAX, FIRST_DICE, K_MAX, TopK
+from hashslot.node.types.count_min import decode_array, encode_array
+from hashslot.node.types.top_k import CELLS_MAX, COUNT_MAX, INITIAL_RNG_STATE, K_MAX, TopK
 
-_PLACE = Struct("<IIQI4x")
+_HEAP_ENTRY = Struct("<IIQI4x")
 
 
-def _parts(value: TopK) -> Iterator[Part]:
+def _to_parts(value: TopK) -> Iterator[ModulePart]:
     yield from (value.k, value.width, value.depth, value.decay)
-    buckets = array("I", bytes(len(value.marks) * 8))
-    buckets[::2], buckets[1::2] = value.marks, value.counts
-    yield bytes_of(buckets)
+    buckets = array("I", bytes(len(value.fingerprints) * 8))
+    buckets[::2], buckets[1::2] = value.fingerprints, value.counts
+    yield encode_array(buckets)
     top = sorted((count, item) for item, count in value.top.items())  # The least comes first: so it is a heap.
     unused = value.k - len(top)
-    places = bytearray(unused * _PLACE.size)
+    places = bytearray(unused * _HEAP_ENTRY.size)
     for count, item in top:
-        places += _PLACE.pack(value.mark_of(item), len(item), 0, count)
-    places[8:16] = value.dice.to_bytes(8, "little")
+        places += _HEAP_ENTRY.pack(value.compute_fingerprint(item), len(item), 0, count)
+    places[8:16] = value.rng_state.to_bytes(8, "little")
     yield places
     for _ in range(unused):
         yield b"\0"
@@ -36,67 +36,67 @@ def _parts(value: TopK) -> Iterator[Part]:
         yield item + b"\0"
 
 
-def _build(parts: list[Part]) -> TopK:
+def _from_parts(parts: list[ModulePart]) -> TopK:
     reader = PartReader(parts)
-    value = _dimensions(reader)
-    buckets = array_of("I", reader.whole(value.width * value.depth * 8))
-    value.marks, value.counts = buckets[::2], buckets[1::2]
-    places = list(_PLACE.iter_unpack(reader.whole(value.k * _PLACE.size)))
-    value.old, value.dice = False, places[0][2] or FIRST_DICE
+    value = _read_dimensions(reader)
+    buckets = decode_array("I", reader.read_buffer(value.width * value.depth * 8))
+    value.fingerprints, value.counts = buckets[::2], buckets[1::2]
+    places = list(_HEAP_ENTRY.iter_unpack(reader.read_buffer(value.k * _HEAP_ENTRY.size)))
+    value.legacy, value.rng_state = False, places[0][2] or INITIAL_RNG_STATE
     top: dict[bytes, int] = {}
     for _, _, _, count in places:
-        item = reader.text()
+        item = reader.read_string()
         if item[-1:] != b"\0" or item[:-1] in top:
             raise RdbError("an item of a top-k sketch is not as it should be")
         if count:
             top[item[:-1]] = count
-    reader.end()
+    reader.expect_end()
     value.set_top(top)
     return value
 
 
-def _dimensions(reader: PartReader) -> TopK:
+def _read_dimensions(reader: PartReader) -> TopK:
     """A sketch of which only these are known."""
     value = TopK.__new__(TopK)
-    value.k = reader.integer(1, K_MAX)
-    value.width, value.depth = reader.integer(1, CELLS_MAX), reader.integer(1, CELLS_MAX)
-    value.decay = reader.double()
+    value.k = reader.read_integer(1, K_MAX)
+    value.width, value.depth = reader.read_integer(1, CELLS_MAX), reader.read_integer(1, CELLS_MAX)
+    value.decay = reader.read_double()
     if value.width * value.depth > CELLS_MAX or not 0 < value.decay <= 1:
         raise RdbError("a top-k sketch with impossible dimensions")
     return value
 
 
-def _old_parts(value: TopK) -> Iterator[Part]:
-    yield from (value.k, value.width, value.depth, value.decay, value.dice)
-    yield from sliced(bytes_of(value.marks))
-    yield from sliced(bytes_of(value.counts))
+def _to_legacy_parts(value: TopK) -> Iterator[ModulePart]:
+    yield from (value.k, value.width, value.depth, value.decay, value.rng_state)
+    yield from split_buffer(encode_array(value.fingerprints))
+    yield from split_buffer(encode_array(value.counts))
     yield len(value.top)
     for item, count in value.top.items():
         yield item
         yield count
 
 
-def _build_old(parts: list[Part]) -> TopK:
+def _from_legacy_parts(parts: list[ModulePart]) -> TopK:
     reader = PartReader(parts)
-    value = _dimensions(reader)
-    value.old = True
-    value.dice = reader.integer(1, (1 << 64) - 1)
+    value = _read_dimensions(reader)
+    value.legacy = True
+    value.rng_state = reader.read_integer(1, (1 << 64) - 1)
     size = value.width * value.depth * 4
-    value.marks = array_of("I", reader.buffer(size))
-    value.counts = array_of("I", reader.buffer(size))
+    value.fingerprints = decode_array("I", reader.read_split_buffer(size))
+    value.counts = decode_array("I", reader.read_split_buffer(size))
     top: dict[bytes, int] = {}
-    count = reader.integer(0, value.k)
+    count = reader.read_integer(0, value.k)
     for _ in range(count):
-        item = reader.text()
-        top[item] = reader.integer(1, COUNT_MAX)
+        item = reader.read_string()
+        top[item] = reader.read_integer(1, COUNT_MAX)
     if len(top) != count:
         raise RdbError("a top-k sketch has the same item twice")
     value.set_top(top)
-    reader.end()
+    reader.expect_end()
     return value
 
 
 MODULES = (
-    ModuleType("TopK-TYPE", 0, TopK, _parts, _build),
-    ModuleType("TopK-TYPE", 512, TopK, _old_parts, _build_old, old=True),
+    ModuleType("TopK-TYPE", 0, TopK, _to_parts, _from_parts),
+    ModuleType("TopK-TYPE", 512, TopK, _to_legacy_parts, _from_legacy_parts, legacy=True),
 )

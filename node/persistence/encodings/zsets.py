@@ -12,13 +12,13 @@ from itertools import chain
 from struct import Struct
 
 from hashslot.node.persistence import listpack, ziplist
-from hashslot.node.persistence.encodings.base import Encoding, Loader, Pieces
+from hashslot.node.persistence.encodings.base import RdbEncoding, ValueChunks, ValueLoader
 from hashslot.node.persistence.errors import EmptyValue, RdbError
 from hashslot.node.persistence.options import SaveOptions
-from hashslot.node.persistence.primitives import Cursor, encode_length, encode_string
+from hashslot.node.persistence.primitives import RdbCursor, encode_length, encode_string
 from hashslot.node.text.numbers import format_double, parse_double
-from hashslot.node.types.sorted_index import LOAD, Descent
-from hashslot.node.types.zset import ORDERED_ABOVE, ZSet
+from hashslot.node.types.sorted_index import BLOCK_SIZE, SortedIndexBuilder
+from hashslot.node.types.zset import INDEXED_ABOVE, ZSet
 
 TAG_ZSET = 3
 TAG_ZSET_BINARY = 5
@@ -27,10 +27,10 @@ TAG_ZSET_LISTPACK = 17
 
 _DOUBLE = Struct("<d")
 _NAN, _INFINITY, _NEGATIVE_INFINITY = 253, 254, 255
-_PIECE_MEMBERS = 512
+_CHUNK_MEMBERS = 512
 
 
-class _HalfRead:
+class _PartialZSet:
     """How many members a sorted set has, those that arrived, and of a big one their order."""
 
     __slots__ = ("count", "order", "scores")
@@ -38,34 +38,34 @@ class _HalfRead:
     def __init__(self, count: int) -> None:
         self.count = count
         self.scores: dict[bytes, float] = {}
-        self.order = Descent() if count > ORDERED_ABOVE else None
+        self.order = SortedIndexBuilder() if count > INDEXED_ABOVE else None
 
 
-def _binary_score(cursor: Cursor) -> float:
-    score: float = _DOUBLE.unpack(cursor.take(8))[0]
+def _read_binary_score(cursor: RdbCursor) -> float:
+    score: float = _DOUBLE.unpack(cursor.read_bytes(8))[0]
     return score
 
 
-def _text_score(cursor: Cursor) -> float:
+def _read_text_score(cursor: RdbCursor) -> float:
     """A length and as many characters; three lengths stand for what has no digits."""
-    size = cursor.byte()
+    size = cursor.read_byte()
     if size == _INFINITY:
         return float("inf")
     if size == _NEGATIVE_INFINITY:
         return float("-inf")
-    score = None if size == _NAN else parse_double(cursor.take(size))
+    score = None if size == _NAN else parse_double(cursor.read_bytes(size))
     if score is None:
         raise RdbError("a sorted set has a score that is no number")
     return score
 
 
-def _member_loader(read_score: Callable[[Cursor], float]) -> Loader:
+def _make_skiplist_loader(read_score: Callable[[RdbCursor], float]) -> ValueLoader:
     """Types 3 and 5: a count, then that many members with their scores."""
 
-    def load(cursor: Cursor) -> ZSet:
-        half = cursor.progress
-        if not isinstance(half, _HalfRead):
-            half = cursor.progress = _HalfRead(cursor.length())
+    def load(cursor: RdbCursor) -> ZSet:
+        half = cursor.partial_value
+        if not isinstance(half, _PartialZSet):
+            half = cursor.partial_value = _PartialZSet(cursor.read_length())
             if half.count == 0:
                 raise EmptyValue("a sorted set without members")
             cursor.commit()
@@ -74,23 +74,23 @@ def _member_loader(read_score: Callable[[Cursor], float]) -> Loader:
             if order is None:
                 stop = half.count
             else:
-                if start - order.taken >= LOAD:
-                    order.take(scores)
-                stop = min(half.count, order.taken + LOAD)
+                if start - order.member_count >= BLOCK_SIZE:
+                    order.add_new_members(scores)
+                stop = min(half.count, order.member_count + BLOCK_SIZE)
             _read_members(cursor, scores, stop, read_score)
         if order is None:
-            return ZSet.loaded(scores, listpack=False)
-        order.take(scores)
-        return ZSet.loaded(scores, listpack=False, order=order.ended())
+            return ZSet.from_loaded(scores, listpack=False)
+        order.add_new_members(scores)
+        return ZSet.from_loaded(scores, listpack=False, index=order.finish())
 
     return load
 
 
 def _read_members(
-    cursor: Cursor, scores: dict[bytes, float], stop: int, read_score: Callable[[Cursor], float]
+    cursor: RdbCursor, scores: dict[bytes, float], stop: int, read_score: Callable[[RdbCursor], float]
 ) -> None:
     """Read members and their scores until there are `stop` of them."""
-    string = cursor.string
+    string = cursor.read_string
     for _ in range(len(scores), stop):
         member = string()
         score = read_score(cursor)
@@ -102,11 +102,11 @@ def _read_members(
         cursor.mark = cursor.pos
 
 
-def _packed_loader(decode: Callable[[bytes], list[bytes]]) -> Loader:
+def _make_packed_loader(decode: Callable[[bytes], list[bytes]]) -> ValueLoader:
     """Types 12 and 17: members and scores in turn."""
 
-    def load(cursor: Cursor) -> ZSet:
-        items = decode(cursor.string())
+    def load(cursor: RdbCursor) -> ZSet:
+        items = decode(cursor.read_string())
         if not items:
             raise EmptyValue("a sorted set without members")
         if len(items) & 1:
@@ -119,43 +119,43 @@ def _packed_loader(decode: Callable[[bytes], list[bytes]]) -> Loader:
             scores[member] = score
         if len(scores) * 2 != len(items):
             raise RdbError("a sorted set has the same member twice")
-        return ZSet.loaded(scores, listpack=True)
+        return ZSet.from_loaded(scores, listpack=True)
 
     return load
 
 
-def _packed(value: ZSet, options: SaveOptions) -> bytes:
-    members, scores = value.ascending()
+def _encode_listpack(value: ZSet, options: SaveOptions) -> bytes:
+    members, scores = value.list_ascending()
     items = chain.from_iterable(zip(members, map(format_double, scores), strict=True))
     return encode_string(listpack.encode(items), options.compress)
 
 
-class _Rest:
+class _RemainingMembers:
     """The members of a skiplist that are not written yet, from the highest down."""
 
-    __slots__ = ("_held", "_value", "count")
+    __slots__ = ("_detached_blocks", "_value", "count")
 
     def __init__(self, value: ZSet) -> None:
         self.count = len(value)
         self._value = value
-        self._held: list[tuple[list[bytes], array[float]]] | None = None
+        self._detached_blocks: list[tuple[list[bytes], array[float]]] | None = None
 
     def take(self) -> tuple[list[bytes], Sequence[float]]:
         """The next ones, with their scores, ascending; none when there are no more."""
-        if self._held is not None:
-            return self._held.pop() if self._held else ([], ())
+        if self._detached_blocks is not None:
+            return self._detached_blocks.pop() if self._detached_blocks else ([], ())
         stop = self.count
-        self.count = start = max(0, stop - _PIECE_MEMBERS)
+        self.count = start = max(0, stop - _CHUNK_MEMBERS)
         return self._value.slice(start, stop)
 
-    def hold(self) -> None:
+    def detach(self) -> None:
         """The value is about to change: keep what is left of it."""
-        if self._held is None:
-            self._held = self._value.blocks(self.count)
+        if self._detached_blocks is None:
+            self._detached_blocks = self._value.copy_blocks(self.count)
             self._value = ZSet()  # What is dropped is freed piece by piece only if nobody else refers to it.
 
 
-def _pieces(rest: _Rest, options: SaveOptions) -> Iterator[bytes]:
+def _encode_skiplist_chunks(rest: _RemainingMembers, options: SaveOptions) -> Iterator[bytes]:
     """A skiplist in pieces, tag first."""
     compress = options.compress
     pack = _DOUBLE.pack
@@ -168,28 +168,28 @@ def _pieces(rest: _Rest, options: SaveOptions) -> Iterator[bytes]:
 def save(value: ZSet, options: SaveOptions) -> tuple[bytes, bytes]:
     """See `Saver`."""
     if value.is_compact:
-        return b"\x11", _packed(value, options)
-    pieces = b"".join(_pieces(_Rest(value), options))
+        return b"\x11", _encode_listpack(value, options)
+    pieces = b"".join(_encode_skiplist_chunks(_RemainingMembers(value), options))
     return pieces[:1], pieces[1:]
 
 
-def save_piecewise(value: ZSet, options: SaveOptions) -> Pieces:
+def save_chunked(value: ZSet, options: SaveOptions) -> ValueChunks:
     """See `PiecewiseSaver`."""
     if value.is_compact:
-        return Pieces([b"\x11" + _packed(value, options)])
-    rest = _Rest(value)
-    return Pieces(_pieces(rest, options), rest.hold)
+        return ValueChunks([b"\x11" + _encode_listpack(value, options)])
+    rest = _RemainingMembers(value)
+    return ValueChunks(_encode_skiplist_chunks(rest, options), rest.detach)
 
 
-ENCODING = Encoding(
+ENCODING = RdbEncoding(
     name="sorted set",
     loaders={
-        TAG_ZSET: _member_loader(_text_score),
-        TAG_ZSET_BINARY: _member_loader(_binary_score),
-        TAG_ZSET_ZIPLIST: _packed_loader(ziplist.decode),
-        TAG_ZSET_LISTPACK: _packed_loader(listpack.decode),
+        TAG_ZSET: _make_skiplist_loader(_read_text_score),
+        TAG_ZSET_BINARY: _make_skiplist_loader(_read_binary_score),
+        TAG_ZSET_ZIPLIST: _make_packed_loader(ziplist.decode),
+        TAG_ZSET_LISTPACK: _make_packed_loader(listpack.decode),
     },
     classes=(ZSet,),
     save=save,
-    save_piecewise=save_piecewise,
+    save_chunked=save_chunked,
 )

@@ -1,0 +1,21 @@
+"""What the sockets' code asks of the system: system.h."""
+
+from libc.stdint cimport int64_t, uint32_t
+
+cdef extern from "net/system.h" nogil:
+    ctypedef union epoll_data_t:
+        void *ptr
+    struct epoll_event:
+        uint32_t events
+        epoll_data_t data
+    int epoll_create1(int flags)
+    int epoll_ctl(int epoll, int how, int fd, epoll_event *event)
+    int epoll_wait(int epoll, epoll_event *events, int count, int ms)
+    int EPOLLIN, EPOLLOUT, EPOLL_CTL_ADD, EPOLL_CTL_MOD, EPOLL_CTL_DEL, EPOLL_CLOEXEC
+    ssize_t recv(int fd, void *to, size_t size, int flags)
+    ssize_t send(int fd, const void *data, size_t size, int flags)
+    int close(int fd)
+    bint has_left(int fd)
+    int MSG_NOSIGNAL, CLOCK_MONOTONIC, CLOCK_REALTIME
+    void sleep_ns(long ns)
+    int64_t clock_ns(int clock)
