@@ -105,11 +105,7 @@ def apply_claim(core: ClusterCore, claimant: Member, epoch: int, claimed: int, b
     may_follow = core.settings.allow_replica_migration or claimed.bit_count() == from_own_head
     if from_own_head and not own_head.slot_count and may_follow:
         _replicate_winner(core, claimant)
-    elif (
-        myself.primary is not None
-        and myself.primary.primary is not None
-        and myself.primary.primary is not myself
-    ):
+    elif myself.primary is not None and myself.primary.primary is not None and myself.primary.primary is not myself:
         grand = myself.primary.primary
         core.outbox.log(
             Level.NOTICE, f"I'm a sub-replica! Reconfiguring myself as a replica of grandmaster {grand.display_name}"
@@ -172,7 +168,9 @@ def _defend_imported_slots(core: ClusterCore, claimant: Member, epoch: int, kept
     """
     if core.myself.is_primary and epoch > core.myself.config_epoch and core.can_bump_epoch:
         slot = bits_to_slots(kept)[0]
-        epochs.bump_config_epoch(core, f"{claimant.display_name} still claims slot {slot}, which has come here, in epoch {epoch}")
+        epochs.bump_config_epoch(
+            core, f"{claimant.display_name} still claims slot {slot}, which has come here, in epoch {epoch}"
+        )
         core.gossip.broadcast_pong(core.gossip.ticked_ms)
 
 
@@ -207,7 +205,9 @@ def expire_recent_imports(core: ClusterCore, now_ms: int) -> None:
             one.released_ms = now_ms
             if myself.is_primary and given_epoch >= myself.config_epoch:
                 slot = bits_to_slots(given)[0]
-                epochs.bump_config_epoch(core, f"slot {slot} has come from {source.display_name}, which gave it in epoch {given_epoch}")
+                epochs.bump_config_epoch(
+                    core, f"slot {slot} has come from {source.display_name}, which gave it in epoch {given_epoch}"
+                )
                 core.gossip.broadcast_pong(now_ms)
         elif one.released and not one.released & claimed and known_ms - one.released_ms > timeout_ms:
             slotmap.forget_imports(one.released)
@@ -243,9 +243,13 @@ def _drop_imports_unclaimed_by_primary(core: ClusterCore, primary: Member) -> No
     claimed = int.from_bytes(heard.slots, "little")
     for one in list(slotmap.recent_imports.values()):
         disowned = one.bits & ~claimed
-        if disowned and primary.acked_ping_ms - one.imported_ms > SETSLOT_REPLICATION_TIMEOUT_MS + core.settings.node_timeout_ms:
+        if (
+            disowned
+            and primary.acked_ping_ms - one.imported_ms > SETSLOT_REPLICATION_TIMEOUT_MS + core.settings.node_timeout_ms
+        ):
             core.outbox.log(
-                Level.NOTICE, f"{primary.display_name} does not claim slot {bits_to_slots(disowned)[0]}, which this replica had noted"
+                Level.NOTICE,
+                f"{primary.display_name} does not claim slot {bits_to_slots(disowned)[0]}, which this replica had noted",
             )
             slotmap.forget_imports(disowned)
             core.outbox.mark_changed(update_state=False, durable=False)

@@ -101,7 +101,11 @@ class ClusterCore:
         if self.myself.is_primary:
             return True
         shard, followed_in = self.shard_primary(self.myself).shard_id, self.last_synced_shard
-        return self.offset_is_comparable and not self.has_foreign_data and (shard is None or followed_in is None or shard == followed_in)
+        return (
+            self.offset_is_comparable
+            and not self.has_foreign_data
+            and (shard is None or followed_in is None or shard == followed_in)
+        )
 
     @property
     def advertised_offset(self) -> int:
@@ -195,7 +199,9 @@ class ClusterCore:
         """Bring this node's own entry in line with the settings."""
         settings, myself = self.settings, self.myself
         ip = settings.announce_ip or myself.address.ip
-        myself.address = Address(ip, settings.advertised_port, settings.advertised_bus_port, settings.advertised_secondary_port)
+        myself.address = Address(
+            ip, settings.advertised_port, settings.advertised_bus_port, settings.advertised_secondary_port
+        )
         myself.hostname = settings.announce_hostname or None
         myself.human_nodename = settings.announce_human_nodename or None
         myself.client_address = settings.client_address
@@ -220,8 +226,17 @@ class ClusterCore:
             told = slotmap.bits(head.id) & ~slotmap.recent_import_bits()
             slots = told.to_bytes(SLOT_BITMAP_BYTES, "little")
         state = (
-            myself.id, address, myself.flags, self.current_epoch, head.config_epoch, offset, slots, primary,
-            self.settings.announce_ip, self.ok, int(more),
+            myself.id,
+            address,
+            myself.flags,
+            self.current_epoch,
+            head.config_epoch,
+            offset,
+            slots,
+            primary,
+            self.settings.announce_ip,
+            self.ok,
+            int(more),
         )
         if state != self._header_cache_key:
             self._header_cache_key = state

@@ -161,9 +161,7 @@ def _request_votes_when_due(core: ClusterCore, primary: Member, asked: bool, now
             added_ms = (rank - election.rank) * RANK_DELAY_MS
             election.due_ms += added_ms
             election.rank = rank
-            core.outbox.log(
-                Level.NOTICE, f"Replica rank updated to #{rank}, added {added_ms} milliseconds of delay."
-            )
+            core.outbox.log(Level.NOTICE, f"Replica rank updated to #{rank}, added {added_ms} milliseconds of delay.")
     goes_first = asked or _is_known_best_candidate(core, primary, now_ms)
     if not goes_first and core.gossip.caught_up_ms < election.due_ms:
         _log_obstacle(core, FailoverObstacle.WAITING_DELAY, now_ms)

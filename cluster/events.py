@@ -80,7 +80,15 @@ class RequestReplicaAcks(Struct, frozen=True):
 
 
 Effect = (
-    GossipEffect | RoleChanged | SlotsLost | DataDropped | StateChanged | DeliverPublish | PauseWrites | ResumeWrites | RequestReplicaAcks
+    GossipEffect
+    | RoleChanged
+    | SlotsLost
+    | DataDropped
+    | StateChanged
+    | DeliverPublish
+    | PauseWrites
+    | ResumeWrites
+    | RequestReplicaAcks
 )
 
 
@@ -89,7 +97,29 @@ class ClusterError(Exception):
 
 
 __all__ = [
-    "RequestReplicaAcks", "CloseLink", "ClusterError", "Connect", "DataDropped", "DeliverPublish", "Effect", "Event", "GossipEffect",
-    "GossipEvent", "Level", "LinkAccepted", "LinkClosed", "LinkId", "LinkOpened", "Log", "PauseWrites", "Persist",
-    "MessageReceived", "ResumeWrites", "RoleChanged", "SendMessage", "SlotsLost", "StateChanged", "Tick",
+    "RequestReplicaAcks",
+    "CloseLink",
+    "ClusterError",
+    "Connect",
+    "DataDropped",
+    "DeliverPublish",
+    "Effect",
+    "Event",
+    "GossipEffect",
+    "GossipEvent",
+    "Level",
+    "LinkAccepted",
+    "LinkClosed",
+    "LinkId",
+    "LinkOpened",
+    "Log",
+    "PauseWrites",
+    "Persist",
+    "MessageReceived",
+    "ResumeWrites",
+    "RoleChanged",
+    "SendMessage",
+    "SlotsLost",
+    "StateChanged",
+    "Tick",
 ]

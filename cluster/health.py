@@ -69,7 +69,9 @@ def update_cluster_state(core: ClusterCore, now_ms: int) -> None:
         ok = False
     if ok == core.ok:
         return
-    waited = core.last_minority_ms is None or now_ms - core.last_minority_ms >= rejoin_delay_ms(core.settings.node_timeout_ms)
+    waited = core.last_minority_ms is None or now_ms - core.last_minority_ms >= rejoin_delay_ms(
+        core.settings.node_timeout_ms
+    )
     if ok and is_primary and not waited:
         return
     core.ok = ok

@@ -225,7 +225,9 @@ def after_event(core: ClusterCore, now_ms: int) -> None:
                 lease.in_second_round = True
                 _start_ping_round(core, now_ms)
         elif not _is_awaiting_replies(core, now_ms):
-            core.outbox.log(Level.NOTICE, f"A majority has confirmed this node after {now_ms - lease.revalidating_since_ms} ms.")
+            core.outbox.log(
+                Level.NOTICE, f"A majority has confirmed this node after {now_ms - lease.revalidating_since_ms} ms."
+            )
             _end_revalidation(lease)
             lease.until_ms = expiry_ms(core)
             return
@@ -245,7 +247,11 @@ def _is_awaiting_replies(core: ClusterCore, now_ms: int) -> bool:
                 return True
     for node, since_ms in lease.alleged_owners.items():
         member = core.members.get(node)
-        if member is not None and member.acked_ping_ms < since_ms and now_ms - since_ms <= timeout_ms // CONTEST_WAIT_DIVISOR:
+        if (
+            member is not None
+            and member.acked_ping_ms < since_ms
+            and now_ms - since_ms <= timeout_ms // CONTEST_WAIT_DIVISOR
+        ):
             return True
     return False
 

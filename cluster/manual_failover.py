@@ -95,9 +95,7 @@ def record_paused_offset(core: ClusterCore, sender: Member, header: BusHeader) -
         return
     if sender is core.myself.primary and core.myself.is_replica:
         manual.primary_offset = header.offset
-        core.outbox.log(
-            Level.NOTICE, f"Received replication offset for paused master manual failover: {header.offset}"
-        )
+        core.outbox.log(Level.NOTICE, f"Received replication offset for paused master manual failover: {header.offset}")
 
 
 def tick(core: ClusterCore, now_ms: int) -> None:

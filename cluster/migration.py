@@ -78,8 +78,15 @@ class ExportJob(MigrationJob):
     operation = "EXPORT"
 
     def __init__(
-        self, name: str, source: NodeId, target: NodeId, ranges: Sequence[SlotRange], now_ms: int, *,
-        pause_ms: int, timeout_ms: int,
+        self,
+        name: str,
+        source: NodeId,
+        target: NodeId,
+        ranges: Sequence[SlotRange],
+        now_ms: int,
+        *,
+        pause_ms: int,
+        timeout_ms: int,
     ) -> None:
         super().__init__(name, source, target, ranges, Stage.CONNECTING, now_ms)
         self._pause_ms = pause_ms
@@ -162,7 +169,9 @@ class ExportJob(MigrationJob):
             self._abort(Stage.FAILED, reason, now_ms)
         elif lost and self._connected:
             self._connected = False
-            self._queried_ms = now_ms - QUERY_INTERVAL_MS // 2  # The target closes when it has taken over, and says so on the bus first.
+            self._queried_ms = (
+                now_ms - QUERY_INTERVAL_MS // 2
+            )  # The target closes when it has taken over, and says so on the bus first.
 
     def _on_ownership(self, seen: OwnershipStatus, now_ms: int) -> None:
         self._failing_over = seen.failing_over
@@ -226,8 +235,15 @@ class ImportJob(MigrationJob):
     operation = "IMPORT"
 
     def __init__(
-        self, name: str, source: NodeId, target: NodeId, ranges: Sequence[SlotRange], now_ms: int, *,
-        timeout_ms: int, tracking: bool = False,
+        self,
+        name: str,
+        source: NodeId,
+        target: NodeId,
+        ranges: Sequence[SlotRange],
+        now_ms: int,
+        *,
+        timeout_ms: int,
+        tracking: bool = False,
     ) -> None:
         stage = Stage.ON_PRIMARY if tracking else Stage.WAITING_FOR_ACK
         super().__init__(name, source, target, ranges, stage, now_ms)
@@ -357,7 +373,11 @@ class ImportJob(MigrationJob):
 
     def _resolve_after_restart(self, seen: OwnershipStatus, now_ms: int) -> None:
         """Has the source noticed, before this node ended, that it had taken the slots? Then it claims them no more."""
-        if not seen.can_bump_epoch or not seen.majority_answered or not (seen.peer_answered or (seen.peer_failed and seen.owner != self.source)):
+        if (
+            not seen.can_bump_epoch
+            or not seen.majority_answered
+            or not (seen.peer_answered or (seen.peer_failed and seen.owner != self.source))
+        ):
             return
         if seen.holder_silent:
             return  # The source's successor has them in this node's table, and perhaps nowhere else.
@@ -397,7 +417,9 @@ class ImportJob(MigrationJob):
     def _tick(self, now_ms: int) -> None:
         if self.stage is Stage.FAILOVER_REQUESTED and now_ms - self._requested_ms > TAKEOVER_WINDOW_MS:
             self.abort(Stage.FAILED, "The source did not give its permission in time", now_ms)
-        elif self.stage is Stage.WAITING_FOR_PAUSED and self._paused_ms and now_ms - self._paused_ms > 2 * TAKEOVER_WINDOW_MS:
+        elif (
+            self.stage is Stage.WAITING_FOR_PAUSED and self._paused_ms and now_ms - self._paused_ms > 2 * TAKEOVER_WINDOW_MS
+        ):
             self.abort(Stage.FAILED, "No majority of the cluster has answered in time", now_ms)
         elif self.stage is Stage.FAILOVER_GRANTED:
             if not self._claim_known and now_ms - self._polled_ms >= QUERY_INTERVAL_MS:
@@ -421,7 +443,32 @@ class ImportJob(MigrationJob):
 
 
 __all__ = [
-    "ACK_INTERVAL_MS", "QUERY_INTERVAL_MS", "REPLICA_SYNC_TIMEOUT_MS", "FINAL_STAGES", "RECLAIM_WAIT_MS", "TAKEOVER_WINDOW_MS", "TakeoverStatus", "JobFailure", "CancelRequested", "KeysRemoved", "ReplicasSynced",
-    "JobAction", "BacklogDrained", "Effect", "ImportAccepted", "Event", "ExportJob", "PeerMessage", "ImportJob", "MigrationJob", "JobLog", "OwnershipStatus", "StageReached", "SendToPeer",
-    "SnapshotSent", "Stage", "JobTick", "SyncSlotsMessage",
+    "ACK_INTERVAL_MS",
+    "QUERY_INTERVAL_MS",
+    "REPLICA_SYNC_TIMEOUT_MS",
+    "FINAL_STAGES",
+    "RECLAIM_WAIT_MS",
+    "TAKEOVER_WINDOW_MS",
+    "TakeoverStatus",
+    "JobFailure",
+    "CancelRequested",
+    "KeysRemoved",
+    "ReplicasSynced",
+    "JobAction",
+    "BacklogDrained",
+    "Effect",
+    "ImportAccepted",
+    "Event",
+    "ExportJob",
+    "PeerMessage",
+    "ImportJob",
+    "MigrationJob",
+    "JobLog",
+    "OwnershipStatus",
+    "StageReached",
+    "SendToPeer",
+    "SnapshotSent",
+    "Stage",
+    "JobTick",
+    "SyncSlotsMessage",
 ]

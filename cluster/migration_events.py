@@ -132,7 +132,18 @@ class JobTick(Struct, frozen=True):
 
 
 Event = (
-    StageReached | ImportAccepted | JobFailure | PeerMessage | SnapshotSent | BacklogDrained | ReplicasSynced | KeysRemoved | CancelRequested | OwnershipStatus | TakeoverStatus | JobTick
+    StageReached
+    | ImportAccepted
+    | JobFailure
+    | PeerMessage
+    | SnapshotSent
+    | BacklogDrained
+    | ReplicasSynced
+    | KeysRemoved
+    | CancelRequested
+    | OwnershipStatus
+    | TakeoverStatus
+    | JobTick
 )
 
 

@@ -31,9 +31,7 @@ class InternalNetworks(Struct, frozen=True):
         # A socket that listens on `::` shows IPv4 peers in this form.
         if isinstance(address, ipaddress.IPv6Address) and address.ipv4_mapped is not None:
             address = address.ipv4_mapped
-        return any(address in network for network in self.inside) and not any(
-            address in network for network in self.outside
-        )
+        return any(address in network for network in self.inside) and not any(address in network for network in self.outside)
 
 
 def parse_networks(text: str) -> InternalNetworks:

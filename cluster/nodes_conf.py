@@ -60,7 +60,9 @@ def format_nodes_conf(state: SavedState, *, tls_cluster: bool = False) -> bytes:
     """
     port_name = "tcp-port" if tls_cluster else "tls-port"
     lines = [_format_node(state, node, port_name) for node in state.nodes if not node.flags & NodeFlag.HANDSHAKE]
-    lines.append(f"vars currentEpoch {state.current_epoch} lastVoteEpoch {state.last_vote_epoch}{_format_extra_vars(state)}\n")
+    lines.append(
+        f"vars currentEpoch {state.current_epoch} lastVoteEpoch {state.last_vote_epoch}{_format_extra_vars(state)}\n"
+    )
     return "\n".join(lines).encode("ascii")
 
 
@@ -87,8 +89,13 @@ def _format_ranges(ranges: Iterable[SlotRange]) -> str:
 
 def _format_node(state: SavedState, node: SavedNode, port_name: str) -> str:
     fields = [
-        node.id, _format_long_address(node, port_name), format_flags(node.flags), node.primary or "-",
-        str(node.ping_sent_ms), str(node.pong_received_ms), str(node.config_epoch),
+        node.id,
+        _format_long_address(node, port_name),
+        format_flags(node.flags),
+        node.primary or "-",
+        str(node.ping_sent_ms),
+        str(node.pong_received_ms),
+        str(node.config_epoch),
         "connected" if node.connected else "disconnected",
     ]
     if slots := _format_slot_bitmap(node.slots):
@@ -112,7 +119,9 @@ def _format_long_address(node: SavedNode, port_name: str) -> str:
     # written where they are used.
     for_clients = node.client_address
     told = {
-        "client-tls-port": for_clients.tls_port, "client-tcp-port": for_clients.port, "client-ipv6": for_clients.ipv6,
+        "client-tls-port": for_clients.tls_port,
+        "client-tcp-port": for_clients.port,
+        "client-ipv6": for_clients.ipv6,
         "client-ipv4": for_clients.ipv4,
     }
     fields += [f"{name}={value}" for name, value in told.items() if value]
@@ -172,9 +181,16 @@ def parse_nodes_conf(data: bytes) -> SavedState:
     current, last_vote = reading.vars or (0, 0)
     current = max(current, *(node.config_epoch for node in reading.nodes.values()))
     return SavedState(
-        nodes=tuple(reading.nodes.values()), current_epoch=current, last_vote_epoch=last_vote if whole else current,
-        migrating=reading.migrating, importing=reading.importing, grants=reading.grants,
-        accepted_grants=reading.accepted, unclaimed=reading.unclaimed, recent_imports=reading.taken, votes=reading.votes,
+        nodes=tuple(reading.nodes.values()),
+        current_epoch=current,
+        last_vote_epoch=last_vote if whole else current,
+        migrating=reading.migrating,
+        importing=reading.importing,
+        grants=reading.grants,
+        accepted_grants=reading.accepted,
+        unclaimed=reading.unclaimed,
+        recent_imports=reading.taken,
+        votes=reading.votes,
     )
 
 
@@ -231,7 +247,9 @@ def _parse_grant(text: str) -> SlotGrant:
     if len(parts) != 3:
         raise _LineError(f"granted slots are not job:node:ranges: {text!r}")
     job = _parse_id(parts[0], "the job of granted slots")
-    return SlotGrant(job, _parse_id(parts[1], "the other side of granted slots"), tuple(map(_parse_range, parts[2].split(","))))
+    return SlotGrant(
+        job, _parse_id(parts[1], "the other side of granted slots"), tuple(map(_parse_range, parts[2].split(",")))
+    )
 
 
 def _parse_range(text: str) -> SlotRange:
@@ -276,7 +294,8 @@ def _parse_node(reading: _ParsedNodesConf, line: int, fields: list[str]) -> None
         human_nodename=aux.get("nodename") or None,
         shard_id=ShardId(_parse_id(aux["shard-id"], "the shard id")) if "shard-id" in aux else None,
         client_address=ClientAddress(
-            _parse_client_ip(aux, "client-ipv4", 4), _parse_client_ip(aux, "client-ipv6", 6),
+            _parse_client_ip(aux, "client-ipv4", 4),
+            _parse_client_ip(aux, "client-ipv6", 6),
             _parse_number(aux.get("client-tcp-port", "0"), "the clients' port", 65535),
             _parse_number(aux.get("client-tls-port", "0"), "the clients' TLS port", 65535),
         ),

@@ -179,7 +179,9 @@ class ClusterOperations:
         if self._core.myself.is_replica and not from_primary:
             raise ClusterError("ERR Please use SETSLOT only with masters.")
 
-    def validate_setslot(self, order: SetSlotRequest, has_keys_in_slot: bool, *, from_primary: bool = False) -> Member | None:
+    def validate_setslot(
+        self, order: SetSlotRequest, has_keys_in_slot: bool, *, from_primary: bool = False
+    ) -> Member | None:
         """Whether this SETSLOT could be carried out now: ClusterError if not. Returns the node that it names."""
         self.check_setslot_role(from_primary=from_primary)
         core, slot = self._core, order.slot
@@ -216,7 +218,13 @@ class ClusterOperations:
         return other
 
     def set_slot(
-        self, order: SetSlotRequest, has_keys_in_slot: bool, now_ms: int, *, from_primary: bool = False, batched: bool = False
+        self,
+        order: SetSlotRequest,
+        has_keys_in_slot: bool,
+        now_ms: int,
+        *,
+        from_primary: bool = False,
+        batched: bool = False,
     ) -> list[Effect]:
         """CLUSTER SETSLOT. A replica that obeys its primary notes the same, so that it can go on after a failover.
 
@@ -412,9 +420,7 @@ class ClusterOperations:
         if epoch < 0:
             raise ClusterError(f"ERR Invalid config epoch specified: {epoch}")
         if len(core.members) > 1:
-            raise ClusterError(
-                "ERR The user can assign a config epoch only when the node does not know any other node."
-            )
+            raise ClusterError("ERR The user can assign a config epoch only when the node does not know any other node.")
         if core.myself.config_epoch:
             raise ClusterError("ERR Node config epoch is already non-zero")
         core.myself.config_epoch = epoch

@@ -65,7 +65,11 @@ def _find_replica_ahead(core: ClusterCore) -> Member | None:
 
 def _is_loading(member: Member) -> bool:
     """Whether this replica can be reached and says that it is still loading its file."""
-    return member.verified_header is not None and bool(member.verified_header.message_flags & MessageFlag.RECOVERING) and not member.flags & _DOWN
+    return (
+        member.verified_header is not None
+        and bool(member.verified_header.message_flags & MessageFlag.RECOVERING)
+        and not member.flags & _DOWN
+    )
 
 
 def should_wait_for_replica(core: ClusterCore, now_ms: int) -> bool:
@@ -79,7 +83,9 @@ def should_wait_for_replica(core: ClusterCore, now_ms: int) -> bool:
     if ahead is None:
         if comeback.waiting_since_ms is not None:
             _stop_waiting(core, now_ms)
-        return core.offset_is_comparable and any(not one.has_answered and not one.flags & _DOWN for one in _eligible_replicas(core))
+        return core.offset_is_comparable and any(
+            not one.has_answered and not one.flags & _DOWN for one in _eligible_replicas(core)
+        )
     if comeback.waiting_since_ms is None:
         comeback.waiting_since_ms = now_ms
         core.outbox.log(

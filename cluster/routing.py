@@ -81,7 +81,11 @@ def route(
     if (migrating or importing) and not sharded_pubsub:
         keys = presence()
         if migrating and keys.missing:
-            return UNSTABLE if keys.existing else _build_redirect(cluster, RedirectKind.ASK, slot, _migration_target(cluster, slot), viewer)
+            return (
+                UNSTABLE
+                if keys.existing
+                else _build_redirect(cluster, RedirectKind.ASK, slot, _migration_target(cluster, slot), viewer)
+            )
         if importing and asking:
             return UNSTABLE if keys.multiple_keys and keys.missing else None
     if serves:
@@ -102,7 +106,9 @@ def _migration_target(cluster: ClusterMachine, slot: int) -> Member:
     return cluster.members[cluster.slotmap.migrating[slot]]
 
 
-def _build_redirect(cluster: ClusterMachine, kind: RedirectKind, slot: int, member: Member, viewer: ClientProfile) -> Redirect:
+def _build_redirect(
+    cluster: ClusterMachine, kind: RedirectKind, slot: int, member: Member, viewer: ClientProfile
+) -> Redirect:
     node = cluster.node_view(member)
     host = (client_endpoint(node, viewer) or b"").decode()
     port = client_port(ClusterView((), tls_cluster=cluster.settings.tls_cluster), node, viewer)

@@ -62,7 +62,9 @@ class MachineSettings(Struct, frozen=True):
     def client_address(self) -> ClientAddress:
         """What is announced for clients alone."""
         return ClientAddress(
-            self.announce_client_ipv4 or None, self.announce_client_ipv6 or None, self.announce_client_port,
+            self.announce_client_ipv4 or None,
+            self.announce_client_ipv6 or None,
+            self.announce_client_port,
             self.announce_client_tls_port,
         )
 

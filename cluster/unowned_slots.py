@@ -27,7 +27,11 @@ def claim_unowned_slots(core: ClusterCore, now_ms: int) -> None:
     if not moved or not core.myself.is_primary:
         left.clear()
         return
-    claims = [one.verified_header.slots for one in core.members.values() if one.verified_header and one.verified_header.primary is None]
+    claims = [
+        one.verified_header.slots
+        for one in core.members.values()
+        if one.verified_header and one.verified_header.primary is None
+    ]
     claimed = reduce(or_, [int.from_bytes(slots, "little") for slots in claims], 0)
     core.unowned_since_ms = {slot: left.get(slot, now_ms) for slot in bits_to_slots(moved & ~claimed)}
     due = [slot for slot, since_ms in core.unowned_since_ms.items() if _has_waited_long_enough(core, slot, since_ms, now_ms)]

@@ -192,8 +192,14 @@ def _format_node_line(cluster: ClusterView, node: NodeView, viewer: ClientProfil
     if node.hostname:
         where += f",{node.hostname}"
     fields = [
-        node.id, where, format_flags(node.flags), node.primary or "-", str(node.ping_sent_ms),
-        str(node.pong_received_ms), str(node.config_epoch), "connected" if node.connected else "disconnected",
+        node.id,
+        where,
+        format_flags(node.flags),
+        node.primary or "-",
+        str(node.ping_sent_ms),
+        str(node.pong_received_ms),
+        str(node.config_epoch),
+        "connected" if node.connected else "disconnected",
     ]
     fields += [format_range(slots) for slots in node.slots]
     if node.flags & NodeFlag.MYSELF:
@@ -250,10 +256,12 @@ def build_shards_reply(cluster: ClusterView, viewer: ClientProfile) -> list[dict
     for members in shards.values():
         members.sort(key=lambda node: (bool(node.flags & NodeFlag.REPLICA), node.id))
         ranges = sorted(slots for node in members for slots in node.slots)
-        replies.append({
-            b"slots": [slot for slots in ranges for slot in slots],
-            b"nodes": [_build_shard_node(cluster, node, viewer) for node in members],
-        })
+        replies.append(
+            {
+                b"slots": [slot for slots in ranges for slot in slots],
+                b"nodes": [_build_shard_node(cluster, node, viewer) for node in members],
+            }
+        )
     return replies
 
 
@@ -293,8 +301,7 @@ def format_info_reply(cluster: ClusterView, counters: BusCounters) -> bytes:
     assigned = {node.id: sum(end - start + 1 for start, end in node.slots) for node in cluster.nodes}
     failed = sum(assigned[node.id] for node in cluster.nodes if node.flags & NodeFlag.FAIL)
     suspected = sum(
-        assigned[node.id] for node in cluster.nodes
-        if node.flags & NodeFlag.PFAIL and not node.flags & NodeFlag.FAIL
+        assigned[node.id] for node in cluster.nodes if node.flags & NodeFlag.PFAIL and not node.flags & NodeFlag.FAIL
     )
     total = sum(assigned.values())
     mine = [node.config_epoch for node in cluster.nodes if node.flags & NodeFlag.MYSELF]

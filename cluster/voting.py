@@ -125,7 +125,8 @@ def votes_to_save(core: ClusterCore) -> dict[NodeId, SavedVote]:
     failover counts as one that has voted for its replica, in no epoch: it has still to be asked for that vote."""
     saved = {
         node: SavedVote(vote.candidate, vote.epoch)
-        for node, vote in core.votes.items() if core.members[node].lease_blocked_until_ms
+        for node, vote in core.votes.items()
+        if core.members[node].lease_blocked_until_ms
     }
     if core.manual_failover.paused and core.manual_failover.replica is not None:
         saved[core.myself.id] = SavedVote(core.manual_failover.replica, 0)
@@ -172,7 +173,9 @@ def _unblock_lease(core: ClusterCore, primary: Member, now_ms: int) -> None:
     link = primary.inbound_link
     if link is not None and link.pongs_owed:
         if primary.verified_header is not None:
-            claims.correct_unverified_claim(core, primary, primary.verified_header, link)  # In front of the answers, as ever.
+            claims.correct_unverified_claim(
+                core, primary, primary.verified_header, link
+            )  # In front of the answers, as ever.
         verification.send_owed_pongs(core.gossip, link, now_ms)
     core.outbox.mark_changed(durable=False)
 
@@ -180,14 +183,20 @@ def _unblock_lease(core: ClusterCore, primary: Member, now_ms: int) -> None:
 def _has_voted_for(core: ClusterCore, candidate: Member, header: BusHeader) -> bool:
     """Whether this replica has this node's vote in the epoch in which it asks."""
     last = None if candidate.primary is None else core.votes.get(candidate.primary.id)
-    return last is not None and (last.candidate, last.epoch) == (candidate.id, header.current_epoch) and (
-        core.last_vote_epoch == core.current_epoch == header.current_epoch
+    return (
+        last is not None
+        and (last.candidate, last.epoch) == (candidate.id, header.current_epoch)
+        and (core.last_vote_epoch == core.current_epoch == header.current_epoch)
     )
 
 
 def _send_vote(core: ClusterCore, candidate: Member, link: BusLink) -> None:
     # Over the candidate's own link, where it can believe a vote at once, if it was certainly the candidate who asked.
-    own = candidate.inbound_link if link in (candidate.inbound_link, candidate.link) and candidate.inbound_link else candidate.link
+    own = (
+        candidate.inbound_link
+        if link in (candidate.inbound_link, candidate.link) and candidate.inbound_link
+        else candidate.link
+    )
     answer_on = own if own is not None and own.opened else link
     core.outbox.send(answer_on.id, FailoverAuthAck(core.build_header()))
 

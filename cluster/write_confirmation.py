@@ -91,7 +91,8 @@ def failover_candidates(core: ClusterCore, now_ms: int) -> list[Member]:
     settings, out = core.settings, HANDSHAKE | NOFAILOVER
     young_ms = settings.node_timeout_ms * (settings.replica_validity_factor + 1) + settings.repl_ping_replica_period_s * 1000
     return [
-        one for one in core.myself.replicas
+        one
+        for one in core.myself.replicas
         if not one.flags & out
         and not (one.is_failed and settings.replica_validity_factor and now_ms - one.fail_since_ms > young_ms)
     ]
@@ -107,7 +108,9 @@ def is_needed(core: ClusterCore, now_ms: int) -> bool:
 
 def window_ms(core: ClusterCore) -> int:
     """How old the oldest uncovered write may get before replies wait."""
-    return max(_base_window_ms(core), min(ROUND_TRIPS * min(core.confirmation.round_trips_ms), core.settings.node_timeout_ms // 2))
+    return max(
+        _base_window_ms(core), min(ROUND_TRIPS * min(core.confirmation.round_trips_ms), core.settings.node_timeout_ms // 2)
+    )
 
 
 def _base_window_ms(core: ClusterCore) -> int:
@@ -126,8 +129,15 @@ def next_request_ms(core: ClusterCore) -> int | None:
     contact = core.confirmation
     if contact.unconfirmed_since_ms is None:
         return 0 if core.ok and is_needed(core, contact.last_event_ms) else None
-    voters_ms = max(contact.unconfirmed_since_ms + _voter_fallback_ms(core), contact.voters_pinged_ms + window_ms(core) // PING_WAIT_DIVISOR)
-    return voters_ms if contact.required_offset is not None else min(voters_ms, contact.getack_sent_ms + _base_window_ms(core) // 2)
+    voters_ms = max(
+        contact.unconfirmed_since_ms + _voter_fallback_ms(core),
+        contact.voters_pinged_ms + window_ms(core) // PING_WAIT_DIVISOR,
+    )
+    return (
+        voters_ms
+        if contact.required_offset is not None
+        else min(voters_ms, contact.getack_sent_ms + _base_window_ms(core) // 2)
+    )
 
 
 def _voter_fallback_ms(core: ClusterCore) -> int:

@@ -90,8 +90,12 @@ def read_container_config(environ: Mapping[str, str], hostname: str) -> Containe
     replicas = int(replicas_text)
     mine = [member for member in members if member.host.split(".")[0] == hostname.split(".")[0]]
     if len(mine) != 1:
-        raise ContainerConfigError(f"this container's host name {hostname!r} is not one of HASHSLOT_MEMBERS: set `hostname:`")
-    return ContainerConfig(environ.get("HASHSLOT_CLUSTER") or "hashslot", members, replicas, mine[0], read_client_ip(environ))
+        raise ContainerConfigError(
+            f"this container's host name {hostname!r} is not one of HASHSLOT_MEMBERS: set `hostname:`"
+        )
+    return ContainerConfig(
+        environ.get("HASHSLOT_CLUSTER") or "hashslot", members, replicas, mine[0], read_client_ip(environ)
+    )
 
 
 def read_client_ip(environ: Mapping[str, str]) -> str:
@@ -228,7 +232,10 @@ def build_announce_options(own_ip: str, client_ip: str, routes: str) -> dict[str
     """The settings that say where clients find nodes: on the containers' network, and from outside of it."""
     told = {"cluster-announce-ip": own_ip}
     if client_ip:
-        told |= {"cluster-announce-client-ipv4": client_ip, "cluster-internal-networks": " ".join(find_internal_networks(routes))}
+        told |= {
+            "cluster-announce-client-ipv4": client_ip,
+            "cluster-internal-networks": " ".join(find_internal_networks(routes)),
+        }
     return told
 
 

@@ -73,7 +73,9 @@ def main() -> None:
     """Exit 0 when usable, 1 with one line when not."""
     port = find_own_port(os.environ, socket.gethostname())
     try:
-        problem = find_problem(fetch_status(port, os.environ.get("HASHSLOT_PASSWORD", ""), os.environ.get("HASHSLOT_TLS") == "yes"))
+        problem = find_problem(
+            fetch_status(port, os.environ.get("HASHSLOT_PASSWORD", ""), os.environ.get("HASHSLOT_TLS") == "yes")
+        )
     except OSError as error:
         problem = f"port {port}: {error}"
     if problem:

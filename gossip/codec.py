@@ -115,11 +115,40 @@ def decode(frame: bytes) -> Message:
         raise CodecError(f"unknown message type {kind}")
     if have < HEADER_BYTES:
         raise CodecError(f"{have} bytes are shorter than the header")
-    (_, _, _, port, _, count, current_epoch, config_epoch, offset, sender, slots, primary, ip, extensions,
-     secondary_port, bus_port, flags, state, told_flags) = _HEADER.unpack_from(frame)
+    (
+        _,
+        _,
+        _,
+        port,
+        _,
+        count,
+        current_epoch,
+        config_epoch,
+        offset,
+        sender,
+        slots,
+        primary,
+        ip,
+        extensions,
+        secondary_port,
+        bus_port,
+        flags,
+        state,
+        told_flags,
+    ) = _HEADER.unpack_from(frame)
     header = BusHeader(
-        decode_id(sender), port, bus_port, node_flags(flags), current_epoch, config_epoch, offset, slots,
-        None if primary == _NO_ID else decode_id(primary), decode_ip(ip), secondary_port, state == 0,
+        decode_id(sender),
+        port,
+        bus_port,
+        node_flags(flags),
+        current_epoch,
+        config_epoch,
+        offset,
+        slots,
+        None if primary == _NO_ID else decode_id(primary),
+        decode_ip(ip),
+        secondary_port,
+        state == 0,
         message_flags(told_flags),
     )
     return body(header, frame, kind, count, extensions)
@@ -129,11 +158,14 @@ def _decode_ping(header: BusHeader, frame: bytes, kind: int, count: int, extensi
     gossip_end = HEADER_BYTES + count * GOSSIP_ENTRY_BYTES
     if gossip_end > len(frame):
         raise CodecError(f"{count} gossip entries do not fit into {len(frame)} bytes")
-    gossip = tuple([
-        GossipEntry(decode_id(node), ping_s, pong_s, decode_ip(ip), port, bus_port, node_flags(flags), secondary)
-        for node, ping_s, pong_s, ip, port, bus_port, flags, secondary
-        in _GOSSIP.iter_unpack(memoryview(frame)[HEADER_BYTES:gossip_end])
-    ])
+    gossip = tuple(
+        [
+            GossipEntry(decode_id(node), ping_s, pong_s, decode_ip(ip), port, bus_port, node_flags(flags), secondary)
+            for node, ping_s, pong_s, ip, port, bus_port, flags, secondary in _GOSSIP.iter_unpack(
+                memoryview(frame)[HEADER_BYTES:gossip_end]
+            )
+        ]
+    )
     # A peer that does not set the flag may have anything in the count: Redis does not look at it then either.
     if int(header.message_flags) & _HAS_EXTENSIONS and extensions:
         return Ping(_PING_TYPES[kind], header, gossip, decode_extensions(frame[gossip_end:], extensions))
@@ -234,8 +266,14 @@ def _encode_ping(message: Ping) -> bytes:
     pack = _GOSSIP.pack
     entries = [
         pack(
-            encode_id(entry.node), entry.ping_sent_s, entry.pong_received_s, encode_ip(entry.ip), entry.port, entry.bus_port,
-            entry.flags, entry.secondary_port,
+            encode_id(entry.node),
+            entry.ping_sent_s,
+            entry.pong_received_s,
+            encode_ip(entry.ip),
+            entry.port,
+            entry.bus_port,
+            entry.flags,
+            entry.secondary_port,
         )
         for entry in message.gossip
     ]
@@ -285,9 +323,27 @@ def _encode_with_header(header: BusHeader, kind: MessageType, body: bytes, count
     own_flags = int(header.message_flags)
     if extensions:
         own_flags |= _HAS_EXTENSIONS
-    return _HEADER.pack(
-        SIGNATURE, HEADER_BYTES + len(body), VERSION, header.port, kind, count, header.current_epoch,
-        header.config_epoch, header.offset, encode_id(header.sender), header.slots,
-        _NO_ID if header.primary is None else encode_id(header.primary), encode_ip(header.ip), extensions,
-        header.secondary_port, header.bus_port, header.flags, 0 if header.cluster_ok else 1, own_flags,
-    ) + body
+    return (
+        _HEADER.pack(
+            SIGNATURE,
+            HEADER_BYTES + len(body),
+            VERSION,
+            header.port,
+            kind,
+            count,
+            header.current_epoch,
+            header.config_epoch,
+            header.offset,
+            encode_id(header.sender),
+            header.slots,
+            _NO_ID if header.primary is None else encode_id(header.primary),
+            encode_ip(header.ip),
+            extensions,
+            header.secondary_port,
+            header.bus_port,
+            header.flags,
+            0 if header.cluster_ok else 1,
+            own_flags,
+        )
+        + body
+    )

@@ -76,7 +76,9 @@ def tick(gossip: Gossip, now_ms: int) -> None:
                 gossip.send_ping(member.link, MessageType.PING, now_ms)
             if link is not None and len(link.pending_pings) > 1 and now_ms - link.pending_pings[0] > half_ms:
                 gossip.drop_link(link)  # Answers are missing: what is answered can not be told any more.
-        elif now_ms - member.ping_sent_ms + member.prior_silence_ms > half_ms and _handle_overdue_ping(gossip, member, now_ms):
+        elif now_ms - member.ping_sent_ms + member.prior_silence_ms > half_ms and _handle_overdue_ping(
+            gossip, member, now_ms
+        ):
             new_suspects.append(member)
     suspects.update((member.id, member) for member in new_suspects)
     gossip.suspects = suspects

@@ -65,7 +65,9 @@ def _process_failure_report(gossip: Gossip, sender: Member, member: Member, is_d
     """A voter's word on whether a member can be reached."""
     if is_down:
         if add_report(member, sender.id, now_ms):
-            gossip.outbox.log(Level.VERBOSE, f"Node {sender.display_name} reported node {member.display_name} as not reachable.")
+            gossip.outbox.log(
+                Level.VERBOSE, f"Node {sender.display_name} reported node {member.display_name} as not reachable."
+            )
         cron.mark_failing_if_needed(gossip, member, now_ms)
     elif withdraw_report(member, sender.id):
         gossip.outbox.log(Level.VERBOSE, f"Node {sender.display_name} reported node {member.display_name} is back online.")
@@ -114,7 +116,11 @@ def process_extensions(gossip: Gossip, sender: Member, message: Ping, now_ms: in
             return  # It could say more but does not know yet that this node would understand.
         told = Extensions()
     if has_changed_extensions(sender, told):
-        sender.hostname, sender.human_nodename, sender.client_address = told.hostname, told.human_nodename, told.client_address
+        sender.hostname, sender.human_nodename, sender.client_address = (
+            told.hostname,
+            told.human_nodename,
+            told.client_address,
+        )
         gossip.outbox.mark_changed(update_state=False)
     shard_id = told.shard_id or (sender.primary.shard_id if sender.primary is not None else None)
     if shard_id is not None and shard_id != sender.shard_id:

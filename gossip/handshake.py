@@ -73,7 +73,9 @@ def on_ping_from_unknown(gossip: Gossip, link: BusLink, header: BusHeader, now_m
         on_meet_from_unknown(gossip, link, header, now_ms)
 
 
-def complete_handshake(gossip: Gossip, link: BusLink, sender: Member | None, header: BusHeader, now_ms: int) -> Member | None:
+def complete_handshake(
+    gossip: Gossip, link: BusLink, sender: Member | None, header: BusHeader, now_ms: int
+) -> Member | None:
     """The node at the other end of a link in handshake has told its id. Returns the member that it now is.
 
     None when that id was known already: then the handshake was for nothing, except that the member may have moved there.

@@ -139,7 +139,9 @@ class Gossip:
         link = self.open_link(member.address, now_ms)
         link.member = member
         # What a link in its name says is no proof: a member that does not answer is asked again in the old way.
-        link.supports_extensions = member.inbound_link is not None and member.inbound_link.supports_extensions and not member.ping_sent_ms
+        link.supports_extensions = (
+            member.inbound_link is not None and member.inbound_link.supports_extensions and not member.ping_sent_ms
+        )
         member.link = link
         member.verify_sent_ms = 0
 
@@ -199,7 +201,9 @@ class Gossip:
 
     # Sending ------------------------------------------------------------------------------------------------------
 
-    def send_ping(self, link: BusLink, kind: MessageType, now_ms: int, *, with_gossip: bool = True, even_if_muted: bool = False) -> None:
+    def send_ping(
+        self, link: BusLink, kind: MessageType, now_ms: int, *, with_gossip: bool = True, even_if_muted: bool = False
+    ) -> None:
         """Send PING, PONG or MEET over a link, with gossip unless there is no need for it. asks: send it even when mute."""
         if self.muted and not even_if_muted:
             link.pongs_owed += link.is_inbound and kind is MessageType.PONG
@@ -217,7 +221,9 @@ class Gossip:
             gossip = build_gossip_section(self.members, receiver, self.random, self.suspects.values(), self.wall_ahead_ms)
         self.outbox.send(link.id, Ping(kind, self.cluster.build_header(), gossip, extensions))
 
-    def ping_now(self, member: Member, link: BusLink, now_ms: int, *, with_gossip: bool = True, even_if_muted: bool = False) -> None:
+    def ping_now(
+        self, member: Member, link: BusLink, now_ms: int, *, with_gossip: bool = True, even_if_muted: bool = False
+    ) -> None:
         """PING a member, even if it owes an answer already. Its silence counts from the first PING without one."""
         unanswered_ms = member.ping_sent_ms
         self.send_ping(link, MessageType.PING, now_ms, with_gossip=with_gossip, even_if_muted=even_if_muted)
@@ -435,7 +441,9 @@ class Gossip:
             self._set_own_ip(link.local_ip)
         if not self.had_contact:
             self.had_contact = True
-            self.outbox.mark_changed(update_state=False)  # A restart must know of it: from then on it has something to rejoin.
+            self.outbox.mark_changed(
+                update_state=False
+            )  # A restart must know of it: from then on it has something to rejoin.
         member.pong_received_ms = now_ms
         member.ping_sent_ms = 0
         member.has_answered = True

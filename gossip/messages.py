@@ -214,6 +214,4 @@ class ModuleMessage(Struct, frozen=True):
     payload: bytes
 
 
-Message = (
-    Ping | Fail | Publish | LightPublish | FailoverAuthRequest | FailoverAuthAck | Update | MfStart | ModuleMessage
-)
+Message = Ping | Fail | Publish | LightPublish | FailoverAuthRequest | FailoverAuthAck | Update | MfStart | ModuleMessage

@@ -96,7 +96,9 @@ def _sample_members(members: MemberTable, receiver: Member | None, random: Rando
     return chosen
 
 
-def _sample_adjacent_members(members: MemberTable, receiver: Member | None, random: RandomSource, wanted: int) -> list[Member]:
+def _sample_adjacent_members(
+    members: MemberTable, receiver: Member | None, random: RandomSource, wanted: int
+) -> list[Member]:
     """At most `wanted` members side by side in the table, whose order has no meaning: as random, and cheaper."""
     everyone, width = members.all_members, wanted + 2
     first = int(random.random() * len(everyone))
@@ -105,9 +107,7 @@ def _sample_adjacent_members(members: MemberTable, receiver: Member | None, rand
         some += everyone[: width - len(some)]
     unfit = _NOT_GOSSIPED | MYSELF | PFAIL
     return [
-        one
-        for one in some
-        if not one.flags & unfit and one is not receiver and (one.link is not None or one.slot_count)
+        one for one in some if not one.flags & unfit and one is not receiver and (one.link is not None or one.slot_count)
     ][:wanted]
 
 

@@ -346,7 +346,9 @@ def _advance_address_claim(gossip: Gossip, member: Member | None, claim: Address
     elif member.acked_ping_ms >= claim.since_ms and not claim.self_reported:
         member.rejected_address = claim.address
         shown = f"{claim.address.ip}:{claim.address.port}"
-        log_rejection(gossip, f"{shown} as address of {member.display_name}, which answers at {member.address.ip}", None, now_ms)
+        log_rejection(
+            gossip, f"{shown} as address of {member.display_name}, which answers at {member.address.ip}", None, now_ms
+        )
         _drop_address_claim(gossip, member)
     elif now_ms - claim.since_ms > handshake.handshake_timeout_ms(gossip.timeout_ms):
         _drop_address_claim(gossip, member)

@@ -128,7 +128,9 @@ def redis_cluster_noproc(
         """A cluster that runs already. Tests empty it."""
         from hashslot.testing.external import ExternalCluster
 
-        options = _resolve_options(request.config, "redis_cluster_noproc", host=host, port=port, password=password, load=load)
+        options = _resolve_options(
+            request.config, "redis_cluster_noproc", host=host, port=port, password=password, load=load
+        )
         cluster = ExternalCluster(**options)
         yield cluster
         cluster.close()
@@ -173,7 +175,9 @@ def redis_node(process: str = "redis_node_proc", **client: Any) -> Any:
 
 def redis_node_async(process: str = "redis_node_proc", **client: Any) -> Any:
     """As `redis_cluster_async`, for a standalone server."""
-    return _make_async_client_fixture(process, client, "An asyncio client of redis-py for a standalone server that is as new.")
+    return _make_async_client_fixture(
+        process, client, "An asyncio client of redis-py for a standalone server that is as new."
+    )
 
 
 def _make_client_fixture(process: str, options: dict[str, Any], told: str) -> Any:

@@ -1,13 +1,13 @@
 """The simulator for programs and notebooks:
 
-    from hashslot import simulate
+from hashslot import simulate
 
-    simulate.run("failover", node_timeout=["1s", "2s", "5s"], seeds=10)     # a notebook shows the chart
+simulate.run("failover", node_timeout=["1s", "2s", "5s"], seeds=10)     # a notebook shows the chart
 
-    cluster = simulate.Cluster(seed=1, nodes=6)                             # or step by step
-    cluster.kill("p1")
-    cluster.run("5s")
-    cluster.figures()
+cluster = simulate.Cluster(seed=1, nodes=6)                             # or step by step
+cluster.kill("p1")
+cluster.run("5s")
+cluster.figures()
 """
 
 from __future__ import annotations

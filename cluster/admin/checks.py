@@ -40,7 +40,7 @@ class Problem(Struct, frozen=True):
 
 
 def format_slots(slots: Iterable[int]) -> str:
-    """"slot 5" or "slots 0-9, 12 (11 in all)": the first ranges and how many slots there are."""
+    """ "slot 5" or "slots 0-9, 12 (11 in all)": the first ranges and how many slots there are."""
     ranges = slots_to_ranges(slots)
     count = sum(end - start + 1 for start, end in ranges)
     if count == 1:
@@ -56,8 +56,16 @@ def find_problems(picture: ObservedCluster, keys: KeyCounts | None = None) -> li
     keys: of all slots, when the search for keys outside their owner was asked for.
     """
     found = [
-        *_check_unreachable_nodes(picture), *_check_failure_flags(picture), *_check_mutual_membership(picture), *_check_slot_coverage(picture), *_check_conflicting_claims(picture),
-        *_check_owner_agreement(picture), *_check_open_slots(picture), *_check_cluster_state(picture), *_check_epochs(picture), *_check_replicas(picture),
+        *_check_unreachable_nodes(picture),
+        *_check_failure_flags(picture),
+        *_check_mutual_membership(picture),
+        *_check_slot_coverage(picture),
+        *_check_conflicting_claims(picture),
+        *_check_owner_agreement(picture),
+        *_check_open_slots(picture),
+        *_check_cluster_state(picture),
+        *_check_epochs(picture),
+        *_check_replicas(picture),
         *(_check_stray_keys(picture, keys) if keys is not None else ()),
     ]
     return sorted(found, key=lambda one: one.severity is not Severity.ERROR)
@@ -69,7 +77,8 @@ _BLOCKING_KINDS = {"uncovered", "two-owners", "disagreement", "open", "strangers
 def find_blocking_problems(picture: ObservedCluster) -> list[Problem]:
     """The problems that have to be solved before slots or nodes may move. A replica that is down is none of them."""
     return [
-        one for one in find_problems(picture)
+        one
+        for one in find_problems(picture)
         if one.kind in _BLOCKING_KINDS or (one.kind == "unreachable" and any(picture.slots.get(node) for node in one.nodes))
     ]
 
@@ -127,7 +136,9 @@ def _check_cluster_state(picture: ObservedCluster) -> Iterator[Problem]:
     if down:
         names = ", ".join(one.name for one in down)
         yield Problem(
-            "down", f"cluster_state:fail at {names}", "clients get CLUSTERDOWN there until what is wrong is put right",
+            "down",
+            f"cluster_state:fail at {names}",
+            "clients get CLUSTERDOWN there until what is wrong is put right",
             nodes=tuple(one.id for one in down),
         )
 
@@ -141,8 +152,11 @@ def _check_epochs(picture: ObservedCluster) -> Iterator[Problem]:
         if len(members) > 1:
             names = ", ".join(one.name for one in members)
             yield Problem(
-                "epochs", f"{names} have the same config epoch {epoch}", "they settle it as soon as they exchange pings",
-                Severity.WARNING, nodes=tuple(one.id for one in members),
+                "epochs",
+                f"{names} have the same config epoch {epoch}",
+                "they settle it as soon as they exchange pings",
+                Severity.WARNING,
+                nodes=tuple(one.id for one in members),
             )
     epochs = {one.current_epoch for one in picture.reachable_nodes}
     if len(epochs) > 1:
@@ -185,7 +199,9 @@ def find_uncovered_slots(picture: ObservedCluster) -> list[int]:
 def _check_slot_coverage(picture: ObservedCluster) -> Iterator[Problem]:
     if slots := find_uncovered_slots(picture):
         text = f"nobody owns {format_slots(slots)}"
-        yield Problem("uncovered", text, "`fix` gives them to those that hold their keys", slots=tuple(slots_to_ranges(slots)))
+        yield Problem(
+            "uncovered", text, "`fix` gives them to those that hold their keys", slots=tuple(slots_to_ranges(slots))
+        )
 
 
 def find_conflicting_claims(picture: ObservedCluster) -> dict[tuple[NodeId, ...], list[int]]:
@@ -228,7 +244,9 @@ def find_owner_disagreements(picture: ObservedCluster) -> dict[tuple[NodeId, Nod
 def _check_owner_agreement(picture: ObservedCluster) -> Iterator[Problem]:
     for (node, theirs, owner), slots in find_owner_disagreements(picture).items():
         whom = f"{picture.display_name(theirs)} owns" if theirs else "nobody owns"
-        text = f"{picture.display_name(node)} thinks that {whom} {format_slots(slots)}, which {picture.display_name(owner)} has"
+        text = (
+            f"{picture.display_name(node)} thinks that {whom} {format_slots(slots)}, which {picture.display_name(owner)} has"
+        )
         advice = "gossip settles this within seconds when the bus works; if it stays, `fix`"
         yield Problem("disagreement", text, advice, slots=tuple(slots_to_ranges(slots)), nodes=(node, owner))
 

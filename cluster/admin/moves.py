@@ -124,8 +124,11 @@ def plan_reshard(slots: SlotsByNode, sources: Sequence[NodeId], target: NodeId, 
     givers = {node: len(slots[node]) for node in dict.fromkeys(sources) if slots[node]}
     have = sum(givers.values())
     if count < 1 or count > have:
-        raise MoveError(f"these nodes have {have} slots: give a number of slots from 1 to {have}" if have else
-                        "these nodes have no slots that could move")
+        raise MoveError(
+            f"these nodes have {have} slots: give a number of slots from 1 to {have}"
+            if have
+            else "these nodes have no slots that could move"
+        )
     # Without `present`, which would spare the nodes that have most: here they are to give most.
     parts = apportion_slots(count, {node: float(number) for node, number in givers.items()}, {})
     return [Move(node, target, tuple(_pick_slots_to_move(slots[node], part))) for node, part in parts.items() if part]

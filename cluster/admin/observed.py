@@ -106,9 +106,16 @@ def _parse_node_entry(fields: list[str]) -> NodeEntry:
     except ValueError:
         raise NodesReplyError(f"{' '.join(fields)[:80]!r} is no line of CLUSTER NODES") from None
     return NodeEntry(
-        id=NodeId(fields[0]), host=host, port=port, bus_port=bus_port, flags=frozenset(fields[2].split(",")),
-        primary=NodeId(fields[3]) if is_id(fields[3]) else None, config_epoch=epoch, connected=fields[7] == "connected",
-        slots=tuple(ranges), hostname=names[0] if names and "=" not in names[0] else "",
+        id=NodeId(fields[0]),
+        host=host,
+        port=port,
+        bus_port=bus_port,
+        flags=frozenset(fields[2].split(",")),
+        primary=NodeId(fields[3]) if is_id(fields[3]) else None,
+        config_epoch=epoch,
+        connected=fields[7] == "connected",
+        slots=tuple(ranges),
+        hostname=names[0] if names and "=" not in names[0] else "",
     )
 
 
@@ -243,7 +250,8 @@ class ObservedCluster(Struct, frozen=True, dict=True):
         everybody = self.members.values()
         text = name.strip()
         exact = [
-            one for one in everybody
+            one
+            for one in everybody
             if text in (one.id, str(one.host), one.nodename, f"{one.entry.host}:{one.entry.port}")
             or (one.entry.hostname and text in (one.entry.hostname, f"{one.entry.hostname}:{one.entry.port}"))
             or (text.startswith("localhost:") and str(one.host) == text.replace("localhost", "127.0.0.1", 1))
@@ -257,7 +265,9 @@ class ObservedCluster(Struct, frozen=True, dict=True):
         if len(found) == 1:
             return found[0]
         if found:
-            raise NodeLookupError(f"{name!r} fits several nodes: {_format_node_list(found)}; give more of the id, or HOST:PORT")
+            raise NodeLookupError(
+                f"{name!r} fits several nodes: {_format_node_list(found)}; give more of the id, or HOST:PORT"
+            )
         raise NodeLookupError(f"no node is called {name!r}; there are: {_format_node_list(everybody)}")
 
 

@@ -95,7 +95,9 @@ def plan_meetings(picture: ObservedCluster) -> list[PlannedMeet]:
     return list(found.values())
 
 
-def plan_repairs(picture: ObservedCluster, keys: KeyCounts, slots: Iterable[int], *, reassign_unreachable: bool = False) -> RepairPlan:
+def plan_repairs(
+    picture: ObservedCluster, keys: KeyCounts, slots: Iterable[int], *, reassign_unreachable: bool = False
+) -> RepairPlan:
     """The decisions about these slots: `suspects`, or all slots when the keys of all were counted.
 
     unreachable_too: slots whose owner does not answer, and is missed by other nodes, are given to others, and the keys

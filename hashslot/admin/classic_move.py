@@ -43,7 +43,14 @@ class ProgressReporter(Protocol):
 class ClassicMove:
     """One move. Its lanes take batches until there are none left, one has failed, or the user has asked to stop."""
 
-    def __init__(self, cluster: RemoteCluster, move: Move, transfer: MigrateOptions, progress: ProgressReporter, interrupt: InterruptHandler) -> None:
+    def __init__(
+        self,
+        cluster: RemoteCluster,
+        move: Move,
+        transfer: MigrateOptions,
+        progress: ProgressReporter,
+        interrupt: InterruptHandler,
+    ) -> None:
         self.cluster = cluster
         self.move = move
         self.transfer = transfer
@@ -179,4 +186,6 @@ def announce_owner(cluster: RemoteCluster, slots: Sequence[int], owner: NodeId, 
     for node, (reply,) in cluster.execute_on_each(others, [("CLUSTER", "NODES")]).items():
         if not isinstance(reply, AdminError):
             owners = parse_nodes_reply(reply_to_text(reply)).slot_owners()
-            cluster.execute_on_each([node], _build_setslot_commands([slot for slot in slots if owners[slot] != owner], "NODE", owner))
+            cluster.execute_on_each(
+                [node], _build_setslot_commands([slot for slot in slots if owners[slot] != owner], "NODE", owner)
+            )

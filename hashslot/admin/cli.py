@@ -111,23 +111,25 @@ def check(access: ConnectOptions, entry: HostPort, strays: bool, wait: float, as
 _CONFLICT_CHOICES = ("stop", "source", "target")
 _MOVE_OPTIONS = combine_options(
     click.option(
-        "--method", type=click.Choice(("auto", "atomic", "classic")), default="auto", show_default=True,
+        "--method",
+        type=click.Choice(("auto", "atomic", "classic")),
+        default="auto",
+        show_default=True,
         help="atomic: the nodes move slots as a whole (CLUSTER MIGRATESLOTS). classic: SETSLOT and MIGRATE, key by key.",
     ),
+    click.option("--pipeline", type=click.IntRange(1), default=100, show_default=True, help="Keys in a MIGRATE (classic)."),
     click.option(
-        "--pipeline", type=click.IntRange(1), default=100, show_default=True, help="Keys in a MIGRATE (classic)."
-    ),
-    click.option(
-        "--migrate-timeout", type=click.FloatRange(0.1), default=60.0, show_default=True,
+        "--migrate-timeout",
+        type=click.FloatRange(0.1),
+        default=60.0,
+        show_default=True,
         help="Seconds for the target to take a MIGRATE (classic).",
     ),
     click.option("--replace", is_flag=True, help="Overwrite keys that the target has already (classic)."),
 )
 
 
-def _plan_and_move(
-    access: ConnectOptions, entry: HostPort, plan: Any, *, yes: bool, dry_run: bool, **how: Any
-) -> None:
+def _plan_and_move(access: ConnectOptions, entry: HostPort, plan: Any, *, yes: bool, dry_run: bool, **how: Any) -> None:
     """Plan moves in a sound cluster and carry them out. plan: from the cluster's picture to moves."""
     from hashslot.admin import display, resharding
     from hashslot.admin.remote_cluster import RemoteCluster
@@ -151,7 +153,13 @@ def _plan_and_move(
 @_MOVE_OPTIONS
 @CLUSTER_ARGUMENT
 def reshard(
-    access: ConnectOptions, entry: HostPort, sources: tuple[str, ...], target: str, slots: int | None, ranges: str | None, **how: Any
+    access: ConnectOptions,
+    entry: HostPort,
+    sources: tuple[str, ...],
+    target: str,
+    slots: int | None,
+    ranges: str | None,
+    **how: Any,
 ) -> None:
     """Move slots to a node, from some or all others.
 
@@ -223,11 +231,17 @@ def rebalance(
 @admin_command(cluster, "fix")
 @_SEARCH_OWNERS_OPTION
 @click.option(
-    "--fix-with-unreachable-primaries", "--fix-with-unreachable-masters", "unreachable", is_flag=True,
+    "--fix-with-unreachable-primaries",
+    "--fix-with-unreachable-masters",
+    "unreachable",
+    is_flag=True,
     help="Give slots of primaries that do not answer to others. What keys they have is lost!",
 )
 @click.option(
-    "--on-conflict", type=click.Choice(_CONFLICT_CHOICES), default="stop", show_default=True,
+    "--on-conflict",
+    type=click.Choice(_CONFLICT_CHOICES),
+    default="stop",
+    show_default=True,
     help="Which of two different values of a stray key stays: the stray's (source), its owner's (target).",
 )
 @click.option("--pipeline", type=click.IntRange(1), default=100, show_default=True, help="Keys in a MIGRATE.")
@@ -259,7 +273,9 @@ def fix(access: ConnectOptions, entry: HostPort, yes: bool, dry_run: bool, **how
 @click.option("--allow-few", is_flag=True, help="Less than three primaries will do: nobody can be elected then.")
 @PLAN_OPTIONS
 @click.argument("nodes", nargs=-1, required=True, metavar="HOST:PORT...", callback=parse_host_argument)
-def create(access: ConnectOptions, nodes: tuple[HostPort, ...], replicas: int, allow_few: bool, yes: bool, dry_run: bool) -> None:
+def create(
+    access: ConnectOptions, nodes: tuple[HostPort, ...], replicas: int, allow_few: bool, yes: bool, dry_run: bool
+) -> None:
     """Make a cluster of running, empty nodes.
 
     They were started with `cluster-enabled yes` and know nobody. Less than three primaries need --allow-few.

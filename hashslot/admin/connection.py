@@ -158,9 +158,14 @@ class AdminConnection:
 
             access = self._access
             options: dict[str, Any] = {
-                "host": self.host.name, "port": self.host.port, "protocol": 2, "retry": Retry(NoBackoff(), 0),
-                "socket_timeout": access.timeout_s, "socket_connect_timeout": access.timeout_s,
-                "username": access.user or None, "password": access.password or None,
+                "host": self.host.name,
+                "port": self.host.port,
+                "protocol": 2,
+                "retry": Retry(NoBackoff(), 0),
+                "socket_timeout": access.timeout_s,
+                "socket_connect_timeout": access.timeout_s,
+                "username": access.user or None,
+                "password": access.password or None,
             }
             kind = Connection if access.tls is None else SSLConnection
             self._connection = kind(**options, **(access.tls or {}))
@@ -214,8 +219,11 @@ def _restore_error_code(error: Exception) -> str:
     import redis
 
     codes = {
-        redis.exceptions.MovedError: "MOVED", redis.exceptions.AskError: "ASK", redis.exceptions.TryAgainError: "TRYAGAIN",
-        redis.exceptions.ClusterDownError: "CLUSTERDOWN", redis.exceptions.ReadOnlyError: "READONLY",
+        redis.exceptions.MovedError: "MOVED",
+        redis.exceptions.AskError: "ASK",
+        redis.exceptions.TryAgainError: "TRYAGAIN",
+        redis.exceptions.ClusterDownError: "CLUSTERDOWN",
+        redis.exceptions.ReadOnlyError: "READONLY",
     }
     code = codes.get(type(error), "")
     return str(error) if not code or str(error).startswith(code) else f"{code} {error}"

@@ -84,9 +84,13 @@ class ClusterCreator:
         with RemoteCluster(first, self._access) as cluster:
             count = len(self._nodes)
             cluster.wait_until(
-                lambda picture: len(picture.reachable_nodes) == count
-                and all(one.view and sum(seen.is_member for seen in one.view.nodes.values()) == count
-                        for one in picture.reachable_nodes),
+                lambda picture: (
+                    len(picture.reachable_nodes) == count
+                    and all(
+                        one.view and sum(seen.is_member for seen in one.view.nodes.values()) == count
+                        for one in picture.reachable_nodes
+                    )
+                ),
                 "known to each other (are their bus ports, normally port + 10000, reachable for each other?)",
             )
             for shard in self.shards:
@@ -95,7 +99,10 @@ class ClusterCreator:
             for shard in self.shards:
                 for replica in shard.replicas:
                     self._make_replica(replica, self._members[shard.primary].id)
-            cluster.wait_until(lambda picture: all_nodes_agree(picture) and self._are_replicas_ready(picture), "in sync with their primaries")
+            cluster.wait_until(
+                lambda picture: all_nodes_agree(picture) and self._are_replicas_ready(picture),
+                "in sync with their primaries",
+            )
             return cluster.observed
 
     def _assign_slots(self, shard: PlannedShard) -> None:

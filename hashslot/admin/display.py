@@ -79,7 +79,9 @@ def print_nodes(picture: ObservedCluster) -> None:
         keys = "" if one.keys is None else f"{one.keys:,}"
         name = one.name if one.is_primary else f"└ {one.name}"
         epoch = str(one.entry.config_epoch)
-        _add_row(table, name, one.id[:8], role, slots, keys, epoch, one.server, Text.from_markup(_format_node_state(picture, one)))
+        _add_row(
+            table, name, one.id[:8], role, slots, keys, epoch, one.server, Text.from_markup(_format_node_state(picture, one))
+        )
     make_console().print(table)
 
 
@@ -149,8 +151,12 @@ def cluster_to_json(picture: ObservedCluster) -> dict[str, Any]:
 def problem_to_json(one: Problem) -> dict[str, Any]:
     """One problem as `--json` shows it."""
     return {
-        "kind": one.kind, "severity": one.severity.value, "text": one.text, "advice": one.advice,
-        "slots": [list(slots) for slots in one.slots], "nodes": list(one.nodes),
+        "kind": one.kind,
+        "severity": one.severity.value,
+        "text": one.text,
+        "advice": one.advice,
+        "slots": [list(slots) for slots in one.slots],
+        "nodes": list(one.nodes),
     }
 
 
@@ -171,9 +177,14 @@ def print_moves(picture: ObservedCluster, moves: Sequence[Move], ways: Sequence[
     for move, way in zip(moves, ways, strict=True):
         count = sum(keys.get(move.source, {}).get(slot, 0) for slot in move.slots)
         _add_row(
-            table, picture.display_name(move.source), picture.display_name(move.target), f"{len(move.slots):,}",
-            ", ".join(format_range(one) for one in slots_to_ranges(move.slots)[:6]) + (", ..." if len(move.ranges) > 6 else ""),
-            f"{count:,}", way,
+            table,
+            picture.display_name(move.source),
+            picture.display_name(move.target),
+            f"{len(move.slots):,}",
+            ", ".join(format_range(one) for one in slots_to_ranges(move.slots)[:6])
+            + (", ..." if len(move.ranges) > 6 else ""),
+            f"{count:,}",
+            way,
         )
     make_console().print(table)
 
@@ -198,7 +209,11 @@ def print_repairs(picture: ObservedCluster, plan: RepairPlan) -> None:
         table = _make_table("what", "why", "owned by", "then by", "keys come from")
         for repair in plan.slots:
             _add_row(
-                table, format_slots(repair.slots), repair.reason, picture.display_name(repair.current_owner), picture.display_name(repair.new_owner),
+                table,
+                format_slots(repair.slots),
+                repair.reason,
+                picture.display_name(repair.current_owner),
+                picture.display_name(repair.new_owner),
                 ", ".join(picture.display_name(node) for node in repair.key_sources) or "-",
             )
         make_console().print(table)
@@ -213,8 +228,12 @@ class ProgressBars:
     def __init__(self, slots: int, keys: int) -> None:
         self._console = make_console()
         self._bars = Progress(
-            TextColumn("{task.description:5}"), BarColumn(), MofNCompleteColumn(), TimeRemainingColumn(),
-            console=self._console, disable=not self._console.is_terminal,
+            TextColumn("{task.description:5}"),
+            BarColumn(),
+            MofNCompleteColumn(),
+            TimeRemainingColumn(),
+            console=self._console,
+            disable=not self._console.is_terminal,
         )
         self._slots = self._bars.add_task("slots", total=slots)
         self._keys = self._bars.add_task("keys", total=keys) if keys else None
@@ -237,8 +256,6 @@ class ProgressBars:
         self._bars.start()
         return self
 
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
+    def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None) -> None:
         self._bars.stop()
         self.print_line(f"{self.slots_moved:,} slots done.")

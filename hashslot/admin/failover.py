@@ -27,7 +27,9 @@ def run_failover(entry: HostPort, access: ConnectOptions, node: str, *, yes: boo
             return
         old = _require_synced_primary(running.observed, member)
         siblings = {one.id for one in running.observed.replicas_of(old.id)} - {member.id}
-        display.print_line(f"{member.name} takes the place of {old.name}: {format_slots(running.observed.slots.get(old.id, []))}.")
+        display.print_line(
+            f"{member.name} takes the place of {old.name}: {format_slots(running.observed.slots.get(old.id, []))}."
+        )
         if not confirm_plan(yes, dry_run):
             return
         for _ in range(_ATTEMPTS):
@@ -37,7 +39,9 @@ def run_failover(entry: HostPort, access: ConnectOptions, node: str, *, yes: boo
         else:
             raise AdminError(f"{member.name} asked {_ATTEMPTS} times and was not elected: its log says why")
         others = {old.id, *siblings}
-        running.wait_until(lambda picture: _is_failover_complete(picture, member.id, others), f"that all others follow {member.name}")
+        running.wait_until(
+            lambda picture: _is_failover_complete(picture, member.id, others), f"that all others follow {member.name}"
+        )
         display.print_line(f"Done: {member.name} is the primary, and {old.name} its replica.")
 
 
@@ -48,7 +52,9 @@ def _require_synced_primary(picture: ObservedCluster, replica: ObservedNode) -> 
     if primary is None or not primary.is_reachable:
         raise AdminError(f"the primary of {replica.name} does not answer: an election is up to the nodes themselves")
     if replica.link_status != "up":
-        raise AdminError(f"{replica.name} is not in sync with {primary.name} ({replica.link_status or 'unknown'}): wait for it")
+        raise AdminError(
+            f"{replica.name} is not in sync with {primary.name} ({replica.link_status or 'unknown'}): wait for it"
+        )
     return primary
 
 

@@ -20,8 +20,16 @@ _SETTLE_S = 15.0
 
 
 def fix_cluster(
-    entry: HostPort, access: ConnectOptions, *, yes: bool, dry_run: bool, strays: bool, unreachable: bool, on_conflict: str,
-    pipeline: int, migrate_timeout: float,
+    entry: HostPort,
+    access: ConnectOptions,
+    *,
+    yes: bool,
+    dry_run: bool,
+    strays: bool,
+    unreachable: bool,
+    on_conflict: str,
+    pipeline: int,
+    migrate_timeout: float,
 ) -> None:
     """Put right what is wrong with slots, and with nodes that do not know each other. AdminError when something remains."""
     transfer = MigrateOptions(pipeline, migrate_timeout, OnConflict(on_conflict))
@@ -49,7 +57,11 @@ def fix_cluster(
         if has_errors(found):
             display.print_problems(found)
             raise AdminError("done what could be done; the problems above remain")
-        display.print_line("Repaired: every slot has one owner, and all nodes agree." if _all_slots_covered(running.observed) else "Repaired.")
+        display.print_line(
+            "Repaired: every slot has one owner, and all nodes agree."
+            if _all_slots_covered(running.observed)
+            else "Repaired."
+        )
 
 
 def _build_plan(running: RemoteCluster, strays: bool, unreachable: bool) -> RepairPlan:

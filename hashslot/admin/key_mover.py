@@ -62,7 +62,9 @@ class KeyMover:
         remaining = list(slots)
         stale = 0
         while remaining:
-            listed = self._execute_checked(source, [("CLUSTER", "GETKEYSINSLOT", slot, self._options.pipeline) for slot in remaining])
+            listed = self._execute_checked(
+                source, [("CLUSTER", "GETKEYSINSLOT", slot, self._options.pipeline) for slot in remaining]
+            )
             keys = [reply for reply in listed if reply]
             remaining = [slot for slot, reply in zip(remaining, listed, strict=True) if reply]
             if not keys:

@@ -51,7 +51,9 @@ def choose_primary_for_replica(picture: ObservedCluster, exclude: NodeId | None 
 def choose_replacement_primary(picture: ObservedCluster, leaving: ObservedNode) -> ObservedNode:
     """The primary that the replicas of a leaving node follow: its own, if it has become a replica itself. AdminError."""
     primary = picture.members.get(leaving.entry.primary) if leaving.entry.primary else None
-    return primary if primary is not None and primary.is_reachable else choose_primary_for_replica(picture, exclude=leaving.id)
+    return (
+        primary if primary is not None and primary.is_reachable else choose_primary_for_replica(picture, exclude=leaving.id)
+    )
 
 
 def add_member(cluster: RemoteCluster, member: ObservedNode, primary: ObservedNode | None) -> None:
@@ -80,8 +82,13 @@ def make_replica(cluster: RemoteCluster, node: NodeId, primary: ObservedNode) ->
 def _is_known_to_all(picture: ObservedCluster, node: NodeId) -> bool:
     """Whether all know this node, and it knows them: it may be told next to follow one of them."""
     member = picture.members.get(node)
-    return member is not None and member.view is not None and all(
-        one.view is not None and node in one.view.nodes and one.id in member.view.nodes for one in picture.reachable_nodes
+    return (
+        member is not None
+        and member.view is not None
+        and all(
+            one.view is not None and node in one.view.nodes and one.id in member.view.nodes
+            for one in picture.reachable_nodes
+        )
     )
 
 
@@ -170,4 +177,3 @@ def forget_everywhere(cluster: RemoteCluster, node: NodeId) -> None:
 
 def _is_unknown_node_error(error: AdminError) -> bool:
     return isinstance(error, ErrorReply) and "unknown node" in error.text.lower()
-

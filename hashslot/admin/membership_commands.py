@@ -13,7 +13,14 @@ from hashslot.cluster.admin.observed import HostPort
 
 
 def run_add_node(
-    new: HostPort, entry: HostPort, access: ConnectOptions, *, replica_of: str | None, replica: bool, yes: bool, dry_run: bool
+    new: HostPort,
+    entry: HostPort,
+    access: ConnectOptions,
+    *,
+    replica_of: str | None,
+    replica: bool,
+    yes: bool,
+    dry_run: bool,
 ) -> None:
     """add-node. AdminError when the node is not free or the cluster is not sound."""
     with RemoteCluster(entry, access) as running:
@@ -34,7 +41,9 @@ def run_add_node(
             display.print_line(f"To give it slots: hashslot cluster rebalance {entry} --use-empty-primaries")
 
 
-def run_del_node(entry: HostPort, access: ConnectOptions, node: str, *, evacuate: bool, yes: bool, dry_run: bool, **how: Any) -> None:
+def run_del_node(
+    entry: HostPort, access: ConnectOptions, node: str, *, evacuate: bool, yes: bool, dry_run: bool, **how: Any
+) -> None:
     """del-node. AdminError when it owns slots and is not to be emptied, or can not be."""
     with RemoteCluster(entry, access) as running:
         member = running.observed.find_node(node)
@@ -44,13 +53,19 @@ def run_del_node(entry: HostPort, access: ConnectOptions, node: str, *, evacuate
             resharding.require_healthy(running)
         for one in running.observed.replicas_of(member.id):
             primary = membership.choose_replacement_primary(running.observed, member)
-            display.print_line(f"{one.name}, its replica, follows {primary.name} then, unless that has more replicas by then.")
+            display.print_line(
+                f"{one.name}, its replica, follows {primary.name} then, unless that has more replicas by then."
+            )
         display.print_line(f"{member.name} {member.id[:8]} leaves the cluster and is reset.")
         if owned:
             moves = evacuation(running.observed.slots, member.id)
-            if not resharding.confirm_and_move(running, moves, resharding.build_move_options(
-                how["method"], how["pipeline"], how["migrate_timeout"], how["replace"]
-            ), yes=yes, dry_run=dry_run):
+            if not resharding.confirm_and_move(
+                running,
+                moves,
+                resharding.build_move_options(how["method"], how["pipeline"], how["migrate_timeout"], how["replace"]),
+                yes=yes,
+                dry_run=dry_run,
+            ):
                 return
             # Real servers that are emptied may have become a replica of who took their last slot.
             member = running.observed.members[member.id]
@@ -69,4 +84,6 @@ def run_forget(entry: HostPort, access: ConnectOptions, node: str, *, yes: bool,
         display.print_line(f"{member.name} {member.id[:8]} ({member.error}) is forgotten by {others} nodes.")
         if confirm_plan(yes, dry_run):
             membership.forget_everywhere(running, member.id)
-            display.print_line("Done. It stays out as long as it does not come back within a minute, or for good once reset.")
+            display.print_line(
+                "Done. It stays out as long as it does not come back within a minute, or for good once reset."
+            )

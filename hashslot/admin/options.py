@@ -36,7 +36,9 @@ def parse_host_argument(context: click.Context, parameter: click.Parameter, valu
 CLUSTER_ARGUMENT = click.argument("entry", metavar="CLUSTER", callback=parse_host_argument)
 """Any node of the cluster."""
 
-OPTIONAL_CLUSTER_ARGUMENT = click.argument("entry", metavar="[CLUSTER]", default="127.0.0.1:7000", callback=parse_host_argument)
+OPTIONAL_CLUSTER_ARGUMENT = click.argument(
+    "entry", metavar="[CLUSTER]", default="127.0.0.1:7000", callback=parse_host_argument
+)
 """The same where it does no harm to guess: the first node of `hashslot up`."""
 
 _CONNECTION_OPTIONS = [

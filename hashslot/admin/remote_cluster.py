@@ -64,9 +64,15 @@ def query_node(link: AdminConnection) -> ObservedNode:
     )
     named = nodename if isinstance(nodename, list) and len(nodename) == 2 else [b"", b""]
     return ObservedNode(
-        entry=view.nodes[view.myself], host=link.host, view=view, state=state.get("cluster_state", ""),
-        current_epoch=int(state.get("cluster_current_epoch", 0)), keys=size if isinstance(size, int) else None,
-        link_status=_replication_link_status(facts), nodename=reply_to_text(named[1]), server=_server_name_and_version(version),
+        entry=view.nodes[view.myself],
+        host=link.host,
+        view=view,
+        state=state.get("cluster_state", ""),
+        current_epoch=int(state.get("cluster_current_epoch", 0)),
+        keys=size if isinstance(size, int) else None,
+        link_status=_replication_link_status(facts),
+        nodename=reply_to_text(named[1]),
+        server=_server_name_and_version(version),
         offset=int(facts.get("slave_repl_offset") or facts.get("master_repl_offset") or 0),
     )
 
@@ -97,9 +103,7 @@ class RemoteCluster:
     def __enter__(self) -> Self:
         return self
 
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
+    def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None) -> None:
         for link in self._connections.values():
             link.close()
 
@@ -224,9 +228,6 @@ def all_nodes_agree(picture: ObservedCluster) -> bool:
     reachable = picture.reachable_nodes
     whole = not find_uncovered_slots(picture)
     return all(
-        one.view is not None
-        and (one.state == "ok" or not whole)
-        and all(other.id in one.view.nodes for other in reachable)
+        one.view is not None and (one.state == "ok" or not whole) and all(other.id in one.view.nodes for other in reachable)
         for one in reachable
     )
-

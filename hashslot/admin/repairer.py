@@ -52,7 +52,9 @@ def send_meet(cluster: RemoteCluster, who: NodeId, whom: NodeId) -> None:
 class Repairer:
     """Carries out repairs of slots, one after the other."""
 
-    def __init__(self, cluster: RemoteCluster, transfer: MigrateOptions, progress: ProgressReporter, interrupt: InterruptHandler) -> None:
+    def __init__(
+        self, cluster: RemoteCluster, transfer: MigrateOptions, progress: ProgressReporter, interrupt: InterruptHandler
+    ) -> None:
         self._cluster = cluster
         self._transfer = transfer
         self._progress = progress
@@ -83,7 +85,9 @@ class Repairer:
         if repair.contested:
             self._cluster.execute(repair.new_owner, "CLUSTER", "BUMPEPOCH")
 
-    def _run_in_batches(self, repair: SlotRepair, do: Callable[[SlotRepair, Sequence[int]], None], size: int = BATCH_SLOTS) -> None:
+    def _run_in_batches(
+        self, repair: SlotRepair, do: Callable[[SlotRepair, Sequence[int]], None], size: int = BATCH_SLOTS
+    ) -> None:
         for start in range(0, len(repair.slots), size):
             if self._interrupt.stop_requested:
                 raise Interrupted("stopped between two steps; run `fix` again to go on")

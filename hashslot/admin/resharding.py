@@ -44,7 +44,9 @@ def find_primary(picture: ObservedCluster, name: str) -> ObservedNode:
     return member
 
 
-def confirm_and_move(cluster: RemoteCluster, moves: Sequence[Move], moving: MoveOptions, *, yes: bool, dry_run: bool) -> bool:
+def confirm_and_move(
+    cluster: RemoteCluster, moves: Sequence[Move], moving: MoveOptions, *, yes: bool, dry_run: bool
+) -> bool:
     """Show the moves, ask, move, wait until all agree. Whether it was done. AdminError, Interrupted."""
     keys = cluster.count_keys([slot for move in moves for slot in move.slots])
     count = sum(keys.get(move.source, {}).get(slot, 0) for move in moves for slot in move.slots)

@@ -73,7 +73,9 @@ def choose_protocol(cluster: RemoteCluster, move: Move, method: str) -> str:
 class SlotMover:
     """Carries out moves in a cluster, one after the other. interrupt: looked at between steps."""
 
-    def __init__(self, cluster: RemoteCluster, moving: MoveOptions, progress: ProgressReporter, interrupt: InterruptHandler) -> None:
+    def __init__(
+        self, cluster: RemoteCluster, moving: MoveOptions, progress: ProgressReporter, interrupt: InterruptHandler
+    ) -> None:
         self._cluster = cluster
         self._options = moving
         self._progress = progress
@@ -119,7 +121,9 @@ class SlotMover:
         watch = _StallDetector()
         for _ in self._poll_until_interrupted(move.source, "CANCELSLOTMIGRATIONS"):
             mine = [
-                job for job in self._list_migrations(move.source) if job["name"] not in before and job.get("target_node") == move.target
+                job
+                for job in self._list_migrations(move.source)
+                if job["name"] not in before and job.get("target_node") == move.target
             ]
             state = mine[0].get("state", "") if mine else ""
             if state in ("failed", "cancelled", "canceled"):
@@ -128,7 +132,9 @@ class SlotMover:
                 break
             if watch.is_stalled(mine):
                 self._cluster.execute(move.source, "CLUSTER", "CANCELSLOTMIGRATIONS")
-                raise _AtomicMoveFailed(self._describe_failure(move, f"stood still for {_STALL_S:g} s in state {state or 'unknown'!r}", ""))
+                raise _AtomicMoveFailed(
+                    self._describe_failure(move, f"stood still for {_STALL_S:g} s in state {state or 'unknown'!r}", "")
+                )
         self._wait_for_new_owner(move)
 
     def _list_migrations(self, node: NodeId) -> list[dict[str, str]]:
@@ -156,7 +162,9 @@ class SlotMover:
                 break
             if watch.is_stalled(status):
                 self._cluster.execute(move.target, "CLUSTER", "MIGRATION", "CANCEL", "ID", task)
-                raise _AtomicMoveFailed(self._describe_failure(move, f"stood still for {_STALL_S:g} s in state {state or 'unknown'!r}", ""))
+                raise _AtomicMoveFailed(
+                    self._describe_failure(move, f"stood still for {_STALL_S:g} s in state {state or 'unknown'!r}", "")
+                )
         self._wait_for_new_owner(move)
 
     def _describe_failure(self, move: Move, state: str, message: str) -> str:

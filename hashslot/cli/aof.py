@@ -128,7 +128,9 @@ def check(path: Path, fix: bool) -> None:
                 reason, whole = error.args
                 click.echo(f"\n{one}: damaged at offset {whole}: {reason}", err=True)
                 if one != paths[-1]:
-                    _exit_with_error("Others follow it, and rest on it: only the last file can be cut off. Use a copy of the data.")
+                    _exit_with_error(
+                        "Others follow it, and rest on it: only the last file can be cut off. Use a copy of the data."
+                    )
                 if not whole:
                     _exit_with_error("Nothing before that can be kept.")
                 if not fix:

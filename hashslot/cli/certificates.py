@@ -64,7 +64,9 @@ def ensure_certificates(folder: Path, hosts: Iterable[str], name: str = "hashslo
 
 def _is_fresh(certificate: Path) -> bool:
     """Whether it is there, and good for some time."""
-    return certificate.exists() and not _run_openssl("x509", "-checkend", str(_RENEW_BEFORE_S), "-noout", "-in", str(certificate))
+    return certificate.exists() and not _run_openssl(
+        "x509", "-checkend", str(_RENEW_BEFORE_S), "-noout", "-in", str(certificate)
+    )
 
 
 def _create_ca(folder: Path) -> None:
@@ -80,7 +82,9 @@ def _create_node_certificate(folder: Path, hosts: str, name: str) -> None:
     settings = _write_openssl_config(folder, name, hosts)
     request = folder / "node.csr"
     _generate_key(folder / KEY_FILE)
-    _run_openssl_checked("req", "-new", "-sha256", "-key", str(folder / KEY_FILE), "-config", str(settings), "-out", str(request))
+    _run_openssl_checked(
+        "req", "-new", "-sha256", "-key", str(folder / KEY_FILE), "-config", str(settings), "-out", str(request)
+    )
     _run_openssl_checked(
         "x509", "-req", "-sha256", "-in", str(request), "-CA", str(folder / CA_FILE), "-CAkey", str(folder / "ca.key"),
         "-set_serial", _generate_serial(), "-days", str(_CERT_VALID_DAYS), "-extfile", str(settings), "-extensions", "node",

@@ -1,7 +1,7 @@
 """The folder of a cluster that `hashslot up` keeps: what it was started with, and who is in it by now. I/O.
 
-    cluster.json        what was asked for, and the nodes of the first start
-    7000/nodes.conf     what a node knows of the cluster; it writes that itself
+cluster.json        what was asked for, and the nodes of the first start
+7000/nodes.conf     what a node knows of the cluster; it writes that itself
 """
 
 from __future__ import annotations
@@ -83,8 +83,13 @@ def read_manifest(folder: Path) -> ClusterManifest | None:
 def write_manifest(folder: Path, record: ClusterManifest) -> None:
     """Note what the cluster was asked for. Only the owner may read it: a password may be among the options. OSError."""
     known = {
-        "nodes": record.nodes, "replicas": record.replicas, "port": record.port, "bind": record.bind,
-        "options": record.options, "members": record.members, "tls": record.tls,
+        "nodes": record.nodes,
+        "replicas": record.replicas,
+        "port": record.port,
+        "bind": record.bind,
+        "options": record.options,
+        "members": record.members,
+        "tls": record.tls,
     }
     write_atomically(folder / MANIFEST_FILE, json.dumps(known, indent=2).encode() + b"\n", 0o600)
 

@@ -85,9 +85,7 @@ def _send_reply(**what: Any) -> None:
 
 
 def _describe_nodes(launcher: Launcher) -> list[dict[str, Any]]:
-    return [
-        {"id": one.id, "host": one.address.ip, "port": one.address.port, "pid": one.pid} for one in launcher.children
-    ]
+    return [{"id": one.id, "host": one.address.ip, "port": one.address.port, "pid": one.pid} for one in launcher.children]
 
 
 def _read_commands(launcher: Launcher) -> Iterator[dict[str, Any]]:

@@ -190,7 +190,9 @@ class Launcher(NodeSupervisor):
         except LockHeldError:
             raise LaunchError(f"{self.directory}: another hashslot runs a cluster from this directory") from None
         except cluster_dir.CorruptManifestError as error:
-            raise LaunchError(f"{self.directory / cluster_dir.MANIFEST_FILE} is damaged ({error}): choose another --dir") from error
+            raise LaunchError(
+                f"{self.directory / cluster_dir.MANIFEST_FILE} is damaged ({error}): choose another --dir"
+            ) from error
         except OSError as error:
             raise LaunchError(f"{self.directory}: {error.strerror}") from error
         if strangers:
@@ -201,7 +203,9 @@ class Launcher(NodeSupervisor):
         """A new cluster: each node finds in its nodes.conf who the others are, and who owns what."""
         record = self._manifest
         try:
-            planned = plan_topology(self._allocate_addresses(record.port, record.nodes), record.replicas, random.SystemRandom())
+            planned = plan_topology(
+                self._allocate_addresses(record.port, record.nodes), record.replicas, random.SystemRandom()
+            )
         except TopologyError as error:
             raise LaunchError(str(error)) from error
         self.children = [ChildNode(one.address, self.directory / str(one.address.port), one.id) for one in planned]
@@ -241,7 +245,8 @@ class Launcher(NodeSupervisor):
             taken = {one.address.port for one in (*members.local, *members.external)}
             first = max(taken, default=record.port - 1) + 1 if record.port else 0
             self.children += [
-                ChildNode(address, self.directory / str(address.port), is_joining=True) for address in self._allocate_addresses(first, more)
+                ChildNode(address, self.directory / str(address.port), is_joining=True)
+                for address in self._allocate_addresses(first, more)
             ]
         return told
 
@@ -347,9 +352,7 @@ class Launcher(NodeSupervisor):
         if not hasattr(os, "fork"):
             command, environment = build_node_command(arguments)
             environment[EXIT_ON_STDIN_EOF_VARIABLE] = "1"
-            child.process = subprocess.Popen(
-                command, env=environment, stdin=subprocess.PIPE, stdout=subprocess.DEVNULL
-            )
+            child.process = subprocess.Popen(command, env=environment, stdin=subprocess.PIPE, stdout=subprocess.DEVNULL)
             child.pid = child.process.pid
             return
         sys.stdout.flush()
@@ -385,7 +388,9 @@ class Launcher(NodeSupervisor):
         began = time.monotonic()
         patience_s = READY_TIMEOUT_S + _EXTRA_NODE_TIMEOUTS * self.settings.cluster_node_timeout / 1000
         members = [child.address for child in self.children if not child.is_joining]
-        readiness = ReadinessCheck(members, self._external_members, [word for word in self._credentials if word], self._tls_context)
+        readiness = ReadinessCheck(
+            members, self._external_members, [word for word in self._credentials if word], self._tls_context
+        )
         said = ""
         while obstacle := readiness.find_blocker():
             if self.should_stop:

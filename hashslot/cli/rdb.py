@@ -65,7 +65,9 @@ def _open_decompressed(file: io.BufferedReader[_CountingReader]) -> tuple[io.Buf
         return lzma.LZMAFile(file), "xz"
     for program, magic in (("zstd", b"\x28\xb5\x2f\xfd"), ("lz4", b"\x04\x22\x4d\x18")):
         if head.startswith(magic):
-            raise UnreadableRdbFileError(f"it is compressed by {program}: `{program} -dc FILE | hashslot rdb check -` reads it")
+            raise UnreadableRdbFileError(
+                f"it is compressed by {program}: `{program} -dc FILE | hashslot rdb check -` reads it"
+            )
     return file, ""
 
 
@@ -103,7 +105,9 @@ def read_records(path: Path) -> Iterator[RdbRecord]:
         reader.close()
     except RdbError as error:
         place = f" at byte {error.offset}" if error.offset is not None else ""
-        raise UnreadableRdbFileError(f"{name} is damaged{place}{f' of what {by} packed' if by else ''}: {error.reason}") from error
+        raise UnreadableRdbFileError(
+            f"{name} is damaged{place}{f' of what {by} packed' if by else ''}: {error.reason}"
+        ) from error
     except UnreadableRdbFileError as error:
         raise UnreadableRdbFileError(f"{name} can not be read: {error}") from error
     except (OSError, EOFError, ValueError) as error:
@@ -175,13 +179,17 @@ def info(file: Path, biggest: int) -> None:
     databases = [(str(one), f"{keys:,}", f"{summary.expiring[one]:,}") for one, keys in sorted(summary.keys.items())]
     _print_table(("database", "keys", "expire"), databases)
     types = sorted(summary.types.items(), key=lambda item: -item[1].bytes)
-    _print_table(("type", "keys", "elements", "bytes"), [
-        (name, f"{one.keys:,}", f"{one.elements:,}", f"{one.bytes:,}") for name, one in types
-    ])
-    _print_table(("bytes", "elements", "type", "database", "biggest keys"), [
-        (f"{size:,}", f"{elements:,}", kind, str(database), _format_key(key))
-        for size, _, database, key, kind, elements in sorted(summary.biggest, reverse=True)
-    ])
+    _print_table(
+        ("type", "keys", "elements", "bytes"),
+        [(name, f"{one.keys:,}", f"{one.elements:,}", f"{one.bytes:,}") for name, one in types],
+    )
+    _print_table(
+        ("bytes", "elements", "type", "database", "biggest keys"),
+        [
+            (f"{size:,}", f"{elements:,}", kind, str(database), _format_key(key))
+            for size, _, database, key, kind, elements in sorted(summary.biggest, reverse=True)
+        ],
+    )
 
 
 def _print_table(headings: tuple[str, ...], rows: Sequence[tuple[str, ...]]) -> None:

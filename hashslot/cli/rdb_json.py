@@ -45,13 +45,15 @@ def _hash_to_json(value: Hash) -> list[list[Any]]:
     """Fields with their values, and when they expire, in unix ms, behind these."""
     deadlines = {} if value.expiries is None else value.expiries.by_field
     return [
-        [bytes_to_json(name), bytes_to_json(of), *([deadlines[name]] if name in deadlines else [])] for name, of in value.as_mapping().items()
+        [bytes_to_json(name), bytes_to_json(of), *([deadlines[name]] if name in deadlines else [])]
+        for name, of in value.as_mapping().items()
     ]
 
 
 def _zset_to_json(value: ZSet) -> list[list[Any]]:
     return [
-        [bytes_to_json(member), score if isfinite(score) else str(score)] for member, score in zip(*value.list_ascending(), strict=True)
+        [bytes_to_json(member), score if isfinite(score) else str(score)]
+        for member, score in zip(*value.list_ascending(), strict=True)
     ]
 
 
@@ -61,11 +63,21 @@ def _format_stream_id(number: int) -> str:
 
 def _group_to_json(name: bytes, group: ConsumerGroup) -> dict[str, Any]:
     pending = [
-        {"id": _format_stream_id(number), "consumer": bytes_to_json(one.consumer.name), "delivered_ms": one.reported_ms, "deliveries": one.count}
+        {
+            "id": _format_stream_id(number),
+            "consumer": bytes_to_json(one.consumer.name),
+            "delivered_ms": one.reported_ms,
+            "deliveries": one.count,
+        }
         for number, one in sorted(group.pending.entries.items())
     ]
     consumers = list(map(bytes_to_json, group.consumers))
-    return {"name": bytes_to_json(name), "last_id": _format_stream_id(group.last_id), "consumers": consumers, "pending": pending}
+    return {
+        "name": bytes_to_json(name),
+        "last_id": _format_stream_id(group.last_id),
+        "consumers": consumers,
+        "pending": pending,
+    }
 
 
 def _stream_to_json(value: Stream) -> dict[str, Any]:

@@ -45,7 +45,9 @@ class RdbSummary:
         elif type(record) is RdbHeader:
             self.format = f"{record.magic} {record.version}"
         elif type(record) is AuxField:
-            self.aux_fields[record.name.decode("utf-8", "backslashreplace")] = record.value.decode("utf-8", "backslashreplace")
+            self.aux_fields[record.name.decode("utf-8", "backslashreplace")] = record.value.decode(
+                "utf-8", "backslashreplace"
+            )
         elif type(record) is FunctionRecord:
             self.functions += 1
         elif type(record) is EndOfFile:

@@ -27,7 +27,11 @@ class ReadinessCheck:
     for `Probe`."""
 
     def __init__(
-        self, here: Sequence[Address], elsewhere: Sequence[StoredMember], login: Sequence[str], tls: ssl.SSLContext | None = None
+        self,
+        here: Sequence[Address],
+        elsewhere: Sequence[StoredMember],
+        login: Sequence[str],
+        tls: ssl.SSLContext | None = None,
     ) -> None:
         self._waiting = {format_address(one): StatusProbe(one.ip, one.port, login, tls) for one in here}
         self._external_owners = [one for one in elsewhere if one.slot_count]
@@ -53,7 +57,6 @@ class ReadinessCheck:
             probe.close()
             del self._waiting[name]
         return ""
-
 
     def _still_owns_slots(self, owner: StoredMember) -> bool:
         """Whether nobody has taken the place of a member that is not running, as far as the others know."""

@@ -147,7 +147,12 @@ class NodeSupervisor:
 
     def exec_minimal_supervisor(self, floors: str, files: list[int]) -> None:
         """Let the small program go on from here. It keeps these files open. Returns when that can not be."""
-        left = (self._temporary_directory, self._parent_pid, _read_process_name(), [(one.name, one.log_path, one.pid, one.command) for one in self.nodes])
+        left = (
+            self._temporary_directory,
+            self._parent_pid,
+            _read_process_name(),
+            [(one.name, one.log_path, one.pid, one.command) for one in self.nodes],
+        )
         environment = {**os.environ, "PYTHONPATH": floors, _STATE_VARIABLE: marshal.dumps(left).hex()}
         command = [sys.executable, "-SPc", "from hashslot.cli.supervisor import main; main()", *sys.argv]
         for file in files:

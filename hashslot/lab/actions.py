@@ -29,7 +29,14 @@ class ActionError(Exception):
 class LabActions:
     """The actions by name. nodes: those that the lab has started, None for a cluster that ran before."""
 
-    def __init__(self, watcher: ClusterMonitor, client: LoadGenerator, access: ConnectOptions, nodes: LabCluster | None, may_change: bool) -> None:
+    def __init__(
+        self,
+        watcher: ClusterMonitor,
+        client: LoadGenerator,
+        access: ConnectOptions,
+        nodes: LabCluster | None,
+        may_change: bool,
+    ) -> None:
         self._monitor = watcher
         self._load_generator = client
         self._access = access
@@ -124,7 +131,11 @@ class LabActions:
         look, told = self._monitor.sample, []
         for node, one in look.nodes.items():
             if one.is_responding:
-                apart = [other for other in look.nodes if other != node and (other in self._partitioned or node in self._partitioned)]
+                apart = [
+                    other
+                    for other in look.nodes
+                    if other != node and (other in self._partitioned or node in self._partitioned)
+                ]
                 words = ("REHEARSE", "CUT", "BUS", *apart)
                 await self._connections.get_connection(self._monitor.get_address(node)).execute([words], _REQUEST_TIMEOUT_S)
                 told.append(f"redis-cli -p {self._monitor.get_address(node)[1]} {' '.join(words)}")
@@ -152,13 +163,19 @@ class LabActions:
         raise ActionError("no primary answers")
 
     async def _remove_node(self, node: str) -> str:
-        return await self._run_admin_command("del-node", self._find_entry_node(node), self._get_node_name(node), "--evacuate")
+        return await self._run_admin_command(
+            "del-node", self._find_entry_node(node), self._get_node_name(node), "--evacuate"
+        )
 
     async def _rebalance(self) -> str:
-        return await self._run_admin_command("rebalance", self._find_entry_node(), "--use-empty-primaries", "--threshold", "0")
+        return await self._run_admin_command(
+            "rebalance", self._find_entry_node(), "--use-empty-primaries", "--threshold", "0"
+        )
 
     async def _move_slots(self, slots: str, node: str) -> str:
-        return await self._run_admin_command("reshard", self._find_entry_node(), "--to", self._get_node_name(node), "--ranges", slots)
+        return await self._run_admin_command(
+            "reshard", self._find_entry_node(), "--to", self._get_node_name(node), "--ranges", slots
+        )
 
     async def _failover(self, node: str) -> str:
         return await self._run_admin_command("failover", self._find_entry_node(), self._get_node_name(node))

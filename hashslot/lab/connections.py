@@ -111,7 +111,9 @@ class LabConnectionPool:
         """One to this node."""
         wires = self._connections.get(address)
         if wires is None:
-            wires = self._connections[address] = [LabConnection(address, self._access) for _ in range(self._connections_per_node)]
+            wires = self._connections[address] = [
+                LabConnection(address, self._access) for _ in range(self._connections_per_node)
+            ]
         self._next += 1
         return next((wire for wire in wires if not wire.is_busy), wires[self._next % self._connections_per_node])
 

@@ -187,7 +187,9 @@ class LoadGenerator:
         slot = key_slot(str(request[1]).encode())
         target, asking, hops = self._owners[slot], False, 0
         while True:
-            wire = self._connections.get_connection(target) if target is not None else self._connections.get_random_connection()
+            wire = (
+                self._connections.get_connection(target) if target is not None else self._connections.get_random_connection()
+            )
             try:
                 await wire.execute([("ASKING",), request] if asking else [request], _REQUEST_TIMEOUT_S)
                 return
@@ -242,7 +244,13 @@ class LoadGenerator:
 
         self._intervals.append(IntervalStats())
         return {
-            "requests": second.requests, "errors": second.errors, "moved": second.moved, "ask": second.ask,
-            "p50": quantile(0.5), "p99": quantile(0.99), "p999": quantile(0.999),
-            "redirects_in_all": self.moved_count + self.ask_count, "errors_in_all": self.error_count,
+            "requests": second.requests,
+            "errors": second.errors,
+            "moved": second.moved,
+            "ask": second.ask,
+            "p50": quantile(0.5),
+            "p99": quantile(0.99),
+            "p999": quantile(0.999),
+            "redirects_in_all": self.moved_count + self.ask_count,
+            "errors_in_all": self.error_count,
         }

@@ -60,7 +60,8 @@ class LabMetrics:
         passed_s = at_s - then_s
         if passed_s > 0 and numbers.requests >= then.requests:  # Else it was started again.
             self._rates[node] = NodeRates(
-                (numbers.requests - then.requests) / passed_s, (numbers.cpu_s - then.cpu_s) / passed_s * 100,
+                (numbers.requests - then.requests) / passed_s,
+                (numbers.cpu_s - then.cpu_s) / passed_s * 100,
                 ((bus_bytes or 0) - (then_bytes or 0)) / passed_s,
             )
         self._node_stats[node] = at_s, numbers, bus_bytes
@@ -77,7 +78,8 @@ class LabMetrics:
             "slots": [[start, end, owner] for start, end, owner in look.ranges],
             "moving": [
                 [start, end, source, target]
-                for (source, target), slots in group_by_route(look.moving).items() for start, end in slots_to_ranges(slots)
+                for (source, target), slots in group_by_route(look.moving).items()
+                for start, end in slots_to_ranges(slots)
             ],
             "events": [{"t": one.at_s, "kind": one.kind, "text": one.text} for one in news],
             "figures": self._summarize_cluster(look),

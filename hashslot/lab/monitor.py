@@ -56,7 +56,9 @@ class ClusterNotFoundError(Exception):
 class ClusterMonitor:
     """Knows the cluster as it is now. told: hears each frame."""
 
-    def __init__(self, entry: Address, wires: LabConnectionPool, client: LoadGenerator, told: Callable[[Frame], None]) -> None:
+    def __init__(
+        self, entry: Address, wires: LabConnectionPool, client: LoadGenerator, told: Callable[[Frame], None]
+    ) -> None:
         self._entry = entry
         self._connections = wires
         self._load_generator = client
@@ -107,7 +109,10 @@ class ClusterMonitor:
 
     def _build_frame(self, told: Iterable[TimelineEvent], whole: bool) -> Frame:
         frame = self._metrics.build_frame(self.sample, told, whole)
-        return frame | {"load": asdict(self._load_generator.load) | {"text": str(self._load_generator.load)}, "client": self._load_stats}
+        return frame | {
+            "load": asdict(self._load_generator.load) | {"text": str(self._load_generator.load)},
+            "client": self._load_stats,
+        }
 
     # Looking ------------------------------------------------------------------------------------------------------
 
@@ -121,7 +126,9 @@ class ClusterMonitor:
             raise ClusterNotFoundError(f"{told}: `hashslot lab` alone starts one")
         await self._poll_all_stats()
         self._load_generator.set_members({self.get_address(node) for node in self.sample.nodes})
-        self._load_generator.set_slot_owners({(start, end): self.get_address(owner) for start, end, owner in self.sample.ranges if owner})
+        self._load_generator.set_slot_owners(
+            {(start, end): self.get_address(owner) for start, end, owner in self.sample.ranges if owner}
+        )
 
     async def run(self) -> None:
         """Look until the task is cancelled."""
@@ -133,7 +140,11 @@ class ClusterMonitor:
                 if count % _SAMPLES_PER_STATS_POLL == 0:
                     await self._poll_all_stats()
                     self._load_stats = self._load_generator.finish_interval()
-                    self._record_events(self._redirects.on_counts(self.now_s, self._load_generator.moved_count, self._load_generator.ask_count))
+                    self._record_events(
+                        self._redirects.on_counts(
+                            self.now_s, self._load_generator.moved_count, self._load_generator.ask_count
+                        )
+                    )
                 is_calm = self.now_s - self._last_event_s > _IDLE_AFTER_S and not self.sample.moving
                 await self._refresh(briefly=is_calm and count % _SAMPLES_PER_STATS_POLL != 0)
                 news, self._new_events = self._new_events, []
@@ -157,7 +168,10 @@ class ClusterMonitor:
 
         briefly: whoever answers still sees what it saw.
         """
-        known = {self.get_address(node): _REQUEST_TIMEOUT_S if one.is_responding else silent_s for node, one in self.sample.nodes.items()}
+        known = {
+            self.get_address(node): _REQUEST_TIMEOUT_S if one.is_responding else silent_s
+            for node, one in self.sample.nodes.items()
+        }
         if not briefly:
             self._views.clear()
         asked = [self._poll_view(*one) for one in (known or {self._entry: _REQUEST_TIMEOUT_S}).items()]
@@ -168,13 +182,20 @@ class ClusterMonitor:
     async def _poll_view(self, address: Address, patience_s: float) -> tuple[NodesReply, ClusterInfoSample] | None:
         try:
             if address in self._views:
-                await self._connections.get_connection(address).execute_all([("PING",)], patience_s)  # An error is an answer, too.
+                await self._connections.get_connection(address).execute_all(
+                    [("PING",)], patience_s
+                )  # An error is an answer, too.
                 return self._views[address]
-            nodes, info = await self._connections.get_connection(address).execute_all([("CLUSTER", "NODES"), ("CLUSTER", "INFO")], patience_s)
+            nodes, info = await self._connections.get_connection(address).execute_all(
+                [("CLUSTER", "NODES"), ("CLUSTER", "INFO")], patience_s
+            )
             for reply in (nodes, info):
                 if isinstance(reply, NodeReplyError):
                     raise reply
-            found = fill_in_host(parse_nodes_reply(reply_to_text(nodes)), address[0]), parse_cluster_info(parse_info_fields(info))
+            found = (
+                fill_in_host(parse_nodes_reply(reply_to_text(nodes)), address[0]),
+                parse_cluster_info(parse_info_fields(info)),
+            )
             self._views[address] = found
             return found
         except (NoReplyError, NodeReplyError, NodesReplyError) as error:
@@ -186,7 +207,9 @@ class ClusterMonitor:
 
     async def _poll_node_stats(self, node: str) -> None:
         try:
-            info, size = await self._connections.get_connection(self.get_address(node)).execute_all([("INFO",), ("DBSIZE",)], _REQUEST_TIMEOUT_S)
+            info, size = await self._connections.get_connection(self.get_address(node)).execute_all(
+                [("INFO",), ("DBSIZE",)], _REQUEST_TIMEOUT_S
+            )
         except NoReplyError:
             return
         if not isinstance(info, NodeReplyError):

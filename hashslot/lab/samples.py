@@ -112,14 +112,19 @@ class ClusterSample(Struct, frozen=True, dict=True):
 
 
 def build_sample(
-    at_s: float, answers: Sequence[tuple[NodesReply, ClusterInfoSample]], before: ClusterSample, transit: Mapping[int, tuple[str, str]] | None = None
+    at_s: float,
+    answers: Sequence[tuple[NodesReply, ClusterInfoSample]],
+    before: ClusterSample,
+    transit: Mapping[int, tuple[str, str]] | None = None,
 ) -> ClusterSample:
     """What the nodes that answered say together. Without any of them all is as it was, as far as anybody can tell.
 
     transit: slots that move as a whole, which a node may have been asked for a moment earlier.
     """
     if not answers:
-        return ClusterSample(at_s, {node: replace(one, is_responding=False) for node, one in before.nodes.items()}, before.moving)
+        return ClusterSample(
+            at_s, {node: replace(one, is_responding=False) for node, one in before.nodes.items()}, before.moving
+        )
     if any(len(view.nodes) > 1 for view, _ in answers):
         answers = [one for one in answers if len(one[0].nodes) > 1]  # A node that was removed knows only itself.
     standings: dict[str, ClusterInfoSample] = {view.myself: standing for view, standing in answers}
@@ -146,12 +151,18 @@ def build_sample(
         moving |= {slot: (source, view.myself) for slot, source in view.importing.items() if slot not in moving}
     nodes = {
         node: NodeSample(
-            seen, node in standings, frozenset(flags.get(node, ())), standings.get(node, ClusterInfoSample()), doubters.get(node, "")
+            seen,
+            node in standings,
+            frozenset(flags.get(node, ())),
+            standings.get(node, ClusterInfoSample()),
+            doubters.get(node, ""),
         )
         for node, seen in sorted(told.items(), key=lambda one: (one[1].host, one[1].port))
     }
     look = ClusterSample(at_s, nodes, moving)
-    going = {slot: way for slot, way in (transit or {}).items() if look.owners[slot] == way[0] and nodes[way[0]].is_responding}
+    going = {
+        slot: way for slot, way in (transit or {}).items() if look.owners[slot] == way[0] and nodes[way[0]].is_responding
+    }
     return replace(look, moving={**going, **moving}) if going else look
 
 
@@ -177,7 +188,8 @@ def parse_cluster_info(fields: Mapping[str, str]) -> ClusterInfoSample:
     """From the fields of CLUSTER INFO."""
     messages = "cluster_stats_messages_auth"
     return ClusterInfoSample(
-        state=fields.get("cluster_state", ""), vote_requests=_get_int(fields, f"{messages}-req_sent"),
+        state=fields.get("cluster_state", ""),
+        vote_requests=_get_int(fields, f"{messages}-req_sent"),
         votes=_get_int(fields, f"{messages}-ack_sent"),
         bus_bytes=_get_int(fields, "cluster_stats_bytes_sent") if "cluster_stats_bytes_sent" in fields else None,
     )
@@ -190,9 +202,12 @@ def parse_node_stats(fields: Mapping[str, str], keys: int) -> NodeStats:
     replica = fields.get("role") == "slave"
     link = fields.get("master_link_status", "") if replica else ""
     return NodeStats(
-        requests=_get_int(fields, "total_commands_processed"), memory=_get_int(fields, "used_memory"), keys=keys,
+        requests=_get_int(fields, "total_commands_processed"),
+        memory=_get_int(fields, "used_memory"),
+        keys=keys,
         cpu_s=_get_float(fields, "used_cpu_user") + _get_float(fields, "used_cpu_sys"),
-        clients=_get_int(fields, "connected_clients"), server=f"{kind} {version}",
+        clients=_get_int(fields, "connected_clients"),
+        server=f"{kind} {version}",
         offset=_get_int(fields, "slave_repl_offset" if replica else "master_repl_offset"),
         link="syncing" if fields.get("master_sync_in_progress") == "1" else link,
     )

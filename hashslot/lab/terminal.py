@@ -61,7 +61,9 @@ class TerminalView:
         for event in frame["events"]:
             self._events.append(Text(f"{event['t']:9.2f} s  {event['text'].replace(home, '') if home else event['text']}"))
         room = max(_EVENT_LINES_RANGE[0], self._console.height - len(frame["nodes"]) - _FIXED_LINES)
-        return Group(self._render_nodes(frame, home), *self._render_slots(frame), _render_metrics(frame), *list(self._events)[-room:])
+        return Group(
+            self._render_nodes(frame, home), *self._render_slots(frame), _render_metrics(frame), *list(self._events)[-room:]
+        )
 
     def _render_nodes(self, frame: Frame, home: str) -> Table:
         table = Table(box=None, pad_edge=False)
@@ -85,10 +87,14 @@ class TerminalView:
     def _render_slots(self, frame: Frame) -> list[Text]:
         """A sign for so many slots: in the colour of the first one's owner, denser where more is asked for."""
         owners = {
-            cell: owner for start, end, owner in frame["slots"] for cell in range(-(-start // _SLOTS_PER_CELL), end // _SLOTS_PER_CELL + 1)
+            cell: owner
+            for start, end, owner in frame["slots"]
+            for cell in range(-(-start // _SLOTS_PER_CELL), end // _SLOTS_PER_CELL + 1)
         }
         moving = {
-            cell: target for start, end, _, target in frame["moving"] for cell in range(start // _SLOTS_PER_CELL, end // _SLOTS_PER_CELL + 1)
+            cell: target
+            for start, end, _, target in frame["moving"]
+            for cell in range(start // _SLOTS_PER_CELL, end // _SLOTS_PER_CELL + 1)
         }
         lines = [Text("\nslots  "), Text("       ")]
         for cell, owner in sorted(owners.items()):

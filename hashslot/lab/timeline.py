@@ -30,22 +30,36 @@ def detect_events(before: ClusterSample, after: ClusterSample) -> list[TimelineE
         for node, now in after.nodes.items()
         for kind, text in _describe_node_changes(before, after, before.nodes.get(node), now)
     ]
-    told += [TimelineEvent(round(after.at_s, 2), kind, text) for kind, text in _describe_cluster_state_changes(before, after) if before.nodes]
+    told += [
+        TimelineEvent(round(after.at_s, 2), kind, text)
+        for kind, text in _describe_cluster_state_changes(before, after)
+        if before.nodes
+    ]
     gone = [one for node, one in before.nodes.items() if node not in after.nodes]
     told += [TimelineEvent(round(after.at_s, 2), "left", f"{one.name} has left the cluster") for one in gone]
     told += [
-        TimelineEvent(round(after.at_s, 2), "moved", f"{_format_slots(slots)} went from {_format_node(after, old)} to {_format_node(after, new)}")
+        TimelineEvent(
+            round(after.at_s, 2),
+            "moved",
+            f"{_format_slots(slots)} went from {_format_node(after, old)} to {_format_node(after, new)}",
+        )
         for (old, new), slots in find_owner_changes(before, after).items()
     ]
     opened = group_by_route({slot: way for slot, way in after.moving.items() if slot not in before.moving})
     told += [
-        TimelineEvent(round(after.at_s, 2), "moving", f"{_format_slots(slots)} on the way from {_format_node(after, old)} to {_format_node(after, new)}")
+        TimelineEvent(
+            round(after.at_s, 2),
+            "moving",
+            f"{_format_slots(slots)} on the way from {_format_node(after, old)} to {_format_node(after, new)}",
+        )
         for (old, new), slots in opened.items()
     ]
     return sorted(told, key=lambda one: _EVENT_ORDER.index(one.kind))
 
 
-def _describe_node_changes(before: ClusterSample, after: ClusterSample, then: NodeSample | None, now: NodeSample) -> Iterator[tuple[str, str]]:
+def _describe_node_changes(
+    before: ClusterSample, after: ClusterSample, then: NodeSample | None, now: NodeSample
+) -> Iterator[tuple[str, str]]:
     if then is None:
         if before.nodes:
             yield "joined", f"{now.name} has joined the cluster"
@@ -55,7 +69,10 @@ def _describe_node_changes(before: ClusterSample, after: ClusterSample, then: No
     if now.is_responding and not then.is_responding:
         yield "back", f"{now.name} answers again"
     if "fail?" in now.flags and not then.flags & {"fail?", "fail"}:
-        yield "suspected", f"{now.name} is suspected by {_format_node(after, now.suspected_by)}, which gets no answer from it"
+        yield (
+            "suspected",
+            f"{now.name} is suspected by {_format_node(after, now.suspected_by)}, which gets no answer from it",
+        )
     if "fail" in now.flags and "fail" not in then.flags:
         yield "failed", f"{now.name} has failed: a majority agrees"
     if then.flags and not now.flags:
@@ -77,7 +94,9 @@ def _describe_cluster_state_changes(before: ClusterSample, after: ClusterSample)
     A node that was silent is not among the latter: `_of_node` tells that it answers again.
     """
     was = {node: one.cluster_info.state for node, one in before.nodes.items()}
-    changed = [(node, one) for node, one in after.nodes.items() if one.is_responding and one.cluster_info.state != was.get(node, "")]
+    changed = [
+        (node, one) for node, one in after.nodes.items() if one.is_responding and one.cluster_info.state != was.get(node, "")
+    ]
     down = [one.name for _, one in changed if one.cluster_info.state != "ok"]
     if down:
         yield "silent", f"{_format_subject_and_verb(down, 'takes', 'take')} the cluster for down"
@@ -148,7 +167,9 @@ class OutageTracker:
         for since_s, slots in sorted(again.items(), reverse=True):
             self.last_s = look.at_s - since_s
             self.longest_s = max(self.longest_s, self.last_s)
-            told.append(TimelineEvent(round(look.at_s, 2), "outage", f"{_format_slots(slots)} had no owner for {self.last_s:.2f} s"))
+            told.append(
+                TimelineEvent(round(look.at_s, 2), "outage", f"{_format_slots(slots)} had no owner for {self.last_s:.2f} s")
+            )
         self._since = {slot: self._since.get(slot, looked_s) for slot in without}
         return told
 

@@ -145,7 +145,9 @@ class _LabRequestHandler(BaseHTTPRequestHandler):
         length = self.headers.get("Content-Length", "")
         if not length.isdecimal() or int(length) > _MAX_BODY_BYTES:
             self.close_connection = True
-            self._send_error_text(HTTPStatus.REQUEST_ENTITY_TOO_LARGE, f"at most {_MAX_BODY_BYTES:,} bytes, and their number")
+            self._send_error_text(
+                HTTPStatus.REQUEST_ENTITY_TOO_LARGE, f"at most {_MAX_BODY_BYTES:,} bytes, and their number"
+            )
             return
         try:
             asked = json.loads(self.rfile.read(int(length)))

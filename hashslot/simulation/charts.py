@@ -175,7 +175,9 @@ def draw_line_chart(title: str, x_label: str, y_label: str, lines: Sequence[Char
     return sheet.render_svg()
 
 
-def draw_bar_chart(title: str, x_label: str, y_label: str, groups: Sequence[str], bars: Mapping[str, Sequence[float]]) -> str:
+def draw_bar_chart(
+    title: str, x_label: str, y_label: str, groups: Sequence[str], bars: Mapping[str, Sequence[float]]
+) -> str:
     """Bars side by side in groups, each with its value on top. bars: by name, one for each group."""
     sheet = _ChartCanvas(title, list(bars) if len(bars) > 1 else [])
     axis = _Axis([0.0, *(value for row in bars.values() for value in row)], sheet.bottom, sheet.top, from_zero=True)
@@ -198,12 +200,17 @@ def draw_bar_chart(title: str, x_label: str, y_label: str, groups: Sequence[str]
 
 
 def draw_timeline_chart(
-    title: str, length_ms: int, lanes: Mapping[str, Sequence[tuple[int, str]]], colours: Mapping[str, str],
+    title: str,
+    length_ms: int,
+    lanes: Mapping[str, Sequence[tuple[int, str]]],
+    colours: Mapping[str, str],
     marks: Sequence[tuple[int, str]],
 ) -> str:
     """What each host was at every moment. colours: by state. marks: moments that get a line, and their names."""
     drawn = {
-        state for lane in lanes.values() for (since_ms, state), (until_ms, _) in pairwise([*lane, (length_ms, "")])
+        state
+        for lane in lanes.values()
+        for (since_ms, state), (until_ms, _) in pairwise([*lane, (length_ms, "")])
         if (until_ms - since_ms) * (WIDTH - RIGHT - LEFT) > length_ms
     }
     states = [state for state in colours if state in drawn]

@@ -25,14 +25,27 @@ _MAX_RUNS_WITH_TEXT = 10
 @click.argument("settings", nargs=-1, metavar="[PARAMETER=VALUE[,VALUE]...]...")
 @click.option("--seed", type=click.IntRange(0), default=1, show_default=True, help="The same seed gives the same bytes.")
 @click.option("--seeds", type=click.IntRange(1), default=1, show_default=True, help="So many runs of each, from --seed on.")
-@click.option("--out", "-o", "files", multiple=True, type=click.Path(dir_okay=False, path_type=Path), metavar="FILE",
-              help="Write a chart (.svg), one line a run (.csv) or an object a run (.jsonl). May be given again.")
+@click.option(
+    "--out",
+    "-o",
+    "files",
+    multiple=True,
+    type=click.Path(dir_okay=False, path_type=Path),
+    metavar="FILE",
+    help="Write a chart (.svg), one line a run (.csv) or an object a run (.jsonl). May be given again.",
+)
 @click.option("--figure", default="", help="Draw this figure in place of the scenario's own.")
 @click.option("--jobs", type=click.IntRange(1), help="Processes at a time.  [default: one a processor]")
 @click.option("--show", is_flag=True, help="Print the scenario's file, to read or to begin your own with.")
 def simulate(
-    scenario: str | None, settings: tuple[str, ...], seed: int, seeds: int, files: tuple[Path, ...], figure: str,
-    jobs: int | None, show: bool,
+    scenario: str | None,
+    settings: tuple[str, ...],
+    seed: int,
+    seeds: int,
+    files: tuple[Path, ...],
+    figure: str,
+    jobs: int | None,
+    show: bool,
 ) -> None:
     """Play a scenario with the decisions of real nodes, on a simulated clock and network.
 

@@ -32,7 +32,14 @@ MAX_NODES = 1000
 MAX_WRITE_RATE = 10_000
 
 DEFAULTS: dict[str, Any] = {
-    "nodes": 6, "replicas": 1, "node_timeout": 2000, "latency": 1, "loss": 0.0, "disk": 0, "writes": 50, "wait": 0,
+    "nodes": 6,
+    "replicas": 1,
+    "node_timeout": 2000,
+    "latency": 1,
+    "loss": 0.0,
+    "disk": 0,
+    "writes": 50,
+    "wait": 0,
 }
 """What every cluster can be told: `Cluster` explains it."""
 
@@ -48,8 +55,18 @@ class SimulatedCluster(World):
     """
 
     def __init__(
-        self, seed: int = 1, *, nodes: int = 6, replicas: int = 1, node_timeout: Any = 2000, latency: Any = 1,
-        loss: Any = 0.0, disk: Any = 0, writes: int = 50, wait: int = 0, tells: bool = True,
+        self,
+        seed: int = 1,
+        *,
+        nodes: int = 6,
+        replicas: int = 1,
+        node_timeout: Any = 2000,
+        latency: Any = 1,
+        loss: Any = 0.0,
+        disk: Any = 0,
+        writes: int = 50,
+        wait: int = 0,
+        tells: bool = True,
     ) -> None:
         super().__init__(seed, timeout_ms=parse_duration_ms(node_timeout, "a node timeout"))
         if self.timeout_ms < 100:
@@ -206,7 +223,12 @@ class SimulatedCluster(World):
         self._record_event("", "all faults have ended")
 
     def _inject_fault(
-        self, what: str, hosts: Sequence[SimulatedHost], begin: Callable[[SimulatedHost], None] | None, lasts: Any = None, after: str = "",
+        self,
+        what: str,
+        hosts: Sequence[SimulatedHost],
+        begin: Callable[[SimulatedHost], None] | None,
+        lasts: Any = None,
+        after: str = "",
         end: Callable[[SimulatedHost], None] | None = None,
     ) -> None:
         for host in hosts:
@@ -289,7 +311,10 @@ class SimulatedCluster(World):
             return {}
         return {
             "without_owner_ms": max(map(self.longest_outage_ms, range(self.primary_count))),
-            "acknowledged": len(self.acknowledged), "lost": self.count_lost_writes(), "unknown": self.unknown, "refused": self.refused,
+            "acknowledged": len(self.acknowledged),
+            "lost": self.count_lost_writes(),
+            "unknown": self.unknown,
+            "refused": self.refused,
         }
 
 

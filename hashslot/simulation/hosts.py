@@ -26,13 +26,19 @@ class SimReplicationLink:
         self.primary = primary
         self.replica = replica
         self.log = primary.writes
-        self._connection = SimConnection(ConnectionEnd(primary, 0, incarnation=primary.incarnation), ConnectionEnd(replica, 0, incarnation=replica.incarnation))
+        self._connection = SimConnection(
+            ConnectionEnd(primary, 0, incarnation=primary.incarnation),
+            ConnectionEnd(replica, 0, incarnation=replica.incarnation),
+        )
 
     @property
     def is_up(self) -> bool:
         """Whether both processes are still those that have made it."""
         ends = (self._connection.a, self._connection.b)
-        return all(end.host.running and end.host.incarnation == end.incarnation for end in ends) and self.log is self.primary.writes
+        return (
+            all(end.host.running and end.host.incarnation == end.incarnation for end in ends)
+            and self.log is self.primary.writes
+        )
 
     @property
     def _is_current(self) -> bool:

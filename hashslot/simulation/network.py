@@ -139,7 +139,9 @@ class SimNetwork:
         """Whether messages pass from the one host to the other now."""
         if not self.partitioned_pairs and not self.one_way_blocks:
             return True
-        return one == other or (frozenset((one, other)) not in self.partitioned_pairs and (one, other) not in self.one_way_blocks)
+        return one == other or (
+            frozenset((one, other)) not in self.partitioned_pairs and (one, other) not in self.one_way_blocks
+        )
 
     def can_connect(self, one: str, other: str) -> bool:
         """Whether messages pass both ways."""
@@ -160,7 +162,12 @@ class SimNetwork:
         return waited_ms
 
     def transmit(
-        self, connection: SimConnection, source: ConnectionEnd, deliver: Callable[[ConnectionEnd], None], *, may_repeat: bool = False
+        self,
+        connection: SimConnection,
+        source: ConnectionEnd,
+        deliver: Callable[[ConnectionEnd], None],
+        *,
+        may_repeat: bool = False,
     ) -> None:
         """Bring a message from one end of a connection to the other, or not. may_repeat: with `tcp`, it may come twice."""
         if self.faultless:
@@ -189,7 +196,9 @@ class SimNetwork:
             self.messages_sent += 1
             self.clock.call_at(arrival_ms, lambda: None if connection.closed else deliver(target))
 
-    def transmit_reliably(self, connection: SimConnection, source: ConnectionEnd, deliver: Callable[[ConnectionEnd], None]) -> None:
+    def transmit_reliably(
+        self, connection: SimConnection, source: ConnectionEnd, deliver: Callable[[ConnectionEnd], None]
+    ) -> None:
         """Send something over a connection that keeps its order and loses nothing."""
         target, now_ms = connection.other_end(source), self.clock.now_ms
         self.messages_sent += 1

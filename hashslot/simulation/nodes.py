@@ -184,13 +184,20 @@ class SimNode:
         self.cluster.on_getack_sent()
         for node in self.world.nodes:
             if node.following == (self.id, self.ip):
-                self.world.clock.call_later(self.world.network.draw_delay_ms(), self._make_getack_callback(node, node.incarnation, self.incarnation))
+                self.world.clock.call_later(
+                    self.world.network.draw_delay_ms(), self._make_getack_callback(node, node.incarnation, self.incarnation)
+                )
 
     def _make_getack_callback(self, replica: SimNode, its_life: int, life: int) -> Callable[[], None]:
         connects = self.world.network.can_connect
 
         def answer() -> None:
-            if self.running and self.incarnation == life and self.paused_events is None and connects(self.name, replica.name):
+            if (
+                self.running
+                and self.incarnation == life
+                and self.paused_events is None
+                and connects(self.name, replica.name)
+            ):
                 self.cluster.stream_end = len(self.writes)
                 effects = self.cluster.on_replica_ack(replica.ip, self.settings.port, len(replica.writes), self.now_ms)
                 self.apply_effects(effects)

@@ -153,5 +153,9 @@ class CustomScheme(PlacementScheme):
 
 
 SCHEMES: dict[str, type[PlacementScheme]] = {
-    "slots": HashSlotScheme, "ring": RingScheme, "rendezvous": RendezvousScheme, "jump": JumpHashScheme, "modulo": ModuloScheme,
+    "slots": HashSlotScheme,
+    "ring": RingScheme,
+    "rendezvous": RendezvousScheme,
+    "jump": JumpHashScheme,
+    "modulo": ModuloScheme,
 }

@@ -16,8 +16,12 @@ from hashslot.simulation.scenario import Scenario, ScenarioRun
 from hashslot.simulation.values import ScenarioError, format_heading, format_label, format_name, format_value, resolve_name
 
 STATE_COLOURS = {
-    timeline.SERVES: "#0072b2", timeline.REPLICA: "#9ac3dd", timeline.STOPPED: "#e69f00", timeline.PAUSED: "#cc79a7",
-    timeline.DOWN: "#d55e00", timeline.EMPTY: "#bbbbbb",
+    timeline.SERVES: "#0072b2",
+    timeline.REPLICA: "#9ac3dd",
+    timeline.STOPPED: "#e69f00",
+    timeline.PAUSED: "#cc79a7",
+    timeline.DOWN: "#d55e00",
+    timeline.EMPTY: "#bbbbbb",
 }
 _MARKED_EVENTS = ("is killed", "has no power", "stands still", "is cut off", "Failover election won", "is told to take over")
 
@@ -78,7 +82,11 @@ class Report:
             cells = []
             for name in names:
                 least, middle, most = self.summarize(name, runs)
-                cells.append(format_value(middle) if least == most else f"{format_value(middle)} ({format_value(least)} to {format_value(most)})")
+                cells.append(
+                    format_value(middle)
+                    if least == most
+                    else f"{format_value(middle)} ({format_value(least)} to {format_value(most)})"
+                )
             rows.append([*map(format_value, values), *cells])
         return [*map(format_heading, self.swept), *map(format_heading, names)], rows
 
@@ -153,7 +161,9 @@ class Report:
             if any(word in one.text for word in _MARKED_EVENTS):
                 marks.setdefault(f"{one.host} {'is elected' if 'won' in one.text else one.text}", one.time_ms)
         title = f"{self.scenario.question} ({self.seeds})"
-        return draw_timeline_chart(title, tale.length_ms, tale.lanes, STATE_COLOURS, [(at, name) for name, at in marks.items()][:8])
+        return draw_timeline_chart(
+            title, tale.length_ms, tale.lanes, STATE_COLOURS, [(at, name) for name, at in marks.items()][:8]
+        )
 
     def _repr_svg_(self) -> str:
         return self.svg()

@@ -190,15 +190,18 @@ def _are_strings(given: list[Any]) -> bool:
 
 def _parse_fault(told: Any, place: int) -> tuple[int, Callable[[SimulatedCluster], None]]:
     if not isinstance(told, dict):
-        raise ScenarioError(f"fault {place} is {told!r}: write [[faults]], and below it at = \"2s\" and kill = \"p1\"")
-    given = {resolve_name(name, [*_FAULT_ACTIONS, "at", "lasts", "by"], f"word of fault {place}"): value for name, value in told.items()}
+        raise ScenarioError(f'fault {place} is {told!r}: write [[faults]], and below it at = "2s" and kill = "p1"')
+    given = {
+        resolve_name(name, [*_FAULT_ACTIONS, "at", "lasts", "by"], f"word of fault {place}"): value
+        for name, value in told.items()
+    }
     actions = [name for name in given if name in _FAULT_ACTIONS]
     if len(actions) != 1:
         raise ScenarioError(f"fault {place} does {len(actions) or 'no'} things: give it one of {', '.join(_FAULT_ACTIONS)}")
     more = {name: given[name] for name in ("lasts", "by") if name in given}
     who = given[actions[0]]
     if actions[0] != "lose" and not _are_strings(who if isinstance(who, list) else [who]):
-        raise ScenarioError(f"fault {place}: {actions[0]} = {who!r} names no host: write \"p1\" or \"p1, r1\"")
+        raise ScenarioError(f'fault {place}: {actions[0]} = {who!r} names no host: write "p1" or "p1, r1"')
 
     def begin(cluster: SimulatedCluster) -> None:
         try:

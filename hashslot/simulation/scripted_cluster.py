@@ -32,7 +32,9 @@ class ScriptedCluster:
 
     def __init__(self, count: int, *, replicas: int = 1, timeout_ms: int = 2000, seed: int = 1) -> None:
         random = self._random = Random(f"{seed} crowd")
-        layout = plan_topology([Address(f"10.0.{at // 250}.{at % 250 + 1}", PORT, BUS_PORT) for at in range(count)], replicas, random)
+        layout = plan_topology(
+            [Address(f"10.0.{at // 250}.{at % 250 + 1}", PORT, BUS_PORT) for at in range(count)], replicas, random
+        )
         saved = build_saved_state(layout, layout[0].id)
         settings = MachineSettings(port=PORT, bus_port=BUS_PORT, node_timeout_ms=timeout_ms)
         self.now_ms = _NOW_MS
@@ -42,10 +44,19 @@ class ScriptedCluster:
         bitmap = self.cluster.slotmap.bitmap
         self._headers = {
             node.id: BusHeader(
-                node.id, PORT, BUS_PORT, node.flags & ~NodeFlag.MYSELF, saved.current_epoch, node.config_epoch, 0,
-                bitmap(node.primary or node.id), node.primary, message_flags=MessageFlag.EXTENSIONS,
+                node.id,
+                PORT,
+                BUS_PORT,
+                node.flags & ~NodeFlag.MYSELF,
+                saved.current_epoch,
+                node.config_epoch,
+                0,
+                bitmap(node.primary or node.id),
+                node.primary,
+                message_flags=MessageFlag.EXTENSIONS,
             )
-            for node in saved.nodes if node.id != layout[0].id
+            for node in saved.nodes
+            if node.id != layout[0].id
         }
         self._gossip_count = min(max(count // GOSSIP_DIVISOR, MIN_GOSSIP_ENTRIES), MAX_GOSSIP_ENTRIES, count - 2)
         self._inbound_links: dict[NodeId, int] = {}
@@ -82,12 +93,18 @@ class ScriptedCluster:
         member = self.cluster.member_of_link(link)
         if member is None or member.id in self.silent:
             return
-        self._step(events.MessageReceived(link, Ping(MessageType.PONG, self._headers[member.id], self._build_gossip_section())))
+        self._step(
+            events.MessageReceived(link, Ping(MessageType.PONG, self._headers[member.id], self._build_gossip_section()))
+        )
         if not self._ping_order:
             self._ping_order.extend(self._random.sample(list(self._headers), len(self._headers)))
         other = self._ping_order.popleft()
         if other not in self.silent:
-            self._step(events.MessageReceived(self._inbound_links[other], Ping(MessageType.PING, self._headers[other], self._build_gossip_section())))
+            self._step(
+                events.MessageReceived(
+                    self._inbound_links[other], Ping(MessageType.PING, self._headers[other], self._build_gossip_section())
+                )
+            )
 
     def _build_gossip_section(self) -> tuple[GossipEntry, ...]:
         """Of a few members, each with the age of what this node knows of another."""

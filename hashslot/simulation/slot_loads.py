@@ -63,8 +63,11 @@ def fetch_slot_loads(entry: str) -> SlotLoads:
         url = urlsplit(entry)
         if url.scheme not in ("redis", "rediss"):
             raise ScenarioError(f"{entry} is no address of a cluster: give HOST:PORT or redis://HOST:PORT")
-        access = ConnectOptions(unquote(url.username or ""), unquote(url.password or "") or access.password,
-                        tls={} if url.scheme == "rediss" else None)
+        access = ConnectOptions(
+            unquote(url.username or ""),
+            unquote(url.password or "") or access.password,
+            tls={} if url.scheme == "rediss" else None,
+        )
         entry = url.netloc.rpartition("@")[2]
     try:
         host = parse_host_port(entry)
@@ -84,7 +87,9 @@ def _collect_slot_loads(running: RemoteCluster) -> SlotLoads:
     for (answer,) in answers.values():
         if isinstance(answer, ErrorReply):  # It is older than that command.
             counts = running.count_keys(range(SLOT_COUNT))
-            found.costs = {KEY_COUNT_METRIC: [sum(own.get(slot, 0) for own in counts.values()) for slot in range(SLOT_COUNT)]}
+            found.costs = {
+                KEY_COUNT_METRIC: [sum(own.get(slot, 0) for own in counts.values()) for slot in range(SLOT_COUNT)]
+            }
             return found
         if isinstance(answer, AdminError):
             raise answer

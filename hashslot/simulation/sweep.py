@@ -24,7 +24,11 @@ _MAX_IN_PROCESS_RUNS = 3
 
 
 def run_sweep(
-    scenario: Scenario, given: Mapping[str, Any], seeds: range, jobs: int = 0, on_progress: Callable[[int, int], None] | None = None
+    scenario: Scenario,
+    given: Mapping[str, Any],
+    seeds: range,
+    jobs: int = 0,
+    on_progress: Callable[[int, int], None] | None = None,
 ) -> list[ScenarioRun]:
     """All of them. jobs: processes at a time, 0 for one a processor. tell: hears how many of how many are done.
 
@@ -38,7 +42,11 @@ def run_sweep(
     played = list[ScenarioRun]()
     if on_progress is not None:
         on_progress(0, len(planned))
-    for run in _run_in_workers(scenario, planned, jobs) if _should_use_workers(scenario, planned, jobs) else _run_in_process(scenario, planned):
+    for run in (
+        _run_in_workers(scenario, planned, jobs)
+        if _should_use_workers(scenario, planned, jobs)
+        else _run_in_process(scenario, planned)
+    ):
         played.append(run)
         if on_progress is not None:
             on_progress(len(played), len(planned))

@@ -77,18 +77,31 @@ def resolve_name(name: str, names: Sequence[str], what: str) -> str:
 
 
 LABELS = {
-    "node_timeout": "node timeout, ms", "latency": "latency one way, ms", "loss": "packets lost, share",
+    "node_timeout": "node timeout, ms",
+    "latency": "latency one way, ms",
+    "loss": "packets lost, share",
     "disk": "until nodes.conf is safe, ms",
-    "nodes": "nodes", "replicas": "replicas of each primary", "writes": "writes a second and primary",
-    "wait": "replicas that WAIT asks for", "skew": "skew of the requests (Zipf's exponent)",
-    "sent_kb": "sent by a node, kB a second", "messages": "messages of a node a second",
+    "nodes": "nodes",
+    "replicas": "replicas of each primary",
+    "writes": "writes a second and primary",
+    "wait": "replicas that WAIT asks for",
+    "skew": "skew of the requests (Zipf's exponent)",
+    "sent_kb": "sent by a node, kB a second",
+    "messages": "messages of a node a second",
     "largest_over_mean": "load of the fullest node, times the mean",
     "busiest_percent": "load of the busiest node, % of all",
     "lost": "acknowledged writes that are lost",
 }
 _COLUMN_HEADINGS = {
-    "wait": "WAIT", "skew": "skew", "replicas": "replicas", "writes": "writes", "loss": "loss", "lost": "lost",
-    "largest_over_mean": "fullest / mean", "busiest_percent": "busiest node, %", "sent_kb": "kB a second",
+    "wait": "WAIT",
+    "skew": "skew",
+    "replicas": "replicas",
+    "writes": "writes",
+    "loss": "loss",
+    "lost": "lost",
+    "largest_over_mean": "fullest / mean",
+    "busiest_percent": "busiest node, %",
+    "sent_kb": "kB a second",
     "messages": "messages a second",
 }
 _SUFFIXES = {"ms": "ms", "s": "s", "kb": "kB", "percent": "%"}

@@ -166,7 +166,9 @@ class World:
             if source.incarnation == life:
                 source.step(events.LinkClosed(effect.link))
 
-        self.clock.call_later(self.network.draw_delay_ms() + self.network.draw_retransmit_delay_ms(CONNECT_TIMEOUT_MS), arrive)
+        self.clock.call_later(
+            self.network.draw_delay_ms() + self.network.draw_retransmit_delay_ms(CONNECT_TIMEOUT_MS), arrive
+        )
 
     def _establish_connection(self, source: SimNode, link: int, target: SimNode) -> None:
         accepted = ConnectionEnd(target, target.cluster.new_link_id(), incarnation=target.incarnation)
@@ -224,10 +226,13 @@ class World:
         views = {
             (
                 self.get_slot_owners(node),
-                tuple(sorted(
-                    (member.id, member.is_primary, node.cluster.shard_primary(member).id, member.config_epoch)
-                    for member in node.cluster.members.values() if member.is_primary
-                )),
+                tuple(
+                    sorted(
+                        (member.id, member.is_primary, node.cluster.shard_primary(member).id, member.config_epoch)
+                        for member in node.cluster.members.values()
+                        if member.is_primary
+                    )
+                ),
                 node.cluster.ok,
             )
             for node in (self.list_running_nodes() if nodes is None else nodes)

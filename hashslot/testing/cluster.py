@@ -23,7 +23,13 @@ class Cluster(ClusterEndpoint, ManagedServers):
     """
 
     def __init__(
-        self, *, nodes: int = 6, replicas: int | None = None, port: int = 0, load: DataLoader | None = None, **settings: object
+        self,
+        *,
+        nodes: int = 6,
+        replicas: int | None = None,
+        port: int = 0,
+        load: DataLoader | None = None,
+        **settings: object,
     ) -> None:
         super().__init__(nodes=nodes, replicas=replicas, port=port, load=load, settings=settings)
         self._settings = {**_NO_AUTOMATIC_FAILOVER, **self._settings}
@@ -52,7 +58,9 @@ class Cluster(ClusterEndpoint, ManagedServers):
     def replicas_of(self, which: NodeHandle | Key) -> list[NodeHandle]:
         """The replicas of a primary, or of the one that serves a key, that can be reached."""
         primary = self.node(which)
-        return [one for one in self._reachable_nodes if self._fetch_view(one).get(one.id, _UNKNOWN_NODE).primary_id == primary.id]
+        return [
+            one for one in self._reachable_nodes if self._fetch_view(one).get(one.id, _UNKNOWN_NODE).primary_id == primary.id
+        ]
 
     @property
     def _reachable_nodes(self) -> list[NodeHandle]:
@@ -197,7 +205,10 @@ class Cluster(ClusterEndpoint, ManagedServers):
         self._wait_until(self._views_agree, "the nodes do not agree on who owns what")
 
     def _views_agree(self) -> bool:
-        views = [{node: (seen.slots, seen.primary_id) for node, seen in self._fetch_view(one).items()} for one in self._reachable_nodes]
+        views = [
+            {node: (seen.slots, seen.primary_id) for node, seen in self._fetch_view(one).items()}
+            for one in self._reachable_nodes
+        ]
         if all(view == views[0] for view in views):
             return True
         self._execute(self._reachable_nodes, ["REHEARSE", "TELL"])  # Else it would take a second or two.

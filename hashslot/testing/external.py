@@ -17,7 +17,9 @@ class ExternalCluster(ClusterEndpoint):
     load: a function that puts data in before each test, by the client that it is given.
     """
 
-    def __init__(self, host: str = "127.0.0.1", port: int = 7000, password: str = "", load: DataLoader | None = None) -> None:
+    def __init__(
+        self, host: str = "127.0.0.1", port: int = 7000, password: str = "", load: DataLoader | None = None
+    ) -> None:
         self._address = host, port
         self.password = password
         self._load = load

@@ -247,9 +247,7 @@ class Server(ManagedServers):
 def format_settings(given: Mapping[str, object]) -> dict[str, str]:
     """Settings of nodes as redis.conf has them: `appendonly=True` is `appendonly yes`."""
     words = {True: "yes", False: "no"}
-    return {
-        name.replace("_", "-"): words[value] if isinstance(value, bool) else str(value) for name, value in given.items()
-    }
+    return {name.replace("_", "-"): words[value] if isinstance(value, bool) else str(value) for name, value in given.items()}
 
 
 def resolve_replica_count(nodes: int, replicas: int | None) -> int:

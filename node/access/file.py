@@ -32,7 +32,9 @@ def load_users(path: str, catalogue: CommandCatalog, *, all_channels: bool) -> d
     return users
 
 
-def _parse_user_line(words: list[bytes], place: str, users: dict[str, User], catalogue: CommandCatalog, *, all_channels: bool) -> list[str]:
+def _parse_user_line(
+    words: list[bytes], place: str, users: dict[str, User], catalogue: CommandCatalog, *, all_channels: bool
+) -> list[str]:
     """Add the user of a line. Returns what is wrong with it."""
     if words[0] != b"user" or len(words) < 2:
         return [f"{place} should start with user keyword followed by the username. "]

@@ -71,7 +71,9 @@ class Users:
         self.log = AclLog()
         self.by_name: Mapping[str, User] = {
             DEFAULT_USER: create_default_user(self.catalog, node.config.requirepass),
-            **{name: parse_user_directive(name, rules, node.config, self.catalog) for name, *rules in node.config.user_lines},
+            **{
+                name: parse_user_directive(name, rules, node.config, self.catalog) for name, *rules in node.config.user_lines
+            },
         }
         """A change makes another dict, with others in place of the users that it is about."""
         self._permissions: dict[str, list[SelectorPermissions]] = {}
@@ -141,7 +143,9 @@ class Users:
         """Have the users that are in the file. FileError when it is wrong, and nothing has changed."""
         from hashslot.node.access import file
 
-        self.replace_all(file.load_users(self._config.aclfile, self.catalog, all_channels=self._allows_all_channels_by_default))
+        self.replace_all(
+            file.load_users(self._config.aclfile, self.catalog, all_channels=self._allows_all_channels_by_default)
+        )
 
     def save(self) -> None:
         """Write the users into the file. OSError."""
@@ -190,7 +194,9 @@ class Users:
         client.set_slow_path_flag(SlowPathFlags.UNAUTHENTICATED, not client.authenticated)
         client.set_slow_path_flag(SlowPathFlags.RESTRICTED, not user.allows_everything)
         client.grant = None if user.allows_everything else self._get_native_grant(user)
-        client.native_safe_flags = int(SlowPathFlags.READONLY if client.grant is None else SlowPathFlags.READONLY | SlowPathFlags.RESTRICTED)
+        client.native_safe_flags = int(
+            SlowPathFlags.READONLY if client.grant is None else SlowPathFlags.READONLY | SlowPathFlags.RESTRICTED
+        )
 
     def enable_native_grants(self, make: Callable[..., object]) -> None:
         """The native engine looks after what it can of users' rights: `make` takes the fields of a `Quick`."""
@@ -240,7 +246,9 @@ class Users:
 
     def find_denial(self, client: Client, command: Command, args: Args) -> Denial | None:
         """What keeps a client's user from this request; None when nothing does."""
-        return permissions.find_denial(self.get_permissions(self.by_name[client.user]), command, args, self._get_database_scope(client))
+        return permissions.find_denial(
+            self.get_permissions(self.by_name[client.user]), command, args, self._get_database_scope(client)
+        )
 
     def _get_database_scope(self, client: Client) -> DatabaseScope:
         """Where the next request of a client runs, or would behind what it has queued."""
@@ -274,16 +282,22 @@ class Users:
     def record_denial(self, client: Client, command: Command, args: Args, found: Denial, context: str = "") -> str:
         """Note that this was refused. Returns the error without its code."""
         named = found.arg_index and found.reason is not DenialReason.COMMAND
-        self._log_denial(client, found.reason, args, args[found.arg_index] if named else command.name.encode(), client.user, context)
+        self._log_denial(
+            client, found.reason, args, args[found.arg_index] if named else command.name.encode(), client.user, context
+        )
         return format_denial(found, client.user, command)
 
-    def _log_denial(self, client: Client, reason: DenialReason, args: Args, what: bytes, user: str, context: str = "") -> None:
+    def _log_denial(
+        self, client: Client, reason: DenialReason, args: Args, what: bytes, user: str, context: str = ""
+    ) -> None:
         node = self._node
         client.last_request = args[:2]
         word = reason.name.lower().replace("_", "-")
         node.stats.denied[word] = node.stats.denied.get(word, 0) + 1
         queueing = client.transaction is not None and client.transaction.queued is not None
-        entry = AclLogEntry(word, context or ("multi" if queueing else "toplevel"), what, user, node.describe_client(client), node.now_ms)
+        entry = AclLogEntry(
+            word, context or ("multi" if queueing else "toplevel"), what, user, node.describe_client(client), node.now_ms
+        )
         self.log.add(entry, self._config.acllog_max_len)
 
 

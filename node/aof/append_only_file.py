@@ -121,7 +121,9 @@ class AppendOnlyFile:
 
     def _position_annotation(self, offset: int) -> bytes:
         cluster = self._node.cluster
-        return ReplicationPosition(self._node.replication.id, offset, cluster.shard_name if cluster is not None else "").format_annotation()
+        return ReplicationPosition(
+            self._node.replication.id, offset, cluster.shard_name if cluster is not None else ""
+        ).format_annotation()
 
     # On and off ---------------------------------------------------------------------------------------------------
 
@@ -249,7 +251,12 @@ class AppendOnlyFile:
         anew = not self._is_complete or bool(self.writer.error)
         self.directory.ensure_manifest_read()
         self.current_rewrite = AofRewrite(
-            self._node, self.directory, from_scratch=anew, needs_increment=self.is_enabled, on_increment_ready=self._switch_increment, on_done=self._on_rewrite_done
+            self._node,
+            self.directory,
+            from_scratch=anew,
+            needs_increment=self.is_enabled,
+            on_increment_ready=self._switch_increment,
+            on_done=self._on_rewrite_done,
         )
         self._update_fsync_policy()
         log.log(NOTICE, "Background append only file rewriting started")
@@ -316,7 +323,11 @@ class AppendOnlyFile:
             return
         self._update_fsync_policy()
         self.writer.tick(steady_ms)
-        if self.current_rewrite is None and not self._node.slow_path_flags & (SlowPathFlags.LOADING | SlowPathFlags.BUSY) and self._is_rewrite_due(now_ms):
+        if (
+            self.current_rewrite is None
+            and not self._node.slow_path_flags & (SlowPathFlags.LOADING | SlowPathFlags.BUSY)
+            and self._is_rewrite_due(now_ms)
+        ):
             self._start_rewrite()
 
     def _is_rewrite_due(self, now_ms: int) -> bool:

@@ -278,7 +278,9 @@ class AofLoader:
                 raise CorruptAofError(f"{b' '.join(args).decode()}: {error.text}") from None
             self._failed_commands += 1
             if self._failed_commands == 1:
-                log.warning("%s at offset %d: %s was answered with an error: %s", self._paths[0], self._file_offset, name, error.text)
+                log.warning(
+                    "%s at offset %d: %s was answered with an error: %s", self._paths[0], self._file_offset, name, error.text
+                )
 
     # The end of a file ----------------------------------------------------------------------------------------------
 

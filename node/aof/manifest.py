@@ -35,7 +35,15 @@ class ManifestEntry(Struct, frozen=True):
         """The line that names it."""
         name = self.name.encode("utf-8", "surrogateescape")
         plain = name.isascii() and all(0x20 < byte < 0x7F and byte not in b"\"'\\" for byte in name)
-        words = [b"file", name if plain else quote_bytes(name), b"seq", b"%d" % self.sequence, b"type", self.kind, *self.extra_fields]
+        words = [
+            b"file",
+            name if plain else quote_bytes(name),
+            b"seq",
+            b"%d" % self.sequence,
+            b"type",
+            self.kind,
+            *self.extra_fields,
+        ]
         return b" ".join(words) + b"\n"
 
 

@@ -273,7 +273,11 @@ class AofWriter:
             data, began_ms = self._dequeue_data(), self._io.monotonic_ms()
             self._record_write(data, *self._file.write(data))
             self._record_latency("aof-write", self._io.monotonic_ms() - began_ms)
-        if (self.policy == "always" or self.synced < self._sync_requested_until) and self.synced < self.written and not self.error:
+        if (
+            (self.policy == "always" or self.synced < self._sync_requested_until)
+            and self.synced < self.written
+            and not self.error
+        ):
             self.start_sync()
 
     def _dequeue_data(self) -> bytes:
@@ -354,11 +358,20 @@ class AofWriter:
 
     def tick(self, now_ms: int) -> None:
         """Ten times a second: sync what is due, and try again what has failed."""
-        if self.error and not self.needs_new_base and not self._base_is_missing and now_ms - self._last_retry_ms >= _RETRY_MS:
+        if (
+            self.error
+            and not self.needs_new_base
+            and not self._base_is_missing
+            and now_ms - self._last_retry_ms >= _RETRY_MS
+        ):
             self._last_retry_ms = now_ms
             self._retry_write()
         if self._sync_job is None:
-            if self.synced < self.written and self.policy == "everysec" and now_ms - self._sync_started_ms >= _FSYNC_INTERVAL_MS:
+            if (
+                self.synced < self.written
+                and self.policy == "everysec"
+                and now_ms - self._sync_started_ms >= _FSYNC_INTERVAL_MS
+            ):
                 self.start_sync()
         elif not self._sync_is_late and self.policy == "everysec" and now_ms - self._sync_started_ms > _FSYNC_GRACE_MS:
             self._sync_is_late, self._late_until, self._late_offset = True, self.appended, self._written_offset

@@ -31,9 +31,7 @@ from hashslot.node.types.stream import Stream
 if TYPE_CHECKING:
     from hashslot.node.clients.interfaces import Node
 
-UNBLOCKED_BY_ROLE_CHANGE = (
-    "UNBLOCKED force unblock from blocking operation, instance state changed (master -> replica?)"
-)
+UNBLOCKED_BY_ROLE_CHANGE = "UNBLOCKED force unblock from blocking operation, instance state changed (master -> replica?)"
 UNBLOCKED_BY_DELETED_STREAM = "UNBLOCKED the stream key no longer exists"
 """For a consumer whose stream went with its database, in the words of Redis 7.0."""
 

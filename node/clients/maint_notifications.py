@@ -76,7 +76,10 @@ class MaintenanceNotifier:
         if not self.clients:  # Nobody has looked until now.
             self._is_failing_over, self._is_loading = plans.is_failing_over, plans.is_loading
             if cluster is not None:
-                self._slot_moves, self._shard_primary = SlotMoveTracker(_get_slots_by_owner(cluster)), cluster.shard_primary(cluster.myself).id
+                self._slot_moves, self._shard_primary = (
+                    SlotMoveTracker(_get_slots_by_owner(cluster)),
+                    cluster.shard_primary(cluster.myself).id,
+                )
         is_new = client not in self.clients
         self.clients[client] = endpoint_type
         if is_new and (begun := self._build_in_progress_message()):
@@ -96,15 +99,23 @@ class MaintenanceNotifier:
             failed = [member.id for member in cluster.members.values() if member.is_failed]
             concerned = {*failed, head, self._shard_primary or head}
             self._shard_primary = head
-            for news in self._slot_moves.poll(_get_slots_by_owner(cluster), plans.leaving_slots, concerned, self._node.io.monotonic_ms()):
+            for news in self._slot_moves.poll(
+                _get_slots_by_owner(cluster), plans.leaving_slots, concerned, self._node.io.monotonic_ms()
+            ):
                 self._send_slot_notification(cluster, news)
             return
         if plans.is_loading is not self._is_loading:
             self._is_loading = plans.is_loading
-            self._broadcast([b"MIGRATING", _START_DELAY_S, self._shard_list] if plans.is_loading else [b"MIGRATED", self._shard_list])
+            self._broadcast(
+                [b"MIGRATING", _START_DELAY_S, self._shard_list] if plans.is_loading else [b"MIGRATED", self._shard_list]
+            )
         if plans.is_failing_over is not self._is_failing_over:
             self._is_failing_over = plans.is_failing_over
-            self._broadcast([b"FAILING_OVER", _START_DELAY_S, self._shard_list] if plans.is_failing_over else [b"FAILED_OVER", self._shard_list])
+            self._broadcast(
+                [b"FAILING_OVER", _START_DELAY_S, self._shard_list]
+                if plans.is_failing_over
+                else [b"FAILED_OVER", self._shard_list]
+            )
             if not plans.is_failing_over and plans.primary is not None:
                 self._send_moving(*plans.primary)
 
@@ -146,7 +157,11 @@ class MaintenanceNotifier:
         by_view = sorted(((self._get_address_view(client), client) for client in self.clients), key=lambda one: repr(one[0]))
         for (viewer, own_ip), found in groupby(by_view, key=lambda one: one[0]):
             moves: list[Reply] = [
-                [_format_node_address(cluster, source, viewer, own_ip), _format_node_address(cluster, target, viewer, own_ip), _format_slot_ranges(slots)]
+                [
+                    _format_node_address(cluster, source, viewer, own_ip),
+                    _format_node_address(cluster, target, viewer, own_ip),
+                    _format_slot_ranges(slots),
+                ]
                 for source, target, slots in news.moves
                 if source in cluster.members
             ]

@@ -43,7 +43,9 @@ class SlotMoveTracker:
         """What was not told yet: when, from which node to which, and which slots."""
         self._next_batch_ms = 0
 
-    def poll(self, owners: Mapping[NodeId, int], leaving: int, concerned: Collection[NodeId], now_ms: int) -> list[SlotNotification]:
+    def poll(
+        self, owners: Mapping[NodeId, int], leaving: int, concerned: Collection[NodeId], now_ms: int
+    ) -> list[SlotNotification]:
         """What to tell now. leaving: slots that are about to leave this node. concerned: those whose slots clients of this
         node may still look for there."""
         if owners != self._owners:
@@ -54,7 +56,11 @@ class SlotMoveTracker:
                         self._pending_moves.append((now_ms, source, target, lost & bits))
             self._owners = owners
         news: list[SlotNotification] = []
-        settled = self._pending_moves[0][0] <= now_ms - SETTLE_MS if self._pending_moves else self.announced is not None and not leaving
+        settled = (
+            self._pending_moves[0][0] <= now_ms - SETTLE_MS
+            if self._pending_moves
+            else self.announced is not None and not leaving
+        )
         if settled and now_ms >= self._next_batch_ms:
             news.append(SlotsMigrated(self._pop_settled_moves(now_ms)))
             self.announced, self._next_batch_ms = None, now_ms + BATCH_INTERVAL_MS

@@ -30,9 +30,7 @@ _EVENTS_BY_CLASS: Final = {
         "zadd zincr zrem zremrangebyscore zremrangebyrank zremrangebylex zpopmin zpopmax zunionstore zinterstore"
         " zdiffstore zrangestore geosearchstore georadiusstore"
     ),
-    "t": (
-        "xadd xdel xtrim xsetid xgroup-create xgroup-createconsumer xgroup-delconsumer xgroup-destroy xgroup-setid"
-    ),
+    "t": ("xadd xdel xtrim xsetid xgroup-create xgroup-createconsumer xgroup-delconsumer xgroup-destroy xgroup-setid"),
     "a": "arset armset ardel ardelrange arinsert arring arseek",
     "x": "expired",
     "e": "evicted",
@@ -66,7 +64,9 @@ class KeyspaceNotifier:
         self._publishes_keyspace, self._publishes_keyevent = "K" in value, "E" in value
         self._field_forms = _FIELD_FORMS & set(value)
         letters = set(value.replace("A", KEYSPACE_CLASSES + "a")) - {"K", "E"} - _FIELD_FORMS
-        self._classes = frozenset(letters if self._publishes_keyspace or self._publishes_keyevent or self._field_forms else ())
+        self._classes = frozenset(
+            letters if self._publishes_keyspace or self._publishes_keyevent or self._field_forms else ()
+        )
         node.context.notifies_stores = not self._classes.isdisjoint("noc")
         node.context.notifies_fields = "h" in self._classes and bool(self._field_forms)
         node.context.notifies_misses = "m" in self._classes

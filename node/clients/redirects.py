@@ -12,7 +12,10 @@ if TYPE_CHECKING:
 
 def update_redirect_flag(node: Node, client: Client) -> None:
     """Look at this client as the node's role and its own words ask for."""
-    client.set_slow_path_flag(SlowPathFlags.REDIRECTED, client.supports_redirect and not node.clustered and bool(node.slow_path_flags & SlowPathFlags.REPLICA))
+    client.set_slow_path_flag(
+        SlowPathFlags.REDIRECTED,
+        client.supports_redirect and not node.clustered and bool(node.slow_path_flags & SlowPathFlags.REPLICA),
+    )
     client.recheck_fast_path()
 
 

@@ -93,7 +93,12 @@ class ClientTracking:
     def record_read(self, client: Client, command: Command, args: Args) -> None:
         """A command was run for a client that is told of changes: it may cache what it read."""
         caching = client.tracking
-        if caching is None or caching.prefixes is not None or not command.flags & _READS or command.name in _READ_ONLY_SCRIPT_COMMANDS:
+        if (
+            caching is None
+            or caching.prefixes is not None
+            or not command.flags & _READS
+            or command.name in _READ_ONLY_SCRIPT_COMMANDS
+        ):
             return
         if caching.opt_mode and caching.caching_requested is not (caching.opt_mode == "optin"):
             return

@@ -286,7 +286,10 @@ class Client:
 
     def set_reply_mode(self, mode: str) -> None:
         """CLIENT REPLY: "on", "off", or "skip" for leaving out the next reply (and the one to SKIP itself)."""
-        self.set_slow_path_flag(SlowPathFlags.REPLY_OFF, mode == "off" or (mode == "skip" and bool(self.slow_path_flags & SlowPathFlags.REPLY_OFF)))
+        self.set_slow_path_flag(
+            SlowPathFlags.REPLY_OFF,
+            mode == "off" or (mode == "skip" and bool(self.slow_path_flags & SlowPathFlags.REPLY_OFF)),
+        )
         self.reply_skip = 2 if mode == "skip" and not self.slow_path_flags & SlowPathFlags.REPLY_OFF else 0
         self._choose_encoder()
 

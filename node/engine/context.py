@@ -224,9 +224,7 @@ class Context:
 
     # Waiting ------------------------------------------------------------------------------------------------------
 
-    def block(
-        self, args: Args, keys: Sequence[bytes], kind: type | None, timeout_ms: int, at_timeout: Reply
-    ) -> Reply:
+    def block(self, args: Args, keys: Sequence[bytes], kind: type | None, timeout_ms: int, at_timeout: Reply) -> Reply:
         """There is nothing for this request yet: let its client wait until one of `keys` is changed, and is a value of this
         class then; None for any change. `blocking.py` says how.
 

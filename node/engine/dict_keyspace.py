@@ -64,7 +64,11 @@ class DictKeyspace:
             if slot in hidden:
                 continue
             if place < len(keys):
-                return next(islice(keys, place, None)) if len(keys) <= _LINEAR_LOOKUP_MAX else self._get_key_in_large_slot(slot, keys, place)
+                return (
+                    next(islice(keys, place, None))
+                    if len(keys) <= _LINEAR_LOOKUP_MAX
+                    else self._get_key_in_large_slot(slot, keys, place)
+                )
             place -= len(keys)
         raise IndexError(place)
 

@@ -37,11 +37,15 @@ _BRACE = ord("{")  # To look for a byte is five times faster than to look for a 
 _RESTRICTED = int(SlowPathFlags.RESTRICTED)
 _ASKING = int(SlowPathFlags.ASKING)
 _FROM_PRIMARY = int(SlowPathFlags.FROM_PRIMARY)
-_UNWRITABLE = SlowPathFlags.TOO_FEW_REPLICAS | SlowPathFlags.SAVE_FAILED | SlowPathFlags.AOF_FAILED | SlowPathFlags.OUT_OF_MEMORY
+_UNWRITABLE = (
+    SlowPathFlags.TOO_FEW_REPLICAS | SlowPathFlags.SAVE_FAILED | SlowPathFlags.AOF_FAILED | SlowPathFlags.OUT_OF_MEMORY
+)
 _NODE_UNAVAILABLE = int(SlowPathFlags.LOADING | SlowPathFlags.STALE | _UNWRITABLE)
 _REPLICA = int(SlowPathFlags.REPLICA)
 _PAUSED = int(SlowPathFlags.PAUSED)
-_COMMAND_DEPENDENT = _NODE_UNAVAILABLE | _REPLICA | _PAUSED | int(SlowPathFlags.BUSY | SlowPathFlags.UNAUTHENTICATED) | _RESTRICTED
+_COMMAND_DEPENDENT = (
+    _NODE_UNAVAILABLE | _REPLICA | _PAUSED | int(SlowPathFlags.BUSY | SlowPathFlags.UNAUTHENTICATED) | _RESTRICTED
+)
 """What some commands may run under, and others not."""
 _MONITORED = int(SlowPathFlags.MONITORED)
 _QUEUEING = int(SlowPathFlags.QUEUEING)
@@ -258,7 +262,9 @@ class Executor:
             with node.propagate_atomically():
                 for command, args in queued:
                     self.bind_context(client, command, args, unusual)
-                    if client.slow_path_flags & _RESTRICTED and (refused := node.users.recheck_queued(client, command, args)):
+                    if client.slow_path_flags & _RESTRICTED and (
+                        refused := node.users.recheck_queued(client, command, args)
+                    ):
                         replies.append(refused)
                     else:
                         replies.append(self._call_returning_error(client, command, args, unusual))

@@ -60,7 +60,9 @@ class Database:
         "walkers",
     )  # fmt: skip
 
-    def __init__(self, index: int, clustered: bool, limits: EncodingSettings | None = None, before: Database | None = None) -> None:
+    def __init__(
+        self, index: int, clustered: bool, limits: EncodingSettings | None = None, before: Database | None = None
+    ) -> None:
         """before: one whose place this may take."""
         self.index = index
         self.clustered = clustered

@@ -57,4 +57,6 @@ class RequestMetering:
         """An EXEC of so many requests is done. What stands around them, and what replicas got, counts for their slot."""
         received, answered = _TRANSACTION_OVERHEAD_BYTES
         sent = answered + count * _QUEUED_BYTES + len(b"*%d\r\n" % count)
-        self._node.slot_stats.add_traffic(self._node.context.slot, sent + copied * self._node.replication.replica_count, received)
+        self._node.slot_stats.add_traffic(
+            self._node.context.slot, sent + copied * self._node.replication.replica_count, received
+        )

@@ -204,7 +204,9 @@ class RequestParser:
 
     def _retain_scanner(self, scanner: _RequestScanner) -> None:
         if self.error is not None:
-            self._scanner = _RequestScanner(b"")  # Something is there, so that `feed` comes to `_continue` and reads no more.
+            self._scanner = _RequestScanner(
+                b""
+            )  # Something is there, so that `feed` comes to `_continue` and reads no more.
         else:
             self._scanner = scanner if scanner.pending_bytes else None
 

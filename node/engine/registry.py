@@ -239,9 +239,11 @@ class Command:
         return ["@" + name for name in names]
 
 
-_GROUP_CATEGORIES = {"generic": ("keyspace",)} | {
-    name: (name,) for name in ("string", "hash", "list", "set", "bitmap", "hyperloglog", "stream", "geo", "connection")
-} | {"sorted-set": ("sortedset",)}
+_GROUP_CATEGORIES = (
+    {"generic": ("keyspace",)}
+    | {name: (name,) for name in ("string", "hash", "list", "set", "bitmap", "hyperloglog", "stream", "geo", "connection")}
+    | {"sorted-set": ("sortedset",)}
+)
 
 
 class CommandGroup:

@@ -282,7 +282,9 @@ class _SimpleStringCache(dict[str, bytes]):
 
 
 _encode_integer: Final = _IntegerCache((number, b":%d\r\n" % number) for number in range(-1, 1024)).__getitem__
-_encode_simple_string: Final = _SimpleStringCache((text, b"+%b\r\n" % text.encode()) for text in ("OK", "PONG", "QUEUED")).__getitem__
+_encode_simple_string: Final = _SimpleStringCache(
+    (text, b"+%b\r\n" % text.encode()) for text in ("OK", "PONG", "QUEUED")
+).__getitem__
 
 
 def keep_only_messages(value: Reply) -> Reply:

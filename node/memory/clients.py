@@ -55,7 +55,11 @@ def evict_clients(node: Node) -> None:
     limit = get_client_memory_limit(node)
     if not limit:
         return
-    sizes = {client: estimate_client_memory(client) for client in node.clients.values() if not (client.is_replica or client.is_primary)}
+    sizes = {
+        client: estimate_client_memory(client)
+        for client in node.clients.values()
+        if not (client.is_replica or client.is_primary)
+    }
     total = sum(sizes.values())
     if total < limit:
         return

@@ -104,7 +104,9 @@ class _NativeAccessStore:
         growth = config.lfu_log_factor + 1 if self._is_lfu else 0
         for database in databases:
             clock = self._encode_clock(self._node.now_ms, _INITIAL_FREQUENCY)
-            get_native_keyspace(database).configure_access_clock(clock, growth, config.lfu_decay_time, is_lrm_policy(config.maxmemory_policy))
+            get_native_keyspace(database).configure_access_clock(
+                clock, growth, config.lfu_decay_time, is_lrm_policy(config.maxmemory_policy)
+            )
 
 
 def is_lrm_policy(policy: str) -> bool:

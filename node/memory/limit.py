@@ -137,7 +137,9 @@ class MemoryLimiter:
         before = heap_usage()[0] if NATIVE else 0
         remains.free(pieces)
         if self._pending_free_bytes:
-            self._pending_free_bytes = max(0, self._pending_free_bytes - before + heap_usage()[0]) if NATIVE and remains else 0
+            self._pending_free_bytes = (
+                max(0, self._pending_free_bytes - before + heap_usage()[0]) if NATIVE and remains else 0
+            )
             self._sync_native_limit()
 
     # The limit ----------------------------------------------------------------------------------------------------
@@ -177,7 +179,9 @@ class MemoryLimiter:
     def schedule_next_check(self) -> None:
         """`look` comes before the next tick if much is received till then."""
         limits_clients, limited = get_client_memory_limit(self._node) > 0, self.limit != NO_LIMIT
-        self.next_check_at_bytes = self._node.stats.net_input_bytes + _CHECK_INTERVAL_BYTES if limited or limits_clients else NO_LIMIT
+        self.next_check_at_bytes = (
+            self._node.stats.net_input_bytes + _CHECK_INTERVAL_BYTES if limited or limits_clients else NO_LIMIT
+        )
         if self.native is not None:
             self.native.check_after_bytes = _CHECK_INTERVAL_BYTES if limits_clients else NO_LIMIT
 
@@ -208,7 +212,9 @@ class MemoryLimiter:
         held = [database for database in node.databases if len(database.data)]
         self._sole_database = held[0] if len(held) == 1 and self._can_evict() else None
         self.native.set_memory_limit(
-            NO_LIMIT if limit == NO_LIMIT else max(0, limit + self.uncounted_bytes - self._python_bytes + self.reusable_bytes + self._pending_free_bytes),
+            NO_LIMIT
+            if limit == NO_LIMIT
+            else max(0, limit + self.uncounted_bytes - self._python_bytes + self.reusable_bytes + self._pending_free_bytes),
             self._policy.native_code,
             config.maxmemory_samples,
             min(compute_eviction_budget_ns(config.maxmemory_eviction_tenacity), 1 << 40),
@@ -274,7 +280,10 @@ class MemoryLimiter:
     def _can_evict(self) -> bool:
         """Not while writes stand still, a script runs, or keys are held for another node."""
         node = self._node
-        return not node.slow_path_flags & (SlowPathFlags.PAUSED | SlowPathFlags.BUSY | SlowPathFlags.LOADING) and not node.migrations.paused_slots
+        return (
+            not node.slow_path_flags & (SlowPathFlags.PAUSED | SlowPathFlags.BUSY | SlowPathFlags.LOADING)
+            and not node.migrations.paused_slots
+        )
 
     def _evict_one(self, policy: EvictionPolicy) -> bool:
         """Remove the key that goes first; of several databases with any, that of the one where it is most due."""

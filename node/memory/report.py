@@ -71,7 +71,8 @@ def build_memory_report(node: Node) -> MemoryReport:
         backlog=0 if node.replication.backlog is None else node.replication.backlog.length,
         replicas=sum(estimate_client_memory(client) for client in clients if client.is_replica),
         clients=sum(estimate_client_memory(client) for client in clients if not client.is_replica),
-        scripts=sum(len(script.text) for script in node.scripts.by_name.values()) + sum(map(len, node.libraries.list_sources())),
+        scripts=sum(len(script.text) for script in node.scripts.by_name.values())
+        + sum(map(len, node.libraries.list_sources())),
         tables={database.index: sys.getsizeof(database.data) for database in node.databases if len(database)},
         uncounted=memory.uncounted_bytes,
     )

@@ -32,7 +32,11 @@ def estimate_key_size(database: Database, key: bytes, samples: int = SAMPLES) ->
         size, value = get_native_keyspace(database).measure_key(key)
         return int(size + _estimate_object_size(value, samples or sys.maxsize, set()))
     value = database.get_mapping(key).get(key)
-    return 0 if value is None else sys.getsizeof(key) + _DICT_ENTRY_BYTES + _estimate_object_size(value, samples or sys.maxsize, set())
+    return (
+        0
+        if value is None
+        else sys.getsizeof(key) + _DICT_ENTRY_BYTES + _estimate_object_size(value, samples or sys.maxsize, set())
+    )
 
 
 def is_stored_natively(value: object) -> bool:

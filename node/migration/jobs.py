@@ -144,8 +144,13 @@ class SlotMigrations:
         assert cluster is not None
         config = node.config
         job = ExportJob(
-            random_id(node.random), cluster.myself.id, target, ranges, self.clock_ms(),
-            pause_ms=config.cluster_manual_failover_timeout * _PAUSE_FACTOR, timeout_ms=config.repl_timeout * 1000,
+            random_id(node.random),
+            cluster.myself.id,
+            target,
+            ranges,
+            self.clock_ms(),
+            pause_ms=config.cluster_manual_failover_timeout * _PAUSE_FACTOR,
+            timeout_ms=config.repl_timeout * 1000,
         )
         self._add_job(job)
         log.log(NOTICE, "Slot migration initiated: %s", job.display_name)
@@ -180,8 +185,13 @@ class SlotMigrations:
             return  # Told again for another replica's sake (`tell_again`).
         target = cluster.shard_primary(cluster.myself).id
         job = ImportJob(
-            name, source or NodeId(""), target, ranges, self.clock_ms(),
-            timeout_ms=node.config.repl_timeout * 1000, tracking=tracking,
+            name,
+            source or NodeId(""),
+            target,
+            ranges,
+            self.clock_ms(),
+            timeout_ms=node.config.repl_timeout * 1000,
+            tracking=tracking,
         )
         self._add_job(job)
         log.log(NOTICE, "New slot import job created: %s.", job.display_name)
@@ -411,7 +421,10 @@ class SlotMigrations:
         node.replication.request_acks()
         node.replication.flush()
         waiting = node.reply_gate.wait(
-            node.replication.offset, lambda: None, replicas=online, deadline_ms=node.io.monotonic_ms() + migration.REPLICA_SYNC_TIMEOUT_MS
+            node.replication.offset,
+            lambda: None,
+            replicas=online,
+            deadline_ms=node.io.monotonic_ms() + migration.REPLICA_SYNC_TIMEOUT_MS,
         )
         waiting.when_ready(lambda: self.step(job, migration.ReplicasSynced()))
 
@@ -427,7 +440,9 @@ class SlotMigrations:
         assert cluster is not None
         self._unhide_slots(job)
         self._polled_ms.pop(job, None)
-        self._node.io.apply_effects(cluster.operations.take_slots(job.grant, self._reserved_epochs[job], self._node.io.monotonic_ms()))
+        self._node.io.apply_effects(
+            cluster.operations.take_slots(job.grant, self._reserved_epochs[job], self._node.io.monotonic_ms())
+        )
         self._propagate_finish(job, b"success")
 
     def _unhide_slots(self, job: ImportJob) -> None:

@@ -29,8 +29,13 @@ class ExportSender:
     """The way out to one target. unsent_bytes: what waits to leave."""
 
     def __init__(
-        self, node: Node, migrations: SlotMigrations, job: ExportJob,
-        write: Callable[[bytes], None], unsent: Callable[[], int], close: Callable[[], None],
+        self,
+        node: Node,
+        migrations: SlotMigrations,
+        job: ExportJob,
+        write: Callable[[bytes], None],
+        unsent: Callable[[], int],
+        close: Callable[[], None],
     ) -> None:
         self._node = node
         self._migrations = migrations
@@ -89,7 +94,9 @@ class ExportSender:
         self._write(data)
         limit = self._node.config.client_output_buffer_limit.replica
         if limit.hard and self._unsent() > limit.hard:
-            self._migrations.step(self._job, migration.JobFailure("The target does not keep up (client-output-buffer-limit)"))
+            self._migrations.step(
+                self._job, migration.JobFailure("The target does not keep up (client-output-buffer-limit)")
+            )
 
     # The keys -----------------------------------------------------------------------------------------------------
 

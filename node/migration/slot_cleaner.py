@@ -101,4 +101,3 @@ class SlotCleaner:
             if not any(slot in self._slots for slot in job[0]):
                 self._callbacks.remove(job)
                 job[1]()
-

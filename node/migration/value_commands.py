@@ -135,12 +135,36 @@ def _encode_consumer_group(key: bytes, name: bytes, group: ConsumerGroup) -> Ite
     for consumer in group.consumers.values():
         yield encode_request([b"XGROUP", b"CREATECONSUMER", key, name, consumer.name])
         for number, delivery in consumer.pending.entries.items():
-            yield encode_request([
-                b"XCLAIM", key, name, consumer.name, b"0", format_id(number), b"TIME", b"%d" % delivery.time_ms,
-                b"RETRYCOUNT", b"%d" % delivery.count, b"JUSTID", b"FORCE",
-            ])
+            yield encode_request(
+                [
+                    b"XCLAIM",
+                    key,
+                    name,
+                    consumer.name,
+                    b"0",
+                    format_id(number),
+                    b"TIME",
+                    b"%d" % delivery.time_ms,
+                    b"RETRYCOUNT",
+                    b"%d" % delivery.count,
+                    b"JUSTID",
+                    b"FORCE",
+                ]
+            )
     for number in group.list_nacked_ids():
-        yield encode_request([
-            b"XCLAIM", key, name, b"", b"0", format_id(number), b"TIME", b"0",
-            b"RETRYCOUNT", b"%d" % group.pending.entries[number].count, b"JUSTID", b"FORCE",
-        ])
+        yield encode_request(
+            [
+                b"XCLAIM",
+                key,
+                name,
+                b"",
+                b"0",
+                format_id(number),
+                b"TIME",
+                b"0",
+                b"RETRYCOUNT",
+                b"%d" % group.pending.entries[number].count,
+                b"JUSTID",
+                b"FORCE",
+            ]
+        )

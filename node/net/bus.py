@@ -302,7 +302,11 @@ class ClusterBus:
                 link.abort()
             return
         header = getattr(message, "header", None)
-        if self._node.fault_injection.unreachable and header is not None and header.sender in self._node.fault_injection.unreachable:
+        if (
+            self._node.fault_injection.unreachable
+            and header is not None
+            and header.sender in self._node.fault_injection.unreachable
+        ):
             link.abort()
             return
         self.step(events.MessageReceived(link.id, message))

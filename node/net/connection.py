@@ -164,9 +164,17 @@ class Connection(asyncio.Protocol):
     def can_use_fast_path(self) -> bool:
         """Whether what this client sends next may be served natively: nothing is held back, and nothing about it is odd."""
         client, parser = self.client, self._parser
-        held_up = self._held_replies or self._pending_requests or self._blocked_on or self._replies_withheld or self._delayed_output is not None
+        held_up = (
+            self._held_replies
+            or self._pending_requests
+            or self._blocked_on
+            or self._replies_withheld
+            or self._delayed_output is not None
+        )
         odd_bytes = parser.limited or parser.pending_bytes or parser.error is not None
-        return not (client.slow_path_flags & ~client.native_safe_flags or client.closing or client.reply_skip or held_up or odd_bytes)
+        return not (
+            client.slow_path_flags & ~client.native_safe_flags or client.closing or client.reply_skip or held_up or odd_bytes
+        )
 
     def serve(self, requests: list[Args]) -> bool:
         """Run requests that were read natively, but are for Python. Returns `is_usual`."""
@@ -198,7 +206,9 @@ class Connection(asyncio.Protocol):
                     self._defer(deferred, out)
                 if client.closing or not length_hint(waiting):
                     break
-                much = sum(map(len, out[-_BATCH_SIZE:])) > _BATCH_REPLY_BYTES_MAX  # What is not read may cost this client its connection.
+                much = (
+                    sum(map(len, out[-_BATCH_SIZE:])) > _BATCH_REPLY_BYTES_MAX
+                )  # What is not read may cost this client its connection.
                 if much or self._blocked_on is not None:
                     later |= much
                     requests = self._requeue(requests, list(waiting))

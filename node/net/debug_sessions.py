@@ -56,7 +56,9 @@ class BlockingClientSocket:
         poll.register(self._signal_reader, select.POLLIN)
         while True:
             ready = poll.poll(_POLL_INTERVAL_MS)
-            if any(descriptor == self._signal_reader for descriptor, _ in ready) or (self._parent_pid and os.getppid() != self._parent_pid):
+            if any(descriptor == self._signal_reader for descriptor, _ in ready) or (
+                self._parent_pid and os.getppid() != self._parent_pid
+            ):
                 return b""
             if not ready:
                 continue

@@ -48,7 +48,9 @@ class HandshakeTracker:
     def abort_excess(self) -> None:
         """Give up the oldest until there is a place for another connection."""
         while len(self._timers) >= max(self._count_free_connections(), _MIN_HANDSHAKES):
-            next(iter(self._timers)).abort_handshake("its TLS handshake was not over when all places were taken (maxclients)")
+            next(iter(self._timers)).abort_handshake(
+                "its TLS handshake was not over when all places were taken (maxclients)"
+            )
 
     def log_failure(self, what: str, host: str, why: str) -> None:
         """Log what goes wrong with another host, once in a while."""

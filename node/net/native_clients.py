@@ -51,7 +51,9 @@ class NativeClients:
     def __init__(self, server: NodeServer) -> None:
         node, self._server = server.node, server
         cluster = node.cluster
-        served, readable = (bytearray(b"\1"), bytearray(1)) if cluster is None else (cluster.served_slots, cluster.readable_slots)
+        served, readable = (
+            (bytearray(b"\1"), bytearray(1)) if cluster is None else (cluster.served_slots, cluster.readable_slots)
+        )
         clock = time.CLOCK_MONOTONIC if CLOCK is None else CLOCK
         self._service = core.NativeService(node, server.loop, server.guard, server.send_stream, served, readable, clock)
         node.replication.native_apply = core.ReplicationApplier(self._service)

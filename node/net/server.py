@@ -413,7 +413,9 @@ class NodeServer:
             node.blocking.tick(now_ms)
             node.migrations.tick()
             node.rdb_saver.tick(now_ms)
-        node.aof.tick(now_ms, monotonic_ms())  # While a script runs for long, too, the disk gets what was acknowledged before.
+        node.aof.tick(
+            now_ms, monotonic_ms()
+        )  # While a script runs for long, too, the disk gets what was acknowledged before.
         node.shutdown.tick(monotonic_ms())
         node.hotkeys.tick()
         node.maint_notifications.poll()
@@ -446,7 +448,11 @@ class NodeServer:
     def _update_stream_sent(self) -> None:
         """Have the replicas' sockets taken the stream? What has not left would be lost with this process."""
         if self.guard is not None:
-            links = [self.connections.get(peer.client.id) for peer in self.node.replication.primary_side.online_replicas if peer.streaming]
+            links = [
+                self.connections.get(peer.client.id)
+                for peer in self.node.replication.primary_side.online_replicas
+                if peer.streaming
+            ]
             self.guard.set_stream_sent(sent=all(link is None or is_output_sent(link.transport) for link in links))
 
     def _run_expire_cycle(self) -> None:
@@ -482,4 +488,3 @@ def new_event_loop() -> asyncio.AbstractEventLoop:
 
 def _now_ms() -> int:
     return time.time_ns() // 1_000_000
-

@@ -69,7 +69,11 @@ def create_tls_contexts(config: Config, *, lenient: bool = False) -> TlsContexts
         _verify_own_certificate(config, shown, made.outbound, made.nodes, lenient=lenient)
     verify = {"yes": ssl.CERT_REQUIRED, "optional": ssl.CERT_OPTIONAL, "no": ssl.CERT_NONE}[config.tls_auth_clients]
     _load_trusted_cas(config, (made.clients, made.nodes, made.outbound), needed=bool(verify) or among_nodes, lenient=lenient)
-    made.clients.verify_mode, made.nodes.verify_mode, made.outbound.verify_mode = verify, ssl.CERT_REQUIRED, ssl.CERT_REQUIRED
+    made.clients.verify_mode, made.nodes.verify_mode, made.outbound.verify_mode = (
+        verify,
+        ssl.CERT_REQUIRED,
+        ssl.CERT_REQUIRED,
+    )
     return made
 
 
@@ -190,7 +194,9 @@ def _report_expired(text: str, lenient: bool) -> None:
 # Trying out -----------------------------------------------------------------------------------------------------------
 
 
-def _verify_own_certificate(config: Config, name: str, made: ssl.SSLContext, server: ssl.SSLContext | None, *, lenient: bool) -> None:
+def _verify_own_certificate(
+    config: Config, name: str, made: ssl.SSLContext, server: ssl.SSLContext | None, *, lenient: bool
+) -> None:
     """Show the certificate of this setting to a judge that trusts it. TlsError with what it says.
 
     server: of those that `made` connects to; None when it is for those who connect here.
@@ -226,7 +232,8 @@ def _handshake_in_memory(judge: ssl.SSLContext, judged: ssl.SSLContext, *, verif
     """A whole handshake without a socket. Returns the certificate that the judge has seen. SSLError."""
     one, other = ssl.MemoryBIO(), ssl.MemoryBIO()
     sides = [
-        judge.wrap_bio(one, other, server_side=verifier_is_server), judged.wrap_bio(other, one, server_side=not verifier_is_server)
+        judge.wrap_bio(one, other, server_side=verifier_is_server),
+        judged.wrap_bio(other, one, server_side=not verifier_is_server),
     ]
     left = list(sides)
     while left:

@@ -89,7 +89,12 @@ def set_implementation(native: Compress, expand: Callable[[bytes, int], bytes | 
 def encode_as_literals(text: bytes) -> bytes:
     """The compressed form of a text that can not be made shorter: it is longer by a 32nd. What is put together from the
     compressed forms of several texts is that of these texts put together."""
-    return b"".join([bytes((len(run) - 1,)) + run for run in (text[at : at + _LITERAL_RUN_MAX] for at in range(0, len(text), _LITERAL_RUN_MAX))])
+    return b"".join(
+        [
+            bytes((len(run) - 1,)) + run
+            for run in (text[at : at + _LITERAL_RUN_MAX] for at in range(0, len(text), _LITERAL_RUN_MAX))
+        ]
+    )
 
 
 def decompress(data: bytes, length: int) -> bytes:

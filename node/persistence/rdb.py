@@ -212,7 +212,9 @@ class RdbReader:
                 self._key = cursor.read_string()
                 if loaders[tag] is None:
                     cursor.pos = pos
-                    raise self._make_value_error(describe_unsupported_type(tag, self._is_valkey) or f"its type is unknown: {tag}")
+                    raise self._make_value_error(
+                        describe_unsupported_type(tag, self._is_valkey) or f"its type is unknown: {tag}"
+                    )
                 self._tag = tag
                 cursor.mark = cursor.pos
             loader = loaders[tag]
@@ -366,9 +368,7 @@ class KeyChunks:
 
     __slots__ = ("_expiry", "_key", "_chunks")
 
-    def __init__(
-        self, key: bytes, value: object, expire_ms: int | None, options: SaveOptions = DEFAULT_OPTIONS
-    ) -> None:
+    def __init__(self, key: bytes, value: object, expire_ms: int | None, options: SaveOptions = DEFAULT_OPTIONS) -> None:
         saver = CHUNKED_SAVERS.get(type(value))
         self._key = self._expiry = b""
         """What stands behind the first byte, the tag, and before it."""

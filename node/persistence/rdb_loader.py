@@ -157,7 +157,9 @@ class RdbLoader:
 
     def info(self, now_ms: int) -> dict[str, object]:
         """The fields of INFO persistence that there are only while loading."""
-        return loading_info_fields(self.started_ms, now_ms, self.size, self.bytes_read, self._aux_fields.get(USED_MEMORY, b""))
+        return loading_info_fields(
+            self.started_ms, now_ms, self.size, self.bytes_read, self._aux_fields.get(USED_MEMORY, b"")
+        )
 
     def _load_slice(self) -> None:
         """Load for a few milliseconds."""

@@ -87,7 +87,12 @@ class IncrementalSnapshot:
             self._writer.write_function(code)
         self._options = options
         limits = options.limits
-        self._native_options = options.compress, options.version, limits.hash_max_listpack_entries, limits.hash_max_listpack_value
+        self._native_options = (
+            options.compress,
+            options.version,
+            limits.hash_max_listpack_entries,
+            limits.hash_max_listpack_value,
+        )
         self._free = free
         self._eviction_info = eviction_info
         self._selected = -1
@@ -135,7 +140,9 @@ class IncrementalSnapshot:
         if value is None or self._unsupported_error is not None:
             return
         if not is_readable(value, self._options):
-            self._unsupported_error = UnsupportedValueError(cursor.db_index, key)  # Whoever changes it has nothing to do with that.
+            self._unsupported_error = UnsupportedValueError(
+                cursor.db_index, key
+            )  # Whoever changes it has nothing to do with that.
             return
         note = self._encode_eviction_info(cursor, key)
         if _is_large(value):
@@ -194,7 +201,11 @@ class IncrementalSnapshot:
     def _collect_native_early_writes(self) -> None:
         """What native commands have changed since the last slice they have written before, as it was."""
         for cursor in self._pending_cursors:
-            if isinstance(cursor, TableCursor) and cursor.table_snapshot is not None and (early := cursor.table_snapshot.take_early_writes()):
+            if (
+                isinstance(cursor, TableCursor)
+                and cursor.table_snapshot is not None
+                and (early := cursor.table_snapshot.take_early_writes())
+            ):
                 data, keys = early
                 self.keys_written += keys
                 if self._chunks is None:
@@ -241,7 +252,9 @@ class IncrementalSnapshot:
         """The same out of a native table, which writes what is usual by itself: much of that costs as a key here."""
         assert cursor.table_snapshot is not None
         self._select_database(cursor.db_index)
-        data, written, rest = cursor.table_snapshot.encode_keys(self._native_options, count * _NATIVE_KEYS_PER_COST, _NATIVE_BYTES, self._eviction_info is not None)
+        data, written, rest = cursor.table_snapshot.encode_keys(
+            self._native_options, count * _NATIVE_KEYS_PER_COST, _NATIVE_BYTES, self._eviction_info is not None
+        )
         self.keys_written += written
         self._writer.write_raw(data)
         if rest is None:

@@ -9,7 +9,13 @@ class Backlog:
     Offsets count the stream's bytes from 1, as PSYNC does: a replica that has processed `n` bytes asks for `n + 1`.
     """
 
-    __slots__ = "_write_index", "_ring", "end_offset", "length", "size"  # The native engine appends, too: `backlog_add` in counted.h.
+    __slots__ = (
+        "_write_index",
+        "_ring",
+        "end_offset",
+        "length",
+        "size",
+    )  # The native engine appends, too: `backlog_add` in counted.h.
 
     def __init__(self, size: int, offset: int) -> None:
         """size: bytes kept, at least 1. offset: how many bytes the stream has had before the first one kept."""

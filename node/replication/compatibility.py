@@ -54,7 +54,10 @@ _NEWER_COMMANDS = frozenset({b"hsetex", b"hgetex", b"hgetdel", b"delifeq", b"mse
 _FIELD_EXPIRY_COMMANDS = frozenset({b"hexpire", b"hexpireat", b"hpexpire", b"hpexpireat", b"hpersist"})
 
 _PRODUCER_COMMANDS = frozenset({b"xidmprecord", b"xcfgset"})
-_LEVEL_IN_TRANSACTION = {FeatureLevel.PRODUCERS: FeatureLevel.MODULES, FeatureLevel.FIELD_EXPIRY: FeatureLevel.NEWER_COMMANDS}
+_LEVEL_IN_TRANSACTION = {
+    FeatureLevel.PRODUCERS: FeatureLevel.MODULES,
+    FeatureLevel.FIELD_EXPIRY: FeatureLevel.NEWER_COMMANDS,
+}
 """What it takes to know what may be left out alone."""
 
 _ARRAY_COMMANDS = frozenset({b"arset", b"armset", b"ardel", b"ardelrange", b"arinsert", b"arring", b"arseek"})

@@ -43,7 +43,9 @@ class ReplicaCapabilities(Struct):
     @property
     def rdb_version(self) -> int:
         """The newest RDB version that it reads and we write."""
-        if self.is_hashslot or (self.version is None and self.rdb_channel):  # Valkey's has no room for what Redis has added since.
+        if self.is_hashslot or (
+            self.version is None and self.rdb_channel
+        ):  # Valkey's has no room for what Redis has added since.
             return RDB_VERSION_FIELD_EXPIRY
         return rdb_version_for_replica(self.version)
 

@@ -144,7 +144,9 @@ class PrimarySide:
             self._unsupported_key.remember(database, args[1])
         for peer in list(self.replicas.values()):
             if peer.phase is not ReplicaPhase.WAITING and self.replica_level(peer) < need:
-                self._disconnect(peer, f"it does not know {args[0].decode('utf-8', 'backslashreplace')}, so it would lose data")
+                self._disconnect(
+                    peer, f"it does not know {args[0].decode('utf-8', 'backslashreplace')}, so it would lose data"
+                )
 
     def reset_required_levels(self) -> None:
         """The stream is another's, with offsets of its own."""
@@ -211,7 +213,9 @@ class PrimarySide:
             alike: dict[tuple[FeatureLevel, int], list[ConnectedReplica]] = {}
             for peer in with_keys:
                 version = peer.capabilities.rdb_version
-                alike.setdefault((self.replica_level(peer), version if supports_field_expiry(version) else 0), []).append(peer)
+                alike.setdefault((self.replica_level(peer), version if supports_field_expiry(version) else 0), []).append(
+                    peer
+                )
             for members in alike.values():
                 self._start_full_sync(members, keys=True)
             self._start_full_sync([peer for peer in full if peer.capabilities.without_keys], keys=False)
@@ -249,7 +253,9 @@ class PrimarySide:
     def _start_full_sync(self, members: list[ConnectedReplica], keys: bool) -> None:
         """Start a full sync for these replicas."""
         node, replication = self._node, self._replication
-        known = max(map(self.replica_level, members), default=FeatureLevel.LEGACY_VALUES) if keys else FeatureLevel.LEGACY_VALUES
+        known = (
+            max(map(self.replica_level, members), default=FeatureLevel.LEGACY_VALUES) if keys else FeatureLevel.LEGACY_VALUES
+        )
         if why := self._unsupported_key.describe_blocking_key(node.databases, known):
             for peer in members:
                 self._refuse_sync(peer, why)
@@ -273,9 +279,7 @@ class PrimarySide:
             log.log(NOTICE, "Full resync with replica %s:%d from offset %d.", *peer.address, offset)
         mark = random_id(node.random).encode()
         diskless, folder = node.config.repl_diskless_sync, node.config.dir
-        self._syncs.append(
-            FullSync(walk, members, mark, offset, self._on_payload_sent, diskless=diskless, directory=folder)
-        )
+        self._syncs.append(FullSync(walk, members, mark, offset, self._on_payload_sent, diskless=diskless, directory=folder))
         replication.force_select()
         self.invalidate_direct_links()
         node.migrations.propagate_active_imports()
@@ -292,7 +296,9 @@ class PrimarySide:
             hash_max_listpack_value=config.hash_max_listpack_value,
         )
         modules, old = known >= FeatureLevel.MODULES, known >= FeatureLevel.LEGACY_VALUES
-        return SaveOptions(limits=limits, compress=config.rdbcompression, version=version, modules=modules, legacy_values=old)
+        return SaveOptions(
+            limits=limits, compress=config.rdbcompression, version=version, modules=modules, legacy_values=old
+        )
 
     def _build_aux_fields(self) -> list[tuple[bytes, bytes | int]]:
         replication = self._replication
@@ -403,7 +409,9 @@ class PrimarySide:
         """All that is in the stream was sent: know how to go on."""
         if not self._direct_links_valid:
             straight = all(peer.streaming and peer.phase is ReplicaPhase.ONLINE for peer in self.replicas.values())
-            self.direct_links = [peer.link for peer in self.replicas.values()] if straight and not self._replication.recorder else None
+            self.direct_links = (
+                [peer.link for peer in self.replicas.values()] if straight and not self._replication.recorder else None
+            )
             self._direct_links_valid = True
 
     @property

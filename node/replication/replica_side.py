@@ -119,7 +119,9 @@ class ReplicaSide:
         self._last_io_ms = self._node.io.monotonic_ms()
         has_data = any(map(len, self._node.databases))
         mode = self._node.config.repl_diskless_load
-        self._session = SyncSession(self._build_handshake_info(), raw_payload=has_data and mode in ("disabled", "on-empty-db"))
+        self._session = SyncSession(
+            self._build_handshake_info(), raw_payload=has_data and mode in ("disabled", "on-empty-db")
+        )
         send(self._session.first_request())
 
     def _build_handshake_info(self) -> HandshakeInfo:
@@ -261,7 +263,9 @@ class ReplicaSide:
                 self._sync_read, self._sync_size = read, size
                 self._load_records(records)
             case sync_session.FullResync(replid, offset) if not self._accepts_full_sync(replid, offset):
-                self._disconnect(f"it has another history, and less data: up to {offset}, we up to {self._replication.offset}")
+                self._disconnect(
+                    f"it has another history, and less data: up to {offset}, we up to {self._replication.offset}"
+                )
             case sync_session.PayloadBytes(data, read, size):
                 self._sync_read, self._sync_size = read, size
                 arrival = self._disk_load = self._disk_load or DiskLoad(self._node, self._replication)
@@ -274,7 +278,9 @@ class ReplicaSide:
                 self._sync = event
                 self._sync_read = self._sync_size = 0
                 self._imports, self._library_sources = [], []
-                self._temp_databases = [Database(one.index, one.clustered, self._node.config, one) for one in self._node.databases]
+                self._temp_databases = [
+                    Database(one.index, one.clustered, self._node.config, one) for one in self._node.databases
+                ]
                 if self._session is not None:
                     self._session.set_bulk_loader(make_native_key_loader(self._temp_databases))
                 self.database = self._node.databases[0]
@@ -415,7 +421,10 @@ class ReplicaSide:
                 if args:
                     self._transaction_commands.append(args)
                 if client.transaction is None:
-                    replication.forward(raw if len(self._transaction_bytes) == 1 else b"".join(self._transaction_bytes), self._transaction_commands)
+                    replication.forward(
+                        raw if len(self._transaction_bytes) == 1 else b"".join(self._transaction_bytes),
+                        self._transaction_commands,
+                    )
                     self._transaction_bytes.clear()
                     self._transaction_commands.clear()
         except ProtocolError as error:

@@ -109,7 +109,9 @@ class SyncFailed(Struct, frozen=True):
     """The primary does not want to sync us, and said so."""
 
 
-SyncEvent = SendToPrimary | FullResync | PartialResync | PayloadRecords | PayloadBytes | PayloadComplete | StreamData | SyncFailed
+SyncEvent = (
+    SendToPrimary | FullResync | PartialResync | PayloadRecords | PayloadBytes | PayloadComplete | StreamData | SyncFailed
+)
 
 
 class _PayloadState(Struct, kw_only=True):

@@ -311,13 +311,13 @@ class Node:
             primary = None if following is None else (following.host, following.port)
             return MaintenanceState(0, hands_over, primary, following is not None and following.state == "sync")
         slotmap, own = self.cluster.slotmap, self.cluster.slotmap.bits(self.cluster.myself.id)
-        return MaintenanceState(own if hands_over else own & (slots_to_bits(slotmap.migrating) | self.migrations.exporting_bitmap))
+        return MaintenanceState(
+            own if hands_over else own & (slots_to_bits(slotmap.migrating) | self.migrations.exporting_bitmap)
+        )
 
     # Data ---------------------------------------------------------------------------------------------------------
 
-    def check_redirect(
-        self, client: Client, command: Command, keys: Sequence[bytes], slot: int, *, asking: bool
-    ) -> None:
+    def check_redirect(self, client: Client, command: Command, keys: Sequence[bytes], slot: int, *, asking: bool) -> None:
         """Return when a request for a slot that is not simply served may be served here all the same.
 
         CommandError otherwise: MOVED, ASK, TRYAGAIN or CLUSTERDOWN.

@@ -61,7 +61,9 @@ def read_config(arguments: Sequence[str]) -> Config:
     """What a command line (`[FILE] [--option value ...]`) asks for. ConfigFileError when it is wrong."""
     config = Config()
     wrong_user = partial(validate_user_directive, COMMANDS)
-    loader = ConfigLoader(config, REDIS_VERSION, lambda name: COMMANDS.find_by_full_name(name.encode()) is not None, wrong_user)
+    loader = ConfigLoader(
+        config, REDIS_VERSION, lambda name: COMMANDS.find_by_full_name(name.encode()) is not None, wrong_user
+    )
     load_command_line(arguments, config, loader)
     loader.check_loaded_config()
     return config
@@ -81,7 +83,9 @@ def run_node(config: Config, arguments: Sequence[str] = (), parent_alive: int | 
         return "S" if server and server.node.replication.replica_side else "M"
 
     try:
-        _change_directory(config.dir)  # Before the log: as in Redis, its name is relative to `dir`, wherever the two were set.
+        _change_directory(
+            config.dir
+        )  # Before the log: as in Redis, its name is relative to `dir`, wherever the two were set.
     except StartError as error:
         print(f"hashslot: {error}", file=sys.stderr)
         return 1
@@ -176,9 +180,7 @@ def _create_server(config: Config, arguments: Sequence[str]) -> tuple[NodeServer
     if not config.cluster_enabled:
         return NodeServer(config, loop, seeded, identity=identity), None
     if get_bus_port(config) > 65_535:
-        raise StartError(
-            "Redis port number too high for cluster mode: port + 10000 must be below 65536. Set cluster-port."
-        )
+        raise StartError("Redis port number too high for cluster mode: port + 10000 must be below 65536. Set cluster-port.")
     if why := validate_bus_protection(config):
         raise StartError(why)
     path = Path(config.cluster_config_file)
@@ -226,7 +228,9 @@ def _fit_maxclients_to_file_limit(config: Config) -> None:
             f"raise it to {wanted + RESERVED_FDS} for the {wanted} clients that maxclients allows"
         )
     if possible < wanted:
-        log.warning("maxclients asks for %d clients, which takes %d open files ('ulimit -n').", wanted, wanted + RESERVED_FDS)
+        log.warning(
+            "maxclients asks for %d clients, which takes %d open files ('ulimit -n').", wanted, wanted + RESERVED_FDS
+        )
         log.warning("maxclients has been reduced to %d: raise the limit of open files for more.", possible)
         config.load("maxclients", [str(possible)])
 
@@ -327,4 +331,3 @@ def _daemonize() -> None:
     nowhere = os.open(os.devnull, os.O_RDWR)
     for stream in (0, 1, 2):
         os.dup2(nowhere, stream)
-

@@ -307,7 +307,9 @@ class ScriptCalls:
         if command.flags & Flag.NOSCRIPT:
             raise CommandError(NOT_ALLOWED)
         if self.client.slow_path_flags & _RESTRICTED and (found := node.users.find_denial(self.client, command, args)):
-            raise CommandError(f"ERR ACL failure in script: {node.users.record_denial(self.client, command, args, found, 'lua')}")
+            raise CommandError(
+                f"ERR ACL failure in script: {node.users.record_denial(self.client, command, args, found, 'lua')}"
+            )
         if command.flags & Flag.WRITE:
             if self._read_only:
                 raise CommandError(READ_ONLY_SCRIPT)
@@ -332,7 +334,9 @@ class ScriptCalls:
         """Point the context at the slot of this command. CommandError where a script may not go."""
         node, client = self._node, self.client
         if node.slow_path_flags & _MIGRATING and command.flags & Flag.WRITE:
-            moving = node.key_transit.must_postpone(client, command, args) or node.migrations.must_postpone(client, command, args)
+            moving = node.key_transit.must_postpone(client, command, args) or node.migrations.must_postpone(
+                client, command, args
+            )
             if moving:
                 raise CommandError(KEY_MIGRATING)
         keys = command.get_keys(args) if node.clustered and command.key_index else []
@@ -347,7 +351,9 @@ class ScriptCalls:
                     f"ERR Command '{command.name}' in script attempted to access keys that don't hash to the same slot"
                 ) from None
             unserved = error.text == UNBOUND.text
-            raise CommandError(SLOT_NOT_SERVED if unserved else CLUSTER_DOWN if error.code == "CLUSTERDOWN" else NON_LOCAL_KEY) from None
+            raise CommandError(
+                SLOT_NOT_SERVED if unserved else CLUSTER_DOWN if error.code == "CLUSTERDOWN" else NON_LOCAL_KEY
+            ) from None
         slot = self._context.slot
         if keys and self.slot < 0:
             self.slot = slot
@@ -369,7 +375,11 @@ class ScriptCalls:
             return reply.encode("utf-8", "surrogateescape"), STATUS
         if kind is Deferred:
             return (b"ERR this command can not wait within a script", FAILED)
-        if (kind is list or kind is resp.BulkStrings) and len(reply) <= _SMALL_REPLY_MAX and {bytes}.issuperset(map(type, reply)):
+        if (
+            (kind is list or kind is resp.BulkStrings)
+            and len(reply) <= _SMALL_REPLY_MAX
+            and {bytes}.issuperset(map(type, reply))
+        ):
             return self.make_table(reply)
         return (resp.encode3 if self.protocol == 3 else resp.encode2)(reply), REPLY
 
@@ -399,7 +409,9 @@ class ScriptCalls:
             command = self._node.commands.resolve(args)
         except CommandError:
             return b"Invalid command passed to redis.acl_check_cmd()"
-        return not self.client.slow_path_flags & _RESTRICTED or self._node.users.find_denial(self.client, command, args) is None
+        return (
+            not self.client.slow_path_flags & _RESTRICTED or self._node.users.find_denial(self.client, command, args) is None
+        )
 
 
 def _to_arguments(given: tuple[Any, ...]) -> Args:

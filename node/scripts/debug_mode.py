@@ -58,7 +58,9 @@ class ScriptDebugMode:
         if client.slow_path_flags & SlowPathFlags.QUEUEING:
             raise CommandError("ERR a script can not be debugged within MULTI: send EVAL alone, or SCRIPT DEBUG NO first")
         apart, reply = not client.debugs_synchronously, Deferred(blocks_client=True)
-        self.sessions.start_session(client, lambda wire: self._run_session(client, command, args, wire, apart), reply, forked=apart)
+        self.sessions.start_session(
+            client, lambda wire: self._run_session(client, command, args, wire, apart), reply, forked=apart
+        )
         return reply
 
     def _run_session(self, client: Client, command: Command, args: Args, wire: DebuggerConnection, apart: bool) -> Reply:
@@ -69,7 +71,9 @@ class ScriptDebugMode:
         reply: Reply
         with node.script_runner.attach_debugger(args[1], wire):
             try:
-                node.executor.bind_context(client, command, args, int(SlowPathFlags.ASKING))  # Who said so before was let in.
+                node.executor.bind_context(
+                    client, command, args, int(SlowPathFlags.ASKING)
+                )  # Who said so before was let in.
                 reply = node.executor.call(command, args)
             except CommandError as error:
                 node.stats.record_error(error.code)

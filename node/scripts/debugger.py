@@ -278,7 +278,9 @@ class Debugger:
 
     def _list(self, words: Args) -> None:
         line = parse_leading_int(words[1]) if len(words) > 1 else 0
-        self._write_source_context(line if line > 0 else self._line, parse_leading_int(words[2]) if len(words) > 2 else _CONTEXT_LINES)
+        self._write_source_context(
+            line if line > 0 else self._line, parse_leading_int(words[2]) if len(words) > 2 else _CONTEXT_LINES
+        )
 
     def _whole(self, words: Args) -> None:
         self._write_source_context(1, len(self._lines))

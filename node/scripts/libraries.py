@@ -148,5 +148,3 @@ class Libraries:
                     raise CommandError(f"ERR Library {name} already exists")
                 del kept[name]
         self._library_set = LibrarySet([*kept.values(), *new.libraries.values()])
-
-

@@ -21,7 +21,13 @@ if TYPE_CHECKING:
     from hashslot.node.scripts.interpreter import Interpreter
 
 _TRACKED = int(SlowPathFlags.TRACKED)
-_RESTRICTING_STATES = int(SlowPathFlags.REPLICA | SlowPathFlags.STALE | SlowPathFlags.SAVE_FAILED | SlowPathFlags.AOF_FAILED | SlowPathFlags.TOO_FEW_REPLICAS)
+_RESTRICTING_STATES = int(
+    SlowPathFlags.REPLICA
+    | SlowPathFlags.STALE
+    | SlowPathFlags.SAVE_FAILED
+    | SlowPathFlags.AOF_FAILED
+    | SlowPathFlags.TOO_FEW_REPLICAS
+)
 _CHECKED_CLIENT = int(SlowPathFlags.RESTRICTED | SlowPathFlags.DEBUGGED)
 """Somebody wants to know of each command of this client's scripts."""
 FAST_PATH_ARGS_MAX = 100

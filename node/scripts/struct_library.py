@@ -99,7 +99,9 @@ def _check_number(value: object, number: int, name: str, missing: str = "no valu
             return float(value)
         except ValueError:
             pass
-    raise _make_argument_error(number, name, f"number expected, got {missing if value is None else _get_lua_type_name(value)}")
+    raise _make_argument_error(
+        number, name, f"number expected, got {missing if value is None else _get_lua_type_name(value)}"
+    )
 
 
 def _get_lua_type_name(value: object) -> str:
@@ -199,7 +201,9 @@ def _size(format: object = None) -> int:
     place = _Offset()
     for option in _parse_format(format, "size", place):
         if option.letter == "s" or (option.letter == "c" and not option.size):
-            raise _make_argument_error(1, "size", f"option '{option.letter}{'0' * (option.letter == 'c')}' has no fixed size")
+            raise _make_argument_error(
+                1, "size", f"option '{option.letter}{'0' * (option.letter == 'c')}' has no fixed size"
+            )
         place.value += option.padding + option.size
     return place.value
 

@@ -108,8 +108,7 @@ class ConfigLoader:
                 self._lines_to_check[line] = (number, line)
         if self.config.cluster_enabled and self.config.replicaof is not None:
             raise ConfigFileError(
-                f"\n*** FATAL CONFIG FILE ERROR (Redis {self.version}) ***\n"
-                "replicaof directive not allowed in cluster mode"
+                f"\n*** FATAL CONFIG FILE ERROR (Redis {self.version}) ***\nreplicaof directive not allowed in cluster mode"
             )
 
     def _build_line_error(self, number: int, line: str, reason: str) -> ConfigFileError:

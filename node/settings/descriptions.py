@@ -58,9 +58,7 @@ SUPPORTED = {
     "cluster-announce-port": "Client port that is told. 0: the real one.",
     "cluster-announce-tls-port": "TLS port that is told. 0: the real one.",
     "cluster-blacklist-ttl": "Seconds for which a node stays out after CLUSTER FORGET.",
-    "cluster-bus-port-protected-mode": (
-        "Run as a node of a cluster only if `tls-cluster` lets nobody else on its bus."
-    ),
+    "cluster-bus-port-protected-mode": ("Run as a node of a cluster only if `tls-cluster` lets nobody else on its bus."),
     "cluster-config-file": "File in `dir` in which this node keeps the cluster's state. It writes it itself.",
     "cluster-enabled": "Be a node of a cluster.",
     "cluster-internal-networks": (

@@ -82,7 +82,13 @@ def _format_table(meanings: Mapping[str, str], heading: str) -> list[str]:
 
 def render_page() -> str:
     """The whole page in Markdown."""
-    lines = [_INTRODUCTION, "## With an effect\n", *_format_table(SUPPORTED, "what it does"), _NO_EFFECT_SECTION, *_format_table(NO_EFFECT, "why")]
+    lines = [
+        _INTRODUCTION,
+        "## With an effect\n",
+        *_format_table(SUPPORTED, "what it does"),
+        _NO_EFFECT_SECTION,
+        *_format_table(NO_EFFECT, "why"),
+    ]
     return "\n".join([*lines, _UNSUPPORTED_SECTION, *_format_table(UNSUPPORTED, "what to do"), _CLOSING_SECTIONS])
 
 
@@ -92,9 +98,15 @@ def render_help_text() -> str:
     for name, told in sorted(SUPPORTED.items()):
         setting = BY_NAME[name]
         default = setting.format(setting.default) or "(empty)"
-        lines.append(f"{name:<44} {_format_mutability(setting):<10} {setting.describe_type()}; default: {default}\n    {told}")
+        lines.append(
+            f"{name:<44} {_format_mutability(setting):<10} {setting.describe_type()}; default: {default}\n    {told}"
+        )
     lines += ["", "Accepted, without effect here:", *(f"  {name:<42} {told}" for name, told in sorted(NO_EFFECT.items()))]
-    lines += ["", "Not there yet, refused when set:", *(f"  {name:<42} {told}." for name, told in sorted(UNSUPPORTED.items()))]
+    lines += [
+        "",
+        "Not there yet, refused when set:",
+        *(f"  {name:<42} {told}." for name, told in sorted(UNSUPPORTED.items())),
+    ]
     return "\n".join(lines)
 
 

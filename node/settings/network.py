@@ -76,18 +76,16 @@ class ProcessSettings:
     hide_user_data_from_log = Bool(True)
     syslog_enabled = Bool(False, immutable=True)
     syslog_ident = Text("redis", empty=True, immutable=True)
-    syslog_facility = Choice(
-        "local0", "user local0 local1 local2 local3 local4 local5 local6 local7", immutable=True
-    )
+    syslog_facility = Choice("local0", "user local0 local1 local2 local3 local4 local5 local6 local7", immutable=True)
     supervised = Choice("no", "upstart systemd auto no", immutable=True)
     always_show_logo = Bool(False, immutable=True)
     set_proc_title = Bool(True, immutable=True)
-    proc_title_template = Text(
-        "{title} {listen-addr} {server-mode}", empty=True, check=checks.check_title_template
-    )
+    proc_title_template = Text("{title} {listen-addr} {server-mode}", empty=True, check=checks.check_title_template)
     shutdown_timeout = Int(10)
     shutdown_on_sigint = MultiChoice("default", _SHUTDOWN_OPTIONS, also="safe failover", check=checks.check_shutdown_options)
-    shutdown_on_sigterm = MultiChoice("default", _SHUTDOWN_OPTIONS, also="safe failover", check=checks.check_shutdown_options)
+    shutdown_on_sigterm = MultiChoice(
+        "default", _SHUTDOWN_OPTIONS, also="safe failover", check=checks.check_shutdown_options
+    )
     crash_log_enabled = Bool(True)
     crash_memcheck_enabled = Bool(True)
     use_exit_on_panic = Bool(False, hidden=True)

@@ -177,7 +177,9 @@ class Int(Setting[int]):
     def check_bounds(self, value: int) -> None:
         """Raises SettingError for a number out of bounds."""
         if not self.low <= value <= self.high:
-            raise SettingError(f"argument must be between {self.format_bound(self.low)} and {self.format_bound(self.high)} inclusive")
+            raise SettingError(
+                f"argument must be between {self.format_bound(self.low)} and {self.format_bound(self.high)} inclusive"
+            )
 
     def describe_type(self) -> str:
         return f"{self.type_description} {self.format_bound(self.low)}..{self.format_bound(self.high)}"

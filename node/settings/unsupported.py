@@ -40,7 +40,11 @@ def check_line_supported(config: Config, words: Sequence[str]) -> str | None:
         built_in = any(part in PurePath(args[0]).name.lower() for part in _BUILT_IN_MODULES)
         return None if built_in else "There are no modules: JSON and the probabilistic types are built in"
     setting = BY_NAME.get(name)
-    return None if setting is None or setting.name not in UNSUPPORTED else _check_unsupported_value(setting.name, config.get(setting.name))
+    return (
+        None
+        if setting is None or setting.name not in UNSUPPORTED
+        else _check_unsupported_value(setting.name, config.get(setting.name))
+    )
 
 
 def _check_unsupported_value(name: str, value: object) -> str | None:

@@ -64,7 +64,9 @@ class ThresholdLog:
 
     def add(self, time_s: int, value: int, args: Args, client: Client) -> None:
         """Note a request, and drop the oldest ones that are too many."""
-        self.entries.appendleft(CommandLogEntry(self._next_id, time_s, value, truncate_request(args), client.address, client.name))
+        self.entries.appendleft(
+            CommandLogEntry(self._next_id, time_s, value, truncate_request(args), client.address, client.name)
+        )
         self._next_id += 1
         self.count, self.total, self.worst = self.count + 1, self.total + value, max(self.worst, value)
         while len(self.entries) > self._length:
@@ -87,7 +89,9 @@ def _truncate_argument(arg: bytes) -> bytes:
 class NativeCommandLog(Protocol):
     """The native engine, which tells of notable requests and compares for itself."""
 
-    def set_log_thresholds(self, slow_ns: int, request_bytes: int, reply_bytes: int, counts_spans: bool, together: int) -> None: ...
+    def set_log_thresholds(
+        self, slow_ns: int, request_bytes: int, reply_bytes: int, counts_spans: bool, together: int
+    ) -> None: ...
 
 
 class CommandLog:
@@ -134,7 +138,9 @@ class CommandLog:
         self.tracks_latency = config.latency_tracking
         self.timing_batch_size = 1 if self.slow_ns < _NS_PER_MS else _TIMING_BATCH_SIZE
         if self._native is not None:
-            self._native.set_log_thresholds(self.slow_ns, self.request_bytes, self.reply_bytes, self.tracks_latency, self.timing_batch_size)
+            self._native.set_log_thresholds(
+                self.slow_ns, self.request_bytes, self.reply_bytes, self.tracks_latency, self.timing_batch_size
+            )
 
     def record(self, client: Client, command: Command, args: Args, ns: int, size: int = -1, replied: int = -1) -> None:
         """A request was notable for one of these at least: time, its bytes, those of its reply. -1: told another time."""
@@ -158,5 +164,5 @@ class CommandLog:
 
     def _record_if_large(self, client: Client, args: Args, size: int = -1, replied: int = -1) -> None:
         if size >= self.request_bytes or replied >= self.reply_bytes:
-            with suppress(CommandError):    # Nothing is logged of what is no command.
+            with suppress(CommandError):  # Nothing is logged of what is no command.
                 self.record(client, self._node.commands.resolve(args), args, -1, size, replied)

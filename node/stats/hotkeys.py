@@ -158,7 +158,10 @@ class HotKeys:
             (b"all-commands-all-slots", session.all_slots, True),
         )
         shown = [(name, cost) for name, cost, holds in costs if holds]
-        ended_ms, ended = session.ended_ms or self._node.now_ms, session.ended_times if session.ended_ms else _read_cpu_times()
+        ended_ms, ended = (
+            session.ended_ms or self._node.now_ms,
+            session.ended_times if session.ended_ms else _read_cpu_times(),
+        )
         user_ms, system_ms = (int((end - begin) * 1000) for begin, end in zip(session.began_times, ended, strict=True))
         found: dict[bytes, object] = {
             b"tracking-active": int(self.is_active),

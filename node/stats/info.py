@@ -125,7 +125,13 @@ def _build_pause_fields(node: Node) -> InfoFields:
     pause = node.pause
     why = "none"
     if pause.is_active:
-        why = "shutdown_in_progress" if node.shutdown.is_pending else "client_pause" if pause.until_ms else "failover_in_progress"
+        why = (
+            "shutdown_in_progress"
+            if node.shutdown.is_pending
+            else "client_pause"
+            if pause.until_ms
+            else "failover_in_progress"
+        )
     return {
         "paused_reason": why,
         "paused_actions": "none" if why == "none" else "all" if pause.until_ms and not pause.only_writes else "write",
@@ -341,7 +347,9 @@ def _build_event_loop_fields(node: Node) -> InfoFields:
         "eventloop_duration_sum": turns_ns // 1000,
         "eventloop_duration_cmd_sum": commands_ns // 1000,
         "instantaneous_eventloop_cycles_per_sec": int(a_second),
-        "instantaneous_eventloop_duration_usec": int(stats.event_loop_ns_rate.per_second / a_second / 1000) if a_second else 0,
+        "instantaneous_eventloop_duration_usec": int(stats.event_loop_ns_rate.per_second / a_second / 1000)
+        if a_second
+        else 0,
     }
 
 

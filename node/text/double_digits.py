@@ -101,10 +101,6 @@ def _generate_digits(high: int, delta: int, distance: int, shift: int) -> tuple[
 
 def _round_last_digit(digits: list[int], delta: int, rest: int, unit: int, distance: int) -> None:
     """Lowers the last digit while that comes nearer to the exact value and stays within bounds."""
-    while (
-        rest < distance
-        and delta - rest >= unit
-        and (rest + unit < distance or distance - rest > rest + unit - distance)
-    ):
+    while rest < distance and delta - rest >= unit and (rest + unit < distance or distance - rest > rest + unit - distance):
         digits[-1] -= 1
         rest += unit

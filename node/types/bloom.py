@@ -295,7 +295,9 @@ class Bloom:
         raise BadDump
 
 
-def restore_layer(capacity: int, count: int, error_rate: float, size: int, hashes: int, *, legacy: bool = False) -> BloomLayer:
+def restore_layer(
+    capacity: int, count: int, error_rate: float, size: int, hashes: int, *, legacy: bool = False
+) -> BloomLayer:
     """A layer without bits, from numbers that came from outside. BadDump when they are not those of a layer."""
     layer = BloomLayer.__new__(BloomLayer)
     layer.capacity, layer.count, layer.error_rate = capacity, count, error_rate

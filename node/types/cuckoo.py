@@ -106,7 +106,9 @@ class Cuckoo:
 
     def add(self, item: bytes) -> None:
         """Add an item, once more if it is in here. FilterFull, FilterTooLarge: it could not be added."""
-        if not any(self._insert_if_free(layer, item) for layer in reversed(self.layers)) and not self._insert_by_relocation(item):
+        if not any(self._insert_if_free(layer, item) for layer in reversed(self.layers)) and not self._insert_by_relocation(
+            item
+        ):
             self._insert_if_free(self._grow(), item)
         self.items += 1
 
@@ -206,7 +208,9 @@ class Cuckoo:
             return cls.from_parameters(bucket_size, max_iterations, expansion, items, deleted, sizes), sizes
         start = len(_LEGACY_MAGIC) + _LEGACY_HEADER.size
         try:
-            bucket_size, max_iterations, expansion, items, deleted, count = _LEGACY_HEADER.unpack_from(text, len(_LEGACY_MAGIC))
+            bucket_size, max_iterations, expansion, items, deleted, count = _LEGACY_HEADER.unpack_from(
+                text, len(_LEGACY_MAGIC)
+            )
             sizes = [row[0] for row in _LEGACY_LAYER.iter_unpack(text[start:])]
         except error:
             raise BadDump from None

@@ -113,7 +113,7 @@ def decode_opcodes(text: bytes | bytearray) -> list[tuple[int, int, int]]:
 def decode_registers(text: bytes | bytearray) -> bytes:
     """All registers of a valid HyperLogLog, a byte each. CorruptedError when its opcodes are wrong."""
     if not is_sparse(text):
-        letters = b2a_base64(text[:HEADER_SIZE - 1 : -1], newline=False)
+        letters = b2a_base64(text[: HEADER_SIZE - 1 : -1], newline=False)
         return letters.translate(_FROM_LETTERS)[::-1]
     runs = decode_opcodes(text)
     if sum([run[1] for run in runs]) != REGISTERS:

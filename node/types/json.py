@@ -113,7 +113,8 @@ def _serialize_indented(value: Any, start: bytes, indent: bytes, space: bytes) -
     if kind is list:
         return b"[%b%b]" % (b",".join([inner + _serialize_indented(one, inner, indent, space) for one in value]), start)
     members = [
-        b"%b%b:%b%b" % (inner, serialize(name), space, _serialize_indented(one, inner, indent, space)) for name, one in value.items()
+        b"%b%b:%b%b" % (inner, serialize(name), space, _serialize_indented(one, inner, indent, space))
+        for name, one in value.items()
     ]
     return b"{%b%b}" % (b",".join(members), start)
 

@@ -114,7 +114,11 @@ class CompiledPath(Struct, frozen=True):
 
     def find_matches(self, root: Any) -> list[JsonMatch]:
         """All values found, in order. PathError when the path leads too far."""
-        return PathEvaluation(root).find_matches(self.steps, root) if self.fixed_keys is None else self._follow_keys(root, self.fixed_keys)
+        return (
+            PathEvaluation(root).find_matches(self.steps, root)
+            if self.fixed_keys is None
+            else self._follow_keys(root, self.fixed_keys)
+        )
 
     @staticmethod
     def _follow_keys(root: Any, keys: tuple[str | int, ...]) -> list[JsonMatch]:

@@ -189,9 +189,7 @@ def remove_matches(block: list[bytes], value: bytes, count: int, from_tail: bool
     return len(chosen)
 
 
-def find_matches(
-    blocks: Sequence[ListBlock], count: int, value: bytes, backwards: bool, looked_at: int
-) -> Iterator[int]:
+def find_matches(blocks: Sequence[ListBlock], count: int, value: bytes, backwards: bool, looked_at: int) -> Iterator[int]:
     """Indices of elements that are `value`, among the first (or the last) `looked_at` of the `count` in these blocks."""
     if backwards:
         base = count

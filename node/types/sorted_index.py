@@ -35,7 +35,9 @@ class SortedIndex:
         """O(n) for scores that come in order or, as in a file, from the highest down; else O(n log n)."""
         members, values = _sort_members(scores)
         starts = range(0, len(members), BLOCK_SIZE) or (0,)
-        self.replace_blocks([members[at : at + BLOCK_SIZE] for at in starts], [values[at : at + BLOCK_SIZE] for at in starts])
+        self.replace_blocks(
+            [members[at : at + BLOCK_SIZE] for at in starts], [values[at : at + BLOCK_SIZE] for at in starts]
+        )
 
     def replace_blocks(self, members: list[list[bytes]], scores: list[array[float]]) -> None:
         """Replace the contents with these blocks. A block may be empty only if it is the only one."""

@@ -183,7 +183,9 @@ class Stream:
                 len(node.body) + len(node.head) + size + _COUNTERS_MAX >= limits.stream_node_max_bytes
                 and node.size() + size >= _get_node_bytes_limit(limits.stream_node_max_bytes)
             ):
-                node = self._append_node(StreamNode(number, node.fields, node.head) if node.fields == fields else StreamNode(number, fields))
+                node = self._append_node(
+                    StreamNode(number, node.fields, node.head) if node.fields == fields else StreamNode(number, fields)
+                )
         else:
             node = self._append_node(StreamNode(number, fields))
         node.append(number, fields, values)

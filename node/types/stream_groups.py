@@ -193,7 +193,9 @@ class ConsumerGroup:
         They are to be assigned anew: the next time they are not found under the time that they had.
         """
         found: list[int] = []
-        while (due := self.peek_longest_idle(there)) is not None and due[0] <= latest_ms and (not count or len(found) < count):
+        while (
+            (due := self.peek_longest_idle(there)) is not None and due[0] <= latest_ms and (not count or len(found) < count)
+        ):
             assert self._idle_heap is not None
             _, number = heappop(self._idle_heap)
             if not found or found[-1] != number:  # one that was assigned twice within a millisecond

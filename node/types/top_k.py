@@ -150,7 +150,13 @@ class TopK:
     def copy(self) -> TopK:
         """An equal sketch that shares nothing."""
         twin = TopK.__new__(TopK)
-        twin.k, twin.width, twin.depth, twin.decay, twin.rng_state = self.k, self.width, self.depth, self.decay, self.rng_state
+        twin.k, twin.width, twin.depth, twin.decay, twin.rng_state = (
+            self.k,
+            self.width,
+            self.depth,
+            self.decay,
+            self.rng_state,
+        )
         twin.fingerprints, twin.counts = self.fingerprints[:], self.counts[:]
         twin.top, twin.heap, twin.legacy = dict(self.top), list(self.heap), self.legacy
         return twin

@@ -223,7 +223,9 @@ class HnswGraph:
         links = self._links
         return all(
             other != one and len(links[other]) > level and links[other][level].count(one) == 1
-            for one, layers in links.items() for level, others in enumerate(layers) for other in others
+            for one, layers in links.items()
+            for level, others in enumerate(layers)
+            for other in others
         )
 
     def add(self, number: int, vector: bytes, layers: int, effort: int, compares: bool) -> None:

@@ -47,7 +47,11 @@ def _compute_layer_count(name: bytes) -> int:
 Quantizer = Callable[[int, bytes, int], tuple[bytes, float]]
 Projector = Callable[[bytes, bytes], bytes]
 
-_implementations: tuple[type[HnswGraph], Quantizer, Projector] = (HnswGraph, vector_graph.quantize_vector, vector_graph.project_vector)
+_implementations: tuple[type[HnswGraph], Quantizer, Projector] = (
+    HnswGraph,
+    vector_graph.quantize_vector,
+    vector_graph.project_vector,
+)
 
 
 def set_implementations(graph: type[HnswGraph], stored: Quantizer, projected: Projector) -> None:
@@ -81,7 +85,18 @@ class VectorSet:
     matrix: what vectors are multiplied with before, b"" for nothing.
     """
 
-    __slots__ = ("_sorted_names", "by_name", "dimensions", "graph", "quantization", "last_id", "matrix", "by_id", "uid", "max_links")
+    __slots__ = (
+        "_sorted_names",
+        "by_name",
+        "dimensions",
+        "graph",
+        "quantization",
+        "last_id",
+        "matrix",
+        "by_id",
+        "uid",
+        "max_links",
+    )
 
     def __init__(self, kind: int, dimensions: int, width: int = DEFAULT_WIDTH, matrix: bytes = b"") -> None:
         self.quantization = kind
@@ -146,7 +161,10 @@ class VectorSet:
     # Searching ----------------------------------------------------------------------------------------------------
 
     def _is_small(self) -> bool:
-        return len(self.by_id) * (compute_vector_size(self.quantization, self.dimensions) + _ELEMENT_OVERHEAD) <= _EXACT_SEARCH_BYTES
+        return (
+            len(self.by_id) * (compute_vector_size(self.quantization, self.dimensions) + _ELEMENT_OVERHEAD)
+            <= _EXACT_SEARCH_BYTES
+        )
 
     def search(
         self,

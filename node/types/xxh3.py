@@ -89,7 +89,9 @@ def _hash_up_to_16(text: bytes, size: int) -> int:
 
 def _mix_16_bytes(text: bytes, at: int, secret_at: int) -> int:
     """Sixteen bytes of text with as many of the secret."""
-    return _multiply_fold(_read_u64(text, at) ^ _read_u64(_SECRET, secret_at), _read_u64(text, at + 8) ^ _read_u64(_SECRET, secret_at + 8))
+    return _multiply_fold(
+        _read_u64(text, at) ^ _read_u64(_SECRET, secret_at), _read_u64(text, at + 8) ^ _read_u64(_SECRET, secret_at + 8)
+    )
 
 
 def _hash_17_to_128(text: bytes, size: int) -> int:
@@ -189,7 +191,10 @@ def _hash128_17_to_240(text: bytes, size: int) -> tuple[int, int]:
         """Two times sixteen bytes."""
         nonlocal low, high
         low = low + _mix_16_bytes(text, one, secret_at) & _MASK ^ _read_u64(text, other) + _read_u64(text, other + 8) & _MASK
-        high = high + _mix_16_bytes(text, other, secret_at + 16) & _MASK ^ _read_u64(text, one) + _read_u64(text, one + 8) & _MASK
+        high = (
+            high + _mix_16_bytes(text, other, secret_at + 16) & _MASK
+            ^ _read_u64(text, one) + _read_u64(text, one + 8) & _MASK
+        )
 
     if size <= 128:
         for step in reversed(range((size - 1) // 32 + 1)):

@@ -42,7 +42,12 @@ def test_a_user_may_do_what_its_rules_say() -> None:
     assert execute(redis, ann, "ACL", "WHOAMI") == b"ann"
     assert execute(redis, ann, "SET", "a1", "1") == "OK"
     assert execute(redis, ann, "GET", "b1") is execute(redis, ann, "GET", "c") is None
-    assert execute(redis, ann, "SET", "b1", "1") == execute(redis, ann, "GET", "d") == execute(redis, ann, "SET", "c", "1") == NO_KEY
+    assert (
+        execute(redis, ann, "SET", "b1", "1")
+        == execute(redis, ann, "GET", "d")
+        == execute(redis, ann, "SET", "c", "1")
+        == NO_KEY
+    )
     assert execute(redis, ann, "FLUSHALL") == "NOPERM User ann has no permissions to run the 'flushall' command"
     assert execute(redis, ann, "COPY", "b1", "a1") == 0
     assert execute(redis, ann, "COPY", "a1", "b1") == NO_KEY
@@ -55,7 +60,9 @@ def test_many_who_may_do_the_same_share_what_tells_so() -> None:
     one, *others = (redis.node.users.by_name[f"u{number}"].selectors[0] for number in range(3))
     assert all(other.commands is one.commands for other in others)
     redis.run("ACL", "SETUSER", "u1", "-get")
-    assert execute(redis, connect_as(redis, "u1"), "GET", "1:a") == "NOPERM User u1 has no permissions to run the 'get' command"
+    assert (
+        execute(redis, connect_as(redis, "u1"), "GET", "1:a") == "NOPERM User u1 has no permissions to run the 'get' command"
+    )
     assert execute(redis, connect_as(redis, "u2"), "GET", "2:a") is None
 
 

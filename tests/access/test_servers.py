@@ -113,7 +113,9 @@ def test_a_cluster_without_its_default_user(cluster: UpProcess) -> None:
     with pytest.raises(redis.exceptions.NoPermissionError):
         shop.get("other")
     run_cluster_tool(cluster, "rebalance", "--weight", f"127.0.0.1:{cluster.port}=3", "--yes")
-    run_cluster_tool(cluster, "reshard", "--to", f"127.0.0.1:{cluster.port + 1}", "--slots", "20", "--yes", "--method", "classic")
+    run_cluster_tool(
+        cluster, "reshard", "--to", f"127.0.0.1:{cluster.port + 1}", "--slots", "20", "--yes", "--method", "classic"
+    )
     run_cluster_tool(cluster, "check")
     nodes = [redis.Redis(port=cluster.port + at, username="admin", password="adm1n") for at in range(cluster.nodes)]
     replica = next(node for node in nodes if node.info("replication")["role"] == "slave")

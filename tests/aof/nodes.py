@@ -18,9 +18,7 @@ Content = dict[tuple[int, bytes], tuple[Any, int | None]]
 def dataset(member: WorldNode) -> Content:
     """Everything in its databases, in a form that compares."""
     return {
-        (database.index, key): (
-            plain(value) if isinstance(value, Hash | Set) else dump(value), database.expires.get(key)
-        )
+        (database.index, key): (plain(value) if isinstance(value, Hash | Set) else dump(value), database.expires.get(key))
         for database in member.node.databases
         for keys in database.slots
         for key, value in keys.items()

@@ -50,7 +50,9 @@ def test_all_nodes_are_killed_at_once(tmp_path: Path) -> None:
             if turn == 2:
                 assert cluster.finish() == 0
                 return
-            threads = [threading.Thread(target=write_until_disconnected, args=(port, at, acknowledged[at])) for at in range(WRITERS)]
+            threads = [
+                threading.Thread(target=write_until_disconnected, args=(port, at, acknowledged[at])) for at in range(WRITERS)
+            ]
             for thread in threads:
                 thread.start()
             until(partial(all_acknowledged_beyond, acknowledged, 150 * (turn + 1)), "written")

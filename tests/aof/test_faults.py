@@ -85,7 +85,9 @@ def write_and_rewrite(policy: str) -> object:
 
 def create_legacy_aof(folder: Path) -> None:
     """As servers before Redis 7 had it."""
-    (folder / "appendonly.aof").write_bytes(resp.encode_request([b"SELECT", b"0"]) + resp.encode_request([b"SET", b"before", b"1"]))
+    (folder / "appendonly.aof").write_bytes(
+        resp.encode_request([b"SELECT", b"0"]) + resp.encode_request([b"SET", b"before", b"1"])
+    )
 
 
 def create_rdb_file(folder: Path) -> None:

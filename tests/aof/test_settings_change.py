@@ -64,7 +64,10 @@ def test_switched_on_where_an_older_file_is(tmp_path: Path) -> None:
 def test_without_a_manifest_files_are_left(tmp_path: Path) -> None:
     member = start(tmp_path)
     member.run("SET", "k", 1)
-    parts = {path: path.read_bytes() for path in map(member.node.aof.directory.file_path, member.node.aof.directory.manifest.data_files)}
+    parts = {
+        path: path.read_bytes()
+        for path in map(member.node.aof.directory.file_path, member.node.aof.directory.manifest.data_files)
+    }
     member.node.aof.directory.manifest_path.unlink()
     assert dataset(start(tmp_path)) == {}
     assert len(parts) == 2 and all(path.read_bytes() == data for path, data in parts.items())

@@ -46,9 +46,7 @@ def _ensure_environment(kind: str, packages: Sequence[str], make: Callable[[Path
 def _run(command: Sequence[str | Path], folder: Path) -> None:
     # The versions that our own tests are tied to are not those that users of an application have.
     environment = {name: value for name, value in os.environ.items() if name != "PIP_CONSTRAINT"}
-    done = subprocess.run(
-        command, cwd=folder, env=environment, capture_output=True, text=True, timeout=INSTALL_TIMEOUT_S
-    )
+    done = subprocess.run(command, cwd=folder, env=environment, capture_output=True, text=True, timeout=INSTALL_TIMEOUT_S)
     assert done.returncode == 0, f"{' '.join(map(str, command))}\n{done.stdout[-2000:]}\n{done.stderr[-3000:]}"
 
 

@@ -140,7 +140,11 @@ def main(
         if "REPLICA" in wanted and (writes := [one for one in requests if one.writes]):
             found.replicated = load.measure(kinds, writes, pipelines, turns, share, tell, replica=True)
         if "MEMORY" in wanted:
-            contents = memory.create_string_datasets() if quick else memory.create_string_datasets() + memory.create_small_collection_datasets()
+            contents = (
+                memory.create_string_datasets()
+                if quick
+                else memory.create_string_datasets() + memory.create_small_collection_datasets()
+            )
             found.memory = memory.measure(kinds, contents, tell)
         if "PING" in wanted:
             found.pings = stalls.measure_during_pipeline(kinds, PIPELINED_SETS, turns, tell)
@@ -189,7 +193,9 @@ def elements(count: int, servers: str, form: str) -> None:
     """Memory of an element of small and large collections."""
     with _show_progress() as tell:
         taken = memory.measure(_parse_servers(servers), memory.create_element_datasets(count), tell)
-    _print_results(form, [asdict(one) for one in taken], [memory.build_table(taken, OURS, "Bytes an element, names of 15 bytes")])
+    _print_results(
+        form, [asdict(one) for one in taken], [memory.build_table(taken, OURS, "Bytes an element, names of 15 bytes")]
+    )
 
 
 @main.command("eviction")

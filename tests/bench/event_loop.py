@@ -165,5 +165,7 @@ def build_table(found: list[LoopLatency]) -> ResultTable:
     headings = ["", "turns", "99.9 % within, ms", "longest, ms"]
     shown = ResultTable("For how long hashslot's event loop is held at a time, in CPU time", headings)
     for one in found:
-        shown.rows.append([one.during, f"{one.turns:,}", format_number(one.p999_ms), rate_against_target(one.longest_ms, TARGET_MS)])
+        shown.rows.append(
+            [one.during, f"{one.turns:,}", format_number(one.p999_ms), rate_against_target(one.longest_ms, TARGET_MS)]
+        )
     return shown

@@ -62,7 +62,12 @@ def create_small_collection_datasets() -> list[Dataset]:
 def create_element_datasets(count: int) -> list[Dataset]:
     """About so many elements of each type: in collections of `LISTPACK`, and in a single one."""
     return [
-        Dataset(f"{name} of {size:,}", count // size * size, count // size, partial(_generate_collections, name, count // size, size))
+        Dataset(
+            f"{name} of {size:,}",
+            count // size * size,
+            count // size,
+            partial(_generate_collections, name, count // size, size),
+        )
         for name in ADD_COMMANDS
         for size in (LISTPACK, count)
     ]
@@ -125,7 +130,8 @@ def build_table(taken: Sequence[MemoryCost], ours: str, title: str) -> ResultTab
         each = {one.server: one.bytes_each for one in taken if one.label == thing}
         bar = _TARGETS.get(thing) or min((value for server, value in each.items() if server != ours), default=None)
         cells: list[Cell] = [
-            rate_against_target(value, round(bar), ".0f") if server == ours and bar else format_number(value) for server, value in each.items()
+            rate_against_target(value, round(bar), ".0f") if server == ours and bar else format_number(value)
+            for server, value in each.items()
         ]
         found.rows.append([thing, *cells])
     return found

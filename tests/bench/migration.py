@@ -198,7 +198,9 @@ def reshard(nodes: list[ServerProcess]) -> None:
     assert cli is not None, "redis-cli is missing: apt-get install redis-tools"
     words = ["--cluster-from", ids[0], "--cluster-to", ids[1], "--cluster-slots", str(SLOTS[1] + 1), "--cluster-yes"]
     run = subprocess.run(
-        [cli, "--cluster", "reshard", f"127.0.0.1:{nodes[0].port}", *words], capture_output=True, text=True,
+        [cli, "--cluster", "reshard", f"127.0.0.1:{nodes[0].port}", *words],
+        capture_output=True,
+        text=True,
         timeout=TIMEOUT_S,
     )
     assert run.returncode == 0, run.stdout[-2000:] + run.stderr[-2000:]
@@ -240,8 +242,15 @@ def measure(kind: str, count: int) -> MigrationResult:
         for error in (told["write"][1] + told["read"][1])[:5]:
             print("  ", error)
         return MigrationResult(
-            kind, count, seconds, len(told["write"][1]) + len(told["read"][1]), wrong, told["write"][0], told["read"][0],
-            told["probe"][0], told["probe"][2]["idle"],
+            kind,
+            count,
+            seconds,
+            len(told["write"][1]) + len(told["read"][1]),
+            wrong,
+            told["write"][0],
+            told["read"][0],
+            told["probe"][0],
+            told["probe"][2]["idle"],
         )
 
 

@@ -83,7 +83,9 @@ def generate_keys(content: str, count: int) -> Iterator[bytes]:
 # Costs ----------------------------------------------------------------------------------------------------------------
 
 
-def measure_snapshots(kinds: Sequence[ServerProgram], count: int, tell: Callable[[str], None]) -> tuple[list[SnapshotCost], list[PingLatency]]:
+def measure_snapshots(
+    kinds: Sequence[ServerProgram], count: int, tell: Callable[[str], None]
+) -> tuple[list[SnapshotCost], list[PingLatency]]:
     """Strings, each type of collection, and all of them mixed. Others are watched while the last are saved."""
     program = shutil.which("redis-benchmark")
     if program is None:
@@ -255,7 +257,11 @@ class PersistenceResults:
 
     def tables(self) -> list[ResultTable]:
         """What a key costs, how long others wait, the append-only file, and how long the loop is held."""
-        found = [_build_cost_table(self.costs), _build_latency_table(self.waits), _build_aof_table(self.appending, self.count)]
+        found = [
+            _build_cost_table(self.costs),
+            _build_latency_table(self.waits),
+            _build_aof_table(self.appending, self.count),
+        ]
         return [*found, event_loop.build_table(self.held)] if self.held else found
 
     def caption(self) -> str:
@@ -276,7 +282,9 @@ def measure(kinds: Sequence[ServerProgram], count: int, tell: Callable[[str], No
     appended, replays = measure_aof(kinds, count, tell)
     held = event_loop.measure(count, tell) if any(kind.name == OURS for kind in kinds) else []
     order = [kind.name for kind in kinds]
-    return PersistenceResults(count, before, costs, sorted(waits + replays, key=lambda one: order.index(one.server)), appended, held)
+    return PersistenceResults(
+        count, before, costs, sorted(waits + replays, key=lambda one: order.index(one.server)), appended, held
+    )
 
 
 def _read_cpu_model() -> str:
@@ -294,18 +302,26 @@ def _build_cost_table(found: Sequence[SnapshotCost]) -> ResultTable:
     table = ResultTable("CPU microseconds a key, to save / to load", headings)
     for content in dict.fromkeys(one.content for one in found):
         by_server = {one.server: one for one in found if one.content == content}
-        row: list[Cell] = [content, *[f"{format_number(one.save_us)} / {format_number(one.load_us)}" for one in by_server.values()]]
+        row: list[Cell] = [
+            content,
+            *[f"{format_number(one.save_us)} / {format_number(one.load_us)}" for one in by_server.values()],
+        ]
         ours, base = by_server.get(OURS), by_server.get(BASE)
         if ours and base:
             bar = _TARGETS.get(content, _DEFAULT_TARGET)
-            row += [rate_against_target(ours.save_us / base.save_us, bar), rate_against_target(ours.load_us / max(base.load_us, 0.01), bar)]
+            row += [
+                rate_against_target(ours.save_us / base.save_us, bar),
+                rate_against_target(ours.load_us / max(base.load_us, 0.01), bar),
+            ]
         table.rows.append(row)
     return table
 
 
 def _build_latency_table(found: Sequence[PingLatency]) -> ResultTable:
     headings = ["", "seconds", "PING p99, ms", "longest, ms", "memory, MiB more"]
-    table = ResultTable("Other clients: BGSAVE under load, the load of that file, and the replay of an append-only file", headings)
+    table = ResultTable(
+        "Other clients: BGSAVE under load, the load of that file, and the replay of an append-only file", headings
+    )
     for one in found:
         figures = (one.seconds, one.p99_ms, one.longest_ms, one.grown_mib)
         table.rows.append([f"{one.server}, {one.during}", *map(format_number, figures)])

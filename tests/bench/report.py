@@ -41,7 +41,10 @@ class BenchReport:
         """One for each part that was measured."""
         found = []
         if self.alone:
-            found += [_build_cost_table(self.alone, self._list_server_names(), "CPU microseconds a request"), _build_throughput_table(self.alone)]
+            found += [
+                _build_cost_table(self.alone, self._list_server_names(), "CPU microseconds a request"),
+                _build_throughput_table(self.alone),
+            ]
         if self.replicated:
             title = "CPU microseconds a request of a primary with one replica in sync"
             found.append(_build_cost_table(self.replicated, self._list_server_names(), title, REPLICATED_TARGETS))
@@ -106,7 +109,9 @@ def _build_cost_table(results: Results, servers: Sequence[str], title: str, bars
     headings = ["", *servers, *[f"P={pipeline}" for pipeline in pipelines]]
     table = ResultTable(f"{title}, {' / '.join(map(str, pipelines))} at a time", headings)
     for name in names:
-        costs = [" / ".join(format_number(results[(name, one), server].best_cpu_us()) for one in pipelines) for server in servers]
+        costs = [
+            " / ".join(format_number(results[(name, one), server].best_cpu_us()) for one in pipelines) for server in servers
+        ]
         table.rows.append([name, *costs, *[_format_ratio(results, (name, one), bars) for one in pipelines]])
     table.note = f"P=: {OURS} as a part of the best of the others, with the most that it may be"
     return table

@@ -62,7 +62,9 @@ REQUESTS = {
         BenchRequest("SETEX", _split_args("SET lease:# VXK EX 3600"), STRING_TARGETS),
         BenchRequest("INCR", _split_args("INCR counter:#"), STRING_TARGETS, writes=True),
         BenchRequest("MGET", _build_ten_key_request("MGET", f"{{t}}:{NUMBER}"), STRING_TARGETS, weight=4),
-        BenchRequest("MSET", _build_ten_key_request("MSET", f"{{t}}:{NUMBER}", "VXK"), STRING_TARGETS, writes=True, weight=4),
+        BenchRequest(
+            "MSET", _build_ten_key_request("MSET", f"{{t}}:{NUMBER}", "VXK"), STRING_TARGETS, writes=True, weight=4
+        ),
         BenchRequest("EVALSHA", _split_args(f"EVALSHA {hashlib.sha1(SCRIPT.encode()).hexdigest()} 1 key:#"), SCRIPT_TARGETS),
         BenchRequest("HSET", _split_args("HSET bench:hash element:# VXK"), COLLECTION_TARGETS),
         BenchRequest("HSETS", _split_args("HSET session:# seen #"), COLLECTION_TARGETS, writes=True),

@@ -194,7 +194,9 @@ def start_without_waiting(folder: Path, kind: ServerProgram, *options: str) -> I
         environment["PYTHONPATH"] = str(kind.directory)
     command = [*kind.command, "--port", str(port), "--bind", "127.0.0.1", "--dir", str(folder), *options]
     with log.open("wb") as out:
-        process = subprocess.Popen(command, cwd=kind.directory or folder, env=environment, stdout=out, stderr=subprocess.STDOUT)
+        process = subprocess.Popen(
+            command, cwd=kind.directory or folder, env=environment, stdout=out, stderr=subprocess.STDOUT
+        )
     try:
         running = BenchServer(kind, port, process, log)
         running.wait_until_listening()

@@ -89,7 +89,9 @@ class _PingProbe:
 # A long pipeline ------------------------------------------------------------------------------------------------------
 
 
-def measure_during_pipeline(kinds: Sequence[ServerProgram], count: int, turns: int, tell: Callable[[str], None]) -> dict[str, float]:
+def measure_during_pipeline(
+    kinds: Sequence[ServerProgram], count: int, turns: int, tell: Callable[[str], None]
+) -> dict[str, float]:
     """By server: the longest PING, in ms, while `redis-cli --pipe` sends so many SETs. The median of some turns."""
     program = shutil.which("redis-cli")
     if program is None:

@@ -37,7 +37,9 @@ STATES = [
     NodeCondition("a client waits for a list (BLPOP)", requests="BLPOP other 0"),
     NodeCondition("a client caches a key (CLIENT TRACKING)", requests="CLIENT TRACKING ON|GET other"),
     NodeCondition("a client caches all that begins so", requests="CLIENT TRACKING ON BCAST PREFIX other"),
-    NodeCondition("their user may not do everything", begin="ACL SETUSER default -flushall", end="ACL SETUSER default +@all"),
+    NodeCondition(
+        "their user may not do everything", begin="ACL SETUSER default -flushall", end="ACL SETUSER default +@all"
+    ),
     _create_setting_condition("keyspace events are on", "notify-keyspace-events", "KEA", "''"),
     _create_setting_condition("slot statistics are on", "cluster-slot-stats-enabled", "yes", "no"),
     _create_setting_condition("no times are taken for LATENCY", "latency-tracking", "no", "yes"),
@@ -58,7 +60,9 @@ def measure(kind: ServerProgram, rounds: int, tell: Callable[[str], None]) -> Co
                 tell(f"round {number + 1}/{rounds}: {state.name}")
                 other.execute(*shlex.split(state.begin))
                 with running.connect() as client:
-                    client.send_without_waiting([encode(*request.split()) for request in ("HELLO 3|" + state.requests).split("|")])
+                    client.send_without_waiting(
+                        [encode(*request.split()) for request in ("HELLO 3|" + state.requests).split("|")]
+                    )
                     for name in MEASURED_REQUESTS:
                         cost = run(running, REQUESTS[name], PIPELINE, 1.0)[1]
                         found.setdefault((state.name, name), []).append(cost)

@@ -180,7 +180,10 @@ def write_with_redis_py(places: MovableCluster) -> list[str]:
 
 def write_with_redis_cli(places: MovableCluster) -> list[str]:
     """What it answers to a write on each of the three nodes, told to the first."""
-    return [run_redis_cli("-c", "-h", "127.0.0.1", "-p", places.all[0].port, "SET", find_key_on_node(index), "x") for index in range(3)]
+    return [
+        run_redis_cli("-c", "-h", "127.0.0.1", "-p", places.all[0].port, "SET", find_key_on_node(index), "x")
+        for index in range(3)
+    ]
 
 
 def write_with_ioredis(places: MovableCluster) -> list[str]:
@@ -362,6 +365,3 @@ def test_all_come_back_elsewhere(moving: MovableCluster) -> None:
     with RedisCluster(host=first.ip, port=first.port) as cluster:
         for index in range(3):
             assert cluster.set(find_key_on_node(index), "x")
-
-
-

@@ -148,9 +148,12 @@ def test_what_is_typed_wrong_or_can_not_be_is_one_line(mixed: MixedCluster) -> N
     assert "no password set" in run("check", mixed.r, "-a", "secret", status=1).stderr
     assert "leave it out" in run("check", mixed.r, status=1, env={"HASHSLOT_AUTH": "secret"}).stderr
     assert "go with --tls" in run("check", mixed.r, "--insecure", status=2).stderr
-    assert "no atomic way" in run(
-        "reshard", mixed.r, "--from", mixed.r, "--to", mixed.o, "--slots", 1, "--method", "atomic", "--yes", status=1
-    ).stderr
+    assert (
+        "no atomic way"
+        in run(
+            "reshard", mixed.r, "--from", mixed.r, "--to", mixed.o, "--slots", 1, "--method", "atomic", "--yes", status=1
+        ).stderr
+    )
     for output in (run("--help").output, run("rebalance", "--help").output):
         assert "hashslot cluster" in output
 

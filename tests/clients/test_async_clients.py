@@ -15,6 +15,7 @@ from tests.clients.conftest import BIG, RUN, SixNodes, require_library
 
 pytestmark = pytest.mark.real
 
+
 async def eventually(look: Callable[[], Awaitable[Any]], wanted: Any, timeout_s: float = 10.0) -> None:
     """Wait until `look` answers what is wanted."""
     deadline = asyncio.get_running_loop().time() + timeout_s

@@ -36,7 +36,7 @@ def test_a_script_is_debugged(tmp_path: Path) -> None:
         assert server.client.get("stock:tea") == b"5", "it ran in a copy"
     told = [line for line in _COLOURS.sub("", done.stdout).splitlines() if line]
     shown = [line for line in session.splitlines() if line and not line.startswith(("$ ", "lua debugger>"))]
-    assert told[-len(shown):] == shown
+    assert told[-len(shown) :] == shown
 
 
 def test_a_cluster_whose_default_user_is_off() -> None:

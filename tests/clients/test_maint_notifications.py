@@ -104,7 +104,9 @@ def cluster() -> Iterator[UpProcess]:
 def subscribe_to_notifications(port: int) -> RawConnection:
     """A connection that asks for notices as redis-py does."""
     wire = RawConnection(port, 3)
-    assert wire.call(b"CLIENT", b"MAINT_NOTIFICATIONS", b"ON", b"moving-endpoint-type", b"internal-ip") == ReplyTree("+", b"OK")
+    assert wire.call(b"CLIENT", b"MAINT_NOTIFICATIONS", b"ON", b"moving-endpoint-type", b"internal-ip") == ReplyTree(
+        "+", b"OK"
+    )
     return wire
 
 
@@ -202,7 +204,10 @@ def test_a_planned_shutdown_passes_without_an_error(cluster: UpProcess) -> None:
 def test_a_death_passes_without_an_error(cluster: UpProcess) -> None:
     """redis-py tries ten times and does not wait in between: until a replica is elected it takes more."""
     ports = cluster.ports
-    with BackgroundLoad(ports[1], retry=Retry(NoBackoff(), 10_000)) as load, closing(subscribe_to_notifications(ports[1])) as wire:
+    with (
+        BackgroundLoad(ports[1], retry=Retry(NoBackoff(), 10_000)) as load,
+        closing(subscribe_to_notifications(ports[1])) as wire,
+    ):
         victim = owner(load.client, 0)
         os.kill(cluster.pid_of(victim), signal.SIGKILL)
         begun, ended = decode_message(wire.read()), decode_message(wire.read())

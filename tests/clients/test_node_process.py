@@ -96,11 +96,12 @@ def test_file_include_and_options_in_their_order(kind: str, tmp_path: Path) -> N
     (tmp_path / "more.conf").write_text("maxclients 111\ntimeout 7\n")
     (tmp_path / "redis.conf").write_text(
         f'# comment\nport 1\nbind 127.0.0.1\nsave ""\ninclude {tmp_path}/more.conf\n'
-        "tcp-keepalive 42\nrequirepass \"with \\\"quotes\\\" \\x41\"\nmaxclients 222\n"
+        'tcp-keepalive 42\nrequirepass "with \\"quotes\\" \\x41"\nmaxclients 222\n'
     )
-    with ServerRun(kind, tmp_path, "redis.conf", "--port", str(port), "--timeout", "9").wait_until_ready(), client_of(
-        port, password='with "quotes" A'
-    ) as client:
+    with (
+        ServerRun(kind, tmp_path, "redis.conf", "--port", str(port), "--timeout", "9").wait_until_ready(),
+        client_of(port, password='with "quotes" A') as client,
+    ):
         found = client.config_get("*")
         assert {name: found[name] for name in ("port", "maxclients", "timeout", "tcp-keepalive")} == {
             "port": str(port),
@@ -158,7 +159,7 @@ def test_the_log_level_can_be_set_while_it_runs(kind: str, tmp_path: Path) -> No
 def test_config_rewrite_then_restart(kind: str, tmp_path: Path) -> None:
     port = free_port()
     path = tmp_path / "redis.conf"
-    path.write_text(f"# mine\nport {port}\nbind 127.0.0.1\nsave \"\"\nmaxclients 111\n")
+    path.write_text(f'# mine\nport {port}\nbind 127.0.0.1\nsave ""\nmaxclients 111\n')
     with ServerRun(kind, tmp_path, "redis.conf").wait_until_ready() as run, client_of(port) as client:
         assert client.config_set("maxclients", 123) and client.config_set("timeout", 55)
         assert client.config_rewrite()
@@ -183,9 +184,10 @@ def test_version(tmp_path: Path) -> None:
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])
 def test_signal_ends_it_in_order(kind: str, tmp_path: Path, number: signal.Signals) -> None:
     port = free_port()
-    with ServerRun(kind, tmp_path, "--port", str(port), "--save", "").wait_until_ready() as run, socket.create_connection(
-        ("127.0.0.1", port)
-    ) as client:
+    with (
+        ServerRun(kind, tmp_path, "--port", str(port), "--save", "").wait_until_ready() as run,
+        socket.create_connection(("127.0.0.1", port)) as client,
+    ):
         client.sendall(b"SET x 1\r\n")
         assert client.recv(100) == b"+OK\r\n"
         assert run.stop(number) == 0

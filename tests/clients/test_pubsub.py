@@ -51,7 +51,9 @@ def test_channels_and_patterns(client: Any) -> None:
         pubsub.psubscribe("a*")
         confirmed = [next_message(pubsub) for _ in range(3)]
         assert [(one["type"], one["channel"], one["data"]) for one in confirmed] == [
-            ("subscribe", "a", 1), ("subscribe", "b", 2), ("psubscribe", "a*", 3),
+            ("subscribe", "a", 1),
+            ("subscribe", "b", 2),
+            ("psubscribe", "a*", 3),
         ]
         assert client.publish("a", "x") == 2
         got = [next_message(pubsub), next_message(pubsub)]
@@ -94,7 +96,11 @@ def test_keyspace_events(client: Any) -> None:
         client.delete("list")
         got = [next_message(pubsub) for _ in range(5)]
         assert [(one["channel"].partition(":")[2], one["data"]) for one in got] == [
-            ("set", "event"), ("expire", "event"), ("rpush", "list"), ("del", "list"), ("expired", "event"),
+            ("set", "event"),
+            ("expire", "event"),
+            ("rpush", "list"),
+            ("del", "list"),
+            ("expired", "event"),
         ]
     client.config_set("notify-keyspace-events", "")
 

@@ -185,7 +185,9 @@ def test_add_nodes(grown: EvolvingCluster) -> None:
     grown.settle()
     replica = grown.start("hashslot")
     replica.until(lambda: bool(replica.client.ping()), "ready")
-    shown = grown.cli("add-node", grown.address(7), grown.address(1), "--cluster-slave", "--cluster-master-id", id_of(valkey))
+    shown = grown.cli(
+        "add-node", grown.address(7), grown.address(1), "--cluster-slave", "--cluster-master-id", id_of(valkey)
+    )
     assert "[OK] New node added correctly." in shown
     replica.until_in_sync()
     grown.settle()
@@ -198,8 +200,18 @@ def test_reshard_from_all_to_another_kind_and_back(grown: EvolvingCluster) -> No
     grown.settle()
     moved = len(slots_of(valkey))  # redis-cli rounds.
     assert 87 <= moved <= 93 and execute(valkey, "DBSIZE") > 0
-    grown.cli(*arguments[:2], "--cluster-slots", 30, "--cluster-yes", "--cluster-from", id_of(valkey),
-              "--cluster-to", id_of(ours), "--cluster-pipeline", 3)
+    grown.cli(
+        *arguments[:2],
+        "--cluster-slots",
+        30,
+        "--cluster-yes",
+        "--cluster-from",
+        id_of(valkey),
+        "--cluster-to",
+        id_of(ours),
+        "--cluster-pipeline",
+        3,
+    )
     grown.settle()
     assert len(slots_of(valkey)) == moved - 30
     replica = grown.nodes[7]
@@ -279,15 +291,27 @@ def test_empty_and_remove_a_node(grown: EvolvingCluster) -> None:
     valkey, replica = grown.nodes[6], grown.nodes[7]
     removed = id_of(valkey), id_of(replica)
     grown.cli("del-node", grown.address(0), removed[0], status=1)
-    grown.cli("reshard", grown.address(0), "--cluster-from", removed[0], "--cluster-to", id_of(grown.nodes[0]),
-              "--cluster-slots", len(slots_of(valkey)), "--cluster-yes")
+    grown.cli(
+        "reshard",
+        grown.address(0),
+        "--cluster-from",
+        removed[0],
+        "--cluster-to",
+        id_of(grown.nodes[0]),
+        "--cluster-slots",
+        len(slots_of(valkey)),
+        "--cluster-yes",
+    )
     grown.settle()
     for gone in (removed[1], removed[0]):
         grown.cli("del-node", grown.address(0), gone)
     for node in (replica, valkey):
         grown.nodes.remove(node)
         node.stop()
-    until(lambda: not any(gone in fetch_raw_cluster_reply(node, "NODES") for node in grown.nodes for gone in removed), "forgotten")
+    until(
+        lambda: not any(gone in fetch_raw_cluster_reply(node, "NODES") for node in grown.nodes for gone in removed),
+        "forgotten",
+    )
     grown.settle()
     assert sum(len(slots_of(node)) for node in grown.nodes) == 16384
 

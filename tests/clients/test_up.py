@@ -285,7 +285,10 @@ def grown_once(tmp_path_factory: pytest.TempPathFactory) -> tuple[int, Path]:
     kept = tmp_path_factory.mktemp("grown")
     apart = kept / "apart"
     apart.mkdir()
-    with UpProcess("--dir", str(kept / "cluster"), *SHORT, nodes=3, port=port) as cluster, start_extra_node(port + 3, apart) as added:
+    with (
+        UpProcess("--dir", str(kept / "cluster"), *SHORT, nodes=3, port=port) as cluster,
+        start_extra_node(port + 3, apart) as added,
+    ):
         for words in (("add-node", f"127.0.0.1:{port + 3}"), ("rebalance", "--use-empty-primaries")):
             admin(*words, f"127.0.0.1:{port}")
         with RedisCluster(host="127.0.0.1", port=port) as client:

@@ -82,9 +82,7 @@ class UpProcess(ClosedOnExit):
     interpreter: start it as a shell does, in place of forking it from a process that has imported the program.
     """
 
-    def __init__(
-        self, *options: str, nodes: int = 6, port: int = 0, wait: bool = True, interpreter: bool = False
-    ) -> None:
+    def __init__(self, *options: str, nodes: int = 6, port: int = 0, wait: bool = True, interpreter: bool = False) -> None:
         self.nodes = nodes
         self.port = port or find_free_port_range(nodes)
         handle, name = tempfile.mkstemp(prefix="hashslot-up-", suffix=".txt")

@@ -47,7 +47,11 @@ def make_saved_state(*nodes: SavedNode, epoch: int = 3) -> SavedState:
 
 def primary(node: NodeId, epoch: int, flags: NodeFlag = NodeFlag.NONE) -> SavedNode:
     return SavedNode(
-        node, address(node), NodeFlag.PRIMARY | flags, config_epoch=epoch, shard_id=ShardId(node),
+        node,
+        address(node),
+        NodeFlag.PRIMARY | flags,
+        config_epoch=epoch,
+        shard_id=ShardId(node),
         slots=slots_to_bitmap(SLOTS[node]) if node in SLOTS else NO_SLOTS,
     )
 
@@ -67,8 +71,9 @@ def effects_of_type(effects: list[Effect], kind: type) -> list[Effect]:
 
 
 def header(node: NodeId, epoch: int, **fields: object) -> BusHeader:
-    given = BusHeader(node, 7000, 17000, NodeFlag.PRIMARY, current_epoch=3, config_epoch=epoch,
-                   slots=slots_to_bitmap(SLOTS.get(node, [])))
+    given = BusHeader(
+        node, 7000, 17000, NodeFlag.PRIMARY, current_epoch=3, config_epoch=epoch, slots=slots_to_bitmap(SLOTS.get(node, []))
+    )
     return replace(given, **fields)  # type: ignore[arg-type]
 
 
@@ -104,6 +109,7 @@ class OutboundPeer(InboundPeer):
             self.step(LinkOpened(self.link, address(ME).ip))
 
 
-def ping(head: BusHeader, *gossip: GossipEntry, kind: MessageType = MessageType.PING,
-         extensions: Extensions | None = None) -> Ping:
+def ping(
+    head: BusHeader, *gossip: GossipEntry, kind: MessageType = MessageType.PING, extensions: Extensions | None = None
+) -> Ping:
     return Ping(kind, head, gossip, extensions or Extensions())

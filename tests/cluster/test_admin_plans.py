@@ -94,7 +94,8 @@ def test_rebalance_moves_as_few_as_possible(nodes: list[tuple[int, int]]) -> Non
     every_way = itertools.product(*[(floors[node], floors[node] + 1) for node in present])
     exact = {node: total * weight / sum(weights.values()) for node, weight in weights.items()}
     ways = [
-        way for way in every_way
+        way
+        for way in every_way
         if sum(way) == total and all(abs(part - exact[node]) < 1 for node, part in zip(present, way, strict=True))
     ]
     assert moved == min(sum(max(0, present[node] - part) for node, part in zip(present, way, strict=True)) for way in ways)
@@ -247,7 +248,8 @@ class FakeObservedCluster:
             migrating, importing = self.opened.get(node, ({}, {}))
             known = {
                 other: self._node_entry(other, self.views.get(node, self.slots).get(other, []))
-                for other in everybody if (node, other) not in self.blind
+                for other in everybody
+                if (node, other) not in self.blind
             }
             host = HostPort("127.0.0.1", seen.port)
             view = None if node in self.dead | self.mute else NodesReply(node, known, migrating, importing)
@@ -260,12 +262,16 @@ class FakeObservedCluster:
         place = NAMES.index(node)
         primary = self.replicas.get(node)
         flags = frozenset({"slave" if primary else "master", *(["fail"] if node in self.dead else [])})
-        return NodeEntry(node, "127.0.0.1", 7000 + place, 17000 + place, flags, primary, place + 1, slots=tuple(slots_to_ranges(slots)))
+        return NodeEntry(
+            node, "127.0.0.1", 7000 + place, 17000 + place, flags, primary, place + 1, slots=tuple(slots_to_ranges(slots))
+        )
 
 
 def healthy_cluster() -> FakeObservedCluster:
     third = SLOT_COUNT // 3
-    return FakeObservedCluster({A: list(range(third)), B: list(range(third, 2 * third)), C: list(range(2 * third, SLOT_COUNT))})
+    return FakeObservedCluster(
+        {A: list(range(third)), B: list(range(third, 2 * third)), C: list(range(2 * third, SLOT_COUNT))}
+    )
 
 
 def problem_kinds(made: FakeObservedCluster) -> set[str]:
@@ -279,7 +285,10 @@ def test_names_of_nodes() -> None:
     for name in ("", "aaa", "zzzz", "127.0.0.1:7009"):
         with pytest.raises(NodeLookupError, match="there are"):
             picture.find_node(name)
-    doubles = [ObservedNode(NodeEntry(NodeId("abcd" + end * 36), "h", 1, 2, frozenset({"master"})), HostPort("h", 1)) for end in "01"]
+    doubles = [
+        ObservedNode(NodeEntry(NodeId("abcd" + end * 36), "h", 1, 2, frozenset({"master"})), HostPort("h", 1))
+        for end in "01"
+    ]
     with pytest.raises(NodeLookupError, match="fits several"):
         ObservedCluster({one.id: one for one in doubles}).find_node("abcd")
 
@@ -342,7 +351,9 @@ def test_slots_in_words() -> None:
 # Repairs --------------------------------------------------------------------------------------------------------------
 
 
-def repairs_by_slot(made: FakeObservedCluster, keys: dict[NodeId, dict[int, int]] | None = None, **how: bool) -> dict[int, tuple[object, ...]]:
+def repairs_by_slot(
+    made: FakeObservedCluster, keys: dict[NodeId, dict[int, int]] | None = None, **how: bool
+) -> dict[int, tuple[object, ...]]:
     """By slot: home, movers, why."""
     picture = made.observe()
     plan = plan_repairs(picture, keys or {}, find_broken_slots(picture), **how)

@@ -103,10 +103,18 @@ def finish(cluster: ClusterMachine) -> list[Effect]:
 
 def request_header(of: NodeId, cluster: ClusterMachine, **fields: object) -> BusHeader:
     """What a replica of B says of itself in its request, in the next epoch."""
-    return header(of, 2, **{  # type: ignore[arg-type]
-        "flags": NodeFlag.REPLICA, "primary": B, "current_epoch": cluster.current_epoch, "offset": 100,
-        "slots": cluster.slotmap.bitmap(B), **fields,
-    })
+    return header(
+        of,
+        2,
+        **{  # type: ignore[arg-type]
+            "flags": NodeFlag.REPLICA,
+            "primary": B,
+            "current_epoch": cluster.current_epoch,
+            "offset": 100,
+            "slots": cluster.slotmap.bitmap(B),
+            **fields,
+        },
+    )
 
 
 def request_vote(
@@ -122,7 +130,9 @@ def request_vote(
     link = BusLink(cluster.new_link_id(), True, NOW, opened=True)
     voting.on_vote_request(cluster, cluster.members[of], request_header(of, cluster, **fields), link, now_ms)
     effects = finish(cluster)
-    granted = [effect for effect in effects if isinstance(effect, SendMessage) and isinstance(effect.message, FailoverAuthAck)]
+    granted = [
+        effect for effect in effects if isinstance(effect, SendMessage) and isinstance(effect.message, FailoverAuthAck)
+    ]
     lines = [effect.text for effect in effects if isinstance(effect, Log)]
     if granted:
         assert isinstance(effects[0], Persist), "a vote is on disk before it is told"
@@ -295,11 +305,14 @@ def test_no_second_replica_of_a_primary_gets_a_vote_within_two_timeouts() -> Non
     assert request_vote(cluster, E, NOW + 20 + 2 * T)[0]
 
 
-@pytest.mark.parametrize(("fields", "why"), [
-    ({"current_epoch": 3}, "reqEpoch (3) < curEpoch(4)"),
-    ({"config_epoch": 1}, "slot 5461 epoch (2) > reqEpoch (1)"),
-    ({"config_epoch": 1, "message_flags": MessageFlag.FORCE_VOTE}, "slot 5461 epoch (2) > reqEpoch (1)"),
-])
+@pytest.mark.parametrize(
+    ("fields", "why"),
+    [
+        ({"current_epoch": 3}, "reqEpoch (3) < curEpoch(4)"),
+        ({"config_epoch": 1}, "slot 5461 epoch (2) > reqEpoch (1)"),
+        ({"config_epoch": 1, "message_flags": MessageFlag.FORCE_VOTE}, "slot 5461 epoch (2) > reqEpoch (1)"),
+    ],
+)
 def test_who_has_missed_something_gets_no_vote(fields: dict[str, object], why: str) -> None:
     assert request_vote(make_voter(), D, **fields) == (False, f"Failover auth denied to {D} (): {why}")
 
@@ -416,6 +429,7 @@ def test_a_sibling_that_is_silent_stands_in_nobodys_way() -> None:
 
 ELECTED = 5
 """The next epoch after 3 for elections of four nodes."""
+
 
 def vote_requests(effects: list[Effect]) -> list[FailoverAuthRequest]:
     return [one.message for one in effects if isinstance(one, SendMessage) and isinstance(one.message, FailoverAuthRequest)]
@@ -537,7 +551,9 @@ def test_a_manual_failover_that_has_ended_is_not_won() -> None:
     cluster = make_candidate()
     cluster.operations.failover(FailoverMode.DEFAULT, NOW)
     end_ms = cluster.manual_failover.deadline_ms
-    manual_failover.record_paused_offset(cluster, cluster.members[B], header(B, 2, offset=100, message_flags=MessageFlag.PAUSED))
+    manual_failover.record_paused_offset(
+        cluster, cluster.members[B], header(B, 2, offset=100, message_flags=MessageFlag.PAUSED)
+    )
     assert vote_requests(cluster.set_offset(100, end_ms - 10, ReplicationLinkState(True, NOW)))
     epoch = cluster.election.epoch
     for node in (C, B):
@@ -549,7 +565,9 @@ def test_a_manual_failover_waits_for_votes_that_are_late() -> None:
     """Real voters give none in a second epoch for two timeouts: who has not answered is asked again in the same one."""
     cluster = make_candidate()
     cluster.operations.failover(FailoverMode.DEFAULT, NOW)
-    manual_failover.record_paused_offset(cluster, cluster.members[B], header(B, 2, offset=100, message_flags=MessageFlag.PAUSED))
+    manual_failover.record_paused_offset(
+        cluster, cluster.members[B], header(B, 2, offset=100, message_flags=MessageFlag.PAUSED)
+    )
     first = vote_requests(cluster.set_offset(100, NOW, ReplicationLinkState(True, NOW)))
     epoch = cluster.election.epoch
     late_ms = NOW + DELAY_MS + JITTER_MS
@@ -713,9 +731,13 @@ def test_who_wins_against_a_primary_that_is_back_serves_when_that_one_does_not(g
     cluster.step(Tick(), NOW + 100)
     assert not cluster.ok and not cluster.build_header().cluster_ok
     if gives_in:
-        OutboundPeer(cluster, B).send(ping(header(B, 2, primary=ME, slots=cluster.slotmap.bitmap(ME)), kind=MessageType.PONG))
+        OutboundPeer(cluster, B).send(
+            ping(header(B, 2, primary=ME, slots=cluster.slotmap.bitmap(ME)), kind=MessageType.PONG)
+        )
     else:
-        assert restarts.is_waiting_for_former_primary(cluster, NOW + 10 + T) and not restarts.is_waiting_for_former_primary(cluster, NOW + 11 + T)
+        assert restarts.is_waiting_for_former_primary(cluster, NOW + 10 + T) and not restarts.is_waiting_for_former_primary(
+            cluster, NOW + 11 + T
+        )
         cluster.outbox.needs_state_update = True
         cluster.set_offset(100, NOW + 100)
     assert cluster.ok

@@ -30,7 +30,8 @@ from tests.cluster.machines import (
 
 T = SETTINGS.node_timeout_ms
 HEADERS = {
-    B: header(B, 2), C: header(C, 3),
+    B: header(B, 2),
+    C: header(C, 3),
     D: header(D, 1, flags=NodeFlag.REPLICA, primary=ME, slots=slots_to_bitmap(SLOTS[ME])),
 }
 

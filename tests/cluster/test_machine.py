@@ -95,10 +95,11 @@ REFUSED: list[tuple[str, Operation]] = [
     ("ERR Unknown node x", lambda c: c.operations.replicate("x", False, NOW)),
     ("ERR Can't replicate myself", lambda c: c.operations.replicate(ME, False, NOW)),
     ("ERR I can only replicate a master, not a replica.", lambda c: c.operations.replicate(D, False, NOW)),
-    ("ERR To set a master the node must be empty and without assigned slots.",
-     lambda c: c.operations.replicate(B, False, NOW)),
-    ("ERR CLUSTER RESET can't be called with master nodes containing keys",
-     lambda c: c.operations.reset(False, True, NOW)),
+    (
+        "ERR To set a master the node must be empty and without assigned slots.",
+        lambda c: c.operations.replicate(B, False, NOW),
+    ),
+    ("ERR CLUSTER RESET can't be called with master nodes containing keys", lambda c: c.operations.reset(False, True, NOW)),
     ("ERR DB must be empty to perform CLUSTER FLUSHSLOTS.", lambda c: c.operations.flush_slots(True, NOW)),
     (f"ERR I'm not the owner of hash slot {THIRD}", lambda c: c.operations.set_slot_migrating(THIRD, B, NOW)),
     ("ERR I'm already the owner of hash slot 5", lambda c: c.operations.set_slot_importing(5, B, NOW)),
@@ -106,11 +107,15 @@ REFUSED: list[tuple[str, Operation]] = [
     ("ERR Target node is not a master", lambda c: c.operations.set_slot_migrating(5, D, NOW)),
     ("ERR Unknown node x", lambda c: c.operations.set_slot_node(5, "x", False, NOW)),
     ("ERR Target node is not a master", lambda c: c.operations.set_slot_node(5, D, False, NOW)),
-    ("ERR Can't assign hashslot 5 to a different node while I still hold keys for this hash slot.",
-     lambda c: c.operations.set_slot_node(5, B, True, NOW)),
+    (
+        "ERR Can't assign hashslot 5 to a different node while I still hold keys for this hash slot.",
+        lambda c: c.operations.set_slot_node(5, B, True, NOW),
+    ),
     ("ERR Invalid config epoch specified: -1", lambda c: c.operations.set_config_epoch(-1, NOW)),
-    ("ERR The user can assign a config epoch only when the node does not know any other node.",
-     lambda c: c.operations.set_config_epoch(5, NOW)),
+    (
+        "ERR The user can assign a config epoch only when the node does not know any other node.",
+        lambda c: c.operations.set_config_epoch(5, NOW),
+    ),
 ]
 
 

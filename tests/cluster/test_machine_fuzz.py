@@ -70,16 +70,32 @@ class MachineFuzzer:
     def _header(self) -> BusHeader:
         random = self.random
         return BusHeader(
-            self._node(), random.randrange(3), random.choice((0, 17000)), self._flags(), random.randrange(12),
-            random.choice((random.randrange(12), 2**64 - 1)), random.randrange(100), self._slots(),
-            random.choice((None, self._node())), random.choice(IPS), 0, True,
+            self._node(),
+            random.randrange(3),
+            random.choice((0, 17000)),
+            self._flags(),
+            random.randrange(12),
+            random.choice((random.randrange(12), 2**64 - 1)),
+            random.randrange(100),
+            self._slots(),
+            random.choice((None, self._node())),
+            random.choice(IPS),
+            0,
+            True,
             MessageFlag(random.choice((0, 4))),
         )
 
     def _entry(self) -> GossipEntry:
         random = self.random
-        return GossipEntry(self._node(), 0, self.now_ms // 1000 + random.randrange(-5, 5), random.choice(IPS),
-                           random.randrange(3), random.choice((0, 17000)), self._flags())
+        return GossipEntry(
+            self._node(),
+            0,
+            self.now_ms // 1000 + random.randrange(-5, 5),
+            random.choice(IPS),
+            random.randrange(3),
+            random.choice((0, 17000)),
+            self._flags(),
+        )
 
     def _message(self) -> Message:
         random, header = self.random, self._header()

@@ -74,17 +74,23 @@ def test_a_known_peer_is_heard() -> None:
     assert sent.message.type is MessageType.PONG and sent.message.header.current_epoch == 9
 
 
-@pytest.mark.parametrize("message", [
-    ping(header(STRANGER, 99, current_epoch=99, slots=slots_to_bitmap(range(SLOT_COUNT))),
-         GossipEntry(D, 0, 0, "6.6.6.6", 1, 2, NodeFlag.FAIL), GossipEntry(NodeId("8" * 40), 0, 0, "6.6.6.6", 1, 2,
-                                                                           NodeFlag.PRIMARY)),
-    Fail(header(STRANGER, 99, current_epoch=99), B),
-    Update(header(STRANGER, 99, current_epoch=99), 99, B, slots_to_bitmap(range(SLOT_COUNT))),
-    Publish(header(STRANGER, 99, current_epoch=99), b"c", b"m"),
-    LightPublish(b"c", b"m"),
-    FailoverAuthRequest(header(STRANGER, 99, current_epoch=99)),
-    MfStart(header(STRANGER, 99, current_epoch=99)),
-], ids=lambda message: type(message).__name__)
+@pytest.mark.parametrize(
+    "message",
+    [
+        ping(
+            header(STRANGER, 99, current_epoch=99, slots=slots_to_bitmap(range(SLOT_COUNT))),
+            GossipEntry(D, 0, 0, "6.6.6.6", 1, 2, NodeFlag.FAIL),
+            GossipEntry(NodeId("8" * 40), 0, 0, "6.6.6.6", 1, 2, NodeFlag.PRIMARY),
+        ),
+        Fail(header(STRANGER, 99, current_epoch=99), B),
+        Update(header(STRANGER, 99, current_epoch=99), 99, B, slots_to_bitmap(range(SLOT_COUNT))),
+        Publish(header(STRANGER, 99, current_epoch=99), b"c", b"m"),
+        LightPublish(b"c", b"m"),
+        FailoverAuthRequest(header(STRANGER, 99, current_epoch=99)),
+        MfStart(header(STRANGER, 99, current_epoch=99)),
+    ],
+    ids=lambda message: type(message).__name__,
+)
 def test_a_stranger_changes_nothing(message: Message) -> None:
     cluster = three_shard_machine()
     cluster.step(Tick(), NOW)
@@ -160,7 +166,11 @@ def test_an_outdated_claim_is_answered_with_an_update() -> None:
     link = cluster.members[B].link
     assert link is not None
     effects = OutboundPeer(cluster, B).send(ping(header(B, 2, slots=slots_to_bitmap([*SLOTS[B], *SLOTS[C]]))))
-    (update,) = [one for one in effects_of_type(effects, SendMessage) if isinstance(one, SendMessage) and isinstance(one.message, Update)]
+    (update,) = [
+        one
+        for one in effects_of_type(effects, SendMessage)
+        if isinstance(one, SendMessage) and isinstance(one.message, Update)
+    ]
     assert update.link == link.id
     assert isinstance(update.message, Update) and (update.message.node, update.message.config_epoch) == (C, 3)
 
@@ -169,7 +179,11 @@ def test_elections_are_no_business_of_this_node_yet_but_their_epoch_is() -> None
     cluster = three_shard_machine()
     peer = OutboundPeer(cluster, D)
     request = FailoverAuthRequest(header(D, 1, flags=NodeFlag.REPLICA, primary=ME, current_epoch=8))
-    assert effects_of_type(peer.send(request), SendMessage) == [] and cluster.current_epoch == 8 and cluster.last_vote_epoch == 0
+    assert (
+        effects_of_type(peer.send(request), SendMessage) == []
+        and cluster.current_epoch == 8
+        and cluster.last_vote_epoch == 0
+    )
 
 
 def test_messages_are_published_to_those_who_should_have_them() -> None:
@@ -198,7 +212,9 @@ def test_the_light_header_needs_a_link_whose_member_is_known() -> None:
 
 
 def test_extensions_go_to_those_who_understand_them() -> None:
-    cluster = three_shard_machine(announce_hostname="me.example", announce_client_ipv4="192.0.2.5", announce_client_port=7777)
+    cluster = three_shard_machine(
+        announce_hostname="me.example", announce_client_ipv4="192.0.2.5", announce_client_port=7777
+    )
     peer = OutboundPeer(cluster, B)
 
     def answer(head: BusHeader) -> Extensions:
@@ -346,4 +362,8 @@ def test_slots_that_their_owner_claims_no_longer_go_to_whoever_does() -> None:
     claim = ping(header(B, 2, slots=slots_to_bitmap([*SLOTS[B], slot])))
     effects = OutboundPeer(cluster, B).send(claim)
     assert cluster.slotmap.owner_of(slot) == B
-    assert not [one for one in effects_of_type(effects, SendMessage) if isinstance(one, SendMessage) and isinstance(one.message, Update)]
+    assert not [
+        one
+        for one in effects_of_type(effects, SendMessage)
+        if isinstance(one, SendMessage) and isinstance(one.message, Update)
+    ]

@@ -78,8 +78,13 @@ def export_at(stage: Stage) -> ExportJob:
     """An export that has come so far on the straight way."""
     job = make_export()
     ways: list[Event] = [
-        migration.StageReached(Stage.SENDING_ESTABLISH), migration.StageReached(Stage.READING_ESTABLISH), migration.ImportAccepted(),
-        migration.SnapshotSent(), PeerMessage(SyncSlotsMessage.REQUEST_PAUSE), migration.BacklogDrained(), PeerMessage(SyncSlotsMessage.REQUEST_FAILOVER),
+        migration.StageReached(Stage.SENDING_ESTABLISH),
+        migration.StageReached(Stage.READING_ESTABLISH),
+        migration.ImportAccepted(),
+        migration.SnapshotSent(),
+        PeerMessage(SyncSlotsMessage.REQUEST_PAUSE),
+        migration.BacklogDrained(),
+        PeerMessage(SyncSlotsMessage.REQUEST_FAILOVER),
     ]
     for event in ways:
         if job.stage is stage:
@@ -92,8 +97,12 @@ def export_at(stage: Stage) -> ExportJob:
 def import_at(stage: Stage) -> ImportJob:
     job = make_import()
     ways: list[Event] = [
-        PeerMessage(SyncSlotsMessage.ACK), PeerMessage(SyncSlotsMessage.SNAPSHOT_EOF), PeerMessage(SyncSlotsMessage.PAUSED), migration.ReplicasSynced(),
-        OwnershipStatus(SOURCE, peer_answered=True, majority_answered=True), PeerMessage(SyncSlotsMessage.FAILOVER_GRANTED),
+        PeerMessage(SyncSlotsMessage.ACK),
+        PeerMessage(SyncSlotsMessage.SNAPSHOT_EOF),
+        PeerMessage(SyncSlotsMessage.PAUSED),
+        migration.ReplicasSynced(),
+        OwnershipStatus(SOURCE, peer_answered=True, majority_answered=True),
+        PeerMessage(SyncSlotsMessage.FAILOVER_GRANTED),
     ]
     for event in ways:
         if job.stage is stage:
@@ -115,7 +124,10 @@ def test_an_export_from_its_beginning_to_its_end() -> None:
     assert step(job, migration.SnapshotSent()) == [SendToPeer(SyncSlotsMessage.SNAPSHOT_EOF)]
     assert receive(job, SyncSlotsMessage.REQUEST_PAUSE) == [JobAction.WATCH_BACKLOG]
     assert step(job, migration.BacklogDrained()) == [JobAction.PAUSE, SendToPeer(SyncSlotsMessage.PAUSED)]
-    assert receive(job, SyncSlotsMessage.REQUEST_FAILOVER, START + 3) == [JobAction.GRANT, SendToPeer(SyncSlotsMessage.FAILOVER_GRANTED)]
+    assert receive(job, SyncSlotsMessage.REQUEST_FAILOVER, START + 3) == [
+        JobAction.GRANT,
+        SendToPeer(SyncSlotsMessage.FAILOVER_GRANTED),
+    ]
     assert step(job, OwnershipStatus(TARGET), START + 7) == [JobAction.DISCONNECT, JobAction.END, JobAction.RESUME]
     assert (job.stage, job.paused_ms, job.in_progress) == (Stage.SUCCESS, 7, False)
 
@@ -126,12 +138,24 @@ def test_an_import_from_its_beginning_to_its_end() -> None:
     assert receive(job, SyncSlotsMessage.SNAPSHOT_EOF) == [SendToPeer(SyncSlotsMessage.REQUEST_PAUSE)]
     assert receive(job, SyncSlotsMessage.PAUSED) == [JobAction.RESERVE_EPOCH, JobAction.POLL, JobAction.SYNC_REPLICAS]
     assert step(job, migration.ReplicasSynced()) == []
-    assert step(job, OwnershipStatus(SOURCE, peer_answered=True)) == step(job, OwnershipStatus(SOURCE, majority_answered=True)) == []
-    assert step(job, OwnershipStatus(SOURCE, peer_answered=True, majority_answered=True)) == [SendToPeer(SyncSlotsMessage.REQUEST_FAILOVER)]
-    assert receive(job, SyncSlotsMessage.FAILOVER_GRANTED) == [JobAction.PAUSE, JobAction.TAKE_SLOTS, JobAction.POLL], "no write before all know"
+    assert (
+        step(job, OwnershipStatus(SOURCE, peer_answered=True))
+        == step(job, OwnershipStatus(SOURCE, majority_answered=True))
+        == []
+    )
+    assert step(job, OwnershipStatus(SOURCE, peer_answered=True, majority_answered=True)) == [
+        SendToPeer(SyncSlotsMessage.REQUEST_FAILOVER)
+    ]
+    assert receive(job, SyncSlotsMessage.FAILOVER_GRANTED) == [JobAction.PAUSE, JobAction.TAKE_SLOTS, JobAction.POLL], (
+        "no write before all know"
+    )
     assert step(job, OwnershipStatus(TARGET, owned_by_myself=True)) == []
     assert step(job, JobFailure("", connection_lost=True)) == []
-    assert step(job, OwnershipStatus(TARGET, owned_by_myself=True, majority_answered=True)) == [JobAction.DISCONNECT, JobAction.END, JobAction.RESUME]
+    assert step(job, OwnershipStatus(TARGET, owned_by_myself=True, majority_answered=True)) == [
+        JobAction.DISCONNECT,
+        JobAction.END,
+        JobAction.RESUME,
+    ]
     assert job.stage is Stage.SUCCESS
 
 
@@ -160,9 +184,13 @@ def test_a_source_that_comes_back_asks_what_became_of_its_permission() -> None:
     job = ExportJob.from_saved_grant(SlotGrant(NAME, TARGET, ((5, 7),)), SOURCE, START)
     assert job.stage is Stage.FAILOVER_GRANTED and job.grant == SlotGrant(NAME, TARGET, ((5, 7),))
     assert step(job, JobTick(), START + QUERY_INTERVAL_MS) == [JobAction.QUERY_TARGET]
-    assert step(job, OwnershipStatus(SOURCE, owned_by_myself=True, peer_failed=True), START + 2 * TAKEOVER_WINDOW_MS - 1) == []
+    assert (
+        step(job, OwnershipStatus(SOURCE, owned_by_myself=True, peer_failed=True), START + 2 * TAKEOVER_WINDOW_MS - 1) == []
+    )
     assert step(job, migration.TakeoverStatus(False), START + 2 * TAKEOVER_WINDOW_MS) == [JobAction.RECLAIM, JobAction.POLL]
-    assert step(job, OwnershipStatus(SOURCE, owned_by_myself=True, majority_answered=True), START + 2 * TAKEOVER_WINDOW_MS) == [JobAction.DISCONNECT, JobAction.END, JobAction.RESUME]
+    assert step(
+        job, OwnershipStatus(SOURCE, owned_by_myself=True, majority_answered=True), START + 2 * TAKEOVER_WINDOW_MS
+    ) == [JobAction.DISCONNECT, JobAction.END, JobAction.RESUME]
 
 
 @pytest.mark.parametrize("valkey", [False, True])
@@ -170,12 +198,20 @@ def test_a_target_that_comes_back_leaves_the_slots_to_a_source_that_has_not_noti
     job = ImportJob.from_saved_grant(SlotGrant(NAME, SOURCE, ((5, 7),)), TARGET, START, epoch=9)
     assert job.stage is Stage.FAILOVER_GRANTED and job.grant == SlotGrant(NAME, SOURCE, ((5, 7),))
     assert step(job, JobTick(), START + QUERY_INTERVAL_MS) == [JobAction.POLL]
-    assert step(job, OwnershipStatus(SOURCE, majority_answered=True), START + QUERY_INTERVAL_MS) == [], "the source may have noticed"
-    still, outbids = OwnershipStatus(SOURCE, majority_answered=True, peer_answered=True, epoch=8), OwnershipStatus(SOURCE, majority_answered=True, peer_answered=True, epoch=11)
+    assert step(job, OwnershipStatus(SOURCE, majority_answered=True), START + QUERY_INTERVAL_MS) == [], (
+        "the source may have noticed"
+    )
+    still, outbids = (
+        OwnershipStatus(SOURCE, majority_answered=True, peer_answered=True, epoch=8),
+        OwnershipStatus(SOURCE, majority_answered=True, peer_answered=True, epoch=11),
+    )
     assert step(job, still, START + QUERY_INTERVAL_MS) == [], "word of the claim may be on its way"
     assert job.stage is Stage.CLEANING_UP, "which tells the source that it has not taken over"
     assert step(job, still, START + QUERY_INTERVAL_MS + RECLAIM_WAIT_MS - 1) == []
-    assert step(job, still if valkey else outbids, START + QUERY_INTERVAL_MS + RECLAIM_WAIT_MS * valkey) == [JobAction.DISCONNECT, JobAction.REMOVE_KEYS]
+    assert step(job, still if valkey else outbids, START + QUERY_INTERVAL_MS + RECLAIM_WAIT_MS * valkey) == [
+        JobAction.DISCONNECT,
+        JobAction.REMOVE_KEYS,
+    ]
     assert step(job, migration.KeysRemoved(), START + 2 * RECLAIM_WAIT_MS) == [JobAction.DISCONNECT, JobAction.END]
     assert job.stage is Stage.FAILED
 
@@ -187,12 +223,25 @@ def test_it_takes_them_again_when_the_source_claims_them_no_more(late: bool) -> 
     if late:
         step(job, OwnershipStatus(SOURCE, majority_answered=True, peer_answered=True), START + QUERY_INTERVAL_MS)
     for owner in (None, C):
-        assert step(job, OwnershipStatus(owner, majority_answered=True, peer_answered=True, holder_silent=True), START + QUERY_INTERVAL_MS) == []
+        assert (
+            step(
+                job,
+                OwnershipStatus(owner, majority_answered=True, peer_answered=True, holder_silent=True),
+                START + QUERY_INTERVAL_MS,
+            )
+            == []
+        )
     taken = step(job, OwnershipStatus(None, majority_answered=True, peer_answered=True), START + QUERY_INTERVAL_MS)
     assert taken == [JobAction.RESERVE_EPOCH, JobAction.PAUSE, JobAction.TAKE_SLOTS, JobAction.POLL]
-    assert step(job, OwnershipStatus(None, polled=False), START + QUERY_INTERVAL_MS) == [], "between the first of these and the last"
+    assert step(job, OwnershipStatus(None, polled=False), START + QUERY_INTERVAL_MS) == [], (
+        "between the first of these and the last"
+    )
     assert step(job, OwnershipStatus(TARGET, owned_by_myself=True), START + QUERY_INTERVAL_MS) == []
-    assert step(job, OwnershipStatus(TARGET, owned_by_myself=True, majority_answered=True), START + QUERY_INTERVAL_MS) == [JobAction.DISCONNECT, JobAction.END, JobAction.RESUME]
+    assert step(job, OwnershipStatus(TARGET, owned_by_myself=True, majority_answered=True), START + QUERY_INTERVAL_MS) == [
+        JobAction.DISCONNECT,
+        JobAction.END,
+        JobAction.RESUME,
+    ]
     assert job.stage is Stage.SUCCESS
 
 
@@ -202,7 +251,9 @@ def test_slots_that_were_taken_unnoticed_are_the_source_s_after_a_restart() -> N
     slot = SLOTS[B][0]
     cluster.operations.take_slots(SlotGrant(NAME, B, ((slot, slot),)), 9, NOW)
     assert cluster.slotmap.owner_of(slot) == ME
-    again = ClusterMachine.from_saved(parse_nodes_conf(format_nodes_conf(cluster.saved_state())), SETTINGS, Random(1), now_ms=NOW)
+    again = ClusterMachine.from_saved(
+        parse_nodes_conf(format_nodes_conf(cluster.saved_state())), SETTINGS, Random(1), now_ms=NOW
+    )
     assert again.slotmap.owner_of(slot) == B and again.slotmap.accepted_grants[NAME].peer == B
     assert cluster.operations.revoke_grant(NAME, NOW) == [Persist()]
     again = ClusterMachine.from_saved(cluster.saved_state(), SETTINGS, Random(1), now_ms=NOW)
@@ -225,7 +276,10 @@ def test_what_is_over_stays_over() -> None:
         step(job, JobFailure("why"))
         step(job, migration.KeysRemoved())
         assert job.stage is Stage.FAILED and job.message == "why"
-        assert [step(job, event) for event in (JobTick(), CancelRequested(), PeerMessage(SyncSlotsMessage.ACK), OwnershipStatus(TARGET))] == [[]] * 4
+        assert [
+            step(job, event)
+            for event in (JobTick(), CancelRequested(), PeerMessage(SyncSlotsMessage.ACK), OwnershipStatus(TARGET))
+        ] == [[]] * 4
 
 
 # The permission ---------------------------------------------------------------------------------------------------------
@@ -233,7 +287,10 @@ def test_what_is_over_stays_over() -> None:
 
 def test_a_permission_that_comes_late_is_not_used() -> None:
     job = import_at(Stage.FAILOVER_REQUESTED)
-    assert receive(job, SyncSlotsMessage.FAILOVER_GRANTED, START + TAKEOVER_WINDOW_MS + 1) == [JobAction.DISCONNECT, JobAction.REMOVE_KEYS]
+    assert receive(job, SyncSlotsMessage.FAILOVER_GRANTED, START + TAKEOVER_WINDOW_MS + 1) == [
+        JobAction.DISCONNECT,
+        JobAction.REMOVE_KEYS,
+    ]
     job = import_at(Stage.FAILOVER_REQUESTED)
     assert JobAction.TAKE_SLOTS in receive(job, SyncSlotsMessage.FAILOVER_GRANTED, START + TAKEOVER_WINDOW_MS)
     job = import_at(Stage.FAILOVER_REQUESTED)
@@ -247,19 +304,35 @@ def test_before_its_permission_the_source_may_go_on() -> None:
     assert step(job, JobTick(), START + PAUSE_MS) == [JobAction.DISCONNECT, JobAction.END, JobAction.RESUME]
     assert job.message == "Timed out before streaming completed"
     job = export_at(Stage.FAILOVER_PAUSED)
-    assert receive(job, SyncSlotsMessage.REQUEST_FAILOVER, START + PAUSE_MS) == [JobAction.DISCONNECT, JobAction.END, JobAction.RESUME]
+    assert receive(job, SyncSlotsMessage.REQUEST_FAILOVER, START + PAUSE_MS) == [
+        JobAction.DISCONNECT,
+        JobAction.END,
+        JobAction.RESUME,
+    ]
     assert job.message == "Unpaused before failover completed"
 
 
 def test_after_its_permission_the_source_waits_until_it_knows() -> None:
     job = export_at(Stage.FAILOVER_GRANTED)
-    for event in (CancelRequested(), JobFailure("Data was flushed"), PeerMessage(SyncSlotsMessage.PAUSED), migration.TakeoverStatus(None), migration.TakeoverStatus(True)):
+    for event in (
+        CancelRequested(),
+        JobFailure("Data was flushed"),
+        PeerMessage(SyncSlotsMessage.PAUSED),
+        migration.TakeoverStatus(None),
+        migration.TakeoverStatus(True),
+    ):
         assert JobAction.RESUME not in step(job, event), event
     assert JobAction.RESUME not in step(job, JobTick(), START + 10 * PAUSE_MS)
     assert job.stage is Stage.FAILOVER_GRANTED
-    assert step(job, migration.TakeoverStatus(False)) == [JobAction.RECLAIM, JobAction.POLL], "others may have heard its claim"
+    assert step(job, migration.TakeoverStatus(False)) == [JobAction.RECLAIM, JobAction.POLL], (
+        "others may have heard its claim"
+    )
     assert step(job, OwnershipStatus(SOURCE, owned_by_myself=True)) == []
-    assert step(job, OwnershipStatus(SOURCE, owned_by_myself=True, majority_answered=True)) == [JobAction.DISCONNECT, JobAction.END, JobAction.RESUME]
+    assert step(job, OwnershipStatus(SOURCE, owned_by_myself=True, majority_answered=True)) == [
+        JobAction.DISCONNECT,
+        JobAction.END,
+        JobAction.RESUME,
+    ]
     assert job.message == "The target did not take over"
 
 
@@ -279,20 +352,34 @@ def test_a_failed_target_is_outrun_by_a_new_epoch() -> None:
     job = export_at(Stage.FAILOVER_GRANTED)
     early = START + 2 * TAKEOVER_WINDOW_MS - 1
     assert step(job, OwnershipStatus(SOURCE, owned_by_myself=True, peer_failed=True), early) == []
-    dead, heard_of = OwnershipStatus(SOURCE, owned_by_myself=True, peer_failed=True), OwnershipStatus(SOURCE, True, True, True, majority_answered=True)
+    dead, heard_of = (
+        OwnershipStatus(SOURCE, owned_by_myself=True, peer_failed=True),
+        OwnershipStatus(SOURCE, True, True, True, majority_answered=True),
+    )
     assert step(job, dead, early + 1) == [JobAction.POLL], "a majority may know that it has taken over"
     assert step(job, heard_of, early + QUERY_INTERVAL_MS) == step(job, dead, early + 1 + QUERY_INTERVAL_MS) == []
     assert step(job, heard_of, early + 1 + QUERY_INTERVAL_MS) == [JobAction.RECLAIM, JobAction.POLL]
     assert step(job, dead, early + 2 + QUERY_INTERVAL_MS) == []
-    assert step(job, heard_of, early + 3 + QUERY_INTERVAL_MS) == [JobAction.DISCONNECT, JobAction.END, JobAction.RESUME], "the epoch is known before the writes"
+    assert step(job, heard_of, early + 3 + QUERY_INTERVAL_MS) == [JobAction.DISCONNECT, JobAction.END, JobAction.RESUME], (
+        "the epoch is known before the writes"
+    )
 
 
 def test_the_target_lets_writes_in_when_the_source_is_dead_or_when_the_slots_are_gone() -> None:
     job = import_at(Stage.FAILOVER_GRANTED)
-    for event in (CancelRequested(), JobFailure("Data was flushed"), PeerMessage(SyncSlotsMessage.ACK), OwnershipStatus(TARGET, owned_by_myself=True, peer_failed=True)):
+    for event in (
+        CancelRequested(),
+        JobFailure("Data was flushed"),
+        PeerMessage(SyncSlotsMessage.ACK),
+        OwnershipStatus(TARGET, owned_by_myself=True, peer_failed=True),
+    ):
         assert step(job, event, START + TIMEOUT_MS * 2) == [], event
     assert step(job, JobTick(), START + TIMEOUT_MS * 2) == [JobAction.POLL]
-    assert step(job, OwnershipStatus(TARGET, owned_by_myself=True, majority_answered=True)) == [JobAction.DISCONNECT, JobAction.END, JobAction.RESUME]
+    assert step(job, OwnershipStatus(TARGET, owned_by_myself=True, majority_answered=True)) == [
+        JobAction.DISCONNECT,
+        JobAction.END,
+        JobAction.RESUME,
+    ]
     job = import_at(Stage.FAILOVER_GRANTED)
     assert step(job, OwnershipStatus(SOURCE)) == [JobAction.DISCONNECT, JobAction.END, JobAction.RESUME]
     assert job.stage is Stage.FAILED
@@ -350,7 +437,11 @@ def test_words_out_of_turn_end_an_export(stage: Stage) -> None:
 def test_silence_ends_both_and_signs_of_life_prevent_it() -> None:
     out, into = export_at(Stage.REPLICATING), import_at(Stage.WAITING_FOR_PAUSED)
     for at_ms in range(START, START + 2 * TIMEOUT_MS, ACK_INTERVAL_MS):
-        assert step(out, JobTick(), at_ms) == step(into, JobTick(), at_ms) == ([SendToPeer(SyncSlotsMessage.ACK)] if at_ms > START else [])
+        assert (
+            step(out, JobTick(), at_ms)
+            == step(into, JobTick(), at_ms)
+            == ([SendToPeer(SyncSlotsMessage.ACK)] if at_ms > START else [])
+        )
         receive(out, SyncSlotsMessage.ACK, at_ms)
         receive(into, SyncSlotsMessage.ACK, at_ms)
     late = START + 2 * TIMEOUT_MS + TIMEOUT_MS
@@ -364,7 +455,13 @@ def test_silence_ends_both_and_signs_of_life_prevent_it() -> None:
 def test_a_replica_only_notes_what_its_primary_does() -> None:
     job = make_import(tracking=True)
     assert job.stage is Stage.ON_PRIMARY
-    for event in (JobTick(), CancelRequested(), JobFailure("x"), OwnershipStatus(SOURCE, is_primary=False), PeerMessage(SyncSlotsMessage.PAUSED)):
+    for event in (
+        JobTick(),
+        CancelRequested(),
+        JobFailure("x"),
+        OwnershipStatus(SOURCE, is_primary=False),
+        PeerMessage(SyncSlotsMessage.PAUSED),
+    ):
         assert step(job, event, START + 2 * TIMEOUT_MS) == []
     ends = [effect for effect in job.finish_on_replica(Stage.SUCCESS, "", START) if not isinstance(effect, JobLog)]
     assert ends == [JobAction.DISCONNECT, JobAction.END] and not job.in_progress
@@ -389,7 +486,9 @@ def test_a_target_that_becomes_a_replica_leaves_it_to_its_primary() -> None:
 
 
 def test_the_log_names_the_job_and_every_transition() -> None:
-    lines = [effect.text for effect in export_at(Stage.SNAPSHOTTING).step(CancelRequested(), START) if isinstance(effect, JobLog)]
+    lines = [
+        effect.text for effect in export_at(Stage.SNAPSHOTTING).step(CancelRequested(), START) if isinstance(effect, JobLog)
+    ]
     called = f"{{name: {NAME}, operation: export, target_node_id: {TARGET}, slots: 5-7 1-1}}"
     assert lines == [
         f"Slot migration {called} state transition: snapshotting -> cancelled",

@@ -148,38 +148,55 @@ def states(draw: st.DrawFn) -> SavedState:
     nodes = []
     for index, (name, is_primary) in enumerate(zip(names, roles, strict=True)):
         flags = draw(st.sampled_from([NodeFlag.NONE, NodeFlag.FAIL, NodeFlag.PFAIL, NodeFlag.NOFAILOVER]))
-        nodes.append(SavedNode(
-            id=name,
-            address=Address(
-                draw(st.sampled_from(["", "10.1.2.3", "::1", "fe80::1%eth0"])), draw(st.integers(0, 65535)),
-                draw(st.integers(0, 65535)), draw(st.integers(0, 65535)),
-            ),
-            flags=flags | (NodeFlag.PRIMARY if is_primary else NodeFlag.REPLICA)
-            | (NodeFlag.NONE if index else NodeFlag.MYSELF),
-            hostname=draw(st.none() | st.text("ab.-9", min_size=1, max_size=20)),
-            human_nodename=draw(st.none() | st.text("ab_9", min_size=1, max_size=20)),
-            shard_id=draw(st.none() | ids.map(ShardId)),
-            primary=None if is_primary else draw(st.sampled_from(primaries)),
-            client_address=ClientAddress(
-                draw(st.none() | st.ip_addresses(v=4).map(str)), draw(st.none() | st.ip_addresses(v=6).map(str)),
-                draw(st.integers(0, 65535)), draw(st.integers(0, 65535)),
-            ),
-            ping_sent_ms=draw(st.integers(0, 2**41)), pong_received_ms=draw(st.integers(0, 2**41)),
-            config_epoch=draw(epochs), connected=draw(st.booleans()),
-            slots=ranges_to_bitmap(owned.get(name, [])),
-        ))
+        nodes.append(
+            SavedNode(
+                id=name,
+                address=Address(
+                    draw(st.sampled_from(["", "10.1.2.3", "::1", "fe80::1%eth0"])),
+                    draw(st.integers(0, 65535)),
+                    draw(st.integers(0, 65535)),
+                    draw(st.integers(0, 65535)),
+                ),
+                flags=flags
+                | (NodeFlag.PRIMARY if is_primary else NodeFlag.REPLICA)
+                | (NodeFlag.NONE if index else NodeFlag.MYSELF),
+                hostname=draw(st.none() | st.text("ab.-9", min_size=1, max_size=20)),
+                human_nodename=draw(st.none() | st.text("ab_9", min_size=1, max_size=20)),
+                shard_id=draw(st.none() | ids.map(ShardId)),
+                primary=None if is_primary else draw(st.sampled_from(primaries)),
+                client_address=ClientAddress(
+                    draw(st.none() | st.ip_addresses(v=4).map(str)),
+                    draw(st.none() | st.ip_addresses(v=6).map(str)),
+                    draw(st.integers(0, 65535)),
+                    draw(st.integers(0, 65535)),
+                ),
+                ping_sent_ms=draw(st.integers(0, 2**41)),
+                pong_received_ms=draw(st.integers(0, 2**41)),
+                config_epoch=draw(epochs),
+                connected=draw(st.booleans()),
+                slots=ranges_to_bitmap(owned.get(name, [])),
+            )
+        )
     others = names[1:]
     opened = draw(st.dictionaries(st.integers(0, 16383), st.sampled_from(others), max_size=4)) if others else {}
     return SavedState(
-        nodes=tuple(nodes), current_epoch=max(node.config_epoch for node in nodes), last_vote_epoch=draw(epochs),
+        nodes=tuple(nodes),
+        current_epoch=max(node.config_epoch for node in nodes),
+        last_vote_epoch=draw(epochs),
         migrating={slot: node for slot, node in opened.items() if slot % 2},
         importing={slot: node for slot, node in opened.items() if not slot % 2},
-        grants=tuple(draw(st.lists(st.builds(
-            SlotGrant, ids, ids, st.lists(st.sampled_from(ranges), min_size=1, max_size=3).map(tuple)), max_size=2,
-        ))),
+        grants=tuple(
+            draw(
+                st.lists(
+                    st.builds(SlotGrant, ids, ids, st.lists(st.sampled_from(ranges), min_size=1, max_size=3).map(tuple)),
+                    max_size=2,
+                )
+            )
+        ),
         unclaimed=ranges_to_bitmap(draw(st.lists(st.sampled_from(ranges), max_size=3))),
-        recent_imports=draw(st.dictionaries(ids, st.lists(st.sampled_from(ranges), min_size=1, max_size=3).map(ranges_to_bitmap),
-                                   max_size=2)),
+        recent_imports=draw(
+            st.dictionaries(ids, st.lists(st.sampled_from(ranges), min_size=1, max_size=3).map(ranges_to_bitmap), max_size=2)
+        ),
     )
 
 

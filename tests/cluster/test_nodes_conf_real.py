@@ -34,9 +34,7 @@ def check_same_cluster(back: SavedState, *, with_shards: bool) -> None:
         if name != ME:
             assert node.address == was.address
         if with_shards:
-            assert (node.shard_id, node.hostname, node.human_nodename) == (
-                was.shard_id, was.hostname, was.human_nodename
-            )
+            assert (node.shard_id, node.hostname, node.human_nodename) == (was.shard_id, was.hostname, was.human_nodename)
             assert node.client_address == was.client_address
 
 

@@ -19,7 +19,12 @@ from hashslot.gossip.messages import NodeFlag
 from tests.cluster.machines import ME, NOW, SETTINGS, THIRD, B, C, make_saved_state, primary, replica, three_shard_machine
 
 IP = ClientProfile()
-ALL, NONE, HALF, ONE_GONE = KeyPresence(2, 0, True), KeyPresence(0, 2, True), KeyPresence(1, 1, True), KeyPresence(0, 1, False)
+ALL, NONE, HALF, ONE_GONE = (
+    KeyPresence(2, 0, True),
+    KeyPresence(0, 2, True),
+    KeyPresence(1, 1, True),
+    KeyPresence(0, 1, False),
+)
 MINE, THEIRS, MOVED = 1, THIRD, f"MOVED {THIRD} 10.0.0.11:7000"
 
 
@@ -30,16 +35,35 @@ def ok_cluster(**settings: object) -> ClusterMachine:
     return cluster
 
 
-def route_request(cluster: ClusterMachine, slot: int, keys: KeyPresence | None = None, viewer: ClientProfile = IP, *, writes: bool = False,
-        readonly: bool = False, asking: bool = False, sharded: bool = False, moves: bool = False) -> str:
+def route_request(
+    cluster: ClusterMachine,
+    slot: int,
+    keys: KeyPresence | None = None,
+    viewer: ClientProfile = IP,
+    *,
+    writes: bool = False,
+    readonly: bool = False,
+    asking: bool = False,
+    sharded: bool = False,
+    moves: bool = False,
+) -> str:
     """The reply, or `here`."""
 
     def presence() -> KeyPresence:
         assert keys is not None, "nobody should look for keys"
         return keys
 
-    redirect = route(cluster, slot, presence, viewer, writes=writes, readonly=readonly, asking=asking,
-                     sharded_pubsub=sharded, moves_keys=moves)
+    redirect = route(
+        cluster,
+        slot,
+        presence,
+        viewer,
+        writes=writes,
+        readonly=readonly,
+        asking=asking,
+        sharded_pubsub=sharded,
+        moves_keys=moves,
+    )
     return "here" if redirect is None else redirect.text
 
 
@@ -51,12 +75,15 @@ def test_the_owner_serves_and_others_point_to_it() -> None:
     assert route_request(cluster, THEIRS) == "CLUSTERDOWN Hash slot not served"
 
 
-@pytest.mark.parametrize(("keys", "reply"), [
-    (ALL, "here"),
-    (NONE, "ASK 1 10.0.0.11:7000"),
-    (ONE_GONE, "ASK 1 10.0.0.11:7000"),
-    (HALF, "TRYAGAIN Multiple keys request during rehashing of slot"),
-])
+@pytest.mark.parametrize(
+    ("keys", "reply"),
+    [
+        (ALL, "here"),
+        (NONE, "ASK 1 10.0.0.11:7000"),
+        (ONE_GONE, "ASK 1 10.0.0.11:7000"),
+        (HALF, "TRYAGAIN Multiple keys request during rehashing of slot"),
+    ],
+)
 def test_a_slot_that_leaves(keys: KeyPresence, reply: str) -> None:
     cluster = ok_cluster()
     cluster.operations.set_slot_migrating(MINE, B, NOW)
@@ -65,12 +92,15 @@ def test_a_slot_that_leaves(keys: KeyPresence, reply: str) -> None:
     assert route_request(cluster, MINE, sharded=True) == "here"
 
 
-@pytest.mark.parametrize(("keys", "reply"), [
-    (ALL, "here"),
-    (ONE_GONE, "here"),
-    (HALF, "TRYAGAIN Multiple keys request during rehashing of slot"),
-    (NONE, "TRYAGAIN Multiple keys request during rehashing of slot"),
-])
+@pytest.mark.parametrize(
+    ("keys", "reply"),
+    [
+        (ALL, "here"),
+        (ONE_GONE, "here"),
+        (HALF, "TRYAGAIN Multiple keys request during rehashing of slot"),
+        (NONE, "TRYAGAIN Multiple keys request during rehashing of slot"),
+    ],
+)
 def test_a_slot_that_comes(keys: KeyPresence, reply: str) -> None:
     cluster = ok_cluster()
     cluster.operations.set_slot_importing(THEIRS, B, NOW)

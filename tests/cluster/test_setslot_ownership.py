@@ -305,7 +305,9 @@ def test_a_replica_that_asks_for_votes_leaves_out_what_its_primary_has_just_take
     for action, node in ((SlotAction.IMPORTING, C), (SlotAction.NODE, B)):
         cluster.operations.set_slot(SetSlotRequest(slot, action, node), True, NOW, from_primary=True)
     assert cluster.slotmap.owner_of(slot) == B
-    assert slot not in bitmap_to_slots(cluster.build_header().slots) and SLOTS[B][0] in bitmap_to_slots(cluster.build_header().slots)
+    assert slot not in bitmap_to_slots(cluster.build_header().slots) and SLOTS[B][0] in bitmap_to_slots(
+        cluster.build_header().slots
+    )
 
 
 def test_who_follows_a_primary_of_another_shard_forgets_what_its_former_one_had_open() -> None:
@@ -374,13 +376,17 @@ def test_what_a_failover_is_thought_to_have_moved_is_anybodys_until_the_new_prim
 @pytest.mark.parametrize("known", [3, 4, 5, 6, 7, 8, 1000])
 def test_no_two_members_and_no_election_take_the_same_epoch(known: int) -> None:
     states = [
-        make_saved_state(*(primary(node, 1, NodeFlag.MYSELF if node == own else NodeFlag.NONE) for node in (ME, B, C, D)), epoch=known)
+        make_saved_state(
+            *(primary(node, 1, NodeFlag.MYSELF if node == own else NodeFlag.NONE) for node in (ME, B, C, D)), epoch=known
+        )
         for own in (ME, B, C, D)
     ]
     clusters = [
         ClusterMachine.from_saved(
             replace(state, nodes=tuple(replace(one, slots=header(one.id, 1).slots) for one in state.nodes)),
-            SETTINGS, Random(1), now_ms=NOW,
+            SETTINGS,
+            Random(1),
+            now_ms=NOW,
         )
         for state in states
     ]

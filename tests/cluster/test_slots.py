@@ -89,8 +89,24 @@ def test_slot_arguments(argument: bytes, slot: int) -> None:
 
 @pytest.mark.parametrize(
     "argument",
-    [b"", b"x", b"-1", b"-0", b"+1", b"01", b" 1", b"1 ", b"1\n", b"1.0", b"1e3", b"16384", b"9" * 30, b"\xd9\xa1",
-     b"1_0", b"0x10"],
+    [
+        b"",
+        b"x",
+        b"-1",
+        b"-0",
+        b"+1",
+        b"01",
+        b" 1",
+        b"1 ",
+        b"1\n",
+        b"1.0",
+        b"1e3",
+        b"16384",
+        b"9" * 30,
+        b"\xd9\xa1",
+        b"1_0",
+        b"0x10",
+    ],
 )
 def test_what_redis_70_does_not_take_as_a_slot(argument: bytes) -> None:
     with pytest.raises(SlotError, match=r"^Invalid or out of range slot$"):

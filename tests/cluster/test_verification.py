@@ -79,12 +79,31 @@ def replica_header(**fields: object) -> BusHeader:
 def snapshot_state(cluster: ClusterMachine) -> tuple[object, ...]:
     """All that a message could have changed."""
     facts = [
-        (one.id, one.address, one.flags, one.config_epoch, one.offset, one.shard_id, one.hostname, one.slot_count,
-         dict(one.failure_reports), one.pong_received_ms, one.data_received_ms, None if one.primary is None else one.primary.id)
+        (
+            one.id,
+            one.address,
+            one.flags,
+            one.config_epoch,
+            one.offset,
+            one.shard_id,
+            one.hostname,
+            one.slot_count,
+            dict(one.failure_reports),
+            one.pong_received_ms,
+            one.data_received_ms,
+            None if one.primary is None else one.primary.id,
+        )
         for one in cluster.members.values()
     ]
     saved_state = replace(cluster.saved_state(), nodes=())
-    return facts, saved_state, cluster.ok, bytes(cluster.served_slots), cluster.votes.copy(), cluster.manual_failover.deadline_ms
+    return (
+        facts,
+        saved_state,
+        cluster.ok,
+        bytes(cluster.served_slots),
+        cluster.votes.copy(),
+        cluster.manual_failover.deadline_ms,
+    )
 
 
 FORGERIES: list[Message] = [
@@ -92,9 +111,12 @@ FORGERIES: list[Message] = [
     ping(header(B, 4, current_epoch=4, slots=ALL), kind=PONG),
     ping(header(B, 2**40, current_epoch=2**40, slots=ALL), kind=MessageType.MEET),
     ping(header(B, 2, flags=NodeFlag.REPLICA, primary=C, slots=slots_to_bitmap(SLOTS[C]))),
-    ping(header(B, 2), GossipEntry(C, 0, NOW // 1000 + 100, "6.6.6.6", 1, 2, NodeFlag.PRIMARY | NodeFlag.FAIL),
-         GossipEntry(NodeId("8" * 40), 0, 0, "6.6.6.6", 1, 2, NodeFlag.PRIMARY),
-         extensions=Extensions(hostname="evil", forgotten=((C, 60),))),
+    ping(
+        header(B, 2),
+        GossipEntry(C, 0, NOW // 1000 + 100, "6.6.6.6", 1, 2, NodeFlag.PRIMARY | NodeFlag.FAIL),
+        GossipEntry(NodeId("8" * 40), 0, 0, "6.6.6.6", 1, 2, NodeFlag.PRIMARY),
+        extensions=Extensions(hostname="evil", forgotten=((C, 60),)),
+    ),
     ping(header(B, 2, ip="6.6.6.6", port=1, bus_port=2)),
     Fail(header(B, 2), C),
     Update(header(B, 2), 99, C, ALL),
@@ -123,7 +145,11 @@ def test_a_forgery_changes_nothing_also_when_the_member_is_asked_and_answers(mes
     for _ in range(3):
         effects += forger.send(message)
     assert snapshot_state(cluster) == before
-    assert not effects_of_type(effects, Persist) and not effects_of_type(effects, DeliverPublish) and not effects_of_type(effects, PauseWrites)
+    assert (
+        not effects_of_type(effects, Persist)
+        and not effects_of_type(effects, DeliverPublish)
+        and not effects_of_type(effects, PauseWrites)
+    )
     sent = [one for one in effects_of_type(effects, SendMessage) if isinstance(one, SendMessage)]
     assert all(isinstance(one.message, Ping | Update) for one in sent), "answers and questions"
     asked = [one.link for one in sent if isinstance(one.message, Ping) and one.message.type is MessageType.PING]
@@ -132,19 +158,27 @@ def test_a_forgery_changes_nothing_also_when_the_member_is_asked_and_answers(mes
         if peers[node].link in asked:
             effects = peers[node].send(ping(told, kind=PONG))
             assert not effects_of_type(effects, Persist)
-            assert not [one for one in effects_of_type(effects, SendMessage) if isinstance(one, SendMessage)
-                        and isinstance(one.message, FailoverAuthAck)], "no vote"
+            assert not [
+                one
+                for one in effects_of_type(effects, SendMessage)
+                if isinstance(one, SendMessage) and isinstance(one.message, FailoverAuthAck)
+            ], "no vote"
     assert cluster.last_vote_epoch == 0 and cluster.current_epoch == 3 and cluster.ok
-    assert {node: cluster.slotmap.count(node) for node in (ME, B, C)} == {
-        node: len(slots) for node, slots in SLOTS.items()
-    }
+    assert {node: cluster.slotmap.count(node) for node in (ME, B, C)} == {node: len(slots) for node, slots in SLOTS.items()}
     assert all(not one.is_failed for one in cluster.members.values()) and not cluster.votes
 
 
-@pytest.mark.parametrize("message", [
-    Fail(header(B, 2), C), FailoverAuthRequest(replica_header(current_epoch=3)), MfStart(replica_header()),
-    Publish(header(B, 2), b"c", b"m"), Update(header(STRANGER, 2), 9, C, ALL),
-], ids=lambda message: type(message).__name__)
+@pytest.mark.parametrize(
+    "message",
+    [
+        Fail(header(B, 2), C),
+        FailoverAuthRequest(replica_header(current_epoch=3)),
+        MfStart(replica_header()),
+        Publish(header(B, 2), b"c", b"m"),
+        Update(header(STRANGER, 2), 9, C, ALL),
+    ],
+    ids=lambda message: type(message).__name__,
+)
 def test_what_is_refused_is_logged_once_a_second(message: Message) -> None:
     cluster, peers = connected_machine()
     assert not isinstance(message, LightPublish)
@@ -193,7 +227,11 @@ def test_a_vote_is_given_when_the_candidate_itself_has_taken_the_epoch() -> None
     assert cluster.last_vote_epoch == 0, "an answer from before"
     effects = peer.send(ping(new, kind=PONG))
     assert cluster.last_vote_epoch == 4 and effects[0] == Persist()
-    (vote,) = [one for one in effects_of_type(effects, SendMessage) if isinstance(one, SendMessage) and isinstance(one.message, FailoverAuthAck)]
+    (vote,) = [
+        one
+        for one in effects_of_type(effects, SendMessage)
+        if isinstance(one, SendMessage) and isinstance(one.message, FailoverAuthAck)
+    ]
     assert vote.link == caller.link, "over the candidate's own link, where it believes it at once"
 
 
@@ -254,7 +292,9 @@ def test_a_member_that_answers_is_not_looked_for_elsewhere() -> None:
     assert cluster.members[C].address == address(C)
     assert any(isinstance(one, Log) and "10.9.9.9" in one.text for one in effects)
     forger.now_ms = NOW + 300
-    assert len(effects_of_type(forger.send(ping(header(C, 3))), SendMessage)) == 1, "and is not asked again: this is the PONG"
+    assert len(effects_of_type(forger.send(ping(header(C, 3))), SendMessage)) == 1, (
+        "and is not asked again: this is the PONG"
+    )
 
 
 def test_a_member_that_announces_what_nobody_reaches_is_kept_where_it_answers() -> None:
@@ -266,7 +306,9 @@ def test_a_member_that_announces_what_nobody_reaches_is_kept_where_it_answers() 
         probe = find_probe(peers[C].send(told))
         assert (probe.ip, probe.bus_port) == ("10.9.9.9", 17000)
         assert not effects_of_type(peers[C].send(told), Connect), "one attempt at a time"
-        assert not effects_of_type(cluster.step(Tick(), NOW + 200), Log), "its answers at the old address are no reason to doubt it"
+        assert not effects_of_type(cluster.step(Tick(), NOW + 200), Log), (
+            "its answers at the old address are no reason to doubt it"
+        )
         cluster.step(LinkClosed(probe.link), NOW + 300)
         assert cluster.members[C].address == address(C) and cluster.members[C].link is not None
     probe = find_probe(peers[C].send(told))

@@ -32,16 +32,37 @@ from hashslot.gossip.messages import MessageType, NodeFlag
 A, B, C = NodeId("f0" * 20), NodeId("47" * 20), NodeId("38" * 20)
 SHARD_A, SHARD_B = ShardId("aa" * 20), ShardId("bb" * 20)
 NODE_A = NodeView(
-    A, Address("127.0.0.1", 24412, 34412), NodeFlag.PRIMARY | NodeFlag.MYSELF, shard_id=SHARD_A, hostname="a.example",
-    config_epoch=1, connected=True, slots=((0, 10), (20, 30), (40, 40)), offset=14,
+    A,
+    Address("127.0.0.1", 24412, 34412),
+    NodeFlag.PRIMARY | NodeFlag.MYSELF,
+    shard_id=SHARD_A,
+    hostname="a.example",
+    config_epoch=1,
+    connected=True,
+    slots=((0, 10), (20, 30), (40, 40)),
+    offset=14,
 )
 NODE_B = NodeView(
-    B, Address("127.0.0.1", 29270, 39270), NodeFlag.PRIMARY, shard_id=SHARD_B, pong_received_ms=1795253953461,
-    config_epoch=2, connected=True, slots=((11, 12),),
+    B,
+    Address("127.0.0.1", 29270, 39270),
+    NodeFlag.PRIMARY,
+    shard_id=SHARD_B,
+    pong_received_ms=1795253953461,
+    config_epoch=2,
+    connected=True,
+    slots=((11, 12),),
 )
 NODE_C = NodeView(
-    C, Address("127.0.0.1", 21010, 31010), NodeFlag.REPLICA, primary=A, shard_id=SHARD_A, hostname="c.example",
-    pong_received_ms=1795253953260, config_epoch=1, connected=True, offset=14,
+    C,
+    Address("127.0.0.1", 21010, 31010),
+    NodeFlag.REPLICA,
+    primary=A,
+    shard_id=SHARD_A,
+    hostname="c.example",
+    pong_received_ms=1795253953260,
+    config_epoch=1,
+    connected=True,
+    offset=14,
 )
 CLUSTER = ClusterView((NODE_C, NODE_A, NODE_B), current_epoch=3, migrating={5: B})
 IP, HOSTNAME, UNKNOWN = (ClientProfile(kind) for kind in (EndpointType.IP, EndpointType.HOSTNAME, EndpointType.UNKNOWN))
@@ -106,12 +127,19 @@ def test_replicas() -> None:
 @pytest.mark.parametrize(
     ("viewer", "a", "b", "c"),
     [
-        (IP, (b"127.0.0.1", {b"hostname": b"a.example"}), (b"127.0.0.1", {}),
-         (b"127.0.0.1", {b"hostname": b"c.example"})),
-        (HOSTNAME, (b"a.example", {b"ip": b"127.0.0.1"}), (b"?", {b"ip": b"127.0.0.1"}),
-         (b"c.example", {b"ip": b"127.0.0.1"})),
-        (UNKNOWN, (None, {b"ip": b"127.0.0.1", b"hostname": b"a.example"}), (None, {b"ip": b"127.0.0.1"}),
-         (None, {b"ip": b"127.0.0.1", b"hostname": b"c.example"})),
+        (IP, (b"127.0.0.1", {b"hostname": b"a.example"}), (b"127.0.0.1", {}), (b"127.0.0.1", {b"hostname": b"c.example"})),
+        (
+            HOSTNAME,
+            (b"a.example", {b"ip": b"127.0.0.1"}),
+            (b"?", {b"ip": b"127.0.0.1"}),
+            (b"c.example", {b"ip": b"127.0.0.1"}),
+        ),
+        (
+            UNKNOWN,
+            (None, {b"ip": b"127.0.0.1", b"hostname": b"a.example"}),
+            (None, {b"ip": b"127.0.0.1"}),
+            (None, {b"ip": b"127.0.0.1", b"hostname": b"c.example"}),
+        ),
     ],
 )
 def test_slots(
@@ -121,7 +149,10 @@ def test_slots(
     entry_b = [b[0], 29270, B.encode(), b[1]]
     entry_c = [c[0], 21010, C.encode(), c[1]]
     assert build_slots_reply(CLUSTER, viewer) == [
-        [0, 10, entry_a, entry_c], [11, 12, entry_b], [20, 30, entry_a, entry_c], [40, 40, entry_a, entry_c],
+        [0, 10, entry_a, entry_c],
+        [11, 12, entry_b],
+        [20, 30, entry_a, entry_c],
+        [40, 40, entry_a, entry_c],
     ]
 
 
@@ -151,22 +182,52 @@ def test_shards() -> None:
         {
             b"slots": [0, 10, 20, 30, 40, 40],
             b"nodes": [
-                {b"id": A.encode(), b"port": 24412, b"ip": b"127.0.0.1", b"endpoint": b"127.0.0.1",
-                 b"hostname": b"a.example", b"role": b"master", b"replication-offset": 14, b"health": b"online"},
-                {b"id": C.encode(), b"port": 21010, b"ip": b"127.0.0.1", b"endpoint": b"127.0.0.1",
-                 b"hostname": b"c.example", b"role": b"replica", b"replication-offset": 14, b"health": b"online"},
+                {
+                    b"id": A.encode(),
+                    b"port": 24412,
+                    b"ip": b"127.0.0.1",
+                    b"endpoint": b"127.0.0.1",
+                    b"hostname": b"a.example",
+                    b"role": b"master",
+                    b"replication-offset": 14,
+                    b"health": b"online",
+                },
+                {
+                    b"id": C.encode(),
+                    b"port": 21010,
+                    b"ip": b"127.0.0.1",
+                    b"endpoint": b"127.0.0.1",
+                    b"hostname": b"c.example",
+                    b"role": b"replica",
+                    b"replication-offset": 14,
+                    b"health": b"online",
+                },
             ],
         },
         {
             b"slots": [11, 12],
             b"nodes": [
-                {b"id": B.encode(), b"port": 29270, b"ip": b"127.0.0.1", b"endpoint": b"127.0.0.1",
-                 b"role": b"master", b"replication-offset": 0, b"health": b"online"},
+                {
+                    b"id": B.encode(),
+                    b"port": 29270,
+                    b"ip": b"127.0.0.1",
+                    b"endpoint": b"127.0.0.1",
+                    b"role": b"master",
+                    b"replication-offset": 0,
+                    b"health": b"online",
+                },
             ],
         },
     ]
     assert list(nodes_of(build_shards_reply(CLUSTER, IP)[0])[0]) == [
-        b"id", b"port", b"ip", b"endpoint", b"hostname", b"role", b"replication-offset", b"health"
+        b"id",
+        b"port",
+        b"ip",
+        b"endpoint",
+        b"hostname",
+        b"role",
+        b"replication-offset",
+        b"health",
     ], "in RESP2 the order is seen"
 
 
@@ -193,13 +254,15 @@ def test_shards_hold_together_without_shard_ids_and_by_the_primarys_where_a_repl
 
 
 def test_clients_get_the_address_and_port_of_their_kind() -> None:
-    node = replace(
-        NODE_A, address=Address("10.0.0.5", 7000, 17000, 7443), client_address=ClientAddress("127.0.0.1", "::1")
-    )
+    node = replace(NODE_A, address=Address("10.0.0.5", 7000, 17000, 7443), client_address=ClientAddress("127.0.0.1", "::1"))
     view = make_view(node)
     assert client_endpoint(node, ClientProfile()) == b"127.0.0.1"
     assert client_endpoint(node, ClientProfile(ipv6=True)) == b"::1"
-    assert client_endpoint(node, ClientProfile(internal=True)) == client_endpoint(node, ClientProfile(internal=True, ipv6=True)) == b"10.0.0.5"
+    assert (
+        client_endpoint(node, ClientProfile(internal=True))
+        == client_endpoint(node, ClientProfile(internal=True, ipv6=True))
+        == b"10.0.0.5"
+    )
     assert client_endpoint(replace(node, client_address=NO_CLIENT_ADDRESS), ClientProfile(ipv6=True)) == b"10.0.0.5"
     assert (client_port(view, node, ClientProfile()), client_port(view, node, ClientProfile(tls=True))) == (7000, 7443)
     swapped = make_view(node, tls_cluster=True)
@@ -227,13 +290,25 @@ def test_ports_for_clients_stand_in_for_those_that_there_are() -> None:
 def test_info_of_a_node_alone() -> None:
     me = NodeView(A, Address("", 1, 2), NodeFlag.PRIMARY | NodeFlag.MYSELF, slots=((5, 5),))
     assert format_info_reply(make_view(me, current_epoch=0), BusCounters()).decode().split("\r\n") == [
-        "cluster_state:fail", "cluster_slots_assigned:1", "cluster_slots_ok:1", "cluster_slots_pfail:0",
-        "cluster_slots_fail:0", "cluster_known_nodes:1", "cluster_size:1", "cluster_current_epoch:0",
-        "cluster_my_epoch:0", "cluster_stats_messages_sent:0", "cluster_stats_messages_received:0",
-        "cluster_stats_bytes_sent:0", "cluster_stats_bytes_received:0", "cluster_stats_pubsub_bytes_sent:0",
-        "cluster_stats_pubsub_bytes_received:0", "cluster_stats_module_bytes_sent:0",
+        "cluster_state:fail",
+        "cluster_slots_assigned:1",
+        "cluster_slots_ok:1",
+        "cluster_slots_pfail:0",
+        "cluster_slots_fail:0",
+        "cluster_known_nodes:1",
+        "cluster_size:1",
+        "cluster_current_epoch:0",
+        "cluster_my_epoch:0",
+        "cluster_stats_messages_sent:0",
+        "cluster_stats_messages_received:0",
+        "cluster_stats_bytes_sent:0",
+        "cluster_stats_bytes_received:0",
+        "cluster_stats_pubsub_bytes_sent:0",
+        "cluster_stats_pubsub_bytes_received:0",
+        "cluster_stats_module_bytes_sent:0",
         "cluster_stats_module_bytes_received:0",
-        "total_cluster_links_buffer_limit_exceeded:0", "",
+        "total_cluster_links_buffer_limit_exceeded:0",
+        "",
     ]
 
 
@@ -245,26 +320,47 @@ def test_info_counts_messages_by_type_and_slots_by_health() -> None:
     view = make_view(NODE_A, suspected, dead, NODE_C, cluster_ok=True)
     counters = BusCounters(sent, received, 7, {MessageType.PING: 2300}, {MessageType.PUBLISHSHARD: 70})
     assert format_info_reply(view, counters).decode().split("\r\n") == [
-        "cluster_state:ok", "cluster_slots_assigned:35", "cluster_slots_ok:23", "cluster_slots_pfail:2",
-        "cluster_slots_fail:10", "cluster_known_nodes:4", "cluster_size:3", "cluster_current_epoch:3",
-        "cluster_my_epoch:1", "cluster_stats_messages_ping_sent:14", "cluster_stats_messages_pong_sent:16",
-        "cluster_stats_messages_meet_sent:2", "cluster_stats_messages_sent:32",
-        "cluster_stats_messages_ping_received:16", "cluster_stats_messages_auth-req_received:3",
-        "cluster_stats_messages_publishshard_received:1", "cluster_stats_messages_received:20",
-        "cluster_stats_bytes_sent:2300", "cluster_stats_bytes_received:70", "cluster_stats_pubsub_bytes_sent:0",
-        "cluster_stats_pubsub_bytes_received:70", "cluster_stats_module_bytes_sent:0",
+        "cluster_state:ok",
+        "cluster_slots_assigned:35",
+        "cluster_slots_ok:23",
+        "cluster_slots_pfail:2",
+        "cluster_slots_fail:10",
+        "cluster_known_nodes:4",
+        "cluster_size:3",
+        "cluster_current_epoch:3",
+        "cluster_my_epoch:1",
+        "cluster_stats_messages_ping_sent:14",
+        "cluster_stats_messages_pong_sent:16",
+        "cluster_stats_messages_meet_sent:2",
+        "cluster_stats_messages_sent:32",
+        "cluster_stats_messages_ping_received:16",
+        "cluster_stats_messages_auth-req_received:3",
+        "cluster_stats_messages_publishshard_received:1",
+        "cluster_stats_messages_received:20",
+        "cluster_stats_bytes_sent:2300",
+        "cluster_stats_bytes_received:70",
+        "cluster_stats_pubsub_bytes_sent:0",
+        "cluster_stats_pubsub_bytes_received:70",
+        "cluster_stats_module_bytes_sent:0",
         "cluster_stats_module_bytes_received:0",
-        "total_cluster_links_buffer_limit_exceeded:7", "",
+        "total_cluster_links_buffer_limit_exceeded:7",
+        "",
     ]
 
 
 def test_links_come_in_pairs() -> None:
     shown = build_links_reply([LinkView(B, True, 1795253948842), LinkView(C, True, 6), LinkView(C, False, 5, "rw", 48, 40)])
     assert [(one[b"node"], one[b"direction"]) for one in shown] == [
-        (C.encode(), b"to"), (C.encode(), b"from"), (B.encode(), b"to"),
+        (C.encode(), b"to"),
+        (C.encode(), b"from"),
+        (B.encode(), b"to"),
     ]
     assert shown[2] == {
-        b"direction": b"to", b"node": B.encode(), b"create-time": 1795253948842, b"events": b"r",
-        b"send-buffer-allocated": 0, b"send-buffer-used": 0,
+        b"direction": b"to",
+        b"node": B.encode(),
+        b"create-time": 1795253948842,
+        b"events": b"r",
+        b"send-buffer-allocated": 0,
+        b"send-buffer-used": 0,
     }
     assert list(shown[1].values()) == [b"from", C.encode(), 5, b"rw", 48, 40]

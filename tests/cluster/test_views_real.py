@@ -49,13 +49,22 @@ def view_of(saved: SavedState, port: int) -> ClusterView:
     def look(node: SavedNode) -> NodeView:
         address = Address("127.0.0.1", port, port + 10000) if node.id == ME else node.address
         return NodeView(
-            id=node.id, address=address, flags=node.flags, primary=node.primary, shard_id=node.shard_id,
-            hostname=node.hostname, client_address=node.client_address, config_epoch=node.config_epoch,
-            connected=node.id == ME, slots=tuple(bitmap_to_ranges(node.slots)),
+            id=node.id,
+            address=address,
+            flags=node.flags,
+            primary=node.primary,
+            shard_id=node.shard_id,
+            hostname=node.hostname,
+            client_address=node.client_address,
+            config_epoch=node.config_epoch,
+            connected=node.id == ME,
+            slots=tuple(bitmap_to_ranges(node.slots)),
         )
 
     return ClusterView(
-        tuple(look(node) for node in saved.nodes), current_epoch=saved.current_epoch, migrating=saved.migrating,
+        tuple(look(node) for node in saved.nodes),
+        current_epoch=saved.current_epoch,
+        migrating=saved.migrating,
         importing=saved.importing,
     )
 
@@ -95,7 +104,9 @@ def test_nodes_and_replicas(judge: ReferenceServer) -> None:
     assert comparable_lines(ours) == comparable_lines(judge.execute("CLUSTER", "NODES"))
     for primary in (ME, PRIMARY):
         theirs = b"\n".join(judge.execute("CLUSTER", "REPLICAS", primary))
-        assert comparable_lines(b"\n".join(build_replicas_reply(judge.view, ClientProfile(), primary))) == comparable_lines(theirs)
+        assert comparable_lines(b"\n".join(build_replicas_reply(judge.view, ClientProfile(), primary))) == comparable_lines(
+            theirs
+        )
 
 
 @pytest.mark.parametrize("kind", list(EndpointType))
@@ -124,6 +135,11 @@ def test_info(judge: ReferenceServer) -> None:
 
 
 VALKEYS_OWN = (
-    "cluster_nodes_pfail", "cluster_nodes_fail", "cluster_voting_nodes_pfail", "cluster_voting_nodes_fail",
-    "cluster_stats_bytes_", "cluster_stats_pubsub_bytes_", "cluster_stats_module_bytes_",
+    "cluster_nodes_pfail",
+    "cluster_nodes_fail",
+    "cluster_voting_nodes_pfail",
+    "cluster_voting_nodes_fail",
+    "cluster_stats_bytes_",
+    "cluster_stats_pubsub_bytes_",
+    "cluster_stats_module_bytes_",
 )

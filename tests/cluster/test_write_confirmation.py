@@ -144,7 +144,9 @@ def test_a_replica_that_is_silent_delays_nobody_whom_a_majority_answers() -> Non
         left_ms = shard.time_left_ms()
         least = min(least, WINDOW_MS if left_ms is None else left_ms)
     assert least > WINDOW_MS // 5
-    assert (shard.now_ms - at_ms) / WINDOW_MS <= pings <= 2 * (shard.now_ms - at_ms) / WINDOW_MS, "one of two voters is enough"
+    assert (shard.now_ms - at_ms) / WINDOW_MS <= pings <= 2 * (shard.now_ms - at_ms) / WINDOW_MS, (
+        "one of two voters is enough"
+    )
 
 
 def test_a_cover_by_a_majority_ends_the_matter_when_nothing_more_is_written() -> None:
@@ -213,7 +215,9 @@ def test_its_lease_ends_as_ever() -> None:
     while shard.now_ms <= end_ms:
         shard.check(after_ms=5)
         assert shard.cluster.ok is (shard.now_ms <= end_ms)
-    assert shard.time_left_ms() is None and not shard.cluster.are_writes_stalled, "what comes is refused by the state of the cluster"
+    assert shard.time_left_ms() is None and not shard.cluster.are_writes_stalled, (
+        "what comes is refused by the state of the cluster"
+    )
 
 
 def test_a_way_that_takes_long_makes_the_bound_long_up_to_half_the_timeout() -> None:
@@ -228,7 +232,12 @@ def test_a_way_that_takes_long_makes_the_bound_long_up_to_half_the_timeout() -> 
         return left_ms
 
     assert [answered_after(way_ms) for way_ms in (80, 1500, 900, 700, 2, 2)] == [
-        WINDOW_MS, WINDOW_MS, WINDOW_MS, 3 * 80, SETTINGS.node_timeout_ms // 2, WINDOW_MS
+        WINDOW_MS,
+        WINDOW_MS,
+        WINDOW_MS,
+        3 * 80,
+        SETTINGS.node_timeout_ms // 2,
+        WINDOW_MS,
     ], "of three the shortest one counts"
 
 

@@ -222,7 +222,10 @@ def test_a_slot_that_moves_away_takes_its_clients_along() -> None:
 
 def test_a_cluster_that_is_down_lets_nobody_wait() -> None:
     redis = Harness(clustered=True)
-    reading, popping = BlockingClient(redis).wait("XREAD", "BLOCK", 0, "STREAMS", "s", "$"), BlockingClient(redis).wait("BLPOP", "k", 0)
+    reading, popping = (
+        BlockingClient(redis).wait("XREAD", "BLOCK", 0, "STREAMS", "s", "$"),
+        BlockingClient(redis).wait("BLPOP", "k", 0),
+    )
     cluster = redis.node.cluster
     assert cluster is not None
     redis.run("CLUSTER", "DELSLOTS", redis.run("CLUSTER", "KEYSLOT", "another"))

@@ -64,7 +64,12 @@ def answer_ping(cluster: ClusterMachine, node: SavedNode, now_ms: int) -> None:
     assert link is not None
     cluster.step(LinkOpened(link.id, "127.0.0.1"), now_ms)
     head = BusHeader(
-        node.id, node.address.port, node.address.bus_port, node.flags, current_epoch=5, config_epoch=node.config_epoch,
+        node.id,
+        node.address.port,
+        node.address.bus_port,
+        node.flags,
+        current_epoch=5,
+        config_epoch=node.config_epoch,
         slots=node.slots,
     )
     cluster.step(MessageReceived(link.id, Ping(MessageType.PONG, head)), now_ms)
@@ -74,10 +79,12 @@ def make_half_owner() -> Harness:
     """ME owns the lower half of the slots, OTHER the upper one."""
     mine, theirs = ranges_to_bitmap([(0, HALF - 1)]), ranges_to_bitmap([(HALF, 16383)])
     return Harness(
-        cluster=restore_machine([
-            make_saved_node(ME, 7000, NodeFlag.MYSELF | NodeFlag.PRIMARY, mine, epoch=1),
-            make_saved_node(OTHER, 7001, NodeFlag.PRIMARY, theirs, epoch=2),
-        ])
+        cluster=restore_machine(
+            [
+                make_saved_node(ME, 7000, NodeFlag.MYSELF | NodeFlag.PRIMARY, mine, epoch=1),
+                make_saved_node(OTHER, 7001, NodeFlag.PRIMARY, theirs, epoch=2),
+            ]
+        )
     )
 
 
@@ -85,10 +92,12 @@ def make_replica() -> Harness:
     """ME replicates OTHER, which owns all slots."""
     everything = ranges_to_bitmap([(0, 16383)])
     return Harness(
-        cluster=restore_machine([
-            make_saved_node(ME, 7000, NodeFlag.MYSELF | NodeFlag.REPLICA, primary=OTHER, epoch=2),
-            make_saved_node(OTHER, 7001, NodeFlag.PRIMARY, everything, epoch=2),
-        ])
+        cluster=restore_machine(
+            [
+                make_saved_node(ME, 7000, NodeFlag.MYSELF | NodeFlag.REPLICA, primary=OTHER, epoch=2),
+                make_saved_node(OTHER, 7001, NodeFlag.PRIMARY, everything, epoch=2),
+            ]
+        )
     )
 
 
@@ -113,9 +122,10 @@ def test_keys_used_here_are_in_the_halves_they_are_said_to_be_in() -> None:
     assert key_slot(HERE.encode()) < HALF <= key_slot(THERE.encode())
 
 
-@pytest.mark.parametrize("name", sorted(
-    ["asking", "readonly", "readwrite"] + [one.name for one in COMMANDS.by_name[b"cluster"].subcommands.values()]
-))
+@pytest.mark.parametrize(
+    "name",
+    sorted(["asking", "readonly", "readwrite"] + [one.name for one in COMMANDS.by_name[b"cluster"].subcommands.values()]),
+)
 def test_standalone_has_no_cluster(name: str) -> None:
     redis = Harness()
     command = COMMANDS.find_by_full_name(name.encode())
@@ -195,9 +205,7 @@ def test_disk_full_is_told() -> None:
         raise OSError(28, "No space left on device")
 
     redis.io.apply_effects = refuse  # type: ignore[method-assign]
-    assert redis.error("CLUSTER", "SAVECONFIG") == (
-        "ERR error saving the cluster node config: No space left on device"
-    )
+    assert redis.error("CLUSTER", "SAVECONFIG") == ("ERR error saving the cluster node config: No space left on device")
 
 
 def test_epochs() -> None:

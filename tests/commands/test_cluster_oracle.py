@@ -52,9 +52,16 @@ RESET | RESET hard | BUMPEPOCH | SHARDS
 """Subcommands of CLUSTER, in this order."""
 
 VALKEY_DIFFERS = {
-    "MEET a b", "MEET 127.0.0.1 1 x", "MEET 127.0.0.1 0", "MEET 127.0.0.1 60000", "MEET 127.0.0.1 70000",
-    "MEET 127.0.0.1 6000 70000", "MEET 127.0.0.1 6000 0", "MEET 127.0.0.1 -6000",
-    "INFO", "SHARDS",
+    "MEET a b",
+    "MEET 127.0.0.1 1 x",
+    "MEET 127.0.0.1 0",
+    "MEET 127.0.0.1 60000",
+    "MEET 127.0.0.1 70000",
+    "MEET 127.0.0.1 6000 70000",
+    "MEET 127.0.0.1 6000 0",
+    "MEET 127.0.0.1 -6000",
+    "INFO",
+    "SHARDS",
 }
 """Other words for bad ports; more fields in INFO and SHARDS."""
 
@@ -190,7 +197,9 @@ def test_requests_are_sent_where_real_servers_send_them(kind: str, tmp_path: Pat
         server.until(lambda: b"cluster_state:ok" in theirs.execute("CLUSTER", "INFO"), "a usable cluster")
         for number, request in enumerate(split_requests(ROUTED)):
             words = [{"ME": ME, "OTHER": OTHER}.get(word, word) for word in request.split()]
-            assert normalize_reply(execute_in_process(redis, 2, *words), ME) == normalize_reply(theirs.execute(*words), ME), (number, request)
+            assert normalize_reply(execute_in_process(redis, 2, *words), ME) == normalize_reply(
+                theirs.execute(*words), ME
+            ), (number, request)
 
 
 LATER_FLAGS = {"info", "myid", "nodes", "shards", "slots"}
@@ -198,7 +207,13 @@ LATER_FLAGS = {"info", "myid", "nodes", "shards", "slots"}
 
 
 NEWER = {
-    b"myshardid", b"slot-stats", b"flushslot", b"migrateslots", b"getslotmigrations", b"cancelslotmigrations", b"syncslots"
+    b"myshardid",
+    b"slot-stats",
+    b"flushslot",
+    b"migrateslots",
+    b"getslotmigrations",
+    b"cancelslotmigrations",
+    b"syncslots",
 }
 """Of Redis 7.2, of Valkey 8 and of Valkey 9: redis-server 7.0 has none of them."""
 REDIS_8 = b"migration"
@@ -225,9 +240,10 @@ def test_facts_of_every_subcommand(real: ServerProcess) -> None:
         assert set(command.get_categories()) == {one.decode() for one in fact[6]}, name
         assert list(command.hints) == [one.decode() for one in fact[7]], name
     left_out = set(told) - {name.decode() for name in declared.subcommands}
-    assert left_out - {
-        "failover", "slot-stats", "migrateslots", "cancelslotmigrations", "getslotmigrations", "syncslots"
-    } == set()
+    assert (
+        left_out - {"failover", "slot-stats", "migrateslots", "cancelslotmigrations", "getslotmigrations", "syncslots"}
+        == set()
+    )
     assert (container[1], container[6]) == (declared.arity, [b"@slow"])
 
 

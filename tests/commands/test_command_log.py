@@ -141,7 +141,10 @@ def test_beside_real_servers(tmp_path: Path) -> None:
             client.eval("redis.call('incr', 'n') return redis.call('get', 'n')", 0)
             client.blpop(["none"], 0.01)
             log = [entry["command"] for entry in client.slowlog_get(100)]
-            answers = [execute_or_get_error(client, f"SLOWLOG {one}") for one in ("GET x", "GET -2", "GET 1 2", "LEN 1", "FOO", "GET 0")]
+            answers = [
+                execute_or_get_error(client, f"SLOWLOG {one}")
+                for one in ("GET x", "GET -2", "GET 1 2", "LEN 1", "FOO", "GET 0")
+            ]
             if kind != "redis8":
                 answers += [execute_or_get_error(client, f"COMMANDLOG {line.strip()}") for line in REQUESTS.split("|")]
         return [entry for entry in log if not entry.startswith(b"CLIENT SETINFO")], answers

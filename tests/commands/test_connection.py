@@ -63,7 +63,13 @@ def test_reset_is_a_new_connection_but_for_its_id() -> None:
     redis.run("MONITOR")
     client.set_slow_path_flag(SlowPathFlags.READONLY, True)
     assert redis.run("RESET") == "RESET"
-    assert (client.resp, client.name, client.database.index, client.no_evict, client.slow_path_flags) == (2, b"", 0, False, 0)
+    assert (client.resp, client.name, client.database.index, client.no_evict, client.slow_path_flags) == (
+        2,
+        b"",
+        0,
+        False,
+        0,
+    )
     assert not redis.node.monitors and not redis.node.slow_path_flags & SlowPathFlags.MONITORED
 
 

@@ -92,9 +92,7 @@ def test_getkeys() -> None:
     ],
 )
 def test_syntax(line: str, expected: list[tuple[str, str, str, list[str]]]) -> None:
-    found = [
-        (one.type, one.token, " ".join(one.flags), [part.type for part in one.arguments]) for one in parse_syntax(line)
-    ]
+    found = [(one.type, one.token, " ".join(one.flags), [part.type for part in one.arguments]) for one in parse_syntax(line)]
     assert found == expected
 
 

@@ -97,7 +97,10 @@ def test_clients_hear_of_slots_with_the_addresses_that_they_know() -> None:
     redis = Harness(cluster=make_single_node_cluster())
     cluster = redis.node.cluster
     assert cluster is not None
-    other, ears = add_other_primary(redis), [connect_listener(redis), connect_listener(redis, "moving-endpoint-type", "internal-ip")]
+    other, ears = (
+        add_other_primary(redis),
+        [connect_listener(redis), connect_listener(redis, "moving-endpoint-type", "internal-ip")],
+    )
     silent = PushClient(redis, 3)
     redis.run("CLUSTER", "SETSLOT", 5, "MIGRATING", B)
     redis.run("CLUSTER", "SETSLOT", 6, "MIGRATING", B)

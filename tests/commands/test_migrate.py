@@ -144,7 +144,10 @@ def test_what_an_older_server_can_not_read_goes_in_an_older_form(redis: Harness)
     assert [shipment.on_reply(line.encode()) for line in ("+OK", WRONG)] == [False, False]
     assert shipment.confirmed_keys == [b"text"]
     (second,) = get_retried_requests(shipment)
-    assert get_payload_versions([second])[b"k"] <= 10 and set(cast(Any, payload.restore(second[3])).members()) == {b"a", b"b"}
+    assert get_payload_versions([second])[b"k"] <= 10 and set(cast(Any, payload.restore(second[3])).members()) == {
+        b"a",
+        b"b",
+    }
     finish(shipment, "+OK")
     assert reply.value == "OK" and redis.run("DBSIZE") == 0
     redis.run("SADD", "next", "a", "b")
@@ -173,13 +176,16 @@ def test_fields_that_expire_go_in_the_form_that_the_target_reads(redis: Harness,
     assert redis.run("HPEXPIRETIME", "k", "FIELDS", 2, "f", "g") == deadlines
 
 
-@pytest.mark.parametrize(("what", "answers", "why"), [
-    ("fields", [WRONG, WRONG], "it has no fields of hashes that expire"),
-    ("fields", [WRONG, BAD], "it has no fields of hashes that expire"),
-    ("json", [BAD], "it has no module for values of type ReJSON-RL"),
-    ("set", [WRONG, BAD], "it can not read this set"),
-    ("text", [BAD], "it can not read this string"),
-])
+@pytest.mark.parametrize(
+    ("what", "answers", "why"),
+    [
+        ("fields", [WRONG, WRONG], "it has no fields of hashes that expire"),
+        ("fields", [WRONG, BAD], "it has no fields of hashes that expire"),
+        ("json", [BAD], "it has no module for values of type ReJSON-RL"),
+        ("set", [WRONG, BAD], "it can not read this set"),
+        ("text", [BAD], "it can not read this string"),
+    ],
+)
 def test_what_the_target_has_no_form_for_stays(redis: Harness, what: str, answers: list[str], why: str) -> None:
     match what:
         case "fields":
@@ -273,14 +279,17 @@ def test_a_client_that_left_meanwhile(redis: Harness) -> None:
     assert not reply.ready and redis.run("EXISTS", "k") == 0
 
 
-@pytest.mark.parametrize(("request_", "text"), [
-    ("a b c 0 0 KEYS d", "ERR When using MIGRATE KEYS option, the key argument must be set to the empty string"),
-    ("a b c d e", "ERR value is not an integer or out of range"),
-    ("a b c 0 x", "ERR value is not an integer or out of range"),
-    ("a b c 0 0 FOO", "ERR syntax error"),
-    ("a b c 0 0 AUTH", "ERR syntax error"),
-    ("a b c 0 0 AUTH2 x", "ERR syntax error"),
-])
+@pytest.mark.parametrize(
+    ("request_", "text"),
+    [
+        ("a b c 0 0 KEYS d", "ERR When using MIGRATE KEYS option, the key argument must be set to the empty string"),
+        ("a b c d e", "ERR value is not an integer or out of range"),
+        ("a b c 0 x", "ERR value is not an integer or out of range"),
+        ("a b c 0 0 FOO", "ERR syntax error"),
+        ("a b c 0 0 AUTH", "ERR syntax error"),
+        ("a b c 0 0 AUTH2 x", "ERR syntax error"),
+    ],
+)
 def test_what_is_no_request(redis: Harness, request_: str, text: str) -> None:
     assert redis.error("MIGRATE", *request_.split()) == text
 
@@ -304,8 +313,20 @@ def attempt(redis: Harness, client: Client, line: str) -> object:
         return "waits"
 
 
-@pytest.mark.parametrize("line", ["SET k 2", "DEL other k", "EXPIRE k 10", "RENAME k x", "RENAME other k", "FLUSHALL",
-                                  "SWAPDB 0 1", "MIGRATE h 1 k 0 0", "GETDEL k"])
+@pytest.mark.parametrize(
+    "line",
+    [
+        "SET k 2",
+        "DEL other k",
+        "EXPIRE k 10",
+        "RENAME k x",
+        "RENAME other k",
+        "FLUSHALL",
+        "SWAPDB 0 1",
+        "MIGRATE h 1 k 0 0",
+        "GETDEL k",
+    ],
+)
 def test_who_may_change_a_key_in_transit_waits(redis: Harness, line: str) -> None:
     redis.run("MSET", "k", 1, "other", 2)
     other = redis.connect()
@@ -377,13 +398,16 @@ def test_several_shipments_at_a_time(redis: Harness) -> None:
 # What is told of it ---------------------------------------------------------------------------------------------------
 
 
-@pytest.mark.parametrize(("request_", "keys"), [
-    (["h", "p", "k", "0", "0", "COPY"], ["k"]),
-    (["h", "p", "", "0", "0", "COPY", "KEYS", "a", "b"], ["a", "b"]),
-    (["h", "p", "", "0", "0", "AUTH", "keys", "KEYS", "a", "b"], ["a", "b"]),
-    (["h", "p", "", "0", "0", "AUTH2", "KEYS", "a", "KEYS", "b"], ["b"]),
-    (["h", "p", "x", "0", "0", "KEYS", "a"], []),
-])
+@pytest.mark.parametrize(
+    ("request_", "keys"),
+    [
+        (["h", "p", "k", "0", "0", "COPY"], ["k"]),
+        (["h", "p", "", "0", "0", "COPY", "KEYS", "a", "b"], ["a", "b"]),
+        (["h", "p", "", "0", "0", "AUTH", "keys", "KEYS", "a", "b"], ["a", "b"]),
+        (["h", "p", "", "0", "0", "AUTH2", "KEYS", "a", "KEYS", "b"], ["b"]),
+        (["h", "p", "x", "0", "0", "KEYS", "a"], []),
+    ],
+)
 def test_where_the_keys_are(redis: Harness, request_: list[str], keys: list[str]) -> None:
     found = COMMANDS.resolve([b"migrate"]).get_keys([b"MIGRATE", *map(str.encode, request_)])
     assert found == [key.encode() for key in keys]

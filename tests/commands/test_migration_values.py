@@ -54,8 +54,11 @@ def fill(kind: str) -> Harness:
 
 
 READ = {
-    "list": ("LRANGE", "k", 0, -1), "set": ("SMEMBERS", "k"), "zset": ("ZRANGE", "k", 0, -1, "WITHSCORES"),
-    "hash": ("HGETALL", "k"), "stream": ("XRANGE", "k", "-", "+"),
+    "list": ("LRANGE", "k", 0, -1),
+    "set": ("SMEMBERS", "k"),
+    "zset": ("ZRANGE", "k", 0, -1, "WITHSCORES"),
+    "hash": ("HGETALL", "k"),
+    "stream": ("XRANGE", "k", "-", "+"),
 }
 
 

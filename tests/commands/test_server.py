@@ -138,9 +138,7 @@ def test_monitor_shows_requests_quoted_and_no_passwords(redis: Harness) -> None:
         (("SAVE", "NOW", "FORCE"), "", True),
     ],
 )
-def test_shutdown_at_once_when_no_replica_lags(
-    words: tuple[str, ...], points: str, saved: bool, tmp_path: Path
-) -> None:
+def test_shutdown_at_once_when_no_replica_lags(words: tuple[str, ...], points: str, saved: bool, tmp_path: Path) -> None:
     redis = Harness()
     redis.node.config.load("save", points.split() or [""])
     redis.node.config.load("dir", [str(tmp_path)])

@@ -32,8 +32,13 @@ PARTLY = replace(CLUSTER_SETTINGS, require_full_coverage=False)
 def _make_saved_node(place: int, node: NodeId) -> SavedNode:
     flags = NodeFlag.PRIMARY | (NodeFlag.MYSELF if node == ME else NodeFlag.NONE)
     return SavedNode(
-        node, Address("127.0.0.1", 7000 + place, 17000 + place), flags, config_epoch=place + 1, shard_id=ShardId(node),
-        slots=ranges_to_bitmap([RANGES[node]]), pong_received_ms=START_MS,
+        node,
+        Address("127.0.0.1", 7000 + place, 17000 + place),
+        flags,
+        config_epoch=place + 1,
+        shard_id=ShardId(node),
+        slots=ranges_to_bitmap([RANGES[node]]),
+        pong_received_ms=START_MS,
     )
 
 
@@ -62,10 +67,17 @@ class RestartedSource(Harness):
             if is_ping and self.answers:
                 heard = effect.message.header.current_epoch
                 head = BusHeader(
-                    OTHER, 7002, 17002, NodeFlag.PRIMARY, current_epoch=max(3, heard), config_epoch=3,
+                    OTHER,
+                    7002,
+                    17002,
+                    NodeFlag.PRIMARY,
+                    current_epoch=max(3, heard),
+                    config_epoch=3,
                     slots=ranges_to_bitmap([RANGES[OTHER]]),
                 )
-                self._carry_out(self.machine.step(MessageReceived(self.link, Ping(MessageType.PONG, head)), self.node.now_ms))
+                self._carry_out(
+                    self.machine.step(MessageReceived(self.link, Ping(MessageType.PONG, head)), self.node.now_ms)
+                )
         self.node.migrations.check_ownership()
 
     def run_for(self, ms: int) -> None:

@@ -47,9 +47,7 @@ def test_no_weight_comes_before_an_empty_one(redis: Harness) -> None:
     assert redis.run("SORT", "l", "BY", "w_*", "ALPHA", "DESC") == [b"a", b"b", b"c"]
 
 
-_DENIED = (
-    "ERR {} option of SORT denied in Cluster mode when keys formed by the pattern may be in different slots."
-)
+_DENIED = "ERR {} option of SORT denied in Cluster mode when keys formed by the pattern may be in different slots."
 
 
 @pytest.mark.parametrize(

@@ -190,9 +190,7 @@ def test_exec_asks_again_whether_it_may(
     assert not redis.node.watches.observed_keys
 
 
-@pytest.mark.parametrize(
-    ("queued", "held"), [(("SET", "k", 2), True), (("PUBLISH", "c", "m"), True), (("GET", "k"), False)]
-)
+@pytest.mark.parametrize(("queued", "held"), [(("SET", "k", 2), True), (("PUBLISH", "c", "m"), True), (("GET", "k"), False)])
 def test_exec_waits_while_writes_do(redis: Harness, queued: tuple[object, ...], held: bool) -> None:
     redis.run("MULTI")
     redis.run(*queued)

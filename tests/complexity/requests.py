@@ -161,7 +161,9 @@ _LAST = """
 
 def build_requests() -> dict[str, list[bytes]]:
     """A request for each command, by the command's name, and those of `_LAST`."""
-    written = {COMMANDS.resolve(line.encode().split()).name: line.split() for line in _EXPLICIT_REQUESTS.strip().splitlines()}
+    written = {
+        COMMANDS.resolve(line.encode().split()).name: line.split() for line in _EXPLICIT_REQUESTS.strip().splitlines()
+    }
     found: dict[str, list[str]] = {}
     for parent in COMMANDS:
         for command in parent.subcommands.values() or [parent]:

@@ -125,9 +125,7 @@ def test_command_lines_are_joined_as_redis_joins_them(args: list[str], tmp_path:
 
 def test_options_come_after_the_file_and_win(tmp_path: Path) -> None:
     path = tmp_path / "node.conf"
-    path.write_text(
-        "port 7001\nsave 60 1\nmaxmemory 1gb\nuser bob on +@all\nrename-command GET ''\nloadmodule a.so b\n"
-    )
+    path.write_text("port 7001\nsave 60 1\nmaxmemory 1gb\nuser bob on +@all\nrename-command GET ''\nloadmodule a.so b\n")
     config = Config()
     load_command_line([str(path), "--port", "7002", "--save", "30", "2", "--cluster-enabled", "yes"], config)
     assert (config.port, config.save, config.maxmemory, config.cluster_enabled) == (

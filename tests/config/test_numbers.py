@@ -204,8 +204,7 @@ def test_doubles_are_read_back(value: float) -> None:
 def test_a_double_is_a_long_double(value: float) -> None:
     wide = parse_float(value.hex().encode())
     assert (
-        wide is not None
-        and wide.mantissa * 2.0 ** max(wide.exponent, -1000) * 2.0 ** min(wide.exponent + 1000, 0) == value
+        wide is not None and wide.mantissa * 2.0 ** max(wide.exponent, -1000) * 2.0 ** min(wide.exponent + 1000, 0) == value
     )
 
 

@@ -173,9 +173,7 @@ def names(redis70: Client) -> list[str]:
 
 
 def test_every_name_of_the_real_servers_is_known(names: list[str], valkey91: Client) -> None:
-    newer = [
-        name.decode() if isinstance(name, bytes) else name for name in valkey91.execute_command("CONFIG", "GET", "*")
-    ]
+    newer = [name.decode() if isinstance(name, bytes) else name for name in valkey91.execute_command("CONFIG", "GET", "*")]
     assert len(names) > 180 and len(newer) > 220
     assert [name for name in (*names, *newer) if name not in BY_NAME] == []
 

@@ -74,11 +74,11 @@ SINCE = {
     "6.0": "rdb-del-sync-files no\nrepl-diskless-load disabled\nacllog-max-len 128\nlazyfree-lazy-user-del no\n"
     "jemalloc-bg-thread yes\n",
     "6.2": "bind 127.0.0.1 -::1\nalways-show-logo no\nset-proc-title yes\nlazyfree-lazy-user-flush no\noom-score-adj no\n"
-    "oom-score-adj-values 0 200 800\ndisable-thp yes\nproc-title-template \"{title} {listen-addr} {server-mode}\"\n",
-    "7.0": "repl-diskless-sync yes\nappenddirname \"appendonlydir\"\naof-timestamp-enabled no\n"
+    'oom-score-adj-values 0 200 800\ndisable-thp yes\nproc-title-template "{title} {listen-addr} {server-mode}"\n',
+    "7.0": 'repl-diskless-sync yes\nappenddirname "appendonlydir"\naof-timestamp-enabled no\n'
     "hash-max-listpack-entries 512\n"
     "hash-max-listpack-value 64\nlist-max-listpack-size -2\nzset-max-listpack-entries 128\nzset-max-listpack-value 64\n",
-    "7.2": "locale-collate \"\"\nset-max-listpack-entries 128\nset-max-listpack-value 64\n",
+    "7.2": 'locale-collate ""\nset-max-listpack-entries 128\nset-max-listpack-value 64\n',
     "8.0": "replica-full-sync-buffer-limit 0\n",
 }
 

@@ -99,7 +99,9 @@ def nodes(request: pytest.FixtureRequest, engine: Engine, base: str) -> Iterator
 
 def test_rediscluster_on_the_host_writes_and_reads_on_all_six(nodes: ComposeCluster) -> None:
     # A node lists a replica once it has heard of its offset, which may be a ping after the replica itself is healthy.
-    wait_until("every node listing six", 15, lambda: all(list_announced_ports(nodes, index) == [*PORTS] for index in range(6)))
+    wait_until(
+        "every node listing six", 15, lambda: all(list_announced_ports(nodes, index) == [*PORTS] for index in range(6))
+    )
     with connect_from_host() as cluster:
         for number in range(200):
             cluster.set(f"host:{number}", number)

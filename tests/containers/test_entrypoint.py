@@ -68,9 +68,7 @@ def test_three_primaries_share_the_slots_and_have_a_replica_each() -> None:
     assert sorted(words[2] for words in replicas) == sorted(primaries)
 
 
-@pytest.mark.parametrize(
-    ("members", "replicas", "primaries"), [(1, 0, 1), (3, 0, 3), (7, 1, 3), (9, 2, 3), (99, 0, 99)]
-)
+@pytest.mark.parametrize(("members", "replicas", "primaries"), [(1, 0, 1), (3, 0, 3), (7, 1, 3), (9, 2, 3), (99, 0, 99)])
 def test_every_slot_has_one_owner_and_every_node_a_place(members: int, replicas: int, primaries: int) -> None:
     names = [f"n{index}" for index in range(members)]
     text = " ".join(f"{name}:{7000 + index}" for index, name in enumerate(names))

@@ -81,11 +81,17 @@ def query_prometheus(url: str, query: str) -> list[Any]:
 
 
 def test_every_panel_has_an_answer(prometheus: str) -> None:
-    empty = {query for query in QUERIES if not query_prometheus(prometheus, query[1]) and query[1] not in EMPTY_WITHOUT_LIMIT}
+    empty = {
+        query for query in QUERIES if not query_prometheus(prometheus, query[1]) and query[1] not in EMPTY_WITHOUT_LIMIT
+    }
     assert not empty
 
 
 def test_it_tells_the_truth(prometheus: str) -> None:
-    told = {title: query_prometheus(prometheus, query)[0]["value"][1] for title, query in QUERIES if "redis_memory_max" not in query}
+    told = {
+        title: query_prometheus(prometheus, query)[0]["value"][1]
+        for title, query in QUERIES
+        if "redis_memory_max" not in query
+    }
     assert (told["Cluster"], told["Nodes that answer"], told["Slots served"]) == ("1", "6", "16384")
     assert (told["Keys of all primaries"], told["Failovers"]) == ("100", "0")

@@ -39,11 +39,7 @@ def impurities(tree: ast.Module) -> Iterator[str]:
         if isinstance(one, ast.Attribute) and isinstance(one.value, ast.Name):
             if one.value.id == "time" and one.attr in CLOCKS:
                 yield f"{one.lineno}: time.{one.attr}"
-            if (
-                one.value.id == "random"
-                and one.attr in DICE | {"Random", "SystemRandom"}
-                and _is_module(tree, "random")
-            ):
+            if one.value.id == "random" and one.attr in DICE | {"Random", "SystemRandom"} and _is_module(tree, "random"):
                 yield f"{one.lineno}: random.{one.attr}"
             if (one.value.id, one.attr) in (
                 ("os", "urandom"),
@@ -86,16 +82,12 @@ def test_the_lower_floors_are_pure_altogether(name: str) -> None:
 
 
 def test_the_node_floor_is_pure_where_it_does_not_say_io() -> None:
-    wrong = [
-        f"{source.path}:{what}" for source in floor("node") if not source.does_io for what in impurities(source.tree)
-    ]
+    wrong = [f"{source.path}:{what}" for source in floor("node") if not source.does_io for what in impurities(source.tree)]
     assert not wrong, "these need `I/O` in their module's docstring, or another way:\n" + "\n".join(wrong)
 
 
 def test_hot_modules_have_no_coroutines() -> None:
-    hot = [
-        one for one in sources() if one.docstring and ("Hot" in one.docstring or "hot" in one.docstring.split("\n")[0])
-    ]
+    hot = [one for one in sources() if one.docstring and ("Hot" in one.docstring or "hot" in one.docstring.split("\n")[0])]
     assert len(hot) >= 2
     wrong = [
         f"{source.path}:{one.lineno}"

@@ -70,7 +70,9 @@ class ServedNode:
         self.service: Any = None
         if native or front:
             cluster = self.node.cluster
-            tables = (bytearray(b"\x01"), bytearray(1)) if cluster is None else (cluster.served_slots, cluster.readable_slots)
+            tables = (
+                (bytearray(b"\x01"), bytearray(1)) if cluster is None else (cluster.served_slots, cluster.readable_slots)
+            )
             clock = time.CLOCK_MONOTONIC if CLOCK is None else CLOCK
             self.service = core.NativeService(self.node, cast(Any, self.loop), guard, self._send_stream, *tables, clock)
         if native:

@@ -55,7 +55,9 @@ class HandlerComparison:
         after = node.dirty, node.stats.keyspace_hits, node.stats.keyspace_misses
         assert reply == self.propagated.reply, story
         assert (changes, hits, misses) == tuple(map(operator.sub, after, before)), story
-        assert (told or (resp.encode_request(list(args)) if changes else b"")) == b"".join(map(resp.encode_request, effects)), story
+        assert (told or (resp.encode_request(list(args)) if changes else b"")) == b"".join(
+            map(resp.encode_request, effects)
+        ), story
         return True
 
 

@@ -157,11 +157,19 @@ class RequestGenerator:
                 requests.append(self._fill_template(random.choice(self._states)))
                 odd_for = random.randrange(2, 12)
                 continue
-            requests.append(self._next_oracle_request() if random.random() < 0.02 else self._fill_template(random.choice(_COMMON_TEMPLATES)))
+            requests.append(
+                self._next_oracle_request()
+                if random.random() < 0.02
+                else self._fill_template(random.choice(_COMMON_TEMPLATES))
+            )
             odd_for -= 1
             if not odd_for and self._state_change_rate < _HIGH_STATE_CHANGE_RATE:
                 requests += self._reset_requests()
-        return requests + self._reset_requests() if odd_for > 0 and self._state_change_rate < _HIGH_STATE_CHANGE_RATE else requests
+        return (
+            requests + self._reset_requests()
+            if odd_for > 0 and self._state_change_rate < _HIGH_STATE_CHANGE_RATE
+            else requests
+        )
 
     def _reset_requests(self) -> list[Args]:
         again = [[b"EXEC"], [b"RESET"], [b"HELLO", self._random.choice((b"2", b"3"))]]
@@ -188,7 +196,9 @@ class RequestGenerator:
     def _next_oracle_request(self) -> Args:
         """Some of everything there is, as `tests/oracle` draws it."""
         if not self._rare:
-            drawn = [words for words in generate_sequence(self._random, 50, newer="valkey") if words[0] not in _EXCLUDED_COMMANDS]
+            drawn = [
+                words for words in generate_sequence(self._random, 50, newer="valkey") if words[0] not in _EXCLUDED_COMMANDS
+            ]
             self._rare = [[one if isinstance(one, bytes) else str(one).encode() for one in words] for words in drawn]
         return self._rare.pop()
 

@@ -23,10 +23,12 @@ ME, OTHER = NodeId("a" * 40), NodeId("b" * 40)
 def two_node_cluster() -> ClusterMachine:
     """The machine of a node that owns most slots, beside one that has the others."""
     mine, theirs = ranges_to_bitmap([(0, 11_000), (15_001, 16_383)]), ranges_to_bitmap([(11_001, 15_000)])
-    return restore_machine([
-        make_saved_node(ME, 7000, NodeFlag.MYSELF | NodeFlag.PRIMARY, mine, epoch=1),
-        make_saved_node(OTHER, 7001, NodeFlag.PRIMARY, theirs, epoch=2),
-    ])
+    return restore_machine(
+        [
+            make_saved_node(ME, 7000, NodeFlag.MYSELF | NodeFlag.PRIMARY, mine, epoch=1),
+            make_saved_node(OTHER, 7001, NodeFlag.PRIMARY, theirs, epoch=2),
+        ]
+    )
 
 
 class SocketlessServer(NodeServer):

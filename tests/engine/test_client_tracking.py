@@ -70,7 +70,11 @@ def test_a_write_that_changes_nothing_tells_nothing(serve: Callable[..., ServedN
 
 def test_clients_that_do_not_cache_are_served_natively() -> None:
     served = ServedNode(native=True)
-    wire, everything, other = connect_tracking_client(served), connect_tracking_client(served, "BCAST PREFIX user:"), served.connect()
+    wire, everything, other = (
+        connect_tracking_client(served),
+        connect_tracking_client(served, "BCAST PREFIX user:"),
+        served.connect(),
+    )
     wire.execute("GET k")
     with patch.object(Connection, "serve", autospec=True, side_effect=Connection.serve) as in_python:
         other.execute("SET k 1", "GET k", "SET user:1 x", "SET else 1", "MSET a 1 b 2")

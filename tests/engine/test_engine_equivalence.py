@@ -40,7 +40,9 @@ def test_both_engines_give_the_same_bytes() -> None:
         while served < REQUESTS or time.monotonic() < ends:
             drawn = generate_script(f"{FUZZ_SEED} {number}")
             if both.is_failing(drawn):
-                pytest.fail(f"HASHSLOT_FUZZ_SEED={FUZZ_SEED}, script {number}:\n{both.describe_failure(drawn)}", pytrace=False)
+                pytest.fail(
+                    f"HASHSLOT_FUZZ_SEED={FUZZ_SEED}, script {number}:\n{both.describe_failure(drawn)}", pytrace=False
+                )
             served += sum(len(data) for _, _, data in drawn)
             number += 1
         plain, native = _measure_leaks(both)
@@ -65,13 +67,16 @@ def test_keys_of_one_request_that_begin_alike() -> None:
     keys += [b"p" * size + tag for size in (1, 5, 13, 14, 40) for tag in (b"{b}", b"{c}", b"{b}x")]
     requests = [
         request
-        for one in keys for other in keys
+        for one in keys
+        for other in keys
         for request in ([b"MSET", one, other, other, one], *([name, one, other] for name in (b"MGET", b"EXISTS", b"DEL")))
     ]
     many = [b"{b}%d" % number for number in range(1200)]
     requests += [[b"MSET", *many], [b"MGET", *many], [b"MGET", *many, b"{c}"], *[[b"MGET", *many[:99]]] * 40]
     with engine_pair() as both:
-        plain, native = both.play([("cluster", 1 << 20, []), ("send", 0, list(map(resp.encode_request, requests)))], verbose=True)
+        plain, native = both.play(
+            [("cluster", 1 << 20, []), ("send", 0, list(map(resp.encode_request, requests)))], verbose=True
+        )
     assert plain == native and "CROSSSLOT" in plain[0][1] and "{b}1199" in plain[0][1]
 
 

@@ -87,7 +87,17 @@ def test_damaged_payloads() -> None:
         steps: list[Step] = []
         for _ in range(_CASES):
             requests = [make_restore_request(random, bodies), *requests_for_type(random.choice(list(USES)))]
-            steps.append(("send", 0, [resp.encode_request(list(map(encode_argument, one))) for one in requests if one[0] not in _ENGINE_SPECIFIC]))
+            steps.append(
+                (
+                    "send",
+                    0,
+                    [
+                        resp.encode_request(list(map(encode_argument, one)))
+                        for one in requests
+                        if one[0] not in _ENGINE_SPECIFIC
+                    ],
+                )
+            )
         return [*_START, *steps, ("end", 0, [])]
 
     _play(map(drawn, range(REQUESTS // 1000)))

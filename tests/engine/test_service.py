@@ -175,7 +175,9 @@ def test_who_else_measures_has_every_request() -> None:
 def test_limits_of_small_collections_follow_the_configuration() -> None:
     _, wire = native()
     assert wire.execute("HSET h a 1", "OBJECT ENCODING h") == b":1\r\n" + bulk("listpack")
-    assert wire.execute("CONFIG SET hash-max-listpack-entries 1", "HSET h b 1", "OBJECT ENCODING h").endswith(bulk("hashtable"))
+    assert wire.execute("CONFIG SET hash-max-listpack-entries 1", "HSET h b 1", "OBJECT ENCODING h").endswith(
+        bulk("hashtable")
+    )
 
 
 def test_replies_that_are_skipped(served: ServedNode) -> None:
@@ -223,7 +225,12 @@ def attach_replica(served: ServedNode) -> ClientConnection:
     wire, replication = served.connect(), served.node.replication
     client = wire.connection.client
     peer = ConnectedReplica(client, ReplicaCapabilities(), None, 0)
-    peer.link, peer.phase, peer.streaming, client.is_replica = client.disable_write_buffering(), ReplicaPhase.ONLINE, True, True
+    peer.link, peer.phase, peer.streaming, client.is_replica = (
+        client.disable_write_buffering(),
+        ReplicaPhase.ONLINE,
+        True,
+        True,
+    )
     replication.primary_side.replicas[client.id] = peer
     replication.primary_side.refresh()
     return wire
@@ -527,7 +534,12 @@ def test_a_replica_applies_its_primarys_stream_natively() -> None:
     client.is_primary, client.slow_path_flags = True, int(SlowPathFlags.FROM_PRIMARY)
     node.set_slow_path_flag(SlowPathFlags.REPLICA, True)
     requests = [encode_request([b"SET", b"k", b"%d" % number]) for number in range(100)]
-    data = encode_request([b"PING"]) + b"".join(requests) + encode_request([b"SELECT", b"1"]) + encode_request([b"SET", b"k", b"x"])
+    data = (
+        encode_request([b"PING"])
+        + b"".join(requests)
+        + encode_request([b"SELECT", b"1"])
+        + encode_request([b"SET", b"k", b"x"])
+    )
     assert node.replication.native_apply is None
     applies = core.ReplicationApplier(served.service)
     end = applies(client, b"behind" + data + data[:9], 6)

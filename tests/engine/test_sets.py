@@ -62,7 +62,9 @@ def test_random_requests_do_the_same(numbers: int, entries: int, rare: float) ->
     twins = ValueComparison({"set-max-intset-entries": numbers, "set-max-listpack-entries": entries})
     for _ in range(3000):
         table = _RARE if random.random() < rare else _REQUESTS
-        twins.serve(*random_request(random, table, _WORDS), protocol=random.choice((2, 3)), compare_value=random.random() < 0.3)
+        twins.serve(
+            *random_request(random, table, _WORDS), protocol=random.choice((2, 3)), compare_value=random.random() < 0.3
+        )
     for key in _KEYS:
         twins.compare(key)
     if not rare:

@@ -42,30 +42,57 @@ ips = st.one_of(st.ip_addresses(v=4).map(str), st.ip_addresses(v=6).map(str), st
 node_flags = u16.map(NodeFlag)
 bitmaps = st.binary(min_size=2048, max_size=2048)
 headers = st.builds(
-    BusHeader, sender=ids, port=u16, bus_port=u16, flags=node_flags, current_epoch=u64, config_epoch=u64, offset=u64,
-    slots=bitmaps, primary=st.none() | ids.filter(lambda node: node != "0" * 40), ip=ips, secondary_port=u16,
-    cluster_ok=st.booleans(), message_flags=st.integers(0, 255).map(lambda n: MessageFlag(n) | MessageFlag.EXTENSIONS),
+    BusHeader,
+    sender=ids,
+    port=u16,
+    bus_port=u16,
+    flags=node_flags,
+    current_epoch=u64,
+    config_epoch=u64,
+    offset=u64,
+    slots=bitmaps,
+    primary=st.none() | ids.filter(lambda node: node != "0" * 40),
+    ip=ips,
+    secondary_port=u16,
+    cluster_ok=st.booleans(),
+    message_flags=st.integers(0, 255).map(lambda n: MessageFlag(n) | MessageFlag.EXTENSIONS),
 )
 gossip = st.builds(
-    GossipEntry, node=ids, ping_sent_s=u32, pong_received_s=u32, ip=ips, port=u16, bus_port=u16, flags=node_flags,
+    GossipEntry,
+    node=ids,
+    ping_sent_s=u32,
+    pong_received_s=u32,
+    ip=ips,
+    port=u16,
+    bus_port=u16,
+    flags=node_flags,
     secondary_port=u16,
 )
 hostnames = st.none() | st.text("abcXYZ019.-", min_size=1, max_size=255)
 nodenames = st.none() | st.text("abcXYZ019.-_/#!", min_size=1, max_size=255)
 aligned = st.binary(max_size=5).map(lambda data: data * 8)
 extensions = st.builds(
-    Extensions, hostname=hostnames, human_nodename=nodenames, shard_id=st.none() | ids.map(ShardId),
+    Extensions,
+    hostname=hostnames,
+    human_nodename=nodenames,
+    shard_id=st.none() | ids.map(ShardId),
     forgotten=st.lists(st.tuples(ids, u64), max_size=3).map(tuple),
     unknown=st.lists(st.tuples(st.integers(8, 65535), aligned), max_size=3).map(tuple),
     client_address=st.builds(
-        ClientAddress, ipv4=st.none() | st.ip_addresses(v=4).map(str), ipv6=st.none() | st.ip_addresses(v=6).map(str),
-        port=u16, tls_port=u16,
+        ClientAddress,
+        ipv4=st.none() | st.ip_addresses(v=4).map(str),
+        ipv6=st.none() | st.ip_addresses(v=6).map(str),
+        port=u16,
+        tls_port=u16,
     ),
 )
 messages = st.one_of(
     st.builds(
-        Ping, type=st.sampled_from([MessageType.PING, MessageType.PONG, MessageType.MEET]), header=headers,
-        gossip=st.lists(gossip, max_size=5).map(tuple), extensions=extensions,
+        Ping,
+        type=st.sampled_from([MessageType.PING, MessageType.PONG, MessageType.MEET]),
+        header=headers,
+        gossip=st.lists(gossip, max_size=5).map(tuple),
+        extensions=extensions,
     ),
     st.builds(Fail, header=headers, node=ids),
     st.builds(Publish, header=headers, channel=st.binary(), message=st.binary(), sharded=st.booleans()),

@@ -30,9 +30,7 @@ REAL = {path.stem: bytes.fromhex(path.read_text()) for path in (Path(__file__).p
 ME, OTHER = NodeId("ab" * 20), NodeId("cd" * 20)
 HEADER = BusHeader(ME, 7000, 17000, NodeFlag.PRIMARY)
 PING = encode(Ping(MessageType.PING, HEADER, (GossipEntry(OTHER, 1, 2, "10.0.0.1", 1, 2, NodeFlag.NONE),)))
-NAMED = encode(
-    Ping(MessageType.PING, HEADER, (), Extensions("host", "name", None, ((OTHER, 60),), ((9, b"12345678"),)))
-)
+NAMED = encode(Ping(MessageType.PING, HEADER, (), Extensions("host", "name", None, ((OTHER, 60),), ((9, b"12345678"),))))
 COUNTS = st.integers(0, 65535)
 SAMPLES = REAL | {"module": encode(ModuleMessage(HEADER, 1, 2, b"data")), "named": NAMED}
 

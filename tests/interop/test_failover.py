@@ -105,9 +105,15 @@ def test_a_forced_failover_needs_only_votes_and_a_takeover_nothing(mixed: Proces
     check_manual_failover(mixed, OURS_OF_2, 2, "TAKEOVER")
 
 
-@pytest.mark.parametrize("command", [
-    ("FAILOVER",), ("FAILOVER", "FORCE"), ("FAILOVER", "SOON"), ("FAILOVER", "agreed"),
-])
+@pytest.mark.parametrize(
+    "command",
+    [
+        ("FAILOVER",),
+        ("FAILOVER", "FORCE"),
+        ("FAILOVER", "SOON"),
+        ("FAILOVER", "agreed"),
+    ],
+)
 def test_what_a_primary_answers_to_failover(mixed: ProcessCluster, command: tuple[str, ...]) -> None:
     answers = []
     primaries = [node for node in mixed.nodes if node.info()["role"] == "master"]

@@ -100,10 +100,17 @@ def test_a_late_message_of_a_new_replica(late: MessageType, tmp_path: Path) -> N
     port, their_port = free_port(), free_port()
     state = SavedState(
         (
-            SavedNode(OURS, Address("127.0.0.1", port, port + 10000), NodeFlag.PRIMARY, shard_id=ShardId(OURS),
-                      config_epoch=5),
-            SavedNode(THEIRS, Address("127.0.0.1", their_port, their_port + 10000), NodeFlag.PRIMARY,
-                      shard_id=ShardId(THEIRS), config_epoch=2, slots=ranges_to_bitmap([(0, 16383)])),
+            SavedNode(
+                OURS, Address("127.0.0.1", port, port + 10000), NodeFlag.PRIMARY, shard_id=ShardId(OURS), config_epoch=5
+            ),
+            SavedNode(
+                THEIRS,
+                Address("127.0.0.1", their_port, their_port + 10000),
+                NodeFlag.PRIMARY,
+                shard_id=ShardId(THEIRS),
+                config_epoch=2,
+                slots=ranges_to_bitmap([(0, 16383)]),
+            ),
         ),
         current_epoch=5,
     )

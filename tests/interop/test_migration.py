@@ -134,17 +134,38 @@ def ours(shared: ThreePrimaries) -> Iterator[ThreePrimaries]:
 
 
 MIGRATESLOTS_ARGS = [
-    "", "SLOTSRANGE", "FOO 1 2", "SLOTSRANGE {a}", "SLOTSRANGE {a} {b}", "SLOTSRANGE x 2 NODE {other}",
-    "SLOTSRANGE {b} {a} NODE {other}", "SLOTSRANGE {a} 20000 NODE {other}", "SLOTSRANGE {last} {behind} NODE {other}",
-    "SLOTSRANGE {theirs} {theirs} NODE {other}", "SLOTSRANGE {a} {a} NODE {own}", "SLOTSRANGE {a} {a} NODE x",
-    "SLOTSRANGE {a} {a} NODE " + "x" * 40, "SLOTSRANGE {a} {a} FOO {other}", "SLOTSRANGE {a} {a} {a} {b} NODE {other}",
-    "SLOTSRANGE {a} {a} NODE {other} SLOTSRANGE {a} {a} NODE {other}", "SLOTSRANGE {a} {b} {c} NODE {other}",
+    "",
+    "SLOTSRANGE",
+    "FOO 1 2",
+    "SLOTSRANGE {a}",
+    "SLOTSRANGE {a} {b}",
+    "SLOTSRANGE x 2 NODE {other}",
+    "SLOTSRANGE {b} {a} NODE {other}",
+    "SLOTSRANGE {a} 20000 NODE {other}",
+    "SLOTSRANGE {last} {behind} NODE {other}",
+    "SLOTSRANGE {theirs} {theirs} NODE {other}",
+    "SLOTSRANGE {a} {a} NODE {own}",
+    "SLOTSRANGE {a} {a} NODE x",
+    "SLOTSRANGE {a} {a} NODE " + "x" * 40,
+    "SLOTSRANGE {a} {a} FOO {other}",
+    "SLOTSRANGE {a} {a} {a} {b} NODE {other}",
+    "SLOTSRANGE {a} {a} NODE {other} SLOTSRANGE {a} {a} NODE {other}",
+    "SLOTSRANGE {a} {b} {c} NODE {other}",
 ]
 _NAME = "NAME " + "a" * 40
 SYNCSLOTS_ARGS = [
-    "", "FOO", "PAUSED", "ACK", "SNAPSHOT-EOF", "REQUEST-PAUSE", "ESTABLISH", "ESTABLISH NAME x SLOTSRANGE {a} {a}",
-    "FINISH", f"ESTABLISH SOURCE {{own}} {_NAME} SLOTSRANGE {{theirs}} {{theirs}}",
-    f"ESTABLISH SOURCE {{other}} {_NAME} SLOTSRANGE {{a}} {{a}}", "ESTABLISH SOURCE {other} SLOTSRANGE {theirs} {theirs}",
+    "",
+    "FOO",
+    "PAUSED",
+    "ACK",
+    "SNAPSHOT-EOF",
+    "REQUEST-PAUSE",
+    "ESTABLISH",
+    "ESTABLISH NAME x SLOTSRANGE {a} {a}",
+    "FINISH",
+    f"ESTABLISH SOURCE {{own}} {_NAME} SLOTSRANGE {{theirs}} {{theirs}}",
+    f"ESTABLISH SOURCE {{other}} {_NAME} SLOTSRANGE {{a}} {{a}}",
+    "ESTABLISH SOURCE {other} SLOTSRANGE {theirs} {theirs}",
     f"ESTABLISH SOURCE {'b' * 40} {_NAME} SLOTSRANGE {{theirs}} {{theirs}}",
 ]
 """Without FINISH of an unknown job: Valkey 9.1 gives two replies to it, +OK and the error that is given here."""
@@ -166,7 +187,9 @@ def test_errors_are_valkeys(mixed: ThreePrimaries) -> None:
             reply = str(error)
         return re.sub(r"\b\d+\b", lambda found: str(int(found[0]) - first), reply)
 
-    asked = [("MIGRATESLOTS", *one.split()) for one in MIGRATESLOTS_ARGS] + [("SYNCSLOTS", *one.split()) for one in SYNCSLOTS_ARGS]
+    asked = [("MIGRATESLOTS", *one.split()) for one in MIGRATESLOTS_ARGS] + [
+        ("SYNCSLOTS", *one.split()) for one in SYNCSLOTS_ARGS
+    ]
     for words in [*asked, ("CANCELSLOTMIGRATIONS",), ("GETSLOTMIGRATIONS",), ("GETSLOTMIGRATIONS", "x")]:
         ours, theirs = told(0, *words), told(1, *words)
         assert ours == theirs, words

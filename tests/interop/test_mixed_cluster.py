@@ -85,7 +85,10 @@ class MixedCluster:
         with client_of(self, "hashslot") as cluster:
             for number in range(50):
                 cluster.set(f"first:{number}", number)
-        until(lambda: all(self.count_nodes_in_slots_reply(client) == 7 for client in self.clients().values()), "shown to clients")
+        until(
+            lambda: all(self.count_nodes_in_slots_reply(client) == 7 for client in self.clients().values()),
+            "shown to clients",
+        )
 
     def count_nodes_in_slots_reply(self, client: Any) -> int:
         """How many nodes clients learn of from CLUSTER SLOTS."""
@@ -340,7 +343,11 @@ def test_killed_nodes_are_seen_by_all_and_come_back(mixed: MixedCluster, victims
     try:
         # Silence is noticed after the timeout; agreeing takes a round of gossip more.
         for name in victims:
-            until(lambda name=name: all_report_flag(survivors, ids[name], "fail"), f"{name} seen as failed", 2 * NODE_TIMEOUT_S + 8)
+            until(
+                lambda name=name: all_report_flag(survivors, ids[name], "fail"),
+                f"{name} seen as failed",
+                2 * NODE_TIMEOUT_S + 8,
+            )
         took = time.monotonic() - killed
         assert took > NODE_TIMEOUT_S * 0.9, f"declared dead after {took:.1f} s, before the timeout"
         if victims[0] in KINDS:

@@ -61,7 +61,10 @@ def test_the_role_goes_over_and_nothing_is_lost(kinds: tuple[str, str], tmp_path
         writer.start()
         try:
             primary.until(lambda: writer.acknowledged > 100, "written to")
-            assert reply_or_error(primary.client, "FAILOVER", "TO", "127.0.0.1", replica.port, "TIMEOUT", 10_000) in ("OK", "True")
+            assert reply_or_error(primary.client, "FAILOVER", "TO", "127.0.0.1", replica.port, "TIMEOUT", 10_000) in (
+                "OK",
+                "True",
+            )
             replica.until(lambda: replica.info()["role"] == "master", "primary")
             primary.until_in_sync()
             writer.join(10)
@@ -101,7 +104,11 @@ def collect_failover_replies(server: ServerProcess, replica: ServerProcess) -> l
     try:
         client.set("k", "only here")
         said += [reply_or_error(client, "FAILOVER", "TIMEOUT", 60_000), state(server)]
-        said += [reply_or_error(client, "FAILOVER"), reply_or_error(client, "REPLICAOF", "127.0.0.1", 1), reply_or_error(client, "GET", "k")]
+        said += [
+            reply_or_error(client, "FAILOVER"),
+            reply_or_error(client, "REPLICAOF", "127.0.0.1", 1),
+            reply_or_error(client, "GET", "k"),
+        ]
         said += [reply_or_error(client, "FAILOVER", "ABORT"), state(server), reply_or_error(client, "SET", "k", "v")]
         said += [reply_or_error(client, "FAILOVER", "TIMEOUT", 300)]
         server.until(lambda: state(server) == "no-failover", "given up")
@@ -130,7 +137,9 @@ def test_force_goes_without_the_rest_and_abort_comes_back(kind: str, tmp_path: P
         replica.kill(19)
         try:
             primary.client.set("k", "v")
-            assert reply_or_error(primary.client, "FAILOVER", "TO", "127.0.0.1", replica.port, "FORCE", "TIMEOUT", 300) == "OK"
+            assert (
+                reply_or_error(primary.client, "FAILOVER", "TO", "127.0.0.1", replica.port, "FORCE", "TIMEOUT", 300) == "OK"
+            )
             primary.until(lambda: state(primary) == "failover-in-progress", "on its way")
             assert primary.info()["role"] == "slave"
             assert reply_or_error(primary.client, "FAILOVER", "ABORT") == "OK"

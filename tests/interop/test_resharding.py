@@ -151,7 +151,9 @@ def test_connections_are_kept_for_a_while(servers: dict[str, ServerProcess]) -> 
         assert int(client.info("stats")["total_connections_received"]) == before
         client.client_kill_filter(skipme=True, _type="normal")
     execute(ours, "SET", "again", "v")
-    assert execute(ours, "MIGRATE", "127.0.0.1", target.port, "again", 0, 1000) == b"OK", "a dead connection is not the target's"
+    assert execute(ours, "MIGRATE", "127.0.0.1", target.port, "again", 0, 1000) == b"OK", (
+        "a dead connection is not the target's"
+    )
     assert connections() > before
 
 
@@ -212,7 +214,9 @@ class ReshardingCluster:
         count = len(self.nodes)
         until(lambda: all(len(self.view(name)) == count for name in self.nodes), "all know all", 30)
         for replica, primary in (("heir", "giver"), ("guest", "giver"), ("taken", "taker")):
-            until(lambda r=replica, p=primary: execute(self.nodes[r], "CLUSTER", "REPLICATE", self.id(p)) == b"OK", "replica")
+            until(
+                lambda r=replica, p=primary: execute(self.nodes[r], "CLUSTER", "REPLICATE", self.id(p)) == b"OK", "replica"
+            )
         for replica in ("heir", "guest", "taken"):
             self.nodes[replica].until_in_sync()
         until(self.is_consistent, "agreed", 30)
@@ -221,7 +225,9 @@ class ReshardingCluster:
         return str(execute(self.nodes[name], "CLUSTER", "MYID").decode())
 
     def view(self, name: str) -> list[str]:
-        return [line for line in execute(self.nodes[name], "CLUSTER", "NODES").decode().splitlines() if "handshake" not in line]
+        return [
+            line for line in execute(self.nodes[name], "CLUSTER", "NODES").decode().splitlines() if "handshake" not in line
+        ]
 
     def open_slots(self, name: str) -> list[str]:
         """What a node says of open slots."""

@@ -39,9 +39,13 @@ def test_what_each_kind_knows_is_what_we_believe(servers: dict[str, ServerProces
     for kind, known in (("valkey", FeatureLevel.NEWER_COMMANDS), ("redis", FeatureLevel.BASIC)):
         # What streams remember of producers is told to all: who does not know it leaves that out.
         found = {name: required_level([name.encode()]) for name in ours}
-        told = {name for name, need in found.items() if need <= known and need is not FeatureLevel.PRODUCERS} - PROPAGATED_AS_EFFECTS
+        told = {
+            name for name, need in found.items() if need <= known and need is not FeatureLevel.PRODUCERS
+        } - PROPAGATED_AS_EFFECTS
         assert told <= command_names(servers[kind]), kind
-        assert {name for name in ours if required_level([name.encode()]) is FeatureLevel.MODULES}.isdisjoint(command_names(servers[kind]))
+        assert {name for name in ours if required_level([name.encode()]) is FeatureLevel.MODULES}.isdisjoint(
+            command_names(servers[kind])
+        )
 
 
 def test_replicas_get_nothing_that_they_would_lose(servers: dict[str, ServerProcess]) -> None:

@@ -29,7 +29,10 @@ def write_continuously(cluster: ProcessCluster, over: threading.Event, shard: in
     at = shard
     batch = [key_in_shard(shard, number) for number in range(1000, 1100)]
     while not over.is_set():
-        with contextlib.suppress(redis.RedisError, OSError), ProcessCluster.client_without_retries(cluster.nodes[at]) as client:
+        with (
+            contextlib.suppress(redis.RedisError, OSError),
+            ProcessCluster.client_without_retries(cluster.nodes[at]) as client,
+        ):
             while not over.is_set():
                 with client.pipeline(transaction=False) as pipe:
                     for key in batch:

@@ -113,9 +113,13 @@ def test_ten_minutes_do_not_make_the_page_grow(browser: Any) -> None:
 
     def frame(at: int) -> dict[str, Any]:
         figures.on_slot_stats(at, at, None)
-        return figures.build_frame(FIRST, [TimelineEvent(at / 5, "votes", f"event {at}")], at % 15 == 0) | load | {"t": at / 5}
+        return (
+            figures.build_frame(FIRST, [TimelineEvent(at / 5, "votes", f"event {at}")], at % 15 == 0) | load | {"t": at / 5}
+        )
 
-    site = LabHttpServer(("127.0.0.1", 0), "", FrameBroadcaster(), lambda: frame(0) | {"whole": True, "actions": ACTIONS}, lambda asked: {})
+    site = LabHttpServer(
+        ("127.0.0.1", 0), "", FrameBroadcaster(), lambda: frame(0) | {"whole": True, "actions": ACTIONS}, lambda asked: {}
+    )
     threading.Thread(target=site.serve_forever, args=(0.05,), daemon=True).start()
     try:
         page = open_page(browser, f"http://127.0.0.1:{site.port}/", color_scheme="dark")
@@ -255,4 +259,3 @@ def test_what_is_typed_wrong_is_told_in_one_line(tmp_path: Path) -> None:
         running = fork(["lab", "--json", *words], tmp_path / "said")
         assert running.wait() == 2
         assert said in (tmp_path / "said").read_text()
-

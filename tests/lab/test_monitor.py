@@ -45,7 +45,10 @@ class _FakeConnection:
     def _reply(self, words: str) -> bytes:
         self._nodes.request_counts[words] += 1
         myself = list(HEALTHY)[self._port - 7000]
-        return {"CLUSTER NODES": format_cluster_nodes(myself, HEALTHY).encode(), "CLUSTER INFO": b"cluster_state:ok\r\n"}.get(words, b"")
+        return {
+            "CLUSTER NODES": format_cluster_nodes(myself, HEALTHY).encode(),
+            "CLUSTER INFO": b"cluster_state:ok\r\n",
+        }.get(words, b"")
 
 
 async def _check_polling(nodes: FakeNodes) -> None:

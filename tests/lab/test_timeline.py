@@ -40,9 +40,13 @@ def format_cluster_nodes(myself: str, lines: dict[str, str]) -> str:
 HEALTHY = {A: "master - 0 0 1 connected 0-9999", B: "master - 0 0 2 connected 10000-16383", C: f"slave {A} 0 0 1 connected"}
 
 
-def make_sample(at_s: float, lines: dict[str, str], before: ClusterSample, silent: str = "", **standings: ClusterInfoSample) -> ClusterSample:
+def make_sample(
+    at_s: float, lines: dict[str, str], before: ClusterSample, silent: str = "", **standings: ClusterInfoSample
+) -> ClusterSample:
     answers = [
-        (parse_nodes_reply(format_cluster_nodes(node, lines)), standings.get(node[0], OK)) for node in lines if node != silent
+        (parse_nodes_reply(format_cluster_nodes(node, lines)), standings.get(node[0], OK))
+        for node in lines
+        if node != silent
     ]
     return build_sample(at_s, answers, before)
 
@@ -65,7 +69,9 @@ def test_a_failover_is_told_in_its_order() -> None:
     silent = make_sample(2.0, HEALTHY, FIRST, silent=A)
     assert format_events(detect_events(FIRST, silent)) == ["silent: 127.0.0.1:7000 does not answer"]
     failed = {**HEALTHY, A: "master,fail - 0 0 1 disconnected 0-9999"}
-    voting = make_sample(3.0, failed, silent, silent=A, b=ClusterInfoSample("ok", votes=1), c=ClusterInfoSample("ok", vote_requests=1))
+    voting = make_sample(
+        3.0, failed, silent, silent=A, b=ClusterInfoSample("ok", votes=1), c=ClusterInfoSample("ok", vote_requests=1)
+    )
     assert format_events(detect_events(silent, voting)) == [
         "failed: 127.0.0.1:7000 has failed: a majority agrees",
         "votes: 127.0.0.1:7001 votes", "votes: 127.0.0.1:7002 asks for votes",
@@ -73,7 +79,9 @@ def test_a_failover_is_told_in_its_order() -> None:
     elected = {
         A: "master,fail - 0 0 1 disconnected", B: HEALTHY[B], C: "master - 0 0 5 connected 0-9999"
     }  # fmt: skip
-    after = make_sample(4.0, elected, voting, silent=A, b=ClusterInfoSample("ok", votes=1), c=ClusterInfoSample("ok", vote_requests=1))
+    after = make_sample(
+        4.0, elected, voting, silent=A, b=ClusterInfoSample("ok", votes=1), c=ClusterInfoSample("ok", vote_requests=1)
+    )
     assert format_events(detect_events(voting, after)) == [
         "elected: 127.0.0.1:7002 is a primary now, with 10,000 slots and epoch 5",
         "moved: slots 0-9999 (10,000) went from 127.0.0.1:7000 to 127.0.0.1:7002",
@@ -82,7 +90,11 @@ def test_a_failover_is_told_in_its_order() -> None:
 
 def test_who_suspects_is_named_and_who_is_cut_off_is_not_believed() -> None:
     doubts = {A: "master,fail? - 0 0 1 connected 0-9999", B: "master,fail? - 0 0 2 connected 10000-16383"}
-    views = {A: format_cluster_nodes(A, {**HEALTHY, B: doubts[B]}), B: format_cluster_nodes(B, {**HEALTHY, A: doubts[A]}), C: format_cluster_nodes(C, HEALTHY)}
+    views = {
+        A: format_cluster_nodes(A, {**HEALTHY, B: doubts[B]}),
+        B: format_cluster_nodes(B, {**HEALTHY, A: doubts[A]}),
+        C: format_cluster_nodes(C, HEALTHY),
+    }
     both = build_sample(2.0, [(parse_nodes_reply(text), OK) for text in views.values()], FIRST)
     assert format_events(detect_events(FIRST, both)) == [
         "suspected: 127.0.0.1:7000 is suspected by 127.0.0.1:7001, which gets no answer from it",
@@ -95,7 +107,11 @@ def test_who_suspects_is_named_and_who_is_cut_off_is_not_believed() -> None:
 
 def test_a_removed_node_is_gone_though_it_answers() -> None:
     two = {A: HEALTHY[A], B: HEALTHY[B]}
-    views = [format_cluster_nodes(A, two), format_cluster_nodes(B, two), format_cluster_nodes(C, {C: "master - 0 0 0 connected"})]
+    views = [
+        format_cluster_nodes(A, two),
+        format_cluster_nodes(B, two),
+        format_cluster_nodes(C, {C: "master - 0 0 0 connected"}),
+    ]
     answers = [(parse_nodes_reply(text), OK) for text in views]
     after = build_sample(2.0, answers, FIRST)
     assert format_events(detect_events(FIRST, after)) == ["left: 127.0.0.1:7002 has left the cluster"]
@@ -130,9 +146,13 @@ def test_slots_that_were_down_for_other_times_are_told_apart() -> None:
     figures.on_sample(silent, refusing)
     back = make_sample(4.0, HEALTHY, refusing)
     assert format_events(detect_events(silent, refusing)) == ["silent: 2 nodes take the cluster for down"]
-    assert format_events(detect_events(refusing, back)) == ["back: 127.0.0.1:7000 answers again", "back: 2 nodes serve again"]
+    assert format_events(detect_events(refusing, back)) == [
+        "back: 127.0.0.1:7000 answers again",
+        "back: 2 nodes serve again",
+    ]
     assert format_events(figures.on_sample(refusing, back)) == [
-        "outage: slots 10000-16383 (6,384) had no owner for 2.00 s", "outage: slots 0-9999 (10,000) had no owner for 3.00 s",
+        "outage: slots 10000-16383 (6,384) had no owner for 2.00 s",
+        "outage: slots 0-9999 (10,000) had no owner for 3.00 s",
     ]
 
 
@@ -165,7 +185,9 @@ def test_slots_that_move_as_a_whole() -> None:
         assert told == dict.fromkeys((5, 20, 21), (A, B))
     answers = [(parse_nodes_reply(format_cluster_nodes(node, HEALTHY)), OK) for node in HEALTHY]
     moving = build_sample(2.0, answers, FIRST, {**told, 12_000: (A, B)})
-    assert format_events(detect_events(FIRST, moving)) == ["moving: slots 5, 20-21 (3) on the way from 127.0.0.1:7000 to 127.0.0.1:7001"]
+    assert format_events(detect_events(FIRST, moving)) == [
+        "moving: slots 5, 20-21 (3) on the way from 127.0.0.1:7000 to 127.0.0.1:7001"
+    ]
     assert LabMetrics().build_frame(moving, [], False)["moving"] == [[5, 5, A, B], [20, 21, A, B]]
 
 

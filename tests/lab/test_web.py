@@ -19,7 +19,9 @@ PAGE_HEADERS = {"X-Lab-Token": "none", "Content-Type": "application/json"}
 
 @pytest.fixture(params=["", "secret"])
 def site(request: pytest.FixtureRequest) -> Iterator[LabHttpServer]:
-    site = LabHttpServer(("127.0.0.1", 0), request.param, FrameBroadcaster(), lambda: {"t": 0.0}, lambda asked: {"echo": asked})
+    site = LabHttpServer(
+        ("127.0.0.1", 0), request.param, FrameBroadcaster(), lambda: {"t": 0.0}, lambda asked: {"echo": asked}
+    )
     thread = threading.Thread(target=site.serve_forever, args=(0.01,))
     thread.start()
     yield site
@@ -29,7 +31,9 @@ def site(request: pytest.FixtureRequest) -> Iterator[LabHttpServer]:
     thread.join()
 
 
-def send_request(site: LabHttpServer, method: str, path: str, headers: dict[str, str], body: bytes = b"") -> tuple[int, bytes]:
+def send_request(
+    site: LabHttpServer, method: str, path: str, headers: dict[str, str], body: bytes = b""
+) -> tuple[int, bytes]:
     link = http.client.HTTPConnection("127.0.0.1", site.port, timeout=10)
     link.request(method, path, body, {"Host": f"127.0.0.1:{site.port}", **headers})
     reply = link.getresponse()
@@ -58,7 +62,9 @@ def test_other_pages_are_refused(site: LabHttpServer) -> None:
 
 def test_another_name_for_this_address_is_refused(site: LabHttpServer) -> None:
     status, said = send_request(site, "GET", "/", {"Host": f"other.example:{site.port}"})
-    assert (status, said) == ((200, said) if site.token else (421, f"open the lab at http://127.0.0.1:{site.port}/\n".encode()))
+    assert (status, said) == (
+        (200, said) if site.token else (421, f"open the lab at http://127.0.0.1:{site.port}/\n".encode())
+    )
     for host in (f"LOCALHOST:{site.port}", "[::1]:8080", "[::1]", "127.0.0.1"):
         assert send_request(site, "GET", "/", {"Host": host})[0] == 200, f"{host}, as at the other end of a tunnel"
 

@@ -74,9 +74,7 @@ def compare_with_server(kind: str, tables: list[list[str]]) -> tuple[str, str, l
         server = stack.enter_context(start_reference_server(kind))
         wire = RawConnection(server.port, 2)
         stack.callback(wire.close)
-        told = dict(
-            line.split(":", 1) for line in wire.call(b"INFO", b"server").value.decode().splitlines() if ":" in line
-        )
+        told = dict(line.split(":", 1) for line in wire.call(b"INFO", b"server").value.decode().splitlines() if ":" in line)
         version = told.get("valkey_version") or told["redis_version"]
         name = f"{SERVERS[kind]} {version.rpartition('.')[0]}"
         theirs = parse_command_names(wire.call(b"COMMAND", b"LIST"))

@@ -22,7 +22,10 @@ def shorten_doubles(tree: ReplyTree) -> ReplyTree:
 
 
 def check_with_doubles(
-    judge: Oracle, *request: object, order: Callable[[ReplyTree], ReplyTree] | None = None, unlike: KnownDifference | None = None
+    judge: Oracle,
+    *request: object,
+    order: Callable[[ReplyTree], ReplyTree] | None = None,
+    unlike: KnownDifference | None = None,
 ) -> ReplyTree:
     """`Judge.check` with numbers as 7.2 prints them."""
 

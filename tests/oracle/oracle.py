@@ -77,7 +77,9 @@ class Oracle:
         for name, value in self.settings.items():
             told = self._call_real(b"CONFIG", b"GET", encode_argument(name)).value
             self._before[encode_argument(name)] = (told[0][1] if self.protocol == 3 else told[1]).value
-            assert self._call_real(b"CONFIG", b"SET", encode_argument(name), encode_argument(value)).kind == "+", f"{name} {value}"
+            assert self._call_real(b"CONFIG", b"SET", encode_argument(name), encode_argument(value)).kind == "+", (
+                f"{name} {value}"
+            )
         self.ours = Harness(settings=self.settings)
         self.history.clear()
 
@@ -165,7 +167,10 @@ class Oracle:
             real, here = self._get_real_state(name), self._get_our_state(name, value)
             if self.kind != "redis" and b"raw" in (real[1], here[1]):
                 # Newer servers embed strings by the size of key and value together: only 7.0 judges embstr and raw.
-                real, here = (real[0], _normalize_string_encoding(real[1]), real[2]), (here[0], _normalize_string_encoding(here[1]), here[2])
+                real, here = (
+                    (real[0], _normalize_string_encoding(real[1]), real[2]),
+                    (here[0], _normalize_string_encoding(here[1]), here[2]),
+                )
             if self.kind == "redis" and here[1] != real[1]:
                 here = (here[0], _IN_REDIS_7_0.get(here[:2], here[1]), here[2])
             assert real[:2] == here[:2], self.format_failure((name, *real[:2]), (name, *here[:2]))
@@ -190,7 +195,9 @@ class Oracle:
     def _check_same_content(self, name: bytes, value: Any) -> None:
         theirs: bytes = self._call_real(b"DUMP", name).value
         restored = payload.restore(theirs)
-        assert value_to_python(restored) == value_to_python(value), self.format_failure(value_to_python(restored), value_to_python(value))
+        assert value_to_python(restored) == value_to_python(value), self.format_failure(
+            value_to_python(restored), value_to_python(value)
+        )
         if isinstance(value, StreamValue):
             assert has_same_payload(theirs, value, self.kind), self.format_failure(theirs, payload.dump(value))
             return
@@ -199,12 +206,13 @@ class Oracle:
         ours = payload.dump(value, SaveOptions(limits, compress=False))
         if isinstance(value, (List, Set, ZSet)) and not self._has_same_bytes(value, theirs, ours):
             return
-        if (isinstance(value, Hash) and value.is_hashtable(config)) or (isinstance(value, Set) and value.current_encoding != "intset"):
+        if (isinstance(value, Hash) and value.is_hashtable(config)) or (
+            isinstance(value, Set) and value.current_encoding != "intset"
+        ):
             theirs, ours = theirs[:1], ours[:1]  # in no order, so no two servers agree on more than the type
             assert theirs == ours, self.format_failure((name, theirs), (name, ours))
             return
         assert theirs[:-_FOOTER] == ours[:-_FOOTER], self.format_failure((name, theirs), (name, ours))
-
 
     def _has_same_bytes(self, value: List | Set | ZSet, theirs: bytes, ours: bytes) -> bool:
         """Whether this server writes such a value as Redis 7.2 does."""

@@ -15,7 +15,16 @@ _CHANNELS = ("a", "n:1", "n:2", "x")
 _PATTERNS = ("~a*", "~b*", "~c:?", "~a", "~[ab]", "~{t}*", "%R~*", "%R~a*", "%R~a", "%W~*", "%W~b*", "%RW~*", "%RW~b")
 _CHANNEL_PATTERNS = ("&a", "&n:*", "&n:1", "&x*")
 DATABASES = ("db=0", "db=1", "db=0,1", "db=1,2,15", "resetdbs", "alldbs")
-_ALL_OR_NOTHING_RULES = ("allkeys", "resetkeys", "allchannels", "resetchannels", "allcommands", "nocommands", "+@all", "-@all")
+_ALL_OR_NOTHING_RULES = (
+    "allkeys",
+    "resetkeys",
+    "allchannels",
+    "resetchannels",
+    "allcommands",
+    "nocommands",
+    "+@all",
+    "-@all",
+)
 _MAYBE_INVALID_RULES = (
     "on", "off", "nopass", "resetpass", ">a", ">b", "<a", "<b", "clearselectors", "reset", "", "#12", "(on)", "(+get", "~x)",
     "#" + "0a" * 32, "!" + "0a" * 32, "foo", "+foo", "-@foo", "+config|", "+config|get|x", "+get|", "-get|x", "%Q~a",
@@ -58,7 +67,10 @@ def _generate_command_rule(source: random.Random, names: Sequence[str]) -> str:
 def generate_maybe_invalid_rules(source: random.Random, names: Sequence[str]) -> list[str]:
     """Rules of which some may be wrong."""
     right = _generate_selector(source, names)
-    return [source.choice(_MAYBE_INVALID_RULES) if source.random() < 0.5 else source.choice(right) for _ in range(source.randrange(1, 9))]
+    return [
+        source.choice(_MAYBE_INVALID_RULES) if source.random() < 0.5 else source.choice(right)
+        for _ in range(source.randrange(1, 9))
+    ]
 
 
 def generate_request(source: random.Random, command: Command) -> list[str]:

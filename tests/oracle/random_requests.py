@@ -16,7 +16,20 @@ _KEYS = {
     "stream": "x w", "array": "r",
 }  # fmt: skip
 _ALL_KEYS = " ".join(_KEYS.values()).split()
-_INVALID_ARGUMENTS = ("x", "", "-1", "1.5", "0", "9223372036854775807", "9223372036854775808", "nan", "(", "3 ", "LIMIT", "GET")
+_INVALID_ARGUMENTS = (
+    "x",
+    "",
+    "-1",
+    "1.5",
+    "0",
+    "9223372036854775807",
+    "9223372036854775808",
+    "nan",
+    "(",
+    "3 ",
+    "LIMIT",
+    "GET",
+)
 """None makes a server allocate much: offsets and counts are refused or small."""
 
 _TEMPLATES: dict[str, str] = {

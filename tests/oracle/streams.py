@@ -59,13 +59,17 @@ def mask_times(tree: ReplyTree) -> ReplyTree:
     if tree.value is None or tree.kind not in "*%~":
         return tree
     if tree.kind == "%":
-        return ReplyTree("%", [(name, _mask_field_value(name, value)) for name, value in tree.value if name.value not in _SINCE_7_2])
+        return ReplyTree(
+            "%", [(name, _mask_field_value(name, value)) for name, value in tree.value if name.value not in _SINCE_7_2]
+        )
     items: list[ReplyTree] = tree.value
     if len(items) == 4 and "".join(item.kind for item in items) in ("$$::", "$*::") and b"-" in items[0].value:
         return ReplyTree("*", [*items[:2], _TIME, items[3]])
     if len(items) % 2 == 0 and len(items) >= 6 and items[0].kind == "$" and items[0].value in (b"name", b"length"):
         pairs = zip(items[::2], items[1::2], strict=True)
-        return ReplyTree("*", [(name, _mask_field_value(name, value)) for name, value in pairs if name.value not in _SINCE_7_2])
+        return ReplyTree(
+            "*", [(name, _mask_field_value(name, value)) for name, value in pairs if name.value not in _SINCE_7_2]
+        )
     return ReplyTree(tree.kind, [mask_times(item) for item in items])
 
 

@@ -51,7 +51,9 @@ def test_no_exception_is_idle(servers: ReferenceServers) -> None:
     for (kind, name, fact), reason in KNOWN_DIFFERENCES.items():
         names = COMMANDS if name == "*" else [name]
         facts = {one: fetch_metadata(servers.get_connection(kind, 3), one) or {} for one in names}
-        assert any(facts[one].get(fact) != get_declared_metadata(COMMANDS[one])[fact] for one in names), f"{kind} {name}: {reason}"
+        assert any(facts[one].get(fact) != get_declared_metadata(COMMANDS[one])[fact] for one in names), (
+            f"{kind} {name}: {reason}"
+        )
 
 
 def _collect_sentences(docs: dict[str, Any]) -> set[str]:
@@ -66,7 +68,9 @@ def _collect_sentences(docs: dict[str, Any]) -> set[str]:
 def test_sentences_are_our_own(servers: ReferenceServers, kind: str) -> None:
     theirs = reply_to_python(servers.get_connection(kind, 3).call(b"COMMAND", b"DOCS"))
     ours = reply_to_python(parse_single_reply(Harness(clustered=True).wire("COMMAND", "DOCS", protocol=3)))
-    shared = {name: _collect_sentences(ours[name]) & _collect_sentences(docs) for name, docs in theirs.items() if name in ours}
+    shared = {
+        name: _collect_sentences(ours[name]) & _collect_sentences(docs) for name, docs in theirs.items() if name in ours
+    }
     assert len(shared) > 200
     assert {name: texts for name, texts in shared.items() if texts} == {}
 

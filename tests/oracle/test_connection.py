@@ -137,7 +137,11 @@ def test_hello_map(judge: Oracle) -> None:
         judge.ours.wire("HELLO", version)
         ours = parse_single_reply(judge.ours.client.encode(judge.ours.run("HELLO", version)))
         assert theirs.kind == ours.kind
-        assert _get_field_names(theirs) == _get_field_names(ours) == [b"server", b"version", b"proto", b"id", b"mode", b"role", b"modules"]
+        assert (
+            _get_field_names(theirs)
+            == _get_field_names(ours)
+            == [b"server", b"version", b"proto", b"id", b"mode", b"role", b"modules"]
+        )
 
 
 def _get_field_names(tree: object) -> list[bytes]:

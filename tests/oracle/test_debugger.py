@@ -172,7 +172,8 @@ def parse_replies(data: bytes) -> list[ReplyTree]:
 def mask_addresses(replies: list[ReplyTree]) -> list[object]:
     """Without the addresses of functions, which no two processes have in common."""
     return [
-        mask_addresses(one.value) if one.kind == "*" else (one.kind, one.value and _ADDRESS.sub(b"", one.value)) for one in replies
+        mask_addresses(one.value) if one.kind == "*" else (one.kind, one.value and _ADDRESS.sub(b"", one.value))
+        for one in replies
     ]
 
 
@@ -183,4 +184,6 @@ def test_sessions(servers: ReferenceServers, kind: str, name: str) -> None:
     request = [b"EVAL", dedent(script).removeprefix("\n").encode(), b"2", b"k1", b"k2", b"v"]
     said = [*map(split_arguments, talk.split(" | ") if talk else ()), *[[b"c"]] * 20]
     ours = DebugClient(Harness()).run_session(said, *request)
-    assert mask_addresses(parse_replies(ours)) == mask_addresses(run_real_session(servers.get_server(kind).port, request, said))
+    assert mask_addresses(parse_replies(ours)) == mask_addresses(
+        run_real_session(servers.get_server(kind).port, request, said)
+    )

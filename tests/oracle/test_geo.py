@@ -260,7 +260,8 @@ def test_searches_over_random_maps(judge: Oracle, spread: str) -> None:
     source = random.Random(SEED)
     middle = (None, None) if spread == "everywhere" else (source.uniform(-180, 180), source.uniform(-80, 80))
     places = [
-        (_generate_coordinate(source, 180, middle[0]), _generate_coordinate(source, 85, middle[1]), f"m{number}") for number in range(400)
+        (_generate_coordinate(source, 180, middle[0]), _generate_coordinate(source, 85, middle[1]), f"m{number}")
+        for number in range(400)
     ]
     judge.check("GEOADD", "g", *[text for place in places for text in place])
     judge.check("ZRANGE", "g", 0, -1, "WITHSCORES")
@@ -371,7 +372,9 @@ def test_random_polygons(valkey: Oracle, reach: float) -> None:
     longitude, latitude = source.uniform(-180, 180), source.uniform(-30, 30)
 
     def place() -> tuple[float, float]:
-        return _generate_nearby_coordinate(source, longitude, 180, reach), _generate_nearby_coordinate(source, latitude, 85, reach / 2)
+        return _generate_nearby_coordinate(source, longitude, 180, reach), _generate_nearby_coordinate(
+            source, latitude, 85, reach / 2
+        )
 
     valkey.check("GEOADD", "g", *[text for number in range(400) for text in (*place(), f"m{number}")])
     for _ in range(60):

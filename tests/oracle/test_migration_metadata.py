@@ -37,10 +37,21 @@ def test_arguments(servers: ReferenceServers) -> None:
     assert get_declared_arguments("migrate") == fetch_arguments(servers.get_connection("valkey", 3), "migrate")
 
 
-@pytest.mark.parametrize("request_", [
-    "h p k 0 0", "h p k 0 0 COPY REPLACE", "h p '' 0 0 KEYS a b", "h p '' 0 0 COPY keys a", "h p '' 0 0 AUTH keys KEYS a b",
-    "h p '' 0 0 AUTH2 KEYS a KEYS b", "h p x 0 0 KEYS a", "h p '' 0 0", "h p '' 0 0 AUTH", "h p k 0",
-])
+@pytest.mark.parametrize(
+    "request_",
+    [
+        "h p k 0 0",
+        "h p k 0 0 COPY REPLACE",
+        "h p '' 0 0 KEYS a b",
+        "h p '' 0 0 COPY keys a",
+        "h p '' 0 0 AUTH keys KEYS a b",
+        "h p '' 0 0 AUTH2 KEYS a KEYS b",
+        "h p x 0 0 KEYS a",
+        "h p '' 0 0",
+        "h p '' 0 0 AUTH",
+        "h p k 0",
+    ],
+)
 def test_where_the_keys_are(judge: Oracle, request_: str) -> None:
     words = [word.strip("'") for word in request_.split()]
     judge.check("COMMAND", "GETKEYS", "MIGRATE", *words)

@@ -625,7 +625,10 @@ def test_set_while_running(listeners: EventSubscribers) -> None:
     """CONFIG SET takes effect with the next command, on keys that were there before too."""
     for events in ("", "KEA", "Kh", "", "En"):
         told = [listeners.capture_events([b"CONFIG", b"SET", b"notify-keyspace-events", events.encode()])]
-        told += [listeners.capture_events(split_arguments(line)) for line in ("SET k v", "HSET h f v", "DEL k h", "CONFIG GET notify*")]
+        told += [
+            listeners.capture_events(split_arguments(line))
+            for line in ("SET k v", "HSET h f v", "DEL k h", "CONFIG GET notify*")
+        ]
         assert [one[0] for one in told] == [one[1] for one in told]
 
 

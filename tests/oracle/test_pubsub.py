@@ -110,8 +110,10 @@ SCENARIOS = {
 }
 _MESSAGE_FIRST = "Redis 7.0 sends a client's own message before its reply, 7.2 behind it"
 KNOWN_DIFFERENCES = {
-    ("redis", "A3: SUBSCRIBE a | PUBLISH a 1 | GET x | PUBLISH a 2 | PUBLISH a 3 | UNSUBSCRIBE a | PUBLISH a 4"):
-        _MESSAGE_FIRST,
+    (
+        "redis",
+        "A3: SUBSCRIBE a | PUBLISH a 1 | GET x | PUBLISH a 2 | PUBLISH a 3 | UNSUBSCRIBE a | PUBLISH a 4",
+    ): _MESSAGE_FIRST,
     ("redis", "A3: PSUBSCRIBE * | SUBSCRIBE b | PUBLISH b 1 | SUBSCRIBE c"): _MESSAGE_FIRST,
     ("redis", "A3: SET x y | INCR x | PUBLISH b 2 | GET x"): _MESSAGE_FIRST,
     ("redis", "A3: MULTI | SUBSCRIBE a | PUBLISH a x | PUBLISH a y | GET x | EXEC | PING"): _MESSAGE_FIRST,
@@ -141,7 +143,9 @@ class ClientGroup:
             requests = requests.replace(f"${other}", number)
         chunk = b"".join(resp.encode_request(split_arguments(one)) for one in requests.split(" | "))
         self._clients[name].socket.sendall(chunk)
-        first = self._receive_pending(name) + self._receive_pending(name)  # Some messages leave at the end of a loop turn, behind a reply.
+        first = self._receive_pending(name) + self._receive_pending(
+            name
+        )  # Some messages leave at the end of a loop turn, behind a reply.
         return {name: first} | {other: self._receive_pending(other) for other in list(self._clients) if other != name}
 
     def _receive_pending(self, name: str) -> list[ReplyTree]:
@@ -170,7 +174,9 @@ class ClientGroup:
         if tree.kind == ">" and tree.value[0].value == b"tracking-redir-broken":
             return ReplyTree(">", [tree.value[0], names[tree.value[1].value]])
         if tree.kind == "%":
-            return ReplyTree("%", [(name, names.get(one.value, one) if one.kind == ":" else one) for name, one in tree.value])
+            return ReplyTree(
+                "%", [(name, names.get(one.value, one) if one.kind == ":" else one) for name, one in tree.value]
+            )
         if tree.kind == "*" and tree.value and any(one.kind == "%" for one in tree.value):
             return ReplyTree("*", [self._mask_client_ids(one) for one in tree.value])
         if tree.kind == "*" and len(tree.value or ()) == 3 and tree.value[1].value == b"__redis__:invalidate":
@@ -205,7 +211,9 @@ def ours() -> Iterator[ServerProcess]:
 @pytest.mark.parametrize("kind", ["redis", "valkey"])
 @pytest.mark.parametrize("story", SCENARIOS)
 def test_story(servers: ReferenceServers, ours: ServerProcess, story: str, kind: str) -> None:
-    check_scenario(SCENARIOS[story], kind, ClientGroup(servers.get_server(kind).port), ClientGroup(ours.port), KNOWN_DIFFERENCES)
+    check_scenario(
+        SCENARIOS[story], kind, ClientGroup(servers.get_server(kind).port), ClientGroup(ours.port), KNOWN_DIFFERENCES
+    )
 
 
 def check_scenario(story: str, kind: str, real: ClientGroup, here: ClientGroup, unlike: Container[tuple[str, str]]) -> None:
@@ -225,9 +233,7 @@ def check_scenario(story: str, kind: str, real: ClientGroup, here: ClientGroup, 
 
 # What COMMAND says ----------------------------------------------------------------------------------------------------
 
-COMMANDS = {
-    one.name: one for command in pubsub.group.commands for one in (command, *command.subcommands.values())
-}
+COMMANDS = {one.name: one for command in pubsub.group.commands for one in (command, *command.subcommands.values())}
 
 
 def _get_visible_metadata(command: Command) -> dict[str, Any]:

@@ -358,7 +358,9 @@ def test_scripts(judge: Oracle, table: str) -> None:
     for line in SCRIPTS[table].splitlines():
         script = line.strip()
         if script:
-            check_script_reply(judge, "EVAL", script.replace("\\n", "\n", 2) if script.startswith("#!") else script, 1, "k", "v", "w")
+            check_script_reply(
+                judge, "EVAL", script.replace("\\n", "\n", 2) if script.startswith("#!") else script, 1, "k", "v", "w"
+            )
     judge.check_same_state()
 
 
@@ -401,11 +403,16 @@ def generate_lua_value(source: random.Random, depth: int = 0) -> str:
         return source.choice(["true", "false", "nil", "1/0"])
     items = [generate_lua_value(source, depth + 1) for _ in range(source.randrange(4))]
     if kind == 9:
-        items.append(source.choice(["double=%s", "ok=%s", "err=%s", "map={a=%s}", "set={a=%s}", "x=%s"]) % generate_lua_value(source, 9))
+        items.append(
+            source.choice(["double=%s", "ok=%s", "err=%s", "map={a=%s}", "set={a=%s}", "x=%s"])
+            % generate_lua_value(source, 9)
+        )
     return "{" + ", ".join(items) + "}"
 
 
 def test_drawn_values(judge: Oracle) -> None:
     source = random.Random(f"scripts {SEED}")
     for _ in range(EXAMPLES * 5):
-        check_script_reply(judge, "EVAL", f"{source.choice(['', 'redis.setresp(3) '])}return {generate_lua_value(source)}", 0)
+        check_script_reply(
+            judge, "EVAL", f"{source.choice(['', 'redis.setresp(3) '])}return {generate_lua_value(source)}", 0
+        )

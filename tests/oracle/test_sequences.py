@@ -113,7 +113,11 @@ class SequenceRunner:
 
     def _is_equivalent(self, request: Request, theirs: ReplyTree, ours: ReplyTree) -> bool:
         left, right = self._normalize_reply(request, theirs), self._normalize_reply(request, ours)
-        return left == right or self._is_timing_difference(request, left, right) or self._is_known_difference(request, left, right)
+        return (
+            left == right
+            or self._is_timing_difference(request, left, right)
+            or self._is_known_difference(request, left, right)
+        )
 
     def _normalize_reply(self, request: Request, tree: ReplyTree) -> ReplyTree:
         name = str(request[0]).upper()
@@ -222,7 +226,10 @@ class SequenceRunner:
         if theirs != ours:
             raise AssertionError(f"{names}\ntheirs: {theirs!r}\nours:   {ours!r}")
 
+
 DifferenceMatcher = Callable[[Request, ReplyTree, ReplyTree], bool]
+
+
 def _match_reply_texts(names: str, theirs_has: str, ours_has: str) -> DifferenceMatcher:
     """Replies to these commands (any, when empty) of which theirs has one text in it and ours the other."""
     wanted = names.split()
@@ -254,9 +261,13 @@ KNOWN_DIFFERENCES: dict[str, list[DifferenceMatcher]] = {
     "valkey": [
         # Other words, and looked at before the type of the key is.
         _match_any_errors("HEXPIREAT HPEXPIREAT HEXPIRETIME HPEXPIRETIME HPERSIST HGETDEL HSETEX HGETEX"),
-        _match_reply_texts("GEOSEARCH GEOSEARCHSTORE GEORADIUSBYMEMBER GEORADIUSBYMEMBER_RO", "does not exist", "could not decode"),
+        _match_reply_texts(
+            "GEOSEARCH GEOSEARCHSTORE GEORADIUSBYMEMBER GEORADIUSBYMEMBER_RO", "does not exist", "could not decode"
+        ),
         _match_reply_texts("MULTI", "not allowed inside", "can not be nested"),
-        *[_match_reply_texts("GETEX", "ERR ", ours) for ours in ("_b''", "$None", "WRONGTYPE")],  # Valkey looks at the expiry first
+        *[
+            _match_reply_texts("GETEX", "ERR ", ours) for ours in ("_b''", "$None", "WRONGTYPE")
+        ],  # Valkey looks at the expiry first
         _match_reply_texts("BITCOUNT", "", "syntax error"),  # Valkey takes a start without an end
         _match_reply_texts("SORT SORT_RO", "can't be converted", "*["),  # "" and NUL are 0 to strtod()
         _match_reply_texts("SORT SORT_RO", "x00", ""),

@@ -295,7 +295,9 @@ def test_command_info(redis70: ServerProcess) -> None:
             assert flags == set(ours[2]), command.name  # type: ignore[call-overload]
             assert [int(part.value) for part in real[3:6]] == ours[3:6], command.name
             assert {name.value.decode() for name in real[6].value} == set(ours[6]), command.name  # type: ignore[call-overload]
-            assert _strip_key_spec_notes(_reply_to_python(real[8])) == _strip_key_spec_notes(_flatten_as_resp2(ours[8])), command.name
+            assert _strip_key_spec_notes(_reply_to_python(real[8])) == _strip_key_spec_notes(_flatten_as_resp2(ours[8])), (
+                command.name
+            )
     assert seen > 80
 
 

@@ -320,6 +320,7 @@ TABLES = {
     """,
 }
 
+
 def _sort_scan_reply(tree: ReplyTree) -> ReplyTree:
     return ReplyTree(tree.kind, [tree.value[0], sort_reply(tree.value[1])]) if tree.kind == "*" else tree
 

@@ -115,9 +115,7 @@ def test_replicas_are_told_what_was_popped(servers: ReferenceServers, kind: str,
             popped = [member for command in told_of for member in command[2:]]
             assert len(popped) == len(set(popped)) == count
             if side is ours or kind == "valkey":
-                assert [len(command) - 2 for command in told_of] == [
-                    min(1024, count - at) for at in range(0, count, 1024)
-                ]
+                assert [len(command) - 2 for command in told_of] == [min(1024, count - at) for at in range(0, count, 1024)]
     finally:
         stream.close()
 

@@ -152,7 +152,9 @@ def test_table(judge: Oracle) -> None:
 def test_weights_are_what_strtod_reads(judge: Oracle) -> None:
     """No number beyond a double is in here: redis-server 7.0 never clears errno, and every later SORT would fail."""
     judge.check("RPUSH", "l", "1", " 2", "\t3", "inf", "-inf", "+5", "0x10", "")
-    judge.check("SORT", "l", unlike=KnownDifference("valkey", "Valkey reads numbers with a library that knows no spaces or hex"))
+    judge.check(
+        "SORT", "l", unlike=KnownDifference("valkey", "Valkey reads numbers with a library that knows no spaces or hex")
+    )
 
 
 def test_a_set_in_its_own_order(judge: Oracle) -> None:
@@ -181,7 +183,9 @@ def _has_no_unordered_ties(request: tuple[object, ...]) -> bool:
 
 
 _requests = st.one_of(
-    st.tuples(st.just(("SORT",)), st.tuples(_sources), _options).map(lambda parts: sum(parts, ())).filter(_has_no_unordered_ties),
+    st.tuples(st.just(("SORT",)), st.tuples(_sources), _options)
+    .map(lambda parts: sum(parts, ()))
+    .filter(_has_no_unordered_ties),
     st.tuples(st.just(("SORT",)), st.tuples(_sources), _options, st.just(("STORE", "r")))
     .map(lambda parts: sum(parts, ()))
     .filter(_has_no_unordered_ties),

@@ -549,7 +549,9 @@ def test_payloads_are_taken_there(judge: Oracle, size: int) -> None:
         assert isinstance(ours, bytes)
         there = [b"RESTORE", b"copy:" + name, b"0", ours]
         assert judge._call_real(*there) == ReplyTree("+", b"OK")
-        assert judge._call_real(b"DEBUG", b"DIGEST-VALUE", name) == judge._call_real(b"DEBUG", b"DIGEST-VALUE", b"copy:" + name)
+        assert judge._call_real(b"DEBUG", b"DIGEST-VALUE", name) == judge._call_real(
+            b"DEBUG", b"DIGEST-VALUE", b"copy:" + name
+        )
         assert judge._call_real(b"OBJECT", b"ENCODING", name) == judge._call_real(b"OBJECT", b"ENCODING", b"copy:" + name)
         theirs = judge._call_real(b"DUMP", b"copy:" + name).value
         assert judge.ours.run("RESTORE", b"copy:" + name, 0, theirs) == "OK"

@@ -69,7 +69,9 @@ def test_no_exception_is_idle(servers: ReferenceServers) -> None:
     for (kind, name, fact), reason in KNOWN_DIFFERENCES.items():
         names = COMMANDS if name == "*" else [name]
         facts = {one: fetch_metadata(servers.get_connection(kind, 3), one) or {} for one in names}
-        assert any(facts[one].get(fact) != _get_metadata_with_key_range(COMMANDS[one])[fact] for one in names), f"{kind} {name}: {reason}"
+        assert any(facts[one].get(fact) != _get_metadata_with_key_range(COMMANDS[one])[fact] for one in names), (
+            f"{kind} {name}: {reason}"
+        )
 
 
 @pytest.mark.parametrize("group", ["sorted-set", "geo"])

@@ -843,9 +843,7 @@ def test_consumers_that_got_nothing(judge: Oracle) -> None:
 # Nodes ----------------------------------------------------------------------------------------------------------------
 
 
-@pytest.mark.parametrize(
-    ("entries", "size"), [(5, 4096), (100, 4096), (0, 200), (0, 0), (1, 4096), (3, 60), (300, 100_000)]
-)
+@pytest.mark.parametrize(("entries", "size"), [(5, 4096), (100, 4096), (0, 200), (0, 0), (1, 4096), (3, 60), (300, 100_000)])
 def test_nodes_are_cut_in_the_same_places(judge: Oracle, entries: int, size: int) -> None:
     judge.reset(stream_node_max_entries=str(entries), stream_node_max_bytes=str(size))
     random = Random(SEED + entries)
@@ -991,7 +989,10 @@ def _drop_uncompared_fields(tree: ReplyTree) -> ReplyTree:
         return tree
     items: list[Any] = tree.value
     if items and not isinstance(items[0], ReplyTree):
-        return ReplyTree(tree.kind, [(name, _drop_uncompared_fields(value)) for name, value in items if name.value not in _UNCOMPARED_FIELDS])
+        return ReplyTree(
+            tree.kind,
+            [(name, _drop_uncompared_fields(value)) for name, value in items if name.value not in _UNCOMPARED_FIELDS],
+        )
     return ReplyTree(tree.kind, [_drop_uncompared_fields(item) for item in items])
 
 

@@ -150,7 +150,9 @@ KNOWN_DIFFERENCES = {("redis", "Q3: SET a 2"): "Redis 7.0 sends it before the re
 @pytest.mark.parametrize("kind", ["redis", "valkey"])
 @pytest.mark.parametrize("story", SCENARIOS)
 def test_story(servers: ReferenceServers, ours: ServerProcess, story: str, kind: str) -> None:
-    check_scenario(SCENARIOS[story], kind, ClientGroup(servers.get_server(kind).port), ClientGroup(ours.port), KNOWN_DIFFERENCES)
+    check_scenario(
+        SCENARIOS[story], kind, ClientGroup(servers.get_server(kind).port), ClientGroup(ours.port), KNOWN_DIFFERENCES
+    )
 
 
 def _list_tracking_clients(server: ServerProcess) -> list[tuple[str, str]]:

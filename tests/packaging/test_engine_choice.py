@@ -50,7 +50,9 @@ def test_a_checkout_that_was_not_built_says_where_the_command_is(tmp_path: Path)
 def test_one_that_can_not_be_loaded_is_told_with_the_error(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     (tmp_path / "damaged_engine.py").write_text("raise ImportError('undefined symbol: table_find')")
     monkeypatch.syspath_prepend(tmp_path)
-    assert choice.find_fallback_reason({}, tmp_path, "damaged_engine") == "it can not be loaded: undefined symbol: table_find"
+    assert (
+        choice.find_fallback_reason({}, tmp_path, "damaged_engine") == "it can not be loaded: undefined symbol: table_find"
+    )
 
 
 def test_one_asks_for_the_native_engine_or_an_error(tmp_path: Path) -> None:

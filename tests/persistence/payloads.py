@@ -79,9 +79,17 @@ def build_payloads() -> list[bytes]:
     items = [b"a", b"12", b"-70000", b"x" * 70, b"300", b"f"]
     numbers = [b"a", b"1", b"b", b"2.5"]
     listed = ziplist(items)
-    old = [b"\x0a" + _encode_long_string(listed), b"\x0e\x02" + _encode_long_string(listed) * 2, b"\x0d" + _encode_long_string(listed)]
+    old = [
+        b"\x0a" + _encode_long_string(listed),
+        b"\x0e\x02" + _encode_long_string(listed) * 2,
+        b"\x0d" + _encode_long_string(listed),
+    ]
     old += [b"\x0c" + _encode_long_string(ziplist(numbers))]
-    old += [b"\x09" + _encode_long_string(zipmap({b"a": b"1", b"b": b"2" * 60})), b"\x01\x02\x01a\xc0\x07", b"\x03\x01\x01a\x032.5"]
+    old += [
+        b"\x09" + _encode_long_string(zipmap({b"a": b"1", b"b": b"2" * 60})),
+        b"\x01\x02\x01a\xc0\x07",
+        b"\x03\x01\x01a\x032.5",
+    ]
     return [one[:-10] for one in _dump_all_types({}) + _dump_all_types(large)] + old
 
 

@@ -24,7 +24,10 @@ from tests.commands.harness import Harness
 OPTIONS = SaveOptions(version=11)
 DOCUMENT = {
     "numbers": [{"a": number, "b": None, "c": [1.0, "x"]} for number in range(300)],
-    "names": {f"name{number}": number for number in range(300)}, "": {}, "é\"\\": [[], [[]]], "last": True,
+    "names": {f"name{number}": number for number in range(300)},
+    "": {},
+    'é"\\': [[], [[]]],
+    "last": True,
 }
 
 
@@ -60,7 +63,8 @@ CHANGES: dict[str, tuple[Callable[[], tuple[Harness, Any]], list[tuple[object, .
         ("XRANGE", "k", "-", "+"),
     ),
     "document": (
-        make_document, [("JSON.SET", "k", "$.last", "1"), ("JSON.DEL", "k", "$.numbers"), ("JSON.SET", "k", "$", "[]")],
+        make_document,
+        [("JSON.SET", "k", "$.last", "1"), ("JSON.DEL", "k", "$.numbers"), ("JSON.SET", "k", "$", "[]")],
         ("JSON.GET", "k"),
     ),
 }
@@ -69,8 +73,10 @@ CHANGES: dict[str, tuple[Callable[[], tuple[Harness, Any]], list[tuple[object, .
 @pytest.fixture(autouse=True)
 def small_pieces() -> Any:
     with (
-        patch.object(json_types, "_CHUNK_VALUES", 7), patch.object(json_encoding, "_PLAIN_VALUES", 10),
-        patch.object(json_encoding, "_HELD_BYTES", 500), patch.object(snapshot, "_LARGE_ELEMENTS", 30),
+        patch.object(json_types, "_CHUNK_VALUES", 7),
+        patch.object(json_encoding, "_PLAIN_VALUES", 10),
+        patch.object(json_encoding, "_HELD_BYTES", 500),
+        patch.object(snapshot, "_LARGE_ELEMENTS", 30),
         patch.object(streams, "_CHUNK_BYTES", 300),
     ):
         yield

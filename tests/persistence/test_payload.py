@@ -49,7 +49,7 @@ def test_version_is_the_lowest_that_reads_it() -> None:
 
 @pytest.mark.parametrize(
     ("version", "fine"),
-    [(1, True), (11, True), (12, True), (80, True), (17, True), (81, True), (18, False), (79, False), (82, False)]
+    [(1, True), (11, True), (12, True), (80, True), (17, True), (81, True), (18, False), (79, False), (82, False)],
 )
 def test_versions(version: int, fine: bool) -> None:
     sealed = samples.seal(b"\x00\x05hello", version)

@@ -37,9 +37,7 @@ def plain(value: object) -> object:
 
 def content(records: list[RdbRecord]) -> list[object]:
     """The records in a form that compares."""
-    return [
-        (r.db, r.key, plain(r.value), r.expire_ms, r.idle_s, r.freq) if isinstance(r, KeyRecord) else r for r in records
-    ]
+    return [(r.db, r.key, plain(r.value), r.expire_ms, r.idle_s, r.freq) if isinstance(r, KeyRecord) else r for r in records]
 
 
 def sealed(body: bytes, version: int = 11) -> bytes:

@@ -101,8 +101,13 @@ class FakeNode:
         self.dirty = 0
         self.context = SimpleNamespace(now_ms=0, dirty=0, discard_effects=lambda: self.ran.append("abandoned"))
         self.config = SimpleNamespace(
-            proto_max_bulk_len=1 << 29, client_query_buffer_limit=1 << 20, timeout=0, tcp_keepalive=0, unixsocket="/s",
-            repl_disable_tcp_nodelay=False, tls_auth_clients_user="off",
+            proto_max_bulk_len=1 << 29,
+            client_query_buffer_limit=1 << 20,
+            timeout=0,
+            tcp_keepalive=0,
+            unixsocket="/s",
+            repl_disable_tcp_nodelay=False,
+            tls_auth_clients_user="off",
         )
         self.reply_gate = ReplyGate()
         self.replication = SimpleNamespace(is_feeding=False, has_unflushed_data=False, on_client_closed=self.gone)

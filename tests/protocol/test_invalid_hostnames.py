@@ -32,8 +32,10 @@ def test_a_bus_link_that_can_not_be_made_is_lost() -> None:
     async def connect() -> None:
         bus = SimpleNamespace(
             _cluster=SimpleNamespace(settings=SimpleNamespace(node_timeout_ms=1000)),
-            _node=SimpleNamespace(config=SimpleNamespace(tls_cluster=False)), _transports=SimpleNamespace(connect=connect_plain),
-            _connecting={7: None}, on_link_lost=lost.append,
+            _node=SimpleNamespace(config=SimpleNamespace(tls_cluster=False)),
+            _transports=SimpleNamespace(connect=connect_plain),
+            _connecting={7: None},
+            on_link_lost=lost.append,
         )
         await ClusterBus._open_link(cast(Any, bus), cast(Any, SimpleNamespace(id=7)), INVALID_HOSTNAME, 17000)
         assert not bus._connecting
@@ -49,8 +51,12 @@ def test_a_replicas_link_that_can_not_be_made_is_tried_again() -> None:
         rehearsal = SimpleNamespace(is_partitioned_from=lambda host, port: False)
         node = SimpleNamespace(config=SimpleNamespace(repl_timeout=1, tls_replication=False), fault_injection=rehearsal)
         link = SimpleNamespace(
-            replica_side=SimpleNamespace(on_connecting=lambda: None), node=node, _transports=SimpleNamespace(connect=connect_plain),
-            _host=INVALID_HOSTNAME, _port=1, on_disconnected=lambda: lost.append("again"),
+            replica_side=SimpleNamespace(on_connecting=lambda: None),
+            node=node,
+            _transports=SimpleNamespace(connect=connect_plain),
+            _host=INVALID_HOSTNAME,
+            _port=1,
+            on_disconnected=lambda: lost.append("again"),
         )
         await ReplicaLink._try_connect(cast(Any, link))
 

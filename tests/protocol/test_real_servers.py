@@ -89,7 +89,8 @@ LOCKED: dict[str, bytes] = {
     "requests and then too many arguments": PING + PING + encode_request([b"DEL", *[b"k"] * 10]),
     "auth and then what only others may send": AUTH + encode_request([b"DEL", *[b"k"] * 20]) + QUIT,
     "auth and then a great value": AUTH + encode_request([b"ECHO", b"v" * 20_000]) + PING + QUIT,
-    "the wrong password and then too many arguments": encode_request([b"AUTH", b"no"]) + encode_request([b"DEL", *[b"k"] * 10]),
+    "the wrong password and then too many arguments": encode_request([b"AUTH", b"no"])
+    + encode_request([b"DEL", *[b"k"] * 10]),
     "inline": b"PING\r\nAUTH " + PASSWORD.encode() + b"\r\nPING\r\nQUIT\r\n",
     "auth and then an error": AUTH + PING + b"*x\r\n",
     "no password": PING + encode_request([b"GET", b"k"]) + encode_request([b"NOPE"]) + encode_request([b"ECHO"]) + QUIT,

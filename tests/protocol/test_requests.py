@@ -47,7 +47,10 @@ def split_into_bytes(data: bytes) -> list[bytes]:
 
 WHOLE: dict[str, tuple[bytes, list[list[bytes]]]] = {
     "one": (b"*1\r\n$4\r\nPING\r\n", [[b"PING"]]),
-    "pipeline": (encode_request([b"SET", b"k", b"v"]) + encode_request([b"GET", b"k"]), [[b"SET", b"k", b"v"], [b"GET", b"k"]]),
+    "pipeline": (
+        encode_request([b"SET", b"k", b"v"]) + encode_request([b"GET", b"k"]),
+        [[b"SET", b"k", b"v"], [b"GET", b"k"]],
+    ),
     "empty value": (b"*2\r\n$4\r\nECHO\r\n$0\r\n\r\n", [[b"ECHO", b""]]),
     "only an empty name": (b"*1\r\n$0\r\n\r\n", [[b""]]),
     "value of line breaks": (encode_request([b"ECHO", b"\r\n\r\n"]) * 2, [[b"ECHO", b"\r\n\r\n"]] * 2),
@@ -55,18 +58,31 @@ WHOLE: dict[str, tuple[bytes, list[list[bytes]]]] = {
         encode_request([b"SET", b"k", encode_request([b"DEL", b"k"])]) + encode_request([b"GET", b"k"]),
         [[b"SET", b"k", b"*2\r\n$3\r\nDEL\r\n$1\r\nk\r\n"], [b"GET", b"k"]],
     ),
-    "half a request within a value": (encode_request([b"ECHO", b"x\r\n*3\r\n$3\r\nSE"]), [[b"ECHO", b"x\r\n*3\r\n$3\r\nSE"]]),
-    "replies within a value": (encode_request([b"ECHO", b"\r\n+OK\r\n:1\r\n=3\r\n"]), [[b"ECHO", b"\r\n+OK\r\n:1\r\n=3\r\n"]]),
-    "sets and numbers within a value": (encode_request([b"ECHO", b"\r\n~1\r\n(1\r\n>1"]), [[b"ECHO", b"\r\n~1\r\n(1\r\n>1"]]),
+    "half a request within a value": (
+        encode_request([b"ECHO", b"x\r\n*3\r\n$3\r\nSE"]),
+        [[b"ECHO", b"x\r\n*3\r\n$3\r\nSE"]],
+    ),
+    "replies within a value": (
+        encode_request([b"ECHO", b"\r\n+OK\r\n:1\r\n=3\r\n"]),
+        [[b"ECHO", b"\r\n+OK\r\n:1\r\n=3\r\n"]],
+    ),
+    "sets and numbers within a value": (
+        encode_request([b"ECHO", b"\r\n~1\r\n(1\r\n>1"]),
+        [[b"ECHO", b"\r\n~1\r\n(1\r\n>1"]],
+    ),
     "great counts within a value": (
         encode_request([b"ECHO", b"*1234567~1234567>1234567"]),
         [[b"ECHO", b"*1234567~1234567>1234567"]],
     ),
     "signs as values": (
-        encode_request([b"XRANGE", b"s", b"-", b"+"]) + encode_request([b"XTRIM", b"s", b"MAXLEN", b"~", b"=", b"+", b"+", b"(1"]),
+        encode_request([b"XRANGE", b"s", b"-", b"+"])
+        + encode_request([b"XTRIM", b"s", b"MAXLEN", b"~", b"=", b"+", b"+", b"(1"]),
         [[b"XRANGE", b"s", b"-", b"+"], [b"XTRIM", b"s", b"MAXLEN", b"~", b"=", b"+", b"+", b"(1"]],
     ),
-    "the end mark as a value": (encode_request([b"ECHO", b"+\r\n"]) + encode_request([b"PING"]), [[b"ECHO", b"+\r\n"], [b"PING"]]),
+    "the end mark as a value": (
+        encode_request([b"ECHO", b"+\r\n"]) + encode_request([b"PING"]),
+        [[b"ECHO", b"+\r\n"], [b"PING"]],
+    ),
     "all bytes": (encode_request([b"ECHO", bytes(range(256))]), [[b"ECHO", bytes(range(256))]]),
     "inline": (b"PING\r\nECHO hi\r\n", [[b"PING"], [b"ECHO", b"hi"]]),
     "inline ended by a line feed only": (b"PING\nECHO hi\n", [[b"PING"], [b"ECHO", b"hi"]]),
@@ -182,9 +198,7 @@ def test_aggregates_of_replies_are_inline_requests_like_any_other_text(sign: str
         assert parse_chunks(chunks) == expected
 
 
-@pytest.mark.parametrize(
-    "head", [b"*", b"*1\r\n*", b"*1\r\n>", b"*1\r\n~", b"*1\r\n%", b"*1\r\n|", b"*1\r\n$1\r\naxy>"]
-)
+@pytest.mark.parametrize("head", [b"*", b"*1\r\n*", b"*1\r\n>", b"*1\r\n~", b"*1\r\n%", b"*1\r\n|", b"*1\r\n$1\r\naxy>"])
 @pytest.mark.parametrize("count", [2_000_000_000, 2**31, 2**32 - 1, 2**40, 2**63 - 1])
 def test_a_line_that_names_billions_of_elements_costs_nothing(head: bytes, count: int) -> None:
     began = time.process_time()
@@ -327,9 +341,7 @@ def test_unauthenticated_error_waits_for_its_turn() -> None:
 
 _arguments = st.one_of(
     st.binary(max_size=12),
-    st.sampled_from(
-        [b"\r\n", b"\r\n*1\r\n", b"*3\r\n$3\r\nSET\r\n", b"+\r\n", b"\r\n+", b"\r\n~1", b"(1\r\n", b"$-1\r\n"]
-    ),
+    st.sampled_from([b"\r\n", b"\r\n*1\r\n", b"*3\r\n$3\r\nSET\r\n", b"+\r\n", b"\r\n+", b"\r\n~1", b"(1\r\n", b"$-1\r\n"]),
     st.binary(min_size=60, max_size=300),
 )
 _bare = st.text(alphabet="abcXYZ019_:{}~(=+*$>%|-", min_size=1, max_size=8).filter(lambda word: word[0] != "*")
@@ -375,9 +387,7 @@ _SEEDS = [data for data, _ in WHOLE.values()] + [data for data, _, _ in BAD.valu
     changes=st.lists(st.tuples(st.floats(0, 1), st.sampled_from(list(b"*$+:-~>%|(=#,_\r\n 019a"))), max_size=3),
 )
 @example([b"*1\r\n$x\r\n"], [(0.625, ord("0"))])  # An empty last argument whose line break has not arrived yet.
-def test_damaged_requests_mean_the_same_however_they_are_cut(
-    parts: list[bytes], changes: list[tuple[float, int]]
-) -> None:
+def test_damaged_requests_mean_the_same_however_they_are_cut(parts: list[bytes], changes: list[tuple[float, int]]) -> None:
     data = bytearray(b"".join(parts))
     for place, byte in changes:
         data[min(int(place * len(data)), len(data) - 1)] = byte

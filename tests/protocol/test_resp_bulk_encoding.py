@@ -21,9 +21,7 @@ from hashslot.node.engine.resp import (
 )
 
 TEXTS = st.one_of(st.binary(max_size=6), st.sampled_from([b"", b"x" * 1023, b"x" * 1024, b"\r\n"]))
-SCORES = st.one_of(
-    st.floats(allow_nan=False), st.sampled_from([0.0, -0.0, 1.0, -1.5, math.inf, -math.inf, 2.0**62, 1e21])
-)
+SCORES = st.one_of(st.floats(allow_nan=False), st.sampled_from([0.0, -0.0, 1.0, -1.5, math.inf, -math.inf, 2.0**62, 1e21]))
 
 
 @given(st.one_of(st.lists(TEXTS, max_size=12), st.lists(st.binary(min_size=3, max_size=3), min_size=8)))

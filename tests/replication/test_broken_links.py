@@ -129,7 +129,9 @@ class StreamModel:
         primary = replication.primary_side
         primary._try_partial_resync = self.wrap_psync_check(primary, member, primary._try_partial_resync)  # type: ignore[method-assign,assignment]
 
-    def wrap_psync_check(self, side: PrimarySide, member: WorldNode, decide: Callable[[ConnectedReplica], bool]) -> Callable[[ConnectedReplica], bool]:
+    def wrap_psync_check(
+        self, side: PrimarySide, member: WorldNode, decide: Callable[[ConnectedReplica], bool]
+    ) -> Callable[[ConnectedReplica], bool]:
         def decided(peer: ConnectedReplica) -> bool:
             asked = peer.psync_request
             replica = next((wire.replica.port for wire in self.world.links if wire.client is peer.client), None)
@@ -320,7 +322,11 @@ def step(
     elif what == "stop and start":
         ends = primary if value % 2 else chosen
         files.save(ends)
-        if ends.port in files.saved and not ends.node.slow_path_flags & SlowPathFlags.LOADING and ends.node.replication.position():
+        if (
+            ends.port in files.saved
+            and not ends.node.slow_path_flags & SlowPathFlags.LOADING
+            and ends.node.replication.position()
+        ):
             again = files.restart(world, members, ends)
             return again if ends is primary else primary
     elif what == "chain":

@@ -246,7 +246,10 @@ def test_who_asks_together_with_a_tool_loses_no_times(world: World) -> None:
     primary, _ = synced_pair(world)
     primary.run("HSET", "h", "f", "v")
     primary.run("HPEXPIRE", "h", 10**6, *FIELDS)
-    own, tool = ForeignReplica(primary, VALKEY, "REPLCONF capa hashslot"), ForeignReplica(primary, REDIS_7_0, "REPLCONF rdb-only 1")
+    own, tool = (
+        ForeignReplica(primary, VALKEY, "REPLCONF capa hashslot"),
+        ForeignReplica(primary, REDIS_7_0, "REPLCONF rdb-only 1"),
+    )
     assert primary.node.run(tool.client, [b"PSYNC", b"?", b"-1"]) is resp.NO_REPLY
     assert own.full_sync(world)[b"h"].deadlines is not None
 
@@ -281,8 +284,13 @@ def test_restored_values_are_told_in_a_form_that_every_replica_reads(world: Worl
 def test_what_a_command_takes(line: str, need: FeatureLevel) -> None:
     args = [word.encode() for word in line.split(" ")]
     assert compatibility.required_level(args) is need
-    both = {FeatureLevel.FIELD_EXPIRY: FeatureLevel.NEWER_COMMANDS, FeatureLevel.PRODUCERS: FeatureLevel.MODULES}.get(need, need)
-    assert compatibility.highest_required_level([[b"SET", b"a", b"b"], args]) == (both, args if need else [b"SET", b"a", b"b"])
+    both = {FeatureLevel.FIELD_EXPIRY: FeatureLevel.NEWER_COMMANDS, FeatureLevel.PRODUCERS: FeatureLevel.MODULES}.get(
+        need, need
+    )
+    assert compatibility.highest_required_level([[b"SET", b"a", b"b"], args]) == (
+        both,
+        args if need else [b"SET", b"a", b"b"],
+    )
 
 
 def test_every_module_command_is_known_as_one() -> None:

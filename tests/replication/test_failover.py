@@ -14,7 +14,9 @@ def synced_pair(world: World) -> tuple[WorldNode, WorldNode]:
     primary, replica = pair(world)
     follow(replica, 7000)
     world.settle()
-    world.until(lambda: primary.info("slave0") and f"offset={primary.info('master_repl_offset')}" in str(primary.info("slave0")))  # type: ignore[arg-type,return-value]  # noqa: E501
+    world.until(
+        lambda: primary.info("slave0") and f"offset={primary.info('master_repl_offset')}" in str(primary.info("slave0"))
+    )  # type: ignore[arg-type,return-value]  # noqa: E501
     return primary, replica
 
 

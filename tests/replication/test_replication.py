@@ -190,12 +190,8 @@ _WRITES = st.lists(
 
 
 @settings(max_examples=60, deadline=None)
-@given(
-    writes=_WRITES, seed=st.integers(0, 1000), chunk=st.sampled_from([7, 200, 1 << 16]), cut_after=st.integers(0, 5000)
-)
-def test_writes_at_any_time_end_equal(
-    writes: list[tuple[str, int, int]], seed: int, chunk: int, cut_after: int
-) -> None:
+@given(writes=_WRITES, seed=st.integers(0, 1000), chunk=st.sampled_from([7, 200, 1 << 16]), cut_after=st.integers(0, 5000))
+def test_writes_at_any_time_end_equal(writes: list[tuple[str, int, int]], seed: int, chunk: int, cut_after: int) -> None:
     world = World(seed=seed, chunk=chunk)
     primary, replica, third = world.node(7000), world.node(7001), world.node(7002)
     for number in range(30):
@@ -278,8 +274,9 @@ def test_the_first_waits_for_others_as_long_as_it_is_told(
     walks: list[int], diskless: str, enough: str, walked: list[int], waits: bool
 ) -> None:
     world = World()
-    primary, replica = pair(world, repl_diskless_sync=diskless, repl_diskless_sync_delay="5",
-                            repl_diskless_sync_max_replicas=enough)
+    primary, replica = pair(
+        world, repl_diskless_sync=diskless, repl_diskless_sync_delay="5", repl_diskless_sync_max_replicas=enough
+    )
     began_ms = world.now_ms
     for one in (replica, world.node(7002), world.node(7003)):
         follow(one, 7000)

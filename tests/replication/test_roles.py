@@ -30,7 +30,10 @@ def test_client_pause_on_a_replica_holds_the_stream(kind: str) -> None:
     replica.run("CLIENT", "PAUSE", 5000, kind)
     primary.run("SET", "key:1", "new")
     world.advance(3000)
-    assert replica.node.databases[0].get_mapping(b"key:1")[b"key:1"] == b"value:1" and replica.info("master_link_status") == "up"
+    assert (
+        replica.node.databases[0].get_mapping(b"key:1")[b"key:1"] == b"value:1"
+        and replica.info("master_link_status") == "up"
+    )
     world.advance(2000)
     replica.node.expire_pauses()
     world.settle()

@@ -80,7 +80,9 @@ def test_what_is_sent_makes_the_same_keys(plain: bool, monkeypatch: pytest.Monke
     monkeypatch.setattr(sender, "COST_PER_SLICE", 6)
     monkeypatch.setattr(snapshot_cursors, "_BATCH_MAX", 8)
     if plain and snapshot_cursors.NATIVE:
-        monkeypatch.setattr(snapshot_cursors, "KeyspaceSnapshot", SimpleNamespace(begin=lambda data: None))  # as when three others are under way
+        monkeypatch.setattr(
+            snapshot_cursors, "KeyspaceSnapshot", SimpleNamespace(begin=lambda data: None)
+        )  # as when three others are under way
     node, remains = Harness(clustered=True), LazyFreeQueue()
     monkeypatch.setattr(node.io, "call_later", lambda delay_ms, action: node.io.pending_callbacks.append(action))
     monkeypatch.setattr(node.io, "free_later", remains.add)

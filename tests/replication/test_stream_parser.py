@@ -59,9 +59,7 @@ def test_a_big_value_in_small_chunks_is_joined_once() -> None:
     assert found == [([b"SET", b"k", value], data[:-14]), ([b"PING"], data[-14:])]
 
 
-@pytest.mark.parametrize(
-    "data", [b"*x\r\n", b"*1\r\n+OK\r\n", b"*1\r\n$-1\r\n", b"*1\r\n$99999999999999\r\n", b"*1\n$1\n"]
-)
+@pytest.mark.parametrize("data", [b"*x\r\n", b"*1\r\n+OK\r\n", b"*1\r\n$-1\r\n", b"*1\r\n$99999999999999\r\n", b"*1\n$1\n"])
 def test_what_is_no_stream_is_refused(data: bytes) -> None:
     parser = StreamParser()
     parser.feed(data)

@@ -149,7 +149,9 @@ def test_a_payload_that_is_none() -> None:
     assert "can not be loaded" in failure(session_awaiting_psync_reply().feed(resync + b"$20\r\nNOTREDIS0011........"))
     damaged = bytearray(rdb())
     damaged[-12] ^= 1
-    assert "can not be loaded" in failure(session_awaiting_psync_reply().feed(resync + b"$%d\r\n" % len(damaged) + bytes(damaged)))
+    assert "can not be loaded" in failure(
+        session_awaiting_psync_reply().feed(resync + b"$%d\r\n" % len(damaged) + bytes(damaged))
+    )
     short = rdb()[:-10]
     assert "can not be loaded" in failure(session_awaiting_psync_reply().feed(resync + b"$%d\r\n" % len(short) + short))
     longer = rdb() + b"more"

@@ -1,9 +1,9 @@
 """Faults on real processes, each on a host of its own, with every acknowledged write checked afterwards.
 
-    python -m tests.rounds                          20 rounds of each fault, about 20 minutes
-    python -m tests.rounds --fault stop --rounds 3  kill, flood, stutter, restart, stop, isolate, halve, delay, move
-    python -m tests.rounds --fault isolate --kind hashslot --kind valkey    the same on other nodes, to compare
-    python -m tests.rounds --fault flood --busy 3 --rounds 40    while three other processes keep the machine busy
+python -m tests.rounds                          20 rounds of each fault, about 20 minutes
+python -m tests.rounds --fault stop --rounds 3  kill, flood, stutter, restart, stop, isolate, halve, delay, move
+python -m tests.rounds --fault isolate --kind hashslot --kind valkey    the same on other nodes, to compare
+python -m tests.rounds --fault flood --busy 3 --rounds 40    while three other processes keep the machine busy
 """
 
 from __future__ import annotations
@@ -64,7 +64,10 @@ def main() -> None:
     try:
         for fault in asked.fault or ROUNDS:
             for kind in asked.kind or KINDS[:1]:
-                print(f"{kind} {fault}: {_format_summary(run_rounds(fault, asked.rounds, asked.node_timeout, kind))}", flush=True)
+                print(
+                    f"{kind} {fault}: {_format_summary(run_rounds(fault, asked.rounds, asked.node_timeout, kind))}",
+                    flush=True,
+                )
     finally:
         for process in busy:
             process.kill()

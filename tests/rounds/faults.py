@@ -72,6 +72,7 @@ def _shard_partner(node: int) -> int:
 
 def _wait_for_failover(nodes: NamespaceCluster, node: int) -> None:
     """The other node of the shard has the slots."""
+
     def is_primary() -> bool:
         with nodes.client(_shard_partner(node)) as client:
             return bool(client.info("replication")["role"] == "master")

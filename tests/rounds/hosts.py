@@ -137,5 +137,3 @@ class NamespaceHosts(ClosedOnExit):
     @staticmethod
     def _tc(*words: str) -> bool:
         return subprocess.run(["tc", *words], capture_output=True, check=False).returncode == 0
-
-

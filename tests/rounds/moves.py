@@ -22,8 +22,16 @@ from tests.rounds.writer import CheckedWriter
 PHASES = ("snapshotting", "replicating", "failover-paused", "failover-granted", "success")
 """What the source calls them. The last: the target has claimed the slots, and has perhaps not let writes in."""
 _ORDER = (
-    "connecting", "sending-establish-command", "reading-establish-response", "waiting-to-snapshot", "snapshotting",
-    "replicating", "waiting-to-pause", "failover-paused", "failover-granted", "success",
+    "connecting",
+    "sending-establish-command",
+    "reading-establish-response",
+    "waiting-to-snapshot",
+    "snapshotting",
+    "replicating",
+    "waiting-to-pause",
+    "failover-paused",
+    "failover-granted",
+    "success",
 )
 FILLED = 15_000
 """Keys that are there already, so that there is a snapshot to be sent."""
@@ -66,7 +74,9 @@ def _writing(nodes: NamespaceCluster, number: int, shard: int, other: int) -> It
     places = [(shard, other), *((one, one) for one in range(PRIMARIES) if one != shard)]
     writers = [
         CheckedWriter(
-            nodes, CLIENT, sorted({node for place in both for node in (place, place + PRIMARIES)}),
+            nodes,
+            CLIENT,
+            sorted({node for place in both for node in (place, place + PRIMARIES)}),
             b"{%b}:%d:moving" % (tag_of(both[0]), number),
         )
         for both in places
@@ -135,7 +145,9 @@ def _agreed_owner(nodes: NamespaceCluster, shard: int, other: int, slot: int) ->
     return None
 
 
-def _verify_and_restore(nodes: NamespaceCluster, writers: list[CheckedWriter], shard: int, other: int, note: str) -> RoundOutcome:
+def _verify_and_restore(
+    nodes: NamespaceCluster, writers: list[CheckedWriter], shard: int, other: int, note: str
+) -> RoundOutcome:
     """Every acknowledged write is at the one owner, and nowhere else; then the slot goes back to its shard."""
     slot, tag = key_slot(tag_of(shard)), tag_of(shard)
     nodes.until_healthy()
@@ -164,6 +176,9 @@ def _verify_and_restore(nodes: NamespaceCluster, writers: list[CheckedWriter], s
         _start_migration(nodes, owner, home, slot)
         until(lambda: _agreed_owner(nodes, shard, other, slot) == home, "the slot at home again", 30)
     return RoundOutcome(
-        sum(len(writer.acknowledged) for writer in writers), sum(writer.unknown for writer in writers), lost,
-        writers[0].longest_gap_s(), note=f"{note}; the slot {'stayed' if owner == home else 'moved'}",
+        sum(len(writer.acknowledged) for writer in writers),
+        sum(writer.unknown for writer in writers),
+        lost,
+        writers[0].longest_gap_s(),
+        note=f"{note}; the slot {'stayed' if owner == home else 'moved'}",
     )

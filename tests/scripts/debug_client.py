@@ -34,7 +34,9 @@ class DebugClient:
 
     def run_session(self, words: Sequence[Sequence[object] | bytes], *request: object, mode: str = "yes") -> bytes:
         """All that the client hears when it debugs a request, and says these words: each as words, or bytes as they are."""
-        self._commands = deque(one if isinstance(one, bytes) else resp.encode_request(list(map(encode_argument, one))) for one in words)
+        self._commands = deque(
+            one if isinstance(one, bytes) else resp.encode_request(list(map(encode_argument, one))) for one in words
+        )
         self.output = b""
         client = self._redis.client
         assert self._redis.run("SCRIPT", "DEBUG", mode) == "OK"

@@ -61,7 +61,9 @@ def test_others_are_told_and_the_script_goes_on(redis: FastClockHarness) -> None
     reply = redis.start("EVAL", f"redis.call('set', 'k', 1) {SLOW} return redis.call('incr', 'k')", 0)
     turns = 0
     while not reply.ready:
-        assert redis.run_as_other("GET", "k").startswith("BUSY Redis is busy running a script. You can only call SCRIPT KILL")
+        assert redis.run_as_other("GET", "k").startswith(
+            "BUSY Redis is busy running a script. You can only call SCRIPT KILL"
+        )
         redis.run_loop_iteration()
         turns += 1
     assert turns > 2

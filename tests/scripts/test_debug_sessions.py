@@ -33,7 +33,9 @@ def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ServerProcess]:
         yield ours
 
 
-def start_debug_session(node: ServerProcess, mode: bytes, script: bytes = SCRIPT, wire: RawConnection | None = None) -> RawConnection:
+def start_debug_session(
+    node: ServerProcess, mode: bytes, script: bytes = SCRIPT, wire: RawConnection | None = None
+) -> RawConnection:
     """The connection of a client whose script has stopped at its first line."""
     wire = wire or RawConnection(node.port)
     assert wire.call(b"SCRIPT", b"DEBUG", mode).value == b"OK"

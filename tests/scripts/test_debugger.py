@@ -66,7 +66,9 @@ def test_help_names_each_word(redis: Harness) -> None:
 
 
 def test_words_may_come_in_any_pieces_or_as_lines(redis: Harness) -> None:
-    heard = DebugClient(redis).run_session([b"*1\r\n$1", b"\r\ns\r\n*1\r\n", b"$1\r\np\r\n\r\nlist 1 0\r\nc\r\n"], "EVAL", SCRIPT, 0)
+    heard = DebugClient(redis).run_session(
+        [b"*1\r\n$1", b"\r\ns\r\n*1\r\n", b"$1\r\np\r\n\r\nlist 1 0\r\nc\r\n"], "EVAL", SCRIPT, 0
+    )
     assert b"+No local variables in the current context.\r\n*1\r\n+   1   redis.call(" in heard
     assert heard.endswith(b"*1\r\n+<endsession>\r\n:1\r\n")
 
@@ -100,7 +102,9 @@ def test_time_goes_on_while_the_client_thinks(redis: Harness, monkeypatch: pytes
 
 def test_code_that_is_tried_out_ends() -> None:
     redis = Harness(settings={"busy-reply-threshold": "1"})
-    heard = DebugClient(redis).run_session([["e", "while true do pcall(function() while true do end end) end"]], "EVAL", SCRIPT, 0)
+    heard = DebugClient(redis).run_session(
+        [["e", "while true do pcall(function() while true do end end) end"]], "EVAL", SCRIPT, 0
+    )
     assert b"+<error> this takes too long\r\n" in heard
 
 

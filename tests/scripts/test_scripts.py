@@ -23,7 +23,9 @@ def test_effects_are_one_unit(redis: Harness) -> None:
 
 
 def test_one_effect_needs_no_unit(redis: Harness) -> None:
-    assert PropagationRecorder(redis).capture(b"EVAL", b"return redis.call('set', KEYS[1], 1)", b"1", b"k") == [[b"set", b"k", b"1"]]
+    assert PropagationRecorder(redis).capture(b"EVAL", b"return redis.call('set', KEYS[1], 1)", b"1", b"k") == [
+        [b"set", b"k", b"1"]
+    ]
 
 
 def test_what_was_done_before_an_error_stays_and_is_told(redis: Harness) -> None:

@@ -92,16 +92,44 @@ def _iter_outcomes(
 def _build_table(sums: dict[str, RunTotals]) -> Table:
     table = Table(title="Storms")
     heads = (
-        "faults", "storms", "failed", "simulated", "acked", "unknown", "lost", "late", "crashes", "torn", "promoted",
-        "compared", "votes", "moved", "migrated", "forged", "slowest heal",
+        "faults",
+        "storms",
+        "failed",
+        "simulated",
+        "acked",
+        "unknown",
+        "lost",
+        "late",
+        "crashes",
+        "torn",
+        "promoted",
+        "compared",
+        "votes",
+        "moved",
+        "migrated",
+        "forged",
+        "slowest heal",
     )
     for head in heads:
         table.add_column(head, justify="left" if head == "faults" else "right")
     for name, one in sums.items():
         table.add_row(
-            name, str(one.runs), str(one.failed), f"{one.simulated_ms / 60_000:.1f} min", str(one.acknowledged),
-            str(one.unanswered), str(one.lost), str(one.late), str(one.crashes), str(one.torn), str(one.promotions),
-            str(one.rivals), str(one.votes), str(one.moves), str(one.migrated), str(one.forgeries),
+            name,
+            str(one.runs),
+            str(one.failed),
+            f"{one.simulated_ms / 60_000:.1f} min",
+            str(one.acknowledged),
+            str(one.unanswered),
+            str(one.lost),
+            str(one.late),
+            str(one.crashes),
+            str(one.torn),
+            str(one.promotions),
+            str(one.rivals),
+            str(one.votes),
+            str(one.moves),
+            str(one.migrated),
+            str(one.forgeries),
             f"{one.slowest_heal_ms / 1000:.1f} s",
         )
     return table
@@ -118,8 +146,15 @@ def _build_table(sums: dict[str, RunTotals]) -> Table:
 @click.option("--jobs", type=click.IntRange(1), default=os.cpu_count(), show_default=True, help="Processes at a time.")
 @click.option("--compiled", "is_compiled", is_flag=True, help="Four times as fast, after some minutes of compiling.")
 def main(
-    seeds: int, first: int, faults: str, shape: str | None, by_kind: bool, rule: str | None, minutes: float | None,
-    jobs: int, is_compiled: bool,
+    seeds: int,
+    first: int,
+    faults: str,
+    shape: str | None,
+    by_kind: bool,
+    rule: str | None,
+    minutes: float | None,
+    jobs: int,
+    is_compiled: bool,
 ) -> None:
     if is_compiled and rule:
         raise click.UsageError("A compiled rule can not be broken: leave out --compiled or --break.")
@@ -135,7 +170,11 @@ def main(
     sums = {name: RunTotals() for name in series}
     ends = time.monotonic() + minutes * 60 if minutes else None
     bars = (
-        TextColumn("{task.description}"), BarColumn(), MofNCompleteColumn(), TimeElapsedColumn(), TimeRemainingColumn(),
+        TextColumn("{task.description}"),
+        BarColumn(),
+        MofNCompleteColumn(),
+        TimeElapsedColumn(),
+        TimeRemainingColumn(),
     )
     # Little of a storm is garbage before its end, and to look for it takes time.
     workers = ProcessPoolExecutor(jobs, multiprocessing.get_context("spawn"), gc.set_threshold, (200_000, 20, 100))

@@ -73,40 +73,75 @@ class BrokenRule:
 
 RULES: dict[str, BrokenRule] = {
     "vote twice in an epoch": BrokenRule(
-        _make_patcher((voting, "on_vote_request", _vote_for_every_request), (elections, "_is_known_best_candidate", lambda *_: False),
-                 (elections, "DELAY_MS", 0), (elections, "JITTER_MS", 20), (elections, "RANK_DELAY_MS", 0)),
-        ("crash", "pause", "noise"), "votes twice in epoch",
+        _make_patcher(
+            (voting, "on_vote_request", _vote_for_every_request),
+            (elections, "_is_known_best_candidate", lambda *_: False),
+            (elections, "DELAY_MS", 0),
+            (elections, "JITTER_MS", 20),
+            (elections, "RANK_DELAY_MS", 0),
+        ),
+        ("crash", "pause", "noise"),
+        "votes twice in epoch",
     ),
     "vote before it is saved": BrokenRule(
         _make_patcher((ClusterMachine, "saved_state", lambda cluster: _forgetful(cluster))),
-        ("crash", "pause"), "before it is saved|votes twice",
+        ("crash", "pause"),
+        "before it is saved|votes twice",
     ),
     "promote a stale replica": BrokenRule(
-        _make_patcher((voting, "_better_candidate_reason", lambda *_: ""), (elections, "_replica_rank", lambda *_: 0),
-                 (elections, "_is_known_best_candidate", lambda *_: True)),
-        ("slow", "slow", "crash"), "is promoted over", first_seed=80,
+        _make_patcher(
+            (voting, "_better_candidate_reason", lambda *_: ""),
+            (elections, "_replica_rank", lambda *_: 0),
+            (elections, "_is_known_best_candidate", lambda *_: True),
+        ),
+        ("slow", "slow", "crash"),
+        "is promoted over",
+        first_seed=80,
     ),
-    "believe any stranger": BrokenRule(_make_patcher((verification, "on_unverified_message", _trust_unverified_message)), ("stranger", "pause"), "stranger|votes"),
+    "believe any stranger": BrokenRule(
+        _make_patcher((verification, "on_unverified_message", _trust_unverified_message)),
+        ("stranger", "pause"),
+        "stranger|votes",
+    ),
     "no lease": BrokenRule(
-        _make_patcher((lease, "is_needed", lambda *_: False)), ("cut", "pause"), "acknowledges a write",
+        _make_patcher((lease, "is_needed", lambda *_: False)),
+        ("cut", "pause"),
+        "acknowledges a write",
     ),
     "vote against a primary that holds a lease": BrokenRule(
         # Where replies of writes wait for cover nobody is told what the two have done: without that the lease stands alone.
-        _make_patcher((Member, "last_pong_sent_ms", property(lambda _: -(10**15), lambda *_: None)),
-                 (write_confirmation, "is_needed", lambda *_: False)),
-        ("cut",), "acknowledges a write", "3x2", first_seed=6,
+        _make_patcher(
+            (Member, "last_pong_sent_ms", property(lambda _: -(10**15), lambda *_: None)),
+            (write_confirmation, "is_needed", lambda *_: False),
+        ),
+        ("cut",),
+        "acknowledges a write",
+        "3x2",
+        first_seed=6,
     ),
     "take an epoch that another may take": BrokenRule(
-        _make_patcher((epochs, "next_own_epoch", lambda core: epochs.max_known_epoch(core) + 1),
-                 (epochs, "next_election_epoch", lambda core: core.current_epoch + 1)),
-        ("reshard",), "have owned .* in epoch", "3x2", first_seed=300,
+        _make_patcher(
+            (epochs, "next_own_epoch", lambda core: epochs.max_known_epoch(core) + 1),
+            (epochs, "next_election_epoch", lambda core: core.current_epoch + 1),
+        ),
+        ("reshard",),
+        "have owned .* in epoch",
+        "3x2",
+        first_seed=300,
     ),
     "give a slot back to who had it": BrokenRule(
         _make_patcher((claims, "_slots_imported_from", lambda *_: 0), (claims, "_slots_migrating_to", lambda *_: 0)),
-        ("reshard",), "agreement|owners", "5x1", first_seed=301,
+        ("reshard",),
+        "agreement|owners",
+        "5x1",
+        first_seed=301,
     ),
     "tell that a node has what it has ceased to claim": BrokenRule(
-        _make_patcher((SlotMap, "claimed_bits", SlotMap.bits)), ("reshard", "pause"), "agreement|owners", "5x1", first_seed=300,
+        _make_patcher((SlotMap, "claimed_bits", SlotMap.bits)),
+        ("reshard", "pause"),
+        "agreement|owners",
+        "5x1",
+        first_seed=300,
     ),
 }
 

@@ -44,7 +44,8 @@ class FaultRunMigrationHost(MigrationHost):
     def is_replicated(self) -> bool:
         node = self.node
         return all(
-            len(other.writes) >= len(node.writes) for other in self.world.hosts
+            len(other.writes) >= len(node.writes)
+            for other in self.world.hosts
             if other.following[0] == node.id and other.running and self.world.network.can_connect(node.name, other.name)
         )
 
@@ -52,7 +53,11 @@ class FaultRunMigrationHost(MigrationHost):
         node = self.node
         if effect is JobAction.TAKE_SLOTS:
             self.world.counts.migrated += 1
-        return isinstance(effect, migration.JobLog) or node.scheduled_crash is None or not node.crash_if_due(effect, node.scheduled_crash)
+        return (
+            isinstance(effect, migration.JobLog)
+            or node.scheduled_crash is None
+            or not node.crash_if_due(effect, node.scheduled_crash)
+        )
 
     @property
     def has_active_job(self) -> bool:

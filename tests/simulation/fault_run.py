@@ -88,7 +88,8 @@ class FaultRun(CheckedWorld):
         known = max((one.saved.current_epoch for one in self.hosts if one.saved is not None), default=0)
         self._owned = {
             epoch: {former if name == host.name else name: bits for name, bits in owned.items()}
-            for epoch, owned in self._owned.items() if epoch <= known
+            for epoch, owned in self._owned.items()
+            if epoch <= known
         }
         self._ack_epochs = {slot: min(epoch, known) for slot, epoch in self._ack_epochs.items()}
 
@@ -147,8 +148,11 @@ class FaultRun(CheckedWorld):
         self.acks.append((self.now_ms, node.name, value))
         self.counts.acknowledged += 1
         successors = [
-            other.name for other in self.hosts
-            if other is not node and other.running and other.cluster.served_slots[slot]
+            other.name
+            for other in self.hosts
+            if other is not node
+            and other.running
+            and other.cluster.served_slots[slot]
             and other.cluster.myself.config_epoch > epoch
         ]
         # SETSLOT NODE is obeyed by a target that can not know whether its source, or a successor that was cut off from that,
@@ -218,7 +222,8 @@ class FaultRun(CheckedWorld):
         assert winner.data_shard in shards, f"{winner.name} takes a shard over without its data, {self}"
         failures = [
             self.now_ms - (host.now_ms - host.cluster.members[former].fail_since_ms)
-            for host in self.list_running_nodes() if former in host.cluster.members and host.cluster.members[former].is_failed
+            for host in self.list_running_nodes()
+            if former in host.cluster.members and host.cluster.members[former].is_failed
         ]
         in_patience = failures and self.now_ms - min(failures) < grace_period_ms(timeout_ms)
         calm = all(name in self.active_faults and self.is_calm(name, CALM_MS) for name in voters)
@@ -264,7 +269,9 @@ class FaultRun(CheckedWorld):
             self._replace_members()
         self.run_until(self._has_converged_except_open_slots, AGREED_WITHIN_MS, "agreement after healing")
         self.counts.healed_ms = self.now_ms - healed_ms
-        self.run_until(lambda: not any(host.mover.has_active_job for host in self.hosts), MOVED_WITHIN_MS, "the end of all moves")
+        self.run_until(
+            lambda: not any(host.mover.has_active_job for host in self.hosts), MOVED_WITHIN_MS, "the end of all moves"
+        )
         self.run_until(self._open_slots_have_one_owner, AGREED_WITHIN_MS, "agreement on the owners of open slots")
         self._close_slots()
         self.run_until(lambda: self.has_converged(self.hosts), AGREED_WITHIN_MS, "agreement after repair")
@@ -274,7 +281,9 @@ class FaultRun(CheckedWorld):
         self.run_until(lambda: self.has_converged(self.hosts), AGREED_WITHIN_MS, "agreement that lasts")
         # A replica that has more than its primary gets there by taking its place, of which the others have to hear.
         self.run_until(
-            lambda: not self._find_out_of_sync_replicas() and self.has_converged(self.hosts), AGREED_WITHIN_MS, "replicas in sync"
+            lambda: not self._find_out_of_sync_replicas() and self.has_converged(self.hosts),
+            AGREED_WITHIN_MS,
+            "replicas in sync",
         )
         self.check_end()
 
@@ -282,9 +291,13 @@ class FaultRun(CheckedWorld):
         """Whose a slot is that a node is importing it learns from SETSLOT alone; until then it may be wrong."""
         opened = slots_to_bits(slot for host in self.hosts for slot in host.cluster.slotmap.importing)
         views = {
-            tuple(sorted(
-                (node, left) for node in host.cluster.slotmap.owners() if (left := host.cluster.slotmap.bits(node) & ~opened)
-            ))
+            tuple(
+                sorted(
+                    (node, left)
+                    for node in host.cluster.slotmap.owners()
+                    if (left := host.cluster.slotmap.bits(node) & ~opened)
+                )
+            )
             for host in self.hosts
         }
         return len(views) == 1 and all(host.cluster.ok for host in self.hosts)
@@ -336,8 +349,7 @@ class FaultRun(CheckedWorld):
     def _all_joined(self) -> bool:
         ids = {host.id for host in self.hosts}
         return all(
-            ids <= host.cluster.members.keys()
-            and not any(one.flags & HANDSHAKE for one in host.cluster.members.values())
+            ids <= host.cluster.members.keys() and not any(one.flags & HANDSHAKE for one in host.cluster.members.values())
             for host in self.hosts
         )
 
@@ -398,7 +410,9 @@ class FaultRun(CheckedWorld):
             bits |= own
             assert not own or host.cluster.ok, f"{host.name} is not ok, {self}"
         assert bits == ALL_SLOTS, f"slots without an owner, {self}"
-        assert not self._find_out_of_sync_replicas(), f"{self._find_out_of_sync_replicas()} have not their primaries' data, {self}"
+        assert not self._find_out_of_sync_replicas(), (
+            f"{self._find_out_of_sync_replicas()} have not their primaries' data, {self}"
+        )
         held = {slot: contents(self.owner_of(slot).writes)[slot] for slot in SLOTS}
         lost = [value for _, _, value in self.acks if value not in held[slot_of(value)]]
         self.counts.lost = len(lost)

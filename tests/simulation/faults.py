@@ -200,7 +200,8 @@ def unread(storm: FaultRun, random: Random) -> None:
     """A replica has no time to read its socket, in which its primary's stream lies when that dies."""
     in_sync = {host.id: host for host in _list_running_hosts(storm) if host.cluster.myself.is_primary}
     replicas = [
-        host for host in _list_running_hosts(storm)
+        host
+        for host in _list_running_hosts(storm)
         if host.stream is None and host.following[0] in in_sync and host.replicate() and host.cluster.myself.is_replica
     ]
     if not replicas:
@@ -299,14 +300,27 @@ def stranger(storm: FaultRun, random: Random) -> None:
     name = random.choice(members)
     told = next((host for host in storm.hosts if host.id == name.id), target).cluster.build_header()
     header = type(told)(
-        sender=name.id, port=told.port, bus_port=told.bus_port, flags=told.flags, current_epoch=FORGED_EPOCH,
-        config_epoch=FORGED_EPOCH, offset=told.offset, slots=b"\xff" * 2048, ip="",
-        primary=told.primary, message_flags=MessageFlag.EXTENSIONS | MessageFlag.FORCE_VOTE,
+        sender=name.id,
+        port=told.port,
+        bus_port=told.bus_port,
+        flags=told.flags,
+        current_epoch=FORGED_EPOCH,
+        config_epoch=FORGED_EPOCH,
+        offset=told.offset,
+        slots=b"\xff" * 2048,
+        ip="",
+        primary=told.primary,
+        message_flags=MessageFlag.EXTENSIONS | MessageFlag.FORCE_VOTE,
     )
     live = random.choice(members).id
     forged: list[Message] = [
-        Ping(MessageType.PING, header), Ping(MessageType.PONG, header), Fail(header, live), FailoverAuthAck(header),
-        Update(header, FORGED_EPOCH, live, b"\xff" * 2048), FailoverAuthRequest(header), MfStart(header),
+        Ping(MessageType.PING, header),
+        Ping(MessageType.PONG, header),
+        Fail(header, live),
+        FailoverAuthAck(header),
+        Update(header, FORGED_EPOCH, live, b"\xff" * 2048),
+        FailoverAuthRequest(header),
+        MfStart(header),
     ]
     random.shuffle(forged)
     link = target.cluster.new_link_id()
@@ -339,11 +353,17 @@ def reshard(storm: FaultRun, random: Random) -> None:
     redis-cli leaves slots alone that are open already. As a real node does, each that is given an order has its replicas
     note it first (`node/commands/cluster_slots.py`).
     """
-    primaries = [host for host in _list_running_hosts(storm) if host.cluster.myself.is_primary and host.cluster.myself.slot_count]
+    primaries = [
+        host for host in _list_running_hosts(storm) if host.cluster.myself.is_primary and host.cluster.myself.slot_count
+    ]
     if len(primaries) < 2:
         return
     source, target = random.sample(primaries, 2)
-    opened = {slot for host in _list_running_hosts(storm) for slot in (*host.cluster.slotmap.migrating, *host.cluster.slotmap.importing)}
+    opened = {
+        slot
+        for host in _list_running_hosts(storm)
+        for slot in (*host.cluster.slotmap.migrating, *host.cluster.slotmap.importing)
+    }
     slots = [slot for slot in SLOTS if source.cluster.served_slots[slot] and slot not in opened]
     if not slots:
         return
@@ -396,8 +416,25 @@ def reshard(storm: FaultRun, random: Random) -> None:
 KINDS: dict[str, Fault] = {
     one.__name__: one
     for one in (
-        crash, durable, torn, blank, pause, clock, slow, cut, oneway, clog, noise, stranger, failover, reshard, move,
-        lossy, busy, join, unread,
+        crash,
+        durable,
+        torn,
+        blank,
+        pause,
+        clock,
+        slow,
+        cut,
+        oneway,
+        clog,
+        noise,
+        stranger,
+        failover,
+        reshard,
+        move,
+        lossy,
+        busy,
+        join,
+        unread,
     )
 }
 UNREALISTIC_KINDS = frozenset(("lossy",))

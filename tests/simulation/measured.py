@@ -129,8 +129,14 @@ def main(nodes: str, timeout_ms: str, kills: int, loss: str) -> None:
             real, played = measure_real_cluster(count, timeout, kills), simulate_cluster(count, timeout, loss, disk)
             off = [f"{one / other - 1:+.1%}" for one, other in zip(played, real, strict=True)]
             table.add_row(
-                str(count), f"{timeout} ms", f"{real[0]:.1f}", f"{played[0]:.1f}", off[0], f"{real[1]:.0f} ms",
-                f"{played[1]:.0f} ms", off[1],
+                str(count),
+                f"{timeout} ms",
+                f"{real[0]:.1f}",
+                f"{played[0]:.1f}",
+                off[0],
+                f"{real[1]:.0f} ms",
+                f"{played[1]:.0f} ms",
+                off[1],
             )
     Console(width=120).print(table)
 

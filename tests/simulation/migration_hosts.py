@@ -47,7 +47,9 @@ class MigrationConnection:
         return len(self.queues[self.other(source).node.name])
 
     def _are_both_ends_alive(self) -> bool:
-        return all(end.node.running and end.node.incarnation == life for end, life in zip(self.ends, self.incarnations, strict=True))
+        return all(
+            end.node.running and end.node.incarnation == life for end, life in zip(self.ends, self.incarnations, strict=True)
+        )
 
     def _pump(self, end: MigrationHost) -> None:
         world, other = self.world, self.other(end)
@@ -151,9 +153,7 @@ class MigrationHost:
 
     def start_export(self, to: MigrationHost, ranges: Sequence[SlotRange], name: str) -> ExportJob:
         """CLUSTER MIGRATESLOTS."""
-        job = self.export_kind(
-            name, self.node.id, to.node.id, ranges, self.world.now_ms, pause_ms=10_000, timeout_ms=60_000
-        )
+        job = self.export_kind(name, self.node.id, to.node.id, ranges, self.world.now_ms, pause_ms=10_000, timeout_ms=60_000)
         self.jobs.append(job)
         wire = self.connections[job.name] = MigrationConnection(self.world, self, to)
         wire.send(self, lambda other: other.establish(wire, name, self.node.id, ranges))

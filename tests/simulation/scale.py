@@ -131,7 +131,9 @@ def measure(
     began, began_cpu = time.monotonic(), time.process_time()
     result = BusMeasurement(count, timeout_ms)
     world, nodes = build_connected_cluster(count, timeout_ms=timeout_ms, seed=seed)
-    on_progress(f"{count} nodes are connected after {time.monotonic() - began:.0f} s, CPU {time.process_time() - began_cpu:.0f} s")
+    on_progress(
+        f"{count} nodes are connected after {time.monotonic() - began:.0f} s, CPU {time.process_time() - began_cpu:.0f} s"
+    )
     world.run(timeout_ms if settles_ms is None else settles_ms)
     watched_ms = watched_ms or timeout_ms
     meters = [BusMeter(node) for node in nodes[:: max(1, count // SAMPLES)]]
@@ -148,11 +150,15 @@ def measure(
     result.tick_ms = max(meter.tick_ns for meter in meters) / 1e6
     on_progress(f"in health: {result}")
     nodes[0].kill()
-    result.killed_ms = world.run_until(lambda: world.is_seen_by_all_as(nodes[0], "fail"), 2 * timeout_ms, "a death known everywhere")
+    result.killed_ms = world.run_until(
+        lambda: world.is_seen_by_all_as(nodes[0], "fail"), 2 * timeout_ms, "a death known everywhere"
+    )
     on_progress(f"killed: {result.killed_ms} ms, CPU {time.process_time() - began_cpu:.0f} s")
     if silent and count >= 9:
         nodes[1].pause()
-        result.silent_ms = world.run_until(lambda: world.is_seen_by_all_as(nodes[1], "fail"), 2 * timeout_ms, "silence seen by all")
+        result.silent_ms = world.run_until(
+            lambda: world.is_seen_by_all_as(nodes[1], "fail"), 2 * timeout_ms, "silence seen by all"
+        )
     result.wall_s = time.monotonic() - began
     result.run_cpu_s = time.process_time() - began_cpu
     CheckedWorld.instances.remove(world)
@@ -175,26 +181,42 @@ def _format_bytes(size: float) -> str:
 @click.option("--watched-ms", type=int, help="For how long of health messages are counted; by default one timeout.")
 @click.option("--silent/--no-silent", default=True, show_default=True, help="Also let one fall silent.")
 @click.option("--seed", default=1, show_default=True)
-def main(
-    nodes: str, timeout_ms: int, settles_ms: int | None, watched_ms: int | None, silent: bool, seed: int
-) -> None:
+def main(nodes: str, timeout_ms: int, settles_ms: int | None, watched_ms: int | None, silent: bool, seed: int) -> None:
     gc.disable()  # Millions of objects that stay: looking through them again and again takes longer than all the rest.
     table = Table(title=f"The bus, node timeout {timeout_ms} ms")
     for head in (
-        "nodes", "messages a node and s", "bytes a node and s", "entries a message", "CPU a node and s", "longest tick",
-        "killed: failed everywhere", "silent: failed everywhere", "took",
+        "nodes",
+        "messages a node and s",
+        "bytes a node and s",
+        "entries a message",
+        "CPU a node and s",
+        "longest tick",
+        "killed: failed everywhere",
+        "silent: failed everywhere",
+        "took",
     ):
         table.add_column(head, justify="right")
     console = Console()
     for count in (int(one) for one in nodes.split(",")):
         gc.collect()
         one = measure(
-            count, timeout_ms=timeout_ms, settles_ms=settles_ms, watched_ms=watched_ms, seed=seed, silent=silent,
+            count,
+            timeout_ms=timeout_ms,
+            settles_ms=settles_ms,
+            watched_ms=watched_ms,
+            seed=seed,
+            silent=silent,
             on_progress=lambda text: print(text, file=sys.stderr, flush=True),
         )
         table.add_row(
-            str(count), f"{one.messages:.1f}", _format_bytes(one.size), f"{one.entries:.1f}", f"{one.cpu_ms:.1f} ms",
-            f"{one.tick_ms:.1f} ms", f"{one.killed_ms} ms", f"{one.silent_ms} ms" if one.silent_ms else "",
+            str(count),
+            f"{one.messages:.1f}",
+            _format_bytes(one.size),
+            f"{one.entries:.1f}",
+            f"{one.cpu_ms:.1f} ms",
+            f"{one.tick_ms:.1f} ms",
+            f"{one.killed_ms} ms",
+            f"{one.silent_ms} ms" if one.silent_ms else "",
             f"{one.wall_s:.0f} s, CPU {one.run_cpu_s:.0f} s",
         )
     console.print(table)

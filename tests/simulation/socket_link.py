@@ -39,7 +39,9 @@ class SocketReplicationLink:
         self._far.setblocking(False)
         clock = replica.world.clock
         link: Any = SimpleNamespace(
-            replica_side=self, loop=SimpleNamespace(call_soon=lambda action: clock.call_later(0, action)), on_disconnected=self._lost,
+            replica_side=self,
+            loop=SimpleNamespace(call_soon=lambda action: clock.call_later(0, action)),
+            on_disconnected=self._lost,
             node=SimpleNamespace(set_time=lambda now_ms: None, config=SimpleNamespace(tcp_keepalive=0)),
         )
         self._protocol = _PrimaryConnection(link)
@@ -77,7 +79,9 @@ class SocketReplicationLink:
         pass
 
     def on_data(self, data: bytes) -> bool:
-        entries = [int.from_bytes(data[at : at + ENTRY_BYTES], "little", signed=True) for at in range(0, len(data), ENTRY_BYTES)]
+        entries = [
+            int.from_bytes(data[at : at + ENTRY_BYTES], "little", signed=True) for at in range(0, len(data), ENTRY_BYTES)
+        ]
         self.replica.writes = self.replica.writes + entries
         return False
 

@@ -25,7 +25,9 @@ BAR_MS = 4500 * T // 2000
 WRITES = range(50)
 
 
-def start_synced_cluster(seed: int, count: int = 6, replicas: int = 1, **settings: object) -> tuple[CheckedWorld, list[SimNode]]:
+def start_synced_cluster(
+    seed: int, count: int = 6, replicas: int = 1, **settings: object
+) -> tuple[CheckedWorld, list[SimNode]]:
     """A cluster whose replicas are in sync, with 50 writes on every shard. checks_votes: in every step, see World."""
     world = CheckedWorld(seed, timeout_ms=T)
     world.settings = settings
@@ -44,8 +46,9 @@ def own_slot(node: SimNode) -> int:
 
 
 def replicas_of(nodes: list[SimNode], primary: SimNode) -> list[SimNode]:
-    return [node for node in nodes if node.cluster.myself.primary is not None
-            and node.cluster.myself.primary.id == primary.id]
+    return [
+        node for node in nodes if node.cluster.myself.primary is not None and node.cluster.myself.primary.id == primary.id
+    ]
 
 
 def wait_for_owner(world: CheckedWorld, slot: int, among: list[SimNode], limit_ms: int) -> tuple[SimNode, int]:
@@ -71,7 +74,9 @@ def test_a_replica_takes_over_from_a_dead_primary_which_comes_back_as_its_replic
     assert owner.write(slot, 99)
     world.run_until(world.has_converged, 2000)
     victim.start()
-    world.run_until(lambda: victim.cluster.myself.is_replica and victim.writes == [*WRITES, 99] and world.has_converged(), 8000)
+    world.run_until(
+        lambda: victim.cluster.myself.is_replica and victim.writes == [*WRITES, 99] and world.has_converged(), 8000
+    )
     assert victim.cluster.myself.primary is victim.cluster.members[replica.id]
 
 
@@ -167,7 +172,9 @@ def test_a_replica_that_never_had_data_does_not_take_over(factor: int) -> None:
 # --- votes ----------------------------------------------------------------------------------------------------------
 
 
-def start_with_lagging_replica(seed: int, victim_lives: bool = False) -> tuple[CheckedWorld, list[SimNode], SimNode, SimNode, SimNode, int]:
+def start_with_lagging_replica(
+    seed: int, victim_lives: bool = False
+) -> tuple[CheckedWorld, list[SimNode], SimNode, SimNode, SimNode, int]:
     """A primary with two replicas, one of which has less; the other is not willing, and nobody knows."""
     world, nodes = start_synced_cluster(seed, count=9, replicas=2)
     victim = nodes[0]

@@ -15,7 +15,9 @@ SLACK_MS = 1100
 """Ticks, gossip's way and delays, on top of what is promised in node timeouts."""
 
 
-def start_cluster(seed: int, count: int = 6, replicas: int = 1, timeout_ms: int = 2000) -> tuple[CheckedWorld, list[SimNode]]:
+def start_cluster(
+    seed: int, count: int = 6, replicas: int = 1, timeout_ms: int = 2000
+) -> tuple[CheckedWorld, list[SimNode]]:
     world = CheckedWorld(seed, timeout_ms=timeout_ms)
     nodes = world.start_planned_cluster(count, replicas)
     world.run_until(world.has_converged, 1000, "agreement from the plan")
@@ -66,7 +68,9 @@ def test_a_minority_stops_and_starts_again_after_a_while() -> None:
     for node in few:
         assert not any(node.cluster.served_slots), "nothing is served by a node that is cut off"
     assert world.now_ms - cut_ms <= world.timeout_ms + 150, "a lease is a timeout long, and the world looks every 50 ms"
-    world.run_until(lambda: all(world.get_perceived_state(seer, lost) == "fail" for seer in many for lost in few), 2 * world.timeout_ms)
+    world.run_until(
+        lambda: all(world.get_perceived_state(seer, lost) == "fail" for seer in many for lost in few), 2 * world.timeout_ms
+    )
     world.run(300)
     assert all(world.get_perceived_state(seer, lost) == "pfail" for seer in few for lost in many), "two of five fail nobody"
     world.network.heal()
@@ -139,5 +143,7 @@ def test_suspicion_is_gossiped_on_top_of_the_drawn_members() -> None:
     world, nodes = start_cluster(90, count=30, replicas=0)
     for node in nodes[:8]:
         node.kill()
-    world.run_until(lambda: all(world.is_seen_by_all_as(node, "fail") for node in nodes[:8]), 2 * world.timeout_ms + SLACK_MS)
+    world.run_until(
+        lambda: all(world.is_seen_by_all_as(node, "fail") for node in nodes[:8]), 2 * world.timeout_ms + SLACK_MS
+    )
     assert not any(member.flags & PFAIL for node in nodes[8:] for member in node.cluster.members.values())

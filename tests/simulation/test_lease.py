@@ -107,7 +107,9 @@ class GuardedWriter:
                 self.write(value)
 
 
-def start_cluster_with_writer(seed: int, count: int = 6, replicas: int = 1, **settings: object) -> tuple[CheckedWorld, list[SimNode], GuardedWriter]:
+def start_cluster_with_writer(
+    seed: int, count: int = 6, replicas: int = 1, **settings: object
+) -> tuple[CheckedWorld, list[SimNode], GuardedWriter]:
     world = CheckedWorld(seed, timeout_ms=T)
     world.settings = settings
     nodes = world.start_planned_cluster(count, replicas)
@@ -137,9 +139,14 @@ def test_a_primary_that_is_cut_off_loses_what_it_acknowledged_in_a_tenth_of_a_se
     world.run(6000)
     last_ms = max(at_ms for at_ms, _ in client.acked) - cut_ms
     done_ms = max(client.written.values()) - cut_ms
-    print(f"last acknowledged {last_ms} ms after the cut, last done after {done_ms} ms, successor after {taken_ms} ms, "
-          f"{len(find_lost_writes(client, nodes))} acknowledged and lost")
-    assert last_ms <= write_confirmation.MIN_WINDOW_MS and len(find_lost_writes(client, nodes)) <= write_confirmation.MIN_WINDOW_MS / 5
+    print(
+        f"last acknowledged {last_ms} ms after the cut, last done after {done_ms} ms, successor after {taken_ms} ms, "
+        f"{len(find_lost_writes(client, nodes))} acknowledged and lost"
+    )
+    assert (
+        last_ms <= write_confirmation.MIN_WINDOW_MS
+        and len(find_lost_writes(client, nodes)) <= write_confirmation.MIN_WINDOW_MS / 5
+    )
     assert T / 2 <= done_ms <= T + BAR_MS and done_ms <= taken_ms, "never two that take writes"
     assert client.unknown and not client.replies.values, "who waits for a reply learns that there is none"
     assert client.refused and not client.held, "and who comes later that the cluster is down"

@@ -99,28 +99,42 @@ def test_a_stranger_is_answered_and_changes_nothing() -> None:
 
 def test_names_shards_and_abilities_travel() -> None:
     world = CheckedWorld(16, on_the_wire=True)
-    nodes = [world.add_node(announce_hostname=f"h{index}.example", announce_human_nodename=f"node-{index}",
-                       announce_client_ipv4=f"192.0.2.{index}", announce_client_port=8000 + index) for index in range(3)]
+    nodes = [
+        world.add_node(
+            announce_hostname=f"h{index}.example",
+            announce_human_nodename=f"node-{index}",
+            announce_client_ipv4=f"192.0.2.{index}",
+            announce_client_port=8000 + index,
+        )
+        for index in range(3)
+    ]
     for node in nodes:
         node.start()
     world.meet(nodes)
 
     def told() -> bool:
         return world.are_fully_meshed(nodes) and all(
-            (seen.hostname, seen.human_nodename, seen.shard_id, seen.client_address) == (
-                f"h{index}.example", f"node-{index}", other.cluster.myself.shard_id,
-                ClientAddress(f"192.0.2.{index}", port=8000 + index))
-            and seen.flags & EXTENSIONS and seen.flags & LIGHT_HEADER
-            for node in nodes for index, other in enumerate(nodes) if other is not node
+            (seen.hostname, seen.human_nodename, seen.shard_id, seen.client_address)
+            == (
+                f"h{index}.example",
+                f"node-{index}",
+                other.cluster.myself.shard_id,
+                ClientAddress(f"192.0.2.{index}", port=8000 + index),
+            )
+            and seen.flags & EXTENSIONS
+            and seen.flags & LIGHT_HEADER
+            for node in nodes
+            for index, other in enumerate(nodes)
+            if other is not node
             for seen in [node.cluster.members[other.id]]
         )
 
     world.run_until(told, 10_000)
     one = nodes[0].cluster
     nodes[0].apply_effects(one.reconfigure(replace(one.settings, announce_client_port=9000), world.now_ms))
-    world.run_until(lambda: all(
-        node.cluster.members[nodes[0].id].client_address.port == 9000 for node in nodes
-    ), 100)  # Others ask at once for what is new, and not at the next ping.
+    world.run_until(
+        lambda: all(node.cluster.members[nodes[0].id].client_address.port == 9000 for node in nodes), 100
+    )  # Others ask at once for what is new, and not at the next ping.
 
 
 def test_forgetting_spreads_and_lasts() -> None:
@@ -130,7 +144,9 @@ def test_forgetting_spreads_and_lasts() -> None:
     gone, *rest = reversed(nodes)
     gone.kill()
     rest[0].apply_effects(rest[0].cluster.operations.forget(gone.id, world.now_ms))
-    world.run_until(lambda: all(world.get_perceived_state(node, gone) == "unknown" for node in rest), 5000, "all have forgotten it")
+    world.run_until(
+        lambda: all(world.get_perceived_state(node, gone) == "unknown" for node in rest), 5000, "all have forgotten it"
+    )
     world.run(10_000)
     assert all(world.get_perceived_state(node, gone) == "unknown" for node in rest)
     again = rest[1].cluster.operations.forget(gone.id, world.now_ms)
@@ -148,14 +164,16 @@ def test_who_comes_back_elsewhere_is_found_again() -> None:
     world.run_until(world.has_converged, 3000)
     world.run(2000)
     primary = nodes[0]
-    replica = next(node for node in nodes if node.cluster.myself.primary is not None
-                   and node.cluster.myself.primary.id == primary.id)
+    replica = next(
+        node for node in nodes if node.cluster.myself.primary is not None and node.cluster.myself.primary.id == primary.id
+    )
     primary.kill()
     primary.ip = "10.0.7.7"
     world.run(500)
     primary.start()
-    world.run_until(lambda: all(
-        node.cluster.members[primary.id].address.ip == "10.0.7.7" for node in nodes), 10_000, "the new address")
+    world.run_until(
+        lambda: all(node.cluster.members[primary.id].address.ip == "10.0.7.7" for node in nodes), 10_000, "the new address"
+    )
     assert replica.following == (primary.id, "10.0.7.7"), "replication has followed it"
     world.run_until(lambda: world.is_seen_by_all_as(primary, "ok") and world.has_converged(), 10_000)
 
@@ -171,9 +189,9 @@ def test_all_addresses_change_at_once() -> None:
         world.run(300)
         node.start()
         world.run(6000)
-    world.run_until(lambda: all(
-        node.cluster.members[other.id].address.ip == other.ip for node in nodes for other in nodes
-    ), 10_000)
+    world.run_until(
+        lambda: all(node.cluster.members[other.id].address.ip == other.ip for node in nodes for other in nodes), 10_000
+    )
 
 
 def test_another_node_at_a_members_address_is_not_taken_for_it() -> None:
@@ -189,8 +207,13 @@ def test_another_node_at_a_members_address_is_not_taken_for_it() -> None:
     assert all(usurper.id not in node.cluster.members for node in nodes[:3])
     world.run(1000)
     gone.start()
-    world.run_until(lambda: world.is_seen_by_all_as(gone, "ok") or all(
-        node.cluster.members[gone.id].address.ip == "10.0.9.9" for node in nodes[:3]), 10_000)
+    world.run_until(
+        lambda: (
+            world.is_seen_by_all_as(gone, "ok")
+            or all(node.cluster.members[gone.id].address.ip == "10.0.9.9" for node in nodes[:3])
+        ),
+        10_000,
+    )
 
 
 @pytest.mark.parametrize("seed", range(6))

@@ -138,17 +138,23 @@ class MigrationWorld(CheckedWorld):
                 mover.restart()
             elif mover.node.paused_events is not None:
                 mover.node.resume()
-        self.run_until(lambda: self.has_converged() and not any(
-            job.in_progress for mover in self.movers.values() for job in mover.jobs
-        ), SETTLED_MS, "agreement, and the end of all jobs")
+        self.run_until(
+            lambda: (
+                self.has_converged() and not any(job.in_progress for mover in self.movers.values() for job in mover.jobs)
+            ),
+            SETTLED_MS,
+            "agreement, and the end of all jobs",
+        )
         owners = [
-            mover for mover in self.movers.values()
+            mover
+            for mover in self.movers.values()
             if all(mover.node.cluster.slot_owner(slot) is mover.node.cluster.myself for slot in SLOTS)
         ]
         assert len(owners) == 1, f"owners: {[mover.node.name for mover in owners]}, {self}"
         (owner,) = owners
         lost = [
-            (key, value, owner.data[key[0]].get(key[1])) for key, value in self.acknowledged.items()
+            (key, value, owner.data[key[0]].get(key[1]))
+            for key, value in self.acknowledged.items()
             if owner.data[key[0]].get(key[1]) != value
         ]
         assert not lost, f"{len(lost)} acknowledged writes are not at {owner.node.name}: {lost[:3]}, {self}"
@@ -236,9 +242,9 @@ def kill_source_after_grant(seed: int) -> None:
     world = MigrationWorld(seed)
 
     def strike(mover: DictMigrationHost) -> None:
-        world.network.partition([world.target.node.name], [
-            node.name for node in world.nodes if node is not world.target.node
-        ])
+        world.network.partition(
+            [world.target.node.name], [node.name for node in world.nodes if node is not world.target.node]
+        )
         world.source.kill()
         world.clock.call_later(500, world.source.restart)
 
@@ -254,9 +260,9 @@ def test_a_target_that_comes_back_empty_does_not_claim_what_nobody_has_noticed(s
     world = MigrationWorld(seed)
 
     def strike(mover: DictMigrationHost) -> None:
-        world.network.partition([world.target.node.name], [
-            node.name for node in world.nodes if node is not world.target.node
-        ])
+        world.network.partition(
+            [world.target.node.name], [node.name for node in world.nodes if node is not world.target.node]
+        )
         world.target.kill()
         world.network.heal()
         world.clock.call_later(100 + 300 * seed, lambda: world.target.restart(empty=True))

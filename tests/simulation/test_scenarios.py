@@ -62,8 +62,19 @@ def invoke_cli(*words: str | Path) -> Result:
 @pytest.mark.parametrize(
     ("text", "value"),
     [
-        ("2s", 2000), ("500 ms", 500), ("1.5 S", 1500.0), ("1min", 60_000), ("1%", 0.01), ("6", 6), ("0.25", 0.25),
-        ("kill", "kill"), ("", ""), ("p1", "p1"), ("-", "-"), (7, 7), ("1e3", 1000.0),
+        ("2s", 2000),
+        ("500 ms", 500),
+        ("1.5 S", 1500.0),
+        ("1min", 60_000),
+        ("1%", 0.01),
+        ("6", 6),
+        ("0.25", 0.25),
+        ("kill", "kill"),
+        ("", ""),
+        ("p1", "p1"),
+        ("-", "-"),
+        (7, 7),
+        ("1e3", 1000.0),
     ],
 )
 def test_values_have_units(text: Any, value: Any) -> None:
@@ -164,8 +175,14 @@ def test_a_toml_file(tmp_path: Path, change: Callable[[str], str]) -> None:
 def test_all_that_can_go_wrong_does_and_ends(tmp_path: Path) -> None:
     path = tmp_path / "all.toml"
     faults = [
-        "slow = 'p1'\nby = '300ms'\nlasts = '1s'", "lose = '5%'\nlasts = '1s'", "failover = 'r2'", "power-off = 'p3'",
-        "start = 'p3'", "cut = 'p1, r1'\nlasts = '1s'", "pause = 'r3'\nlasts = '1s'", "kill = 'r1'\nlasts = '500ms'",
+        "slow = 'p1'\nby = '300ms'\nlasts = '1s'",
+        "lose = '5%'\nlasts = '1s'",
+        "failover = 'r2'",
+        "power-off = 'p3'",
+        "start = 'p3'",
+        "cut = 'p1, r1'\nlasts = '1s'",
+        "pause = 'r3'\nlasts = '1s'",
+        "kill = 'r1'\nlasts = '500ms'",
     ]
     told = "\n".join(f"[[faults]]\nat = '{at + 1}500ms'\n{fault}" for at, fault in enumerate(faults))
     path.write_text(f"node-timeout = '500ms'\nlasts = '14s'\n{told}")
@@ -176,9 +193,17 @@ def test_all_that_can_go_wrong_does_and_ends(tmp_path: Path) -> None:
     assert not {"down", "stands still", "serves nobody"} & {lane[-1][1] for lane in tale.lanes.values()}
     says = {(one.host, one.text) for one in tale.events}
     assert {
-        ("p1", "is slower by 300 ms"), ("p1", "is as fast as before"), ("", "5.0% of the messages are lost"),
-        ("r2", "is told to take over"), ("p3", "has no power"), ("p3", "is started"), ("r1", "is connected again"),
-        ("r3", "stands still"), ("r3", "goes on"), ("r1", "is killed"), ("r1", "is started"),
+        ("p1", "is slower by 300 ms"),
+        ("p1", "is as fast as before"),
+        ("", "5.0% of the messages are lost"),
+        ("r2", "is told to take over"),
+        ("p3", "has no power"),
+        ("p3", "is started"),
+        ("r1", "is connected again"),
+        ("r3", "stands still"),
+        ("r3", "goes on"),
+        ("r1", "is killed"),
+        ("r1", "is started"),
     } <= says, sorted(says)
 
 
@@ -204,8 +229,10 @@ def test_a_python_file_and_a_function(tmp_path: Path) -> None:
         (["failover", "nodes="], "has no value"),
         (["failover", "nodes=1"], "ask for at least 2 nodes"),
         (["failover", "node-timeout=5"], "too short"),
-        (["failover", "loss=100%"], "write 1% or 0.01"), (["failover", "nodes=5000"], "give nodes from 0 to 1000"),
-        (["failover", "writes=-1"], "give writes from 0"), (["failover", "replicas=-1"], "give replicas from 0"),
+        (["failover", "loss=100%"], "write 1% or 0.01"),
+        (["failover", "nodes=5000"], "give nodes from 0 to 1000"),
+        (["failover", "writes=-1"], "give writes from 0"),
+        (["failover", "replicas=-1"], "give replicas from 0"),
         (["failover", "nodes=1e999"], "nodes is a number"),
         (["failover", "-o", "a.png"], "ends in .svg, .csv or .jsonl"),
         (["failover", "--figure", "gap", "-o", "a.svg", "node-timeout=300ms"], "there is no figure 'gap'"),
@@ -226,11 +253,17 @@ def test_what_is_wrong_is_said(words: list[str], says: str) -> None:
 @pytest.mark.parametrize(
     ("text", "says"),
     [
-        ("nodes = ?", "line 1"), ("nodez = 3", "did you mean nodes?"), ("[[faults]]\nat = 1", "fault 1 does no things"),
-        ("[[faults]]\nkill = 'p9'", "there is no host 'p9'"), ("[[faults]]\nkill = 'p1'\nby = 3", "takes no by"),
-        ("[[faults]]\nkill = 'p1'\nat = 'soon'", "write 500ms"), ("nodes = []", "nodes has no value"),
-        ("[[faults]]\nkill = 1", "names no host"), ("faults = ['kill']", "write [[faults]]"),
-        ("chart = { z = 'lost' }", "a chart is written so"), ("chart = 'lost'", "a chart is written so"),
+        ("nodes = ?", "line 1"),
+        ("nodez = 3", "did you mean nodes?"),
+        ("[[faults]]\nat = 1", "fault 1 does no things"),
+        ("[[faults]]\nkill = 'p9'", "there is no host 'p9'"),
+        ("[[faults]]\nkill = 'p1'\nby = 3", "takes no by"),
+        ("[[faults]]\nkill = 'p1'\nat = 'soon'", "write 500ms"),
+        ("nodes = []", "nodes has no value"),
+        ("[[faults]]\nkill = 1", "names no host"),
+        ("faults = ['kill']", "write [[faults]]"),
+        ("chart = { z = 'lost' }", "a chart is written so"),
+        ("chart = 'lost'", "a chart is written so"),
     ],
 )
 def test_what_is_wrong_in_a_file_is_said(tmp_path: Path, text: str, says: str) -> None:

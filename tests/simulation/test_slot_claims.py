@@ -99,8 +99,9 @@ def test_a_primary_that_loses_its_last_slot_follows_the_winner_with_its_replicas
     world.run_until(world.has_converged, 2000)
     world.run(2500)
     loser, winner = nodes[0], nodes[1]
-    replica = next(node for node in nodes if node.cluster.myself.primary is not None
-                   and node.cluster.myself.primary.id == loser.id)
+    replica = next(
+        node for node in nodes if node.cluster.myself.primary is not None and node.cluster.myself.primary.id == loser.id
+    )
     slots = [slot for first, last in loser.cluster.slotmap.ranges_of(loser.id) for slot in range(first, last + 1)]
     winner.apply_effects(winner.cluster.operations.bump_epoch(world.now_ms)[2])
     winner.apply_effects(winner.cluster.operations.del_slots(slots, world.now_ms))
@@ -122,15 +123,20 @@ def test_replicas_are_known_as_such_everywhere() -> None:
     for primary, replica in zip(nodes, extra, strict=True):
         replica.apply_effects(replica.cluster.operations.replicate(primary.id, False, world.now_ms))
         assert replica.following == (primary.id, primary.ip)
-    world.run_until(lambda: all(
-        len(node.cluster.members[primary.id].replicas) == 1 for node in world.nodes for primary in nodes), 5000)
+    world.run_until(
+        lambda: all(len(node.cluster.members[primary.id].replicas) == 1 for node in world.nodes for primary in nodes), 5000
+    )
     world.run_until(world.has_converged, 3000)
     moved = extra[0]
     moved.apply_effects(moved.cluster.operations.replicate(nodes[1].id, False, world.now_ms))
     world.run_until(lambda: all(len(node.cluster.members[nodes[1].id].replicas) == 2 for node in world.nodes), 3000)
-    world.run_until(lambda: len({
-        node.cluster.members[one.id].shard_id for node in world.nodes for one in (moved, extra[1], nodes[1])
-    }) == 1, 5000, "one shard id")
+    world.run_until(
+        lambda: (
+            len({node.cluster.members[one.id].shard_id for node in world.nodes for one in (moved, extra[1], nodes[1])}) == 1
+        ),
+        5000,
+        "one shard id",
+    )
 
 
 def test_moving_a_slot_as_redis_cli_does() -> None:

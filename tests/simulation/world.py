@@ -18,9 +18,7 @@ class CheckedWorld(world.World):
     instances: ClassVar[list[CheckedWorld]] = []
     """Worlds of the test that is running, for its report."""
 
-    def __init__(
-        self, seed: int, *, timeout_ms: int = 2000, on_the_wire: bool = False, checks_owners: bool = True
-    ) -> None:
+    def __init__(self, seed: int, *, timeout_ms: int = 2000, on_the_wire: bool = False, checks_owners: bool = True) -> None:
         super().__init__(seed, timeout_ms=timeout_ms, on_the_wire=on_the_wire)
         self.checks_owners = checks_owners
         self.votes: dict[tuple[str, int], NodeId] = {}

@@ -190,9 +190,7 @@ def test_answers_that_redis_py_deals_with(cluster: Cluster, client: Any, what: s
     ("what", "error"),
     [("LOADING", redis.BusyLoadingError), ("READONLY", redis.ReadOnlyError), ("ERR no luck today", redis.ResponseError)],
 )
-def test_answers_that_are_for_the_application(
-    cluster: Cluster, client: Any, what: str, error: type[Exception]
-) -> None:
+def test_answers_that_are_for_the_application(cluster: Cluster, client: Any, what: str, error: type[Exception]) -> None:
     cluster.answer("n", what, times=2)
     for _ in range(2):
         with pytest.raises(error):
@@ -358,9 +356,7 @@ def test_nothing_is_left_of_a_program_that_was_killed(tmp_path: Path, forks: boo
 @pytest.mark.skipif(os.name != "posix", reason="needs SIGKILL")
 def test_nodes_that_were_not_forked_end_with_their_launcher(tmp_path: Path) -> None:
     program, environment = [sys.executable, "-c", WITHOUT_FORK], {**os.environ, "TMPDIR": str(tmp_path)}
-    with subprocess.Popen(
-        program, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True, env=environment
-    ) as launcher:
+    with subprocess.Popen(program, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True, env=environment) as launcher:
         assert launcher.stdin is not None and launcher.stdout is not None
         launcher.stdin.write('{"nodes": 1}\n')
         launcher.stdin.flush()

@@ -46,7 +46,13 @@ class CertificateSet(Struct, frozen=True):
         request, made, facts = (self.directory / f"{name}{end}" for end in (".csr", ".crt", ".ext"))
         facts.write_text(extensions or "subjectAltName = IP:127.0.0.1")
         _run_openssl("req", "-new", "-key", self.directory / "node.key", "-subj", subject, "-out", request)
-        by: tuple[str | Path, ...] = ("-CA", self.directory / "ca.crt", "-CAkey", self.directory / "ca.key", "-CAcreateserial")
+        by: tuple[str | Path, ...] = (
+            "-CA",
+            self.directory / "ca.crt",
+            "-CAkey",
+            self.directory / "ca.key",
+            "-CAcreateserial",
+        )
         if self_signed:
             by = ("-signkey", self.directory / "node.key")
         _run_openssl("x509", "-req", "-in", request, *by, "-days", days, "-extfile", facts, "-out", made)

@@ -26,7 +26,11 @@ class TlsMember:
 
     def __init__(self, kind: str, folder: Path, good: CertificateSet) -> None:
         self.tls_port = free_port()
-        options = [*good.build_server_options(self.tls_port, auth_clients="optional", cluster=True), "--cluster-enabled", "yes"]
+        options = [
+            *good.build_server_options(self.tls_port, auth_clients="optional", cluster=True),
+            "--cluster-enabled",
+            "yes",
+        ]
         self.server = start(kind, folder, *options, "--cluster-node-timeout", "3000", "--repl-diskless-sync-delay", "0")
         self.kind = kind
 
@@ -43,7 +47,9 @@ class TlsMember:
 
 
 @pytest.fixture(scope="module", params=["redis8", "valkey"])
-def nodes(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory, good: CertificateSet) -> Iterator[list[TlsMember]]:
+def nodes(
+    request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory, good: CertificateSet
+) -> Iterator[list[TlsMember]]:
     """Three primaries, and three replicas."""
     other = request.param
     folder = tmp_path_factory.mktemp("cluster")
@@ -123,7 +129,9 @@ def is_primary(server: ServerProcess) -> bool:
 def find_replica(nodes: list[TlsMember], primary: ServerProcess) -> ServerProcess:
     """The one replica of this primary."""
     own = primary.client.execute_command("CLUSTER", "MYID")
-    found = [one.server for one in nodes if one.is_running and one.server is not primary and own in read_own_node_line(one.server)]
+    found = [
+        one.server for one in nodes if one.is_running and one.server is not primary and own in read_own_node_line(one.server)
+    ]
     assert len(found) == 1
     return found[0]
 

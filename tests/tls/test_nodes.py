@@ -37,7 +37,10 @@ def served(tmp_path_factory: pytest.TempPathFactory, good: CertificateSet) -> It
 @pytest.mark.parametrize("kind", ["hashslot", "redis", "redis8", "valkey"])
 def test_a_client(kind: str, tmp_path: Path, good: CertificateSet) -> None:
     port = free_port()
-    with start(kind, tmp_path, *good.build_server_options(port)) as node, node.connect(port=port, **good.build_client_options()) as client:
+    with (
+        start(kind, tmp_path, *good.build_server_options(port)) as node,
+        node.connect(port=port, **good.build_client_options()) as client,
+    ):
         assert client.set("k", b"x" * 300_000) and client.get("k") == b"x" * 300_000
         pipeline = client.pipeline(transaction=False)
         for number in range(5000):
@@ -77,7 +80,10 @@ def test_replication(primary: str, replica: str, tmp_path: Path, good: Certifica
 
 def test_new_certificates_without_losing_a_client(tmp_path: Path, good: CertificateSet) -> None:
     port, renewed = free_port(), create_certificates(tmp_path / "renewed")
-    with start("hashslot", tmp_path, *good.build_server_options(port)) as node, node.connect(port=port, **good.build_client_options()) as old:
+    with (
+        start("hashslot", tmp_path, *good.build_server_options(port)) as node,
+        node.connect(port=port, **good.build_client_options()) as old,
+    ):
         assert old.set("k", 1)
         files = {"tls-cert-file": "node.crt", "tls-key-file": "node.key", "tls-ca-cert-file": "ca.crt"}
         with pytest.raises(redis.ResponseError, match=f"tls-key-file {good.directory}/node.key is not the key of"):
@@ -136,7 +142,7 @@ def log_contains(node: ServerProcess, text: str) -> bool:
 
 
 def try_ping(client: Any) -> Any:
-    """"" when it is answered."""
+    """ "" when it is answered."""
     try:
         assert client.ping()
     except redis.ConnectionError as error:
@@ -194,7 +200,9 @@ def test_a_client_is_whom_its_certificate_names(field: str, tmp_path: Path, good
     told = []
     for kind in ("valkey", "hashslot"):
         port = free_port()
-        with start(kind, tmp_path, *good.build_server_options(port, auth_clients="yes"), "--tls-auth-clients-user", field) as node:
+        with start(
+            kind, tmp_path, *good.build_server_options(port, auth_clients="yes"), "--tls-auth-clients-user", field
+        ) as node:
             for name, enabled in (("urn:alice", True), ("urn:off", False)):
                 node.client.acl_setuser(name, enabled=enabled, passwords=["+secret"], commands=["+@all"], keys=["*"])
             for own in ("alice", "off", "node"):
@@ -230,7 +238,9 @@ def test_a_stranger_stays_out_of_the_cluster(tmp_path: Path, good: CertificateSe
         ("tls", ["--tls", "--cacert", "{}/ca.crt", "--cert", "{}/node.crt", "--key", "{}/node.key"], ""),
     ],
 )
-def test_what_tools_say(port: str, options: list[str], said: str, served: tuple[ServerProcess, int], good: CertificateSet) -> None:
+def test_what_tools_say(
+    port: str, options: list[str], said: str, served: tuple[ServerProcess, int], good: CertificateSet
+) -> None:
     node, tls_port = served
     link = [word.replace("{}", str(good.directory)) for word in options]
     words = ["cluster", "info", f"127.0.0.1:{tls_port if port == 'tls' else node.port}", *link]

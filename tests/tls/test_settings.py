@@ -105,7 +105,11 @@ def handshake_in_memory(
 
 
 def test_authorities_in_a_folder(good: CertificateSet, tmp_path: Path) -> None:
-    made = create_tls_contexts(create_tls_config(good, tls_ca_cert_file="", tls_ca_cert_dir=str(good.create_hashed_ca_directory(tmp_path / "authorities"))))
+    made = create_tls_contexts(
+        create_tls_config(
+            good, tls_ca_cert_file="", tls_ca_cert_dir=str(good.create_hashed_ca_directory(tmp_path / "authorities"))
+        )
+    )
     assert handshake_in_memory(made.nodes, made.outbound).version() == "TLSv1.3"
 
 

@@ -56,7 +56,11 @@ STEPS = st.lists(
 )
 
 
-@given(STEPS, st.sampled_from([DEFAULT, SetSettings(4, 4, 8), SetSettings(0, 5, 8), SetSettings(6, 0, 8)]), st.integers(0, 1 << 30))
+@given(
+    STEPS,
+    st.sampled_from([DEFAULT, SetSettings(4, 4, 8), SetSettings(0, 5, 8), SetSettings(6, 0, 8)]),
+    st.integers(0, 1 << 30),
+)
 @settings(max_examples=200, deadline=None)
 def test_a_set_does_what_a_set_does(steps: list[tuple[str, list[bytes], int]], limits: SetSettings, seed: int) -> None:
     source = random.Random(seed)

@@ -66,9 +66,7 @@ steps = st.lists(
 @pytest.mark.parametrize("load", [2, 512])
 @given(sequence=steps, ask_first=st.booleans())
 @settings(max_examples=60, deadline=None)
-def test_as_a_sorted_list(
-    entries_max: int, load: int, sequence: list[tuple[str, object, object]], ask_first: bool
-) -> None:
+def test_as_a_sorted_list(entries_max: int, load: int, sequence: list[tuple[str, object, object]], ask_first: bool) -> None:
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(order_module, "BLOCK_SIZE", load)
         patch.setattr(order_module, "_SPLIT_ABOVE", load * 2)
@@ -140,7 +138,9 @@ def test_ranges_by_bytes(
     value = build(dict.fromkeys(names, 1.0), ZSetSettings(zset_max_listpack_entries=entries_max))
     wanted = LexRange(LexBound(low, without_low, low_end), LexBound(high, without_high, high_end))
     start, stop = value.find_ranks_by_lex(wanted)
-    assert value.members(start, stop) == sorted(one for one in names if wanted.is_above_min(one) and wanted.is_below_max(one))
+    assert value.members(start, stop) == sorted(
+        one for one in names if wanted.is_above_min(one) and wanted.is_below_max(one)
+    )
 
 
 def test_the_forms_of_a_small_set() -> None:
@@ -270,13 +270,13 @@ def test_one_that_comes_whole_has_its_order(arrangement: str) -> None:
     disturbed=st.booleans(),
     piece=st.integers(1, 9),
 )
-def test_an_order_made_piece_by_piece(
-    entries: dict[bytes, float], arrangement: str, disturbed: bool, piece: int
-) -> None:
+def test_an_order_made_piece_by_piece(entries: dict[bytes, float], arrangement: str, disturbed: bool, piece: int) -> None:
     """Whatever order members come in, it ends as the order of all; what comes from above is not put in singly."""
-    listed = list(entries.items()) if arrangement == "as it is" else [
-        (member, score) for score, member in sorted(sort_model(entries), reverse=arrangement == "descending")
-    ]
+    listed = (
+        list(entries.items())
+        if arrangement == "as it is"
+        else [(member, score) for score, member in sorted(sort_model(entries), reverse=arrangement == "descending")]
+    )
     if disturbed:
         listed = listed[::2] + listed[1::2]
     descent, arrived = SortedIndexBuilder(), dict[bytes, float]()

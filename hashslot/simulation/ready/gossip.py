@@ -35,7 +35,10 @@ class TrafficMeter:
 
 
 def scenario(
-    seed: int, nodes: int = (6, 12, 30, 60, 100, 300, 1000), node_timeout: int = 15_000, replicas: int = 1,  # type: ignore[assignment]
+    seed: int,
+    nodes: int = (6, 12, 30, 60, 100, 300, 1000),
+    node_timeout: int = 15_000,
+    replicas: int = 1,  # type: ignore[assignment]
 ) -> dict[str, Any]:
     timeout_ms = parse_duration_ms(node_timeout)
     watched_ms = MEASURED_TIMEOUTS * timeout_ms

@@ -23,8 +23,14 @@ CURES = ("none", "client caching", "replica reads", "split key")
 
 
 def scenario(
-    seed: int, skew: float = (0.0, 0.5, 0.8, 1.0, 1.2, 1.5, 2.0), cure: str = CURES, nodes: int = 6,  # type: ignore[assignment]
-    keys: int = 10_000, written: float = 0.01, clients: int = 20, parts: int = 8,
+    seed: int,
+    skew: float = (0.0, 0.5, 0.8, 1.0, 1.2, 1.5, 2.0),
+    cure: str = CURES,
+    nodes: int = 6,  # type: ignore[assignment]
+    keys: int = 10_000,
+    written: float = 0.01,
+    clients: int = 20,
+    parts: int = 8,
 ) -> dict[str, Any]:
     if cure not in CURES:
         raise ScenarioError(f"there is no cure {cure!r}: there are {', '.join(CURES)}")

@@ -16,7 +16,10 @@ FAULTS = ("kill", "power-off", "pause", "cut", "cut with replica")
 
 
 def scenario(
-    cluster: SimulatedCluster, fault: str = FAULTS, wait: int = (0, 1), writes: int = 200  # type: ignore[assignment]
+    cluster: SimulatedCluster,
+    fault: str = FAULTS,
+    wait: int = (0, 1),
+    writes: int = 200,  # type: ignore[assignment]
 ) -> None:
     timeout_ms = cluster.timeout_ms
     cluster.run(1000 + random_below(cluster.random, timeout_ms))

@@ -37,7 +37,11 @@ def scenario(of: str = "127.0.0.1:7000", by: str = "", plan: str = PLANS, save: 
     loads = _get_slot_loads(of)
     if save:
         save_slot_loads(Path(save), loads)
-    metric = resolve_name(by, [name.replace("-", "_") for name in loads.costs], "metric").replace("_", "-") if by else loads.choose_default_metric()
+    metric = (
+        resolve_name(by, [name.replace("-", "_") for name in loads.costs], "metric").replace("_", "-")
+        if by
+        else loads.choose_default_metric()
+    )
     costs = loads.costs[metric]
     slots = {node: list(own) for node, own in loads.slots.items()}
     if plan.startswith("new"):

@@ -351,4 +351,3 @@ def arlastitems(ctx: Context, args: Args) -> Reply:
         return []
     latest = found.get_latest(count)
     return latest if len(args) == 4 else latest[::-1]
-

@@ -19,9 +19,7 @@ from hashslot.node.types.string_snapshot import before_overwrite
 
 group = CommandGroup("bitmap")
 
-_BAD_TYPE = (
-    "ERR Invalid bitfield type. Use something like i16 u8. Note that u64 is not supported but i64 is."
-)
+_BAD_TYPE = "ERR Invalid bitfield type. Use something like i16 u8. Note that u64 is not supported but i64 is."
 _OVERFLOW_MODES = (b"WRAP", b"SAT", b"FAIL")
 _ARGUMENT_COUNTS = {b"GET": 2, b"SET": 3, b"INCRBY": 3, b"OVERFLOW": 1}
 

@@ -154,7 +154,8 @@ def _count_set_bits(text: bytes | bytearray, first: int, end: int) -> int:
     low, high = first >> 3, (end + 7) >> 3
     with memoryview(text) as view:
         count = sum(
-            int.from_bytes(view[at : min(at + _CHUNK_BYTES, high)], "little").bit_count() for at in range(low, high, _CHUNK_BYTES)
+            int.from_bytes(view[at : min(at + _CHUNK_BYTES, high)], "little").bit_count()
+            for at in range(low, high, _CHUNK_BYTES)
         )
     count -= (text[low] >> (8 - (first & 7))).bit_count() if first & 7 else 0
     count -= (text[high - 1] & (1 << (-end & 7)) - 1).bit_count()
@@ -267,9 +268,7 @@ _OPERATIONS: dict[bytes, Callable[[Sequence[int]], int]] = {
 _NEED_TWO_SOURCES = (b"DIFF", b"DIFF1", b"ANDOR")
 
 
-def _combine_bitmaps(
-    texts: Sequence[bytes | bytearray], size: int, operation: Callable[[Sequence[int]], int]
-) -> bytearray:
+def _combine_bitmaps(texts: Sequence[bytes | bytearray], size: int, operation: Callable[[Sequence[int]], int]) -> bytearray:
     """What an operation makes of these strings, the longest of which has `size` bytes."""
     made = bytearray()
     for at in range(0, size, _CHUNK_BYTES):

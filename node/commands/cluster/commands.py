@@ -263,7 +263,9 @@ def meet(ctx: Context, args: Args) -> Reply:
         raise CommandError(f"ERR Invalid TCP bus port specified: {_decode_argument(args[4])}")
     assert bus_port is not None
     at = bus_port
-    return run_cluster_operation(ctx, lambda: cluster.operations.meet(_decode_argument(args[2]), port, at, ctx.node.io.monotonic_ms()))
+    return run_cluster_operation(
+        ctx, lambda: cluster.operations.meet(_decode_argument(args[2]), port, at, ctx.node.io.monotonic_ms())
+    )
 
 
 def _decode_argument(text: bytes) -> str:
@@ -291,7 +293,9 @@ def forget(ctx: Context, args: Args) -> Reply:
 )
 def replicate(ctx: Context, args: Args) -> Reply:
     cluster = require_cluster(ctx)
-    return run_cluster_operation(ctx, lambda: cluster.operations.replicate(parse_node_id(args[2]), has_keys(ctx), ctx.node.io.monotonic_ms()))
+    return run_cluster_operation(
+        ctx, lambda: cluster.operations.replicate(parse_node_id(args[2]), has_keys(ctx), ctx.node.io.monotonic_ms())
+    )
 
 
 @subcommand(
@@ -309,7 +313,9 @@ def reset(ctx: Context, args: Args) -> Reply:
     how = args[2].lower() if len(args) == 3 else b"soft"
     if how not in (b"hard", b"soft"):
         raise CommandError(SYNTAX)
-    return run_cluster_operation(ctx, lambda: cluster.operations.reset(how == b"hard", has_keys(ctx), ctx.node.io.monotonic_ms()))
+    return run_cluster_operation(
+        ctx, lambda: cluster.operations.reset(how == b"hard", has_keys(ctx), ctx.node.io.monotonic_ms())
+    )
 
 
 @subcommand(
@@ -423,6 +429,7 @@ def readwrite(ctx: Context, args: Args) -> Reply:
 
 
 # Help -----------------------------------------------------------------------------------------------------------------
+
 
 @subcommand(
     "CLUSTER HELP",

@@ -155,15 +155,21 @@ def setslot(ctx: Context, args: Args) -> Reply:
     if told:
         ctx.node.propagate(ctx.database, args[:at])
     if not ctx.may_block:
-        return run_cluster_operation(ctx, lambda: operations.set_slot(order, _has_keys_in_slot(ctx, slot), ctx.node.io.monotonic_ms()))
-    return _apply_setslot_after_replicas(ctx, order, len(replicas), timeout_ms) if told else _apply_setslot_batched(ctx, order)
+        return run_cluster_operation(
+            ctx, lambda: operations.set_slot(order, _has_keys_in_slot(ctx, slot), ctx.node.io.monotonic_ms())
+        )
+    return (
+        _apply_setslot_after_replicas(ctx, order, len(replicas), timeout_ms) if told else _apply_setslot_batched(ctx, order)
+    )
 
 
 def _apply_setslot_batched(ctx: Context, order: SetSlotRequest, *, obeying: bool = False) -> Deferred:
     """Carry it out. It is saved, and answered, with those that come behind it in a pipeline."""
     set_slot = require_cluster(ctx).operations.set_slot
     try:
-        effects = set_slot(order, _has_keys_in_slot(ctx, order.slot), ctx.node.io.monotonic_ms(), from_primary=obeying, batched=True)
+        effects = set_slot(
+            order, _has_keys_in_slot(ctx, order.slot), ctx.node.io.monotonic_ms(), from_primary=obeying, batched=True
+        )
     except ClusterError as error:
         raise CommandError(str(error)) from None
     if effects:

@@ -189,7 +189,9 @@ def client_info(ctx: Context, args: Args) -> Reply:
 
 def _format_client_list(clients: list[Client], ctx: Context) -> bytes:
     table = ctx.node.commands
-    return "".join(format_client_line(client, ctx.now_ms, table) + "\n" for client in clients).encode("utf-8", "surrogateescape")
+    return "".join(format_client_line(client, ctx.now_ms, table) + "\n" for client in clients).encode(
+        "utf-8", "surrogateescape"
+    )
 
 
 @group.command(
@@ -215,7 +217,9 @@ def client_no_evict(ctx: Context, args: Args) -> Reply:
 )
 def client_no_touch(ctx: Context, args: Args) -> Reply:
     ctx.client.no_touch = _parse_on_off(args[2])
-    ctx.client.set_slow_path_flag(SlowPathFlags.RECORDING_ACCESS, ctx.client.no_touch)  # Native handlers know of no such client.
+    ctx.client.set_slow_path_flag(
+        SlowPathFlags.RECORDING_ACCESS, ctx.client.no_touch
+    )  # Native handlers know of no such client.
     return OK
 
 

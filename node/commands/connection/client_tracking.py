@@ -165,7 +165,9 @@ def _check_tracking_options(before: TrackingOptions | None, prefixes: list[bytes
         raise CommandError(f"ERR You can't switch OPTIN/OPTOUT mode {_OTHER_MODE}")
     rule = "Prefixes for a single client must not overlap."
     if before is not None and (found := find_overlap(prefixes, sorted(before.prefixes or ()))):
-        raise CommandError(f"ERR Prefix '{_decode_prefix(found[0])}' overlaps with an existing prefix '{_decode_prefix(found[1])}'. {rule}")
+        raise CommandError(
+            f"ERR Prefix '{_decode_prefix(found[0])}' overlaps with an existing prefix '{_decode_prefix(found[1])}'. {rule}"
+        )
     for at, prefix in enumerate(prefixes):
         if found := find_overlap([prefix], prefixes[at + 1 :]):
             raise CommandError(

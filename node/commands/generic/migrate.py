@@ -50,15 +50,17 @@ def _iter_options(args: Args) -> Iterator[tuple[int, bytes]]:
 
 
 @group.command(
-    "MIGRATE host port <key | \"\"> destination-db timeout [COPY] [REPLACE] [AUTH auth | AUTH2 username password] "
+    'MIGRATE host port <key | ""> destination-db timeout [COPY] [REPLACE] [AUTH auth | AUTH2 username password] '
     "[KEYS keys [keys ...]]",
     arity=-6,
     flags=Flag.WRITE,
     since="2.6.0",
     summary="Moves keys to another server, or copies them there. Clients that want to change one wait until it is done.",
     complexity="A DUMP and a DEL here, a RESTORE there, and O(N) to send N bytes from one to the other.",
-    keys=(KeySpec("RW access delete", begin=3), KeySpec("RW access delete", begin=-2, keyword="KEYS", last=-1,
-                                                        incomplete=True)),
+    keys=(
+        KeySpec("RW access delete", begin=3),
+        KeySpec("RW access delete", begin=-2, keyword="KEYS", last=-1, incomplete=True),
+    ),
     acl=("keyspace", "dangerous"),
     hints=("nondeterministic_output",),
     history=(

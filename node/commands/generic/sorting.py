@@ -166,7 +166,9 @@ def _parse_weight(text: bytes) -> float:
     return number
 
 
-def _sort_elements(ctx: Context, elements: list[bytes], options: _SortOptions, by: bytes | None, *, alpha: bool) -> list[bytes]:
+def _sort_elements(
+    ctx: Context, elements: list[bytes], options: _SortOptions, by: bytes | None, *, alpha: bool
+) -> list[bytes]:
     """The elements in the order asked for."""
     if not alpha:
         weights = elements if by is None else list(map(_build_pattern_lookup(ctx, by), elements))
@@ -232,8 +234,7 @@ _KEY_STORED = KeySpec(
 
 
 @group.command(
-    "SORT key [BY pattern] [LIMIT offset count] [GET pattern [GET pattern ...]] [ASC | DESC] [ALPHA] "
-    "[STORE destination]",
+    "SORT key [BY pattern] [LIMIT offset count] [GET pattern [GET pattern ...]] [ASC | DESC] [ALPHA] [STORE destination]",
     arity=-2,
     flags=Flag.WRITE | Flag.DENYOOM,
     keys=(_KEY_SORTED, _KEYS_BY_PATTERN, _KEY_STORED),

@@ -66,7 +66,9 @@ def _parse_polygon(args: Args, at: int) -> Polygon:
         raise CommandError("ERR invalid number of vertices")
     if count < 3 or 2 * count > len(args) - at - 1:
         raise CommandError("ERR GEOSEARCH BYPOLYGON must have at least 3 vertices")
-    return Polygon.from_vertices(tuple(parse_coordinates(args[one], args[one + 1]) for one in range(at + 1, at + 1 + 2 * count, 2)))
+    return Polygon.from_vertices(
+        tuple(parse_coordinates(args[one], args[one + 1]) for one in range(at + 1, at + 1 + 2 * count, 2))
+    )
 
 
 # One place ------------------------------------------------------------------------------------------------------------

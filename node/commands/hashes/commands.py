@@ -218,9 +218,7 @@ def hset(ctx: Context, args: Args) -> Reply:
     key = args[1]
     found = ctx.keys.get(key)
     if (
-        len(args) == 4
-        and type(found) is Hash
-        and not (ctx.observers or ctx.database.walkers or key in ctx.expires)
+        len(args) == 4 and type(found) is Hash and not (ctx.observers or ctx.database.walkers or key in ctx.expires)
     ):  # what `_set_all` does, for one field of a hash of which nobody wants to know
         ctx.dirty += 1
         if found.table:

@@ -255,7 +255,9 @@ def _register_expire_command(name: str, argument: str, summary: str, scale: int,
 
 _register_expire_command("HEXPIRE", "seconds", "Lets fields expire after so many seconds.", 1000, relative=True)
 _register_expire_command("HPEXPIRE", "milliseconds", "Lets fields expire after so many milliseconds.", 1, relative=True)
-_register_expire_command("HEXPIREAT", "unix-time-seconds", "Lets fields expire at a Unix time in seconds.", 1000, relative=False)
+_register_expire_command(
+    "HEXPIREAT", "unix-time-seconds", "Lets fields expire at a Unix time in seconds.", 1000, relative=False
+)
 _register_expire_command(
     "HPEXPIREAT",
     "unix-time-milliseconds",

@@ -481,7 +481,11 @@ def json_resp(ctx: Context, args: Args) -> Reply:
     document, path = lookup_for_read(ctx, args[1]), parse_optional_path(args, 2)
     if document is None:
         return None
-    return _convert_to_resp(find_first_value(document, path)) if path.legacy else [_convert_to_resp(one) for one in find_values(document, path)]
+    return (
+        _convert_to_resp(find_first_value(document, path))
+        if path.legacy
+        else [_convert_to_resp(one) for one in find_values(document, path)]
+    )
 
 
 def _convert_to_resp(value: Any) -> Reply:

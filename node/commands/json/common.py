@@ -165,7 +165,9 @@ def select_matches(document: Json, path: JsonPath, kinds: tuple[type, ...], othe
     return fitting
 
 
-def update_matches(ctx: Context, key: bytes, event: str, path: JsonPath, targets: list[JsonMatch | None], change: MatchUpdater) -> Reply:
+def update_matches(
+    ctx: Context, key: bytes, event: str, path: JsonPath, targets: list[JsonMatch | None], change: MatchUpdater
+) -> Reply:
     """Change all targets and answer for them; told as `event` when there was any."""
     replies = [None if match is None else change(match) for match in targets]
     if any(match is not None for match in targets):

@@ -196,7 +196,10 @@ def json_strappend(ctx: Context, args: Args) -> Reply:
 def json_strlen(ctx: Context, args: Args) -> Reply:
     document, path = lookup_for_read(ctx, args[1]), parse_optional_path(args, 2)
     if not path.legacy:
-        return [_count_utf8_bytes(value) if type(value) is str else None for value in find_values(require_document(document), path)]
+        return [
+            _count_utf8_bytes(value) if type(value) is str else None
+            for value in find_values(require_document(document), path)
+        ]
     if document is None:
         return None
     value = find_first_value(document, path)
@@ -226,7 +229,10 @@ def _count_utf8_bytes(text: str) -> int:
 def json_objkeys(ctx: Context, args: Args) -> Reply:
     document, path = lookup_for_read(ctx, args[1]), parse_optional_path(args, 2)
     if not path.legacy:
-        return [_encode_member_names(value) if type(value) is dict else None for value in find_values(require_document(document), path)]
+        return [
+            _encode_member_names(value) if type(value) is dict else None
+            for value in find_values(require_document(document), path)
+        ]
     matches = find_matches(document, path) if document is not None else []
     if not matches:
         return None

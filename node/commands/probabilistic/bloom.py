@@ -152,8 +152,7 @@ def bf_madd(ctx: Context, args: Args) -> Reply:
 
 
 @group.command(
-    "BF.INSERT key [CAPACITY capacity] [ERROR error] [EXPANSION expansion] [NOCREATE] [NONSCALING] "
-    "ITEMS item [item ...]",
+    "BF.INSERT key [CAPACITY capacity] [ERROR error] [EXPANSION expansion] [NOCREATE] [NONSCALING] ITEMS item [item ...]",
     arity=-4,
     flags=_WRITE,
     keys=KEY_INSERT,

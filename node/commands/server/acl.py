@@ -239,9 +239,7 @@ def acl_log(ctx: Context, args: Args) -> Reply:
 
 
 def _subcommand_arity_error(args: Args) -> CommandError:
-    return CommandError(
-        f"ERR unknown subcommand or wrong number of arguments for '{to_text(args[1])}'. Try ACL HELP."
-    )
+    return CommandError(f"ERR unknown subcommand or wrong number of arguments for '{to_text(args[1])}'. Try ACL HELP.")
 
 
 # Files ----------------------------------------------------------------------------------------------------------------

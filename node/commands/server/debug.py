@@ -100,7 +100,12 @@ def compute_value_digest(value: Value, expires: bool, digest: bytes = _EMPTY_DIG
             digest = _mix_unordered(digest, _mix_ordered(_mix_ordered(_EMPTY_DIGEST, member), format_double(score)))
     elif isinstance(value, VectorSet):  # Links differ from node to node.
         for node in value.by_id.values():
-            digest = _mix_unordered(digest, _mix_ordered(_mix_ordered(_mix_ordered(_EMPTY_DIGEST, node.name), value.graph.vector(node.id)), node.attributes))
+            digest = _mix_unordered(
+                digest,
+                _mix_ordered(
+                    _mix_ordered(_mix_ordered(_EMPTY_DIGEST, node.name), value.graph.vector(node.id)), node.attributes
+                ),
+            )
     elif get_type_name(value) not in _TYPE_NUMBERS:  # another module's: what is saved of it
         digest = _mix_ordered(digest, SAVERS[type(value)](value, SaveOptions(compress=False))[1])
     elif isinstance(value, Set):
@@ -120,7 +125,9 @@ def compute_dataset_digest(databases: list[Database]) -> bytes:
         total = _mix_ordered(total, database.index.to_bytes(4, "big"))
         for keys in database.slots:
             for key, value in keys.items():
-                total = _mix_unordered(total, compute_value_digest(value, key in database.expires, _mix_ordered(_EMPTY_DIGEST, key)))
+                total = _mix_unordered(
+                    total, compute_value_digest(value, key in database.expires, _mix_ordered(_EMPTY_DIGEST, key))
+                )
     return total
 
 
@@ -348,11 +355,23 @@ _SUBCOMMANDS: dict[bytes, tuple[int, int, SubcommandHandler, str, str]] = {
         "",
         "Give the replication history a new id, so that replicas sync anew.",
     ),
-    b"CLOSE-CLUSTER-LINK-ON-PACKET-DROP": (3, 3, _debug_close_link_on_packet_drop, "<0|1>", "Close a bus link whose packet is dropped."),
+    b"CLOSE-CLUSTER-LINK-ON-PACKET-DROP": (
+        3,
+        3,
+        _debug_close_link_on_packet_drop,
+        "<0|1>",
+        "Close a bus link whose packet is dropped.",
+    ),
     b"DICT-RESIZING": (3, 3, _debug_no_op, "<0|1>", "Accepted; tables that grow are no matter of settings here."),
     b"DIGEST": (2, 2, _debug_digest, "", "A hex digest of all data, equal on servers with equal data."),
     b"DIGEST-VALUE": (2, 1 << 30, _debug_digest_value, "<key> [<key> ...]", "A hex digest of each of these values."),
-    b"DROP-CLUSTER-PACKET-FILTER": (3, 3, _debug_drop_cluster_packet_filter, "<packet-type>", "Drop bus packets of this type; -1 for none."),
+    b"DROP-CLUSTER-PACKET-FILTER": (
+        3,
+        3,
+        _debug_drop_cluster_packet_filter,
+        "<packet-type>",
+        "Drop bus packets of this type; -1 for none.",
+    ),
     b"ERROR": (3, 3, _debug_error, "<string>", "Reply with this error."),
     b"JMAP": (2, 1 << 30, _debug_no_op, "", "Accepted; there is no such heap here."),
     b"LISTPACK": (3, 3, _debug_listpack, "<key>", "Print the serialized form of a small hash to standard output."),
@@ -362,7 +381,13 @@ _SUBCOMMANDS: dict[bytes, tuple[int, int, SubcommandHandler, str, str]] = {
     b"PAUSE-CRON": (3, 3, _debug_pause_cron, "<0|1>", "Whether what time alone brings about stands still."),
     b"POPULATE": (3, 5, _debug_populate, "<count> [<prefix>] [<size>]", "Create strings; replicas are not told."),
     b"PROTOCOL": (3, 3, _debug_protocol, "<type>", "Reply with a value of this type."),
-    b"QUICKLIST-PACKED-THRESHOLD": (3, 3, _debug_quicklist_packed_threshold, "<size>", "Accepted; there are no quicklists here."),
+    b"QUICKLIST-PACKED-THRESHOLD": (
+        3,
+        3,
+        _debug_quicklist_packed_threshold,
+        "<size>",
+        "Accepted; there are no quicklists here.",
+    ),
     b"RELOAD": (2, 5, _debug_reload, "[NOSAVE] [NOFLUSH] [MERGE]", "Save all data, drop it, and load it from the file."),
     b"REPLICATE": (3, 1 << 30, _debug_replicate, "<command> [<arg> ...]", "Send this to replicas without running it here."),
     b"REPLYBUFFER": (

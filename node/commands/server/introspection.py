@@ -196,7 +196,9 @@ def _build_argument_docs(arguments: Iterable[Argument], specs: Iterator[int]) ->
 )
 def command_docs(ctx: Context, args: Args) -> Reply:
     table = ctx.node.commands
-    chosen = list(table) if len(args) == 2 else [one for name in args[2:] if (one := table.find_by_full_name(name)) is not None]
+    chosen = (
+        list(table) if len(args) == 2 else [one for name in args[2:] if (one := table.find_by_full_name(name)) is not None]
+    )
     return {one.name.encode(): build_command_docs(one) for one in chosen}
 
 

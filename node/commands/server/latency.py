@@ -110,7 +110,11 @@ def latency_reset(ctx: Context, args: Args) -> Reply:
 def latency_histogram(ctx: Context, args: Args) -> Reply:
     table = ctx.node.commands
     asked = [one for name in args[2:] if (one := table.find_by_full_name(name)) is not None]
-    chosen = [one for parent in asked for one in (parent, *parent.subcommands.values())] if len(args) > 2 else table.iter_with_subcommands()
+    chosen = (
+        [one for parent in asked for one in (parent, *parent.subcommands.values())]
+        if len(args) > 2
+        else table.iter_with_subcommands()
+    )
     return {
         one.name.encode(): {b"calls": one.histogram.total, b"histogram_usec": one.histogram.compute_cumulative_counts()}
         for one in chosen

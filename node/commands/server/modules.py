@@ -15,7 +15,9 @@ if TYPE_CHECKING:
 
 group = CommandGroup("server")
 
-_MODULES_UNSUPPORTED = "ERR No module can be loaded: JSON and the probabilistic types are built in, and MODULE LIST shows them"
+_MODULES_UNSUPPORTED = (
+    "ERR No module can be loaded: JSON and the probabilistic types are built in, and MODULE LIST shows them"
+)
 _LOAD_FLAGS = Flag.ADMIN | Flag.NOSCRIPT | Flag.NO_ASYNC_LOADING
 
 group.container("MODULE", since="4.0.0", summary="Commands about modules.")

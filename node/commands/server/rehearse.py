@@ -120,7 +120,11 @@ def _rehearse_reset(ctx: Context, args: Args) -> Reply:
     if cluster is not None:
         told += [cluster.current_epoch, cluster.slotmap.version, len(cluster.members)]
     kept = rehearsal.baseline
-    if rehearsal.clean_counters == _get_change_marker(ctx) and tuple(node.libraries.list_sources()) == kept.functions and not kept.has_expiring_keys:
+    if (
+        rehearsal.clean_counters == _get_change_marker(ctx)
+        and tuple(node.libraries.list_sources()) == kept.functions
+        and not kept.has_expiring_keys
+    ):
         return told
     stream = node.replication
     if stream.is_feeding:  # Replicas work on it at the same time.
@@ -132,7 +136,9 @@ def _rehearse_reset(ctx: Context, args: Args) -> Reply:
     rehearsal.clean_counters = _get_change_marker(ctx)
     if not replicas:
         return told
-    return node.reply_gate.wait(offset, lambda: told, replicas=replicas, deadline_ms=node.io.monotonic_ms() + _REPLICA_TIMEOUT_MS)
+    return node.reply_gate.wait(
+        offset, lambda: told, replicas=replicas, deadline_ms=node.io.monotonic_ms() + _REPLICA_TIMEOUT_MS
+    )
 
 
 def _get_change_marker(ctx: Context) -> tuple[int, ...]:
@@ -153,8 +159,12 @@ def _restore_data(ctx: Context, kept: BaselineData) -> None:
             ctx.discard(key)
             node.notify_observers(database, "del", key)
         slots, expires, store = database.slots, database.expires, database.data.store
-        if not expires and not kept.has_expiring_keys and _are_values_equal(
-            [slots[slot].get(key) for key, (slot, _, _) in wanted.items()], [value for _, value, _ in wanted.values()]
+        if (
+            not expires
+            and not kept.has_expiring_keys
+            and _are_values_equal(
+                [slots[slot].get(key) for key, (slot, _, _) in wanted.items()], [value for _, value, _ in wanted.values()]
+            )
         ):
             continue
         for key, (slot, value, left_ms) in wanted.items():

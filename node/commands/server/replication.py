@@ -302,7 +302,9 @@ def wait(ctx: Context, args: Args) -> Reply:
         return reached
     replication.request_acks()
     deadline_ms = node.io.monotonic_ms() + timeout_ms if timeout_ms else None
-    return node.reply_gate.wait(offset, lambda: node.reply_gate.count_replicas_at(offset), replicas=wanted, deadline_ms=deadline_ms)
+    return node.reply_gate.wait(
+        offset, lambda: node.reply_gate.count_replicas_at(offset), replicas=wanted, deadline_ms=deadline_ms
+    )
 
 
 def _parse_wait_timeout(text: bytes) -> int:

@@ -46,7 +46,10 @@ def parse_score_range(low: bytes, high: bytes) -> ScoreRange:
     """The scores between two bounds such as `1.5`, `(1.5` and `-inf`. CommandError when one is no bound."""
     without_low, without_high = low[:1] == b"(", high[:1] == b"("
     return ScoreRange(
-        _parse_score_bound(low[1:] if without_low else low), _parse_score_bound(high[1:] if without_high else high), without_low, without_high
+        _parse_score_bound(low[1:] if without_low else low),
+        _parse_score_bound(high[1:] if without_high else high),
+        without_low,
+        without_high,
     )
 
 

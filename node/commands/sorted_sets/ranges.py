@@ -78,7 +78,9 @@ def _parse_range_options(args: Args, at: int, by: bytes | None, reverse: bool | 
     return _RangeOptions(by, bool(reverse), scored, offset, limit)
 
 
-def _resolve_range(ctx: Context, key: bytes, low: bytes, high: bytes, options: _RangeOptions) -> tuple[ZSet | None, int, int]:
+def _resolve_range(
+    ctx: Context, key: bytes, low: bytes, high: bytes, options: _RangeOptions
+) -> tuple[ZSet | None, int, int]:
     """The sorted set at `key`, None when there is none, and the ranks (from, up to but without) of a range in it.
 
     low, high: the bounds as sent; a reversed range by score or bytes is sent from its high end. CommandError for bounds

@@ -23,7 +23,9 @@ _WRITE = Flag.WRITE | Flag.DENYOOM | Flag.MOVABLEKEYS
 
 _UNION_COMPLEXITY = "O(N)+O(M*log(M)) for N members in all inputs together and M in the result."
 _UNION_STORE_COMPLEXITY = _UNION_COMPLEXITY.replace("O(M*log(M))", "O(M log(M))")
-_INTERSECTION_COMPLEXITY = "O(N*K)+O(M*log(M)) at worst, for K inputs, the smallest of N members, and M members in the result."
+_INTERSECTION_COMPLEXITY = (
+    "O(N*K)+O(M*log(M)) at worst, for K inputs, the smallest of N members, and M members in the result."
+)
 _DIFFERENCE_COMPLEXITY = "O(L + (N-K)log(N)) at worst, for L members in all inputs, N in the first and K in the result."
 _BAD_LIMIT = "ERR LIMIT can't be negative"
 _BAD_WEIGHT = "ERR weight value is not a float"
@@ -45,7 +47,12 @@ def _aggregate_max(one: float, other: float) -> float:
     return other if other > one else one
 
 
-_AGGREGATES: dict[bytes, Aggregate] = {b"SUM": _aggregate_sum, b"MIN": _aggregate_min, b"MAX": _aggregate_max, b"COUNT": _aggregate_sum}
+_AGGREGATES: dict[bytes, Aggregate] = {
+    b"SUM": _aggregate_sum,
+    b"MIN": _aggregate_min,
+    b"MAX": _aggregate_max,
+    b"COUNT": _aggregate_sum,
+}
 """COUNT adds up weights: every score counts 1."""
 
 
@@ -240,7 +247,9 @@ def zinter(ctx: Context, args: Args) -> Reply:
     history=(("8.8.0", "Takes `COUNT`."),),
 )
 def zinterstore(ctx: Context, args: Args) -> Reply:
-    return store_result(ctx, args[1], "zinterstore", _compute_intersection(_parse_operation(ctx, args, 2, _COMBINE_STORE_OPTIONS)))
+    return store_result(
+        ctx, args[1], "zinterstore", _compute_intersection(_parse_operation(ctx, args, 2, _COMBINE_STORE_OPTIONS))
+    )
 
 
 @group.command(

@@ -203,9 +203,7 @@ def _parse_autoclaim_options(args: Args) -> tuple[int, bool]:
     since="6.2.0",
     summary="Hands entries that have been pending for long over to another consumer, a few in each call.",
     complexity="O(1) for a small COUNT.",
-    history=(
-        ("7.0.0", "The reply ends with the IDs that left the pending list because their entries are gone."),
-    ),
+    history=(("7.0.0", "The reply ends with the IDs that left the pending list because their entries are gone."),),
 )
 def xautoclaim(ctx: Context, args: Args) -> Reply:
     idle_ms = max(0, _parse_int_argument(args[4], "min-idle-time", "XAUTOCLAIM"))

@@ -34,7 +34,9 @@ _MEANINGLESS_ID = (
     "ERR The {0} ID is meaningless in the context of XREADGROUP: you want to read the history of this consumer by"
     " specifying a proper ID, or use the > ID to get new messages. The {0} ID would just return an empty result set."
 )
-_UNDELIVERED_NEEDS_GROUP = "ERR The > ID can be specified only when calling XREADGROUP using the GROUP <group> <consumer> option."
+_UNDELIVERED_NEEDS_GROUP = (
+    "ERR The > ID can be specified only when calling XREADGROUP using the GROUP <group> <consumer> option."
+)
 
 _RETRY_MS = 10
 """A client that claims what is not idle at all looks so often for it."""

@@ -50,9 +50,7 @@ def incr(ctx: Context, args: Args) -> Reply:
     key = args[1]
     value = ctx.keys.get(key)
     if (
-        type(value) is int
-        and value < LLONG_MAX
-        and not (ctx.observers or ctx.database.walkers or key in ctx.expires)
+        type(value) is int and value < LLONG_MAX and not (ctx.observers or ctx.database.walkers or key in ctx.expires)
     ):  # what `_add` does, for the usual counter of which nobody wants to know
         value = ctx.keys[key] = value + 1
         ctx.dirty += 1

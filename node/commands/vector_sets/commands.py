@@ -102,7 +102,12 @@ class _VaddRequest:
         """A new set for the vector."""
         if not self.reduced_dimensions:
             return VectorSet(self.quantization, self.dimensions, self.max_links)
-        return VectorSet(self.quantization, self.reduced_dimensions, self.max_links, build_projection_matrix(self.reduced_dimensions, self.dimensions))
+        return VectorSet(
+            self.quantization,
+            self.reduced_dimensions,
+            self.max_links,
+            build_projection_matrix(self.reduced_dimensions, self.dimensions),
+        )
 
     def check_compatible(self, found: VectorSet) -> None:
         """CommandError when the vector does not fit into the set that is there."""

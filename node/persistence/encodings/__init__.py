@@ -37,7 +37,9 @@ _MODULES = (*bloom.MODULES, *cuckoo.MODULES, *count_min.MODULES, *top_k.MODULES,
 MODULE_CLASSES = frozenset((*json.ENCODING.classes, *(module.value_class for module in _MODULES), *arrays.ENCODING.classes))
 """Of values that are a module's elsewhere, or that only the newest servers have: who lacks either can not read them."""
 
-LEGACY_PAYLOAD_PREFIXES = tuple(bytes((TAG_MODULE_2,)) + encode_length(module.type_id) for module in _MODULES if module.legacy)
+LEGACY_PAYLOAD_PREFIXES = tuple(
+    bytes((TAG_MODULE_2,)) + encode_length(module.type_id) for module in _MODULES if module.legacy
+)
 """With what payloads of old values begin (`modules.py`)."""
 
 

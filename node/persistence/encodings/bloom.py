@@ -23,11 +23,19 @@ def _to_parts(value: Bloom) -> Iterator[ModulePart]:
 def _from_parts(parts: list[ModulePart]) -> Bloom:
     reader = PartReader(parts)
     reader.read_integer(0, _SIZE_MAX)
-    count, options, expansion = reader.read_integer(1, _SIZE_MAX), reader.read_integer(0, _SIZE_MAX), reader.read_integer(0, _SIZE_MAX)
+    count, options, expansion = (
+        reader.read_integer(1, _SIZE_MAX),
+        reader.read_integer(0, _SIZE_MAX),
+        reader.read_integer(0, _SIZE_MAX),
+    )
     layers: list[BloomLayer] = []
     try:
         while len(layers) < count:
-            capacity, error_rate, hashes = reader.read_integer(1, _SIZE_MAX), reader.read_double(), reader.read_integer(1, _SIZE_MAX)
+            capacity, error_rate, hashes = (
+                reader.read_integer(1, _SIZE_MAX),
+                reader.read_double(),
+                reader.read_integer(1, _SIZE_MAX),
+            )
             reader.read_double()
             size = reader.read_integer(1, _SIZE_MAX)
             reader.read_integer(0, 0)  # Where it is another, sizes are powers of two, as RedisBloom had them before 2.2.

@@ -182,7 +182,9 @@ def _read_inline_template(cursor: RdbCursor) -> list[bytes]:
     form = cursor.read_length()
     if form > 1:
         raise RdbError(f"a template of hashes in an unknown form: {form}")
-    return validate_template([cursor.read_string() for _ in range(cursor.read_length())] if form else listpack.decode(cursor.read_string()))
+    return validate_template(
+        [cursor.read_string() for _ in range(cursor.read_length())] if form else listpack.decode(cursor.read_string())
+    )
 
 
 def _find_shared_template(cursor: RdbCursor, number: int | None) -> list[bytes]:
@@ -282,7 +284,9 @@ def _encode_expiring_listpack(value: Hash, by_field: Mapping[bytes, int], first_
     return b"\x19" + first_ms.to_bytes(_TIME_BYTES, "little") + encode_string(listpack.encode(items), compress)
 
 
-def _encode_table_chunks(rest: _RemainingFields, head: bytes, entry: Callable[[bytes, bytes], Iterable[bytes]]) -> Iterator[bytes]:
+def _encode_table_chunks(
+    rest: _RemainingFields, head: bytes, entry: Callable[[bytes, bytes], Iterable[bytes]]
+) -> Iterator[bytes]:
     """A hash as a table. head: the tag and what comes before the count. entry: how a field with its value is written."""
     parts = [head, encode_length(rest.count)]
     size = 0
@@ -374,7 +378,9 @@ ENCODING = RdbEncoding(
         TAG_TEMPLATE_LISTPACK: load_template_listpack,
         TAG_TEMPLATE_LISTPACK_REF: load_template_listpack_ref,
         TAG_TEMPLATE_TABLE: _make_template_table_loader(_read_inline_template),
-        TAG_TEMPLATE_TABLE_REF: _make_template_table_loader(lambda cursor: _find_shared_template(cursor, cursor.read_length())),
+        TAG_TEMPLATE_TABLE_REF: _make_template_table_loader(
+            lambda cursor: _find_shared_template(cursor, cursor.read_length())
+        ),
     },
     classes=(Hash,),
     save=save,

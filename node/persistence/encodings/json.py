@@ -144,6 +144,4 @@ def _encode_chunks(texts: _IncrementalJsonText) -> Iterator[bytes]:
     yield b"\x00"
 
 
-ENCODING = RdbEncoding(
-    name="json", loaders={TAG_MODULE_2: load}, classes=(Json,), save=save, save_chunked=save_chunked
-)
+ENCODING = RdbEncoding(name="json", loaders={TAG_MODULE_2: load}, classes=(Json,), save=save, save_chunked=save_chunked)

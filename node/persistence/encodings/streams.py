@@ -314,10 +314,14 @@ def save_chunked(value: Stream, options: SaveOptions) -> Iterator[bytes]:
         nodes.detach()
         tail.detach()
 
-    return ValueChunks(_encode_chunks(bytes((tag,)) + encode_length(value.node_count()), nodes, tail, options.compress), hold)
+    return ValueChunks(
+        _encode_chunks(bytes((tag,)) + encode_length(value.node_count()), nodes, tail, options.compress), hold
+    )
 
 
-def _encode_chunks(head: bytes, nodes: RemainingItems[StreamNode], tail: RemainingItems[bytes], compress: bool) -> Iterator[bytes]:
+def _encode_chunks(
+    head: bytes, nodes: RemainingItems[StreamNode], tail: RemainingItems[bytes], compress: bool
+) -> Iterator[bytes]:
     parts, size = [head], 0
     while some := nodes.take(_NODES_PER_STEP):
         for node in some:

@@ -88,7 +88,9 @@ def _from_parts(parts: list[ModulePart]) -> VectorSet:
     return value
 
 
-def _read_element(reader: PartReader, value: VectorSet, has_attributes: bool) -> tuple[VectorElement, bytes, list[list[int]]]:
+def _read_element(
+    reader: PartReader, value: VectorSet, has_attributes: bool
+) -> tuple[VectorElement, bytes, list[list[int]]]:
     """A name, its vector, and its links, layer by layer."""
     name = reader.read_string()
     attributes = reader.read_string() if has_attributes else b""
@@ -113,4 +115,8 @@ def _read_element(reader: PartReader, value: VectorSet, has_attributes: bool) ->
     return VectorElement(number, name, length, attributes), vector, links
 
 
-MODULES = (ModuleType("vectorset", 0, VectorSet, _to_parts, _from_parts, detach=VectorSet.unshare, get_retained=attrgetter("graph")),)
+MODULES = (
+    ModuleType(
+        "vectorset", 0, VectorSet, _to_parts, _from_parts, detach=VectorSet.unshare, get_retained=attrgetter("graph")
+    ),
+)

@@ -6,9 +6,7 @@ import django
 from checks import URL, ok
 from django.conf import settings
 
-settings.configure(
-    CACHES={"default": {"BACKEND": "django_redis.cache.RedisCache", "LOCATION": URL, "KEY_PREFIX": "app"}}
-)
+settings.configure(CACHES={"default": {"BACKEND": "django_redis.cache.RedisCache", "LOCATION": URL, "KEY_PREFIX": "app"}})
 django.setup()
 
 from django.core.cache import cache  # noqa: E402
