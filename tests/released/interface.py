@@ -1,0 +1,91 @@
+"""List everything that a user's program can depend on, as sets of names that can be compared between releases."""
+
+import ast
+import importlib
+import inspect
+import textwrap
+
+import click
+import pytest
+
+MODULES = (
+    "hashslot",
+    "hashslot.clients",
+    "hashslot.cluster",
+    "hashslot.containers",
+    "hashslot.directed",
+    "hashslot.factories",
+    "hashslot.links",
+    "hashslot.plugin",
+    "hashslot.running",
+    "hashslot.servers",
+    "hashslot.simulate",
+)
+
+
+def list_flags(command, path="hashslot"):
+    """Yield each subcommand and option of a click command, as it is typed."""
+    yield path
+    context = click.Context(command)
+    for parameter in command.params:
+        if isinstance(parameter, click.Option):
+            yield from (f"{path} {flag}" for flag in (*parameter.opts, *parameter.secondary_opts))
+    if isinstance(command, click.Group):
+        for name in command.list_commands(context):
+            yield from list_flags(command.get_command(context, name), f"{path} {name}")
+
+
+def list_commands(groups):
+    """Yield the name of each Redis command and subcommand."""
+    for group in groups:
+        for command in group.commands:
+            yield command.name
+            yield from (subcommand.name for subcommand in command.subcommands.values())
+
+
+def list_pytest_options():
+    """Yield the command-line options and ini keys that the pytest plugin adds."""
+    parser = pytest.Parser(_ispytest=True)
+    importlib.import_module("hashslot.plugin").pytest_addoption(parser)
+    for group in parser._groups:
+        for option in group.options:
+            yield from option.names()
+    yield from parser._inidict
+
+
+def describe(name, value):
+    """Yield `name`, and the public members and parameters of the class or function `value`."""
+    yield name
+    if inspect.isclass(value) and _is_ours(value):
+        yield from _list_parameters(name, value)
+        for base in filter(_is_ours, value.__mro__):
+            for member in _list_members(base):
+                if not member.startswith("_"):
+                    yield from describe(f"{name}.{member}", inspect.getattr_static(value, member, None))
+    elif inspect.isfunction(value):
+        yield from _list_parameters(name, value)
+
+
+def _is_ours(cls):
+    return cls.__module__.partition(".")[0] in ("hashslot", "node", "cluster", "gossip")
+
+
+def _list_members(cls):
+    """Return the names that a class defines, including the attributes that its methods assign."""
+    tree = ast.parse(textwrap.dedent(inspect.getsource(cls)))
+    assigned = {
+        node.attr
+        for node in ast.walk(tree)
+        if isinstance(node, ast.Attribute) and isinstance(node.ctx, ast.Store) and ast.unparse(node.value) == "self"
+    }
+    return {*vars(cls), *inspect.get_annotations(cls), *assigned}
+
+
+def _list_parameters(name, function):
+    try:
+        parameters = inspect.signature(function).parameters.values()
+    except ValueError:  # Exception classes have no signature.
+        return
+    for parameter in parameters:
+        if parameter.kind in (parameter.POSITIONAL_OR_KEYWORD, parameter.KEYWORD_ONLY) and parameter.name != "self":
+            yield f"{name}({parameter.name})"
