@@ -45,7 +45,7 @@ class Selector:
     """commands, keys, channels, databases: None for all of them. keys: each pattern with the access that it gives. rules:
     how the commands are written down, behind `+@all` or `-@all`."""
 
-    __slots__ = ("channels", "commands", "databases", "allowed_first_args", "starts_with_all", "keys", "rules")
+    __slots__ = ("allowed_first_args", "channels", "commands", "databases", "keys", "rules", "starts_with_all")
 
     def __init__(self, *, all_channels: bool = False) -> None:
         self.commands: frozenset[Command] | None = frozenset()

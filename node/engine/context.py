@@ -48,8 +48,22 @@ class Context:
     """The request being served. `now_ms` is unix time, the same for all requests of one loop turn."""
 
     __slots__ = (
-        "client", "database", "dirty", "effects", "expires", "keys", "may_block", "node", "now_ms", "observers",
-        "is_retry", "slot", "stats", "notifies_fields", "notifies_misses", "notifies_stores",
+        "client",
+        "database",
+        "dirty",
+        "effects",
+        "expires",
+        "is_retry",
+        "keys",
+        "may_block",
+        "node",
+        "notifies_fields",
+        "notifies_misses",
+        "notifies_stores",
+        "now_ms",
+        "observers",
+        "slot",
+        "stats",
     )  # fmt: skip
 
     def __init__(self, node: Node, client: Client, database: Database) -> None:

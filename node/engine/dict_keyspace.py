@@ -23,7 +23,7 @@ class DictKeyspace:
     by_slot: values by key, one dict a slot. deadlines: unix times in ms, for the keys that expire. limits, before: unused.
     """
 
-    __slots__ = ("_unvisited_volatile_keys", "_listings", "_key_lists", "by_slot", "expiry_times", "snapshot_count")
+    __slots__ = ("_key_lists", "_listings", "_unvisited_volatile_keys", "by_slot", "expiry_times", "snapshot_count")
 
     def __init__(self, count: int, limits: object = None, before: object = None) -> None:
         self.by_slot: list[dict[bytes, Any]] = [{} for _ in range(count)]

@@ -183,8 +183,19 @@ class LeaseGuard:
     """
 
     __slots__ = (
-        "_unsent_since_ns", "_check_lease", "_clock_ns", "_cluster", "_epoch_ns", "_waiting_for_lease", "_call_later", "_recheck_scheduled", "_slots_at_wait_start", "_waiting_for_confirmation",
-        "reply_until_ns", "report_writes_at_ns", "lease_end_ns",
+        "_call_later",
+        "_check_lease",
+        "_clock_ns",
+        "_cluster",
+        "_epoch_ns",
+        "_recheck_scheduled",
+        "_slots_at_wait_start",
+        "_unsent_since_ns",
+        "_waiting_for_confirmation",
+        "_waiting_for_lease",
+        "lease_end_ns",
+        "reply_until_ns",
+        "report_writes_at_ns",
     )  # fmt: skip
 
     def __init__(

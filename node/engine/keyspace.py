@@ -56,7 +56,16 @@ class Database:
     """
 
     __slots__ = (
-        "_field_expiry_heap", "_due_hidden_hashes", "_limits", "_listings", "clustered", "data", "expires", "hidden", "index", "slots",
+        "_due_hidden_hashes",
+        "_field_expiry_heap",
+        "_limits",
+        "_listings",
+        "clustered",
+        "data",
+        "expires",
+        "hidden",
+        "index",
+        "slots",
         "walkers",
     )  # fmt: skip
 

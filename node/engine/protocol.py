@@ -130,7 +130,7 @@ class RequestParser:
     bulk_max: `proto-max-bulk-len`, in bytes.
     """
 
-    __slots__ = ("_scanner", "bulk_max", "error", "limited", "has_more")
+    __slots__ = ("_scanner", "bulk_max", "error", "has_more", "limited")
 
     def __init__(self, bulk_max: int = BULK_MAX, limited: bool = False) -> None:
         self.bulk_max = bulk_max
@@ -220,7 +220,7 @@ class InlineRequest(Args):
 class _RequestScanner:
     """Redis's own reading of requests, any number of bytes at a time, one request after the other."""
 
-    __slots__ = ("_args", "_args_bytes", "_position", "_buffer", "_bulk_length", "_missing_args")
+    __slots__ = ("_args", "_args_bytes", "_buffer", "_bulk_length", "_missing_args", "_position")
 
     def __init__(self, data: bytes) -> None:
         self._buffer = bytearray(data)

@@ -117,7 +117,7 @@ class TemplateArray:
     example: one of them, with ANY_INTEGER in place of each; its texts are names. rows: the integers of each, as they leave.
     """
 
-    __slots__ = ("template", "rows")
+    __slots__ = ("rows", "template")
 
     def __init__(self, example: Reply, rows: Collection[tuple[int, ...]]) -> None:
         self.template = example

@@ -46,19 +46,19 @@ class Connection(asyncio.Protocol):
     """Owned by the event loop; `client` is what the node knows of it."""
 
     __slots__ = (
+        "_blocked_on",
         "_congested",
         "_delay_natively",
+        "_delayed_output",
         "_guard",
         "_held_replies",
-        "_pending_bytes",
-        "_pending_requests",
-        "_delayed_output",
         "_node",
         "_parser",
+        "_pending_bytes",
+        "_pending_requests",
+        "_replies_withheld",
         "_run",
         "_server",
-        "_replies_withheld",
-        "_blocked_on",
         "client",
         "transport",
     )

@@ -97,7 +97,7 @@ def encode_lzf_header(packed: int, size: int) -> bytes:
 class SharedTables:
     """What the values of one RDB have in common, and what it says only once."""
 
-    __slots__ = ("templates", "json_strings", "json_strings_seen")
+    __slots__ = ("json_strings", "json_strings_seen", "templates")
 
     def __init__(self) -> None:
         self.templates: dict[int, list[bytes]] = {}
@@ -115,7 +115,7 @@ class RdbCursor:
     what it has in `progress`; when NeedMore interrupts it, it is called again with the same `progress` at the mark.
     """
 
-    __slots__ = ("data", "end", "mark", "max_string", "pos", "partial_value", "shared")
+    __slots__ = ("data", "end", "mark", "max_string", "partial_value", "pos", "shared")
 
     def __init__(self, data: bytes, end: int | None = None, max_string: int = MAX_STRING) -> None:
         self.data = data

@@ -366,7 +366,7 @@ class KeyChunks:
     between two commands; an empty one says that some of the work is done. The value must not change until the last piece
     was taken, or `hold` has returned True."""
 
-    __slots__ = ("_expiry", "_key", "_chunks")
+    __slots__ = ("_chunks", "_expiry", "_key")
 
     def __init__(self, key: bytes, value: object, expire_ms: int | None, options: SaveOptions = DEFAULT_OPTIONS) -> None:
         saver = CHUNKED_SAVERS.get(type(value))

@@ -36,7 +36,7 @@ class _DictKeyLister:
     end, and while nothing changes one iterator goes on.
     """
 
-    __slots__ = ("_back", "_front", "_from_front", "_iterator", "changes", "found")
+    __slots__ = ("_back", "_from_front", "_front", "_iterator", "changes", "found")
 
     def __init__(self) -> None:
         self.found: list[bytes] = []
@@ -101,18 +101,18 @@ class BucketCursor:
     """Where the walk stands in one database. `number` is its name in the RDB, whatever SWAPDB makes of it."""
 
     __slots__ = (
+        "batch",
         "bucket",
         "buckets",
+        "claimed",
         "data",
+        "db_index",
         "detached",
         "done",
-        "claimed",
         "expires",
-        "batch",
-        "listing_done",
         "lister",
+        "listing_done",
         "mask",
-        "db_index",
         "slot",
         "slots",
     )
@@ -228,7 +228,7 @@ _EMPTY_KEYSPACE: Any = DictKeyspace(0)
 class TableCursor:
     """The same in a database of the native engine, where each key knows whether it was written."""
 
-    __slots__ = ("data", "detached", "done", "expires", "db_index", "slots", "table_snapshot")
+    __slots__ = ("data", "db_index", "detached", "done", "expires", "slots", "table_snapshot")
 
     def __init__(self, database: Database, walk: KeyspaceSnapshot | None) -> None:
         self.db_index = database.index
@@ -254,7 +254,7 @@ class TableCursor:
 class SlotCursor(TableCursor):
     """The same for a walk over some slots, one after the other, to which what changes in those ahead is no concern."""
 
-    __slots__ = ("_remaining_slots", "_created_keys", "batch", "slot")
+    __slots__ = ("_created_keys", "_remaining_slots", "batch", "slot")
 
     def __init__(self, database: Database, walk: KeyspaceSnapshot, slots: Iterable[int]) -> None:
         super().__init__(database, walk)

@@ -10,8 +10,8 @@ class Backlog:
     """
 
     __slots__ = (
-        "_write_index",
         "_ring",
+        "_write_index",
         "end_offset",
         "length",
         "size",

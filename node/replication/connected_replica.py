@@ -67,17 +67,17 @@ class ConnectedReplica:
     __slots__ = (
         "acked_ms",
         "acked_offset",
-        "capabilities",
-        "client",
         "buffered",
         "buffered_bytes",
+        "capabilities",
+        "client",
         "link",
         "over_soft_since_ms",
         "phase",
         "progress_ms",
+        "psync_request",
         "streaming",
         "waits_for_ack",
-        "psync_request",
     )
 
     def __init__(self, client: Client, announced: ReplicaCapabilities, wants: tuple[bytes, int] | None, now_ms: int) -> None:

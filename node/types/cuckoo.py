@@ -48,7 +48,7 @@ class Cuckoo:
     FilterTooLarge when it would take too much memory; nothing has been allocated then.
     """
 
-    __slots__ = ("bucket_size", "deleted", "expansion", "items", "layers", "max_iterations", "legacy")
+    __slots__ = ("bucket_size", "deleted", "expansion", "items", "layers", "legacy", "max_iterations")
 
     def __init__(
         self,

@@ -45,7 +45,7 @@ class FieldExpiries:
     None when it has not been told to (`Database.track_fields`).
     """
 
-    __slots__ = ("_queue", "scheduled_ms", "by_field")
+    __slots__ = ("_queue", "by_field", "scheduled_ms")
 
     def __init__(self, by_field: dict[bytes, int]) -> None:
         self.by_field = by_field

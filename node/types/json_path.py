@@ -67,7 +67,7 @@ class JsonMatch:
 class PathEvaluation:
     """One evaluation: the document, what may still be visited, and what paths from the root in filters found."""
 
-    __slots__ = ("_root_results", "_visits_left", "_root")
+    __slots__ = ("_root", "_root_results", "_visits_left")
 
     def __init__(self, root: Any) -> None:
         self._root = root

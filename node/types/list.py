@@ -47,7 +47,7 @@ class List:
     and is to be put in the form that the settings ask for before it changes.
     """
 
-    __slots__ = ("_open_inner_block", "_block_ends", "_version_token", "blocks", "count", "fill", "loaded", "packed", "size")
+    __slots__ = ("_block_ends", "_open_inner_block", "_version_token", "blocks", "count", "fill", "loaded", "packed", "size")
 
     def __init__(self) -> None:
         self.packed: bytes | None = _EMPTY_PACK

@@ -22,7 +22,7 @@ class _SamplingIndex:
     A place is drawn as a fraction of the list: half the time of `randrange`, and no less even for what fits in memory.
     """
 
-    __slots__ = ("removed", "names")
+    __slots__ = ("names", "removed")
 
     def __init__(self, names: Iterable[bytes]) -> None:
         self.names = list(names)

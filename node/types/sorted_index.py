@@ -327,7 +327,7 @@ class SortedIndexBuilder:
     by one.
     """
 
-    __slots__ = ("_members", "_index", "_scores", "member_count")
+    __slots__ = ("_index", "_members", "_scores", "member_count")
 
     def __init__(self) -> None:
         self.member_count = 0

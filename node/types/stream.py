@@ -55,11 +55,11 @@ class Stream:
     """
 
     __slots__ = (
+        "_cached_nodes",
+        "_id_cache",
         "_nodes",
         "_radix",
-        "_id_cache",
         "_start",
-        "_cached_nodes",
         "entries_added",
         "first_id",
         "groups",

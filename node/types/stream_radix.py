@@ -28,7 +28,7 @@ def _make_branch(key: int, depth: int) -> Branch:
 class RadixNodeCounter:
     """The number of nodes over these keys, in order. None in `change` stands for what is not there."""
 
-    __slots__ = ("_child_branches", "_branches", "_count")
+    __slots__ = ("_branches", "_child_branches", "_count")
 
     def __init__(self, keys: Sequence[int]) -> None:
         self._branches: dict[Branch, int] = {}

@@ -38,7 +38,7 @@ class DigestView:
     below: how much weight lies below each centroid. centres: below, and half the centroid's own weight.
     """
 
-    __slots__ = ("weight_below", "centres", "high", "low", "means", "total", "weights")
+    __slots__ = ("centres", "high", "low", "means", "total", "weight_below", "weights")
 
     def __init__(self, means: array[float], weights: array[int], low: float, high: float) -> None:
         self.means = means
@@ -157,12 +157,12 @@ class TDigest:
         "_view",
         "compression",
         "compressions",
-        "unmerged",
-        "unmerged_weights",
         "high",
         "low",
         "means",
         "total",
+        "unmerged",
+        "unmerged_weights",
         "weights",
     )
 

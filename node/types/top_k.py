@@ -39,7 +39,7 @@ class TopKTooLarge(Exception):
 class TopK:
     """A sketch and the items on top. SketchTooLarge."""
 
-    __slots__ = ("counts", "decay", "depth", "rng_state", "heap", "k", "fingerprints", "legacy", "top", "width")
+    __slots__ = ("counts", "decay", "depth", "fingerprints", "heap", "k", "legacy", "rng_state", "top", "width")
 
     def __init__(self, k: int, width: int, depth: int, decay: float) -> None:
         if k > K_MAX or width * depth > CELLS_MAX:

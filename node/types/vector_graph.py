@@ -113,7 +113,7 @@ def project_vector(matrix: bytes, given: bytes) -> bytes:
 class HnswGraph:
     """Vectors by number, and their links. width: how many links one gets in a layer; the lowest has room for twice that."""
 
-    __slots__ = ("_dimensions", "_quantization", "_links", "_vectors", "_max_links", "entry")
+    __slots__ = ("_dimensions", "_links", "_max_links", "_quantization", "_vectors", "entry")
 
     def __init__(self, kind: int, dimensions: int, width: int) -> None:
         self._quantization = kind

@@ -70,7 +70,7 @@ def build_projection_matrix(rows: int, columns: int) -> bytes:
 class VectorElement:
     """A name. length: that of its vector as given. It does not change: what is said of the name anew is another one."""
 
-    __slots__ = ("attributes", "id", "norm", "name")
+    __slots__ = ("attributes", "id", "name", "norm")
 
     def __init__(self, number: int, name: bytes, length: float, attributes: bytes = b"") -> None:
         self.id = number
@@ -87,15 +87,15 @@ class VectorSet:
 
     __slots__ = (
         "_sorted_names",
+        "by_id",
         "by_name",
         "dimensions",
         "graph",
-        "quantization",
         "last_id",
         "matrix",
-        "by_id",
-        "uid",
         "max_links",
+        "quantization",
+        "uid",
     )
 
     def __init__(self, kind: int, dimensions: int, width: int = DEFAULT_WIDTH, matrix: bytes = b"") -> None:

@@ -105,7 +105,7 @@ def _parse_expiry_ms(text: bytes, scale: int, base_ms: int, command: str) -> int
 class _FieldExpiryOptions:
     """What stands before and in `FIELDS`, of HGETEX and HSETEX. condition: FNX or FXX. values: a field is two words."""
 
-    __slots__ = ("condition", "expires_at_ms", "fields", "expiry_option")
+    __slots__ = ("condition", "expires_at_ms", "expiry_option", "fields")
 
     def __init__(self, ctx: Context, args: Args, command: str, kept: bytes, *, values: bool) -> None:
         """kept: the option that may stand in place of a deadline, PERSIST or KEEPTTL."""

@@ -53,7 +53,7 @@ _RANDOM_MEMBERS_MAX = 1 << 23
 class _ZaddOptions:
     """The options of ZADD."""
 
-    __slots__ = ("count_changed", "greater_only", "increment", "less_only", "new_only", "existing_only")
+    __slots__ = ("count_changed", "existing_only", "greater_only", "increment", "less_only", "new_only")
 
     def __init__(self, increment: bool) -> None:
         self.new_only = self.existing_only = self.greater_only = self.less_only = self.count_changed = False

@@ -98,7 +98,7 @@ def mget(ctx: Context, args: Args) -> Reply:
 class _SetOptions:
     """What stands behind SET's and GETEX's fixed arguments. match: what stands behind IFEQ and its kin."""
 
-    __slots__ = ("amount", "condition", "get", "keep_ttl", "compare_value", "persist", "unit")
+    __slots__ = ("amount", "compare_value", "condition", "get", "keep_ttl", "persist", "unit")
 
     def __init__(self, args: Args, first: int, words: frozenset[bytes]) -> None:
         """CommandError (syntax error) for a word that is not in `words`, or that does not go with another."""

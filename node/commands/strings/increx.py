@@ -95,7 +95,7 @@ def _is_infinite(number: Any) -> bool:
 class _IncrexRequest:
     """What is asked for: an amount, bounds, and when the key is to expire."""
 
-    __slots__ = ("amount", "expires_at_ms", "high", "low", "arithmetic", "options")
+    __slots__ = ("amount", "arithmetic", "expires_at_ms", "high", "low", "options")
 
     def __init__(self, ctx: Context, args: Args) -> None:
         """CommandError for an option that can not be, or that does not go with another."""

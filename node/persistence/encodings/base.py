@@ -34,7 +34,7 @@ class ValueChunks:
     """Pieces of a value's bytes. hold: the value is about to change; from here on the pieces are made without it, but for
     `held`, which nobody else may have at their end."""
 
-    __slots__ = ("_chunks", "retained", "detach")
+    __slots__ = ("_chunks", "detach", "retained")
 
     def __init__(self, pieces: Iterable[bytes], detach: Callable[[], None] = lambda: None, retained: object = None) -> None:
         self._chunks = iter(pieces)

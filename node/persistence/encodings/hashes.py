@@ -252,7 +252,7 @@ def _should_write_expiry_times(value: Hash, options: SaveOptions) -> bool:
 class _RemainingFields:
     """The fields of a hash that are not written yet, their values, and the deadlines of all."""
 
-    __slots__ = ("expiry_by_field", "count", "retained", "names", "values", "table_snapshot")
+    __slots__ = ("count", "expiry_by_field", "names", "retained", "table_snapshot", "values")
 
     def __init__(self, value: Hash) -> None:
         fields = value.as_mapping()

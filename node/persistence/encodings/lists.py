@@ -28,7 +28,7 @@ _DEFAULT_FILL = -2
 class _PartialList:
     """How many items a list has, and the nodes that arrived."""
 
-    __slots__ = ("remaining", "nodes")
+    __slots__ = ("nodes", "remaining")
 
     def __init__(self, count: int) -> None:
         self.remaining = count

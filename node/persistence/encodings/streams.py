@@ -42,7 +42,7 @@ _NODES_PER_STEP, _TRAILER_PARTS_PER_CHUNK = 4, 512
 class _PartialStream:
     """A stream half read. steps: what is still to be read; each step is whole or not at all."""
 
-    __slots__ = ("group", "pending", "step", "stream", "tag", "remaining")
+    __slots__ = ("group", "pending", "remaining", "step", "stream", "tag")
 
     def __init__(self, tag: int) -> None:
         self.tag = tag
