@@ -108,7 +108,7 @@ def test_a_slow_disk_holds_the_stream_up(tmp_path: Path, monkeypatch: pytest.Mon
     world.until(lambda: replica.node.aof.current_rewrite is None)
     busy: list[tuple[Callable[[], None], Callable[[], None]]] = []
     with monkeypatch.context() as slow:
-        slow.setattr(replica, "in_thread", lambda work, then: busy.append((work, then)))
+        slow.setattr(replica, "run_in_thread", lambda work, then: busy.append((work, then)))
         for number in range(400):
             primary.run("SET", f"k{number}", "x" * 1000)
             if number % 10 == 0:

@@ -29,7 +29,7 @@ def test_everysec_lacks_two_seconds_at_most(sync_ms: int, tmp_path: Path, monkey
         work()
         world.later(sync_ms if getattr(work, "data", b"") is None else 1, then)
 
-    monkeypatch.setattr(member, "in_thread", in_thread)
+    monkeypatch.setattr(member, "run_in_thread", in_thread)
     answered: list[tuple[int, int]] = []
     """When, and what the disk must have for it."""
     waits = False

@@ -96,7 +96,7 @@ def test_save_points(tmp_path: Path) -> None:
     world.advance(1)
     saving.tick(world.now_ms)
     assert saving.in_progress
-    saving.stop()
+    saving.abort_background_save()
     assert [path.name for path in tmp_path.iterdir()] == ["dump.rdb"]
 
 

@@ -123,7 +123,7 @@ class StreamModel:
             return turned
 
         replication.switch_replid = noted_turn(replication.switch_replid)  # type: ignore[method-assign]
-        replication.disconnect_from_primary = noted_turn(replication.disconnect_from_primary)  # type: ignore[method-assign]
+        replication.stop_following = noted_turn(replication.stop_following)  # type: ignore[method-assign]
         replication._append = noted_append  # type: ignore[method-assign]
         replication.adopt_history = noted_adopt  # type: ignore[method-assign]
         primary = replication.primary_side

@@ -251,7 +251,7 @@ def test_who_asks_together_with_a_tool_loses_no_times(world: World) -> None:
         ForeignReplica(primary, REDIS_7_0, "REPLCONF rdb-only 1"),
     )
     assert primary.node.run(tool.client, [b"PSYNC", b"?", b"-1"]) is resp.NO_REPLY
-    assert own.full_sync(world)[b"h"].deadlines is not None
+    assert own.full_sync(world)[b"h"].expiries is not None
 
 
 def test_restored_values_are_told_in_a_form_that_every_replica_reads(world: World) -> None:

@@ -303,7 +303,7 @@ class World:
         again = self.members[member.port] = WorldNode(self, member.port, member.settings)
         if following is not None:
             again.node.set_slow_path_flag(SlowPathFlags.LOADING, True)
-            again.node.replication.connect_to_primary(following.host, following.port)
+            again.node.replication.follow(following.host, following.port)
         ended: list[LoadError | None] = []
         loading = RdbLoader(again.node, file, ended.append)
         loading.prepare()
@@ -392,7 +392,7 @@ def pair(world: World, **settings: str) -> tuple[WorldNode, WorldNode]:
     return primary, replica
 
 
-def connect_to_primary(replica: WorldNode, port: int) -> None:
+def follow(replica: WorldNode, port: int) -> None:
     assert replica.run("REPLICAOF", "127.0.0.1", port) == resp.OK
 
 
