@@ -1,17 +1,17 @@
-"""What a hashslot container runs: makes one member of a cluster out of the container's name and a shared list.
+"""Container entry point: turn the container's host name and a shared member list into one cluster node.
 
-Containers learn their addresses only when they start, and get new ones at every start, so nobody can write a nodes.conf
-beforehand. This script is the step between: it waits until the names of all members resolve, writes the nodes.conf that
-this member starts from (the first time) or puts the present addresses into the one it has (later), and then becomes
-`hashslot node` by exec, so that the node is process 1 and gets the engine's SIGTERM itself.
+Containers learn their IP addresses only when they start, and get new ones on every start, so nodes.conf cannot be
+written in advance. This script waits until the names of all members resolve, writes this member's initial nodes.conf
+(first start) or updates the addresses in the existing one (later starts), and then execs `hashslot node`. The node is
+therefore PID 1 and receives the container engine's SIGTERM directly.
 
-Every member computes the same topology from the same list: the layout is `hashslot up`'s, drawn from the cluster's name
-instead of chance. So no container leads, no one-shot job joins anything, and the cluster is whole as soon as its nodes
-run.
+Every member computes the same topology from the same list: the layout is that of `hashslot up`, with the random
+generator seeded by the cluster name. No leader container or one-shot join job is needed, and the cluster is complete as
+soon as its nodes are running.
 
-Without HASHSLOT_MEMBERS the container is a whole cluster: `hashslot up`, with the options that are its command. A command
-that begins with a word goes to `hashslot` as it is (`node FILE`, `cluster check ...`). docs/containers.md lists the
-environment variables and says why addresses are told the way they are.
+Without HASHSLOT_MEMBERS the container runs a whole cluster: `hashslot up`, with the container's command as its options.
+A command that starts with a subcommand is passed to `hashslot` unchanged (`node FILE`, `cluster check ...`).
+docs/containers.md lists the environment variables and explains which addresses are announced to clients.
 """
 
 from __future__ import annotations
@@ -35,21 +35,21 @@ from hashslot.gossip.ids import BUS_PORT_OFFSET, Address, ClientAddress
 from hashslot.node.persistence.files import write_atomically
 
 FIRST_START_WAIT_S = 60.0
-"""The first nodes.conf needs every address: wait for the slowest container of the six."""
+"""The initial nodes.conf needs every member's address, so the first start waits for the slowest container."""
 RESTART_WAIT_S = 5.0
-"""Later a member may be gone for good; then its last known address stays and gossip heals what it can."""
+"""On a restart a member may be gone for good. Its last known address is kept, and gossip corrects it if it returns."""
 TOP_LEVEL_OPTIONS = ("--version", "--help", "-h")
-"""Options of `hashslot` itself."""
+"""Options that belong to `hashslot` itself rather than to a subcommand."""
 LOOPBACK = ("127.0.0.0/8", "::1/128")
 
 
 class ContainerConfigError(Exception):
-    """The environment does not describe a cluster that this container belongs to. The text is for the user."""
+    """The environment does not describe a cluster that this container belongs to. The message is shown to the user."""
 
 
 @dataclass(frozen=True, slots=True)
 class ContainerMember:
-    """One place in HASHSLOT_MEMBERS: a name that resolves on the containers' network, and its port in and outside."""
+    """One entry of HASHSLOT_MEMBERS: a host name on the container network, and its port (also the published port)."""
 
     index: int
     host: str
@@ -58,23 +58,26 @@ class ContainerMember:
 
 @dataclass(frozen=True, slots=True)
 class ContainerConfig:
-    """All that decides the topology. Equal for every member, except for `me`."""
+    """The inputs that determine the topology. Identical for every member, except for `me`."""
 
     cluster: str
     members: tuple[ContainerMember, ...]
     replicas: int
     me: ContainerMember
     client_ip: str
-    """The IPv4 address that clients from outside the containers' network are told, "" for the node's own."""
+    """The IPv4 address announced to clients outside the container network, or "" for the node's own address."""
 
 
 def parse_members(text: str) -> tuple[ContainerMember, ...]:
-    """Read `host:port host:port ...` (spaces or commas). Raises RecipeError for anything else."""
+    """Parse a list of `host:port` entries separated by spaces or commas.
+
+    Raises: ContainerConfigError if an entry is malformed or a host is listed twice.
+    """
     members = []
-    for index, word in enumerate(text.replace(",", " ").split()):
-        host, _, port = word.rpartition(":")
+    for index, entry in enumerate(text.replace(",", " ").split()):
+        host, _, port = entry.rpartition(":")
         if not host or not port.isdigit() or not 0 < int(port) < 65_536 - BUS_PORT_OFFSET:
-            raise ContainerConfigError(f"HASHSLOT_MEMBERS: {word!r} is not host:port, or its port is above 55535")
+            raise ContainerConfigError(f"HASHSLOT_MEMBERS: {entry!r} is not host:port, or its port is above 55535")
         members.append(ContainerMember(index, host, int(port)))
     if len({member.host for member in members}) != len(members):
         raise ContainerConfigError("HASHSLOT_MEMBERS: a host is named twice")
@@ -82,24 +85,30 @@ def parse_members(text: str) -> tuple[ContainerMember, ...]:
 
 
 def read_container_config(environ: Mapping[str, str], hostname: str) -> ContainerConfig:
-    """Read the recipe from the container's environment and host name. Raises RecipeError with the reason."""
+    """Read the cluster configuration from the environment, and find this container in it by `hostname`.
+
+    Raises: ContainerConfigError if a variable is invalid or `hostname` is not a member.
+    """
     members = parse_members(environ["HASHSLOT_MEMBERS"])
     replicas_text = environ.get("HASHSLOT_REPLICAS") or "1"
     if not replicas_text.isdigit():
         raise ContainerConfigError(f"HASHSLOT_REPLICAS: {replicas_text!r} is not a number")
     replicas = int(replicas_text)
-    mine = [member for member in members if member.host.split(".")[0] == hostname.split(".")[0]]
-    if len(mine) != 1:
+    matches = [member for member in members if member.host.split(".")[0] == hostname.split(".")[0]]
+    if len(matches) != 1:
         raise ContainerConfigError(
             f"this container's host name {hostname!r} is not one of HASHSLOT_MEMBERS: set `hostname:`"
         )
     return ContainerConfig(
-        environ.get("HASHSLOT_CLUSTER") or "hashslot", members, replicas, mine[0], read_client_ip(environ)
+        environ.get("HASHSLOT_CLUSTER") or "hashslot", members, replicas, matches[0], read_client_ip(environ)
     )
 
 
 def read_client_ip(environ: Mapping[str, str]) -> str:
-    """The address that clients from outside are told, "" when none is given. Raises RecipeError."""
+    """Return HASHSLOT_ADDRESS, the address announced to external clients, or "" if it is not set.
+
+    Raises: ContainerConfigError if it is not an IPv4 address that clients can connect to.
+    """
     client_ip = environ.get("HASHSLOT_ADDRESS", "")
     if client_ip:
         try:
@@ -111,54 +120,58 @@ def read_client_ip(environ: Mapping[str, str]) -> str:
     return client_ip
 
 
-def plan_members(recipe: ContainerConfig, addresses: Mapping[str, str]) -> list[PlannedNode]:
-    """The topology in the order of the members, the same wherever it is computed. Raises RecipeError.
+def plan_members(config: ContainerConfig, addresses: Mapping[str, str]) -> list[PlannedNode]:
+    """Return the planned nodes in member order. Every container computes the same result.
 
-    addresses: host name -> IP address; who is missing there gets an empty one.
+    `addresses` maps host names to IP addresses; a member missing from it gets an empty address.
+
+    Raises: ContainerConfigError if there are too few members for the replica count.
     """
-    places = [Address(addresses.get(one.host, ""), one.port, one.port + BUS_PORT_OFFSET) for one in recipe.members]
+    node_addresses = [
+        Address(addresses.get(member.host, ""), member.port, member.port + BUS_PORT_OFFSET) for member in config.members
+    ]
     try:
-        return plan_topology(places, recipe.replicas, random.Random(recipe.cluster))
+        return plan_topology(node_addresses, config.replicas, random.Random(config.cluster))
     except TopologyError as error:
         raise ContainerConfigError(str(error)) from None
 
 
-def build_initial_nodes_conf(recipe: ContainerConfig, addresses: Mapping[str, str]) -> str:
-    """The nodes.conf that `recipe.me` starts from: everybody known, slots given out, one config epoch a primary."""
-    planned = plan_members(recipe, addresses)
-    state = build_saved_state(planned, planned[recipe.me.index].id)
-    # Known from the first moment, so that no early client from outside is told the bus's address.
-    nodes = tuple(replace(node, client_address=ClientAddress(recipe.client_ip or None)) for node in state.nodes)
+def build_initial_nodes_conf(config: ContainerConfig, addresses: Mapping[str, str]) -> str:
+    """Return the initial nodes.conf of `config.me`: all members known, slots assigned, one config epoch per primary."""
+    planned = plan_members(config, addresses)
+    state = build_saved_state(planned, planned[config.me.index].id)
+    # Store the client address from the start, so that an early external client is never given the bus address.
+    nodes = tuple(replace(node, client_address=ClientAddress(config.client_ip or None)) for node in state.nodes)
     return format_nodes_conf(replace(state, nodes=nodes)).decode("ascii")
 
 
-def update_member_addresses(text: str, recipe: ContainerConfig, addresses: Mapping[str, str]) -> str:
-    """`text` with the present addresses of the members in it.
+def update_member_addresses(text: str, config: ContainerConfig, addresses: Mapping[str, str]) -> str:
+    """Return the nodes.conf `text` with each member's IP address replaced by its current one from `addresses`.
 
-    Touches nothing but the IP of lines whose node id is a member's: what was added, moved, or reset by hand since the
-    first start stays, and so does damage, which the node itself reports with the line.
+    Only the IP of lines whose node ID belongs to a member changes. Nodes that were added, moved or reset manually since
+    the first start are preserved. So are corrupt lines, which the node reports itself.
     """
-    planned = plan_members(recipe, addresses)
-    host_of: dict[str, str] = {one.id: member.host for one, member in zip(planned, recipe.members, strict=True)}
+    planned = plan_members(config, addresses)
+    host_of: dict[str, str] = {node.id: member.host for node, member in zip(planned, config.members, strict=True)}
     lines = []
     for line in text.split("\n"):
-        name, space, rest = line.partition(" ")
-        ip = addresses.get(host_of.get(name, ""))
+        node_id, space, rest = line.partition(" ")
+        ip = addresses.get(host_of.get(node_id, ""))
         if ip is not None:
             address, *others = rest.split(" ")
-            _, at, ports = address.rpartition(":")
-            if at:
-                line = name + space + " ".join([f"{ip}:{ports}", *others])
+            _, colon, ports = address.rpartition(":")
+            if colon:
+                line = node_id + space + " ".join([f"{ip}:{ports}", *others])
         lines.append(line)
     return "\n".join(lines)
 
 
 def find_internal_networks(routes: str) -> list[str]:
-    """The networks from which containers reach this one, as `cluster-internal-networks` takes them.
+    """Return the value of `cluster-internal-networks`: the networks from which other containers connect.
 
-    routes: the text of /proc/net/route. Connections through a published port come from the network's gateway (the
-    engine's proxy or its masquerading) or from a foreign address, so gateways are taken out with `!`. Loopback is
-    inside: whoever connects there runs in this container (`docker compose exec`).
+    `routes` is the text of /proc/net/route. Connections through a published port come from the network's gateway (the
+    container engine's proxy or NAT) or from an outside address, so gateways are excluded with `!`. Loopback counts as
+    internal, because such clients run inside this container (`docker compose exec`).
     """
     networks: list[ipaddress.IPv4Network] = []
     gateways: set[ipaddress.IPv4Address] = set()
@@ -167,7 +180,7 @@ def find_internal_networks(routes: str) -> list[str]:
         if len(fields) < 8:
             continue
         destination, gateway, mask = (
-            ipaddress.IPv4Address(int.from_bytes(bytes.fromhex(fields[at]), "little")) for at in (1, 2, 7)
+            ipaddress.IPv4Address(int.from_bytes(bytes.fromhex(fields[column]), "little")) for column in (1, 2, 7)
         )
         if int(gateway):
             gateways.add(gateway)
@@ -175,17 +188,17 @@ def find_internal_networks(routes: str) -> list[str]:
             network = ipaddress.IPv4Network(f"{destination}/{mask}")
             networks.append(network)
             if network.prefixlen < 31:
-                gateways.add(network.network_address + 1)  # the engine's choice for a network without a default route
+                gateways.add(network.network_address + 1)  # Docker's gateway on a network without a default route.
     return [*LOOPBACK, *map(str, networks), *(f"!{gateway}" for gateway in sorted(gateways))]
 
 
 def lookup_ipv4(host: str) -> str | None:
-    """The IPv4 address of `host`, or None while it has none."""
+    """Return the IPv4 address of `host`, or None if it does not resolve yet."""
     try:
-        found = socket.getaddrinfo(host, None, socket.AF_INET, socket.SOCK_STREAM)
+        results = socket.getaddrinfo(host, None, socket.AF_INET, socket.SOCK_STREAM)
     except OSError:
         return None
-    return str(found[0][4][0])
+    return str(results[0][4][0])
 
 
 def resolve_hosts(
@@ -195,102 +208,116 @@ def resolve_hosts(
     clock: Callable[[], float] = time.monotonic,
     sleep: Callable[[float], None] = time.sleep,
 ) -> dict[str, str]:
-    """Host name -> address for all `hosts` that get one within `wait_s` seconds. Asks for all of them at once."""
-    found: dict[str, str] = {}
+    """Resolve `hosts` concurrently, retrying for up to `wait_s` seconds. Return the addresses of those that resolved.
+
+    `find`, `clock` and `sleep` can be replaced in tests.
+    """
+    addresses: dict[str, str] = {}
     deadline = clock() + wait_s
     with concurrent.futures.ThreadPoolExecutor(max_workers=len(hosts)) as pool:
         while True:
-            missing = [host for host in hosts if host not in found]
+            missing = [host for host in hosts if host not in addresses]
             for host, address in zip(missing, pool.map(find, missing), strict=True):
                 if address is not None:
-                    found[host] = address
-            if len(found) == len(hosts) or clock() >= deadline:
-                return found
+                    addresses[host] = address
+            if len(addresses) == len(hosts) or clock() >= deadline:
+                return addresses
             sleep(0.05)
 
 
-def prepare_nodes_conf(recipe: ContainerConfig, directory: Path) -> str:
-    """Bring `directory`/nodes.conf up to date and give this member's own address. Raises RecipeError."""
+def prepare_nodes_conf(config: ContainerConfig, directory: Path) -> str:
+    """Create or update nodes.conf in `directory`, and return this member's IP address.
+
+    Raises: ContainerConfigError if this member does not resolve, or if any member does not on the first start.
+    """
     path = directory / "nodes.conf"
-    hosts = [member.host for member in recipe.members]
-    known = path.exists() and path.stat().st_size > 0
-    addresses = resolve_hosts(hosts, RESTART_WAIT_S if known else FIRST_START_WAIT_S)
+    hosts = [member.host for member in config.members]
+    is_restart = path.exists() and path.stat().st_size > 0
+    addresses = resolve_hosts(hosts, RESTART_WAIT_S if is_restart else FIRST_START_WAIT_S)
     missing = [host for host in hosts if host not in addresses]
-    if recipe.me.host in missing or (missing and not known):
+    if config.me.host in missing or (missing and not is_restart):
         raise ContainerConfigError(f"no address for {' '.join(missing)}: the first start needs all members on one network")
-    if known:
+    if is_restart:
         before = path.read_text(errors="surrogateescape")
-        after = update_member_addresses(before, recipe, addresses)
+        after = update_member_addresses(before, config, addresses)
         if after != before:
             write_atomically(path, after.encode(errors="surrogateescape"))
     else:
-        write_atomically(path, build_initial_nodes_conf(recipe, addresses).encode())
-    return addresses[recipe.me.host]
+        write_atomically(path, build_initial_nodes_conf(config, addresses).encode())
+    return addresses[config.me.host]
 
 
 def build_announce_options(own_ip: str, client_ip: str, routes: str) -> dict[str, str]:
-    """The settings that say where clients find nodes: on the containers' network, and from outside of it."""
-    told = {"cluster-announce-ip": own_ip}
+    """Return the settings that announce `own_ip` on the container network and `client_ip` (if set) to external clients."""
+    options = {"cluster-announce-ip": own_ip}
     if client_ip:
-        told |= {
+        options |= {
             "cluster-announce-client-ipv4": client_ip,
             "cluster-internal-networks": " ".join(find_internal_networks(routes)),
         }
-    return told
+    return options
 
 
-def build_node_options(recipe: ContainerConfig, directory: Path, own_ip: str, routes: str) -> dict[str, str]:
-    """What `hashslot node` is told for this member."""
+def build_node_options(config: ContainerConfig, directory: Path, own_ip: str, routes: str) -> dict[str, str]:
+    """Return the `hashslot node` options for this member."""
     return {
         "dir": str(directory),
-        "port": str(recipe.me.port),
+        "port": str(config.me.port),
         "cluster-enabled": "yes",
         "cluster-config-file": "nodes.conf",
-        "cluster-announce-human-nodename": recipe.me.host,
-        **build_announce_options(own_ip, recipe.client_ip, routes),
+        "cluster-announce-human-nodename": config.me.host,
+        **build_announce_options(own_ip, config.client_ip, routes),
     }
 
 
 def build_launcher_options(own_ip: str | None, client_ip: str, routes: str) -> dict[str, str]:
-    """What `hashslot up` is told for all nodes in this container. own_ip: None where it is on no network of its own."""
+    """Return the `hashslot up` options for running all nodes in this container.
+
+    `own_ip` is None or a loopback address if the container has no network of its own; nothing is announced then.
+    """
     if own_ip is None or ipaddress.IPv4Address(own_ip).is_loopback:
         return {}
     return build_announce_options(own_ip, client_ip or "127.0.0.1", routes)
 
 
 def build_command(arguments: Sequence[str], environ: Mapping[str, str]) -> list[str]:
-    """What becomes of this container. Its own options come last, and win. Raises RecipeError, OSError."""
+    """Return the `hashslot` command line for this container, after writing nodes.conf if it is a cluster member.
+
+    `arguments` (the container's command) come last, so they override the generated options.
+
+    Raises: ContainerConfigError if the environment is invalid; OSError if a file cannot be read or written.
+    """
     if arguments and (not arguments[0].startswith("-") or arguments[0] in TOP_LEVEL_OPTIONS):
-        return ["hashslot", *arguments]  # Also an operator's one-off command in a member's environment.
+        return ["hashslot", *arguments]  # Also covers an operator's one-off command in a member's environment.
     routes = Path("/proc/net/route").read_text()
-    # The published ports are the boundary here: the compose file opens them on the host's loopback only.
+    # Access is controlled by port publishing: the compose file publishes ports only on the host's loopback interface.
     options = {"bind": "0.0.0.0", "protected-mode": "no"}
     flags = []
     if password := environ.get("HASHSLOT_PASSWORD"):
         options |= {"requirepass": password, "masterauth": password}
     if environ.get("HASHSLOT_MEMBERS"):
-        recipe = read_container_config(environ, socket.gethostname())
+        config = read_container_config(environ, socket.gethostname())
         directory = Path(environ.get("HASHSLOT_DIR") or "/data")
-        what = "node"
-        options |= build_node_options(recipe, directory, prepare_nodes_conf(recipe, directory), routes)
+        subcommand = "node"
+        options |= build_node_options(config, directory, prepare_nodes_conf(config, directory), routes)
     else:
-        what = "up"
+        subcommand = "up"
         options |= build_launcher_options(lookup_ipv4(socket.gethostname()), read_client_ip(environ), routes)
         flags = ["--tls"] * (environ.get("HASHSLOT_TLS") == "yes")
-    words = (word for name, value in options.items() for word in (f"--{name}", value))
-    return ["hashslot", what, *flags, *words, *arguments]
+    option_arguments = (argument for name, value in options.items() for argument in (f"--{name}", value))
+    return ["hashslot", subcommand, *flags, *option_arguments, *arguments]
 
 
 def main(arguments: Sequence[str], environ: Mapping[str, str]) -> None:
-    """Become `hashslot`. Returns only by an exception: SystemExit(2) with one line when the recipe is wrong."""
-    # The engine passes unknown names on to outside resolvers: do not wait ten seconds for each of those.
+    """Replace this process with `hashslot`. Exit with status 2 and a one-line message if the configuration is invalid."""
+    # Docker forwards unknown names to external resolvers. Avoid a ten-second wait for each such lookup.
     os.environ.setdefault("RES_OPTIONS", "timeout:1 attempts:1")
     try:
-        words = build_command(arguments, environ)
+        command = build_command(arguments, environ)
     except (ContainerConfigError, OSError) as error:
         print(f"hashslot: {error}", file=sys.stderr)
         raise SystemExit(2) from None
-    os.execvp(words[0], words)
+    os.execvp(command[0], command)
 
 
 if __name__ == "__main__":

@@ -1,8 +1,8 @@
-"""Says by its exit status whether the node in this container is usable, for HEALTHCHECK and readiness probes.
+"""Report through the exit status whether the node in this container is usable (HEALTHCHECK, readiness probes).
 
-Usable means: it answers, the cluster it belongs to is `ok`, and a replica has its primary's data. Plain sockets and
-inline commands keep it at one short interpreter start; importing a client library would cost more than the node
-itself when idle.
+A node is usable if it responds, its cluster state is `ok`, and, for a replica, its link to the primary is up. The
+script uses plain sockets so that a check costs one short interpreter start: importing a client library would use more
+CPU than the idle node itself.
 """
 
 from __future__ import annotations
@@ -16,18 +16,18 @@ TIMEOUT_S = 2.0
 
 
 def find_own_port(environ: Mapping[str, str], hostname: str) -> int:
-    """This container's port: HASHSLOT_PORT, else its own entry in HASHSLOT_MEMBERS, else 7000."""
+    """Return this container's port: HASHSLOT_PORT, else its entry in HASHSLOT_MEMBERS, else 7000."""
     if environ.get("HASHSLOT_PORT"):
         return int(environ["HASHSLOT_PORT"])
-    for word in environ.get("HASHSLOT_MEMBERS", "").replace(",", " ").split():
-        host, _, port = word.rpartition(":")
+    for entry in environ.get("HASHSLOT_MEMBERS", "").replace(",", " ").split():
+        host, _, port = entry.rpartition(":")
         if host.split(".")[0] == hostname.split(".")[0]:
             return int(port)
     return 7000
 
 
 def find_problem(info: str) -> str:
-    """Why the node is not usable, from the text of CLUSTER INFO and INFO replication; "" when it is."""
+    """Return why the node is not usable, or "" if it is. `info` is the output of CLUSTER INFO and INFO replication."""
     fields = dict(line.split(":", 1) for line in info.splitlines() if ":" in line)
     if "role" not in fields:
         return "no INFO"
@@ -39,8 +39,11 @@ def find_problem(info: str) -> str:
 
 
 def connect(port: int, tls: bool) -> socket.socket:
-    """A connection to the node in this container. Raises OSError."""
-    plain = socket.socket()  # Not by create_connection, which imports all that names of hosts need.
+    """Connect to the node on 127.0.0.1:`port`.
+
+    Raises: OSError if the connection or the TLS handshake fails.
+    """
+    plain = socket.socket()  # Avoids create_connection(), which imports the codecs for host names.
     plain.settimeout(TIMEOUT_S)
     plain.connect(("127.0.0.1", port))
     if not tls:
@@ -48,18 +51,21 @@ def connect(port: int, tls: bool) -> socket.socket:
     import ssl
 
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    context.check_hostname, context.verify_mode = False, ssl.CERT_NONE  # Whoever listens here is the node itself.
+    context.check_hostname, context.verify_mode = False, ssl.CERT_NONE  # The local peer is the node itself.
     return context.wrap_socket(plain)
 
 
 def fetch_status(port: int, password: str, tls: bool) -> str:
-    """The text of CLUSTER INFO and INFO replication of the node on `port`, errors included. Raises OSError."""
+    """Return the raw replies, errors included, to CLUSTER INFO and INFO replication from the node on `port`.
+
+    Raises: OSError if the node is unreachable.
+    """
     commands = [["CLUSTER", "INFO"], ["INFO", "replication"], ["QUIT"]]
     if password:
         commands.insert(0, ["AUTH", password])
     request = b"".join(
-        b"*%d\r\n" % len(words) + b"".join(b"$%d\r\n%s\r\n" % (len(word.encode()), word.encode()) for word in words)
-        for words in commands
+        b"*%d\r\n" % len(args) + b"".join(b"$%d\r\n%s\r\n" % (len(arg.encode()), arg.encode()) for arg in args)
+        for args in commands
     )
     with connect(port, tls) as connection:
         connection.sendall(request)
@@ -70,7 +76,7 @@ def fetch_status(port: int, password: str, tls: bool) -> str:
 
 
 def main() -> None:
-    """Exit 0 when usable, 1 with one line when not."""
+    """Exit with status 0 if the node is usable; otherwise print the reason and exit with status 1."""
     port = find_own_port(os.environ, socket.gethostname())
     try:
         problem = find_problem(

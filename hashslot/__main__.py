@@ -18,12 +18,12 @@ def main() -> None:
         from hashslot.cli.main import main as run
 
         run()
-    except KeyboardInterrupt:  # while it was still importing
+    except KeyboardInterrupt:  # Ctrl-C while the imports are still running.
         sys.exit(130)
     except ImportError as error:
         if error.name != "hashslot.node.engine.native.core":
             raise
-        sys.exit(f"hashslot: {error}")  # HASHSLOT_NATIVE=1 where there is no native engine
+        sys.exit(f"hashslot: {error}")  # HASHSLOT_NATIVE=1 is set, but the native engine is not built.
 
 
 if __name__ == "__main__":

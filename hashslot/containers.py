@@ -1,12 +1,12 @@
-"""A cluster in containers, for testcontainers: clients come through whatever ports the engine has published.
+"""A testcontainers wrapper that runs a cluster in Docker, reachable through whichever ports Docker publishes.
 
     from hashslot.containers import HashslotClusterContainer
 
     with HashslotClusterContainer() as cluster:
         cluster.get_client().set("a", 1)
 
-Nodes tell clients where the others are, so each has to know the port at which clients find it. That is known only when its
-container runs: the nodes are told then.
+Nodes redirect clients to each other, so each node must announce its published port. That port is known only once the
+container is running, so it is set with CONFIG SET after the start.
 """
 
 from __future__ import annotations
@@ -34,12 +34,23 @@ _LOG_TAIL_LINES = 5
 
 
 class HashslotClusterContainer(ClusterEndpoint, DockerContainer):
-    """A cluster on a Docker engine, usable when `start` returns or a `with` statement begins.
+    """A cluster in Docker, usable once `start` returns or the `with` block is entered.
 
-    image: `docker build -t hashslot -f deploy/Dockerfile .` makes it in a checkout. nodes, replicas: as in
-    `hashslot up`. apart: each node gets a container of its own, which can be stopped, paused or cut off from the network;
-    else one container has them all. settings: of all nodes, as in redis.conf. more: whatever a DockerContainer takes, for
-    each container; `name` is the first one's.
+    Args:
+        image: The image name. `docker build -t hashslot -f deploy/Dockerfile .` builds it from a checkout.
+        nodes: The total number of nodes.
+        replicas: The number of replicas per primary. Defaults to 1 with six or more nodes, otherwise 0.
+        apart: If True, each node gets its own container, which can be stopped, paused or disconnected from the network.
+            By default one container runs all nodes.
+        password: The `requirepass` of all nodes, or "" for none.
+        settings: redis.conf settings for all nodes, such as `{"cluster-node-timeout": 1000}`.
+        network: The Docker network to join. With `apart`, one is created if none is given.
+        **more: `DockerContainer` arguments, applied to every container. `name` applies only to the first.
+
+    Example:
+        with HashslotClusterContainer(apart=True, settings={"cluster-node-timeout": 1000}) as cluster:
+            client = cluster.get_client()
+            cluster.containers[1].get_wrapped_container().pause()
     """
 
     def __init__(
@@ -59,35 +70,42 @@ class HashslotClusterContainer(ClusterEndpoint, DockerContainer):
         super().__init__(image, network=network, **more)
         self.password = password
         self.addresses: list[tuple[str, int]] = []
-        """Host and port of each node, for clients."""
+        """The host and port at which clients reach each node. Set by `start`."""
         self.containers: list[DockerContainer] = [self]
-        """Those of all nodes, if they live apart; else the one that they share."""
+        """One container per node with `apart`, otherwise the single shared container."""
         self._owned_network: Network | None = None
         self._ports = range(_FIRST_PORT, _FIRST_PORT + nodes)
-        each = resolve_replica_count(nodes, replicas)
-        words = [word for name, value in format_settings(settings or {}).items() for word in (f"--{name}", value)]
+        replica_count = resolve_replica_count(nodes, replicas)
+        arguments = [
+            argument for name, value in format_settings(settings or {}).items() for argument in (f"--{name}", value)
+        ]
         self.with_env("HASHSLOT_PASSWORD", password)
         if not apart:
-            self.with_exposed_ports(*self._ports).with_command(["--nodes", str(nodes), "--replicas", str(each), *words])
+            self.with_exposed_ports(*self._ports).with_command(
+                ["--nodes", str(nodes), "--replicas", str(replica_count), *arguments]
+            )
             return
         if network is None:
             network = self._owned_network = Network()
         self.with_env("HASHSLOT_MEMBERS", " ".join(f"node-{port - _FIRST_PORT}:{port}" for port in self._ports))
-        self.with_env("HASHSLOT_REPLICAS", str(each))
+        self.with_env("HASHSLOT_REPLICAS", str(replica_count))
         more.pop("name", None)
         self.containers += [DockerContainer(image, **{**more, "hostname": f"node-{index}"}) for index in range(1, nodes)]
         for index, (container, port) in enumerate(zip(self.containers, self._ports, strict=True)):
-            container.with_exposed_ports(port).with_command(words).with_network(network)
+            container.with_exposed_ports(port).with_command(arguments).with_network(network)
             container.with_network_aliases(f"node-{index}")
 
     def start(self) -> Self:
-        """Return when every node serves clients, and tells them where all others are."""
+        """Start the containers, and wait until every node serves clients and announces the published addresses.
+
+        Raises: NotStarted if the image is missing, a container exits, or the cluster is not ready within 60 seconds.
+        """
         if self._owned_network is not None:
             self._owned_network.create()
         try:
             super().start()
-            for one in self.containers[1:]:
-                one.with_envs(**self.env).start()
+            for container in self.containers[1:]:
+                container.with_envs(**self.env).start()
         except APIError as error:
             if self._has_image():
                 raise
@@ -96,21 +114,24 @@ class HashslotClusterContainer(ClusterEndpoint, DockerContainer):
                 "makes it in a checkout"
             ) from error
         self.addresses = [
-            (socket.gethostbyname(one.get_container_host_ip()), one.get_exposed_port(port))
-            for one, port in zip(self.containers * (len(self._ports) // len(self.containers)), self._ports, strict=True)
+            (socket.gethostbyname(container.get_container_host_ip()), container.get_exposed_port(port))
+            for container, port in zip(
+                self.containers * (len(self._ports) // len(self.containers)), self._ports, strict=True
+            )
         ]
         self._announce_addresses()
         return self
 
     def stop(self, force: bool = True, delete_volume: bool = True) -> None:
-        """End it. Nothing is left of it."""
-        for one in self.containers[1:]:
-            one.stop(force, delete_volume)
+        """Stop and remove all containers, and the network if this object created it."""
+        for container in self.containers[1:]:
+            container.stop(force, delete_volume)
         super().stop(force, delete_volume)
         if self._owned_network is not None:
             self._owned_network.remove()
 
     def _has_image(self) -> bool:
+        """Return whether the Docker engine has the image locally."""
         try:
             self.get_docker_client().client.images.get(self.image)
         except ImageNotFound:
@@ -123,37 +144,43 @@ class HashslotClusterContainer(ClusterEndpoint, DockerContainer):
         return self.addresses[0]
 
     def _announce_addresses(self) -> None:
-        """Tell each node where clients find it, and wait until all nodes tell that of all."""
-        links = BlockingConnectionPool(self.password)
+        """Configure each node with its published address, and wait until all nodes report those addresses.
+
+        Raises: NotStarted, with the end of the container logs, on timeout or if a container exits.
+        """
+        connections = BlockingConnectionPool(self.password)
         deadline = time.monotonic() + _START_TIMEOUT_S
         try:
-            while why := self._announce_and_check(links):
-                if time.monotonic() > deadline or any(one.status == "exited" for one in self.containers):
-                    raise NotStarted(f"{why}\n{self._read_log_tails()}")
+            while problem := self._announce_and_check(connections):
+                if time.monotonic() > deadline or any(container.status == "exited" for container in self.containers):
+                    raise NotStarted(f"{problem}\n{self._read_log_tails()}")
                 time.sleep(0.05)
-                for one in self.containers:
-                    one.reload()
+                for container in self.containers:
+                    container.reload()
         finally:
-            links.close()
+            connections.close()
 
-    def _announce_and_check(self, links: BlockingConnectionPool) -> str:
-        """Why clients can not use all nodes yet, "" when they can."""
+    def _announce_and_check(self, connections: BlockingConnectionPool) -> str:
+        """Send each node its published address, then return why the cluster is not usable yet, or "" if it is."""
         try:
             for host, port in self.addresses:
                 announced = ["cluster-announce-client-ipv4", host, "cluster-announce-client-port", port]
-                links.execute([(host, port)], ["CONFIG", "SET", *announced])
-            told = links.execute(self.addresses, ["CLUSTER", "SLOTS"], ["CLUSTER", "INFO"])
+                connections.execute([(host, port)], ["CONFIG", "SET", *announced])
+            replies = connections.execute(self.addresses, ["CLUSTER", "SLOTS"], ["CLUSTER", "INFO"])
         except OSError as error:
             return f"a node does not answer yet ({error})"
-        for slots, state in told:
-            places = {(node[0].decode(), node[1]) for _first, _last, *nodes in slots for node in nodes}
-            if places != set(self.addresses):
-                return f"clients come to {self.addresses}, and a node tells them {sorted(places)}"
+        for slots, state in replies:
+            advertised = {(node[0].decode(), node[1]) for _first, _last, *nodes in slots for node in nodes}
+            if advertised != set(self.addresses):
+                return f"clients come to {self.addresses}, and a node tells them {sorted(advertised)}"
             if b"cluster_state:ok" not in state:
                 return "a node takes the cluster for down"
         return ""
 
     def _read_log_tails(self) -> str:
-        """How the containers' logs end."""
-        ends = [b"".join(one.get_logs()).decode(errors="replace").splitlines()[-_LOG_TAIL_LINES:] for one in self.containers]
-        return "\n".join(line for end in ends for line in end)
+        """Return the last few log lines of every container."""
+        tails = [
+            b"".join(container.get_logs()).decode(errors="replace").splitlines()[-_LOG_TAIL_LINES:]
+            for container in self.containers
+        ]
+        return "\n".join(line for tail in tails for line in tail)

@@ -1,11 +1,11 @@
-"""Makes fixtures for pytest: more clusters and servers than those that are there by themselves.
+"""Factories for pytest fixtures, for clusters and servers beyond the built-in ones.
 
     from hashslot import factories
 
     big_proc = factories.redis_cluster_proc(nodes=9, replicas=2)
     big = factories.redis_cluster("big_proc")
 
-Whatever is not said here comes from the command line, and then from the ini file (`pytest --help` has the names).
+An argument that is left out is taken from the command line, then from the ini file (`pytest --help` lists the names).
 """
 
 from __future__ import annotations
@@ -48,11 +48,16 @@ OPTIONS = {
         "settings": "Settings of the server.",
     },
 }
-"""By the fixture that they are for: `--redis-cluster-nodes 9` and `redis_cluster_nodes = 9`."""
+"""Help text of each option, by fixture. `nodes` becomes `--redis-cluster-nodes 9` and `redis_cluster_nodes = 9`."""
 
 
 def _resolve_options(config: pytest.Config, fixture: str, **given: Any) -> dict[str, Any]:
-    """Each option as it was given to the factory, on the command line or in the ini file; without those nobody names."""
+    """Return the keyword arguments for a fixture's server, with `settings` merged in and unset options left out.
+
+    Each option in `given` that is None is taken from the command line, then from the ini file.
+
+    Raises: pytest.UsageError if a value is invalid.
+    """
     for name, value in given.items():
         for source in (config.getoption, config.getini):
             if value in (None, []):
@@ -66,7 +71,10 @@ def _resolve_options(config: pytest.Config, fixture: str, **given: Any) -> dict[
 
 
 def _parse_option(name: str, value: Any) -> Any:
-    """What a text means. ValueError says what is wrong with it."""
+    """Convert the text of option `name` to a number, function or settings dict. Other values are returned unchanged.
+
+    Raises: ValueError if the text is invalid.
+    """
     if name == "settings" and isinstance(value, list):
         return dict(_parse_setting(line) for line in value)
     text = value.strip() if isinstance(value, str) else ""
@@ -85,7 +93,10 @@ def _parse_option(name: str, value: Any) -> Any:
 
 
 def _parse_setting(line: str) -> tuple[str, str]:
-    """Name and value, written as in redis.conf or as in an ini file."""
+    """Parse `name value` (redis.conf style) or `name = value` (ini style). Hyphens in the name become underscores.
+
+    Raises: ValueError if the value is missing.
+    """
     name, *rest = re.split(r"\s*=\s*|\s+", line.strip(), maxsplit=1)
     if not rest:
         raise ValueError(f"{line!r} has no value: write it as in redis.conf, maxclients 100")
@@ -102,11 +113,24 @@ def redis_cluster_proc(
     load: DataLoader | None = None,
     settings: Mapping[str, object] | None = None,
 ) -> Any:
-    """A fixture that is a running `hashslot.Cluster`, one for the whole session."""
+    """Create a session-scoped fixture that yields a running `hashslot.Cluster`.
+
+    Failures injected by a test are undone before the next test starts.
+
+    Args:
+        nodes: The total number of nodes (default 6).
+        replicas: The number of replicas per primary (default 1 with six or more nodes, otherwise 0).
+        port: The first node's port (default: free ports).
+        load: A function that receives a client and writes the initial data. It is called once.
+        settings: redis.conf settings for all nodes.
+
+    Example:
+        shop_proc = factories.redis_cluster_proc(nodes=3, settings={"maxclients": 100})
+    """
 
     @pytest.fixture(scope="session")
     def process(request: pytest.FixtureRequest) -> Iterator[Cluster]:
-        """A running cluster: its nodes, ports and URL, clients for it, and failures on request."""
+        """A running hashslot.Cluster: its nodes, ports and URL, client factories, and failure injection."""
         from hashslot.testing.cluster import Cluster
 
         options = _resolve_options(
@@ -121,11 +145,24 @@ def redis_cluster_proc(
 def redis_cluster_noproc(
     host: str | None = None, port: int | None = None, password: str | None = None, load: DataLoader | None = None
 ) -> Any:
-    """A fixture for a cluster that runs already, for `redis_cluster` to be made of."""
+    """Create a session-scoped fixture for a cluster that is already running, to be passed by name to `redis_cluster`.
+
+    Client fixtures built on it run FLUSHALL before each test, so never point it at data that you want to keep.
+
+    Args:
+        host: The address of any node (default 127.0.0.1).
+        port: That node's port (default 7000).
+        password: The cluster's password.
+        load: A function that receives a client and writes data before each test.
+
+    Example:
+        staging_proc = factories.redis_cluster_noproc(port=7100)
+        staging = factories.redis_cluster("staging_proc")
+    """
 
     @pytest.fixture(scope="session")
     def running(request: pytest.FixtureRequest) -> Iterator[ExternalCluster]:
-        """A cluster that runs already. Tests empty it."""
+        """A cluster that is already running. Client fixtures built on it flush it before each test."""
         from hashslot.testing.external import ExternalCluster
 
         options = _resolve_options(
@@ -141,11 +178,20 @@ def redis_cluster_noproc(
 def redis_node_proc(
     port: int | None = None, load: DataLoader | None = None, settings: Mapping[str, object] | None = None
 ) -> Any:
-    """A fixture that is a running `hashslot.Server`, one for the whole session."""
+    """Create a session-scoped fixture that yields a running `hashslot.Server`.
+
+    Args:
+        port: The server's port (default: a free port).
+        load: A function that receives a client and writes the initial data. It is called once.
+        settings: redis.conf settings for the server.
+
+    Example:
+        cache_proc = factories.redis_node_proc(settings={"maxmemory": "10mb"})
+    """
 
     @pytest.fixture(scope="session")
     def process(request: pytest.FixtureRequest) -> Iterator[Server]:
-        """A running standalone server."""
+        """A running standalone hashslot.Server."""
         from hashslot.testing.servers import Server
 
         options = _resolve_options(request.config, "redis_node", port=port, load=load, settings=settings)
@@ -156,62 +202,90 @@ def redis_node_proc(
 
 
 def redis_cluster(process: str = "redis_cluster_proc", **client: Any) -> Any:
-    """A fixture that is a client of redis-py for the cluster of another fixture, which is as new for each test.
+    """Create a fixture that resets a cluster before each test and returns a `redis.RedisCluster` for it.
 
-    client: options of `redis.RedisCluster`, such as `decode_responses=True`.
+    Args:
+        process: The name of a fixture created by `redis_cluster_proc` or `redis_cluster_noproc`.
+        **client: Keyword arguments for `redis.RedisCluster`.
+
+    Example:
+        shop = factories.redis_cluster("shop_proc", decode_responses=True)
     """
     return _make_client_fixture(process, client, "A redis-py client of a cluster that is as new.")
 
 
 def redis_cluster_async(process: str = "redis_cluster_proc", **client: Any) -> Any:
-    """As `redis_cluster`, with a client for asyncio. It is closed at the end of the test, in the test's own event loop."""
+    """Like `redis_cluster`, but the fixture returns a `redis.asyncio.RedisCluster`.
+
+    The client is closed when the test ends, on the test's own event loop.
+    """
     return _make_async_client_fixture(process, client, "An asyncio client of redis-py for a cluster that is as new.")
 
 
 def redis_node(process: str = "redis_node_proc", **client: Any) -> Any:
-    """As `redis_cluster`, for a standalone server."""
+    """Create a fixture that resets a standalone server before each test and returns a `redis.Redis` for it.
+
+    Args:
+        process: The name of a fixture created by `redis_node_proc`.
+        **client: Keyword arguments for `redis.Redis`.
+
+    Example:
+        cache = factories.redis_node("cache_proc", db=1)
+    """
     return _make_client_fixture(process, client, "A redis-py client of a standalone server that is as new.")
 
 
 def redis_node_async(process: str = "redis_node_proc", **client: Any) -> Any:
-    """As `redis_cluster_async`, for a standalone server."""
+    """Like `redis_node`, but the fixture returns a `redis.asyncio.Redis`, which is closed when the test ends."""
     return _make_async_client_fixture(
         process, client, "An asyncio client of redis-py for a standalone server that is as new."
     )
 
 
-def _make_client_fixture(process: str, options: dict[str, Any], told: str) -> Any:
+def _make_client_fixture(process: str, options: dict[str, Any], doc: str) -> Any:
+    """Create a fixture that resets the servers of the fixture named `process` and returns a client built with `options`.
+
+    The client is reused between tests until the nodes restart. `doc` is shown by `pytest --fixtures`.
+    """
     clients: WeakKeyDictionary[Any, tuple[int, Any]] = WeakKeyDictionary()
 
     def client(request: pytest.FixtureRequest) -> Any:
         servers = request.getfixturevalue(process)
         servers.reset()
-        start, made = clients.get(servers, (0, None))
-        if start != servers.starts:  # Else its connections are good still: others would take longer than all the rest.
-            made = servers.get_client(**options)
-            clients[servers] = servers.starts, made
-            servers.closing.callback(made.close)
-        return made
+        start_count, cached_client = clients.get(servers, (0, None))
+        if start_count != servers.starts:  # Reconnecting for every test would take longer than the reset itself.
+            cached_client = servers.get_client(**options)
+            clients[servers] = servers.starts, cached_client
+            servers.closing.callback(cached_client.close)
+        return cached_client
 
-    client.__doc__ = told
+    client.__doc__ = doc
     return pytest.fixture(client)
 
 
-def _make_async_client_fixture(process: str, options: dict[str, Any], told: str) -> Any:
+def _make_async_client_fixture(process: str, options: dict[str, Any], doc: str) -> Any:
+    """Create a fixture that resets the servers of the fixture named `process` and returns a new asyncio client.
+
+    `options` go to the client. `doc` is shown by `pytest --fixtures`.
+    """
+
     def client(request: pytest.FixtureRequest) -> Any:
         servers = request.getfixturevalue(process)
         servers.reset()
-        made = servers.get_async_client(**options)
+        async_client = servers.get_async_client(**options)
         if inspect.iscoroutinefunction(request.node.obj):
-            request.node.obj = _close_client_after(request.node.obj, made)
-        return made
+            request.node.obj = _close_client_after(request.node.obj, async_client)
+        return async_client
 
-    client.__doc__ = told
+    client.__doc__ = doc
     return pytest.fixture(client)
 
 
 def _close_client_after(test: Callable[..., Any], client: Any) -> Callable[..., Any]:
-    """The test, which closes this client at its end: whatever runs the test, later there is no event loop to do so."""
+    """Wrap the async function `test` so that it closes `client` when it ends.
+
+    Fixture teardown is too late for this: depending on the test runner, the event loop may be gone by then.
+    """
 
     @functools.wraps(test)
     async def run(*args: Any, **kwargs: Any) -> Any:
@@ -223,13 +297,14 @@ def _close_client_after(test: Callable[..., Any], client: Any) -> Callable[..., 
     return run
 
 
-# After each test ------------------------------------------------------------------------------------------------------
+# Cleanup after each test ----------------------------------------------------------------------------------------------
 
 _RUNNING: list[ManagedServers] = []
 
 
 @contextmanager
 def _run_and_track(servers: ServersT) -> Iterator[ServersT]:
+    """Run `servers` for the duration of the context, and register them for `reset_disturbed_servers`."""
     with servers:
         _RUNNING.append(servers)
         try:
@@ -239,7 +314,7 @@ def _run_and_track(servers: ServersT) -> Iterator[ServersT]:
 
 
 def reset_disturbed_servers() -> None:
-    """Mend what tests have broken."""
+    """Reset every running cluster or server in which a test has injected a failure."""
     for servers in _RUNNING:
         if servers.is_disturbed:
             servers.reset()

@@ -1,4 +1,4 @@
-"""The fixtures that pytest has where hashslot is installed. `factories.py` makes them, and more."""
+"""The pytest plugin: the default fixtures and their options. `hashslot.factories` creates these and custom fixtures."""
 
 from __future__ import annotations
 
@@ -16,21 +16,21 @@ redis_node_async = factories.redis_node_async()
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
-    """Each option on the command line and in the ini file."""
+    """Register each fixture option as a command-line flag and as an ini setting."""
     group = parser.getgroup("hashslot", "Redis clusters for tests (hashslot)")
     for fixture, options in factories.OPTIONS.items():
-        for name, told in options.items():
-            dest, several = f"{fixture}_{name}", name == "settings"
-            flag = f"--{dest.removesuffix('s') if several else dest}".replace("_", "-")
-            group.addoption(flag, dest=dest, action="append" if several else "store", help=told)
-            if several:
-                parser.addini(dest, told, type="linelist")
+        for name, help_text in options.items():
+            dest, is_repeatable = f"{fixture}_{name}", name == "settings"
+            flag = f"--{dest.removesuffix('s') if is_repeatable else dest}".replace("_", "-")
+            group.addoption(flag, dest=dest, action="append" if is_repeatable else "store", help=help_text)
+            if is_repeatable:
+                parser.addini(dest, help_text, type="linelist")
             else:
-                parser.addini(dest, told)
+                parser.addini(dest, help_text)
 
 
 @pytest.hookimpl(trylast=True)
 def pytest_runtest_teardown(nextitem: pytest.Item | None) -> None:
-    """When all fixtures of a test are done with, the next one finds a cluster that works."""
+    """Undo injected failures after a test's fixtures are torn down, so that the next test gets a healthy cluster."""
     if nextitem is not None:
         factories.reset_disturbed_servers()

@@ -26,9 +26,20 @@ from hashslot.simulation.values import ScenarioError
 def run(
     scenario: str | Path | Callable[..., Any], *, seed: int = 1, seeds: int = 1, jobs: int = 0, **parameters: Any
 ) -> Report:
-    """Play a ready scenario, a file, or a function, which is given a `Cluster`. A list of values is tried one by one.
+    """Run a scenario on the simulator and return its report.
 
-    seeds: so many runs of each, from `seed` on. jobs: processes at a time, 0 for one a processor. ScenarioError.
+    Args:
+        scenario: The name of a built-in scenario (see `READY`), the path of a scenario file, or a function that
+            receives a simulated `Cluster`.
+        seed: The first random seed. The same seed always gives the same result.
+        seeds: The number of runs per parameter combination, with consecutive seeds starting at `seed`.
+        jobs: The number of worker processes. 0 uses one per CPU.
+        **parameters: The scenario's parameters. A list of values runs the scenario once for each value.
+
+    Raises: ScenarioError if the scenario is unknown or a parameter is invalid.
+
+    Example:
+        report = simulate.run("failover", node_timeout=["1s", "2s", "5s"], seeds=10)
     """
     return Report(found := load_scenario(scenario), run_sweep(found, parameters, range(seed, seed + seeds), jobs))
 

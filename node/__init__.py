@@ -1,1 +1,1 @@
-"""One server: sockets, commands, data, persistence, replication, and the program's entry points."""
+"""One server: networking, commands, data types, persistence and replication."""

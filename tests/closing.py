@@ -1,4 +1,4 @@
-"""What a with-statement ends."""
+"""A base class for test resources that are closed by a `with` statement."""
 
 from __future__ import annotations
 
@@ -7,11 +7,11 @@ from typing import Self
 
 
 class ClosedOnExit(ABC):
-    """Something that runs until the block that it is used in ends, however that ends."""
+    """A context manager that calls `close` on exit."""
 
     @abstractmethod
     def close(self) -> None:
-        """End it, whatever state it is in."""
+        """Release the resource, whatever state it is in."""
 
     def __enter__(self) -> Self:
         return self

@@ -1,4 +1,4 @@
-"""What tests in several rooms share: one cluster of six nodes for a whole session, and the engine that they run on."""
+"""Shared by all test directories: the session's six-node cluster, and checks of which engine is being tested."""
 
 import pytest
 
@@ -10,11 +10,11 @@ __all__ = ["six_nodes"]
 
 
 def pytest_configure() -> None:
-    """Test what is written, not what was compiled before."""
+    """Refuse to run if the compiled native engine is older than its sources."""
     if NATIVE and is_outdated():
         raise pytest.UsageError("the native engine is older than its sources: python deploy/build_native.py")
 
 
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
-    """Say which of the two engines was tested."""
+    """Report which engine was tested."""
     terminalreporter.write_line(f"engine: {ENGINE}")

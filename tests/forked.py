@@ -1,8 +1,8 @@
-"""The program as processes that are forked from one that has imported it: a start then costs a tenth.
+"""Starts hashslot processes by forking a parent that has already imported it, which is ten times faster. Performs I/O.
 
-Two such parents take turns, so that sets are not walked in the same order in all nodes of a test, as with processes of their
-own. What the commands do when a shell starts them is tested with the commands: `tests/clients/test_node_process.py`, and
-`Up(interpreter=True)`. I/O.
+Two parents are used alternately, so that the nodes of a test do not all share one hash seed and set iteration order.
+Starting from a shell is tested separately, in `tests/clients/test_node_process.py` and with
+`UpProcess(interpreter=True)`.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ _POLL_S = 0.002
 
 
 class _ForkServer:
-    """A process that forks when it is told to. It ends, and its children with it, when its input ends."""
+    """A process that forks on request. It exits, together with its children, when its stdin is closed."""
 
     def __init__(self) -> None:
         command = [sys.executable, "-m", "tests.forked"]
@@ -45,7 +45,7 @@ class _ForkServer:
 
 
 class ForkedProcess:
-    """A process that runs or has ended: what tests need of `subprocess.Popen`."""
+    """A forked process, with the part of the `subprocess.Popen` interface that tests need."""
 
     def __init__(
         self, parent: _ForkServer, command: Sequence[str], output: Path, directory: Path, environment: Mapping[str, str]
@@ -56,13 +56,16 @@ class ForkedProcess:
         self.returncode: int | None = None
 
     def poll(self) -> int | None:
-        """The exit status, -N for signal N; None while it runs."""
+        """Return the exit status (-N for signal N), or None while the process is running."""
         if self.returncode is None:
             self.returncode = self._parent.request(ended=self.pid)
         return self.returncode
 
     def wait(self, timeout: float | None = None) -> int:
-        """The exit status, when it has ended. `subprocess.TimeoutExpired` after that many seconds."""
+        """Wait for the process to exit and return its exit status.
+
+        Raises: subprocess.TimeoutExpired after `timeout` seconds.
+        """
         deadline = None if timeout is None else time.monotonic() + timeout
         while (status := self.poll()) is None:
             if deadline is not None and time.monotonic() > deadline:
@@ -71,16 +74,16 @@ class ForkedProcess:
         return status
 
     def send_signal(self, number: int) -> None:
-        """Send it a signal, unless it has ended."""
+        """Send the signal `number` unless the process has exited."""
         if self.poll() is None:
             os.kill(self.pid, number)
 
     def terminate(self) -> None:
-        """SIGTERM."""
+        """Send SIGTERM."""
         self.send_signal(signal.SIGTERM)
 
     def kill(self) -> None:
-        """SIGKILL."""
+        """Send SIGKILL."""
         self.send_signal(signal.SIGKILL)
 
 
@@ -90,10 +93,9 @@ _starting = threading.Lock()
 
 
 def fork(command: Sequence[str], output: Path, directory: Path = _ROOT, **environment: str) -> ForkedProcess:
-    """Start `hashslot` with this command line, `["node", "--port", "7000"]`, as the leader of a process group.
+    """Start `hashslot` with the arguments `command`, such as `["node", "--port", "7000"]`, in a new process group.
 
-    output: the file that takes what it prints. directory: where it starts. environment: variables that it has besides those
-    of the tests.
+    Its output goes to the file `output`, it starts in `directory`, and `environment` is added to the tests' variables.
     """
     with _starting:
         if not _parents:
@@ -102,13 +104,13 @@ def fork(command: Sequence[str], output: Path, directory: Path = _ROOT, **enviro
     return ForkedProcess(parent, command, output, directory, environment)
 
 
-# In the parent --------------------------------------------------------------------------------------------------------
+# The fork server ------------------------------------------------------------------------------------------------------
 
 
 def _serve() -> None:
-    signal.signal(signal.SIGINT, signal.SIG_IGN)  # Ctrl-C is for pytest, which then lets go of us
+    signal.signal(signal.SIGINT, signal.SIG_IGN)  # pytest handles Ctrl-C and then closes our stdin.
     import hashslot.cli.main
-    import hashslot.node.runtime.process  # what the command imports late
+    import hashslot.node.runtime.process  # Preload what the command imports lazily.
 
     running: set[int] = set()
     for line in sys.stdin:
@@ -119,7 +121,7 @@ def _serve() -> None:
             answer = os.waitstatus_to_exitcode(status) if pid else None
         elif answer := os.fork():
             running.add(answer)
-            with contextlib.suppress(OSError):  # the child has done so, or ended
+            with contextlib.suppress(OSError):  # The child has already done this, or has exited.
                 os.setpgid(answer, answer)
         else:
             _run_in_child(request, hashslot.cli.main.main)
@@ -129,7 +131,7 @@ def _serve() -> None:
 
 
 def _run_in_child(request: dict[str, Any], main: Any) -> None:
-    """Be the command from here on. Does not return."""
+    """Run the requested command in the forked child. Does not return."""
     status = 1
     try:
         os.setpgid(0, 0)

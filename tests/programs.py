@@ -1,5 +1,6 @@
-"""Where the real servers are that we are compared with. Debian has redis-server 7.0; newer ones come from conda-forge, each
-in a folder of its own in the checkout:
+"""Locates the real servers that tests compare hashslot with.
+
+Debian provides redis-server 7.0. Newer servers come from conda-forge, each in its own directory in the checkout:
 
     micromamba create -p .servers/redis -c conda-forge redis-server=8.8
     micromamba create -p .servers/valkey -c conda-forge valkey-server=9.1
@@ -19,7 +20,7 @@ INSTALL = {
 
 
 def find(kind: str) -> str | None:
-    """The program of "redis" (7.0), "redis8" (8.8) or "valkey" (9.1); None when it is not installed."""
+    """Return the path of "redis" (7.0), "redis8" (8.8) or "valkey" (9.1), or None if it is not installed."""
     if kind == "redis":
         return shutil.which("redis-server")
     if kind == "redis8":

@@ -1,4 +1,4 @@
-"""What generated cases are drawn from: another seed in each run, which is printed, or the one that is asked for."""
+"""Seeds for generated test cases: random on each run and printed, unless an environment variable sets one."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ import random
 
 
 def seed(variable: str) -> int:
-    """The seed in this environment variable; a new one where it is not set."""
+    """Return the seed in the environment variable `variable`, or a random one if it is not set."""
     return int(os.environ.get(variable) or random.SystemRandom().randrange(1 << 32))
 
 

@@ -1,4 +1,4 @@
-"""Servers as processes: redis-server, valkey-server or one of ours, on a free port of 127.0.0.1, ended by pid.
+"""Runs redis-server, valkey-server or hashslot as a process on a free port of 127.0.0.1.
 
 with start("hashslot", tmp_path) as ours, start("redis", tmp_path) as real:
     real.client.replicaof("127.0.0.1", ours.port)
@@ -34,9 +34,9 @@ START_TIMEOUT_S = 20.0
 
 
 def program(kind: str) -> list[str]:
-    """The command that starts a server of this kind: "redis" (7.0), "redis8" (8.8), "valkey" (9.1) or "hashslot".
+    """Return the command that starts a server of `kind`: "redis" (7.0), "redis8" (8.8), "valkey" (9.1) or "hashslot".
 
-    What is missing fails the test in CI and skips it elsewhere, with a line that says what to install.
+    If that server is missing, the test fails in CI and is skipped elsewhere, with an installation hint.
     """
     if kind == "hashslot":
         return HASHSLOT_NODE_COMMAND
@@ -50,8 +50,7 @@ def program(kind: str) -> list[str]:
 
 
 def free_port() -> int:
-    """A port on which nobody listens, with nobody on the cluster bus's port above it either: both below 32768, from where on
-    the system takes ports for outgoing connections."""
+    """Return a free port whose cluster bus port is also free. Both are below 32768, where ephemeral ports begin."""
     source = random.SystemRandom()
     while True:
         port = source.randrange(20000, 22700)
@@ -65,8 +64,7 @@ def free_port() -> int:
 
 
 class ServerProcess:
-    """A running server. options: of its command line. `client`: redis-py, one connection pool; `log_path`: what it has
-    written."""
+    """A running server, started with the command-line `options`. `client` is a redis-py client; `log_path` is its log."""
 
     def __init__(self, kind: str, options: Sequence[str], port: int, directory: Path, password: str) -> None:
         self.kind = kind
@@ -84,25 +82,25 @@ class ServerProcess:
         self.client: Any = self.connect()
 
     def connect(self, **options: Any) -> Any:
-        """Another client."""
+        """Return a new redis-py client for this server."""
         return redis.Redis(**{"port": self.port, "socket_timeout": 20, "password": self.password, **options})
 
     def info(self, section: str = "replication") -> dict[str, Any]:
-        """INFO of one section, as a dict."""
+        """Return one INFO section as a dict."""
         found: dict[str, Any] = self.client.info(section)
         return found
 
     def log_text(self) -> str:
-        """Everything it has logged."""
+        """Return everything that the server has logged."""
         return self.log_path.read_text(errors="replace")
 
     def is_ready(self) -> bool:
-        """Whether it, and not somebody else on its port, answers."""
+        """Return whether this server, and not another process on its port, responds."""
         with self.connect(retry=Retry(NoBackoff(), 0)) as once:
             return bool(once.ping()) and once.info("server")["process_id"] == self.process.pid
 
     def until(self, holds: Callable[[], bool], what: str, timeout_s: float = 20.0) -> None:
-        """Wait for something that will be so soon; AssertionError with the log's end when it is not."""
+        """Poll `holds` until it is true. After `timeout_s` seconds, fail with `what` and the end of the log."""
         deadline = time.monotonic() + timeout_s
         while time.monotonic() < deadline:
             try:
@@ -116,11 +114,11 @@ class ServerProcess:
         raise AssertionError(f"{self.kind} on {self.port}: not {what} in {timeout_s:.0f} s\n{tail}")
 
     def until_in_sync(self, timeout_s: float = 20.0) -> None:
-        """Wait until this replica follows its primary's stream."""
+        """Wait until this replica's link to its primary is up."""
         self.until(lambda: self.info().get("master_link_status") == "up", "in sync", timeout_s)
 
     def until_caught_up(self, primary: ServerProcess, timeout_s: float = 20.0) -> None:
-        """Wait until this replica has applied all that `primary` has written so far."""
+        """Wait until this replica has applied everything that `primary` has written so far."""
         target = primary.info()["master_repl_offset"]
         self.until(
             lambda: self.info().get("master_link_status") == "up" and self.info()["slave_repl_offset"] >= target,
@@ -129,14 +127,14 @@ class ServerProcess:
         )
 
     def kill(self, number: int = signal.SIGKILL) -> None:
-        """End the process (or just send it that signal) and wait, unless the signal lets it live."""
+        """Send the signal `number`, and wait for the process to exit if it is SIGKILL, SIGTERM or SIGINT."""
         if self.process.poll() is None:
             self.process.send_signal(number)
         if number in (signal.SIGKILL, signal.SIGTERM, signal.SIGINT):
             self.process.wait(20)
 
     def stop(self) -> None:
-        """End it, whatever state it is in."""
+        """Close the client and kill the server."""
         self.client.close()
         self.kill()
 
@@ -156,21 +154,22 @@ def start(
     in_place: bool = False,
     file: Path | None = None,
 ) -> ServerProcess:
-    """A server that answers PING. options: as on the command line, "--maxclients", "10". AssertionError if it ends.
+    """Start a server of `kind` and return it once it answers PING. Fail if it exits.
 
-    in_place: it runs in `directory` itself, on the files that lie there, in place of a folder of its own below.
-    file: its configuration file.
+    `options` are command-line arguments, such as "--maxclients", "10", and `file` is a configuration file. The server
+    runs in a new subdirectory of `directory`, or, with `in_place`, in `directory` itself with the files that are
+    already there.
     """
-    folder = Path(directory) if directory is not None else Path(tempfile.mkdtemp(prefix="hashslot-test-"))
+    parent = Path(directory) if directory is not None else Path(tempfile.mkdtemp(prefix="hashslot-test-"))
     for _ in range(10):
-        chosen = port or free_port()
-        own = folder if in_place else folder / f"{kind}-{chosen}"
-        own.mkdir(exist_ok=True)
+        chosen_port = port or free_port()
+        server_dir = parent if in_place else parent / f"{kind}-{chosen_port}"
+        server_dir.mkdir(exist_ok=True)
         words = [] if file is None else [str(file)]
-        words += ["--port", str(chosen), "--bind", "127.0.0.1", "--save", "", "--dir", str(own)]
+        words += ["--port", str(chosen_port), "--bind", "127.0.0.1", "--save", "", "--dir", str(server_dir)]
         if password:
             words += ["--requirepass", password, "--masterauth", password]
-        server = ServerProcess(kind, [*words, *options], chosen, own, password)
+        server = ServerProcess(kind, [*words, *options], chosen_port, server_dir, password)
         try:
             server.until(server.is_ready, "ready", START_TIMEOUT_S)
             return server
@@ -182,13 +181,13 @@ def start(
 
 
 def start_all(kinds: Sequence[str], directory: Path | str, *options: str) -> list[ServerProcess]:
-    """`start` for one of each of these kinds, at the same time. When one can not be started, none is left."""
+    """Start one server for each of `kinds` concurrently. If any fails to start, the others are stopped."""
     with ThreadPoolExecutor(len(kinds)) as pool:
         starting = [pool.submit(start, kind, directory, *options) for kind in kinds]
-    failures = [error for one in starting if (error := one.exception()) is not None]
+    failures = [error for future in starting if (error := future.exception()) is not None]
     if failures:
-        for one in starting:
-            if one.exception() is None:
-                one.result().stop()
+        for future in starting:
+            if future.exception() is None:
+                future.result().stop()
         raise failures[0]
-    return [one.result() for one in starting]
+    return [future.result() for future in starting]

@@ -1,7 +1,7 @@
-"""Certificates for a cluster of one's own: an authority, and what it has signed for all nodes. I/O.
+"""Creates a private certificate authority and one certificate that all nodes share. Performs I/O: files, `openssl`.
 
-The `openssl` program makes them. It is on every system that `hashslot up` runs on; a Python library for this would be the
-largest of all that hashslot needs, and most who install hashslot would never use it.
+The `openssl` program is available wherever `hashslot up` runs. A Python library for this would be hashslot's largest
+dependency, and most users would never need it.
 """
 
 from __future__ import annotations
@@ -13,12 +13,12 @@ from ipaddress import ip_address
 from pathlib import Path
 
 CA_FILE, CERT_FILE, KEY_FILE = "ca.crt", "node.crt", "node.key"
-"""Files that a node and its clients need. The authority's own key is `ca.key`."""
+"""The files that nodes and their clients need. The CA's private key is `ca.key`."""
 _HOSTS_FILE = "node.hosts"
-"""Those that the certificate is for."""
+"""Records which hosts the current certificate covers."""
 _CA_VALID_DAYS, _CERT_VALID_DAYS = 3650, 730
 _RENEW_BEFORE_S = 30 * 86_400
-"""So long before its end a certificate is replaced."""
+"""A certificate is replaced when it has less than this long left."""
 
 _OPENSSL_CONFIG = """\
 [req]
@@ -41,67 +41,72 @@ authorityKeyIdentifier = keyid
 
 
 class CertificateError(Exception):
-    """Certificates can not be made; the text says why."""
+    """The certificates cannot be created. The message gives the reason."""
 
 
-def ensure_certificates(folder: Path, hosts: Iterable[str], name: str = "hashslot") -> None:
-    """Have good certificates in this folder, for servers under these names and addresses. CertificateError.
+def ensure_certificates(directory: Path, hosts: Iterable[str], name: str = "hashslot") -> None:
+    """Make sure that `directory` holds a CA and a node certificate that is valid for the names and addresses in `hosts`.
 
-    Those that are there stay, until they are about to expire or are for other hosts. name: the one in the certificate (CN).
+    Existing certificates are kept unless they expire soon or cover different hosts. `name` is the common name (CN).
+
+    Raises: CertificateError if `openssl` is missing or fails, or a file cannot be written.
     """
     try:
-        folder.mkdir(parents=True, exist_ok=True)
-        if not _is_fresh(folder / CA_FILE):
-            _create_ca(folder)
-            (folder / CERT_FILE).unlink(missing_ok=True)
-        wanted, signed = ", ".join(dict.fromkeys(map(_format_alt_name, hosts))), folder / _HOSTS_FILE
-        if not _is_fresh(folder / CERT_FILE) or not signed.exists() or signed.read_text() != wanted:
-            _create_node_certificate(folder, wanted, name)
-            signed.write_text(wanted)
+        directory.mkdir(parents=True, exist_ok=True)
+        if not _is_fresh(directory / CA_FILE):
+            _create_ca(directory)
+            (directory / CERT_FILE).unlink(missing_ok=True)
+        alt_names, hosts_file = ", ".join(dict.fromkeys(map(_format_alt_name, hosts))), directory / _HOSTS_FILE
+        if not _is_fresh(directory / CERT_FILE) or not hosts_file.exists() or hosts_file.read_text() != alt_names:
+            _create_node_certificate(directory, alt_names, name)
+            hosts_file.write_text(alt_names)
     except OSError as error:
-        raise CertificateError(f"{folder}: {error.strerror}") from error
+        raise CertificateError(f"{directory}: {error.strerror}") from error
 
 
 def _is_fresh(certificate: Path) -> bool:
-    """Whether it is there, and good for some time."""
+    """Return whether `certificate` exists and is not due for renewal."""
     return certificate.exists() and not _run_openssl(
         "x509", "-checkend", str(_RENEW_BEFORE_S), "-noout", "-in", str(certificate)
     )
 
 
-def _create_ca(folder: Path) -> None:
-    settings = _write_openssl_config(folder, "hashslot authority", "DNS:none")
-    _generate_key(folder / "ca.key")
+def _create_ca(directory: Path) -> None:
+    """Create the CA's key and self-signed certificate in `directory`."""
+    config_path = _write_openssl_config(directory, "hashslot authority", "DNS:none")
+    _generate_key(directory / "ca.key")
     _run_openssl_checked(
-        "req", "-new", "-x509", "-sha256", "-key", str(folder / "ca.key"), "-config", str(settings),
-        "-extensions", "authority", "-days", str(_CA_VALID_DAYS), "-set_serial", _generate_serial(), "-out", str(folder / CA_FILE),
+        "req", "-new", "-x509", "-sha256", "-key", str(directory / "ca.key"), "-config", str(config_path),
+        "-extensions", "authority", "-days", str(_CA_VALID_DAYS), "-set_serial", _generate_serial(), "-out", str(directory / CA_FILE),
     )  # fmt: skip
 
 
-def _create_node_certificate(folder: Path, hosts: str, name: str) -> None:
-    settings = _write_openssl_config(folder, name, hosts)
-    request = folder / "node.csr"
-    _generate_key(folder / KEY_FILE)
+def _create_node_certificate(directory: Path, alt_names: str, name: str) -> None:
+    """Create the node key and a certificate signed by the CA in `directory`. `alt_names` is its subjectAltName value."""
+    config_path = _write_openssl_config(directory, name, alt_names)
+    request = directory / "node.csr"
+    _generate_key(directory / KEY_FILE)
     _run_openssl_checked(
-        "req", "-new", "-sha256", "-key", str(folder / KEY_FILE), "-config", str(settings), "-out", str(request)
+        "req", "-new", "-sha256", "-key", str(directory / KEY_FILE), "-config", str(config_path), "-out", str(request)
     )
     _run_openssl_checked(
-        "x509", "-req", "-sha256", "-in", str(request), "-CA", str(folder / CA_FILE), "-CAkey", str(folder / "ca.key"),
-        "-set_serial", _generate_serial(), "-days", str(_CERT_VALID_DAYS), "-extfile", str(settings), "-extensions", "node",
-        "-out", str(folder / CERT_FILE),
+        "x509", "-req", "-sha256", "-in", str(request), "-CA", str(directory / CA_FILE), "-CAkey", str(directory / "ca.key"),
+        "-set_serial", _generate_serial(), "-days", str(_CERT_VALID_DAYS), "-extfile", str(config_path), "-extensions", "node",
+        "-out", str(directory / CERT_FILE),
     )  # fmt: skip
     request.unlink()
-    settings.unlink()
+    config_path.unlink()
 
 
-def _write_openssl_config(folder: Path, name: str, hosts: str) -> Path:
-    path = folder / "openssl.cnf"
-    path.write_text(_OPENSSL_CONFIG.format(name=name, hosts=hosts))
+def _write_openssl_config(directory: Path, name: str, alt_names: str) -> Path:
+    """Write openssl.cnf for the common name `name` and the subjectAltName value `alt_names`, and return its path."""
+    path = directory / "openssl.cnf"
+    path.write_text(_OPENSSL_CONFIG.format(name=name, hosts=alt_names))
     return path
 
 
 def _format_alt_name(host: str) -> str:
-    """A name or address as a certificate has it."""
+    """Return `host` as a subjectAltName entry: "IP:..." for an address, otherwise "DNS:..."."""
     try:
         return f"IP:{ip_address(host)}"
     except ValueError:
@@ -109,30 +114,38 @@ def _format_alt_name(host: str) -> str:
 
 
 def _generate_serial() -> str:
+    """Return a random 128-bit certificate serial number in hexadecimal."""
     return "0x" + os.urandom(16).hex()
 
 
 def _generate_key(path: Path) -> None:
-    """A private key that only this user reads."""
+    """Write a new P-256 private key to `path`, readable only by the current user."""
     path.unlink(missing_ok=True)
     os.close(os.open(path, os.O_CREAT | os.O_WRONLY, 0o600))
     _run_openssl_checked("ecparam", "-name", "prime256v1", "-genkey", "-noout", "-out", str(path))
 
 
-def _run_openssl_checked(*words: str) -> None:
-    _run_openssl(*words, check=True)
+def _run_openssl_checked(*args: str) -> None:
+    """Run `openssl` with `args`.
+
+    Raises: CertificateError if it is not installed or fails.
+    """
+    _run_openssl(*args, check=True)
 
 
-def _run_openssl(*words: str, check: bool = False) -> int:
-    """Run `openssl`. CertificateError when it is missing, and when it fails at what is needed."""
+def _run_openssl(*args: str, check: bool = False) -> int:
+    """Run `openssl` with `args` and return its exit status.
+
+    Raises: CertificateError if it is not installed, or if it fails and `check` is true.
+    """
     try:
-        done = subprocess.run(["openssl", *words], capture_output=True, text=True, check=False)
+        result = subprocess.run(["openssl", *args], capture_output=True, text=True, check=False)
     except FileNotFoundError:
         raise CertificateError(
             "the openssl program, which makes certificates, is not installed: install it (`apt-get install openssl`, "
             "`brew install openssl`), or give certificates of your own with --tls-cert-file, --tls-key-file and "
             "--tls-ca-cert-file"
         ) from None
-    if check and done.returncode:
-        raise CertificateError(f"openssl {words[0]}: {done.stderr.strip().splitlines()[-1:] or done.returncode}")
-    return done.returncode
+    if check and result.returncode:
+        raise CertificateError(f"openssl {args[0]}: {result.stderr.strip().splitlines()[-1:] or result.returncode}")
+    return result.returncode

@@ -1,4 +1,4 @@
-"""A node as the launcher sees it: a process of its own, with an address and a folder. I/O."""
+"""A node as the launcher sees it: a child process with an address and a directory. Performs I/O: process status."""
 
 from __future__ import annotations
 
@@ -14,20 +14,20 @@ from hashslot.gossip.ids import Address
 
 LOG_FILE = "node.log"
 _PASSWORD_RULE = re.compile(r"(?<!\S)>\S+")
-"""What gives a password to a user."""
+"""Matches an ACL rule that sets a password."""
 
 
 class ChildNode(SupervisedProcess):
-    """joins: it is new in a cluster that runs already."""
+    """A node process that the launcher manages. `is_joining` marks a new node that must be added to an existing cluster."""
 
-    def __init__(self, address: Address, folder: Path, id: str = "", is_joining: bool = False) -> None:
-        super().__init__(format_address(address), str(folder / LOG_FILE))
+    def __init__(self, address: Address, directory: Path, id: str = "", is_joining: bool = False) -> None:
+        super().__init__(format_address(address), str(directory / LOG_FILE))
         self.address = address
-        self.directory = folder
+        self.directory = directory
         self.id = id
         self.is_joining = is_joining
         self.process: subprocess.Popen[bytes] | None = None
-        """Where a system has no fork."""
+        """Set only on systems without fork, where the node is started as a subprocess."""
         self.restart_at = 0.0
 
     def poll(self) -> int | None:
@@ -35,9 +35,9 @@ class ChildNode(SupervisedProcess):
 
 
 def format_node_command(arguments: Sequence[str]) -> str:
-    """The command that starts a node with these arguments. A password is not shown."""
-    words = ["hashslot", "node", *arguments]
-    for at, word in enumerate(words[:-1]):
-        if word in ("--requirepass", "--masterauth", "--tls-key-file-pass"):
-            words[at + 1] = "PASSWORD"
-    return shlex.join(_PASSWORD_RULE.sub(">PASSWORD", word) for word in words)
+    """Return the shell command that starts a node with `arguments`, with passwords masked."""
+    command = ["hashslot", "node", *arguments]
+    for index, argument in enumerate(command[:-1]):
+        if argument in ("--requirepass", "--masterauth", "--tls-key-file-pass"):
+            command[index + 1] = "PASSWORD"
+    return shlex.join(_PASSWORD_RULE.sub(">PASSWORD", argument) for argument in command)

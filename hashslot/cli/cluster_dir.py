@@ -1,7 +1,7 @@
-"""The folder of a cluster that `hashslot up` keeps: what it was started with, and who is in it by now. I/O.
+"""The directory of a persistent cluster (`hashslot up --dir`): its options and current members. Performs I/O: files.
 
-cluster.json        what was asked for, and the nodes of the first start
-7000/nodes.conf     what a node knows of the cluster; it writes that itself
+cluster.json        the manifest: the requested options and the initial members
+7000/nodes.conf     one node's view of the cluster, written by that node
 """
 
 from __future__ import annotations
@@ -27,12 +27,15 @@ NODES_CONF = "nodes.conf"
 
 
 class CorruptManifestError(Exception):
-    """cluster.json can not be read; the text is the reason."""
+    """cluster.json cannot be parsed. The message gives the reason."""
 
 
 class ClusterManifest(Struct, frozen=True):
-    """What a cluster was asked for. options: of its nodes, as on a command line. members: the nodes of the first start.
-    tls: whether all talk TLS."""
+    """The contents of cluster.json.
+
+    `options` are the command-line options for all nodes, `members` are the nodes of the first start, and `tls` is
+    whether the cluster uses TLS.
+    """
 
     nodes: int
     replicas: int
@@ -44,7 +47,7 @@ class ClusterManifest(Struct, frozen=True):
 
 
 class StoredMember(Struct, frozen=True):
-    """A node of the cluster. folder: where it is kept; None for one that runs elsewhere. slots: how many it owns."""
+    """A member of a persistent cluster. `directory` is None if the node is not managed from this cluster directory."""
 
     id: NodeId
     address: Address
@@ -53,8 +56,14 @@ class StoredMember(Struct, frozen=True):
 
 
 class StoredMembership(Struct, frozen=True):
-    """The members of a cluster: nodes that are kept here, and others. left: folders of nodes that are in it no more.
-    lost: folders of nodes that were gone."""
+    """The current members of a persistent cluster.
+
+    Attributes:
+        local: Members whose data is in this cluster directory, sorted by port.
+        external: Members that were added manually and run elsewhere.
+        departed_dirs: Directories of nodes that have left the cluster.
+        recreated_dirs: Directories of members whose nodes.conf was missing and has been recreated.
+    """
 
     local: tuple[StoredMember, ...]
     external: tuple[StoredMember, ...] = ()
@@ -62,81 +71,96 @@ class StoredMembership(Struct, frozen=True):
     recreated_dirs: tuple[Path, ...] = ()
 
 
-def read_manifest(folder: Path) -> ClusterManifest | None:
-    """What the cluster in this folder was asked for; None when there is none. Damaged, OSError."""
-    path = folder / MANIFEST_FILE
+def read_manifest(directory: Path) -> ClusterManifest | None:
+    """Return the manifest in `directory`, or None if there is none.
+
+    Raises: CorruptManifestError if it cannot be parsed; OSError if it cannot be read.
+    """
+    path = directory / MANIFEST_FILE
     if not path.exists():
         return None
     try:
-        known = json.loads(path.read_text(encoding="utf-8"))
+        data = json.loads(path.read_text(encoding="utf-8"))
         members = tuple(
-            {**one, "id": str(one["id"]), "ip": str(one["ip"]), "port": int(one["port"]), "bus_port": int(one["bus_port"])}
-            for one in known["members"]
+            {
+                **member,
+                "id": str(member["id"]),
+                "ip": str(member["ip"]),
+                "port": int(member["port"]),
+                "bus_port": int(member["bus_port"]),
+            }
+            for member in data["members"]
         )
-        options = tuple(map(str, known.get("options", ())))  # Releases before 0.1.0 did not note them.
-        tls = bool(known.get("tls"))
-        return ClusterManifest(known["nodes"], known["replicas"], known["port"], known["bind"], options, members, tls)
+        options = tuple(map(str, data.get("options", ())))  # Absent in files written before 0.1.0.
+        tls = bool(data.get("tls"))
+        return ClusterManifest(data["nodes"], data["replicas"], data["port"], data["bind"], options, members, tls)
     except (ValueError, KeyError, TypeError) as error:
         raise CorruptManifestError(str(error)) from error
 
 
-def write_manifest(folder: Path, record: ClusterManifest) -> None:
-    """Note what the cluster was asked for. Only the owner may read it: a password may be among the options. OSError."""
-    known = {
-        "nodes": record.nodes,
-        "replicas": record.replicas,
-        "port": record.port,
-        "bind": record.bind,
-        "options": record.options,
-        "members": record.members,
-        "tls": record.tls,
-    }
-    write_atomically(folder / MANIFEST_FILE, json.dumps(known, indent=2).encode() + b"\n", 0o600)
+def write_manifest(directory: Path, manifest: ClusterManifest) -> None:
+    """Write `manifest` atomically, readable only by its owner because the options may include a password.
 
-
-def load_membership(folder: Path, record: ClusterManifest) -> StoredMembership | None:
-    """The members by now: what the nodes have agreed on since the first start counts, not what was planned. None when
-    nothing is left of any node.
-
-    A node whose folder is gone gets its nodes.conf anew, and starts as itself, without data.
+    Raises: OSError if the file cannot be written.
     """
-    states = dict(_read_saved_states(folder))
+    data = {
+        "nodes": manifest.nodes,
+        "replicas": manifest.replicas,
+        "port": manifest.port,
+        "bind": manifest.bind,
+        "options": manifest.options,
+        "members": manifest.members,
+        "tls": manifest.tls,
+    }
+    write_atomically(directory / MANIFEST_FILE, json.dumps(data, indent=2).encode() + b"\n", 0o600)
+
+
+def load_membership(directory: Path, manifest: ClusterManifest) -> StoredMembership | None:
+    """Return the current members according to the newest nodes.conf, or None if no node has a readable one.
+
+    The members may differ from those in `manifest`. If the directory of an initial member is missing, its nodes.conf is
+    recreated, so that it restarts with the same ID and no data.
+    """
+    states = dict(_read_saved_states(directory))
     if not states:
         return None
     newest = max(states.values(), key=lambda state: (state.current_epoch, len(state.nodes)))
-    places = {_find_myself(state).id: place for place, state in states.items()}
-    lost: list[Path] = []
-    for one in record.members:
-        place = folder / str(one["port"])
-        if one["id"] in places or not any(node.id == one["id"] for node in newest.nodes):
+    node_dirs = {_find_myself(state).id: node_dir for node_dir, state in states.items()}
+    recreated: list[Path] = []
+    for member in manifest.members:
+        node_dir = directory / str(member["port"])
+        if member["id"] in node_dirs or not any(node.id == member["id"] for node in newest.nodes):
             continue
-        places[NodeId(one["id"])] = place
-        if not (place / NODES_CONF).exists():  # One that can not be read is the node's to complain of.
-            place.mkdir(exist_ok=True)
-            write_atomically(place / NODES_CONF, format_nodes_conf(_rebuild_state_for(newest, NodeId(one["id"]))))
-            lost.append(place)
-    all_members = [_make_member(node, places.get(node.id)) for node in newest.nodes]
-    known = {one.id for one in all_members}
+        node_dirs[NodeId(member["id"])] = node_dir
+        if not (node_dir / NODES_CONF).exists():  # If it exists but is corrupt, the node reports that itself.
+            node_dir.mkdir(exist_ok=True)
+            write_atomically(node_dir / NODES_CONF, format_nodes_conf(_rebuild_state_for(newest, NodeId(member["id"]))))
+            recreated.append(node_dir)
+    all_members = [_make_member(node, node_dirs.get(node.id)) for node in newest.nodes]
+    member_ids = {member.id for member in all_members}
     return StoredMembership(
-        local=tuple(sorted((one for one in all_members if one.directory), key=lambda one: one.address.port)),
-        external=tuple(one for one in all_members if not one.directory),
-        departed_dirs=tuple(place for node, place in places.items() if node not in known),
-        recreated_dirs=tuple(lost),
+        local=tuple(sorted((member for member in all_members if member.directory), key=lambda member: member.address.port)),
+        external=tuple(member for member in all_members if not member.directory),
+        departed_dirs=tuple(node_dir for node, node_dir in node_dirs.items() if node not in member_ids),
+        recreated_dirs=tuple(recreated),
     )
 
 
 def _rebuild_state_for(state: SavedState, node: NodeId) -> SavedState:
-    """What a member would know that has forgotten all that was its own."""
+    """Return a copy of another member's `state` as the nodes.conf state of the member with ID `node`.
+
+    That member's voting history is lost, so it is recorded as having voted in the current epoch.
+    """
     nodes = tuple(
-        replace(one, flags=one.flags | NodeFlag.MYSELF if one.id == node else one.flags & ~NodeFlag.MYSELF)
-        for one in state.nodes
+        replace(saved, flags=saved.flags | NodeFlag.MYSELF if saved.id == node else saved.flags & ~NodeFlag.MYSELF)
+        for saved in state.nodes
     )
     return SavedState(nodes=nodes, current_epoch=state.current_epoch, last_vote_epoch=state.current_epoch)
 
 
-def _read_saved_states(folder: Path) -> Iterable[tuple[Path, SavedState]]:
-    """What each node in the folder knows, by its own folder."""
-    for path in sorted(folder.glob(f"*/{NODES_CONF}")):
+def _read_saved_states(directory: Path) -> Iterable[tuple[Path, SavedState]]:
+    """Yield the directory and parsed nodes.conf of each node under `directory`, skipping unreadable files."""
+    for path in sorted(directory.glob(f"*/{NODES_CONF}")):
         try:
             yield path.parent, parse_nodes_conf(normalize_text(path.read_bytes()))
         except (OSError, NodesConfError):
@@ -144,27 +168,32 @@ def _read_saved_states(folder: Path) -> Iterable[tuple[Path, SavedState]]:
 
 
 def _find_myself(state: SavedState) -> SavedNode:
+    """Return the entry flagged `myself` in `state`."""
     return next(node for node in state.nodes if node.flags & NodeFlag.MYSELF)
 
 
-def _make_member(node: SavedNode, folder: Path | None) -> StoredMember:
-    slots = sum(last - first + 1 for first, last in bitmap_to_ranges(node.slots))
-    return StoredMember(node.id, node.address, folder, slots)
+def _make_member(node: SavedNode, directory: Path | None) -> StoredMember:
+    """Build a `StoredMember` from a nodes.conf entry."""
+    slot_count = sum(last - first + 1 for first, last in bitmap_to_ranges(node.slots))
+    return StoredMember(node.id, node.address, directory, slot_count)
 
 
 def make_aclfile_absolute(options: list[str]) -> list[str]:
-    """The options, with the file of users by its whole path: each node has a folder of its own."""
-    names = ["", *(word.lower() for word in options)]
-    return [str(Path(word).absolute()) if name == "--aclfile" else word for name, word in zip(names, options, strict=False)]
+    """Return `options` with the `--aclfile` path made absolute, because each node runs in its own directory."""
+    names = ["", *(argument.lower() for argument in options)]
+    return [
+        str(Path(argument).absolute()) if name == "--aclfile" else argument
+        for name, argument in zip(names, options, strict=False)
+    ]
 
 
 def remove_options(options: Sequence[str], names: set[str]) -> list[str]:
-    """Node options without those of these names and their values."""
-    kept: list[str] = []
-    drops = False
-    for word in options:
-        if word.startswith("--"):
-            drops = word[2:].partition(" ")[0].lower() in names
-        if not drops:
-            kept.append(word)
-    return kept
+    """Return the command-line `options` without the options in `names` and their values."""
+    remaining: list[str] = []
+    is_dropping = False
+    for argument in options:
+        if argument.startswith("--"):
+            is_dropping = argument[2:].partition(" ")[0].lower() in names
+        if not is_dropping:
+            remaining.append(argument)
+    return remaining

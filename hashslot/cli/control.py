@@ -1,10 +1,12 @@
-"""A cluster that a program starts for its tests and directs, with a line of JSON for each order and each reply. I/O.
+"""The launcher's JSON control channel, used by the test API and the lab. Performs I/O: stdin, stdout and files.
 
-    {"nodes": 6, "replicas": 1, "options": ["--maxclients", "100"]}     the first line: a `Plan`
-    {"do": "kill", "node": 0}                                           then orders, one after the other
+Each request on stdin and each reply on stdout is one line of JSON:
 
-It ends with the program: when its standard input is closed. Ctrl-C, which reaches it too, means nothing: that program may
-still need its cluster while it tidies up.
+    {"nodes": 6, "replicas": 1, "options": ["--maxclients", "100"]}     the first line: `LaunchOptions`
+    {"do": "kill", "node": 0}                                           then one command per line
+
+The cluster stops when stdin is closed, so it never outlives the controlling program. Ctrl-C reaches this process too
+but is ignored, because that program may still need the cluster during its own cleanup.
 """
 
 from __future__ import annotations
@@ -23,30 +25,30 @@ from hashslot.cli.children import LOG_FILE, format_node_command
 from hashslot.cli.launcher import Launcher, LaunchError, LaunchOptions, StartInterrupted
 
 _START_ATTEMPTS = 3
-"""A port that was free may be somebody else's when its node wants it."""
+"""Another process may take a free port before the node binds it."""
 _POLL_INTERVAL_S = 0.5
 _RDB_FILE = "dump.rdb"
 _BASELINE_RDB_FILE = "kept.rdb"
 
 
 def main() -> None:
-    """Start what the first line asks for, and carry out orders until there are no more."""
+    """Start the cluster described by the first line of stdin, then execute commands until stdin is closed."""
     for name in ("SIGINT", "SIGHUP"):
         if hasattr(signal, name):
             signal.signal(getattr(signal, name), signal.SIG_IGN)
-    asked = json.loads(sys.stdin.readline() or "null")
-    if asked is None:
+    requested = json.loads(sys.stdin.readline() or "null")
+    if requested is None:
         return
     try:
-        launcher = _start_cluster(LaunchOptions(**{"port": 0, **asked}, with_parent=True))
+        launcher = _start_cluster(LaunchOptions(**{"port": 0, **requested}, with_parent=True))
     except LaunchError as error:
         _send_reply(error=str(error))
         return
     try:
         _send_reply(nodes=_describe_nodes(launcher))
-        for order in _read_commands(launcher):
+        for command in _read_commands(launcher):
             try:
-                _send_reply(**_execute_command(launcher, **order))
+                _send_reply(**_execute_command(launcher, **command))
             except LaunchError as error:
                 _send_reply(error=str(error))
     except (StartInterrupted, BrokenPipeError):
@@ -55,10 +57,13 @@ def main() -> None:
         launcher.shut_down()
 
 
-def _start_cluster(plan: LaunchOptions) -> Launcher:
-    """A cluster that is usable. LaunchError."""
+def _start_cluster(options: LaunchOptions) -> Launcher:
+    """Start a cluster and return its launcher once it is usable. Retry if an automatically chosen port was taken.
+
+    Raises: LaunchError if the cluster cannot be started.
+    """
     for attempt in range(1, _START_ATTEMPTS + 1):
-        launcher = Launcher(plan)
+        launcher = Launcher(options)
         signal.signal(signal.SIGTERM, launcher.request_stop)
         try:
             launcher.prepare()
@@ -67,7 +72,7 @@ def _start_cluster(plan: LaunchOptions) -> Launcher:
             return launcher
         except LaunchError as error:
             launcher.shut_down()
-            if plan.port or attempt == _START_ATTEMPTS or "ddress already in use" not in str(error):
+            if options.port or attempt == _START_ATTEMPTS or "ddress already in use" not in str(error):
                 raise
         except StartInterrupted:
             launcher.shut_down()
@@ -76,20 +81,25 @@ def _start_cluster(plan: LaunchOptions) -> Launcher:
 
 
 def _print_progress(text: str) -> None:
-    """What it waits for, for people: standard output is the program's."""
+    """Print a progress message to stderr. Stdout is reserved for the JSON replies."""
     print(text, file=sys.stderr, flush=True)
 
 
-def _send_reply(**what: Any) -> None:
-    print(json.dumps(what), flush=True)
+def _send_reply(**fields: Any) -> None:
+    """Write `fields` to stdout as one line of JSON."""
+    print(json.dumps(fields), flush=True)
 
 
 def _describe_nodes(launcher: Launcher) -> list[dict[str, Any]]:
-    return [{"id": one.id, "host": one.address.ip, "port": one.address.port, "pid": one.pid} for one in launcher.children]
+    """Return the ID, host, port and PID of each node, for a reply."""
+    return [
+        {"id": child.id, "host": child.address.ip, "port": child.address.port, "pid": child.pid}
+        for child in launcher.children
+    ]
 
 
 def _read_commands(launcher: Launcher) -> Iterator[dict[str, Any]]:
-    """The orders, until the program that gives them has closed its end, or is no more."""
+    """Yield the commands from stdin until it is closed, the parent process exits, or a stop is requested."""
     while not launcher.should_stop:
         if os.name == "posix" and not select.select([sys.stdin], [], [], _POLL_INTERVAL_S)[0]:
             continue
@@ -100,7 +110,14 @@ def _read_commands(launcher: Launcher) -> Iterator[dict[str, Any]]:
 
 
 def _execute_command(launcher: Launcher, do: str, node: int = 0) -> dict[str, Any]:
-    """One order. node: the number of the node that it is about. Tells the command line of a node that it has started."""
+    """Execute the command `do` on the node with index `node`, and return the fields of the reply.
+
+    The commands are "add", "kill", "start", "stop" (SIGSTOP), "continue", "keep" (store every node's RDB file as its
+    baseline) and "renew" (restart all nodes from their baselines). If a node was started, the reply includes its
+    command line.
+
+    Raises: LaunchError if the command is unknown or fails.
+    """
     child = launcher.children[node]
     command = ""
     if do == "add":
@@ -115,12 +132,12 @@ def _execute_command(launcher: Launcher, do: str, node: int = 0) -> dict[str, An
             raise LaunchError("this system can not let a process stand still: cut the node off instead")
         launcher.signal_node(child, signal.SIGSTOP if do == "stop" else signal.SIGCONT)
     elif do == "keep":
-        for one in launcher.children:
-            _mirror_file(one.directory / _RDB_FILE, one.directory / _BASELINE_RDB_FILE)
+        for member in launcher.children:
+            _mirror_file(member.directory / _RDB_FILE, member.directory / _BASELINE_RDB_FILE)
     elif do == "renew":
-        for one in launcher.children:
-            launcher.kill_node(one)
-            _reset_node_directory(one.directory)
+        for member in launcher.children:
+            launcher.kill_node(member)
+            _reset_node_directory(member.directory)
         launcher.start_from_initial_topology()
         launcher.wait_until_usable(_print_progress)
     else:
@@ -128,18 +145,18 @@ def _execute_command(launcher: Launcher, do: str, node: int = 0) -> dict[str, An
     return {"nodes": _describe_nodes(launcher), "command": command}
 
 
-def _reset_node_directory(folder: Path) -> None:
-    """Leave nothing of a node but its log, and the data that it is to start with."""
-    for path in folder.iterdir():
+def _reset_node_directory(directory: Path) -> None:
+    """Delete everything in a node's `directory` except its log and baseline, then restore its RDB file from the baseline."""
+    for path in directory.iterdir():
         if path.is_dir():
             shutil.rmtree(path)
         elif path.name not in (_BASELINE_RDB_FILE, LOG_FILE):
             path.unlink()
-    _mirror_file(folder / _BASELINE_RDB_FILE, folder / _RDB_FILE)
+    _mirror_file(directory / _BASELINE_RDB_FILE, directory / _RDB_FILE)
 
 
 def _mirror_file(source: Path, target: Path) -> None:
-    """Make one file what another one is; without that other one it goes."""
+    """Copy `source` to `target`, or delete `target` if `source` does not exist."""
     if source.exists():
         shutil.copyfile(source, target)
     else:

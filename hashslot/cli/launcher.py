@@ -1,8 +1,8 @@
-"""`hashslot up`: a whole cluster on this machine, from one preloaded parent. I/O.
+"""`hashslot up`: runs a whole cluster on this machine from one parent process. Performs I/O: files and processes.
 
-The parent writes the topology into each node's nodes.conf, so that the nodes know each other when they start, forks one
-child a node (all code is loaded by then, and memory pages stay shared), waits until the cluster is usable, prints how
-to use it, and then watches. Each child ends when the parent does, however that ends: it sees a pipe close.
+The parent writes the topology into each node's nodes.conf, so that the nodes know each other from the start. It then
+forks one child per node (all code is already imported, and memory pages stay shared), waits until the cluster is
+usable, and supervises the nodes. Each child watches a pipe and exits when the parent does, however the parent dies.
 """
 
 from __future__ import annotations
@@ -50,25 +50,25 @@ if TYPE_CHECKING:
 
 READY_TIMEOUT_S = 30.0
 _EXTRA_NODE_TIMEOUTS = 3
-"""A node that was taken for failed is trusted again after two node timeouts."""
+"""Node timeouts added to the startup timeout. A node flagged FAIL is cleared only after two node timeouts."""
 _REPORT_WAIT_AFTER_S = 2.0
-"""For so long nobody wonders what it waits for."""
+"""Shorter waits are not reported to the user."""
 _RESTART_PAUSE_S = 1.0
 _PER_NODE_OPTIONS = {"cluster-enabled", "cluster-config-file", "cluster-port", "daemonize", "pidfile", "unixsocket"}
 _PER_NODE_OPTIONS |= {"replicaof", "slaveof", "tls-port"}
-"""Node options that the launcher decides, or that no two nodes can share."""
+"""Node options that the launcher sets itself, or that cannot be shared by several nodes."""
 
 
 class StartInterrupted(Exception):
-    """Somebody asked to stop while the cluster was starting."""
+    """A stop was requested while the cluster was starting."""
 
 
 class LaunchError(Exception):
-    """The cluster can not be started; the text is one line that tells what to do."""
+    """The cluster cannot be started. The message is one line with the reason and a remedy."""
 
 
 class LaunchOptions(Struct):
-    """What `hashslot up` was asked for; None where nothing was said. options: node options as on a node's command line."""
+    """The options of `hashslot up`. None means not specified. `options` are command-line options for every node."""
 
     nodes: int | None = None
     replicas: int | None = None
@@ -76,98 +76,112 @@ class LaunchOptions(Struct):
     bind: str | None = None
     directory: Path | None = None
     tls: bool | None = None
-    """Everybody talks TLS, with certificates that are made here."""
+    """Use TLS for all connections, with generated certificates."""
     restart: bool = False
     with_parent: bool = False
-    """End with the process that started this one."""
+    """Stop when the process that started the launcher exits."""
     clustered: bool = True
-    """Else each node is a server of its own."""
+    """If False, each node is a standalone server."""
     options: list[str] = field(default_factory=list)
 
 
 class Launcher(NodeSupervisor):
-    """Starts, watches and ends the nodes of one cluster."""
+    """Starts, supervises and stops the nodes of one cluster."""
 
-    def __init__(self, asked: LaunchOptions) -> None:
-        self._requested = replace(asked, options=cluster_dir.make_aclfile_absolute(asked.options))
-        self._temporary = asked.directory is None
-        self.directory = asked.directory or Path(tempfile.mkdtemp(prefix="hashslot-"))
-        super().__init__((), str(self.directory) if self._temporary else "", os.getppid() if asked.with_parent else 0)
+    def __init__(self, requested: LaunchOptions) -> None:
+        self._requested = replace(requested, options=cluster_dir.make_aclfile_absolute(requested.options))
+        self._temporary = requested.directory is None
+        self.directory = requested.directory or Path(tempfile.mkdtemp(prefix="hashslot-"))
+        super().__init__((), str(self.directory) if self._temporary else "", os.getppid() if requested.with_parent else 0)
         self.children: list[ChildNode] = []
         self._alive_reader, self._alive_writer = os.pipe()
         self._lock: IO[str] | None = None
         self._manifest = ClusterManifest(0, 0, 0, "")
-        """What the cluster was asked for, now and before."""
+        """The stored options merged with the requested ones. Set by `prepare`."""
         self.settings = Config()
-        """What the options say."""
+        """The node options, parsed. Set by `prepare`."""
         self._tls_context: ssl.SSLContext | None = None
         self._external_members: tuple[StoredMember, ...] = ()
         self._planned: list[PlannedNode] = []
-        """The layout of a new cluster."""
+        """The initial topology. Empty for a cluster that was loaded from its directory."""
         self._free_ports: ports.PortReservation | None = None
 
     @property
     def nodes(self) -> tuple[SupervisedProcess, ...]:
         return tuple(self.children)
 
-    # Preparing ----------------------------------------------------------------------------------------------------
+    # Preparation ------------------------------------------------------------------------------------------------------
 
     def prepare(self) -> list[str]:
-        """Lay out the cluster on disk, or find the one that is there. Returns what there is to say about it.
+        """Create the cluster's files or load the existing ones, without starting any node. Return notices for the user.
 
-        LaunchError when it can not be had; nothing is started then.
+        Raises: LaunchError if the options, the directory, the ports or the TLS files are unusable.
         """
-        asked = self._requested
-        if asked.nodes is not None and asked.nodes < 1:
+        requested = self._requested
+        if requested.nodes is not None and requested.nodes < 1:
             raise LaunchError("a cluster has at least one node: --nodes 1")
-        known = self._open_directory()
-        if known is None:
-            nodes = 6 if asked.nodes is None else asked.nodes
-            replicas = (1 if nodes >= 6 else 0) if asked.replicas is None else asked.replicas
-            port = 7000 if asked.port is None else asked.port
-            bind = asked.bind or "127.0.0.1"
-            self._manifest = ClusterManifest(nodes, replicas, port, bind, tuple(asked.options), tls=bool(asked.tls))
+        stored = self._open_directory()
+        if stored is None:
+            nodes = 6 if requested.nodes is None else requested.nodes
+            replicas = (1 if nodes >= 6 else 0) if requested.replicas is None else requested.replicas
+            port = 7000 if requested.port is None else requested.port
+            bind = requested.bind or "127.0.0.1"
+            self._manifest = ClusterManifest(nodes, replicas, port, bind, tuple(requested.options), tls=bool(requested.tls))
         else:
-            self._manifest = self._merge_manifest(known)
+            self._manifest = self._merge_manifest(stored)
         self.settings = self._parse_node_options()
-        told = self._plan_new_cluster() if known is None else self._load_existing_cluster()
+        notices = self._plan_new_cluster() if stored is None else self._load_existing_cluster()
         self._check_ports()
         for child in self.children:
             child.directory.mkdir(exist_ok=True)
         self._set_up_tls()
         if not self._temporary:
             cluster_dir.write_manifest(self.directory, self._manifest)
-        return told
+        return notices
 
-    def _merge_manifest(self, known: ClusterManifest) -> ClusterManifest:
-        """What the cluster in the folder was asked for holds until something else is said."""
-        asked = self._requested
-        said = ((asked.replicas, known.replicas), (asked.port, known.port), (asked.bind, known.bind))
-        differs = any(now is not None and now != before for now, before in said)
-        if differs or (asked.nodes is not None and asked.nodes < known.nodes):
-            how = f"--nodes {known.nodes} --replicas {known.replicas} --port {known.port} --bind {known.bind}"
-            less = "" if differs else "; `hashslot cluster del-node` takes a node out"
-            raise LaunchError(f"{self.directory} holds another cluster: start it with {how}, or choose another --dir{less}")
-        again = {word[2:].partition(" ")[0].lower() for word in asked.options if word.startswith("--")}
-        tls = known.tls if asked.tls is None else asked.tls
-        return replace(known, options=(*cluster_dir.remove_options(known.options, again), *asked.options), tls=tls)
+    def _merge_manifest(self, stored: ClusterManifest) -> ClusterManifest:
+        """Return the `stored` manifest with the requested node options and TLS setting applied on top.
+
+        Raises: LaunchError if the requested replicas, port or bind address differ, or fewer nodes are requested.
+        """
+        requested = self._requested
+        pairs = ((requested.replicas, stored.replicas), (requested.port, stored.port), (requested.bind, stored.bind))
+        differs = any(new_value is not None and new_value != old_value for new_value, old_value in pairs)
+        if differs or (requested.nodes is not None and requested.nodes < stored.nodes):
+            stored_flags = f"--nodes {stored.nodes} --replicas {stored.replicas} --port {stored.port} --bind {stored.bind}"
+            shrink_hint = "" if differs else "; `hashslot cluster del-node` takes a node out"
+            raise LaunchError(
+                f"{self.directory} holds another cluster: start it with {stored_flags}, or choose another --dir{shrink_hint}"
+            )
+        overridden = {argument[2:].partition(" ")[0].lower() for argument in requested.options if argument.startswith("--")}
+        tls = stored.tls if requested.tls is None else requested.tls
+        return replace(
+            stored, options=(*cluster_dir.remove_options(stored.options, overridden), *requested.options), tls=tls
+        )
 
     def _parse_node_options(self) -> Config:
-        """Wrong node options are told before anything starts, in the words that a node would use."""
+        """Parse the node options as a node would, so that errors are reported before anything starts.
+
+        Raises: LaunchError if an option is invalid or cannot be shared by all nodes.
+        """
         options = self._manifest.options
-        names = {word.removeprefix("--").partition(" ")[0].lower() for word in options if word[:2] == "--"}
-        if taken := sorted(names & _PER_NODE_OPTIONS):
-            raise LaunchError(f"--{taken[0]} can not be the same for all nodes of `hashslot up`: leave it out")
+        names = {argument.removeprefix("--").partition(" ")[0].lower() for argument in options if argument[:2] == "--"}
+        if rejected := sorted(names & _PER_NODE_OPTIONS):
+            raise LaunchError(f"--{rejected[0]} can not be the same for all nodes of `hashslot up`: leave it out")
         try:
             return read_config([*_format_options(self._get_tls_options()), *options])
         except ConfigFileError as error:
             raise LaunchError(str(error).strip().splitlines()[-1] + f" (in {' '.join(options)})") from error
 
     def _get_tls_options(self) -> dict[str, str]:
+        """Return the TLS settings that all nodes share, or an empty dict without `--tls`."""
         return tls_setup.build_node_options(self.directory) if self._manifest.tls else {}
 
     def _set_up_tls(self) -> None:
-        """Have certificates, and see that the launcher can use them."""
+        """Generate certificates if `--tls` is on, and create the TLS context that the launcher probes nodes with.
+
+        Raises: LaunchError if the certificates cannot be created or loaded.
+        """
         try:
             if self._manifest.tls:
                 tls_setup.ensure_cluster_certificates(self.directory, self._manifest.bind, self.settings)
@@ -178,15 +192,22 @@ class Launcher(NodeSupervisor):
             raise LaunchError(f"TLS: its files can not be used ({error}): name them with their whole path") from error
 
     def _open_directory(self) -> ClusterManifest | None:
-        """Take the folder's lock and read what is kept in it, None when it is new."""
+        """Create and lock the cluster directory, and return its manifest, or None if the cluster is new.
+
+        Raises: LaunchError if the directory is locked, inaccessible or corrupt, or holds unrelated files.
+        """
         try:
             if not self.directory.is_dir():
                 self.directory.mkdir(parents=True, exist_ok=True)
                 if not self._temporary:
                     fsync_directory(self.directory.parent)
             self._lock = acquire_lock(self.directory / "cluster.lock")
-            known = cluster_dir.read_manifest(self.directory)
-            strangers = [one.name for one in self.directory.iterdir() if one.name != "cluster.lock"] if known is None else []
+            manifest = cluster_dir.read_manifest(self.directory)
+            unrelated_files = (
+                [entry.name for entry in self.directory.iterdir() if entry.name != "cluster.lock"]
+                if manifest is None
+                else []
+            )
         except LockHeldError:
             raise LaunchError(f"{self.directory}: another hashslot runs a cluster from this directory") from None
         except cluster_dir.CorruptManifestError as error:
@@ -195,62 +216,72 @@ class Launcher(NodeSupervisor):
             ) from error
         except OSError as error:
             raise LaunchError(f"{self.directory}: {error.strerror}") from error
-        if strangers:
-            raise LaunchError(f"{self.directory} holds something else ({strangers[0]}): choose an empty directory")
-        return known
+        if unrelated_files:
+            raise LaunchError(f"{self.directory} holds something else ({unrelated_files[0]}): choose an empty directory")
+        return manifest
 
     def _plan_new_cluster(self) -> list[str]:
-        """A new cluster: each node finds in its nodes.conf who the others are, and who owns what."""
-        record = self._manifest
+        """Assign addresses, roles and slots for a new cluster, and write each node's nodes.conf. Return notices (none)."""
+        manifest = self._manifest
         try:
             planned = plan_topology(
-                self._allocate_addresses(record.port, record.nodes), record.replicas, random.SystemRandom()
+                self._allocate_addresses(manifest.port, manifest.nodes), manifest.replicas, random.SystemRandom()
             )
         except TopologyError as error:
             raise LaunchError(str(error)) from error
-        self.children = [ChildNode(one.address, self.directory / str(one.address.port), one.id) for one in planned]
+        self.children = [ChildNode(node.address, self.directory / str(node.address.port), node.id) for node in planned]
         self._check_ports()
         self._planned = planned
         self._write_topology()
         members = tuple(
             {
-                "id": one.id, "ip": one.address.ip, "port": one.address.port, "bus_port": one.address.bus_port,
-                "shard": one.shard,
+                "id": node.id, "ip": node.address.ip, "port": node.address.port, "bus_port": node.address.bus_port,
+                "shard": node.shard,
             }
-            for one in planned
+            for node in planned
         )  # fmt: skip
-        self._manifest = replace(record, members=members)
+        self._manifest = replace(manifest, members=members)
         return []
 
     def _write_topology(self) -> None:
+        """Write the initial topology to each node's nodes.conf."""
         for child in self.children:
             child.directory.mkdir(exist_ok=True)
             text = format_nodes_conf(build_saved_state(self._planned, NodeId(child.id)))
             write_atomically(child.directory / cluster_dir.NODES_CONF, text, fsync=not self._temporary)
 
     def _load_existing_cluster(self) -> list[str]:
-        """The cluster that is kept in the folder, as it is by now, and what is to be added to it."""
-        record = self._manifest
-        members = cluster_dir.load_membership(self.directory, record)
+        """Fill `children` with the stored members and any additional nodes requested. Return notices for the user.
+
+        If no node has a nodes.conf any more, a new cluster is planned instead.
+        """
+        manifest = self._manifest
+        members = cluster_dir.load_membership(self.directory, manifest)
         if members is None:
             return self._plan_new_cluster()
         self._external_members = members.external
-        for one in members.local:
-            assert one.directory is not None
-            self.children.append(ChildNode(one.address, one.directory, one.id))
-        told = [f"{place} is of a node that has left the cluster: it is not started" for place in members.departed_dirs]
-        told += [f"{place} was gone: its node starts without data" for place in members.recreated_dirs]
-        more = max(0, (self._requested.nodes or 0) - max(record.nodes, len(self.children)))
-        if more:
-            taken = {one.address.port for one in (*members.local, *members.external)}
-            first = max(taken, default=record.port - 1) + 1 if record.port else 0
+        for member in members.local:
+            assert member.directory is not None
+            self.children.append(ChildNode(member.address, member.directory, member.id))
+        notices = [
+            f"{node_dir} is of a node that has left the cluster: it is not started" for node_dir in members.departed_dirs
+        ]
+        notices += [f"{node_dir} was gone: its node starts without data" for node_dir in members.recreated_dirs]
+        extra_count = max(0, (self._requested.nodes or 0) - max(manifest.nodes, len(self.children)))
+        if extra_count:
+            taken = {member.address.port for member in (*members.local, *members.external)}
+            first = max(taken, default=manifest.port - 1) + 1 if manifest.port else 0
             self.children += [
                 ChildNode(address, self.directory / str(address.port), is_joining=True)
-                for address in self._allocate_addresses(first, more)
+                for address in self._allocate_addresses(first, extra_count)
             ]
-        return told
+        return notices
 
     def _allocate_addresses(self, first: int, count: int) -> list[Address]:
+        """Return `count` addresses on consecutive ports from `first`, or on free ports if `first` is 0.
+
+        Raises: LaunchError if the ports are out of range or the bind address is unusable.
+        """
         bind = self._manifest.bind
         ip = "127.0.0.1" if bind in ("0.0.0.0", "*", "::") else bind
         try:
@@ -264,20 +295,21 @@ class Launcher(NodeSupervisor):
             raise LaunchError(f"no ports can be had on {ip} ({error.strerror}): choose another --bind") from error
 
     def _check_ports(self) -> None:
+        """Raise LaunchError if a node's client port or bus port cannot be bound."""
         for child in self.children:
-            if why := ports.find_bind_problem(child.address):
-                raise LaunchError(why)
+            if problem := ports.find_bind_problem(child.address):
+                raise LaunchError(problem)
 
-    # Starting -----------------------------------------------------------------------------------------------------
+    # Starting nodes ---------------------------------------------------------------------------------------------------
 
     def start(self) -> None:
-        """Start all nodes."""
+        """Start all nodes without waiting for them to become ready."""
         with suppress(ImportError):
-            import uvloop  # noqa: F401  Once for all children, which use it.
+            import uvloop  # noqa: F401  Imported once here, for all children.
         if NATIVE:
             import hashslot.node.types.native_entries  # noqa: F401
-        # Children would else write to pages that they share: to names, when the cache of methods lets go of them, and to
-        # what the collector notes of each object.
+        # Keep shared pages from being copied. A child would otherwise write to them when the type cache releases names,
+        # and when the garbage collector updates object headers.
         sys._clear_type_cache()
         gc.freeze()
         for child in self.children:
@@ -286,12 +318,12 @@ class Launcher(NodeSupervisor):
             self._spawn(child)
 
     def signal_node(self, child: ChildNode, number: signal.Signals) -> None:
-        """Send a node a signal, if it runs."""
-        if child.pid:  # 0 would be this process and all its kin.
+        """Send the signal `number` to `child` if it is running."""
+        if child.pid:  # PID 0 would signal this whole process group.
             child.send_signal(number)
 
     def kill_node(self, child: ChildNode) -> None:
-        """End a node on the spot, if it runs."""
+        """Kill `child` with SIGKILL if it is running, and wait for it to exit."""
         if child.pid:
             child.send_signal(getattr(signal, "SIGKILL", signal.SIGTERM))
             while child.poll() is None:
@@ -299,16 +331,19 @@ class Launcher(NodeSupervisor):
             child.pid = 0
 
     def start_node(self, child: ChildNode) -> None:
-        """Start a node that does not run."""
+        """Start `child` unless it is already running."""
         if not child.pid:
             self._spawn(child)
 
     def add_node(self) -> ChildNode:
-        """Start one more node, which knows nobody yet. LaunchError."""
+        """Start and return one more node, which is not yet a member of the cluster.
+
+        Raises: LaunchError if its ports are unavailable.
+        """
         port = max(child.address.port for child in self.children) + 1 if self._manifest.port else 0
         (address,) = self._allocate_addresses(port, 1)
-        if why := ports.find_bind_problem(address):
-            raise LaunchError(why)
+        if problem := ports.find_bind_problem(address):
+            raise LaunchError(problem)
         child = ChildNode(address, self.directory / str(address.port))
         child.directory.mkdir(exist_ok=True)
         self.children.append(child)
@@ -316,37 +351,38 @@ class Launcher(NodeSupervisor):
         return child
 
     def start_from_initial_topology(self) -> None:
-        """Start the nodes of a new cluster, none of which runs, as they were laid out."""
+        """Rewrite every nodes.conf with the initial topology and start all nodes. All nodes must be stopped."""
         self._write_topology()
         for child in self.children:
             self._spawn(child)
 
     def build_node_arguments(self, child: ChildNode) -> list[str]:
-        """The command line of one node."""
+        """Return the `hashslot node` arguments for `child`. The user's options come last and take precedence."""
         port = str(child.address.port)
-        given = {
+        options = {
             **({"port": port} if not self._manifest.tls else {**self._get_tls_options(), "tls-port": port}),
             "bind": self._manifest.bind,
             "dir": str(child.directory),
             "logfile": LOG_FILE,
         }
         if self._requested.clustered:
-            given |= {
+            options |= {
                 "cluster-enabled": "yes",
                 "cluster-config-file": cluster_dir.NODES_CONF,
                 "cluster-announce-ip": child.address.ip,
             }
         if child.address.bus_port != child.address.port + BUS_PORT_OFFSET:
-            given["cluster-port"] = str(child.address.bus_port)
+            options["cluster-port"] = str(child.address.bus_port)
         if self.settings.requirepass and not self.settings.masterauth:
-            given["masterauth"] = self.settings.requirepass  # Replicas need the password as everybody does.
+            options["masterauth"] = self.settings.requirepass  # Replicas must authenticate too.
         if self._temporary:
-            given["save"] = ""  # The folder goes with the cluster: there is nothing to keep.
+            options["save"] = ""  # The directory is deleted on exit, so saving is pointless.
         else:
-            given["appendonly"] = "yes"  # All nodes may be killed at once, and then no replica has what was acknowledged.
-        return _format_options(given) + list(self._manifest.options)
+            options["appendonly"] = "yes"  # All nodes may be killed at once, so replicas alone cannot preserve writes.
+        return _format_options(options) + list(self._manifest.options)
 
     def _spawn(self, child: ChildNode) -> None:
+        """Fork a process that runs `child`, or start a subprocess on systems without fork."""
         arguments = self.build_node_arguments(child)
         child.command = format_node_command(arguments)
         if not hasattr(os, "fork"):
@@ -356,120 +392,137 @@ class Launcher(NodeSupervisor):
             child.pid = child.process.pid
             return
         sys.stdout.flush()
-        # Held back until the child has its own handlers and the parent knows the child.
-        held = {signal.SIGINT, signal.SIGTERM, signal.SIGHUP}
-        signal.pthread_sigmask(signal.SIG_BLOCK, held)
+        # Block these signals until the child has installed its handlers and the parent has recorded its PID.
+        blocked = {signal.SIGINT, signal.SIGTERM, signal.SIGHUP}
+        signal.pthread_sigmask(signal.SIG_BLOCK, blocked)
         pid = os.fork()
         if pid:
             child.pid = pid
-            signal.pthread_sigmask(signal.SIG_UNBLOCK, held)
+            signal.pthread_sigmask(signal.SIG_UNBLOCK, blocked)
             return
         status = 1
         try:
             os.close(self._alive_writer)
-            # Ctrl-C reaches the whole process group, and so does a terminal that goes: the parent ends us in order.
+            # Ctrl-C and a terminal hangup reach the whole process group. Leave them to the parent, which stops the
+            # nodes gracefully.
             signal.signal(signal.SIGINT, signal.SIG_IGN)
             signal.signal(signal.SIGHUP, signal.SIG_IGN)
             signal.signal(signal.SIGTERM, signal.SIG_DFL)
-            signal.pthread_sigmask(signal.SIG_UNBLOCK, held)
+            signal.pthread_sigmask(signal.SIG_UNBLOCK, blocked)
             status = run_node(read_config(arguments), arguments, parent_alive=self._alive_reader)
         except Exception:
-            sys.excepthook(*sys.exc_info())  # The launcher knows no more than that the node has ended.
+            sys.excepthook(*sys.exc_info())  # Print the traceback: the launcher sees only the exit status.
         finally:
             sys.stdout.flush()
             os._exit(status)
 
-    def wait_until_usable(self, tell: Callable[[str], None]) -> dict[str, StatusFields]:
-        """Return when every node says `cluster_state:ok` and every replica is in sync; INFO fields by node name.
+    def wait_until_usable(self, report: Callable[[str], None]) -> dict[str, StatusFields]:
+        """Wait until every node reports `cluster_state:ok` and every replica is in sync. Return INFO fields by node name.
 
-        tell: hears what it waits for when that takes long. LaunchError when a node ends, or when it takes too long; Stopped
-        when it was asked to stop. Nobody else's node is waited for with a limit.
+        If this takes more than a few seconds, `report` is called with the reason. The timeout is suspended while
+        waiting for an external member, which only the user can start.
+
+        Raises: LaunchError if a node exits or the timeout passes; StartInterrupted if a stop is requested.
         """
-        began = time.monotonic()
-        patience_s = READY_TIMEOUT_S + _EXTRA_NODE_TIMEOUTS * self.settings.cluster_node_timeout / 1000
+        started_at = time.monotonic()
+        timeout_s = READY_TIMEOUT_S + _EXTRA_NODE_TIMEOUTS * self.settings.cluster_node_timeout / 1000
         members = [child.address for child in self.children if not child.is_joining]
         readiness = ReadinessCheck(
-            members, self._external_members, [word for word in self._credentials if word], self._tls_context
+            members,
+            self._external_members,
+            [credential for credential in self._credentials if credential],
+            self._tls_context,
         )
-        said = ""
-        while obstacle := readiness.find_blocker():
+        last_reported = ""
+        while blocker := readiness.find_blocker():
             if self.should_stop:
                 raise StartInterrupted
-            if ended := next(filter(None, (child.check_exited() for child in self.children)), ""):
-                raise LaunchError(ended)
-            waited_s = time.monotonic() - began
+            if exit_message := next(filter(None, (child.check_exited() for child in self.children)), ""):
+                raise LaunchError(exit_message)
+            waited_s = time.monotonic() - started_at
             if readiness.is_waiting_for_external_node:
-                began = time.monotonic() - min(waited_s, _REPORT_WAIT_AFTER_S)
-            elif waited_s > patience_s:
-                self._temporary_directory = ""  # The logs tell why.
-                raise LaunchError(f"not usable after {waited_s:.0f} s: {obstacle}. The logs are {self.directory}/*/node.log")
-            if obstacle != said and waited_s >= _REPORT_WAIT_AFTER_S:
-                said = obstacle
-                tell(f"Waiting: {obstacle}.")
+                started_at = time.monotonic() - min(waited_s, _REPORT_WAIT_AFTER_S)
+            elif waited_s > timeout_s:
+                self._temporary_directory = ""  # Keep the directory, because the logs explain the failure.
+                raise LaunchError(f"not usable after {waited_s:.0f} s: {blocker}. The logs are {self.directory}/*/node.log")
+            if blocker != last_reported and waited_s >= _REPORT_WAIT_AFTER_S:
+                last_reported = blocker
+                report(f"Waiting: {blocker}.")
             time.sleep(0.01)
         return readiness.statuses
 
     @property
     def has_joining_nodes(self) -> bool:
-        """Whether nodes were started that are not in the cluster yet."""
+        """Whether some started nodes have not joined the cluster yet."""
         return any(child.is_joining for child in self.children)
 
     def join_new_nodes(self) -> None:
-        """Let the new nodes join the cluster, which is usable: primaries that get their part of the slots, and replicas as
-        there were before. LaunchError."""
-        new = [child for child in self.children if child.is_joining]
+        """Add the new nodes to the running cluster with the existing replica ratio, and rebalance slots onto the new
+        primaries.
+
+        Raises: LaunchError if a `hashslot cluster` command fails.
+        """
+        joining = [child for child in self.children if child.is_joining]
         entry = next(child for child in self.children if not child.is_joining)
-        primaries = len(new) // (self._manifest.replicas + 1)
-        for place, child in enumerate(new):
-            self._run_admin_command("add-node", child.name, entry.name, *([] if place < primaries else ["--replica"]))
+        primaries = len(joining) // (self._manifest.replicas + 1)
+        for index, child in enumerate(joining):
+            self._run_admin_command("add-node", child.name, entry.name, *([] if index < primaries else ["--replica"]))
             child.is_joining = False
-            if place == primaries - 1:
+            if index == primaries - 1:
                 self._run_admin_command("rebalance", entry.name, "--use-empty-primaries")
         self._manifest = replace(self._manifest, nodes=len(self.children))
         cluster_dir.write_manifest(self.directory, self._manifest)
 
     @property
     def _credentials(self) -> tuple[str, str]:
-        """As whom the nodes are asked and administered: user and password, "" for the default user and for none."""
+        """The user and password for probing and administering nodes. "" means the default user, or no password."""
         settings = self.settings
         return (settings.masteruser, settings.masterauth) if settings.masteruser else ("", settings.requirepass)
 
-    def _run_admin_command(self, *words: str) -> None:
-        """Run a command of `hashslot cluster`, which shows its progress. In a process of its own: what it imports would stay
-        in the launcher's memory for as long as the cluster runs."""
+    def _run_admin_command(self, *args: str) -> None:
+        """Run `hashslot cluster` with `args`, showing its output.
+
+        It runs as a subprocess, because its imports would otherwise stay in the launcher's memory for as long as the
+        cluster runs.
+
+        Raises: LaunchError if the command fails.
+        """
         user, password = self._credentials
         files = tls_setup.get_client_files(self.settings)
-        more = [*(["--user", user] if user else []), *(["--tls", *_format_options(files)] if files else [])]
-        command, environment = build_hashslot_command(["cluster", *words, "--yes", *more])
+        access_args = [*(["--user", user] if user else []), *(["--tls", *_format_options(files)] if files else [])]
+        command, environment = build_hashslot_command(["cluster", *args, "--yes", *access_args])
         environment["HASHSLOT_AUTH"] = password
         if subprocess.run(command, env=environment, check=False).returncode:
-            raise LaunchError(f"the new nodes could not join: `hashslot cluster {' '.join(words)}` failed")
+            raise LaunchError(f"the new nodes could not join: `hashslot cluster {' '.join(args)}` failed")
 
-    # Watching -----------------------------------------------------------------------------------------------------
+    # Supervision ------------------------------------------------------------------------------------------------------
 
     def supervise(self) -> None:
+        """Supervise the nodes until they stop. Unless `--restart` is set, exec the minimal supervisor to release memory."""
         if hasattr(os, "fork") and not self._requested.restart and self._lock is not None:
-            held = [] if self._free_ports is None else self._free_ports.file_descriptors
-            self.exec_minimal_supervisor(IMPORT_ROOT, [self._alive_writer, self._lock.fileno(), *held])
+            port_descriptors = [] if self._free_ports is None else self._free_ports.file_descriptors
+            self.exec_minimal_supervisor(IMPORT_ROOT, [self._alive_writer, self._lock.fileno(), *port_descriptors])
         super().supervise()
 
     def has_live_nodes(self) -> bool:
         return super().has_live_nodes() or any(child.restart_at for child in self.children)
 
     def poll_nodes(self) -> list[str]:
-        """One look at the nodes: lines to tell about those that ended or were started again."""
+        """Check the nodes once and, with `--restart`, restart those that are due. Return messages about
+        exits and restarts.
+        """
         if not self._requested.restart:
             return super().poll_nodes()
-        told = []
+        messages = []
         for child in self.children:
             if line := child.check_exited():
-                told.append(line)
+                messages.append(line)
                 child.restart_at = time.monotonic() + _RESTART_PAUSE_S
             if child.restart_at and time.monotonic() >= child.restart_at and not self.stop_requested:
                 child.restart_at = 0.0
                 self._spawn(child)
-                told.append(f"node {child.name} started again (pid {child.pid})")
-        return told
+                messages.append(f"node {child.name} started again (pid {child.pid})")
+        return messages
 
     def shut_down(self) -> None:
         super().shut_down()
@@ -478,5 +531,5 @@ class Launcher(NodeSupervisor):
 
 
 def _format_options(options: dict[str, str]) -> list[str]:
-    """Options as on a command line."""
-    return [word for name, value in options.items() for word in (f"--{name}", value)]
+    """Convert `{name: value}` to the command-line arguments `["--name", "value", ...]`."""
+    return [argument for name, value in options.items() for argument in (f"--{name}", value)]

@@ -1,4 +1,7 @@
-"""The `hashslot` command. Heavy libraries are imported where they are used: a bare node needs none of them. I/O."""
+"""The `hashslot` command. Performs I/O: terminal output and signal handling.
+
+Heavy modules are imported where they are used, because starting a single node needs none of them.
+"""
 
 from __future__ import annotations
 
@@ -15,7 +18,7 @@ _PASS_THROUGH_OPTIONS = {"ignore_unknown_options": True, "allow_extra_args": Tru
 
 
 class _LazyGroup(click.Group):
-    """Knows the groups of commands without importing them: a node that starts has no use for them."""
+    """A command group that imports each subcommand on first use, so that starting a node does not pay for them."""
 
     def list_commands(self, ctx: click.Context) -> list[str]:
         return [*super().list_commands(ctx), "aof", "cluster", "lab", "rdb", "simulate"]
@@ -44,7 +47,7 @@ class _LazyGroup(click.Group):
         return super().get_command(ctx, cmd_name)
 
     def resolve_command(self, ctx: click.Context, args: list[str]) -> Any:
-        """An unknown command that people expect is answered with what does it here."""
+        """Resolve the subcommand. For a commonly guessed name such as `start`, fail with a hint about the right command."""
         from hashslot.cli.suggestions import COMMAND_HINTS
 
         if self.get_command(ctx, args[0]) is None and args[0] in COMMAND_HINTS:
@@ -53,14 +56,15 @@ class _LazyGroup(click.Group):
 
 
 def _format_versions() -> str:
-    """What `--version` tells: ours, the commands', and which engine runs."""
+    """Return the `--version` details: hashslot's version, the Redis version that it implements, and the engine in use."""
     from hashslot.node.engine.choice import ENGINE
 
     return f"v={HASHSLOT_VERSION} redis_version={REDIS_VERSION} engine={ENGINE}"
 
 
-def _print_version(ctx: click.Context, _option: click.Parameter, asked: bool) -> None:
-    if asked and not ctx.resilient_parsing:
+def _print_version(ctx: click.Context, _option: click.Parameter, is_set: bool) -> None:
+    """Print the version and exit if `--version` was given (a click option callback)."""
+    if is_set and not ctx.resilient_parsing:
         click.echo(f"hashslot {_format_versions()}")
         ctx.exit()
 
@@ -115,9 +119,14 @@ def up(ctx: click.Context, /, folder: Path | None, options: tuple[str, ...], **a
     from hashslot.cli.launcher import Launcher, LaunchError, LaunchOptions, StartInterrupted
     from hashslot.cli.suggestions import find_invalid_argument
 
-    names = [name.lstrip("-") for one in ctx.command.params if isinstance(one, click.Option) for name in one.opts]
-    if wrong := find_invalid_argument(options, names):
-        click.echo(f"hashslot up: {wrong}", err=True)
+    names = [
+        name.lstrip("-")
+        for parameter in ctx.command.params
+        if isinstance(parameter, click.Option)
+        for name in parameter.opts
+    ]
+    if problem := find_invalid_argument(options, names):
+        click.echo(f"hashslot up: {problem}", err=True)
         sys.exit(2)
     launcher = Launcher(LaunchOptions(**asked, directory=folder and folder.absolute(), options=list(options)))
     for name in ("SIGINT", "SIGTERM", "SIGHUP"):
@@ -130,11 +139,11 @@ def up(ctx: click.Context, /, folder: Path | None, options: tuple[str, ...], **a
         from hashslot.cli.output import print_connect_hints, print_nodes_table
         from hashslot.cli.tls_setup import get_client_files
 
-        facts = launcher.wait_until_usable(click.echo)
+        statuses = launcher.wait_until_usable(click.echo)
         if launcher.has_joining_nodes:
             launcher.join_new_nodes()
-            facts = launcher.wait_until_usable(click.echo)
-        print_nodes_table(launcher.children, facts)
+            statuses = launcher.wait_until_usable(click.echo)
+        print_nodes_table(launcher.children, statuses)
         files = get_client_files(launcher.settings)
         print_connect_hints(launcher.children[0].address, launcher.directory if folder else None, files)
     except LaunchError as error:

@@ -1,4 +1,4 @@
-"""What commands print in plain text: tables, the nodes of a cluster and how to connect to it."""
+"""Plain-text output of the command line: tables, the node list and connection hints."""
 
 from __future__ import annotations
 
@@ -21,39 +21,42 @@ _REDIS_PY_TLS_ARGUMENTS = {
 _COLUMNS = ("node", "role", "slots", "follows", "pid", "id")
 
 
-def print_nodes_table(children: Sequence[ChildNode], facts: dict[str, dict[str, str]]) -> None:
-    """One line a node. facts: fields of CLUSTER INFO and INFO replication by node name.
+def print_nodes_table(children: Sequence[ChildNode], statuses: dict[str, dict[str, str]]) -> None:
+    """Print one table row per node. `statuses` holds the CLUSTER INFO and INFO replication fields by node name.
 
-    In plain text: what draws finer tables would stay in the launcher's memory for as long as the cluster runs.
+    This uses plain text because a table library would stay in the launcher's memory for as long as the cluster runs.
     """
     rows = [_COLUMNS]
     for child in children:
-        seen = facts[child.name]
-        role = "primary" if seen["role"] == "master" else "replica"
-        follows = "" if role == "primary" else f"{seen['master_host']}:{seen['master_port']}"
-        rows.append((child.name, role, seen.get("slots", ""), follows, str(child.pid), child.id[:8]))
+        status = statuses[child.name]
+        role = "primary" if status["role"] == "master" else "replica"
+        primary = "" if role == "primary" else f"{status['master_host']}:{status['master_port']}"
+        rows.append((child.name, role, status.get("slots", ""), primary, str(child.pid), child.id[:8]))
     click.echo(format_table(rows))
 
 
 def format_table(rows: Sequence[Sequence[str]]) -> str:
-    """Rows of the same length below each other, the first one as headings."""
+    """Format `rows` of equal length as an aligned table, with the first row as the header."""
     widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
     lines = [" | ".join(map(str.ljust, row, widths)).rstrip() for row in rows]
     lines.insert(1, "-+-".join("-" * width for width in widths))
     return "\n".join(lines)
 
 
-def print_connect_hints(address: Address, folder: Path | None, files: dict[str, str]) -> None:
-    """How to use the cluster from Python and from the shell. address: of any node. files: for TLS, by redis-cli's names."""
+def print_connect_hints(address: Address, directory: Path | None, tls_files: dict[str, str]) -> None:
+    """Print how to connect to the node at `address` from Python and from the shell, and whether data is persisted.
+
+    `directory` is None for a temporary cluster. `tls_files` is keyed by redis-cli option name.
+    """
     host, port = address.ip, address.port
-    python = "".join(f', {_REDIS_PY_TLS_ARGUMENTS[name]}="{path}"' for name, path in files.items())
-    shell = "".join(f" --{name} {quote(path)}" for name, path in files.items())
-    if files:
+    python = "".join(f', {_REDIS_PY_TLS_ARGUMENTS[name]}="{path}"' for name, path in tls_files.items())
+    shell = "".join(f" --{name} {quote(path)}" for name, path in tls_files.items())
+    if tls_files:
         python, shell = f", ssl=True{python}", f" --tls{shell}"
     click.echo(f'The cluster is ready. redis-py:  RedisCluster(host="{host}", port={port}{python})')
     click.echo(f"                       shell:     redis-cli -c{shell} -h {host} -p {port}")
-    kept = f"Its state is kept in {folder}." if folder else "Nothing is kept: give --dir to keep it."
-    click.echo(kept)
+    persistence = f"Its state is kept in {directory}." if directory else "Nothing is kept: give --dir to keep it."
+    click.echo(persistence)
     if FALLBACK_REASON:
         click.echo(f"Plain Python serves it, slower than the native engine: {FALLBACK_REASON}.")
     click.echo("Ctrl-C ends all nodes.")

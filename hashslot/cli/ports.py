@@ -1,4 +1,4 @@
-"""Ports for the nodes of a cluster on this machine: whether they can be had, and free ones. I/O."""
+"""Checks and reserves ports for the nodes of a local cluster. Performs I/O: sockets."""
 
 from __future__ import annotations
 
@@ -9,24 +9,27 @@ import sys
 from hashslot.gossip.ids import BUS_PORT_OFFSET, Address
 
 _AIRPLAY = (5000, 7000)
-"""Ports on which macOS listens itself, for others that want to show something on this screen."""
+"""Ports on which the AirPlay receiver of macOS listens."""
 
 
 def _bind_socket(ip: str, port: int) -> socket.socket:
-    """A socket that has this port, 0 for any, and does not listen: a node can still have it. OSError."""
-    plain = socket.socket(socket.AF_INET6 if ":" in ip else socket.AF_INET)
+    """Return a socket bound to `ip`:`port` (0 picks a free port). It does not listen, so a node can still bind the port.
+
+    Raises: OSError if the address cannot be bound.
+    """
+    sock = socket.socket(socket.AF_INET6 if ":" in ip else socket.AF_INET)
     if os.name == "posix":
-        plain.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
     try:
-        plain.bind((ip, port))
+        sock.bind((ip, port))
     except OSError:
-        plain.close()
+        sock.close()
         raise
-    return plain
+    return sock
 
 
 def find_bind_problem(address: Address) -> str:
-    """Why a node can not listen here, and the way round it; "" when it can."""
+    """Return why the client port or bus port of `address` cannot be bound, with a remedy, or "" if both are free."""
     for port in (address.port, address.bus_port):
         try:
             _bind_socket(address.ip, port).close()
@@ -42,37 +45,43 @@ def find_bind_problem(address: Address) -> str:
 
 
 class PortReservation:
-    """Addresses on ports that nobody uses. On Linux nobody else gets them until `close`, even while no node runs there."""
+    """Picks free ports. On Linux they stay reserved until `close`, even while no node is listening on them."""
 
     def __init__(self, ip: str) -> None:
         self._ip = ip
         self._held: list[socket.socket] = []
 
     def reserve(self, count: int) -> list[Address]:
-        """Addresses for so many nodes. OSError."""
-        chosen = [_bind_socket(self._ip, 0) for _ in range(2 * count)]
-        ports = sorted(int(one.getsockname()[1]) for one in chosen)
+        """Return addresses, each with a free client port and bus port, for `count` nodes.
+
+        Raises: OSError if no socket can be bound on this IP address.
+        """
+        sockets = [_bind_socket(self._ip, 0) for _ in range(2 * count)]
+        ports = sorted(int(sock.getsockname()[1]) for sock in sockets)
         if sys.platform == "linux":
-            self._held += chosen
-        else:  # There a port that is bound is taken.
-            for one in chosen:
-                one.close()
+            self._held += sockets
+        else:  # On other systems a node could not bind a port that is held here.
+            for sock in sockets:
+                sock.close()
         return [Address(self._ip, *pair) for pair in zip(ports[:count], ports[count:], strict=True)]
 
     @property
     def file_descriptors(self) -> list[int]:
-        """The descriptors that hold them."""
-        return [one.fileno() for one in self._held]
+        """The file descriptors of the sockets that hold the reserved ports."""
+        return [sock.fileno() for sock in self._held]
 
     def close(self) -> None:
-        """Others may have them."""
-        for one in self._held:
-            one.close()
+        """Release all reserved ports."""
+        for sock in self._held:
+            sock.close()
         self._held.clear()
 
 
 def make_consecutive_addresses(ip: str, first: int, count: int) -> list[Address]:
-    """Addresses from one port on. ValueError when there are not so many."""
+    """Return `count` addresses on consecutive ports starting at `first`, each with its bus port 10000 higher.
+
+    Raises: ValueError if a port would be out of range.
+    """
     if first < 1 or first + count - 1 + BUS_PORT_OFFSET > 65_535:
         last = 65_535 - BUS_PORT_OFFSET
         raise ValueError(f"--port: nodes need ports from 1 to {last} (the bus takes port + 10000); 0 takes free ones")

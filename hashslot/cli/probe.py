@@ -1,4 +1,4 @@
-"""Asks a node how it is, over its client port, without a client library: what the launcher waits with. I/O."""
+"""Queries a node's status without a client library, for the launcher's readiness check. Performs I/O: sockets."""
 
 from __future__ import annotations
 
@@ -16,18 +16,21 @@ _AUTH_ERROR = re.compile(r"^-((?:NOAUTH|NOPERM) .*?)\s*$", re.MULTILINE)
 
 
 class StatusProbe:
-    """One connection to a node that may not listen yet."""
+    """A lazily opened connection to a node that may not be listening yet."""
 
     def __init__(self, host: str, port: int, login: Sequence[str] = (), tls: ssl.SSLContext | None = None) -> None:
-        """login: what AUTH is told, a password or a user and a password."""
+        """`login` holds the arguments of AUTH: empty, a password, or a user and a password."""
         self._address = (host, port)
         self._tls = tls
-        self._login = [word.encode("utf-8", "surrogateescape") for word in login]
+        self._login = [credential.encode("utf-8", "surrogateescape") for credential in login]
         self._socket: socket.socket | None = None
 
     def fetch_status(self) -> dict[str, str]:
-        """The fields of CLUSTER INFO, INFO replication and INFO persistence, the node's `slots`, and all of CLUSTER NODES as
-        `nodes`; {} when it does not answer (yet), `refusal` alone when it does not tell us."""
+        """Return the fields of CLUSTER INFO, INFO replication and INFO persistence, or {} if the node does not respond.
+
+        The result also has "slots" (the node's own slot ranges) and "nodes" (the text of CLUSTER NODES). If the node
+        replies NOAUTH or NOPERM, the only key is "refusal", with the error text.
+        """
         try:
             if self._socket is None:
                 self._connect()
@@ -41,12 +44,14 @@ class StatusProbe:
         if refusal := _AUTH_ERROR.search(text + nodes):
             return {"refusal": refusal[1]}
         pairs = (line.partition(":") for line in text.splitlines() if ":" in line)
-        facts = {name: value for name, _, value in pairs}
+        fields = {name: value for name, _, value in pairs}
         own_line = next((line.split() for line in nodes.splitlines() if "myself" in line), [])
-        return {**facts, "slots": " ".join(own_line[8:]), "nodes": nodes}
+        return {**fields, "slots": " ".join(own_line[8:]), "nodes": nodes}
 
     def _connect(self) -> None:
-        """Connect to the address as it is: to look up a name each time would take longer than all the rest."""
+        """Connect directly to the IP address. A name lookup on every attempt would take longer than the
+        rest of the probe.
+        """
         self._socket = socket.socket(socket.AF_INET6 if ":" in self._address[0] else socket.AF_INET)
         self._socket.settimeout(1.0)
         self._socket.connect(self._address)
@@ -54,13 +59,13 @@ class StatusProbe:
             self._socket = self._tls.wrap_socket(self._socket)
 
     def close(self) -> None:
-        """Let go of the connection."""
+        """Close the connection if it is open. The next query reconnects."""
         if self._socket is not None:
             self._socket.close()
             self._socket = None
 
     def _execute(self, args: list[bytes]) -> str:
-        """One request; its reply must be a status, an error or a bulk string."""
+        """Send one request and return its reply as text. The reply must be a simple string, an error or a bulk string."""
         assert self._socket is not None
         self._socket.sendall(resp.encode_request(args))
         stream = self._socket.makefile("rb")

@@ -1,4 +1,4 @@
-"""`hashslot rdb`: what is in an RDB file, and whether it is whole. I/O: reads the file, or standard input."""
+"""`hashslot rdb`: check and inspect RDB files. Performs I/O: reads a file or standard input."""
 
 from __future__ import annotations
 
@@ -25,14 +25,14 @@ _STANDARD_INPUT = "-"
 
 
 class UnreadableRdbFileError(Exception):
-    """The file can not be read to its end; the text names it and the place."""
+    """The RDB file cannot be read to the end. The message names the file and the position."""
 
 
 # Reading --------------------------------------------------------------------------------------------------------------
 
 
 class _CountingReader(io.RawIOBase):
-    """A file that is read once, with how many bytes that were so far."""
+    """Wraps a binary file and counts the bytes read from it, for the progress bar."""
 
     def __init__(self, file: IO[bytes]) -> None:
         self._file = file
@@ -49,7 +49,10 @@ class _CountingReader(io.RawIOBase):
 
 
 def _open_decompressed(file: io.BufferedReader[_CountingReader]) -> tuple[io.BufferedIOBase, str]:
-    """What is in a file that may be compressed, and by what. Its first bytes tell, whatever it is called."""
+    """Return a decompressed stream of `file` and the compression format ("" for none), detected from its first bytes.
+
+    Raises: UnreadableRdbFileError for zstd and lz4, which are not supported.
+    """
     head = file.peek(6)[:6]
     if head.startswith(b"\x1f\x8b"):
         import gzip
@@ -73,7 +76,7 @@ def _open_decompressed(file: io.BufferedReader[_CountingReader]) -> tuple[io.Buf
 
 @contextmanager
 def _show_progress(name: str, size: int | None, source: _CountingReader) -> Iterator[Any]:
-    """A bar on stderr while a person looks at it, told how far we are whenever what this yields is called."""
+    """Show a progress bar if stderr is a terminal. Yield a callback that updates it from `source.bytes_read`."""
     if not sys.stderr.isatty():
         yield lambda: None
         return
@@ -87,44 +90,53 @@ def _show_progress(name: str, size: int | None, source: _CountingReader) -> Iter
 
 
 def _format_path(path: Path) -> str:
+    """Return the name of `path` for messages: "standard input" for `-`."""
     return "standard input" if str(path) == _STANDARD_INPUT else click.format_filename(path)
 
 
 def read_records(path: Path) -> Iterator[RdbRecord]:
-    """Everything in a file, in order, without keeping it. Damaged when it can not be read to its end."""
-    name, reader, by = _format_path(path), RdbReader(), ""
-    stdin = str(path) == _STANDARD_INPUT
+    """Yield the records of the RDB file at `path` (`-` for stdin) in order, without keeping them in memory.
+
+    Raises: UnreadableRdbFileError if the file is corrupt or cannot be read.
+    """
+    name, reader, compression = _format_path(path), RdbReader(), ""
+    is_stdin = str(path) == _STANDARD_INPUT
     try:
-        with ExitStack() as held:
-            file = held.enter_context(io.BufferedReader(_CountingReader(sys.stdin.buffer if stdin else path.open("rb"))))
-            tell = held.enter_context(_show_progress(name, None if stdin else path.stat().st_size, file.raw))
-            data, by = _open_decompressed(file)
+        with ExitStack() as exit_stack:
+            file = exit_stack.enter_context(
+                io.BufferedReader(_CountingReader(sys.stdin.buffer if is_stdin else path.open("rb")))
+            )
+            update_progress = exit_stack.enter_context(
+                _show_progress(name, None if is_stdin else path.stat().st_size, file.raw)
+            )
+            data, compression = _open_decompressed(file)
             while not reader.finished and (chunk := data.read(_CHUNK_BYTES)):
                 yield from reader.feed(chunk)
-                tell()
+                update_progress()
         reader.close()
     except RdbError as error:
-        place = f" at byte {error.offset}" if error.offset is not None else ""
+        position = f" at byte {error.offset}" if error.offset is not None else ""
         raise UnreadableRdbFileError(
-            f"{name} is damaged{place}{f' of what {by} packed' if by else ''}: {error.reason}"
+            f"{name} is damaged{position}{f' of what {compression} packed' if compression else ''}: {error.reason}"
         ) from error
     except UnreadableRdbFileError as error:
         raise UnreadableRdbFileError(f"{name} can not be read: {error}") from error
     except (OSError, EOFError, ValueError) as error:
-        raise _make_read_error(name, by, reader, error) from error
+        raise _make_read_error(name, compression, reader, error) from error
     except Exception as error:
         if type(error).__module__ in ("zlib", "lzma", "_lzma"):
-            raise _make_read_error(name, by, reader, error) from error
+            raise _make_read_error(name, compression, reader, error) from error
         raise
 
 
-def _make_read_error(name: str, by: str, reader: RdbReader, error: Exception) -> UnreadableRdbFileError:
-    what = f"its compression ({by}) is damaged" if by else "it can not be read on"
+def _make_read_error(name: str, compression: str, reader: RdbReader, error: Exception) -> UnreadableRdbFileError:
+    """Return the error to raise when reading or decompressing the file `name` has failed with `error`."""
+    problem = f"its compression ({compression}) is damaged" if compression else "it can not be read on"
     reason = getattr(error, "strerror", None) or str(error)
-    return UnreadableRdbFileError(f"{name}: {what} behind byte {reader.offset} of the RDB: {reason}")
+    return UnreadableRdbFileError(f"{name}: {problem} behind byte {reader.offset} of the RDB: {reason}")
 
 
-# The commands ---------------------------------------------------------------------------------------------------------
+# Commands -------------------------------------------------------------------------------------------------------------
 
 
 _file_argument = click.argument("file", type=click.Path(exists=True, dir_okay=False, allow_dash=True, path_type=Path))
@@ -140,12 +152,13 @@ def rdb() -> None:
 
 
 def _fail(error: UnreadableRdbFileError) -> None:
+    """Print `error` to stderr and exit with status 1."""
     click.echo(f"hashslot rdb: {error}", err=True)
     sys.exit(1)
 
 
 def _summarize_file(file: Path, biggest: int = 0) -> RdbSummary:
-    """What is in it. Ends the program when it is damaged."""
+    """Read `file` and return its summary, including its `biggest` largest keys. Exit with status 1 if it is corrupt."""
     summary = RdbSummary(biggest)
     try:
         for record in read_records(file):
@@ -176,12 +189,12 @@ def info(file: Path, biggest: int) -> None:
         if name == "ctime" and value.isdigit():
             value = time.strftime("%Y-%m-%d %H:%M:%S UTC", time.gmtime(min(int(value), 1 << 36)))
         click.echo(f"  {name}: {_escape_unprintable(value)}")
-    databases = [(str(one), f"{keys:,}", f"{summary.expiring[one]:,}") for one, keys in sorted(summary.keys.items())]
+    databases = [(str(item), f"{keys:,}", f"{summary.expiring[item]:,}") for item, keys in sorted(summary.keys.items())]
     _print_table(("database", "keys", "expire"), databases)
     types = sorted(summary.types.items(), key=lambda item: -item[1].bytes)
     _print_table(
         ("type", "keys", "elements", "bytes"),
-        [(name, f"{one.keys:,}", f"{one.elements:,}", f"{one.bytes:,}") for name, one in types],
+        [(name, f"{item.keys:,}", f"{item.elements:,}", f"{item.bytes:,}") for name, item in types],
     )
     _print_table(
         ("bytes", "elements", "type", "database", "biggest keys"),
@@ -193,17 +206,20 @@ def info(file: Path, biggest: int) -> None:
 
 
 def _print_table(headings: tuple[str, ...], rows: Sequence[tuple[str, ...]]) -> None:
+    """Print `rows` as a table after a blank line. Print nothing if there are no rows."""
     if rows:
         click.echo("\n" + format_table([headings, *rows]))
 
 
 def _escape_unprintable(text: str) -> str:
-    return "".join(letter if letter.isprintable() else ascii(letter)[1:-1] for letter in text)
+    """Return `text` with unprintable characters replaced by backslash escapes."""
+    return "".join(char if char.isprintable() else ascii(char)[1:-1] for char in text)
 
 
 def _format_key(key: bytes) -> str:
-    shown = _escape_unprintable(key[:_KEY_SHOWN_MAX].decode("utf-8", "backslashreplace"))
-    return f"{shown}..." if len(key) > _KEY_SHOWN_MAX else shown
+    """Return `key` as printable text, truncated to `_KEY_SHOWN_MAX` bytes."""
+    text = _escape_unprintable(key[:_KEY_SHOWN_MAX].decode("utf-8", "backslashreplace"))
+    return f"{text}..." if len(key) > _KEY_SHOWN_MAX else text
 
 
 @rdb.command("json")
@@ -227,7 +243,10 @@ def as_json(file: Path, lines: bool) -> None:
 
 
 def _finish_json_output(out: IO[bytes], separator: bytes, lines: bool) -> None:
-    """What is there is valid, even if it is not all."""
+    """Terminate the JSON array or the last line, so that the output is valid even if reading stopped early.
+
+    `separator` is what would have been written before the next key; it shows whether any key has been written.
+    """
     if lines:
         out.write(separator)
     else:

@@ -1,4 +1,4 @@
-"""Whether a cluster on this machine is usable, and what it waits for, in words. I/O: asks the nodes."""
+"""Determines whether a local cluster is usable, and explains why not. Performs I/O: sockets."""
 
 from __future__ import annotations
 
@@ -18,31 +18,37 @@ StatusFields = dict[str, str]
 
 
 def format_address(address: Address) -> str:
-    """An address as people write it."""
+    """Return `address` as `host:port`, with brackets around an IPv6 host."""
     return f"[{address.ip}]:{address.port}" if ":" in address.ip else f"{address.ip}:{address.port}"
 
 
 class ReadinessCheck:
-    """Asks the nodes until each says that it is ready. here: nodes that were started; elsewhere: other members. login: as
-    for `Probe`."""
+    """Polls nodes until each one reports that it is ready.
+
+    `local` are the nodes that the launcher has started and `external` are the other members. `login` holds the
+    arguments of AUTH.
+    """
 
     def __init__(
         self,
-        here: Sequence[Address],
-        elsewhere: Sequence[StoredMember],
+        local: Sequence[Address],
+        external: Sequence[StoredMember],
         login: Sequence[str],
         tls: ssl.SSLContext | None = None,
     ) -> None:
-        self._waiting = {format_address(one): StatusProbe(one.ip, one.port, login, tls) for one in here}
-        self._external_owners = [one for one in elsewhere if one.slot_count]
+        self._waiting = {format_address(node): StatusProbe(node.ip, node.port, login, tls) for node in local}
+        self._external_owners = [node for node in external if node.slot_count]
         self.statuses: dict[str, StatusFields] = {}
-        """What INFO and CLUSTER INFO say, of the nodes that are ready."""
+        """The INFO and CLUSTER INFO fields of each node that is ready, by node name."""
         self.is_waiting_for_external_node = False
-        """It is for somebody else to start what is missing."""
+        """True while the blocker is an external member, which only the user can start."""
 
     def find_blocker(self) -> str:
-        """What is in the way; "" when the cluster is usable. Asks one node after the other: the others are hardly further
-        than the first that is not ready, and need the processor more than questions."""
+        """Return what keeps the cluster from being usable, or "" if it is usable.
+
+        Stops at the first node that is not ready: the others are unlikely to be further along, and polling them would
+        take CPU time from their startup.
+        """
         for owner in list(self._external_owners):
             if not _is_listening(owner.address) and self._still_owns_slots(owner):
                 self.is_waiting_for_external_node = True
@@ -50,24 +56,25 @@ class ReadinessCheck:
             self._external_owners.remove(owner)
         self.is_waiting_for_external_node = False
         for name, probe in list(self._waiting.items()):
-            facts = probe.fetch_status()
-            if reason := _explain_not_ready(name, facts):
+            status = probe.fetch_status()
+            if reason := _explain_not_ready(name, status):
                 return reason
-            self.statuses[name] = facts
+            self.statuses[name] = status
             probe.close()
             del self._waiting[name]
         return ""
 
     def _still_owns_slots(self, owner: StoredMember) -> bool:
-        """Whether nobody has taken the place of a member that is not running, as far as the others know."""
+        """Return whether `owner` still has slots according to the first local node that responds. True if none responds."""
         for probe in self._waiting.values():
-            if facts := probe.fetch_status():
-                lines = [line.split() for line in facts["nodes"].splitlines()]
-                return any(words[0] == owner.id and len(words) > 8 for words in lines)
+            if status := probe.fetch_status():
+                lines = [line.split() for line in status["nodes"].splitlines()]
+                return any(fields[0] == owner.id and len(fields) > 8 for fields in lines)
         return True
 
 
 def _is_listening(address: Address) -> bool:
+    """Return whether a TCP connection to `address` succeeds within one second."""
     try:
         socket.create_connection((address.ip, address.port), 1.0).close()
     except OSError:
@@ -75,31 +82,31 @@ def _is_listening(address: Address) -> bool:
     return True
 
 
-def _explain_not_ready(name: str, facts: StatusFields) -> str:
-    """Why this node is not ready; "" when it is."""
-    if not facts:
+def _explain_not_ready(name: str, status: StatusFields) -> str:
+    """Return why the node `name` with the probed `status` is not ready, or "" if it is."""
+    if not status:
         return f"{name} does not answer yet"
-    if "refusal" in facts:
-        needed = "give a masteruser and masterauth that may run CLUSTER and INFO"
-        return f"{name} does not say how it is ({facts['refusal']}): {needed}"
-    if facts.get("loading") == "1":
-        return f"{name} is loading its data ({facts.get('loading_loaded_perc', '?')} %)"
-    if facts.get("cluster_state", "ok") != "ok":
-        for where, slots in _find_failing_owners(facts["nodes"]):
-            back = "it takes that back when it has answered for a while"
-            return f"{name} takes {where}, which owns {slots:,} slots, for failed; {back}"
-        missing = SLOT_COUNT - int(facts.get("cluster_slots_assigned", SLOT_COUNT))
+    if "refusal" in status:
+        remedy = "give a masteruser and masterauth that may run CLUSTER and INFO"
+        return f"{name} does not say how it is ({status['refusal']}): {remedy}"
+    if status.get("loading") == "1":
+        return f"{name} is loading its data ({status.get('loading_loaded_perc', '?')} %)"
+    if status.get("cluster_state", "ok") != "ok":
+        for address, slots in _find_failing_owners(status["nodes"]):
+            explanation = "it takes that back when it has answered for a while"
+            return f"{name} takes {address}, which owns {slots:,} slots, for failed; {explanation}"
+        missing = SLOT_COUNT - int(status.get("cluster_slots_assigned", SLOT_COUNT))
         if missing:
             return f"{missing:,} slots have no owner: `hashslot cluster fix {name}` gives them to somebody"
         return f"{name} has not heard from the other nodes yet"
-    if facts.get("role") == "slave" and facts.get("master_link_status") != "up":
-        return f"{name} gets the data of {facts.get('master_host')}:{facts.get('master_port')}"
+    if status.get("role") == "slave" and status.get("master_link_status") != "up":
+        return f"{name} gets the data of {status.get('master_host')}:{status.get('master_port')}"
     return ""
 
 
 def _find_failing_owners(nodes: str) -> Iterator[tuple[str, int]]:
-    """Owners of slots that are taken for failed, and how many they own: from CLUSTER NODES."""
-    for words in map(str.split, nodes.splitlines()):
-        if len(words) > 8 and words[2].split(",")[-1].rstrip("?") == "fail":
-            ranges = [word.split("-") for word in words[8:] if not word.startswith("[")]
-            yield words[1].partition("@")[0], sum(int(one[-1]) - int(one[0]) + 1 for one in ranges)
+    """Yield the address and slot count of each slot owner flagged FAIL or PFAIL in the CLUSTER NODES text `nodes`."""
+    for fields in map(str.split, nodes.splitlines()):
+        if len(fields) > 8 and fields[2].split(",")[-1].rstrip("?") == "fail":
+            ranges = [field.split("-") for field in fields[8:] if not field.startswith("[")]
+            yield fields[1].partition("@")[0], sum(int(slot_range[-1]) - int(slot_range[0]) + 1 for slot_range in ranges)

@@ -1,4 +1,4 @@
-"""What to tell who has typed an option or a command that there is not."""
+"""Suggestions for mistyped or unknown options and subcommands."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ _OPTION_ALIASES = {
     "count": "nodes", "password": "requirepass", "pass": "requirepass", "auth": "requirepass", "host": "bind",
     "folder": "dir",
 }  # fmt: skip
-"""Options of other programs, and what does the same here."""
+"""Option names that are common in other tools, mapped to their equivalents here."""
 
 COMMAND_HINTS = {
     "start": "`hashslot up` starts a cluster, `hashslot node` one node",
@@ -27,34 +27,34 @@ COMMAND_HINTS = {
     "create": "`hashslot up` starts a new cluster, `hashslot cluster create` makes one of running nodes",
     "cli": "`redis-cli -c -p 7000` talks to a cluster",
 }
-"""Commands that people expect, and what does it here."""
+"""Subcommands that users often guess, each with a hint about what to use instead."""
 
 
-def find_invalid_argument(options: Sequence[str], own: Iterable[str]) -> str:
-    """The first word of `hashslot up`'s command line that means nothing, and what may be meant; "" when all do.
+def find_invalid_argument(options: Sequence[str], own_names: Iterable[str]) -> str:
+    """Return an error message, with a suggestion, for the first invalid argument of `hashslot up`, or "" if all are valid.
 
-    options: what is left when the command's own options (own: their names) are taken out.
+    `options` are the arguments left after click has parsed the command's own options, whose names are `own_names`.
     """
-    has_value = False
-    for at, word in enumerate(options):
-        if has_value:
-            has_value = False
+    is_value_next = False
+    for index, argument in enumerate(options):
+        if is_value_next:
+            is_value_next = False
             continue
-        if not word.startswith("-"):
-            if any(one.startswith("--") for one in options[:at]):
-                continue  # Further values of a setting that takes several.
-            meant = f": did you mean --nodes {word}?" if word.isdecimal() else ""
-            return f"`hashslot up` takes options only, not {word}{meant}"
-        name, equals, value = word.lstrip("-").partition("=")
+        if not argument.startswith("-"):
+            if any(earlier.startswith("--") for earlier in options[:index]):
+                continue  # An additional value of a multi-value setting.
+            suggestion = f": did you mean --nodes {argument}?" if argument.isdecimal() else ""
+            return f"`hashslot up` takes options only, not {argument}{suggestion}"
+        name, equals, value = argument.lstrip("-").partition("=")
         name = name.partition(" ")[0].lower()
-        if word.startswith("--") and (name in BY_NAME or name in _DIRECTIVES):
-            if equals and " " not in word:
-                return f"there is no option {word}: did you mean --{name} {value}?"
-            has_value = " " not in word
+        if argument.startswith("--") and (name in BY_NAME or name in _DIRECTIVES):
+            if equals and " " not in argument:
+                return f"there is no option {argument}: did you mean --{name} {value}?"
+            is_value_next = " " not in argument
             continue
-        if word[1:2].isdigit() and at:
+        if argument[1:2].isdigit() and index:
             continue  # A negative number.
-        known = {*own, *BY_NAME}
-        close = [_OPTION_ALIASES[name]] if name in _OPTION_ALIASES else get_close_matches(name, sorted(known), 1)
-        return f"there is no option {word.partition('=')[0]}" + (f": did you mean --{close[0]}?" if close else "")
+        known = {*own_names, *BY_NAME}
+        matches = [_OPTION_ALIASES[name]] if name in _OPTION_ALIASES else get_close_matches(name, sorted(known), 1)
+        return f"there is no option {argument.partition('=')[0]}" + (f": did you mean --{matches[0]}?" if matches else "")
     return ""

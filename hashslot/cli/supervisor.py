@@ -1,8 +1,8 @@
-"""What `hashslot up` does once its cluster is usable: it tells when a node ends, and ends them all at last. I/O.
+"""Supervises the nodes of `hashslot up`: reports exits and stops all nodes at the end. Performs I/O: signals, files.
 
-Where it can, the launcher leaves that to a small program that takes its place in the same process (`hand_over`). It has
-imported all that the nodes run, and would keep the former state of each page of memory that they have changed since. So this
-module imports next to nothing.
+Where possible, the launcher execs a minimal interpreter that runs only this module (`exec_minimal_supervisor`). The
+launcher has imported all the node code, and would otherwise keep its own copy of every memory page that the forked
+nodes have since modified. This module must therefore import almost nothing.
 """
 
 from __future__ import annotations
@@ -17,31 +17,31 @@ from contextlib import suppress
 STOP_TIMEOUT_S = 60.0
 _POLL_INTERVAL_S = 0.05
 _STATE_VARIABLE = "HASHSLOT_WATCHES"
-"""The variable that tells the small program what it is to watch."""
+"""The environment variable that passes the supervisor's state across the exec."""
 _PROCESS_NAME_FILE = "/proc/self/comm"
-"""Where Linux has the name by which `pkill` finds this process."""
+"""The Linux file with the process name that `ps` and `pkill` use."""
 _SIGCONT = getattr(signal, "SIGCONT", None)
 _STOP_SIGNALS = [getattr(signal, name) for name in ("SIGINT", "SIGTERM", "SIGHUP") if hasattr(signal, name)]
 
 
 class SupervisedProcess:
-    """A node's process, as the one that has started it sees it. name: for people. log: the path of its log."""
+    """A node's process as its parent sees it. `name` identifies the node in messages."""
 
-    def __init__(self, name: str, log: str, pid: int = 0, command: str = "") -> None:
+    def __init__(self, name: str, log_path: str, pid: int = 0, command: str = "") -> None:
         self.name = name
-        self.log_path = log
+        self.log_path = log_path
         self.pid = pid
-        """0 while it does not run."""
+        """0 while the process is not running."""
         self.command = command
-        """What starts it by hand."""
+        """The shell command that starts this node manually."""
 
     def send_signal(self, number: int) -> None:
-        """Send the process a signal, if there still is one."""
+        """Send the signal `number` to the process. Does nothing if the process no longer exists."""
         with suppress(ProcessLookupError):
             os.kill(self.pid, number)
 
     def poll(self) -> int | None:
-        """The exit status of the process, negative for the signal that killed it; None while it runs."""
+        """Return the exit status (the negated signal number if it was killed), or None while the process is running."""
         try:
             pid, status = os.waitpid(self.pid, os.WNOHANG)
         except ChildProcessError:
@@ -49,17 +49,17 @@ class SupervisedProcess:
         return os.waitstatus_to_exitcode(status) if pid else None
 
     def check_exited(self) -> str:
-        """What there is to tell if the process has ended since the last look; "" otherwise."""
+        """If the process has exited since the last call, clear `pid` and return a message about it. Otherwise return ""."""
         status = self.poll() if self.pid else None
         if status is None:
             return ""
-        shown = f"killed by {signal.Signals(-status).name}" if status < 0 else f"exit status {status}"
-        told = f"node {self.name} (pid {self.pid}) ended: {shown}. {self._describe_last_log_line()}".strip()
+        cause = f"killed by {signal.Signals(-status).name}" if status < 0 else f"exit status {status}"
+        message = f"node {self.name} (pid {self.pid}) ended: {cause}. {self._describe_last_log_line()}".strip()
         self.pid = 0
-        return told
+        return message
 
     def _describe_last_log_line(self) -> str:
-        """What the node has said last, in a sentence; "" for nothing."""
+        """Return a sentence that quotes the last line of the node's log, or "" if the log is empty or unreadable."""
         try:
             with open(self.log_path, encoding="utf-8", errors="replace") as file:
                 lines = file.read().splitlines()
@@ -69,33 +69,39 @@ class SupervisedProcess:
 
 
 class NodeSupervisor:
-    """Watches nodes until none is left or somebody asks to stop, and then ends them."""
+    """Supervises node processes until all have exited or a stop is requested, then stops the remaining ones."""
 
-    def __init__(self, nodes: tuple[SupervisedProcess, ...] = (), folder: str = "", parent: int = 0) -> None:
-        """folder: what goes with the cluster. parent: the process with which it ends."""
+    def __init__(
+        self, nodes: tuple[SupervisedProcess, ...] = (), temporary_directory: str = "", parent_pid: int = 0
+    ) -> None:
+        """`temporary_directory` is deleted on shutdown. If `parent_pid` is not 0, the cluster stops when that process
+        exits.
+        """
         self._nodes = nodes
-        self._temporary_directory = folder
-        self._parent_pid = parent
+        self._temporary_directory = temporary_directory
+        self._parent_pid = parent_pid
         self.stop_requested = False
 
     @property
     def nodes(self) -> tuple[SupervisedProcess, ...]:
-        """What it watches."""
+        """The supervised processes."""
         return self._nodes
 
     def request_stop(self, number: int = 0, frame: object = None) -> None:
-        """For signal handlers. A mark that is looked at, not an exception: one raised in a callback can get lost."""
+        """Request a stop. This is a signal handler, so it sets a flag: an exception raised inside a
+        callback could be lost.
+        """
         self.stop_requested = True
 
     @property
     def should_stop(self) -> bool:
-        """Whether it is to end: somebody has asked for it, or is no more."""
+        """Whether a stop has been requested or the parent process has exited."""
         if self._parent_pid and os.getppid() != self._parent_pid:
             self.stop_requested = True
         return self.stop_requested
 
     def supervise(self) -> None:
-        """Tell what happens to the nodes, and end with them."""
+        """Report node exits until no node is left or a stop is requested, then shut down."""
         while self.has_live_nodes() and not self.should_stop:
             for line in self.poll_nodes():
                 _print_line(line)
@@ -106,19 +112,19 @@ class NodeSupervisor:
         _print_line("\nAll nodes have ended.")
 
     def has_live_nodes(self) -> bool:
-        """Whether there is anything to watch."""
+        """Return whether any node is still running."""
         return any(node.pid for node in self.nodes)
 
     def poll_nodes(self) -> list[str]:
-        """One look at the nodes: lines to tell about those that have ended."""
-        told = []
+        """Check the nodes once, and return messages about those that have exited."""
+        messages = []
         for node in self.nodes:
             if line := node.check_exited():
-                told += [line, f"With --restart it would be started again. By hand: {node.command}"]
-        return told
+                messages += [line, f"With --restart it would be started again. By hand: {node.command}"]
+        return messages
 
     def shut_down(self) -> None:
-        """End all nodes, and remove what goes with them."""
+        """Stop all nodes and delete the temporary directory, if there is one."""
         self.stop_requested = True
         self.stop_nodes()
         if self._temporary_directory:
@@ -127,12 +133,12 @@ class NodeSupervisor:
             shutil.rmtree(self._temporary_directory, ignore_errors=True)
 
     def stop_nodes(self) -> None:
-        """End all nodes in order, those that do not follow by force."""
+        """Send SIGTERM to all nodes and wait for them to exit. Kill those that are still running after `STOP_TIMEOUT_S`."""
         running = [node for node in self.nodes if node.pid]
         for node in running:
             node.send_signal(signal.SIGTERM)
             if _SIGCONT is not None:
-                node.send_signal(_SIGCONT)  # One that was paused does not hear it before.
+                node.send_signal(_SIGCONT)  # A suspended process handles SIGTERM only after SIGCONT.
         deadline = time.monotonic() + STOP_TIMEOUT_S
         while running:
             for node in running:
@@ -145,20 +151,25 @@ class NodeSupervisor:
                 deadline = time.monotonic() + STOP_TIMEOUT_S
             time.sleep(0.01)
 
-    def exec_minimal_supervisor(self, floors: str, files: list[int]) -> None:
-        """Let the small program go on from here. It keeps these files open. Returns when that can not be."""
-        left = (
+    def exec_minimal_supervisor(self, import_root: str, files: list[int]) -> None:
+        """Replace this process with a minimal interpreter that continues supervising the nodes.
+
+        `import_root` becomes its PYTHONPATH, and the descriptors in `files` stay open. Returns only if the exec fails
+        or a stop has already been requested.
+        """
+        state = (
             self._temporary_directory,
             self._parent_pid,
             _read_process_name(),
-            [(one.name, one.log_path, one.pid, one.command) for one in self.nodes],
+            [(node.name, node.log_path, node.pid, node.command) for node in self.nodes],
         )
-        environment = {**os.environ, "PYTHONPATH": floors, _STATE_VARIABLE: marshal.dumps(left).hex()}
+        environment = {**os.environ, "PYTHONPATH": import_root, _STATE_VARIABLE: marshal.dumps(state).hex()}
         command = [sys.executable, "-SPc", "from hashslot.cli.supervisor import main; main()", *sys.argv]
         for file in files:
             os.set_inheritable(file, True)
         sys.stdout.flush()
-        signal.pthread_sigmask(signal.SIG_BLOCK, _STOP_SIGNALS)  # The small program hears of what comes meanwhile.
+        # Signals stay pending until `main` has installed its handlers.
+        signal.pthread_sigmask(signal.SIG_BLOCK, _STOP_SIGNALS)
         with suppress(OSError):
             if not self.should_stop:
                 os.execve(command[0], command, environment)
@@ -166,7 +177,7 @@ class NodeSupervisor:
 
 
 def _read_process_name() -> str:
-    """By which `pkill` finds this process, on Linux."""
+    """Return this process's name on Linux, or "" elsewhere. It is restored after the exec so that `pkill` still matches."""
     try:
         with open(_PROCESS_NAME_FILE) as file:
             return file.read()
@@ -175,7 +186,7 @@ def _read_process_name() -> str:
 
 
 def _print_line(line: str) -> None:
-    """Print a line, if anybody still reads them."""
+    """Print `line`. If stdout is a closed pipe, discard this and all further output."""
     try:
         print(line, flush=True)
     except BrokenPipeError:
@@ -183,13 +194,13 @@ def _print_line(line: str) -> None:
 
 
 def main() -> None:
-    """The small program."""
-    folder, parent, name, nodes = marshal.loads(bytes.fromhex(os.environ[_STATE_VARIABLE]))
-    watcher = NodeSupervisor(tuple(SupervisedProcess(*node) for node in nodes), folder, parent)
+    """Run the minimal supervisor, with the state that `exec_minimal_supervisor` has left in the environment."""
+    directory, parent, name, nodes = marshal.loads(bytes.fromhex(os.environ[_STATE_VARIABLE]))
+    supervisor = NodeSupervisor(tuple(SupervisedProcess(*node) for node in nodes), directory, parent)
     for number in _STOP_SIGNALS:
-        signal.signal(number, watcher.request_stop)
+        signal.signal(number, supervisor.request_stop)
     signal.pthread_sigmask(signal.SIG_UNBLOCK, _STOP_SIGNALS)
     if name:
         with open(_PROCESS_NAME_FILE, "w") as file:
             file.write(name)
-    watcher.supervise()
+    supervisor.supervise()

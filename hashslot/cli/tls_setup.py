@@ -1,4 +1,4 @@
-"""`hashslot up --tls`: what its nodes are told, and how its clients connect. I/O."""
+"""TLS settings for the nodes and clients of `hashslot up --tls`. Performs I/O: certificate files and name lookups."""
 
 from __future__ import annotations
 
@@ -14,54 +14,62 @@ if TYPE_CHECKING:
     import ssl
 
 TLS_DIR = "tls"
-"""In the cluster's folder: its certificates."""
+"""The subdirectory of the cluster directory that holds the certificates."""
 _WILDCARD_ADDRESSES = ("0.0.0.0", "*", "::", "::*")
 
 
-def build_node_options(folder: Path) -> dict[str, str]:
-    """Of each node, but for its port. folder: of the cluster."""
-    place = folder / TLS_DIR
+def build_node_options(directory: Path) -> dict[str, str]:
+    """Return the TLS settings that all nodes of the cluster in `directory` share. `tls-port` is not included."""
+    tls_dir = directory / TLS_DIR
     return {
         "port": "0",
         "tls-cluster": "yes",
         "tls-replication": "yes",
-        "tls-cert-file": str(place / CERT_FILE),
-        "tls-key-file": str(place / KEY_FILE),
-        "tls-ca-cert-file": str(place / CA_FILE),
+        "tls-cert-file": str(tls_dir / CERT_FILE),
+        "tls-key-file": str(tls_dir / KEY_FILE),
+        "tls-ca-cert-file": str(tls_dir / CA_FILE),
         "tls-auth-clients": "no",
     }
 
 
-def ensure_cluster_certificates(folder: Path, bind: str, config: Config) -> None:
-    """Have certificates for nodes that listen on this address. config: says what clients are told. CertificateError."""
-    told = (config.cluster_announce_client_ipv4, config.cluster_announce_client_ipv6, config.cluster_announce_hostname)
-    hosts = [*filter(None, told), "localhost", "127.0.0.1", "::1", bind]
+def ensure_cluster_certificates(directory: Path, bind: str, config: Config) -> None:
+    """Make sure that the cluster in `directory` has a certificate for `bind`, loopback and the addresses it announces.
+
+    Raises: CertificateError if the certificates cannot be created.
+    """
+    announced = (config.cluster_announce_client_ipv4, config.cluster_announce_client_ipv6, config.cluster_announce_hostname)
+    hosts = [*filter(None, announced), "localhost", "127.0.0.1", "::1", bind]
     if bind in _WILDCARD_ADDRESSES:
         hosts[-1] = socket.gethostname()
         with suppress(OSError):
             hosts += socket.gethostbyname_ex(hosts[-1])[2]
-    ensure_certificates(folder / TLS_DIR, dict.fromkeys(hosts))
+    ensure_certificates(directory / TLS_DIR, dict.fromkeys(hosts))
 
 
 def get_client_files(config: Config) -> dict[str, str]:
-    """Files that a client of nodes with these settings needs, by redis-cli's names for them; {} for a plain client."""
+    """Return the TLS files that a client needs for nodes with `config`, keyed by redis-cli option name.
+    Empty without TLS.
+    """
     if not config.tls_cluster:
         return {}
-    needed = {"cacert": config.tls_ca_cert_file} if config.tls_ca_cert_file else {"cacertdir": config.tls_ca_cert_dir}
+    files = {"cacert": config.tls_ca_cert_file} if config.tls_ca_cert_file else {"cacertdir": config.tls_ca_cert_dir}
     if config.tls_auth_clients == "yes":
-        needed |= {"cert": config.tls_cert_file, "key": config.tls_key_file}
-    return needed
+        files |= {"cert": config.tls_cert_file, "key": config.tls_key_file}
+    return files
 
 
 def create_client_context(config: Config) -> ssl.SSLContext | None:
-    """With what the launcher asks nodes with these settings; None where they talk no TLS. OSError."""
+    """Return the TLS context for probing nodes with `config`, or None if they do not use TLS.
+
+    Raises: OSError if a certificate or key cannot be loaded.
+    """
     files = get_client_files(config)
     if not files:
         return None
     import ssl
 
-    made = ssl.create_default_context(cafile=files.get("cacert"), capath=files.get("cacertdir"))
-    made.check_hostname = False  # Certificates of the user's own may name other hosts.
+    context = ssl.create_default_context(cafile=files.get("cacert"), capath=files.get("cacertdir"))
+    context.check_hostname = False  # User-supplied certificates may be for other host names.
     if "cert" in files:
-        made.load_cert_chain(files["cert"], files["key"], lambda: config.tls_key_file_pass)
-    return made
+        context.load_cert_chain(files["cert"], files["key"], lambda: config.tls_key_file_pass)
+    return context

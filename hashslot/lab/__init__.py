@@ -1,1 +1,1 @@
-"""`hashslot lab`: a running cluster to look at, to measure and to disturb, in a browser or a terminal."""
+"""`hashslot lab`: observe, measure and disturb a running cluster from a browser or a terminal."""

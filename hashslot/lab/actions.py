@@ -1,6 +1,7 @@
-"""What a user can have done to a cluster from the lab. Each returns the command line that does the same. I/O.
+"""The actions that the lab can perform on a cluster. Performs I/O: sockets and subprocesses.
 
-Whatever `hashslot cluster` can do is done by it, in a process of its own.
+Each action returns the equivalent shell command, which the page displays. Actions that `hashslot cluster` supports run
+it as a subprocess.
 """
 
 from __future__ import annotations
@@ -23,11 +24,15 @@ _REQUEST_TIMEOUT_S = 5.0
 
 
 class ActionError(Exception):
-    """It can not be done; the text is one line: why, and what to do."""
+    """An action is not allowed or has failed. The message is one line for the user."""
 
 
 class LabActions:
-    """The actions by name. nodes: those that the lab has started, None for a cluster that ran before."""
+    """Runs lab actions by name.
+
+    `nodes` is the cluster that the lab started, or None if it is attached to an existing one. In that case `may_change`
+    (`--allow-changes`) permits actions that change the topology.
+    """
 
     def __init__(
         self,
@@ -43,11 +48,11 @@ class LabActions:
         self._nodes = nodes
         self._may_change = may_change
         self._has_load = client.load.rate > 0
-        """The user has asked for one: it may be changed in a cluster that is only looked at, too."""
+        """True if the user passed `--load`. The load can then be changed even on a read-only cluster."""
         self._connections = LabConnectionPool(access)
-        """A node that is cut off from its clients goes on serving the one that has cut it off."""
+        """Persistent connections: a node that is cut off from clients keeps serving the connection that cut it off."""
         self._partitioned: set[str] = set()
-        """Ids of nodes that are cut off."""
+        """IDs of the partitioned nodes."""
         self._actions: dict[str, Callable[..., Awaitable[str]]] = {
             "kill": self._kill, "pause": self._pause, "start": self._start, "cut": self._partition, "heal": self._heal,
             "add": self._add_node, "remove": self._remove_node, "rebalance": self._rebalance, "move": self._move_slots,
@@ -57,7 +62,7 @@ class LabActions:
 
     @property
     def available(self) -> list[str]:
-        """The actions that this cluster allows."""
+        """The names of the actions that are allowed on this cluster."""
         if self._nodes is not None:
             return list(self._actions)
         if self._may_change:
@@ -65,13 +70,17 @@ class LabActions:
         return ["load"] if self._has_load else []
 
     async def perform(self, action: str, **arguments: Any) -> str:
-        """Do it, and tell the time line. CanNot."""
+        """Run `action`, add it to the timeline, and return the equivalent shell command.
+
+        Raises: ActionError if the action is unknown, not allowed, given invalid arguments, or fails.
+        """
         if action not in self.available:
-            why = "the lab was started without --allow-changes" if action in self._actions else "there is no such action"
+            reason = "the lab was started without --allow-changes" if action in self._actions else "there is no such action"
             if action in self._owned_only_actions:
-                why = "only nodes that the lab has started can be killed, paused, cut off or added by it"
-            raise ActionError(f"{action}: {why}")
-        told = " ".join(map(self._format_argument, arguments.values()))  # A node that is removed has no name any more.
+                reason = "only nodes that the lab has started can be killed, paused, cut off or added by it"
+            raise ActionError(f"{action}: {reason}")
+        # Format first: a removed node has no name afterwards.
+        description = " ".join(map(self._format_argument, arguments.values()))
         try:
             command = await self._actions[action](**arguments)
         except (TypeError, KeyError, ValueError, InvalidLoadError) as error:
@@ -79,21 +88,26 @@ class LabActions:
         except (LabStartError, NoReplyError, NodeReplyError) as error:
             raise ActionError(f"{action} failed: {error}") from None
         if action == "load":
-            told = str(self._load_generator.load)
-        self._monitor.add_event("done", f"done by you: {action} {told}".strip())
+            description = str(self._load_generator.load)
+        self._monitor.add_event("done", f"done by you: {action} {description}".strip())
         return command
 
     def _format_argument(self, value: object) -> str:
-        one = self._monitor.sample.nodes.get(str(value))
-        return one.name if one is not None else str(value)
+        """Return the `host:port` of the node whose ID is `value`, or `value` as text if it is not a node ID."""
+        node = self._monitor.sample.nodes.get(str(value))
+        return node.name if node is not None else str(value)
 
     def close(self) -> None:
-        """Let go of the connections."""
+        """Close the connections to the nodes."""
         self._connections.close()
 
-    # Nodes of our own ---------------------------------------------------------------------------------------------
+    # Actions on nodes that the lab started ----------------------------------------------------------------------------
 
     def _find_owned_node(self, node: str) -> tuple[LabCluster, int]:
+        """Return the lab's cluster and the port of the node with ID `node`.
+
+        Raises: ActionError if the lab did not start that node.
+        """
         assert self._nodes is not None
         port = self._monitor.get_address(node)[1]
         if self._nodes.find_by_port(port) is None:
@@ -101,16 +115,19 @@ class LabActions:
         return self._nodes, port
 
     async def _kill(self, node: str) -> str:
+        """Kill the node with ID `node` (SIGKILL), and return the equivalent shell command."""
         nodes, port = self._find_owned_node(node)
         nodes.paused.discard(port)
         return await nodes.send_command("kill", port)
 
     async def _pause(self, node: str) -> str:
+        """Suspend the node with ID `node` (SIGSTOP), and return the equivalent shell command."""
         nodes, port = self._find_owned_node(node)
         nodes.paused.add(port)
         return await nodes.send_command("stop", port)
 
     async def _start(self, node: str) -> str:
+        """Resume the node with ID `node` if it is paused, otherwise restart it. Return the equivalent shell command."""
         nodes, port = self._find_owned_node(node)
         if port in nodes.paused:
             nodes.paused.discard(port)
@@ -118,107 +135,128 @@ class LabActions:
         return await nodes.send_command("start", port)
 
     async def _partition(self, node: str) -> str:
+        """Partition the node with ID `node` from all others, and return the equivalent shell commands."""
         self._partitioned.add(node)
         return await self._apply_partition()
 
     async def _heal(self) -> str:
-        """Everybody reaches everybody; who was killed or paused stays so."""
+        """Remove all partitions, and return the equivalent shell commands. Killed and paused nodes stay as they are."""
         self._partitioned.clear()
         return await self._apply_partition()
 
     async def _apply_partition(self) -> str:
-        """Those that are cut off reach nobody, and nobody reaches them."""
-        look, told = self._monitor.sample, []
-        for node, one in look.nodes.items():
-            if one.is_responding:
-                apart = [
+        """Send each responding node the peers that it must not reach on the bus. Return the equivalent shell commands."""
+        sample, commands = self._monitor.sample, []
+        for node, node_sample in sample.nodes.items():
+            if node_sample.is_responding:
+                blocked = [
                     other
-                    for other in look.nodes
+                    for other in sample.nodes
                     if other != node and (other in self._partitioned or node in self._partitioned)
                 ]
-                words = ("REHEARSE", "CUT", "BUS", *apart)
-                await self._connections.get_connection(self._monitor.get_address(node)).execute([words], _REQUEST_TIMEOUT_S)
-                told.append(f"redis-cli -p {self._monitor.get_address(node)[1]} {' '.join(words)}")
-        return "\n".join(told)
+                args = ("REHEARSE", "CUT", "BUS", *blocked)
+                await self._connections.get_connection(self._monitor.get_address(node)).execute([args], _REQUEST_TIMEOUT_S)
+                commands.append(f"redis-cli -p {self._monitor.get_address(node)[1]} {' '.join(args)}")
+        return "\n".join(commands)
 
     async def _add_node(self) -> str:
+        """Start a new node, add it to the cluster as an empty primary, and return the equivalent shell commands."""
         assert self._nodes is not None
-        started = await self._nodes.send_command("add")
-        new = self._nodes.newest
-        link = self._connections.get_connection((new.host, new.port))
+        start_command = await self._nodes.send_command("add")
+        new_node = self._nodes.newest
+        connection = self._connections.get_connection((new_node.host, new_node.port))
         for _ in range(100):
             try:
-                await link.execute([("PING",)], _REQUEST_TIMEOUT_S)
+                await connection.execute([("PING",)], _REQUEST_TIMEOUT_S)
                 break
             except NoReplyError:
                 await asyncio.sleep(0.05)
-        return f"{started} &\n{await self._run_admin_command('add-node', f'{new.host}:{new.port}', self._find_entry_node())}"
+        return f"{start_command} &\n{await self._run_admin_command('add-node', f'{new_node.host}:{new_node.port}', self._find_entry_node())}"
 
-    # What `hashslot cluster` does ---------------------------------------------------------------------------------
+    # Actions delegated to `hashslot cluster` --------------------------------------------------------------------------
 
-    def _find_entry_node(self, but: str = "") -> str:
-        for node, one in self._monitor.sample.nodes.items():
-            if one.is_responding and one.entry.is_primary and node != but:
-                return one.name
+    def _find_entry_node(self, excluded_id: str = "") -> str:
+        """Return the `host:port` of a responding primary whose ID is not `excluded_id`.
+
+        Raises: ActionError if there is none.
+        """
+        for node_id, node_sample in self._monitor.sample.nodes.items():
+            if node_sample.is_responding and node_sample.entry.is_primary and node_id != excluded_id:
+                return node_sample.name
         raise ActionError("no primary answers")
 
     async def _remove_node(self, node: str) -> str:
+        """Move all slots off the node with ID `node` and remove it. Return the equivalent shell command."""
         return await self._run_admin_command(
             "del-node", self._find_entry_node(node), self._get_node_name(node), "--evacuate"
         )
 
     async def _rebalance(self) -> str:
+        """Spread the slots evenly over all primaries, empty ones included. Return the equivalent shell command."""
         return await self._run_admin_command(
             "rebalance", self._find_entry_node(), "--use-empty-primaries", "--threshold", "0"
         )
 
     async def _move_slots(self, slots: str, node: str) -> str:
+        """Migrate the ranges in `slots` (such as "0-99,200") to the node with ID `node`.
+
+        Return the equivalent shell command.
+        """
         return await self._run_admin_command(
             "reshard", self._find_entry_node(), "--to", self._get_node_name(node), "--ranges", slots
         )
 
     async def _failover(self, node: str) -> str:
+        """Promote the replica with ID `node`, and return the equivalent shell command."""
         return await self._run_admin_command("failover", self._find_entry_node(), self._get_node_name(node))
 
     def _get_node_name(self, node: str) -> str:
+        """Return the `host:port` of the node with ID `node`."""
         return self._monitor.sample.nodes[node].name
 
-    async def _run_admin_command(self, *words: str) -> str:
-        words = (*words, *to_command_line_args(self._access))
-        command, environment = build_hashslot_command(["cluster", *words, "--yes"])
+    async def _run_admin_command(self, *args: str) -> str:
+        """Run `hashslot cluster` with `args` in a subprocess, and return the command line for display.
+
+        Raises: ActionError with the last line of stderr if the command fails.
+        """
+        args = (*args, *to_command_line_args(self._access))
+        command, environment = build_hashslot_command(["cluster", *args, "--yes"])
         environment["HASHSLOT_AUTH"] = self._access.password
-        running = await asyncio.create_subprocess_exec(
+        process = await asyncio.create_subprocess_exec(
             *command, env=environment, stdin=asyncio.subprocess.DEVNULL, stdout=asyncio.subprocess.DEVNULL,
             stderr=asyncio.subprocess.PIPE,
         )  # fmt: skip
-        _, said = await running.communicate()
-        if running.returncode:
-            raise ActionError(said.decode("utf-8", "replace").strip().splitlines()[-1])
-        return shlex.join(["hashslot", "cluster", *words])
+        _, stderr = await process.communicate()
+        if process.returncode:
+            raise ActionError(stderr.decode("utf-8", "replace").strip().splitlines()[-1])
+        return shlex.join(["hashslot", "cluster", *args])
 
     async def _change_load(self, load: str) -> str:
+        """Switch the load generator to the load described by `load`, and return the equivalent shell command."""
         self._load_generator.set_load(parse_load(load))
         return shlex.join(["hashslot", "lab", self._find_entry_node(), "--load", str(self._load_generator.load)])
 
 
-async def explain_key(key: str, watcher: ClusterMonitor, wires: LabConnectionPool) -> Mapping[str, object]:
-    """Where a key is, and what each node tells a client that asks it for the key."""
+async def explain_key(key: str, monitor: ClusterMonitor, connections: LabConnectionPool) -> Mapping[str, object]:
+    """Return the hash tag, slot and owner of `key`, and how each node responds to a request for it."""
     raw = key.encode("utf-8", "replace")
     slot = key_slot(raw)
     tag = hash_tag(raw)
-    told = {}
-    for node, one in watcher.sample.nodes.items():
-        if not one.is_responding:
-            told[one.name] = "no answer"
+    replies = {}
+    for node, node_sample in monitor.sample.nodes.items():
+        if not node_sample.is_responding:
+            replies[node_sample.name] = "no answer"
             continue
         try:
-            count = await wires.get_connection(watcher.get_address(node)).execute([("EXISTS", raw)], _REQUEST_TIMEOUT_S)
-            told[one.name] = "serves it: there is such a key" if count else "serves it: there is no such key"
-        except NodeReplyError as refusal:
-            told[one.name] = str(refusal)
+            count = await connections.get_connection(monitor.get_address(node)).execute(
+                [("EXISTS", raw)], _REQUEST_TIMEOUT_S
+            )
+            replies[node_sample.name] = "serves it: there is such a key" if count else "serves it: there is no such key"
+        except NodeReplyError as error:
+            replies[node_sample.name] = str(error)
         except NoReplyError:
-            told[one.name] = "no answer"
+            replies[node_sample.name] = "no answer"
     return {
         "key": key, "tag": "" if tag == raw else tag.decode("utf-8", "replace"), "slot": slot,
-        "owner": watcher.sample.owners[slot], "told": told,
+        "owner": monitor.sample.owners[slot], "told": replies,
     }  # fmt: skip

@@ -1,6 +1,6 @@
-"""`hashslot lab`: what is typed. I/O.
+"""The `hashslot lab` command line. Performs I/O: terminal output and signal handling.
 
-Everything heavy is imported inside the command: `hashslot --help` reads this module.
+Heavy modules are imported inside the command, because `hashslot --help` imports this module.
 """
 
 from __future__ import annotations
@@ -87,42 +87,54 @@ def lab(access: ConnectOptions, entry: HostPort | None, recording: Path | None, 
 
 
 def _has_display() -> bool:
-    """Whether a browser has a window of its own: one for terminals would take this one."""
-    named = ("DISPLAY", "WAYLAND_DISPLAY", "BROWSER")
-    return sys.platform in ("win32", "darwin") or any(map(os.environ.get, named))
+    """Return whether a graphical browser is available. A text-mode browser would take over this terminal."""
+    variables = ("DISPLAY", "WAYLAND_DISPLAY", "BROWSER")
+    return sys.platform in ("win32", "darwin") or any(map(os.environ.get, variables))
 
 
 def _parse_settings(given: tuple[str, ...]) -> dict[str, str]:
+    """Parse the `--setting NAME=VALUE` options into a dict.
+
+    Raises: click.UsageError if one has no `=`.
+    """
     pairs = [text.partition("=") for text in given]
-    if wrong := next((text for text, sign, _ in pairs if not sign), ""):
-        raise click.UsageError(f"--setting {wrong}: give NAME=VALUE, as cluster-node-timeout=5000")
+    if invalid := next((text for text, separator, _ in pairs if not separator), ""):
+        raise click.UsageError(f"--setting {invalid}: give NAME=VALUE, as cluster-node-timeout=5000")
     return {name.strip().lower(): value.strip() for name, _, value in pairs}
 
 
-async def _run_until_signal(running: Any) -> None:
-    """Ctrl-C and SIGTERM end it in order."""
-    task = asyncio.ensure_future(running)
-    for number in (signal.SIGINT, signal.SIGTERM):
+async def _run_until_signal(coroutine: Any) -> None:
+    """Run `coroutine` until it finishes or until SIGINT or SIGTERM cancels it."""
+    task = asyncio.ensure_future(coroutine)
+    for signal_number in (signal.SIGINT, signal.SIGTERM):
         with suppress(NotImplementedError):  # Windows
-            asyncio.get_running_loop().add_signal_handler(number, task.cancel)
+            asyncio.get_running_loop().add_signal_handler(signal_number, task.cancel)
     with suppress(asyncio.CancelledError):
         await task
 
 
-def _parse_page_address(text: str, is_elsewhere: bool) -> tuple[str, int] | None:
-    if is_elsewhere:
+def _parse_page_address(text: str, is_disabled: bool) -> tuple[str, int] | None:
+    """Parse `--page HOST:PORT`. Return None if `is_disabled`, because output goes to the terminal instead.
+
+    Raises: click.UsageError if `text` is not HOST:PORT.
+    """
+    if is_disabled:
         return None
-    host, sign, port = text.rpartition(":")
-    if not sign or not port.isdecimal() or int(port) > 65_535:
+    host, separator, port = text.rpartition(":")
+    if not separator or not port.isdecimal() or int(port) > 65_535:
         raise click.UsageError(f"--page {text}: give HOST:PORT, as 127.0.0.1:8080")
     return host.strip("[]") or "127.0.0.1", int(port)
 
 
-def _make_frame_listener(watch: bool, as_json: bool, closing: ExitStack) -> Callable[[Frame], None] | None:
+def _make_frame_listener(watch: bool, as_json: bool, exit_stack: ExitStack) -> Callable[[Frame], None] | None:
+    """Return the callback that prints each frame for `--watch` or `--json`, or None if neither is set.
+
+    The terminal view is closed by `exit_stack`.
+    """
     if watch:
         from hashslot.lab.terminal import TerminalView
 
-        return closing.enter_context(TerminalView()).show
+        return exit_stack.enter_context(TerminalView()).show
     if as_json:
         from hashslot.lab.recording import write_frame
 

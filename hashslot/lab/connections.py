@@ -1,4 +1,4 @@
-"""Connections of the lab to nodes, on its event loop. I/O."""
+"""The lab's asyncio connections to nodes. Performs I/O: sockets."""
 
 from __future__ import annotations
 
@@ -16,15 +16,15 @@ RequestArgs = Sequence[Any]
 
 
 class NoReplyError(Exception):
-    """No reply came: the node is gone, or too slow."""
+    """The node did not reply: it is unreachable, or the request timed out."""
 
 
 class NodeReplyError(Exception):
-    """A reply that is an error; the text is the node's."""
+    """The node sent an error reply. The message is the node's error text."""
 
 
 class LabConnection:
-    """A connection to one node, made when it is used, and again after it was lost. Whoever asks meanwhile waits."""
+    """A connection to one node, opened on first use and reopened after a failure. Concurrent callers take turns."""
 
     def __init__(self, address: Address, access: ConnectOptions) -> None:
         self.address = address
@@ -35,18 +35,24 @@ class LabConnection:
 
     @property
     def is_busy(self) -> bool:
-        """Whether who asks now has to wait for others."""
+        """Whether a request is in progress, so that a new caller would have to wait."""
         return self._lock.locked()
 
     async def execute(self, requests: Sequence[RequestArgs], timeout_s: float) -> Any:
-        """The reply to the last of these requests. Refused, Lost."""
+        """Send `requests` as a pipeline and return the reply to the last one.
+
+        Raises: NodeReplyError if that reply is an error; NoReplyError if the connection fails or `timeout_s` passes.
+        """
         reply = (await self.execute_all(requests, timeout_s))[-1]
         if isinstance(reply, NodeReplyError):
             raise reply
         return reply
 
     async def execute_all(self, requests: Sequence[RequestArgs], timeout_s: float) -> list[Any]:
-        """The replies to these requests, with a Refused in the place of an error. Lost."""
+        """Send `requests` as a pipeline and return all replies. Error replies are returned as `NodeReplyError` objects.
+
+        Raises: NoReplyError if the connection fails or `timeout_s` passes.
+        """
         async with self._lock:
             try:
                 async with asyncio.timeout(timeout_s):
@@ -57,27 +63,32 @@ class LabConnection:
                 self.close()
                 raise NoReplyError(f"{self.address[0]}:{self.address[1]}: {error or 'no answer'}") from None
             except BaseException:
-                self.close()  # What is still to come would be taken for the next one's.
+                self.close()  # Otherwise the next caller would read the outstanding replies.
                 raise
 
     async def _connect(self) -> None:
+        """Open the connection, with TLS and AUTH if they are configured.
+
+        Raises: OSError if connecting or authenticating fails.
+        """
         access, context = self._access, None
         if access.tls is not None:
             from redis.asyncio.connection import SSLConnection
 
-            context = SSLConnection(**access.tls).ssl_context.get()  # redis-py reads its own options.
+            context = SSLConnection(**access.tls).ssl_context.get()  # Let redis-py interpret its own TLS options.
         self._parser = hiredis.Reader()
         self._streams = await asyncio.open_connection(*self.address, ssl=context)
         if access.password:
-            names = (access.user,) if access.user else ()
-            (reply,) = await self._exchange([("AUTH", *names, access.password)])
+            user_args = (access.user,) if access.user else ()
+            (reply,) = await self._exchange([("AUTH", *user_args, access.password)])
             if isinstance(reply, NodeReplyError):
                 raise OSError(str(reply))
 
     async def _exchange(self, requests: Sequence[RequestArgs]) -> list[Any]:
+        """Write `requests` to the open connection and read one reply for each."""
         assert self._streams is not None
         reader, writer = self._streams
-        writer.write(b"".join(hiredis.pack_command(tuple(words)) for words in requests))
+        writer.write(b"".join(hiredis.pack_command(tuple(args)) for args in requests))
         replies: list[Any] = []
         while len(replies) < len(requests):
             reply = self._parser.gets()
@@ -91,46 +102,48 @@ class LabConnection:
         return replies
 
     def close(self) -> None:
-        """Let go of it."""
+        """Abort the connection if it is open. The next request reconnects."""
         streams, self._streams = self._streams, None
         if streams is not None:
             streams[1].transport.abort()
 
 
 class LabConnectionPool:
-    """Connections to all nodes, by address. each: so many at most to one node, for those who do not want to wait for each
-    other; there are as many as were needed at a time."""
+    """Up to `connections_per_node` connections to each node. A socket is opened only when concurrent use requires it."""
 
-    def __init__(self, access: ConnectOptions, each: int = 1) -> None:
+    def __init__(self, access: ConnectOptions, connections_per_node: int = 1) -> None:
         self._access = access
-        self._connections_per_node = each
+        self._connections_per_node = connections_per_node
         self._connections: dict[Address, list[LabConnection]] = {}
         self._next = 0
 
     def get_connection(self, address: Address) -> LabConnection:
-        """One to this node."""
-        wires = self._connections.get(address)
-        if wires is None:
-            wires = self._connections[address] = [
+        """Return an idle connection to `address`, or the next one in round-robin order if all are busy."""
+        connections = self._connections.get(address)
+        if connections is None:
+            connections = self._connections[address] = [
                 LabConnection(address, self._access) for _ in range(self._connections_per_node)
             ]
         self._next += 1
-        return next((wire for wire in wires if not wire.is_busy), wires[self._next % self._connections_per_node])
+        return next(
+            (connection for connection in connections if not connection.is_busy),
+            connections[self._next % self._connections_per_node],
+        )
 
     def set_addresses(self, addresses: Collection[Address]) -> None:
-        """Have connections to these nodes, and to no others."""
-        for address in [one for one in self._connections if one not in addresses]:
-            for wire in self._connections.pop(address):
-                wire.close()
+        """Make `addresses` the pool's set of nodes, closing the connections to all others."""
+        for address in [known for known in self._connections if known not in addresses]:
+            for connection in self._connections.pop(address):
+                connection.close()
         for address in addresses:
             self.get_connection(address)
 
     def get_random_connection(self) -> LabConnection:
-        """One to any node."""
+        """Return a connection to a random node in the pool."""
         return random.choice(random.choice(list(self._connections.values())))
 
     def close(self) -> None:
-        """Let go of all."""
-        for wires in self._connections.values():
-            for wire in wires:
-                wire.close()
+        """Close all connections."""
+        for connections in self._connections.values():
+            for connection in connections:
+                connection.close()

@@ -1,11 +1,13 @@
-"""A load as applications make it, and what it meets: redirects, errors and latency. What is asked for is a line of text:
+"""A load generator that behaves like an application, and measures redirects, errors and latency.
 
-    zipf:1.1                            keys as unevenly as in Zipf's law with this exponent; 0 is evenly
-    zipf:1.1,keys=100000,rate=2000      of so many keys, and so many requests a second
-    zipf:1.4,split=8                    requests for the hottest key go to any of eight parts of it
-    none                                nothing
+A load is described by one line of text:
 
-`Load` and `Drawer` are pure; `Client` does I/O.
+    zipf:1.1                            Zipf-distributed keys with this exponent; 0 is uniform
+    zipf:1.1,keys=100000,rate=2000      with this many keys and requests per second
+    zipf:1.4,split=8                    the hottest key is split into eight keys
+    none                                no load
+
+`LoadSpec` and `RequestSampler` are pure. `LoadGenerator` performs I/O: sockets.
 """
 
 from __future__ import annotations
@@ -26,25 +28,34 @@ from hashslot.lab.connections import Address, LabConnection, LabConnectionPool, 
 
 PREFIX = "lab:"
 _KEY_TTL_S = 3600
-"""Values of a load go by themselves after that, also in a cluster that is not ours."""
+"""Generated keys expire, so that they do not stay forever in a cluster that the lab does not own."""
 _LIMITS = {"keys": 10_000_000, "size": 1_000_000, "rate": 100_000, "split": 1000}
 WORKERS = 32
-"""So many requests are under way at most."""
+"""The maximum number of requests in flight."""
 _REQUEST_TIMEOUT_S = 1.0
 _RETRY_DELAY_S = 0.02
 _LATENCY_WINDOW_S = 10
-"""Latency is told of so many."""
+"""Latency percentiles cover this many seconds."""
 _REDIRECTS_BEFORE_DELAY = 5
-"""A request that was sent on so often waits a little: the nodes have yet to agree."""
+"""After this many redirects a request waits briefly, because the nodes do not agree on the owner yet."""
 
 
 class InvalidLoadError(ValueError):
-    """The text is no load; the message says what is wrong, and how one looks."""
+    """The load description is invalid. The message says why and shows the expected form."""
 
 
 class LoadSpec(Struct, frozen=True):
-    """keys: how many. skew: exponent of Zipf's law. tags: the part of the keys that shares one of ten hash tags. size: of a
-    value, in bytes. reads: the part of requests that reads. rate: requests a second. split: parts of the hottest key."""
+    """The parameters of a load.
+
+    Attributes:
+        skew: The Zipf exponent of key popularity.
+        keys: The number of distinct keys.
+        tags: The fraction of keys that use one of ten hash tags.
+        size: The value size in bytes.
+        reads: The fraction of requests that are reads.
+        rate: Requests per second.
+        split: The number of keys that the hottest key is split into.
+    """
 
     skew: float = 1.1
     keys: int = 10_000
@@ -57,41 +68,44 @@ class LoadSpec(Struct, frozen=True):
     def __str__(self) -> str:
         if not self.rate:
             return "none"
-        usual = LoadSpec()
-        rest = [
+        defaults = LoadSpec()
+        overrides = [
             f",{name}={getattr(self, name):g}"
             for name in ("keys", "tags", "size", "reads", "rate", "split")
-            if getattr(self, name) != getattr(usual, name)
+            if getattr(self, name) != getattr(defaults, name)
         ]
-        return f"zipf:{self.skew:g}{''.join(rest)}"
+        return f"zipf:{self.skew:g}{''.join(overrides)}"
 
 
 def parse_load(text: str) -> LoadSpec:
-    """BadLoad when it is none."""
-    words = [word.strip() for word in text.lower().split(",") if word.strip()]
-    found: dict[str, float] = {}
-    for word in words:
-        name, _, value = word.replace(":", "=").partition("=")
-        if word in ("none", "uniform", "zipf"):
-            found |= {"none": {"rate": 0.0}, "uniform": {"skew": 0.0}, "zipf": {}}[word]
+    """Parse a load description such as "zipf:1.1,keys=10000,rate=500".
+
+    Raises: InvalidLoadError if a parameter is unknown, malformed or out of range.
+    """
+    tokens = [token.strip() for token in text.lower().split(",") if token.strip()]
+    values: dict[str, float] = {}
+    for token in tokens:
+        name, _, value = token.replace(":", "=").partition("=")
+        if token in ("none", "uniform", "zipf"):
+            values |= {"none": {"rate": 0.0}, "uniform": {"skew": 0.0}, "zipf": {}}[token]
             continue
         name = "skew" if name.strip() == "zipf" else name.strip()
         try:
-            found[name] = float(value)
+            values[name] = float(value)
         except ValueError:
-            raise InvalidLoadError(f"{word!r} is no part of a load: zipf:1.1,keys=10000,rate=500 is one") from None
+            raise InvalidLoadError(f"{token!r} is no part of a load: zipf:1.1,keys=10000,rate=500 is one") from None
         if name not in LoadSpec.__struct_fields__:
             raise InvalidLoadError(f"a load has no {name!r}: it has {', '.join(LoadSpec.__struct_fields__)}")
     for name, limit in {**_LIMITS, "skew": 5, "tags": 1, "reads": 1}.items():
-        least = 1 if name in ("keys", "split") else 0
-        if not least <= found.get(name, least) <= limit:
-            raise InvalidLoadError(f"{name} of a load is between {least} and {limit:,}")
-    whole = {name: int(value) if name in _LIMITS else value for name, value in found.items()}
-    return LoadSpec(**whole)  # type: ignore[arg-type]
+        minimum = 1 if name in ("keys", "split") else 0
+        if not minimum <= values.get(name, minimum) <= limit:
+            raise InvalidLoadError(f"{name} of a load is between {minimum} and {limit:,}")
+    typed_values = {name: int(value) if name in _LIMITS else value for name, value in values.items()}
+    return LoadSpec(**typed_values)  # type: ignore[arg-type]
 
 
 class RequestSampler:
-    """The requests of a load, drawn one by one."""
+    """Generates random GET and SET requests with the key distribution of a `LoadSpec`."""
 
     def __init__(self, load: LoadSpec, source: random.Random) -> None:
         self._load = load
@@ -100,17 +114,17 @@ class RequestSampler:
         self._value = b"x" * load.size
 
     def make_key(self, rank: int) -> str:
-        """The name of the key that is asked for as the rank-th most often, counted from 0."""
+        """Return the name of the key with popularity `rank`, where 0 is the hottest key."""
         load = self._load
         if not rank and load.split > 1:
             return f"{PREFIX}0#{self._source.randrange(load.split)}"
-        # Spread over the ranks evenly, whatever part of them it is.
+        # Spread the tagged keys evenly over the ranks, whatever their fraction is.
         if int((rank + 1) * load.tags) > int(rank * load.tags):
             return f"{PREFIX}{{tag {rank % 10}}}:{rank}"
         return f"{PREFIX}{rank}"
 
     def next_request(self) -> tuple[str | bytes | int, ...]:
-        """One request."""
+        """Return the arguments of one random request."""
         rank = bisect(self._cumulative_weights, self._source.random() * self._cumulative_weights[-1])
         key = self.make_key(min(rank, self._load.keys - 1))
         if self._source.random() < self._load.reads:
@@ -119,7 +133,7 @@ class RequestSampler:
 
 
 class IntervalStats(Struct):
-    """What the load met within one second. latencies: ms from when a request was due."""
+    """The load generator's counts for one second. `latencies` are in ms, measured from each request's scheduled time."""
 
     requests: int = 0
     errors: int = 0
@@ -129,11 +143,13 @@ class IntervalStats(Struct):
 
 
 class LoadGenerator:
-    """Sends a load as a cluster's client does: it knows the slots, follows redirects, and asks again what failed. After a
-    MOVED it asks who has which slots now."""
+    """Sends a load the way a cluster client does.
 
-    def __init__(self, wires: LabConnectionPool, load: LoadSpec, source: random.Random) -> None:
-        self._connections = wires
+    It caches the slot map, follows redirects, retries failed requests, and refreshes the slot map after a MOVED.
+    """
+
+    def __init__(self, connections: LabConnectionPool, load: LoadSpec, source: random.Random) -> None:
+        self._connections = connections
         self._source = source
         self._tasks: list[asyncio.Task[None]] = []
         self._refresh_task: asyncio.Task[None] | None = None
@@ -142,62 +158,65 @@ class LoadGenerator:
         self.load = load
         self._sampler = RequestSampler(load, source)
         self.moved_count = self.ask_count = self.error_count = 0
-        """How often nodes have answered so since the start."""
+        """Totals of MOVED replies, ASK replies and errors since the start."""
 
     def set_slot_owners(self, owners: Mapping[tuple[int, int], Address]) -> None:
-        """What a client asks for at its start: who has which slots."""
+        """Update the cached slot map from `owners`, which maps inclusive slot ranges to node addresses."""
         for (start, end), address in owners.items():
             self._owners[start : end + 1] = [address] * (end - start + 1)
 
     def set_members(self, addresses: Collection[Address]) -> None:
-        """Who is in the cluster now: nobody else is asked any more."""
+        """Restrict the generator to the nodes at `addresses`: drop connections and cached slots of all others."""
         self._connections.set_addresses(addresses)
-        self._owners = [one if one in addresses else None for one in self._owners]
+        self._owners = [owner if owner in addresses else None for owner in self._owners]
 
     def set_load(self, load: LoadSpec) -> None:
-        """Go on with another load."""
+        """Switch to `load` and restart the workers."""
         self.load = load
         self._sampler = RequestSampler(load, self._source)
         for task in self._tasks:
             task.cancel()
-        self._tasks = [asyncio.create_task(self._run_worker(place)) for place in range(WORKERS)] if load.rate else []
+        self._tasks = [asyncio.create_task(self._run_worker(index)) for index in range(WORKERS)] if load.rate else []
 
     async def close(self) -> None:
-        """Stop."""
+        """Cancel the workers and wait for them to finish."""
         tasks = [*self._tasks, *([self._refresh_task] if self._refresh_task is not None else [])]
         for task in tasks:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)
 
-    async def _run_worker(self, place: int) -> None:
-        """One of the workers, each with its part of the rate. A request that is late counts from when it was due."""
-        every_s = WORKERS / self.load.rate
-        due = time.monotonic() + every_s * place / WORKERS
+    async def _run_worker(self, index: int) -> None:
+        """Send worker number `index`'s share of the request rate until cancelled.
+
+        Latency is measured from the time a request was due, so that stalls are not hidden (coordinated omission).
+        """
+        interval_s = WORKERS / self.load.rate
+        due = time.monotonic() + interval_s * index / WORKERS
         while True:
             await asyncio.sleep(max(0.0, due - time.monotonic()))
             request = self._sampler.next_request()
             await self._send(request)
-            second = self._intervals[-1]
-            second.requests += 1
-            second.latencies.append((time.monotonic() - due) * 1000)
-            due = max(due + every_s, time.monotonic() - _REQUEST_TIMEOUT_S)
+            stats = self._intervals[-1]
+            stats.requests += 1
+            stats.latencies.append((time.monotonic() - due) * 1000)
+            due = max(due + interval_s, time.monotonic() - _REQUEST_TIMEOUT_S)
 
     async def _send(self, request: tuple[str | bytes | int, ...]) -> None:
-        """Until it is done."""
+        """Send `request`, following redirects and retrying after errors until it succeeds."""
         slot = key_slot(str(request[1]).encode())
         target, asking, hops = self._owners[slot], False, 0
         while True:
-            wire = (
+            connection = (
                 self._connections.get_connection(target) if target is not None else self._connections.get_random_connection()
             )
             try:
-                await wire.execute([("ASKING",), request] if asking else [request], _REQUEST_TIMEOUT_S)
+                await connection.execute([("ASKING",), request] if asking else [request], _REQUEST_TIMEOUT_S)
                 return
-            except NodeReplyError as refusal:
+            except NodeReplyError as error:
                 asking = False
-                kind, _, rest = str(refusal).partition(" ")
+                kind, _, rest = str(error).partition(" ")
                 if kind in ("MOVED", "ASK"):
-                    target, asking = self._record_redirect(kind, rest, wire)
+                    target, asking = self._record_redirect(kind, rest, connection)
                     if kind == "MOVED":
                         self._owners[slot] = target
                         if self._refresh_task is None or self._refresh_task.done():
@@ -208,24 +227,28 @@ class LoadGenerator:
                     continue
             except NoReplyError:
                 asking = False
-                target = None  # Another node knows who has taken the place.
+                target = None  # Try any other node: it may know the new owner.
             self._intervals[-1].errors += 1
             self.error_count += 1
             await asyncio.sleep(_RETRY_DELAY_S)
 
-    def _record_redirect(self, kind: str, rest: str, wire: LabConnection) -> tuple[Address, bool]:
-        second = self._intervals[-1]
+    def _record_redirect(self, kind: str, rest: str, connection: LabConnection) -> tuple[Address, bool]:
+        """Count a redirect of `kind` ("MOVED" or "ASK"). Return its target address and whether ASKING must be sent first.
+
+        `rest` is the remainder of the error reply, "slot host:port". An unknown host means the host of `connection`.
+        """
+        stats = self._intervals[-1]
         if kind == "MOVED":
             self.moved_count += 1
-            second.moved += 1
+            stats.moved += 1
         else:
             self.ask_count += 1
-            second.ask += 1
+            stats.ask += 1
         host, _, port = rest.split()[1].rpartition(":")
-        return (wire.address[0] if host in ("", "?") else host, int(port)), kind == "ASK"
+        return (connection.address[0] if host in ("", "?") else host, int(port)), kind == "ASK"
 
     async def _refresh_slot_owners(self, address: Address) -> None:
-        """Learn from this node who has which slots."""
+        """Update the cached slot map with CLUSTER SLOTS from the node at `address`. Errors are ignored."""
         try:
             reply = await self._connections.get_connection(address).execute([("CLUSTER", "SLOTS")], _REQUEST_TIMEOUT_S)
         except (NoReplyError, NodeReplyError):
@@ -235,19 +258,19 @@ class LoadGenerator:
             self.set_slot_owners({(start, end): (address[0] if name in ("", "?") else name, port)})
 
     def finish_interval(self) -> dict[str, float | None]:
-        """What the last second has brought, to be called once in each; latency of the last ten."""
-        second = self._intervals[-1]
-        latencies = sorted(one for past in self._intervals for one in past.latencies)
+        """Close the current one-second interval. Return its counts, the totals, and latency percentiles of the last ten."""
+        current = self._intervals[-1]
+        latencies = sorted(latency for interval in self._intervals for latency in interval.latencies)
 
-        def quantile(part: float) -> float | None:
-            return round(latencies[min(len(latencies) - 1, int(len(latencies) * part))], 2) if latencies else None
+        def quantile(fraction: float) -> float | None:
+            return round(latencies[min(len(latencies) - 1, int(len(latencies) * fraction))], 2) if latencies else None
 
         self._intervals.append(IntervalStats())
         return {
-            "requests": second.requests,
-            "errors": second.errors,
-            "moved": second.moved,
-            "ask": second.ask,
+            "requests": current.requests,
+            "errors": current.errors,
+            "moved": current.moved,
+            "ask": current.ask,
             "p50": quantile(0.5),
             "p99": quantile(0.99),
             "p999": quantile(0.999),

@@ -1,7 +1,7 @@
-"""The nodes of a cluster that the lab has started itself, and what can befall them. I/O.
+"""Controls the cluster that the lab starts itself. Performs I/O: a subprocess and its pipes.
 
-They run below a process of their own (`node/program/directed.py`), so that the lab may use threads and an event loop.
-Nothing is told to the others here: they find out as they would in earnest.
+The nodes are forked by a separate launcher process (`hashslot/cli/control.py`), so that the lab can use threads and an
+event loop. Unlike in the test API, failures are not announced to the other nodes: they detect them as in production.
 """
 
 from __future__ import annotations
@@ -18,15 +18,15 @@ from msgspec import Struct
 from hashslot.node.runtime.process import build_hashslot_command
 
 _DEFAULT_SETTINGS = {"enable-rehearse-command": "yes", "cluster-node-timeout": "2000", "cluster-slot-stats-enabled": "yes"}
-"""A failover is over in seconds, and the map shows what slots cost."""
+"""Failovers finish within seconds, and the slot map can show CPU time per slot."""
 
 
 class LabStartError(Exception):
-    """The nodes could not be started; the text says why, and what to do."""
+    """The lab's nodes could not be started or controlled. The message gives the reason and a remedy."""
 
 
 class LabNodeProcess(Struct, frozen=True):
-    """One node's process. pid: 0 while it does not run."""
+    """One node's identity and process. `pid` is 0 while the node is not running."""
 
     id: str
     host: str
@@ -35,18 +35,23 @@ class LabNodeProcess(Struct, frozen=True):
 
 
 class LabCluster:
-    """A cluster of this machine, which ends with the lab."""
+    """A local cluster that is started by the lab and stops with it."""
 
     def __init__(self) -> None:
         self._launcher: asyncio.subprocess.Process | None = None
         self._lock = asyncio.Lock()
         self._processes: list[LabNodeProcess] = []
         self.paused: set[int] = set()
-        """Ports of those that stand still."""
+        """Ports of the nodes that are suspended with SIGSTOP."""
 
     async def start(self, count: int, replicas: int | None, port: int, settings: Mapping[str, str]) -> tuple[str, int]:
-        """Return when the cluster is usable, with the address of its first node. NotStarted."""
-        options = [word for name, value in {**_DEFAULT_SETTINGS, **settings}.items() for word in (f"--{name}", value)]
+        """Start `count` nodes, wait until the cluster is usable, and return the first node's address.
+
+        Raises: LabStartError if the nodes cannot be started.
+        """
+        options = [
+            argument for name, value in {**_DEFAULT_SETTINGS, **settings}.items() for argument in (f"--{name}", value)
+        ]
         plan = {"nodes": count, "replicas": replicas, "port": port}
         _, environment = build_hashslot_command([])
         self._launcher = await asyncio.create_subprocess_exec(
@@ -57,40 +62,47 @@ class LabCluster:
         return self._processes[0].host, self._processes[0].port
 
     async def send_command(self, do: str, port: int = 0) -> str:
-        """Have something done to the node at this port; the command line that does the same. NotStarted."""
-        number = next((at for at, one in enumerate(self._processes) if one.port == port), 0)
+        """Run the launcher command `do` (such as "kill") on the node at `port`. Return the equivalent shell command.
+
+        Raises: LabStartError if the launcher reports an error or has exited.
+        """
+        number = next((index for index, process in enumerate(self._processes) if process.port == port), 0)
         pid = self._processes[number].pid
         reply = await self._request({"do": do, "node": number})
-        signals = {"kill": f"kill -9 {pid}", "stop": f"kill -STOP {pid}", "continue": f"kill -CONT {pid}"}
-        return signals.get(do) or str(reply.get("command", ""))
+        signal_commands = {"kill": f"kill -9 {pid}", "stop": f"kill -STOP {pid}", "continue": f"kill -CONT {pid}"}
+        return signal_commands.get(do) or str(reply.get("command", ""))
 
     def find_by_port(self, port: int) -> LabNodeProcess | None:
-        """The node at this port, if it is one of these."""
-        return next((one for one in self._processes if one.port == port), None)
+        """Return the node listening on `port`, or None if the lab did not start it."""
+        return next((process for process in self._processes if process.port == port), None)
 
     @property
     def newest(self) -> LabNodeProcess:
-        """The one that was added last."""
+        """The most recently added node."""
         return self._processes[-1]
 
-    async def _request(self, what: dict[str, Any]) -> dict[str, Any]:
-        running = self._launcher
-        if running is None or running.stdin is None or running.stdout is None:
+    async def _request(self, request: dict[str, Any]) -> dict[str, Any]:
+        """Send one JSON request to the launcher, refresh the node list from its reply, and return the reply.
+
+        Raises: LabStartError if the launcher reports an error or has exited.
+        """
+        launcher = self._launcher
+        if launcher is None or launcher.stdin is None or launcher.stdout is None:
             raise LabStartError("the nodes do not run")
         async with self._lock:
-            running.stdin.write(json.dumps(what).encode() + b"\n")
-            line = await running.stdout.readline()
+            launcher.stdin.write(json.dumps(request).encode() + b"\n")
+            line = await launcher.stdout.readline()
         if not line:
-            raise LabStartError(f"the process that runs the nodes has ended (exit status {await running.wait()})")
+            raise LabStartError(f"the process that runs the nodes has ended (exit status {await launcher.wait()})")
         reply: dict[str, Any] = json.loads(line)
         if "error" in reply:
             raise LabStartError(reply["error"])
-        self._processes = [LabNodeProcess(**one) for one in reply["nodes"]]
+        self._processes = [LabNodeProcess(**fields) for fields in reply["nodes"]]
         return reply
 
     async def close(self) -> None:
-        """End all nodes. Nothing is left of them."""
-        for port in list(self.paused):  # Who stands still does not hear that it is to end.
+        """Stop all nodes and wait for the launcher to exit. The launcher removes their files."""
+        for port in list(self.paused):  # A suspended process cannot handle SIGTERM.
             with suppress(LabStartError, OSError):
                 await self.send_command("continue", port)
         if self._launcher is not None and self._launcher.stdin is not None:

@@ -1,4 +1,7 @@
-"""What the lab tells of a look at a cluster: frames, dicts that become lines of JSON. No I/O."""
+"""Turns cluster samples into frames: the dicts that the lab displays and records as lines of JSON. No I/O.
+
+Frame keys are part of the recording format and must not change.
+"""
 
 from __future__ import annotations
 
@@ -17,17 +20,20 @@ from hashslot.lab.timeline import OutageTracker, TimelineEvent, find_owner_chang
 Frame = dict[str, Any]
 
 _MOVE_GAP_S = 10.0
-"""Slots that move after such a pause are another change."""
+"""Slot moves separated by a longer gap count as separate changes in the "keys moved" metric."""
 
 
 def find_common_host_prefix(frame: Frame) -> str:
-    """What all nodes' names begin with, as "127.0.0.1:": their ports say enough then. "" when they are on several hosts."""
-    homes = {node["name"].rpartition(":")[0] for node in frame["nodes"]}
-    return f"{homes.pop()}:" if len(homes) == 1 else ""
+    """Return the prefix that all node names share, such as "127.0.0.1:", or "" if the nodes are on several hosts.
+
+    Displays strip this prefix and show only the ports.
+    """
+    hosts = {node["name"].rpartition(":")[0] for node in frame["nodes"]}
+    return f"{hosts.pop()}:" if len(hosts) == 1 else ""
 
 
 class NodeRates(Struct, frozen=True):
-    """Of one node: requests and bytes on the bus a second, percent of a processor."""
+    """One node's requests per second, CPU use in percent of one core, and bus bytes sent per second."""
 
     requests: float = 0.0
     cpu: float = 0.0
@@ -35,7 +41,7 @@ class NodeRates(Struct, frozen=True):
 
 
 class LabMetrics:
-    """What is measured from look to look."""
+    """Accumulates metrics across samples and builds frames from them."""
 
     def __init__(self) -> None:
         self._outages = OutageTracker()
@@ -46,7 +52,9 @@ class LabMetrics:
         self._keys_moved = 0
 
     def on_sample(self, before: ClusterSample, after: ClusterSample) -> list[TimelineEvent]:
-        """Take in another look. What there is to tell of outages."""
+        """Update the keys-moved and outage metrics from two consecutive samples. Return events for
+        outages that have ended.
+        """
         if moved := find_owner_changes(before, after):
             if after.at_s - self._changed_s > _MOVE_GAP_S:
                 self._keys_moved = 0
@@ -54,75 +62,91 @@ class LabMetrics:
             self._keys_moved += sum(self._heat.keys[slot] for slots in moved.values() for slot in slots)
         return self._outages.on_sample(after)
 
-    def on_node_stats(self, at_s: float, node: str, numbers: NodeStats, bus_bytes: int | None) -> None:
-        """Take in what a node's INFO says."""
-        then_s, then, then_bytes = self._node_stats.get(node, (at_s, numbers, bus_bytes))
-        passed_s = at_s - then_s
-        if passed_s > 0 and numbers.requests >= then.requests:  # Else it was started again.
+    def on_node_stats(self, at_s: float, node: str, stats: NodeStats, bus_bytes: int | None) -> None:
+        """Record a node's INFO counters and bus byte count at time `at_s`, and update its rates."""
+        previous_s, previous, previous_bytes = self._node_stats.get(node, (at_s, stats, bus_bytes))
+        elapsed_s = at_s - previous_s
+        if elapsed_s > 0 and stats.requests >= previous.requests:  # A lower counter means that the node restarted.
             self._rates[node] = NodeRates(
-                (numbers.requests - then.requests) / passed_s,
-                (numbers.cpu_s - then.cpu_s) / passed_s * 100,
-                ((bus_bytes or 0) - (then_bytes or 0)) / passed_s,
+                (stats.requests - previous.requests) / elapsed_s,
+                (stats.cpu_s - previous.cpu_s) / elapsed_s * 100,
+                ((bus_bytes or 0) - (previous_bytes or 0)) / elapsed_s,
             )
-        self._node_stats[node] = at_s, numbers, bus_bytes
+        self._node_stats[node] = at_s, stats, bus_bytes
 
     def on_slot_stats(self, slot: int, keys: int, usec: int | None) -> None:
-        """Take in what a slot's owner says of it."""
+        """Record the key count and cumulative CPU time of `slot`, as reported by its owner."""
         self._heat.update(slot, keys, usec)
 
-    def build_frame(self, look: ClusterSample, news: Iterable[TimelineEvent], whole: bool) -> Frame:
-        """The cluster now. whole: for one who has heard nothing yet, or when all slots were heard of."""
-        told: Frame = {
-            "t": round(look.at_s, 2),
-            "nodes": [self._describe_node(look, node) for node in look.nodes],
-            "slots": [[start, end, owner] for start, end, owner in look.ranges],
+    def build_frame(self, sample: ClusterSample, events: Iterable[TimelineEvent], with_heat: bool) -> Frame:
+        """Return the frame that describes `sample` and `events`.
+
+        `with_heat` adds the slot heat map. It is large, so it is sent only to new viewers and after the slot statistics
+        have been refreshed.
+        """
+        frame: Frame = {
+            "t": round(sample.at_s, 2),
+            "nodes": [self._describe_node(sample, node) for node in sample.nodes],
+            "slots": [[start, end, owner] for start, end, owner in sample.ranges],
             "moving": [
                 [start, end, source, target]
-                for (source, target), slots in group_by_route(look.moving).items()
+                for (source, target), slots in group_by_route(sample.moving).items()
                 for start, end in slots_to_ranges(slots)
             ],
-            "events": [{"t": one.at_s, "kind": one.kind, "text": one.text} for one in news],
-            "figures": self._summarize_cluster(look),
+            "events": [{"t": event.at_s, "kind": event.kind, "text": event.text} for event in events],
+            "figures": self._summarize_cluster(sample),
         }
-        if whole:
-            told |= {"heat": self._heat.encode(), "heat_of": self._heat.unit}
-        return told
+        if with_heat:
+            frame |= {"heat": self._heat.encode(), "heat_of": self._heat.unit}
+        return frame
 
-    def _describe_node(self, look: ClusterSample, node: str) -> Frame:
-        one, rate = look.nodes[node], self._rates.get(node, NodeRates())
-        _, numbers, _ = self._node_stats.get(node, (0.0, NodeStats(), None))
+    def _describe_node(self, sample: ClusterSample, node: str) -> Frame:
+        """Return the frame entry for the node with ID `node`."""
+        node_sample, rate = sample.nodes[node], self._rates.get(node, NodeRates())
+        _, stats, _ = self._node_stats.get(node, (0.0, NodeStats(), None))
         return {
-            "id": node, "name": one.name, "state": one.state, "answers": one.is_responding,
-            "role": "primary" if one.entry.is_primary else "replica", "follows": one.entry.primary or "",
-            "slots": look.slot_counts.get(node, 0), "epoch": one.entry.config_epoch, "link": numbers.link,
-            "lag": self._compute_lag(one.entry.primary, numbers), "memory": numbers.memory, "keys": numbers.keys,
-            "clients": numbers.clients, "requests": round(rate.requests) if one.is_responding else 0,
-            "cpu": round(rate.cpu, 1) if one.is_responding else 0.0, "server": numbers.server,
+            "id": node, "name": node_sample.name, "state": node_sample.state, "answers": node_sample.is_responding,
+            "role": "primary" if node_sample.entry.is_primary else "replica", "follows": node_sample.entry.primary or "",
+            "slots": sample.slot_counts.get(node, 0), "epoch": node_sample.entry.config_epoch, "link": stats.link,
+            "lag": self._compute_lag(node_sample.entry.primary, stats), "memory": stats.memory, "keys": stats.keys,
+            "clients": stats.clients, "requests": round(rate.requests) if node_sample.is_responding else 0,
+            "cpu": round(rate.cpu, 1) if node_sample.is_responding else 0.0, "server": stats.server,
         }  # fmt: skip
 
-    def _compute_lag(self, primary: str | None, numbers: NodeStats) -> int:
-        """Bytes of its primary's stream that a replica has not got."""
+    def _compute_lag(self, primary: str | None, stats: NodeStats) -> int:
+        """Return by how many bytes a replica with `stats` is behind the node with ID `primary`, or 0 if that is unknown."""
         if primary is None or primary not in self._node_stats:
             return 0
-        return max(0, self._node_stats[primary][1].offset - numbers.offset)
+        return max(0, self._node_stats[primary][1].offset - stats.offset)
 
-    def _summarize_cluster(self, look: ClusterSample) -> dict[str, float | None]:
-        loads = [self._rates.get(node, NodeRates()).requests for node in look.slot_counts if look.nodes[node].is_responding]
+    def _summarize_cluster(self, sample: ClusterSample) -> dict[str, float | None]:
+        """Return the cluster-wide metrics of a frame: load imbalance, keys moved, outages and bus traffic."""
+        loads = [
+            self._rates.get(node, NodeRates()).requests for node in sample.slot_counts if sample.nodes[node].is_responding
+        ]
         mean = sum(loads) / len(loads) if loads else 0
-        bus = [self._rates.get(node, NodeRates()).bus_bytes for node, one in look.nodes.items() if one.is_responding]
-        counted = all(one.cluster_info.bus_bytes is not None for one in look.nodes.values() if one.is_responding)
+        bus = [
+            self._rates.get(node, NodeRates()).bus_bytes
+            for node, node_sample in sample.nodes.items()
+            if node_sample.is_responding
+        ]
+        has_bus_stats = all(
+            node_sample.cluster_info.bus_bytes is not None
+            for node_sample in sample.nodes.values()
+            if node_sample.is_responding
+        )
         return {
             "largest_to_mean": round(max(loads) / mean, 2) if mean else None,
             "keys_moved": self._keys_moved,
             "slots_without_owner": self._outages.unavailable_slot_count,
             "last_outage_s": round(self._outages.last_s, 2),
             "longest_outage_s": round(self._outages.longest_s, 2),
-            "bus_bytes": round(sum(bus)) if counted else None,
+            "bus_bytes": round(sum(bus)) if has_bus_stats else None,
         }
 
 
 class SlotHeatMap:
-    """How much each slot is used: processor time since it was heard of last where nodes count it, else keys."""
+    """Tracks how busy each slot is: CPU time since the previous poll if nodes report it, otherwise the key count."""
 
     def __init__(self) -> None:
         self.keys = [0] * SLOT_COUNT
@@ -131,11 +155,11 @@ class SlotHeatMap:
 
     @property
     def unit(self) -> str:
-        """What `text` is about."""
+        """What the values from `encode` measure. The string is stored in recordings."""
         return "processor time" if self._total_usec else "keys"
 
     def update(self, slot: int, keys: int, usec: int | None) -> None:
-        """What its owner says of a slot. usec: processor time since the slot came to it, None when that is not counted."""
+        """Record the statistics of `slot`. `usec` is its CPU time on the current owner, or None if that is not measured."""
         self.keys[slot] = keys
         if usec is not None:
             before = self._total_usec.get(slot, 0)
@@ -143,7 +167,7 @@ class SlotHeatMap:
             self._total_usec[slot] = usec
 
     def encode(self) -> str:
-        """A byte for each slot, from 0 to 255 by the logarithm of its part, in base 64."""
+        """Return one byte per slot, base64-encoded: 0 to 255 on a logarithmic scale relative to the busiest slot."""
         values = self._recent_usec if self._total_usec else self.keys
-        most = math.log1p(max(values)) or 1.0
-        return base64.b64encode(bytes(round(255 * math.log1p(one) / most) if one else 0 for one in values)).decode()
+        scale = math.log1p(max(values)) or 1.0
+        return base64.b64encode(bytes(round(255 * math.log1p(value) / scale) if value else 0 for value in values)).decode()

@@ -1,8 +1,8 @@
-"""Looks at all nodes of a cluster, again and again. I/O.
+"""Polls all nodes of a cluster and publishes frames. Performs I/O: sockets.
 
-A node is asked who owns what five times a second while something happens; else once, and in between only for a PONG. It is
-asked for its numbers once a second, and for the load of its slots, which is a long answer, every few seconds. What moves as
-a whole stands in no CLUSTER NODES: it is asked for apart.
+Each node's CLUSTER NODES is polled five times per second while the cluster is changing. When it is idle, it is polled
+once per second, with PINGs in between. INFO is polled once per second, and slot statistics, a large reply, every few
+seconds. Atomic slot migrations do not appear in CLUSTER NODES, so they are polled separately.
 """
 
 from __future__ import annotations
@@ -34,96 +34,105 @@ from hashslot.lab.timeline import RedirectTracker, TimelineEvent, detect_events
 
 _SAMPLE_INTERVAL_S = 0.2
 _SAMPLES_PER_STATS_POLL = 5
-"""Looks from one asking for numbers to the next."""
+"""INFO is polled once per this many samples."""
 _IDLE_AFTER_S = 5.0
-"""Nothing happens when nothing has for so long."""
+"""The cluster counts as idle after this long without events."""
 _REQUEST_TIMEOUT_S = 1.0
 _UNRESPONSIVE_TIMEOUT_S = 0.25
-"""With one that did not answer the last time: the others are looked at meanwhile."""
+"""The timeout for a node that missed the previous sample, so that it does not delay sampling the others."""
 _SLOT_STATS_INTERVAL_RANGE_S = (5.0, 30.0)
-"""Shortest and longest time from one asking for the slots' load to the next."""
+"""The minimum and maximum interval between polls of the slot statistics."""
 _MIGRATION_INTERVAL_RANGE_S = (0.2, 5.0)
-"""The same for moves of whole slots; nodes tell of past ones, too."""
+"""The minimum and maximum interval between polls of atomic migrations. Replies include finished ones and can be long."""
 _MAX_POLL_TIME_FRACTION = 0.05
-"""Of the time that waiting for the slowest node's answer to one of these two may take."""
+"""These two polls are spaced so that the slowest node spends at most this fraction of its time on each."""
 MAX_EVENTS = 200
 
 
 class ClusterNotFoundError(Exception):
-    """Nobody answers, or what does is no cluster; the text is one line that says what to do."""
+    """The address does not respond or is not a cluster node. The message is one line with a remedy."""
 
 
 class ClusterMonitor:
-    """Knows the cluster as it is now. told: hears each frame."""
+    """Keeps an up-to-date sample of the cluster that `entry` belongs to, and passes each new frame to `on_frame`."""
 
     def __init__(
-        self, entry: Address, wires: LabConnectionPool, client: LoadGenerator, told: Callable[[Frame], None]
+        self,
+        entry: Address,
+        connections: LabConnectionPool,
+        load_generator: LoadGenerator,
+        on_frame: Callable[[Frame], None],
     ) -> None:
         self._entry = entry
-        self._connections = wires
-        self._load_generator = client
-        self._on_frame = told
+        self._connections = connections
+        self._load_generator = load_generator
+        self._on_frame = on_frame
         self._started_at = time.monotonic()
         self._metrics = LabMetrics()
         self._has_new_slot_stats = False
-        """All slots were heard of since the last frame."""
+        """True if the slot statistics have been refreshed since the last frame."""
         self._new_events: list[TimelineEvent] = []
         self._events: deque[TimelineEvent] = deque(maxlen=MAX_EVENTS)
         self._load_stats: dict[str, float | None] = {}
         self._redirects = RedirectTracker()
         self._last_event_s = 0.0
-        """When the last event was."""
+        """The time of the most recent event."""
         self._views: dict[Address, tuple[NodesReply, ClusterInfoSample]] = {}
-        """What each node that answers has said last of what it sees."""
+        """The latest CLUSTER NODES and CLUSTER INFO of each responding node."""
         self._migrations: dict[str, dict[int, tuple[str, str]]] = {}
-        """By the node that tells of them: slots that move as a whole, from whom and to whom."""
+        """Atomic migrations by reporting node: the source and target IDs of each slot."""
         self._migration_query_index: dict[Address, int] = {}
-        """Which of the questions a node of this address may know."""
+        """For each node, the index of the first of `MIGRATION_QUERIES` that it has not rejected."""
         self._last_error = ""
-        """What the last node said, or what was said of it, that did not tell what it sees."""
+        """The error from the most recent failed poll of a node's view."""
         self.sample = ClusterSample(0.0)
 
     @property
     def now_s(self) -> float:
-        """Seconds since the lab began."""
+        """Seconds since the lab started."""
         return time.monotonic() - self._started_at
 
     def add_event(self, kind: str, text: str) -> None:
-        """Add something to the time line."""
+        """Add an event to the timeline, stamped with the current time."""
         self._record_events([TimelineEvent(round(self.now_s, 2), kind, text)])
 
-    def _record_events(self, found: Iterable[TimelineEvent]) -> None:
-        for event in found:
+    def _record_events(self, events: Iterable[TimelineEvent]) -> None:
+        """Add `events` to the timeline and to the next frame."""
+        for event in events:
             self._new_events.append(event)
             self._events.append(event)
             self._last_event_s = self.now_s
 
     def get_address(self, node: str) -> Address:
-        """Where clients reach a node."""
-        seen = self.sample.nodes[node].entry
-        return seen.host, seen.port
+        """Return the client address of the node with ID `node`."""
+        entry = self.sample.nodes[node].entry
+        return entry.host, entry.port
 
     def build_full_frame(self) -> Frame:
-        """For one who has heard nothing yet."""
+        """Return a frame with the event history and the heat map, for a viewer that has just connected."""
         return self._build_frame(self._events, True)
 
-    def _build_frame(self, told: Iterable[TimelineEvent], whole: bool) -> Frame:
-        frame = self._metrics.build_frame(self.sample, told, whole)
+    def _build_frame(self, events: Iterable[TimelineEvent], with_heat: bool) -> Frame:
+        """Return a frame of the current sample, `events` and the load statistics. `with_heat` adds the slot heat map."""
+        frame = self._metrics.build_frame(self.sample, events, with_heat)
         return frame | {
             "load": asdict(self._load_generator.load) | {"text": str(self._load_generator.load)},
             "client": self._load_stats,
         }
 
-    # Looking ------------------------------------------------------------------------------------------------------
+    # Polling ----------------------------------------------------------------------------------------------------------
 
     async def connect(self) -> None:
-        """Look for the first time. NoCluster."""
-        for _ in range(2):  # The first time only the entry is asked, and says who the others are.
+        """Discover the cluster from the entry node, take the first sample, and give the load generator its slot map.
+
+        Raises: ClusterNotFoundError if the entry node does not respond or is not a cluster node.
+        """
+        for _ in range(2):  # The first pass polls only the entry node, which lists the others.
             self.sample = await self._take_sample(_REQUEST_TIMEOUT_S)
         if not self.sample.nodes:
             host, port = self._entry
-            told = f"{host}:{port} is no node of a cluster, or does not answer ({self._last_error})"
-            raise ClusterNotFoundError(f"{told}: `hashslot lab` alone starts one")
+            message = f"{host}:{port} is no node of a cluster, or does not answer ({self._last_error})"
+            raise ClusterNotFoundError(f"{message}: `hashslot lab` alone starts one")
         await self._poll_all_stats()
         self._load_generator.set_members({self.get_address(node) for node in self.sample.nodes})
         self._load_generator.set_slot_owners(
@@ -131,8 +140,8 @@ class ClusterMonitor:
         )
 
     async def run(self) -> None:
-        """Look until the task is cancelled."""
-        others = [asyncio.create_task(one) for one in (self._watch_slot_stats(), self._watch_migrations())]
+        """Sample the cluster and publish frames until the task is cancelled."""
+        pollers = [asyncio.create_task(poller) for poller in (self._watch_slot_stats(), self._watch_migrations())]
         try:
             count, due = 0, time.monotonic()
             while True:
@@ -145,18 +154,19 @@ class ClusterMonitor:
                             self.now_s, self._load_generator.moved_count, self._load_generator.ask_count
                         )
                     )
-                is_calm = self.now_s - self._last_event_s > _IDLE_AFTER_S and not self.sample.moving
-                await self._refresh(briefly=is_calm and count % _SAMPLES_PER_STATS_POLL != 0)
-                news, self._new_events = self._new_events, []
-                has_slots, self._has_new_slot_stats = self._has_new_slot_stats, False
-                self._on_frame(self._build_frame(news, has_slots))
+                is_idle = self.now_s - self._last_event_s > _IDLE_AFTER_S and not self.sample.moving
+                await self._refresh(briefly=is_idle and count % _SAMPLES_PER_STATS_POLL != 0)
+                new_events, self._new_events = self._new_events, []
+                with_heat, self._has_new_slot_stats = self._has_new_slot_stats, False
+                self._on_frame(self._build_frame(new_events, with_heat))
                 due = max(due + _SAMPLE_INTERVAL_S, time.monotonic())
                 await asyncio.sleep(due - time.monotonic())
         finally:
-            for task in others:
+            for task in pollers:
                 task.cancel()
 
     async def _refresh(self, briefly: bool) -> None:
+        """Take a new sample and record the events since the previous one. With `briefly`, only PING the known nodes."""
         before, self.sample = self.sample, await self._take_sample(briefly=briefly)
         if before.nodes.keys() != self.sample.nodes.keys():
             self._load_generator.set_members({self.get_address(node) for node in self.sample.nodes})
@@ -164,48 +174,57 @@ class ClusterMonitor:
         self._record_events(self._metrics.on_sample(before, self.sample))
 
     async def _take_sample(self, silent_s: float = _UNRESPONSIVE_TIMEOUT_S, *, briefly: bool = False) -> ClusterSample:
-        """Look at all nodes. silent_s: how long to wait for those that did not answer the last time.
+        """Poll all known nodes concurrently and return a new sample.
 
-        briefly: whoever answers still sees what it saw.
+        `silent_s` is the timeout for nodes that missed the previous sample. With `briefly`, a node that answers a PING
+        is assumed to have an unchanged view.
         """
-        known = {
-            self.get_address(node): _REQUEST_TIMEOUT_S if one.is_responding else silent_s
-            for node, one in self.sample.nodes.items()
+        timeouts = {
+            self.get_address(node): _REQUEST_TIMEOUT_S if item.is_responding else silent_s
+            for node, item in self.sample.nodes.items()
         }
         if not briefly:
             self._views.clear()
-        asked = [self._poll_view(*one) for one in (known or {self._entry: _REQUEST_TIMEOUT_S}).items()]
-        answers = [one for one in await asyncio.gather(*asked) if one is not None]
-        moving = {slot: way for told in self._migrations.values() for slot, way in told.items()}
-        return build_sample(self.now_s, answers, self.sample, moving)
+        polls = [self._poll_view(*item) for item in (timeouts or {self._entry: _REQUEST_TIMEOUT_S}).items()]
+        replies = [item for item in await asyncio.gather(*polls) if item is not None]
+        moving = {slot: route for migrations in self._migrations.values() for slot, route in migrations.items()}
+        return build_sample(self.now_s, replies, self.sample, moving)
 
-    async def _poll_view(self, address: Address, patience_s: float) -> tuple[NodesReply, ClusterInfoSample] | None:
+    async def _poll_view(self, address: Address, timeout_s: float) -> tuple[NodesReply, ClusterInfoSample] | None:
+        """Return the CLUSTER NODES and CLUSTER INFO of the node at `address`, or None if it does not reply in `timeout_s`.
+
+        If the node's view is cached, only a PING is sent.
+        """
         try:
             if address in self._views:
                 await self._connections.get_connection(address).execute_all(
-                    [("PING",)], patience_s
-                )  # An error is an answer, too.
+                    [("PING",)], timeout_s
+                )  # An error reply also shows that it is alive.
                 return self._views[address]
             nodes, info = await self._connections.get_connection(address).execute_all(
-                [("CLUSTER", "NODES"), ("CLUSTER", "INFO")], patience_s
+                [("CLUSTER", "NODES"), ("CLUSTER", "INFO")], timeout_s
             )
             for reply in (nodes, info):
                 if isinstance(reply, NodeReplyError):
                     raise reply
-            found = (
+            result = (
                 fill_in_host(parse_nodes_reply(reply_to_text(nodes)), address[0]),
                 parse_cluster_info(parse_info_fields(info)),
             )
-            self._views[address] = found
-            return found
+            self._views[address] = result
+            return result
         except (NoReplyError, NodeReplyError, NodesReplyError) as error:
             self._last_error = str(error)
             return None
 
     async def _poll_all_stats(self) -> None:
-        await asyncio.gather(*(self._poll_node_stats(node) for node, one in self.sample.nodes.items() if one.is_responding))
+        """Poll INFO and DBSIZE on all responding nodes concurrently."""
+        await asyncio.gather(
+            *(self._poll_node_stats(node) for node, node_sample in self.sample.nodes.items() if node_sample.is_responding)
+        )
 
     async def _poll_node_stats(self, node: str) -> None:
+        """Poll INFO and DBSIZE on the node with ID `node` and update the metrics. Failures are ignored."""
         try:
             info, size = await self._connections.get_connection(self.get_address(node)).execute_all(
                 [("INFO",), ("DBSIZE",)], _REQUEST_TIMEOUT_S
@@ -213,57 +232,63 @@ class ClusterMonitor:
         except NoReplyError:
             return
         if not isinstance(info, NodeReplyError):
-            numbers = parse_node_stats(parse_info_fields(info), size if isinstance(size, int) else 0)
-            self._metrics.on_node_stats(self.now_s, node, numbers, self.sample.nodes[node].cluster_info.bus_bytes)
+            stats = parse_node_stats(parse_info_fields(info), size if isinstance(size, int) else 0)
+            self._metrics.on_node_stats(self.now_s, node, stats, self.sample.nodes[node].cluster_info.bus_bytes)
 
     async def _watch_slot_stats(self) -> None:
-        """Ask what slots cost, for ever."""
+        """Poll the slot statistics of all primaries until the task is cancelled."""
         while True:
             pause_s = await self._poll_primaries(self._poll_slot_stats, *_SLOT_STATS_INTERVAL_RANGE_S)
             self._has_new_slot_stats = True
             await asyncio.sleep(pause_s)
 
     async def _watch_migrations(self) -> None:
-        """Ask which slots move as a whole, for ever."""
+        """Poll the atomic slot migrations of all primaries until the task is cancelled."""
         while True:
             await asyncio.sleep(await self._poll_primaries(self._poll_migrations, *_MIGRATION_INTERVAL_RANGE_S))
 
-    async def _poll_primaries(self, ask: Callable[[str], Awaitable[bool]], shortest_s: float, longest_s: float) -> float:
-        """Ask each primary, one after the other. How long to leave them alone then: the longer, the more it cost them.
+    async def _poll_primaries(self, poll: Callable[[str], Awaitable[bool]], shortest_s: float, longest_s: float) -> float:
+        """Call `poll` for each responding slot owner in turn, and return how many seconds to wait before the next round.
 
-        ask: tells whether there was an answer.
+        `poll` returns whether the node replied. The wait grows with the slowest reply, within `shortest_s` and
+        `longest_s`.
         """
-        took_s = 0.0
+        slowest_s = 0.0
         for node in list(self.sample.slot_counts):
-            one = self.sample.nodes.get(node)
-            if one is not None and one.is_responding:
-                began = time.monotonic()
-                if await ask(node):
-                    took_s = max(took_s, time.monotonic() - began)
-        return min(longest_s, max(shortest_s, took_s / _MAX_POLL_TIME_FRACTION))
+            node_sample = self.sample.nodes.get(node)
+            if node_sample is not None and node_sample.is_responding:
+                started_at = time.monotonic()
+                if await poll(node):
+                    slowest_s = max(slowest_s, time.monotonic() - started_at)
+        return min(longest_s, max(shortest_s, slowest_s / _MAX_POLL_TIME_FRACTION))
 
     async def _poll_slot_stats(self, node: str) -> bool:
-        asked = ("CLUSTER", "SLOT-STATS", "SLOTSRANGE", 0, SLOT_COUNT - 1)
+        """Poll CLUSTER SLOT-STATS on the node with ID `node` and update the heat map. Return whether it replied."""
+        request = ("CLUSTER", "SLOT-STATS", "SLOTSRANGE", 0, SLOT_COUNT - 1)
         try:
-            reply = await self._connections.get_connection(self.get_address(node)).execute([asked], 2 * _REQUEST_TIMEOUT_S)
-        except (NoReplyError, NodeReplyError):  # Servers before Redis 8.2 and Valkey 8 do not know it.
+            reply = await self._connections.get_connection(self.get_address(node)).execute([request], 2 * _REQUEST_TIMEOUT_S)
+        except (NoReplyError, NodeReplyError):  # Not supported before Redis 8.2 and Valkey 8.
             return False
         for slot, pairs in reply:
-            facts = dict(zip(pairs[::2], pairs[1::2], strict=True))
-            self._metrics.on_slot_stats(slot, facts.get(b"key-count", 0), facts.get(b"cpu-usec"))
+            stats = dict(zip(pairs[::2], pairs[1::2], strict=True))
+            self._metrics.on_slot_stats(slot, stats.get(b"key-count", 0), stats.get(b"cpu-usec"))
         return True
 
     async def _poll_migrations(self, node: str) -> bool:
+        """Poll the atomic slot migrations of the node with ID `node`, and return whether it replied.
+
+        If the node rejects the command, the next call tries the next one in `MIGRATION_QUERIES`.
+        """
         address = self.get_address(node)
-        number = self._migration_query_index.get(address, 0)
-        if number == len(MIGRATION_QUERIES):
+        index = self._migration_query_index.get(address, 0)
+        if index == len(MIGRATION_QUERIES):
             return False
         try:
-            reply = await self._connections.get_connection(address).execute([MIGRATION_QUERIES[number]], _REQUEST_TIMEOUT_S)
+            reply = await self._connections.get_connection(address).execute([MIGRATION_QUERIES[index]], _REQUEST_TIMEOUT_S)
         except NoReplyError:
             return False
         except NodeReplyError:
-            self._migration_query_index[address] = number + 1
+            self._migration_query_index[address] = index + 1
             return False
         self._migrations[node] = parse_slot_migrations(reply)
         return True

@@ -1,4 +1,4 @@
-"""Frames as lines of JSON: written while a lab runs, read again later. I/O."""
+"""Reads and writes lab recordings: one frame per line of JSON. Performs I/O: files."""
 
 from __future__ import annotations
 
@@ -11,34 +11,37 @@ from hashslot.lab.metrics import Frame
 
 
 class InvalidRecordingError(Exception):
-    """The file holds no frames; the text names the line."""
+    """The file is not a lab recording. The message names the offending line."""
 
 
 def write_frame(frame: Frame, file: IO[str]) -> None:
-    """One line, which is there for whoever reads along."""
+    """Write `frame` as one line, and flush so that a concurrent reader sees it at once."""
     file.write(json.dumps(frame, separators=(",", ":"), ensure_ascii=False) + "\n")
     file.flush()
 
 
 def read_frames(path: Path) -> Iterator[Frame]:
-    """All frames, in their order. NoRecording, OSError. A last line that is cut off, as a kill leaves it, is left out."""
+    """Yield the frames of the recording at `path`. A truncated last line, as left by a killed lab, is skipped.
+
+    Raises: InvalidRecordingError if another line is invalid or there are no frames; OSError if the file cannot be read.
+    """
     with path.open(encoding="utf-8-sig", errors="replace") as file:
-        count, bad = 0, 0
+        count, invalid_line = 0, 0
         for number, line in enumerate(file, 1):
             if not line.strip():
                 continue
-            if bad:
+            if invalid_line:
                 break
             try:
                 frame: Any = json.loads(line)
                 float(frame["t"])
                 frame["nodes"], frame["slots"]
             except (ValueError, KeyError, TypeError):
-                bad = number
+                invalid_line = number
                 continue
             count += 1
             yield frame
         else:
             if count:
                 return
-    raise InvalidRecordingError(f"{path}, line {bad or 1}: this is not what `hashslot lab --record` writes")
+    raise InvalidRecordingError(f"{path}, line {invalid_line or 1}: this is not what `hashslot lab --record` writes")

@@ -1,4 +1,4 @@
-"""What a cluster looked like at one moment, from what its nodes answered. No I/O."""
+"""A sample of a cluster's state at one moment, built from the replies of its nodes. No I/O."""
 
 from __future__ import annotations
 
@@ -16,14 +16,17 @@ from hashslot.cluster.slots import expand_ranges
 from hashslot.gossip.messages import SLOT_COUNT
 
 MIGRATION_QUERIES = (("CLUSTER", "GETSLOTMIGRATIONS"), ("CLUSTER", "MIGRATION", "STATUS", "ALL"))
-"""How a node is asked which slots move as a whole: Valkey 9 and hashslot know the first, Redis 8.4 the second."""
+"""Commands that list atomic slot migrations. Valkey 9 and hashslot support the first, Redis 8.4 the second."""
 _EXPORT_OPERATIONS = ("EXPORT", "migrate")
 _FINISHED_STATES = ("success", "completed", "failed", "cancelled", "canceled")
 
 
 class ClusterInfoSample(Struct, frozen=True):
-    """What CLUSTER INFO of one node says. Counted since its start: polls (votes asked for), votes (given), and bus_bytes
-    (sent; None where they are not told)."""
+    """The fields that the lab uses from one node's CLUSTER INFO.
+
+    The counters are totals since the node started: failover votes requested, votes granted, and bytes sent on the bus
+    (None if the server does not report them).
+    """
 
     state: str = ""
     vote_requests: int = 0
@@ -32,7 +35,11 @@ class ClusterInfoSample(Struct, frozen=True):
 
 
 class NodeStats(Struct, frozen=True):
-    """What INFO of one node says. requests and cpu_s are counted since its start. offset: in the stream. memory: bytes."""
+    """The fields that the lab uses from one node's INFO.
+
+    `requests` and `cpu_s` are totals since the node started. `memory` is in bytes, `offset` is the replication offset,
+    and `link` is a replica's link status.
+    """
 
     requests: int = 0
     cpu_s: float = 0.0
@@ -45,8 +52,11 @@ class NodeStats(Struct, frozen=True):
 
 
 class NodeSample(Struct, frozen=True):
-    """One node. seen: as it describes itself, or as others do when it does not answer. flags: what others say of it.
-    doubter: the id of one that suspects it, "" for none."""
+    """One node's state in a sample.
+
+    `entry` is the node's own CLUSTER NODES line, or a peer's line for it if it does not respond. `flags` are the
+    failure flags that its peers have set. `suspected_by` is the ID of one peer that flags it PFAIL, or "".
+    """
 
     entry: NodeEntry
     is_responding: bool
@@ -56,12 +66,12 @@ class NodeSample(Struct, frozen=True):
 
     @property
     def name(self) -> str:
-        """127.0.0.1:7000"""
+        """The node's address as `host:port`."""
         return f"[{self.entry.host}]:{self.entry.port}" if ":" in self.entry.host else f"{self.entry.host}:{self.entry.port}"
 
     @property
     def state(self) -> str:
-        """How it is: up, suspected, failed or silent (it does not answer, and nobody else has noticed)."""
+        """One of "up", "suspected" (PFAIL), "failed" (FAIL) and "silent" (not responding, but not yet flagged by a peer)."""
         if "fail" in self.flags:
             return "failed"
         if "fail?" in self.flags:
@@ -70,7 +80,10 @@ class NodeSample(Struct, frozen=True):
 
 
 class ClusterSample(Struct, frozen=True, dict=True):
-    """All nodes by id. at_s: seconds since the lab began. moving: open slots, and from whom to whom they go."""
+    """The state of all nodes, keyed by ID, at `at_s` seconds after the lab started.
+
+    `moving` maps each migrating slot to the IDs of its source and target.
+    """
 
     at_s: float
     nodes: Mapping[str, NodeSample] = field(default_factory=dict)
@@ -78,114 +91,136 @@ class ClusterSample(Struct, frozen=True, dict=True):
 
     @cached_property
     def owners(self) -> list[str]:
-        """The id of each slot's owner, "" for none. Of several that claim a slot the one with the greatest epoch has it."""
+        """The owner's ID for each slot, or "" if it has none. If several nodes claim a slot, the highest
+        config epoch wins.
+        """
         owners = [""] * SLOT_COUNT
-        primaries = [one.entry for one in self.nodes.values() if one.entry.is_primary]
-        for seen in sorted(primaries, key=lambda one: (one.config_epoch, one.id)):
-            for start, end in seen.slots:
-                owners[start : end + 1] = [seen.id] * (end - start + 1)
+        primaries = [node.entry for node in self.nodes.values() if node.entry.is_primary]
+        for entry in sorted(primaries, key=lambda node: (node.config_epoch, node.id)):
+            for start, end in entry.slots:
+                owners[start : end + 1] = [entry.id] * (end - start + 1)
         return owners
 
     @cached_property
     def ranges(self) -> list[tuple[int, int, str]]:
-        """First slot, last slot and owner of each run of slots, from slot 0 to the last one."""
-        found, start = [], 0
+        """The first slot, last slot and owner of each run of slots with the same owner, covering all slots in order."""
+        ranges, start = [], 0
         for owner, run in groupby(self.owners):
             end = start + sum(1 for _ in run)
-            found.append((start, end - 1, owner))
+            ranges.append((start, end - 1, owner))
             start = end
-        return found
+        return ranges
 
     @cached_property
     def slot_counts(self) -> dict[str, int]:
-        """How many slots each owner has."""
-        shares: dict[str, int] = {}
+        """The number of slots that each node owns, keyed by ID. Nodes without slots are left out."""
+        counts: dict[str, int] = {}
         for start, end, owner in self.ranges:
             if owner:
-                shares[owner] = shares.get(owner, 0) + end - start + 1
-        return shares
+                counts[owner] = counts.get(owner, 0) + end - start + 1
+        return counts
 
     def is_serving(self, node: str) -> bool:
-        """Whether a client that asks this owner gets an answer."""
-        one = self.nodes.get(node)
-        return one is not None and one.is_responding and one.entry.is_primary and one.cluster_info.state == "ok"
+        """Return whether the node with ID `node` is a responding primary with `cluster_state:ok`."""
+        node_sample = self.nodes.get(node)
+        return (
+            node_sample is not None
+            and node_sample.is_responding
+            and node_sample.entry.is_primary
+            and node_sample.cluster_info.state == "ok"
+        )
 
 
 def build_sample(
     at_s: float,
-    answers: Sequence[tuple[NodesReply, ClusterInfoSample]],
-    before: ClusterSample,
-    transit: Mapping[int, tuple[str, str]] | None = None,
+    replies: Sequence[tuple[NodesReply, ClusterInfoSample]],
+    previous: ClusterSample,
+    migrations: Mapping[int, tuple[str, str]] | None = None,
 ) -> ClusterSample:
-    """What the nodes that answered say together. Without any of them all is as it was, as far as anybody can tell.
+    """Merge the CLUSTER NODES and CLUSTER INFO `replies` of the responding nodes into one sample.
 
-    transit: slots that move as a whole, which a node may have been asked for a moment earlier.
+    If no node responded, the `previous` topology is kept with every node marked as not responding. `migrations` lists
+    atomic slot migrations. They are polled separately and may be stale, so one is kept only if its source still owns
+    the slot.
     """
-    if not answers:
+    if not replies:
         return ClusterSample(
-            at_s, {node: replace(one, is_responding=False) for node, one in before.nodes.items()}, before.moving
+            at_s, {node: replace(item, is_responding=False) for node, item in previous.nodes.items()}, previous.moving
         )
-    if any(len(view.nodes) > 1 for view, _ in answers):
-        answers = [one for one in answers if len(one[0].nodes) > 1]  # A node that was removed knows only itself.
-    standings: dict[str, ClusterInfoSample] = {view.myself: standing for view, standing in answers}
-    out = {seen.id for view, _ in answers for seen in view.nodes.values() if "fail" in seen.flags and seen.id != view.myself}
-    told: dict[str, NodeEntry] = {}
+    if any(len(view.nodes) > 1 for view, _ in replies):
+        replies = [item for item in replies if len(item[0].nodes) > 1]  # A removed node knows only itself.
+    cluster_infos: dict[str, ClusterInfoSample] = {view.myself: cluster_info for view, cluster_info in replies}
+    failed_ids = {
+        entry.id for view, _ in replies for entry in view.nodes.values() if "fail" in entry.flags and entry.id != view.myself
+    }
+    entries: dict[str, NodeEntry] = {}
     flags: dict[str, set[str]] = {}
-    doubters: dict[str, str] = {}
+    suspected_by: dict[str, str] = {}
     moving: dict[int, tuple[str, str]] = {}
-    for view, _ in answers:
-        for seen in view.nodes.values():
-            if not seen.is_member or "noaddr" in seen.flags:
+    for view, _ in replies:
+        for entry in view.nodes.values():
+            if not entry.is_member or "noaddr" in entry.flags:
                 continue
-            if seen.id == view.myself:
-                told[seen.id] = seen
+            if entry.id == view.myself:
+                entries[entry.id] = entry
                 continue
-            if view.myself not in out:  # One that is cut off suspects all others.
-                flags.setdefault(seen.id, set()).update(seen.flags & {"fail", "fail?"})
-                if "fail?" in seen.flags:
-                    doubters.setdefault(seen.id, view.myself)
-            known = told.get(seen.id)
-            if seen.id not in standings and (known is None or seen.config_epoch > known.config_epoch):
-                told[seen.id] = seen
+            if view.myself not in failed_ids:  # A partitioned node suspects all the others.
+                flags.setdefault(entry.id, set()).update(entry.flags & {"fail", "fail?"})
+                if "fail?" in entry.flags:
+                    suspected_by.setdefault(entry.id, view.myself)
+            known = entries.get(entry.id)
+            if entry.id not in cluster_infos and (known is None or entry.config_epoch > known.config_epoch):
+                entries[entry.id] = entry
         moving |= {slot: (view.myself, to) for slot, to in view.migrating.items()}
         moving |= {slot: (source, view.myself) for slot, source in view.importing.items() if slot not in moving}
     nodes = {
         node: NodeSample(
-            seen,
-            node in standings,
+            entry,
+            node in cluster_infos,
             frozenset(flags.get(node, ())),
-            standings.get(node, ClusterInfoSample()),
-            doubters.get(node, ""),
+            cluster_infos.get(node, ClusterInfoSample()),
+            suspected_by.get(node, ""),
         )
-        for node, seen in sorted(told.items(), key=lambda one: (one[1].host, one[1].port))
+        for node, entry in sorted(entries.items(), key=lambda item: (item[1].host, item[1].port))
     }
-    look = ClusterSample(at_s, nodes, moving)
-    going = {
-        slot: way for slot, way in (transit or {}).items() if look.owners[slot] == way[0] and nodes[way[0]].is_responding
+    sample = ClusterSample(at_s, nodes, moving)
+    active = {
+        slot: route
+        for slot, route in (migrations or {}).items()
+        if sample.owners[slot] == route[0] and nodes[route[0]].is_responding
     }
-    return replace(look, moving={**going, **moving}) if going else look
+    return replace(sample, moving={**active, **moving}) if active else sample
 
 
 def parse_slot_migrations(reply: Any) -> dict[int, tuple[str, str]]:
-    """From a node's answer to one of TRANSIT_QUESTIONS: its slots that are on their way, from whom and to whom."""
+    """Parse a reply to one of `MIGRATION_QUERIES`. Return the source and target IDs of each slot that is being exported."""
     moving: dict[int, tuple[str, str]] = {}
     for job in reply:
-        told = reply_to_dict(job)
-        if told.get("operation") in _EXPORT_OPERATIONS and told.get("state") not in _FINISHED_STATES:
-            ranges = [tuple(map(int, one.split("-"))) for one in (told.get("slot_ranges") or told.get("slots", "")).split()]
-            way = told.get("source_node") or told.get("source", ""), told.get("target_node") or told.get("dest", "")
-            moving |= dict.fromkeys(expand_ranges([(one[0], one[-1]) for one in ranges]), way)
+        fields = reply_to_dict(job)
+        if fields.get("operation") in _EXPORT_OPERATIONS and fields.get("state") not in _FINISHED_STATES:
+            ranges = [
+                tuple(map(int, slot_range.split("-")))
+                for slot_range in (fields.get("slot_ranges") or fields.get("slots", "")).split()
+            ]
+            route = (
+                fields.get("source_node") or fields.get("source", ""),
+                fields.get("target_node") or fields.get("dest", ""),
+            )
+            moving |= dict.fromkeys(expand_ranges([(slot_range[0], slot_range[-1]) for slot_range in ranges]), route)
     return moving
 
 
 def fill_in_host(view: NodesReply, host: str) -> NodesReply:
-    """The view of a node that was reached there: one that nobody has met yet does not know its own address."""
+    """Return `view` with the node's own host set to `host` if it is empty.
+
+    A node does not know its own address until another node has met it.
+    """
     me = view.nodes[view.myself]
     return view if me.host else replace(view, nodes={**view.nodes, me.id: replace(me, host=host)})
 
 
 def parse_cluster_info(fields: Mapping[str, str]) -> ClusterInfoSample:
-    """From the fields of CLUSTER INFO."""
+    """Build a `ClusterInfoSample` from the fields of CLUSTER INFO."""
     messages = "cluster_stats_messages_auth"
     return ClusterInfoSample(
         state=fields.get("cluster_state", ""),
@@ -196,29 +231,31 @@ def parse_cluster_info(fields: Mapping[str, str]) -> ClusterInfoSample:
 
 
 def parse_node_stats(fields: Mapping[str, str], keys: int) -> NodeStats:
-    """From the fields of INFO."""
-    kind = fields.get("server_name", "redis")
-    version = fields.get(f"{kind}_version") or fields.get("redis_version", "")
-    replica = fields.get("role") == "slave"
-    link = fields.get("master_link_status", "") if replica else ""
+    """Build `NodeStats` from the fields of INFO and the key count from DBSIZE."""
+    server_name = fields.get("server_name", "redis")
+    version = fields.get(f"{server_name}_version") or fields.get("redis_version", "")
+    is_replica = fields.get("role") == "slave"
+    link = fields.get("master_link_status", "") if is_replica else ""
     return NodeStats(
         requests=_get_int(fields, "total_commands_processed"),
         memory=_get_int(fields, "used_memory"),
         keys=keys,
         cpu_s=_get_float(fields, "used_cpu_user") + _get_float(fields, "used_cpu_sys"),
         clients=_get_int(fields, "connected_clients"),
-        server=f"{kind} {version}",
-        offset=_get_int(fields, "slave_repl_offset" if replica else "master_repl_offset"),
+        server=f"{server_name} {version}",
+        offset=_get_int(fields, "slave_repl_offset" if is_replica else "master_repl_offset"),
         link="syncing" if fields.get("master_sync_in_progress") == "1" else link,
     )
 
 
 def _get_int(fields: Mapping[str, str], name: str) -> int:
+    """Return the field `name` as an integer, or 0 if it is missing or not a number."""
     text = fields.get(name, "")
     return int(text) if text.isdecimal() else 0
 
 
 def _get_float(fields: Mapping[str, str], name: str) -> float:
+    """Return the field `name` as a float, or 0.0 if it is missing or not a number."""
     try:
         return float(fields.get(name, ""))
     except ValueError:

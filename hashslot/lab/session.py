@@ -1,4 +1,4 @@
-"""The lab as a whole: a cluster, a load, and those who look at them. I/O."""
+"""Wires the lab together: cluster, load generator, monitor and outputs. Performs I/O: sockets, files and threads."""
 
 from __future__ import annotations
 
@@ -30,11 +30,11 @@ from hashslot.lab.web import FrameBroadcaster, LabHttpServer, PostHandler
 _LOOPBACK = ("127.0.0.1", "localhost", "::1")
 _ACTION_TIMEOUT_S = 600.0
 _MONITOR_CONNECTIONS = 3
-"""So many at a time to one node: how it is, what its slots cost, and which of them move."""
+"""Connections per node: one each for polling its state, its slot statistics and its migrations."""
 
 
 class LabOptions(Struct):
-    """What `hashslot lab` was asked for. entry: a node of a cluster that runs, None to start one."""
+    """The options of `hashslot lab`. `entry` is any node of an existing cluster, or None to start a new cluster."""
 
     entry: Address | None = None
     nodes: int = 6
@@ -45,127 +45,154 @@ class LabOptions(Struct):
     access: ConnectOptions = field(default_factory=ConnectOptions)
     may_change: bool = False
     page: Address | None = ("127.0.0.1", 0)
-    """Where the page is, None for none."""
+    """The address of the web page, or None for no page."""
     open_browser: bool = True
-    """Open it in a browser."""
+    """Whether to open the page in a browser."""
     record: Path | None = None
 
 
-async def run_lab(plan: LabOptions, say: Callable[[str], None], told: Callable[[Frame], None] | None) -> None:
-    """Until the task is cancelled. told: hears each frame too. NotStarted, NoCluster, OSError."""
-    async with AsyncExitStack() as closing:
+async def run_lab(options: LabOptions, echo: Callable[[str], None], on_frame: Callable[[Frame], None] | None) -> None:
+    """Run the lab until the task is cancelled.
+
+    `echo` prints status messages. `on_frame`, if given, receives every frame.
+
+    Raises: LabStartError if the nodes cannot be started; ClusterNotFoundError if `options.entry` is not a cluster node;
+        OSError if the page or the recording cannot be opened.
+    """
+    async with AsyncExitStack() as exit_stack:
         nodes: LabCluster | None = None
-        entry, access = plan.entry, plan.access
+        entry, access = options.entry, options.access
         if entry is None:
-            access = replace(access, password=plan.settings.get("requirepass", access.password))
+            access = replace(access, password=options.settings.get("requirepass", access.password))
             nodes = LabCluster()
-            closing.push_async_callback(nodes.close)
-            say(f"Starting {plan.nodes} nodes ...")
-            entry = await nodes.start(plan.nodes, plan.replicas, plan.port, plan.settings)
-            say(f"The cluster is ready: redis-cli -c -p {entry[1]}")
-        looking, loading = LabConnectionPool(access, _MONITOR_CONNECTIONS), LabConnectionPool(access, WORKERS)
-        closing.callback(looking.close)
-        closing.callback(loading.close)
-        client = LoadGenerator(loading, plan.load, random.Random())
-        closing.push_async_callback(client.close)
-        listeners: list[Callable[[Frame], None]] = [] if told is None else [told]
-        watcher = ClusterMonitor(entry, looking, client, lambda frame: _broadcast(frame, listeners))
-        await watcher.connect()
-        doing = LabActions(watcher, client, access, nodes, plan.may_change)
-        closing.callback(doing.close)
-        if plan.record is not None:
-            file = closing.enter_context(plan.record.open("w", encoding="utf-8"))
-            write_frame(watcher.build_full_frame(), file)
+            exit_stack.push_async_callback(nodes.close)
+            echo(f"Starting {options.nodes} nodes ...")
+            entry = await nodes.start(options.nodes, options.replicas, options.port, options.settings)
+            echo(f"The cluster is ready: redis-cli -c -p {entry[1]}")
+        monitor_pool, load_pool = LabConnectionPool(access, _MONITOR_CONNECTIONS), LabConnectionPool(access, WORKERS)
+        exit_stack.callback(monitor_pool.close)
+        exit_stack.callback(load_pool.close)
+        generator = LoadGenerator(load_pool, options.load, random.Random())
+        exit_stack.push_async_callback(generator.close)
+        listeners: list[Callable[[Frame], None]] = [] if on_frame is None else [on_frame]
+        monitor = ClusterMonitor(entry, monitor_pool, generator, lambda frame: _broadcast(frame, listeners))
+        await monitor.connect()
+        actions = LabActions(monitor, generator, access, nodes, options.may_change)
+        exit_stack.callback(actions.close)
+        if options.record is not None:
+            file = exit_stack.enter_context(options.record.open("w", encoding="utf-8"))
+            write_frame(monitor.build_full_frame(), file)
             listeners.append(lambda frame: write_frame(frame, file))
-        if plan.page is not None:
-            whole, ask = _make_thread_safe_callbacks(asyncio.get_running_loop(), watcher, doing, looking)
-            site = closing.enter_context(serve_page(plan.page, whole, ask, plan.open_browser, say))
-            listeners.append(site.frames.publish)
-        client.set_load(plan.load)
-        await watcher.run()
+        if options.page is not None:
+            get_full_frame, handle_post = _make_thread_safe_callbacks(
+                asyncio.get_running_loop(), monitor, actions, monitor_pool
+            )
+            server = exit_stack.enter_context(
+                serve_page(options.page, get_full_frame, handle_post, options.open_browser, echo)
+            )
+            listeners.append(server.frames.publish)
+        generator.set_load(options.load)
+        await monitor.run()
 
 
 def _broadcast(frame: Frame, listeners: Iterable[Callable[[Frame], None]]) -> None:
+    """Pass `frame` to every listener."""
     for listener in listeners:
         listener(frame)
 
 
 def _make_thread_safe_callbacks(
-    loop: asyncio.AbstractEventLoop, watcher: ClusterMonitor, doing: LabActions, wires: LabConnectionPool
+    loop: asyncio.AbstractEventLoop, monitor: ClusterMonitor, actions: LabActions, connections: LabConnectionPool
 ) -> tuple[Callable[[], Frame], PostHandler]:
-    """What the page's threads call: the event loop does it."""
+    """Return the HTTP server's two callbacks: one gets a full frame, the other handles a POST.
 
-    async def whole() -> Frame:
-        return watcher.build_full_frame() | {"whole": True, "actions": doing.available}
+    Both are called from HTTP threads, run their work on `loop`, and block until it is done.
+    """
 
-    async def ask(what: dict[str, Any]) -> dict[str, Any]:
-        if "key" in what:
-            return dict(await explain_key(str(what["key"]), watcher, wires))
-        action = str(what.pop("action", ""))
+    async def get_full_frame() -> Frame:
+        return monitor.build_full_frame() | {"whole": True, "actions": actions.available}
+
+    async def handle_post(request: dict[str, Any]) -> dict[str, Any]:
+        if "key" in request:
+            return dict(await explain_key(str(request["key"]), monitor, connections))
+        action = str(request.pop("action", ""))
         try:
-            return {"command": await doing.perform(action, **{name: str(value) for name, value in what.items()})}
+            return {"command": await actions.perform(action, **{name: str(value) for name, value in request.items()})}
         except ActionError as error:
             return {"error": str(error)}
 
-    def done(made: Coroutine[Any, Any, dict[str, Any]]) -> dict[str, Any]:
-        return asyncio.run_coroutine_threadsafe(made, loop).result(_ACTION_TIMEOUT_S)
+    def run_on_loop(coroutine: Coroutine[Any, Any, dict[str, Any]]) -> dict[str, Any]:
+        return asyncio.run_coroutine_threadsafe(coroutine, loop).result(_ACTION_TIMEOUT_S)
 
-    return lambda: done(whole()), lambda what: done(ask(what))
+    return lambda: run_on_loop(get_full_frame()), lambda request: run_on_loop(handle_post(request))
 
 
 @contextmanager
 def serve_page(
-    address: Address, whole: Callable[[], Frame], ask: PostHandler, opens: bool, say: Callable[[str], None]
+    address: Address,
+    get_full_frame: Callable[[], Frame],
+    handle_post: PostHandler,
+    open_browser: bool,
+    echo: Callable[[str], None],
 ) -> Iterator[LabHttpServer]:
-    """The page, for as long as the context lasts. opens: in a browser. OSError."""
+    """Serve the lab's web page at `address` for the duration of the context, and print its URL with `echo`.
+
+    A non-loopback address is protected by a random token in the URL.
+
+    Raises: OSError if the address cannot be bound.
+    """
     token = "" if address[0] in _LOOPBACK else secrets.token_urlsafe(18)
-    site = LabHttpServer(address, token, FrameBroadcaster(), whole, ask)
-    thread = threading.Thread(target=site.serve_forever, daemon=True)
+    server = LabHttpServer(address, token, FrameBroadcaster(), get_full_frame, handle_post)
+    thread = threading.Thread(target=server.serve_forever, daemon=True)
     thread.start()
     host = "127.0.0.1" if address[0] in ("", "0.0.0.0", "::") else address[0]
-    url = f"http://{f'[{host}]' if ':' in host else host}:{site.port}/{f'#token={token}' if token else ''}"
-    say(f"Open {url}")
+    url = f"http://{f'[{host}]' if ':' in host else host}:{server.port}/{f'#token={token}' if token else ''}"
+    echo(f"Open {url}")
     if host != address[0]:
-        say(f"From other machines: with this one's name or address in place of {host}.")
-    if opens:
+        echo(f"From other machines: with this one's name or address in place of {host}.")
+    if open_browser:
         threading.Thread(target=webbrowser.open, args=(url,), daemon=True).start()
     try:
-        yield site
+        yield server
     finally:
-        site.frames.close()
-        site.shutdown()
-        site.server_close()
+        server.frames.close()
+        server.shutdown()
+        server.server_close()
 
 
 def replay(
-    frames: Iterable[Frame], page: Address | None, opens: bool, say: Callable[[str], None],
-    told: Callable[[Frame], None] | None, speed: float = 1.0,
+    frames: Iterable[Frame], page: Address | None, open_browser: bool, echo: Callable[[str], None],
+    on_frame: Callable[[Frame], None] | None, speed: float = 1.0,
 ) -> None:  # fmt: skip
-    """Show frames again, in the time that they took or faster. With a page it ends when the user ends it. NoRecording,
-    OSError."""
+    """Replay recorded `frames` at `speed` times their original pace, to the web page at `page` and to `on_frame`.
+
+    With a page, this keeps serving after the last frame until the user interrupts it.
+
+    Raises: InvalidRecordingError if reading `frames` fails; OSError if the page cannot be served.
+    """
     latest: Frame = {}
-    heard: deque[dict[str, Any]] = deque(maxlen=MAX_EVENTS)
-    listeners: list[Callable[[Frame], None]] = [] if told is None else [told]
+    past_events: deque[dict[str, Any]] = deque(maxlen=MAX_EVENTS)
+    listeners: list[Callable[[Frame], None]] = [] if on_frame is None else [on_frame]
 
-    def whole() -> Frame:
-        """For a page that opens in the middle."""
-        return latest | {"events": list(heard), "whole": True, "actions": []}
+    def get_full_frame() -> Frame:
+        """Return the current state with all past events, for a page that is opened mid-replay."""
+        return latest | {"events": list(past_events), "whole": True, "actions": []}
 
-    def refuse(what: dict[str, Any]) -> dict[str, Any]:
+    def reject_post(request: dict[str, Any]) -> dict[str, Any]:
         return {"error": "this is a replay: nothing can be done to it"}
 
-    with ExitStack() as closing:
+    with ExitStack() as exit_stack:
         if page is not None:
-            site = closing.enter_context(serve_page(page, whole, refuse, opens, say))
-            listeners.append(site.frames.publish)
-        began: float | None = None
+            server = exit_stack.enter_context(serve_page(page, get_full_frame, reject_post, open_browser, echo))
+            listeners.append(server.frames.publish)
+        started_at: float | None = None
         for frame in frames:
             due_s = frame["t"] / speed
-            began = time.monotonic() - due_s if began is None else began
-            time.sleep(max(0.0, began + due_s - time.monotonic()))
-            heard.extend(frame.get("events", ()))
+            started_at = time.monotonic() - due_s if started_at is None else started_at
+            time.sleep(max(0.0, started_at + due_s - time.monotonic()))
+            past_events.extend(frame.get("events", ()))
             latest = {**latest, **frame, "replay": True}
             _broadcast(latest, listeners)
         if page is not None:
-            say("The replay has ended. Ctrl-C ends its page too.")
+            echo("The replay has ended. Ctrl-C ends its page too.")
             threading.Event().wait()

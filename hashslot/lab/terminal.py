@@ -1,4 +1,4 @@
-"""The lab in a terminal: the same frames as a table, the slots as two lines, figures, and what happened last."""
+"""The lab's terminal view: a node table, a two-line slot map, metrics and the latest events."""
 
 from __future__ import annotations
 
@@ -17,20 +17,20 @@ from hashslot.lab.metrics import Frame, find_common_host_prefix
 _COLORS = ("blue", "yellow", "green", "magenta", "cyan", "bright_blue", "bright_yellow", "bright_green")
 _WIDTH, _LINES = 64, 2
 _SLOTS_PER_CELL = SLOT_COUNT // (_WIDTH * _LINES)
-"""Slots that one sign stands for."""
+"""The number of slots that one character represents."""
 _SHADES = "░▒▓█"
 _LEFT_ALIGNED = ("node", "state", "role")
 _COLUMNS = (*_LEFT_ALIGNED, "slots", "requests/s", "CPU", "keys", "lag", "memory", "epoch")
 _NARROW_COLUMN_COUNT = 8
-"""Those that a terminal of 80 letters has room for."""
+"""The number of columns that fit in an 80-character terminal."""
 _WIDE_TERMINAL_WIDTH = 100
 _FIXED_LINES = 9
-"""All that is neither a node nor an event."""
+"""The number of lines used by everything except node rows and events."""
 _EVENT_LINES_RANGE = (3, 40)
 
 
 class TerminalView:
-    """Draws each frame over the last one."""
+    """Displays frames in the terminal, each replacing the previous one."""
 
     def __init__(self, console: Console | None = None) -> None:
         self._console = console or Console()
@@ -47,45 +47,51 @@ class TerminalView:
         self._live.stop()
 
     def show(self, frame: Frame) -> None:
-        """This one, now."""
+        """Display `frame`."""
         self._live.update(self.render(frame))
 
     def render(self, frame: Frame) -> Group:
-        """All of it, with as many events as there is room for."""
+        """Record the events of `frame` and return the whole screen, with as many recent events as fit."""
         for node in frame["nodes"]:
             if node["role"] == "primary":
                 self._colors.setdefault(node["id"], _COLORS[len(self._colors) % len(_COLORS)])
         if "heat" in frame:
             self._heat = base64.b64decode(frame["heat"])
-        home = find_common_host_prefix(frame)
+        host_prefix = find_common_host_prefix(frame)
         for event in frame["events"]:
-            self._events.append(Text(f"{event['t']:9.2f} s  {event['text'].replace(home, '') if home else event['text']}"))
-        room = max(_EVENT_LINES_RANGE[0], self._console.height - len(frame["nodes"]) - _FIXED_LINES)
+            self._events.append(
+                Text(f"{event['t']:9.2f} s  {event['text'].replace(host_prefix, '') if host_prefix else event['text']}")
+            )
+        event_lines = max(_EVENT_LINES_RANGE[0], self._console.height - len(frame["nodes"]) - _FIXED_LINES)
         return Group(
-            self._render_nodes(frame, home), *self._render_slots(frame), _render_metrics(frame), *list(self._events)[-room:]
+            self._render_nodes(frame, host_prefix),
+            *self._render_slots(frame),
+            _render_metrics(frame),
+            *list(self._events)[-event_lines:],
         )
 
-    def _render_nodes(self, frame: Frame, home: str) -> Table:
+    def _render_nodes(self, frame: Frame, host_prefix: str) -> Table:
+        """Return the node table, with `host_prefix` removed from node names."""
         table = Table(box=None, pad_edge=False)
-        shown = _COLUMNS if self._console.width >= _WIDE_TERMINAL_WIDTH else _COLUMNS[:_NARROW_COLUMN_COUNT]
-        for name in shown:
+        columns = _COLUMNS if self._console.width >= _WIDE_TERMINAL_WIDTH else _COLUMNS[:_NARROW_COLUMN_COUNT]
+        for name in columns:
             table.add_column(name, justify="left" if name in _LEFT_ALIGNED else "right", no_wrap=True)
-        names = {node["id"]: node["name"].removeprefix(home) for node in frame["nodes"]}
+        names = {node["id"]: node["name"].removeprefix(host_prefix) for node in frame["nodes"]}
         for node in frame["nodes"]:
-            replica = node["role"] == "replica"
+            is_replica = node["role"] == "replica"
             cells = (
-                Text(names[node["id"]], self._colors.get(node["follows"] if replica else node["id"], "")),
+                Text(names[node["id"]], self._colors.get(node["follows"] if is_replica else node["id"], "")),
                 Text(node["state"], "" if node["state"] == "up" else "red"),
-                f"replica of {names.get(node['follows'], '?')}" if replica else "primary",
+                f"replica of {names.get(node['follows'], '?')}" if is_replica else "primary",
                 f"{node['slots']:,} {node['slots'] / SLOT_COUNT:4.0%}" if node["slots"] else "",
-                f"{node['requests']:,}", f"{node['cpu']:.1f} %", f"{node['keys']:,}", _render_lag(node) if replica else "",
+                f"{node['requests']:,}", f"{node['cpu']:.1f} %", f"{node['keys']:,}", _render_lag(node) if is_replica else "",
                 decimal(node["memory"]), str(node["epoch"]),
             )  # fmt: skip
-            table.add_row(*cells[: len(shown)])
+            table.add_row(*cells[: len(columns)])
         return table
 
     def _render_slots(self, frame: Frame) -> list[Text]:
-        """A sign for so many slots: in the colour of the first one's owner, denser where more is asked for."""
+        """Return the lines of the slot map. Each cell has the color of its first slot's owner, and is denser when busier."""
         owners = {
             cell: owner
             for start, end, owner in frame["slots"]
@@ -99,30 +105,31 @@ class TerminalView:
         lines = [Text("\nslots  "), Text("       ")]
         for cell, owner in sorted(owners.items()):
             heat = max(self._heat[cell * _SLOTS_PER_CELL : (cell + 1) * _SLOTS_PER_CELL])
-            sign = "»" if cell in moving else _SHADES[heat * len(_SHADES) // 256] if owner else "·"
-            lines[cell // _WIDTH].append(sign, self._colors.get(moving.get(cell, owner), "red"))
+            symbol = "»" if cell in moving else _SHADES[heat * len(_SHADES) // 256] if owner else "·"
+            lines[cell // _WIDTH].append(symbol, self._colors.get(moving.get(cell, owner), "red"))
         return lines
 
 
 def _render_lag(node: Frame) -> Text:
-    """Of a replica: how far it is behind, or what is wrong with its link."""
+    """Return a replica's replication lag, or its link status in red if the link is not up."""
     is_linked = node["link"] in ("up", "")
     return Text(decimal(node["lag"]) if is_linked else node["link"], "" if is_linked else "red")
 
 
 def _render_metrics(frame: Frame) -> Text:
-    client, figures = frame["client"], frame["figures"]
-    told = f"\nload {frame['load']['text']}"
+    """Return the lines that show the load, latency and cluster-wide metrics of `frame`."""
+    client, metrics = frame["client"], frame["figures"]
+    summary = f"\nload {frame['load']['text']}"
     if client and client["p50"] is not None:
-        told += (
+        summary += (
             f"   {client['requests']:,} requests/s   median {client['p50']} ms   99 % {client['p99']} ms"
             f"   99.9 % {client['p999']} ms   errors {client['errors_in_all']:,}   redirects {client['redirects_in_all']:,}"
         )
-    told += f"\nlargest to mean load {figures['largest_to_mean'] or '-'}   keys moved {figures['keys_moved']:,}"
-    told += f"   without an owner {figures['last_outage_s']} s, at most {figures['longest_outage_s']} s"
-    if figures["bus_bytes"] is not None:
-        told += f"   bus {decimal(figures['bus_bytes'])}/s"
-    text = Text(told)
-    if figures["slots_without_owner"]:
-        text.append(f"   {figures['slots_without_owner']:,} slots without an owner", "red")
+    summary += f"\nlargest to mean load {metrics['largest_to_mean'] or '-'}   keys moved {metrics['keys_moved']:,}"
+    summary += f"   without an owner {metrics['last_outage_s']} s, at most {metrics['longest_outage_s']} s"
+    if metrics["bus_bytes"] is not None:
+        summary += f"   bus {decimal(metrics['bus_bytes'])}/s"
+    text = Text(summary)
+    if metrics["slots_without_owner"]:
+        text.append(f"   {metrics['slots_without_owner']:,} slots without an owner", "red")
     return text.append("\n")

@@ -1,4 +1,4 @@
-"""What happened between two looks at a cluster, in words, and for how long slots had no owner that worked. No I/O."""
+"""Derives timeline events from consecutive cluster samples, and measures slot outages. No I/O."""
 
 from __future__ import annotations
 
@@ -12,11 +12,11 @@ from hashslot.lab.samples import ClusterSample, NodeSample
 _MAX_RANGES_SHOWN = 4
 _MAX_REDIRECT_WINDOW_S = 10
 _EVENT_ORDER = ("silent", "suspected", "failed", "votes", "elected", "follows", "moved", "back", "joined", "left", "moving")
-"""What is seen at once has mostly happened in this order."""
+"""Events detected in the same sample are sorted by kind in this order, which is usually the order of cause and effect."""
 
 
 class TimelineEvent(Struct, frozen=True):
-    """One line of the time line. at_s: seconds since the lab began. kind: what a page colours it by."""
+    """One line of the timeline. `at_s` is in seconds since the lab started; the page colors the line by `kind`."""
 
     at_s: float
     kind: str
@@ -24,20 +24,20 @@ class TimelineEvent(Struct, frozen=True):
 
 
 def detect_events(before: ClusterSample, after: ClusterSample) -> list[TimelineEvent]:
-    """What has changed, in the order in which it is understood best."""
-    told = [
+    """Return the events that describe the changes from `before` to `after`, with causes before their effects."""
+    events = [
         TimelineEvent(round(after.at_s, 2), kind, text)
-        for node, now in after.nodes.items()
-        for kind, text in _describe_node_changes(before, after, before.nodes.get(node), now)
+        for node, current in after.nodes.items()
+        for kind, text in _describe_node_changes(before, after, before.nodes.get(node), current)
     ]
-    told += [
+    events += [
         TimelineEvent(round(after.at_s, 2), kind, text)
         for kind, text in _describe_cluster_state_changes(before, after)
         if before.nodes
     ]
-    gone = [one for node, one in before.nodes.items() if node not in after.nodes]
-    told += [TimelineEvent(round(after.at_s, 2), "left", f"{one.name} has left the cluster") for one in gone]
-    told += [
+    departed = [item for node, item in before.nodes.items() if node not in after.nodes]
+    events += [TimelineEvent(round(after.at_s, 2), "left", f"{item.name} has left the cluster") for item in departed]
+    events += [
         TimelineEvent(
             round(after.at_s, 2),
             "moved",
@@ -45,77 +45,89 @@ def detect_events(before: ClusterSample, after: ClusterSample) -> list[TimelineE
         )
         for (old, new), slots in find_owner_changes(before, after).items()
     ]
-    opened = group_by_route({slot: way for slot, way in after.moving.items() if slot not in before.moving})
-    told += [
+    started = group_by_route({slot: route for slot, route in after.moving.items() if slot not in before.moving})
+    events += [
         TimelineEvent(
             round(after.at_s, 2),
             "moving",
             f"{_format_slots(slots)} on the way from {_format_node(after, old)} to {_format_node(after, new)}",
         )
-        for (old, new), slots in opened.items()
+        for (old, new), slots in started.items()
     ]
-    return sorted(told, key=lambda one: _EVENT_ORDER.index(one.kind))
+    return sorted(events, key=lambda item: _EVENT_ORDER.index(item.kind))
 
 
 def _describe_node_changes(
-    before: ClusterSample, after: ClusterSample, then: NodeSample | None, now: NodeSample
+    before: ClusterSample, after: ClusterSample, previous: NodeSample | None, current: NodeSample
 ) -> Iterator[tuple[str, str]]:
-    if then is None:
+    """Yield the kind and text of an event for each change in one node's reachability, failure flags, votes or role.
+
+    `previous` is the node in `before` (None if it is new), and `current` is the node in `after`.
+    """
+    if previous is None:
         if before.nodes:
-            yield "joined", f"{now.name} has joined the cluster"
+            yield "joined", f"{current.name} has joined the cluster"
         return
-    if then.is_responding and not now.is_responding:
-        yield "silent", f"{now.name} does not answer"
-    if now.is_responding and not then.is_responding:
-        yield "back", f"{now.name} answers again"
-    if "fail?" in now.flags and not then.flags & {"fail?", "fail"}:
+    if previous.is_responding and not current.is_responding:
+        yield "silent", f"{current.name} does not answer"
+    if current.is_responding and not previous.is_responding:
+        yield "back", f"{current.name} answers again"
+    if "fail?" in current.flags and not previous.flags & {"fail?", "fail"}:
         yield (
             "suspected",
-            f"{now.name} is suspected by {_format_node(after, now.suspected_by)}, which gets no answer from it",
+            f"{current.name} is suspected by {_format_node(after, current.suspected_by)}, which gets no answer from it",
         )
-    if "fail" in now.flags and "fail" not in then.flags:
-        yield "failed", f"{now.name} has failed: a majority agrees"
-    if then.flags and not now.flags:
-        yield "back", f"{now.name} is trusted again"
-    if now.cluster_info.vote_requests > then.cluster_info.vote_requests:
-        yield "votes", f"{now.name} asks for votes"
-    if now.cluster_info.votes > then.cluster_info.votes:
-        yield "votes", f"{now.name} votes"
-    if now.entry.is_primary and not then.entry.is_primary:
-        slots = after.slot_counts.get(now.entry.id, 0)
-        yield "elected", f"{now.name} is a primary now, with {slots:,} slots and epoch {now.entry.config_epoch}"
-    if not now.entry.is_primary and now.entry.primary != then.entry.primary:
-        yield "follows", f"{now.name} follows {_format_node(after, now.entry.primary or '')} now"
+    if "fail" in current.flags and "fail" not in previous.flags:
+        yield "failed", f"{current.name} has failed: a majority agrees"
+    if previous.flags and not current.flags:
+        yield "back", f"{current.name} is trusted again"
+    if current.cluster_info.vote_requests > previous.cluster_info.vote_requests:
+        yield "votes", f"{current.name} asks for votes"
+    if current.cluster_info.votes > previous.cluster_info.votes:
+        yield "votes", f"{current.name} votes"
+    if current.entry.is_primary and not previous.entry.is_primary:
+        slots = after.slot_counts.get(current.entry.id, 0)
+        yield "elected", f"{current.name} is a primary now, with {slots:,} slots and epoch {current.entry.config_epoch}"
+    if not current.entry.is_primary and current.entry.primary != previous.entry.primary:
+        yield "follows", f"{current.name} follows {_format_node(after, current.entry.primary or '')} now"
 
 
 def _describe_cluster_state_changes(before: ClusterSample, after: ClusterSample) -> Iterator[tuple[str, str]]:
-    """Which nodes take the cluster for down since the last look, and which serve again.
+    """Yield the kind and text of events for nodes that have started or stopped reporting the cluster as down.
 
-    A node that was silent is not among the latter: `_of_node` tells that it answers again.
+    A node that was not responding is not listed as recovered; `_describe_node_changes` reports that.
     """
-    was = {node: one.cluster_info.state for node, one in before.nodes.items()}
+    previous_states = {node: node_sample.cluster_info.state for node, node_sample in before.nodes.items()}
     changed = [
-        (node, one) for node, one in after.nodes.items() if one.is_responding and one.cluster_info.state != was.get(node, "")
+        (node, node_sample)
+        for node, node_sample in after.nodes.items()
+        if node_sample.is_responding and node_sample.cluster_info.state != previous_states.get(node, "")
     ]
-    down = [one.name for _, one in changed if one.cluster_info.state != "ok"]
+    down = [node_sample.name for _, node_sample in changed if node_sample.cluster_info.state != "ok"]
     if down:
         yield "silent", f"{_format_subject_and_verb(down, 'takes', 'take')} the cluster for down"
-    back = [one.name for node, one in changed if one.cluster_info.state == "ok" and was.get(node)]
-    if back:
-        yield "back", f"{_format_subject_and_verb(back, 'serves', 'serve')} again"
+    recovered = [
+        node_sample.name
+        for node, node_sample in changed
+        if node_sample.cluster_info.state == "ok" and previous_states.get(node)
+    ]
+    if recovered:
+        yield "back", f"{_format_subject_and_verb(recovered, 'serves', 'serve')} again"
 
 
-def _format_subject_and_verb(names: Sequence[str], does: str, do: str) -> str:
-    return f"{names[0]} {does}" if len(names) == 1 else f"{len(names)} nodes {do}"
+def _format_subject_and_verb(names: Sequence[str], singular_verb: str, plural_verb: str) -> str:
+    """Return "<name> <singular_verb>" for one name, or "<count> nodes <plural_verb>" for several."""
+    return f"{names[0]} {singular_verb}" if len(names) == 1 else f"{len(names)} nodes {plural_verb}"
 
 
-def _format_node(look: ClusterSample, node: str) -> str:
-    one = look.nodes.get(node)
-    return one.name if one is not None else node[:8] or "nobody"
+def _format_node(sample: ClusterSample, node: str) -> str:
+    """Return the `host:port` of the node with ID `node`, or a shortened ID if it is not in `sample`."""
+    node_sample = sample.nodes.get(node)
+    return node_sample.name if node_sample is not None else node[:8] or "nobody"
 
 
 def find_owner_changes(before: ClusterSample, after: ClusterSample) -> dict[tuple[str, str], list[int]]:
-    """The slots that have another owner than before, by the old and the new one."""
+    """Return the slots whose owner changed between the samples, grouped by `(old owner ID, new owner ID)`."""
     if not before.nodes or before.owners == after.owners:
         return {}
     owners = enumerate(zip(before.owners, after.owners, strict=True))
@@ -123,73 +135,78 @@ def find_owner_changes(before: ClusterSample, after: ClusterSample) -> dict[tupl
 
 
 def group_by_route(moving: Mapping[int, tuple[str, str]]) -> dict[tuple[str, str], list[int]]:
-    """The slots, in their order, of each pair of nodes that they go between."""
-    ways: dict[tuple[str, str], list[int]] = {}
+    """Invert a mapping of slot to `(source ID, target ID)`: return the sorted slots of each pair."""
+    routes: dict[tuple[str, str], list[int]] = {}
     for slot in sorted(moving):
-        ways.setdefault(moving[slot], []).append(slot)
-    return ways
+        routes.setdefault(moving[slot], []).append(slot)
+    return routes
 
 
 def _format_slots(slots: Collection[int]) -> str:
+    """Format `slots` for an event, such as "slot 7" or "slots 0-99, 200 (101)". Long lists are shortened."""
     ranges = slots_to_ranges(slots)
-    shown = ", ".join(map(format_range, ranges[:_MAX_RANGES_SHOWN])) + (", ..." if len(ranges) > _MAX_RANGES_SHOWN else "")
-    return f"slot {shown}" if len(slots) == 1 else f"slots {shown} ({len(slots):,})"
+    text = ", ".join(map(format_range, ranges[:_MAX_RANGES_SHOWN])) + (", ..." if len(ranges) > _MAX_RANGES_SHOWN else "")
+    return f"slot {text}" if len(slots) == 1 else f"slots {text} ({len(slots):,})"
 
 
 class OutageTracker:
-    """For how long slots had no owner that answers. A look every so often bounds how exact it is."""
+    """Measures how long slots have no serving owner. The precision is limited by the sampling interval."""
 
     def __init__(self) -> None:
         self._since: dict[int, float] = {}
-        """Slots without one, and since when."""
+        """The unavailable slots, each with the time of the last sample in which it was still served."""
         self._last_sample_s = 0.0
-        """When it was looked last."""
+        """The time of the previous sample."""
         self.longest_s = 0.0
         self.last_s = 0.0
 
     @property
     def unavailable_slot_count(self) -> int:
-        """How many slots are without one."""
+        """The number of slots that currently have no serving owner."""
         return len(self._since)
 
-    def on_sample(self, look: ClusterSample) -> list[TimelineEvent]:
-        """What there is to tell when slots have one again."""
-        looked_s, self._last_sample_s = self._last_sample_s or look.at_s, look.at_s
-        down = [(start, end) for start, end, owner in look.ranges if not look.is_serving(owner)]
+    def on_sample(self, sample: ClusterSample) -> list[TimelineEvent]:
+        """Update the outages from `sample`, and return an event for each group of slots that is served again."""
+        previous_s, self._last_sample_s = self._last_sample_s or sample.at_s, sample.at_s
+        down = [(start, end) for start, end, owner in sample.ranges if not sample.is_serving(owner)]
         if not down and not self._since:
             return []
-        without = {slot for start, end in down for slot in range(start, end + 1)}
-        again: dict[float, list[int]] = {}
+        unavailable = {slot for start, end in down for slot in range(start, end + 1)}
+        recovered: dict[float, list[int]] = {}
         for slot, since_s in self._since.items():
-            if slot not in without:
-                again.setdefault(since_s, []).append(slot)
-        told = []
-        for since_s, slots in sorted(again.items(), reverse=True):
-            self.last_s = look.at_s - since_s
+            if slot not in unavailable:
+                recovered.setdefault(since_s, []).append(slot)
+        events = []
+        for since_s, slots in sorted(recovered.items(), reverse=True):
+            self.last_s = sample.at_s - since_s
             self.longest_s = max(self.longest_s, self.last_s)
-            told.append(
-                TimelineEvent(round(look.at_s, 2), "outage", f"{_format_slots(slots)} had no owner for {self.last_s:.2f} s")
+            events.append(
+                TimelineEvent(
+                    round(sample.at_s, 2), "outage", f"{_format_slots(slots)} had no owner for {self.last_s:.2f} s"
+                )
             )
-        self._since = {slot: self._since.get(slot, looked_s) for slot in without}
-        return told
+        self._since = {slot: self._since.get(slot, previous_s) for slot in unavailable}
+        return events
 
 
 class RedirectTracker:
-    """Adds up how often a client was sent to another node: told when a second has brought none, or after ten."""
+    """Batches the load generator's redirects into one event, emitted after a second without redirects or
+    after ten seconds.
+    """
 
     def __init__(self) -> None:
         self._reported = self._last = (0, 0)
         self._seconds = 0
 
-    def on_counts(self, at_s: float, moved: int, asked: int) -> list[TimelineEvent]:
-        """Once a second. moved, asked: counted since the start."""
-        now = (moved, asked)
-        before, self._last = self._last, now
-        self._seconds = self._seconds + 1 if now != self._reported else 0
-        if now == self._reported or (now != before and self._seconds < _MAX_REDIRECT_WINDOW_S):
+    def on_counts(self, at_s: float, moved: int, ask: int) -> list[TimelineEvent]:
+        """Record the total MOVED and ASK counts, and return an event if a batch is complete. Call this once per second."""
+        current = (moved, ask)
+        before, self._last = self._last, current
+        self._seconds = self._seconds + 1 if current != self._reported else 0
+        if current == self._reported or (current != before and self._seconds < _MAX_REDIRECT_WINDOW_S):
             return []
         self._seconds = 0
-        parts = zip(("MOVED", "ASK"), now, self._reported, strict=True)
-        told = " and ".join(f"{count - then:,} {name}" for name, count, then in parts if count > then)
-        self._reported = now
-        return [TimelineEvent(round(at_s, 2), "redirects", f"the load was sent to other nodes: {told}")]
+        parts = zip(("MOVED", "ASK"), current, self._reported, strict=True)
+        summary = " and ".join(f"{count - reported:,} {name}" for name, count, reported in parts if count > reported)
+        self._reported = current
+        return [TimelineEvent(round(at_s, 2), "redirects", f"the load was sent to other nodes: {summary}")]

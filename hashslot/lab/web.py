@@ -1,8 +1,8 @@
-"""The lab's page, and what it asks for. I/O, in threads of its own.
+"""The HTTP server for the lab's page. Performs I/O: sockets and files, in its own threads.
 
-Only pages that this server has sent can talk to it: the address in the browser must be ours (a name that somebody else
-lets point here is not), and every request but those for the page itself carries a header that pages of other origins may
-not send. Beyond loopback that is the token which was printed at the start.
+Only pages served by this server can control the lab. The Host header must name this server, which prevents DNS
+rebinding. Every request except those for static files must carry a custom header, which cross-origin pages cannot send.
+On a non-loopback address that header must contain the token printed at startup.
 """
 
 from __future__ import annotations
@@ -35,96 +35,107 @@ _SECURITY_HEADERS = {
 _MAX_BODY_BYTES = 100_000
 _MAX_SUBSCRIBERS = 16
 _MAX_QUEUED_FRAMES = 100
-"""Frames that a page may be behind before it is let go of; it asks again then."""
+"""A subscriber that falls this many frames behind is dropped. The page then reconnects."""
 _KEEPALIVE_S = 5.0
 
 
 PostHandler = Callable[[dict[str, Any]], dict[str, Any]]
-"""What a page posts, and what it gets for that."""
+"""Maps the JSON object that the page posts to the JSON object that it gets back."""
 
 
 class FrameBroadcaster:
-    """Gives each frame to all pages that listen."""
+    """Distributes frames from the event loop to the HTTP threads that stream them to browsers."""
 
     def __init__(self) -> None:
         self._lock = threading.Lock()
         self._subscribers: set[queue.Queue[Frame | None]] = set()
 
     def publish(self, frame: Frame) -> None:
-        """From the event loop."""
+        """Queue `frame` for every subscriber, and drop subscribers whose queue is full. Never blocks."""
         with self._lock:
-            for reader in list(self._subscribers):
+            for subscriber in list(self._subscribers):
                 try:
-                    reader.put_nowait(frame)
+                    subscriber.put_nowait(frame)
                 except queue.Full:
-                    self._subscribers.discard(reader)
+                    self._subscribers.discard(subscriber)
 
     def subscribe(self) -> queue.Queue[Frame | None] | None:
-        """The frames from now on; None when too many listen."""
-        reader: queue.Queue[Frame | None] = queue.Queue(_MAX_QUEUED_FRAMES)
+        """Return a queue that receives all future frames, and None at shutdown.
+
+        Return None if there are too many subscribers.
+        """
+        subscriber: queue.Queue[Frame | None] = queue.Queue(_MAX_QUEUED_FRAMES)
         with self._lock:
             if len(self._subscribers) >= _MAX_SUBSCRIBERS:
                 return None
-            self._subscribers.add(reader)
-        return reader
+            self._subscribers.add(subscriber)
+        return subscriber
 
-    def is_subscribed(self, reader: queue.Queue[Frame | None]) -> bool:
-        """Whether it is still given frames."""
-        return reader in self._subscribers
+    def is_subscribed(self, subscriber: queue.Queue[Frame | None]) -> bool:
+        """Return whether `subscriber` still receives frames."""
+        return subscriber in self._subscribers
 
-    def unsubscribe(self, reader: queue.Queue[Frame | None]) -> None:
-        """No more of them."""
+    def unsubscribe(self, subscriber: queue.Queue[Frame | None]) -> None:
+        """Stop sending frames to `subscriber`."""
         with self._lock:
-            self._subscribers.discard(reader)
+            self._subscribers.discard(subscriber)
 
     def close(self) -> None:
-        """No more for anybody."""
+        """Discard all queued frames and send every subscriber None, which ends its stream."""
         with self._lock:
-            for reader in self._subscribers:
-                with reader.mutex:
-                    reader.queue.clear()
-                reader.put_nowait(None)
+            for subscriber in self._subscribers:
+                with subscriber.mutex:
+                    subscriber.queue.clear()
+                subscriber.put_nowait(None)
             self._subscribers.clear()
 
 
 class LabHttpServer(ThreadingHTTPServer):
-    """whole: what a page gets first. ask: what it posts, as a dict, and what it gets for that. token: "" on loopback."""
+    """The lab's HTTP server.
+
+    `get_full_frame` supplies the first frame of each stream, and `handle_post` answers POST requests. `token` is "" on
+    a loopback address.
+    """
 
     daemon_threads = True
 
     def __init__(
-        self, address: tuple[str, int], token: str, frames: FrameBroadcaster, whole: Callable[[], Frame],
-        ask: PostHandler,
+        self, address: tuple[str, int], token: str, frames: FrameBroadcaster, get_full_frame: Callable[[], Frame],
+        handle_post: PostHandler,
     ) -> None:  # fmt: skip
         self.address_family = socket.AF_INET6 if ":" in address[0] else socket.AF_INET
         super().__init__(address, _LabRequestHandler)
         self.token = token
         self.frames = frames
-        self.get_full_frame = whole
-        self.handle_post = ask
+        self.get_full_frame = get_full_frame
+        self.handle_post = handle_post
 
     def server_bind(self) -> None:
-        """Without the question to the name service that HTTPServer asks first, which nobody here needs."""
+        """Bind the socket, skipping HTTPServer's slow and unneeded reverse DNS lookup."""
         TCPServer.server_bind(self)
 
     @property
     def port(self) -> int:
-        """The one that was asked for, or that was free."""
+        """The bound port, which the system chose if port 0 was requested."""
         return int(self.server_address[1])
 
     def get_allowed_hosts(self) -> set[str]:
-        """What may stand in the browser's address line, with any port: a tunnel may begin at another one."""
+        """Return the host names accepted in the Host header. Any port is accepted, because a tunnel may use a different
+        one.
+        """
         host = str(self.server_address[0])
         return {"127.0.0.1", "localhost", "[::1]", f"[{host}]" if ":" in host else host}
 
 
 class _LabRequestHandler(BaseHTTPRequestHandler):
+    """Handles the static files, the frame stream at /frames, and POST requests for actions and key lookups."""
+
     server: LabHttpServer
     protocol_version = "HTTP/1.1"
     timeout = 60
 
     def log_message(self, format: str, *args: Any) -> None:
-        """Each request: for who looks for a fault, not for the terminal of who looks at a cluster."""
+        """Log requests at debug level instead of printing them to the user's terminal."""
         log.debug(format, *args)
 
     def do_GET(self) -> None:
@@ -150,16 +161,16 @@ class _LabRequestHandler(BaseHTTPRequestHandler):
             )
             return
         try:
-            asked = json.loads(self.rfile.read(int(length)))
-            if not isinstance(asked, dict):
+            request = json.loads(self.rfile.read(int(length)))
+            if not isinstance(request, dict):
                 raise ValueError("no object")
         except ValueError as error:
             self._send_error_text(HTTPStatus.BAD_REQUEST, f"this is not what the page sends: {error}")
             return
-        self._send(HTTPStatus.OK, json.dumps(self.server.handle_post(asked)).encode(), "application/json")
+        self._send(HTTPStatus.OK, json.dumps(self.server.handle_post(request)).encode(), "application/json")
 
     def _check_host(self) -> bool:
-        """Refuses a name that somebody else has let point to this address."""
+        """Return whether the Host header names this server or a token is in use. If not, send a 421 (DNS rebinding)."""
         host = re.sub(r":\d*$", "", self.headers.get("Host", "").lower())
         if host in self.server.get_allowed_hosts() or self.server.token:
             return True
@@ -167,26 +178,29 @@ class _LabRequestHandler(BaseHTTPRequestHandler):
         return False
 
     def _check_token(self) -> bool:
+        """Return whether the request carries the expected token header. If not, send a 403."""
         if self.headers.get(_TOKEN_HEADER) == (self.server.token or "none"):
             return True
         self._send_error_text(HTTPStatus.FORBIDDEN, "open the address that `hashslot lab` has printed")
         return False
 
     def _send_error_text(self, status: HTTPStatus, text: str) -> None:
+        """Send `text` as a plain-text response with the error `status`."""
         self._send(status, f"{text}\n".encode(), "text/plain; charset=utf-8")
 
-    def _send(self, status: HTTPStatus, body: bytes, kind: str) -> None:
+    def _send(self, status: HTTPStatus, body: bytes, content_type: str) -> None:
+        """Send a complete response, including the security headers."""
         self.send_response(status)
-        for name, value in {"Content-Type": kind, "Content-Length": str(len(body)), **_SECURITY_HEADERS}.items():
+        for name, value in {"Content-Type": content_type, "Content-Length": str(len(body)), **_SECURITY_HEADERS}.items():
             self.send_header(name, value)
         self.end_headers()
         self.wfile.write(body)
 
     def _stream_frames(self) -> None:
-        """Frames as lines, for as long as the page reads them."""
+        """Stream frames as lines of JSON until the browser disconnects. An empty object is sent as a keepalive."""
         frames = self.server.frames
-        reader = frames.subscribe()
-        if reader is None:
+        subscriber = frames.subscribe()
+        if subscriber is None:
             self._send_error_text(HTTPStatus.SERVICE_UNAVAILABLE, "too many pages look at this lab: close some")
             return
         self.close_connection = True
@@ -199,12 +213,12 @@ class _LabRequestHandler(BaseHTTPRequestHandler):
             while frame is not None:
                 self.wfile.write(json.dumps(frame).encode() + b"\n")
                 try:
-                    frame = reader.get(timeout=_KEEPALIVE_S)
+                    frame = subscriber.get(timeout=_KEEPALIVE_S)
                 except queue.Empty:
-                    if not frames.is_subscribed(reader):
+                    if not frames.is_subscribed(subscriber):
                         return
                     frame = {}
         except OSError:
-            pass  # The page was closed.
+            pass  # The browser closed the connection.
         finally:
-            frames.unsubscribe(reader)
+            frames.unsubscribe(subscriber)

@@ -1,4 +1,4 @@
-"""A cluster for tests, whose nodes fail when they are told to."""
+"""`Cluster`: a local cluster for tests, with failures that happen only on request."""
 
 from __future__ import annotations
 
@@ -10,16 +10,34 @@ from hashslot.testing.servers import DataLoader, Key, ManagedServers, NodeHandle
 
 _WAIT_TIMEOUT_S = 30.0
 _NO_AUTOMATIC_FAILOVER = {"cluster-replica-no-failover": "yes", "cluster-allow-replica-migration": "no"}
-"""Nothing fails by itself: a machine that is busy for seconds is no failure. Settings of yours go before these."""
+"""Default settings that stop a busy machine from triggering failovers or replica migration. User settings override them."""
 
 
 class Cluster(ClusterEndpoint, ManagedServers):
-    """A cluster on this machine: the first nodes are primaries, the others their replicas.
+    """A Redis-compatible cluster of local processes, with methods that inject failures.
 
-    replicas: of each primary; one from six nodes on, else none. port: of the first node, 0 for free ports. load: a function
-    that puts data in, by the client that it is given. settings: of all nodes, as `maxclients=100`.
+    The first entries of `nodes` start as primaries and the rest as their replicas. Automatic failover is disabled, so
+    the topology changes only when a method of this class changes it. Each failure method returns once all reachable
+    nodes know about the failure. Wherever a node is expected, a key can be passed instead: it stands for the primary
+    that currently serves that key.
 
-    Each failure returns when every node knows of it. Where a node is asked for, a key stands for the primary that serves it.
+    Args:
+        nodes: The total number of nodes.
+        replicas: The number of replicas per primary. Defaults to 1 with six or more nodes, otherwise 0.
+        port: The first node's port; the others use the following ports. 0 picks free ports.
+        load: A function that receives a client and writes the initial data. `reset` restores this data.
+        **settings: redis.conf settings for all nodes, with underscores for hyphens: `maxclients=100`, `appendonly=True`.
+
+    Raises: NotStarted from `start` or the `with` statement if the nodes cannot be started, and from other methods if
+        the cluster is not running. TimeoutError from the failure methods if the cluster does not settle within 30
+        seconds.
+
+    Example:
+        with Cluster(nodes=6) as cluster:
+            client = cluster.get_client(decode_responses=True)
+            client.set("a", 1)
+            cluster.kill("a")  # Returns once a replica has been promoted.
+            assert client.get("a") == "1"
     """
 
     def __init__(
@@ -40,46 +58,64 @@ class Cluster(ClusterEndpoint, ManagedServers):
 
     def renew(self) -> None:
         super().renew()
-        for gone in (self._killed, self._paused, self._partitioned):
-            gone.clear()
+        for numbers in (self._killed, self._paused, self._partitioned):
+            numbers.clear()
 
     def _get_initial_primaries(self) -> list[NodeHandle]:
         return self.nodes[: self._primary_count]
 
-    # Who is who ---------------------------------------------------------------------------------------------------
+    # Topology ---------------------------------------------------------------------------------------------------------
 
     def node(self, which: NodeHandle | Key) -> NodeHandle:
-        """A node as it is now: one of `nodes`, or the primary that serves a key."""
+        """Return an up-to-date handle for a node.
+
+        Args:
+            which: A node (its `pid` may be out of date after a restart), or a key to get the primary that serves it.
+        """
         if isinstance(which, NodeHandle):
             return self.nodes[which.number]
         slot = self._execute(self._reachable_nodes[:1], ["CLUSTER", "KEYSLOT", which])[0][0]
         return self._find_slot_owner(slot)
 
     def replicas_of(self, which: NodeHandle | Key) -> list[NodeHandle]:
-        """The replicas of a primary, or of the one that serves a key, that can be reached."""
+        """Return the reachable replicas of a primary.
+
+        Args:
+            which: The primary, or a key that it serves.
+        """
         primary = self.node(which)
         return [
-            one for one in self._reachable_nodes if self._fetch_view(one).get(one.id, _UNKNOWN_NODE).primary_id == primary.id
+            member
+            for member in self._reachable_nodes
+            if self._fetch_view(member).get(member.id, _UNKNOWN_NODE).primary_id == primary.id
         ]
 
     @property
     def _reachable_nodes(self) -> list[NodeHandle]:
-        gone = self._killed | self._paused | self._partitioned
-        return [one for one in self.nodes if one.number not in gone]
+        """The nodes that are not killed, paused or partitioned."""
+        unreachable = self._killed | self._paused | self._partitioned
+        return [member for member in self.nodes if member.number not in unreachable]
 
     def _find_slot_owner(self, slot: int) -> NodeHandle:
-        seen = self._fetch_view(self._reachable_nodes[0])
-        return next(one for one in self.nodes if any(low <= slot <= high for low, high in seen[one.id].slots))
+        """Return the owner of `slot` according to the first reachable node."""
+        view = self._fetch_view(self._reachable_nodes[0])
+        return next(member for member in self.nodes if any(low <= slot <= high for low, high in view[member.id].slots))
 
     def _fetch_view(self, node: NodeHandle) -> dict[str, _NodesLine]:
+        """Return the parsed CLUSTER NODES output of `node`, keyed by node ID."""
         text = self._execute([node], ["CLUSTER", "NODES"])[0][0]
         return {line.split()[0]: _NodesLine(line.split()) for line in text.decode().splitlines()}
 
-    # Failures -----------------------------------------------------------------------------------------------------
+    # Failure injection ------------------------------------------------------------------------------------------------
 
     def kill(self, which: NodeHandle | Key, *, failover: bool = True) -> None:
-        """End a node on the spot. failover: a replica takes the place of a primary; else its slots have no owner that works
-        until `failover` or `heal`."""
+        """Kill a node with SIGKILL.
+
+        Args:
+            which: The node, or a key that it serves.
+            failover: Whether to promote a replica if the node is a primary. If False, its slots are unavailable until
+                `failover` or `heal` is called.
+        """
         node = self.node(which)
         self.is_disturbed = True
         self._send_launcher_command("kill", node.number)
@@ -90,7 +126,14 @@ class Cluster(ClusterEndpoint, ManagedServers):
         self._mark_failed([node], failover)
 
     def pause(self, which: NodeHandle | Key, *, failover: bool = True) -> None:
-        """Let a node stand still (SIGSTOP): who asks it gets no answer until `heal`. failover: as for `kill`."""
+        """Suspend a node with SIGSTOP, so that its clients get no reply until `heal` is called.
+
+        Does nothing if the node is already killed or paused. Not available on Windows.
+
+        Args:
+            which: The node, or a key that it serves.
+            failover: Whether to promote a replica if the node is a primary.
+        """
         node = self.node(which)
         if node.number in self._killed | self._paused:
             return
@@ -100,95 +143,139 @@ class Cluster(ClusterEndpoint, ManagedServers):
         self._mark_failed([node], failover)
 
     def cut_off(self, *which: NodeHandle | Key, failover: bool = True) -> None:
-        """Let nobody reach these nodes, nor these anybody but each other, until `heal`: who asks them gets no answer.
-        failover: as for `kill`."""
-        silent = self._killed | self._paused
-        nodes = [node for node in map(self.node, which) if node.number not in silent]
+        """Partition nodes from the rest of the cluster and from clients until `heal` is called.
+
+        The partitioned nodes can still reach each other. Their clients get no reply. Killed and paused nodes are
+        skipped.
+
+        Args:
+            *which: The nodes, or keys that they serve.
+            failover: Whether to promote a replica for each partitioned primary.
+        """
+        stopped = self._killed | self._paused
+        nodes = [node for node in map(self.node, which) if node.number not in stopped]
         self._partition(nodes)
-        self._partitioned.update(one.number for one in nodes)
+        self._partitioned.update(member.number for member in nodes)
         self._mark_failed(nodes, failover)
 
     def _partition(self, nodes: list[NodeHandle]) -> None:
+        """Cut the cluster bus between `nodes` and the other reachable nodes, and stop `nodes` from serving clients."""
         self.is_disturbed = True
-        others = [one for one in self._reachable_nodes if one not in nodes]
-        self._execute(others, ["REHEARSE", "CUT", "BUS", *(one.id for one in self.nodes if one not in others)])
-        ids = [one.id for one in others]
+        others = [member for member in self._reachable_nodes if member not in nodes]
+        self._execute(others, ["REHEARSE", "CUT", "BUS", *(member.id for member in self.nodes if member not in others)])
+        ids = [member.id for member in others]
         self._execute(nodes, ["REHEARSE", "CUT", "CLIENTS", *ids], ["REHEARSE", "FAILED", *ids])
 
     def _mark_failed(self, nodes: list[NodeHandle], failover: bool) -> None:
-        """Others find out at once what they would find out after the node timeout."""
-        left = self._reachable_nodes
-        if left:
-            self._execute(left, ["REHEARSE", "FAILED", *(one.id for one in self.nodes if one not in left)])
+        """Make the reachable nodes mark all others as failed without waiting for the node timeout.
+
+        If `failover` is true, also promote a replica for each primary in `nodes`.
+        """
+        reachable = self._reachable_nodes
+        if reachable:
+            self._execute(
+                reachable, ["REHEARSE", "FAILED", *(member.id for member in self.nodes if member not in reachable)]
+            )
             if failover:
                 self._promote_replicas(nodes)
 
     def _promote_replicas(self, nodes: Iterable[NodeHandle]) -> None:
-        """Replicas take the place of primaries that can not be asked, where there are any."""
+        """Promote a replica, where one is reachable, for each unreachable primary in `nodes`. Wait until the cluster
+        serves.
+        """
         if not self._reachable_nodes:
             return
-        seen = self._fetch_view(self._reachable_nodes[0])
+        view = self._fetch_view(self._reachable_nodes[0])
         for node in nodes:
-            heirs = self.replicas_of(node) if seen[node.id].slots else []
-            if heirs:
-                self._execute(heirs[:1], ["CLUSTER", "FAILOVER", "TAKEOVER"])
+            candidates = self.replicas_of(node) if view[node.id].slots else []
+            if candidates:
+                self._execute(candidates[:1], ["CLUSTER", "FAILOVER", "TAKEOVER"])
         self._wait_for_agreement()
-        self._execute(self._reachable_nodes, ["REHEARSE", "AGREED"])  # Of few shards, those that were left had no majority.
+        # In a small cluster the remaining primaries were a minority, and would otherwise wait before serving again.
+        self._execute(self._reachable_nodes, ["REHEARSE", "AGREED"])
         self._wait_until(self._is_serving, "a node takes the cluster for down")
 
     def failover(self, which: NodeHandle | Key) -> None:
-        """Let a replica take the place of the primary of a node's shard, or a key's: in order while that primary works."""
+        """Promote a replica to primary of its shard.
+
+        If the primary is reachable, this is a coordinated CLUSTER FAILOVER, which loses no writes. Otherwise the
+        replica takes over.
+
+        Args:
+            which: Any node of the shard, or a key that the shard serves.
+
+        Raises: ValueError if the shard has no reachable replica.
+        """
         node = self.node(which)
-        seen = self._fetch_view(self._reachable_nodes[0])
-        primary = next(one for one in self.nodes if one.id == (seen[node.id].primary_id or node.id))
-        heirs = self.replicas_of(primary)
-        if not heirs:
+        view = self._fetch_view(self._reachable_nodes[0])
+        primary = next(member for member in self.nodes if member.id == (view[node.id].primary_id or node.id))
+        candidates = self.replicas_of(primary)
+        if not candidates:
             raise ValueError(f"{primary.host}:{primary.port} has no replica that could take its place")
         self.is_disturbed = True
         if primary in self._reachable_nodes:
-            self._execute(heirs[:1], ["CLUSTER", "FAILOVER"])
-            self._wait_until(lambda: bool(self._fetch_view(heirs[0])[heirs[0].id].slots), "the replica has not taken over")
+            self._execute(candidates[:1], ["CLUSTER", "FAILOVER"])
+            self._wait_until(
+                lambda: bool(self._fetch_view(candidates[0])[candidates[0].id].slots), "the replica has not taken over"
+            )
             self._wait_for_agreement()
         else:
             self._promote_replicas([primary])
 
     def restart(self, which: NodeHandle | Key) -> None:
-        """Start a node again that was killed, or end and start one that runs. It is in sync then, as the replica of who has
-        taken its place meanwhile; a primary without replicas has lost its data."""
+        """Restart a node, killing it first if it is running, and wait until it has rejoined and is in sync.
+
+        A former primary comes back as a replica of the node that was promoted in its place. A primary without replicas
+        loses the data that it had not persisted.
+
+        Args:
+            which: The node, or a key that it serves.
+        """
         node = self.node(which)
         if node.number not in self._killed:
             self.kill(node)
         self._send_launcher_command("start", node.number)
-        for gone in (self._killed, self._paused, self._partitioned):
-            gone.discard(node.number)
+        for numbers in (self._killed, self._paused, self._partitioned):
+            numbers.discard(node.number)
         self._wait_for_recovery()
 
     def heal(self) -> None:
-        """Bring everybody back, with the data and the roles that they have by now."""
-        self._promote_replicas([self.nodes[one] for one in self._killed])
+        """Restart killed nodes, resume paused ones and remove partitions, then wait until the cluster is healthy.
+
+        The current data and roles are kept. Use `reset` to return to the initial state.
+        """
+        self._promote_replicas([self.nodes[number] for number in self._killed])
         for number in self._paused:
             self._send_launcher_command("continue", number)
         for number in self._killed:
             self._send_launcher_command("start", number)
-        barred = [self.nodes[one] for one in self._paused | self._partitioned]
+        isolated = [self.nodes[number] for number in self._paused | self._partitioned]
         self._execute(self._reachable_nodes, ["REHEARSE", "CUT", "BUS"])
-        self._execute(barred, ["REHEARSE", "CUT", "CLIENTS"])  # Their clients wait until they know who owns what.
-        for gone in (self._killed, self._paused, self._partitioned):
-            gone.clear()
+        # Their clients stay blocked until these nodes have learned the current slot owners.
+        self._execute(isolated, ["REHEARSE", "CUT", "CLIENTS"])
+        for numbers in (self._killed, self._paused, self._partitioned):
+            numbers.clear()
         self._wait_for_recovery()
 
     def _wait_for_recovery(self) -> None:
-        """Return when all nodes that are not out of reach know each other again, and replicas are in sync."""
+        """Wait until the reachable nodes have reconnected, agree on the topology, are in sync and serve clients."""
         nodes = self._reachable_nodes
-        gone = [one.id for one in self.nodes if one not in nodes]
-        self._wait_until(lambda: bool(self._execute(nodes, ["REHEARSE", "FAILED", *gone])), "a node does not answer")
+        unreachable_ids = [member.id for member in self.nodes if member not in nodes]
+        self._wait_until(
+            lambda: bool(self._execute(nodes, ["REHEARSE", "FAILED", *unreachable_ids])), "a node does not answer"
+        )
         self._wait_for_agreement()
-        self._execute(nodes, ["REHEARSE", "AGREED"], ["REHEARSE", "CUT", "BUS", *gone])
+        self._execute(nodes, ["REHEARSE", "AGREED"], ["REHEARSE", "CUT", "BUS", *unreachable_ids])
         self._wait_until(self._are_replicas_in_sync, "a replica is not in sync")
         self._wait_until(self._is_serving, "a node takes the cluster for down")
 
     def move_slot(self, key: Key, to: NodeHandle | Key) -> None:
-        """Move the slot of a key, with all that is in it, to another primary."""
+        """Migrate the hash slot of `key`, with all its keys, and wait until every node knows the new owner.
+
+        Args:
+            key: Any key in the slot.
+            to: The target primary, or a key that it serves. Nothing happens if it already owns the slot.
+        """
         source, target = self.node(key), self.node(to)
         if source == target:
             return
@@ -198,57 +285,70 @@ class Cluster(ClusterEndpoint, ManagedServers):
         self._wait_until(lambda: self._find_slot_owner(slot) == target, "the slot has not moved")
         self._wait_for_agreement()
 
-    # Waiting ------------------------------------------------------------------------------------------------------
+    # Waiting for convergence ------------------------------------------------------------------------------------------
 
     def _wait_for_agreement(self) -> None:
-        """Return when all nodes that can be reached see the same owners and roles."""
+        """Wait until all reachable nodes report the same slot owners and roles."""
         self._wait_until(self._views_agree, "the nodes do not agree on who owns what")
 
     def _views_agree(self) -> bool:
+        """Return whether all reachable nodes report the same slot owners and roles. If not, make them gossip right away."""
         views = [
-            {node: (seen.slots, seen.primary_id) for node, seen in self._fetch_view(one).items()}
-            for one in self._reachable_nodes
+            {node_id: (line.slots, line.primary_id) for node_id, line in self._fetch_view(node).items()}
+            for node in self._reachable_nodes
         ]
         if all(view == views[0] for view in views):
             return True
-        self._execute(self._reachable_nodes, ["REHEARSE", "TELL"])  # Else it would take a second or two.
+        self._execute(self._reachable_nodes, ["REHEARSE", "TELL"])  # Regular gossip would take a second or two.
         return False
 
     def _are_replicas_in_sync(self) -> bool:
-        """Whether each replica that can be reached follows its primary, if that can be reached too."""
-        seen, nodes = self._fetch_view(self._reachable_nodes[0]), self._reachable_nodes
-        there = {one.id for one in nodes}
-        told = self._execute([one for one in nodes if seen[one.id].primary_id in there], ["INFO", "replication"])
-        return all(b"master_link_status:up" in info for (info,) in told)
+        """Return whether every reachable replica of a reachable primary has its replication link up."""
+        view, nodes = self._fetch_view(self._reachable_nodes[0]), self._reachable_nodes
+        reachable_ids = {member.id for member in nodes}
+        replies = self._execute(
+            [member for member in nodes if view[member.id].primary_id in reachable_ids], ["INFO", "replication"]
+        )
+        return all(b"master_link_status:up" in info for (info,) in replies)
 
     def _is_serving(self) -> bool:
-        """Whether each node that can be reached serves clients; True also where that can not be, for want of an owner."""
-        seen, nodes = self._fetch_view(self._reachable_nodes[0]), self._reachable_nodes
-        if any(seen[one.id].slots for one in self.nodes if one not in nodes):
-            return True
-        return all(b"cluster_state:ok" in told for (told,) in self._execute(nodes, ["CLUSTER", "INFO"]))
+        """Return whether all reachable nodes report `cluster_state:ok`.
 
-    def _wait_until(self, holds: Callable[[], bool], otherwise: str) -> None:
+        Also returns True if an unreachable node owns slots, because the cluster cannot recover by waiting then.
+        """
+        view, nodes = self._fetch_view(self._reachable_nodes[0]), self._reachable_nodes
+        if any(view[member.id].slots for member in self.nodes if member not in nodes):
+            return True
+        return all(b"cluster_state:ok" in info for (info,) in self._execute(nodes, ["CLUSTER", "INFO"]))
+
+    def _wait_until(self, condition: Callable[[], bool], message: str) -> None:
+        """Poll `condition` until it returns True, treating OSError as False.
+
+        Raises: TimeoutError with `message` after `_WAIT_TIMEOUT_S` seconds.
+        """
         deadline = time.monotonic() + _WAIT_TIMEOUT_S
-        why = ""
+        last_error = ""
         while True:
             try:
-                if holds():
+                if condition():
                     return
             except OSError as error:
-                why = f" ({error})"
+                last_error = f" ({error})"
             if time.monotonic() > deadline:
-                raise TimeoutError(otherwise + why)
+                raise TimeoutError(message + last_error)
             time.sleep(0.002)
 
 
 class _NodesLine:
-    """A line of CLUSTER NODES. slots: first and last of each range. follows: its primary's id, "" for a primary."""
+    """One parsed line of CLUSTER NODES.
 
-    def __init__(self, words: list[str]) -> None:
-        ranges = [word.partition("-") for word in words[8:] if not word.startswith("[")]
+    `slots` holds the first and last slot of each range. `primary_id` is "" for a primary.
+    """
+
+    def __init__(self, fields: list[str]) -> None:
+        ranges = [field.partition("-") for field in fields[8:] if not field.startswith("[")]
         self.slots = tuple((int(low), int(high or low)) for low, _, high in ranges)
-        self.primary_id = words[3].strip("-")
+        self.primary_id = fields[3].strip("-")
 
 
 _UNKNOWN_NODE = _NodesLine(["", "", "", "-"])

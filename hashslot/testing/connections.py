@@ -1,4 +1,4 @@
-"""What a test's helper says to the nodes: one connection to each, and the same question to many at the same time."""
+"""Minimal blocking connections that the test API uses to control nodes, without a client library."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ _SOCKET_TIMEOUT_S = 30.0
 
 
 class BlockingConnection:
-    """A connection to one node."""
+    """A blocking RESP connection to one node, authenticated with `password` if one is given."""
 
     def __init__(self, host: str, port: int, password: str = "") -> None:
         self._socket = socket.create_connection((host, port), _SOCKET_TIMEOUT_S)
@@ -25,11 +25,17 @@ class BlockingConnection:
             self.receive(1)
 
     def send(self, requests: Iterable[Request]) -> None:
-        """Ask without waiting. OSError."""
-        self._socket.sendall(b"".join(hiredis.pack_command(tuple(one)) for one in requests))
+        """Send `requests` as a pipeline without waiting for replies.
+
+        Raises: OSError if the connection fails.
+        """
+        self._socket.sendall(b"".join(hiredis.pack_command(tuple(request)) for request in requests))
 
     def receive(self, count: int) -> list[Any]:
-        """The next replies. OSError, also when one of them is an error."""
+        """Read and return the next `count` replies.
+
+        Raises: OSError if the connection fails or a reply is an error.
+        """
         replies: list[Any] = []
         while len(replies) < count:
             reply = self._reader.gets()
@@ -45,37 +51,39 @@ class BlockingConnection:
         return replies
 
     def close(self) -> None:
-        """Let go of it."""
         self._socket.close()
 
 
 class BlockingConnectionPool:
-    """Connections to nodes by address, made when they are used."""
+    """One connection per node address, opened on first use."""
 
     def __init__(self, password: str) -> None:
         self._password = password
         self._connections: dict[tuple[str, int], BlockingConnection] = {}
 
     def execute(self, addresses: Iterable[tuple[str, int]], *requests: Request) -> list[list[Any]]:
-        """The replies of each of these nodes, which work at the same time. OSError, and a new connection next time."""
-        asked = list(addresses)
-        for one in asked:
-            if one not in self._connections:
-                self._connections[one] = BlockingConnection(*one, self._password)
+        """Send `requests` to all `addresses`, so that the nodes work in parallel, and return one list of replies per node.
+
+        Raises: OSError if a connection fails or a reply is an error. The next call reconnects.
+        """
+        targets = list(addresses)
+        for address in targets:
+            if address not in self._connections:
+                self._connections[address] = BlockingConnection(*address, self._password)
         try:
-            for one in asked:
-                self._connections[one].send(requests)
-            return [self._connections[one].receive(len(requests)) for one in asked]
+            for address in targets:
+                self._connections[address].send(requests)
+            return [self._connections[address].receive(len(requests)) for address in targets]
         except OSError:
-            self.drop(asked)
+            self.drop(targets)
             raise
 
     def drop(self, addresses: Iterable[tuple[str, int]]) -> None:
-        """Let go of the connections to these nodes."""
-        for one in addresses:
-            if link := self._connections.pop(one, None):
-                link.close()
+        """Close and forget the connections to `addresses`."""
+        for address in addresses:
+            if connection := self._connections.pop(address, None):
+                connection.close()
 
     def close(self) -> None:
-        """Let go of all."""
+        """Close all connections."""
         self.drop(list(self._connections))

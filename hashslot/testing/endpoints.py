@@ -1,4 +1,4 @@
-"""Where a server of a test is, and the clients that connect to it."""
+"""Base classes that expose a test server's address and create clients for it."""
 
 from __future__ import annotations
 
@@ -10,48 +10,57 @@ ClientT = TypeVar("ClientT")
 
 
 class ClientEndpoint:
-    """Something with an address for clients."""
+    """A server or cluster that clients can connect to. Subclasses supply the address."""
 
     password = ""
-    """`requirepass` of the nodes, "" for none."""
+    """The nodes' `requirepass`, or "" if there is none."""
 
     def _get_entry_address(self) -> tuple[str, int]:
+        """Return the host and port that new clients should connect to first."""
         raise NotImplementedError
 
     @property
     def host(self) -> str:
-        """Of the first node that can be reached."""
+        """The host of the first reachable node."""
         return self._get_entry_address()[0]
 
     @property
     def port(self) -> int:
-        """Of the first node that can be reached."""
+        """The port of the first reachable node."""
         return self._get_entry_address()[1]
 
     @property
     def url(self) -> str:
-        """Of the same node: redis://127.0.0.1:7000"""
+        """The URL of the first reachable node, including the password if there is one: `redis://127.0.0.1:7000`."""
         login = f":{quote(self.password, safe='')}@" if self.password else ""
         return f"redis://{login}{self.host}:{self.port}"
 
     def connect(self, client: Callable[..., ClientT], **options: Any) -> ClientT:
-        """A client of any library that takes host, port and password by these names."""
+        """Create a client from any library whose constructor accepts `host`, `port` and `password` keywords.
+
+        Args:
+            client: The client class or factory function.
+            **options: Additional keyword arguments for `client`.
+
+        Example:
+            client = cluster.connect(valkey.ValkeyCluster, decode_responses=True)
+        """
         if self.password:
             options.setdefault("password", self.password)
         return client(host=self.host, port=self.port, **options)
 
 
 class ClusterEndpoint(ClientEndpoint):
-    """The same for a cluster."""
+    """A `ClientEndpoint` whose redis-py clients are cluster clients."""
 
     def get_client(self, **options: Any) -> Any:
-        """A new `redis.RedisCluster` with these options."""
+        """Return a new `redis.RedisCluster`, passing `options` to its constructor. The caller closes it."""
         from redis import RedisCluster
 
         return self.connect(RedisCluster, **options)
 
     def get_async_client(self, **options: Any) -> Any:
-        """A new `redis.asyncio.RedisCluster` with these options."""
+        """Return a new `redis.asyncio.RedisCluster`, passing `options` to its constructor. The caller closes it."""
         from redis.asyncio import RedisCluster
 
         return self.connect(RedisCluster, **options)

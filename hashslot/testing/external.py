@@ -1,4 +1,4 @@
-"""A cluster that runs already, for tests that are to use it as they would use one of their own."""
+"""`ExternalCluster`: lets the client fixtures use a cluster that hashslot did not start."""
 
 from __future__ import annotations
 
@@ -12,9 +12,15 @@ if TYPE_CHECKING:
 
 
 class ExternalCluster(ClusterEndpoint):
-    """The cluster of which a node listens at this address. Tests empty it: name none that has data of yours.
+    """An already running cluster, reached through the node at `host`:`port`.
 
-    load: a function that puts data in before each test, by the client that it is given.
+    `reset` runs FLUSHALL, so never point this at data that you want to keep.
+
+    Args:
+        host: The address of any node.
+        port: That node's port.
+        password: The cluster's password, or "" for none.
+        load: A function that receives a client and writes data after each flush.
     """
 
     def __init__(
@@ -32,16 +38,16 @@ class ExternalCluster(ClusterEndpoint):
 
     @property
     def ports(self) -> list[int]:
-        """Of all nodes."""
-        return [one.port for one in self._client.get_nodes()]
+        """The client ports of all nodes."""
+        return [node.port for node in self._client.get_nodes()]
 
     def reset(self) -> None:
-        """Empty it, and put the data in."""
+        """Flush all primaries, then call the `load` function if there is one."""
         self._client.flushall(target_nodes=self._client.PRIMARIES)
         if self._load is not None:
             self._load(self._client)
 
     def close(self) -> None:
-        """Let go of it. It runs on."""
+        """Close the clients. The cluster keeps running."""
         self.closing.close()
         self._client.close()

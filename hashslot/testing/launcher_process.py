@@ -1,6 +1,6 @@
-"""The process that runs the nodes: `python -m hashslot.testing`, and the program's end of it.
+"""The test-side handle of the launcher subprocess that runs the nodes.
 
-What the two say to each other is written in `node/program/directed.py`.
+The JSON protocol between the two is described in `hashslot/cli/control.py`.
 """
 
 from __future__ import annotations
@@ -14,31 +14,41 @@ COMMAND = (sys.executable, "-m", "hashslot.testing")
 
 
 class NotStarted(Exception):
-    """The servers could not be started; the text says why, and what to do."""
+    """The servers could not be started, or are not running. The message gives the reason and a remedy."""
 
 
 class LauncherProcess:
-    """A process of its own: yours is not forked, and gets no event loop."""
+    """The launcher, running as a subprocess so that the caller's process is never forked and gets no event loop.
+
+    The keyword arguments are the fields of `LaunchOptions`.
+    """
 
     def __init__(self, **plan: Any) -> None:
         self._plan = plan
         self._process = subprocess.Popen(COMMAND, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
 
     def start_nodes(self) -> list[dict[str, Any]]:
-        """The nodes, as soon as they are usable. NotStarted."""
+        """Start the nodes, wait until they are usable, and return the ID, host, port and PID of each.
+
+        Raises: NotStarted if the launcher reports an error or exits.
+        """
         return self._request(self._plan)
 
     def send_command(self, do: str, node: int = 0) -> list[dict[str, Any]]:
-        """Have something done to a node, or to all; the nodes as they are then. NotStarted."""
+        """Run the control command `do` (such as "kill") on the node with index `node`, and return the updated node list.
+
+        Raises: NotStarted if the launcher reports an error or exits.
+        """
         return self._request({"do": do, "node": node})
 
-    def _request(self, what: dict[str, Any]) -> list[dict[str, Any]]:
-        orders, replies = _require_pipe(self._process.stdin), _require_pipe(self._process.stdout)
+    def _request(self, request: dict[str, Any]) -> list[dict[str, Any]]:
+        """Send one JSON request to the launcher and return the node list from its reply."""
+        requests, replies = _require_pipe(self._process.stdin), _require_pipe(self._process.stdout)
         try:
-            orders.write(json.dumps(what).encode() + b"\n")
-            orders.flush()
+            requests.write(json.dumps(request).encode() + b"\n")
+            requests.flush()
         except OSError:
-            pass  # It has ended, and perhaps said why.
+            pass  # The launcher has exited. It may have written an error first.
         line = replies.readline()
         if not line:
             raise NotStarted(f"the process that runs the nodes has ended (exit status {self._process.wait()})")
@@ -49,12 +59,13 @@ class LauncherProcess:
         return nodes
 
     def close(self) -> None:
-        """End all nodes. Nothing is left of them."""
+        """Stop all nodes and wait for the launcher to exit. The launcher removes their files."""
         _require_pipe(self._process.stdin).close()
         self._process.wait()
         _require_pipe(self._process.stdout).close()
 
 
 def _require_pipe(pipe: IO[bytes] | None) -> IO[bytes]:
+    """Return `pipe`, asserting for the type checker that it is not None."""
     assert pipe is not None
     return pipe

@@ -1,4 +1,4 @@
-"""Servers for tests: how they are started, emptied, filled and ended, and the failures that one server can have."""
+"""Servers for tests: starting, resetting, loading and stopping them, and injecting faults into single requests."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     from typing import Self
 
 DataLoader = Callable[[Any], object]
-"""Puts data in, by the client that it is given."""
+"""A function that receives a redis-py client and writes data through it."""
 
 Key = str | bytes
 InjectedFault = Literal["MOVED", "ASK", "TRYAGAIN", "CLUSTERDOWN", "LOADING", "READONLY", "CLOSED", "LOST"]
@@ -33,7 +33,22 @@ _DISCONNECT_FAULTS = {"CLOSED": "CLOSE", "LOST": "LOSE"}
 
 @dataclass(frozen=True, slots=True)
 class NodeHandle:
-    """One node. number: its place in `nodes`. id: as the cluster knows it."""
+    """An immutable description of one node of a `Cluster` or `Server`. Also exported as `hashslot.Node`.
+
+    Pass it to methods such as `Cluster.kill`. After a restart, `Cluster.node(handle)` returns a handle with the new
+    PID.
+
+    Attributes:
+        number: The node's index in `nodes`.
+        id: The cluster node ID, as returned by CLUSTER MYID. Empty or unused for a standalone server.
+        host: The address that clients connect to.
+        port: The client port.
+        pid: The process ID, or 0 while the node is killed.
+
+    Example:
+        primary = cluster.node("orders")
+        direct = redis.Redis(primary.host, primary.port)
+    """
 
     number: int
     id: str
@@ -43,12 +58,15 @@ class NodeHandle:
 
     @property
     def address(self) -> tuple[str, int]:
-        """Host and port."""
+        """The `(host, port)` pair."""
         return self.host, self.port
 
 
 class ManagedServers(ClientEndpoint):
-    """What a `Cluster` and a `Server` have in common. Ports are free ones unless `port` names the first."""
+    """The base class of `Cluster` and `Server`: lifecycle, data reset and per-key fault injection.
+
+    Usable as a context manager, with `with` or `async with`.
+    """
 
     _clustered = True
 
@@ -62,23 +80,30 @@ class ManagedServers(ClientEndpoint):
         self.password = self._settings.get("requirepass", "")
         self._connections = BlockingConnectionPool(self.password)
         self._baseline: list[Any] = []
-        """What the first RESET has told of the cluster."""
+        """The cluster state reported by the first REHEARSE RESET. A different reply later means that the
+        topology changed.
+        """
         self.is_disturbed = False
-        """A failure was asked for, and is not over."""
+        """True if a failure has been injected since the nodes were last started, so `reset` must restart them."""
         self.starts = 0
-        """How often all nodes were started."""
+        """How many times the whole set of nodes has been started. Existing connections are stale once this changes."""
         self.nodes: list[NodeHandle] = []
         self.closing = ExitStack()
-        """What is to be done before the nodes end."""
+        """Callbacks to run before the nodes are stopped."""
 
-    # Start and end ------------------------------------------------------------------------------------------------
+    # Lifecycle --------------------------------------------------------------------------------------------------------
 
     def start(self) -> Self:
-        """Return when it is usable. NotStarted, which says why."""
+        """Start the nodes, wait until they are usable, run the `load` function, and return `self`.
+
+        Does nothing if the nodes are already running.
+
+        Raises: NotStarted if the nodes cannot be started. The message gives the reason.
+        """
         if self._process is None:
-            options = [word for name, value in self._settings.items() for word in (f"--{name}", value)]
+            options = [argument for name, value in self._settings.items() for argument in (f"--{name}", value)]
             self._process = LauncherProcess(**self._plan, options=["--enable-rehearse-command", "yes", *options])
-            import redis  # noqa: F401  While the nodes start: it takes half as long as they do.
+            import redis  # noqa: F401  Overlaps with node startup, which takes twice as long as this import.
 
             try:
                 self._update_nodes(self._process.start_nodes())
@@ -92,7 +117,7 @@ class ManagedServers(ClientEndpoint):
         return self
 
     def close(self) -> None:
-        """End all nodes. Nothing is left of them."""
+        """Stop all nodes and remove their files. Safe to call more than once."""
         self.closing.close()
         self._connections.close()
         process, self._process = self._process, None
@@ -114,18 +139,23 @@ class ManagedServers(ClientEndpoint):
         await asyncio.to_thread(self.close)
 
     def _update_nodes(self, nodes: list[dict[str, Any]]) -> None:
-        self.nodes = [NodeHandle(number, **one) for number, one in enumerate(nodes)]
+        """Replace `self.nodes` with handles built from the launcher's node list."""
+        self.nodes = [NodeHandle(number, **fields) for number, fields in enumerate(nodes)]
 
     def _require_launcher(self) -> LauncherProcess:
-        """The process that runs the nodes. NotStarted."""
+        """Return the launcher process.
+
+        Raises: NotStarted if the nodes are not running.
+        """
         if self._process is None:
             raise NotStarted("it does not run: use it in a `with` statement, or call start()")
         return self._process
 
     def _send_launcher_command(self, do: str, node: int = 0) -> None:
+        """Run the launcher command `do` on the node with index `node`, and refresh `self.nodes` from the reply."""
         self._update_nodes(self._require_launcher().send_command(do, node))
 
-    # Using it -----------------------------------------------------------------------------------------------------
+    # Connecting -------------------------------------------------------------------------------------------------------
 
     def _get_entry_address(self) -> tuple[str, int]:
         self._require_launcher()
@@ -133,32 +163,41 @@ class ManagedServers(ClientEndpoint):
 
     @property
     def _reachable_nodes(self) -> list[NodeHandle]:
-        """Those that can be asked."""
+        """The nodes that are expected to respond."""
         return self.nodes
 
     @property
     def ports(self) -> list[int]:
-        """Of all nodes."""
-        return [one.port for one in self.nodes]
+        """The client ports of all nodes, in the order of `nodes`."""
+        return [node.port for node in self.nodes]
 
     def get_client(self, **options: Any) -> Any:
-        """A new client of redis-py, with these options."""
+        """Return a new redis-py client, passing `options` to its constructor."""
         raise NotImplementedError
 
-    # Data ---------------------------------------------------------------------------------------------------------
+    # Data -------------------------------------------------------------------------------------------------------------
 
     def reset(self) -> None:
-        """Make everything as it was after the start, or the last `load`: data, settings, and who owns what."""
+        """Restore the data, settings and topology to their state after `start` or the last `load`.
+
+        This takes about a millisecond if only data has changed. After a failure or a topology change it calls `renew`,
+        which restarts the nodes and drops existing connections.
+
+        Raises: NotStarted if the nodes are not running.
+        """
         if not self.is_disturbed:
             try:
                 if self._restore_data() == self._baseline:
                     return
             except OSError:
-                pass  # A node is gone, or does not know its role any more.
+                pass  # A node is down or has a different role.
         self.renew()
 
     def renew(self) -> None:
-        """Start all nodes anew, at the same addresses, with the data of the last `load`."""
+        """Restart all nodes on the same addresses, with the initial topology and the data of the last `load`.
+
+        Raises: NotStarted if the nodes are not running or cannot be restarted.
+        """
         self._connections.close()
         self._send_launcher_command("renew")
         self.starts += 1
@@ -167,7 +206,14 @@ class ManagedServers(ClientEndpoint):
         self._baseline = self._restore_data()
 
     def load(self, fill: DataLoader) -> None:
-        """Put data in that `reset` brings back from now on. fill: is given a client."""
+        """Reset, write data with `fill`, and make the result the state that `reset` restores from now on.
+
+        Args:
+            fill: A function that receives a redis-py client. The client is closed when it returns.
+
+        Example:
+            cluster.load(lambda client: client.set("stock", 5))
+        """
         self.reset()
         client = self.get_client()
         try:
@@ -178,28 +224,45 @@ class ManagedServers(ClientEndpoint):
         self._send_launcher_command("keep")
 
     def _get_initial_primaries(self) -> list[NodeHandle]:
-        """Those that had the data at the start."""
+        """Return the nodes that were primaries at the start."""
         return self.nodes[:1]
 
     def _restore_data(self) -> list[Any]:
-        """Bring the data back, on replicas too. What the nodes tell of the cluster."""
+        """Restore the loaded data on the primaries and their replicas. Return the cluster state that
+        each primary reports.
+        """
         return self._execute(self._get_initial_primaries(), ["REHEARSE", "RESET"])
 
     def _execute(self, nodes: Iterable[NodeHandle], *requests: Request) -> list[list[Any]]:
-        self._require_launcher()
-        return self._connections.execute([one.address for one in nodes], *requests)
+        """Send `requests` to each of `nodes` and return one list of replies per node.
 
-    # Failures -----------------------------------------------------------------------------------------------------
+        Raises: NotStarted if the nodes are not running; OSError if a connection fails or a reply is an error.
+        """
+        self._require_launcher()
+        return self._connections.execute([node.address for node in nodes], *requests)
+
+    # Fault injection --------------------------------------------------------------------------------------------------
 
     def node(self, which: NodeHandle | Key) -> NodeHandle:
-        """A node as it is now: one of `nodes`, or the one that serves a key."""
+        """Return an up-to-date handle for `which`, a node or a key. A standalone server's only node serves every key."""
         return self.nodes[which.number if isinstance(which, NodeHandle) else 0]
 
     def answer(self, key: Key, what: InjectedFault | str, *, times: int = 1, to: NodeHandle | None = None) -> None:
-        """Let the next requests for a key fail, so many of them, with one of these answers or any other error text.
+        """Make the next requests for `key` fail with an error reply or a closed connection.
 
-        MOVED and ASK name the node `to`; without it the one that is asked, which then serves the request. CLOSED: the
-        connection ends before the request is run. LOST: it ends after that, without the reply.
+        Args:
+            key: The key whose requests are affected.
+            what: One of the following, or any other text to send as the error reply.
+                "MOVED", "ASK": a redirect to the node `to`.
+                "TRYAGAIN", "CLUSTERDOWN", "LOADING", "READONLY": Redis's error of that name.
+                "CLOSED": the connection is closed before the request runs.
+                "LOST": the request runs, and the connection is closed before the reply is sent.
+            times: The number of requests to affect.
+            to: The redirect target. Defaults to the node that serves `key`, which then serves the retry.
+
+        Example:
+            cluster.answer("visits", "LOST")
+            client.incr("visits")  # redis-py retries, so the counter is incremented twice.
         """
         node = self.node(key)
         if what in _DISCONNECT_FAULTS:
@@ -213,17 +276,39 @@ class ManagedServers(ClientEndpoint):
         self._inject_fault(node, key, times, "ERROR", text)
 
     def delay(self, key: Key, seconds: float, *, times: int = 1) -> None:
-        """Let the next requests for a key wait before they are run."""
+        """Make the next requests for `key` wait before they run.
+
+        Args:
+            key: The key whose requests are affected.
+            seconds: The delay, rounded to milliseconds (at least 1 ms).
+            times: The number of requests to affect.
+        """
         self._inject_fault(self.node(key), key, times, "DELAY", max(1, round(seconds * 1000)))
 
-    def _inject_fault(self, node: NodeHandle, key: Key, times: int, *what: str | int) -> None:
-        self._execute([node], ["REHEARSE", "ANSWER", key, times, *what])
+    def _inject_fault(self, node: NodeHandle, key: Key, times: int, *fault: str | int) -> None:
+        """Send REHEARSE ANSWER to `node`, applying `fault` (its remaining arguments) to the next `times` requests for
+        `key`.
+        """
+        self._execute([node], ["REHEARSE", "ANSWER", key, times, *fault])
 
 
 class Server(ManagedServers):
-    """One standalone server with 16 databases.
+    """A standalone (non-cluster) server in a local process, with 16 databases by default.
 
-    load: a function that puts data in, by the client that it is given. settings: of the node, as `maxclients=100`.
+    Args:
+        port: The port to listen on. 0 picks a free port.
+        load: A function that receives a client and writes the initial data. `reset` restores this data.
+        **settings: redis.conf settings, with underscores for hyphens: `maxclients=100`, `appendonly=True`.
+
+    Raises: NotStarted from `start` or the `with` statement if the server cannot be started, and from other methods if
+        it is not running.
+
+    Example:
+        with Server(maxmemory="10mb") as server:
+            client = server.get_client()
+            client.set("a", 1)
+            server.reset()
+            assert client.get("a") is None
     """
 
     _clustered = False
@@ -232,24 +317,26 @@ class Server(ManagedServers):
         super().__init__(nodes=1, replicas=0, port=port, load=load, settings=settings)
 
     def get_client(self, **options: Any) -> Any:
-        """A new `redis.Redis` with these options."""
+        """Return a new `redis.Redis`, passing `options` to its constructor. The caller closes it."""
         from redis import Redis
 
         return self.connect(Redis, **options)
 
     def get_async_client(self, **options: Any) -> Any:
-        """A new `redis.asyncio.Redis` with these options."""
+        """Return a new `redis.asyncio.Redis`, passing `options` to its constructor. The caller closes it."""
         from redis.asyncio import Redis
 
         return self.connect(Redis, **options)
 
 
 def format_settings(given: Mapping[str, object]) -> dict[str, str]:
-    """Settings of nodes as redis.conf has them: `appendonly=True` is `appendonly yes`."""
-    words = {True: "yes", False: "no"}
-    return {name.replace("_", "-"): words[value] if isinstance(value, bool) else str(value) for name, value in given.items()}
+    """Convert keyword-style settings to redis.conf form: underscores become hyphens, booleans become yes or no."""
+    yes_no = {True: "yes", False: "no"}
+    return {
+        name.replace("_", "-"): yes_no[value] if isinstance(value, bool) else str(value) for name, value in given.items()
+    }
 
 
 def resolve_replica_count(nodes: int, replicas: int | None) -> int:
-    """Of each primary, where nobody has said how many."""
+    """Return the number of replicas per primary: `replicas` if given, else 1 with six or more nodes, else 0."""
     return int(nodes >= 6) if replicas is None else replicas

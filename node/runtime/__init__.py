@@ -1,1 +1,1 @@
-"""How a process starts, and what holds it together."""
+"""One server's runtime: the `Node` object, process startup, logging and shutdown."""

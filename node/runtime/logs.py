@@ -1,5 +1,7 @@
-"""Log lines in the shapes of Redis and Valkey, so that what reads their logs reads ours: `pid:role date time level text`, or
-the same as logfmt or JSON."""
+"""Logging in the formats of Redis and Valkey, so that tools that parse their logs also parse ours.
+
+The formats are `pid:role date time level text` (legacy), logfmt and JSON.
+"""
 
 from __future__ import annotations
 
@@ -14,7 +16,7 @@ from datetime import datetime
 _LEVEL_MARKS = {logging.DEBUG: ".", logging.INFO: "-", 25: "*", logging.WARNING: "#", logging.ERROR: "#"}
 
 NOTICE = 25
-"""Between INFO ("verbose" in redis.conf) and WARNING: what Redis calls notice."""
+"""Redis's "notice" level, between INFO ("verbose" in redis.conf) and WARNING."""
 
 VERBOSITY = {
     "debug": logging.DEBUG,
@@ -32,7 +34,9 @@ _ROLES = {"M": "primary", "S": "replica"}
 
 
 class _RedisLogFormatter(logging.Formatter):
-    """form, stamps: as `log-format` and `log-timestamp-format` say."""
+    """Formats records according to `log-format` and `log-timestamp-format`. `role` returns "M" (primary)
+    or "S" (replica).
+    """
 
     def __init__(self, role: Callable[[], str]) -> None:
         super().__init__()
@@ -43,24 +47,25 @@ class _RedisLogFormatter(logging.Formatter):
         text = record.getMessage()
         if record.exc_info:
             text += "\n" + self.formatException(record.exc_info)
-        role, stamp = self._role(), self._format_timestamp(record.created)
+        role, timestamp = self._role(), self._format_timestamp(record.created)
         if self.log_format == "legacy":
-            return f"{os.getpid()}:{role} {stamp} {_LEVEL_MARKS.get(record.levelno, '#')} {text}"
-        facts = {
+            return f"{os.getpid()}:{role} {timestamp} {_LEVEL_MARKS.get(record.levelno, '#')} {text}"
+        fields = {
             "pid": os.getpid(),
             "role": _ROLES[role],
-            "timestamp": stamp,
+            "timestamp": timestamp,
             "level": _LEVEL_NAMES.get(record.levelno, "warning"),
             "message": text,
         }
         if self.log_format == "json":
-            return json.dumps(facts, ensure_ascii=False, separators=(",", ":"))
+            return json.dumps(fields, ensure_ascii=False, separators=(",", ":"))
         quoted = {"timestamp", "message"}
         return " ".join(
-            f"{name}={json.dumps(fact, ensure_ascii=False) if name in quoted else fact}" for name, fact in facts.items()
+            f"{name}={json.dumps(value, ensure_ascii=False) if name in quoted else value}" for name, value in fields.items()
         )
 
     def _format_timestamp(self, seconds: float) -> str:
+        """Format the Unix time `seconds` according to `log-timestamp-format`."""
         if self.timestamp_format == "milliseconds":
             return str(int(seconds * 1000))
         now = datetime.fromtimestamp(seconds).astimezone()
@@ -69,10 +74,13 @@ class _RedisLogFormatter(logging.Formatter):
         return f"{now:%d %b %Y %H:%M:%S}.{now.microsecond // 1000:03d}"
 
 
-def set_up(logfile: str, level: str, role: Callable[[], str], system: tuple[str, str] | None = None) -> None:
-    """Log to `logfile`, or to standard output when that is "". `role` gives M for a primary, S for a replica.
+def set_up(logfile: str, level: str, role: Callable[[], str], syslog: tuple[str, str] | None = None) -> None:
+    """Configure the "hashslot" logger to write to `logfile`, or to standard output if that is "".
 
-    system: name and facility for the system's log, to log there too. OSError when the file can not be opened.
+    `role` returns "M" for a primary and "S" for a replica. `syslog` is an `(ident, facility)` pair that also enables
+    syslog.
+
+    Raises: OSError if the file cannot be opened.
     """
     logging.addLevelName(NOTICE, "NOTICE")
     handler: logging.Handler = (
@@ -83,14 +91,14 @@ def set_up(logfile: str, level: str, role: Callable[[], str], system: tuple[str,
     for old in list(log.handlers):
         log.removeHandler(old)
     log.addHandler(handler)
-    if system is not None:
-        log.addHandler(_make_syslog_handler(*system))
+    if syslog is not None:
+        log.addHandler(_make_syslog_handler(*syslog))
     log.propagate = False
     set_level(level)
 
 
 def _make_syslog_handler(name: str, facility: str) -> logging.Handler:
-    """The system's log, as it is on Linux and macOS; elsewhere nothing hears it."""
+    """Return a handler for the local syslog socket of Linux or macOS, falling back to UDP port 514 on localhost."""
     from logging.handlers import SysLogHandler
 
     class SystemLog(SysLogHandler):
@@ -104,20 +112,20 @@ def _make_syslog_handler(name: str, facility: str) -> logging.Handler:
 
 
 def set_crash_logging(enabled: bool) -> None:
-    """Let the log have the stack of every thread when the process crashes, or not: `crash-log-enabled`."""
+    """Enable or disable writing every thread's stack to the log when the process crashes (`crash-log-enabled`)."""
     faulthandler.disable()
     for handler in logging.getLogger("hashslot").handlers:
         if enabled and isinstance(handler, logging.StreamHandler):
             faulthandler.enable(handler.stream)
 
 
-def set_format(form: str, stamps: str) -> None:
-    """Write lines in this form from here on: `log-format` and `log-timestamp-format`."""
+def set_format(log_format: str, timestamp_format: str) -> None:
+    """Apply `log-format` and `log-timestamp-format` to subsequent log lines."""
     for handler in logging.getLogger("hashslot").handlers:
         if isinstance(handler.formatter, _RedisLogFormatter):
-            handler.formatter.log_format, handler.formatter.timestamp_format = form, stamps
+            handler.formatter.log_format, handler.formatter.timestamp_format = log_format, timestamp_format
 
 
 def set_level(level: str) -> None:
-    """Log from this level on: debug, verbose, notice, warning, nothing."""
+    """Set the minimum log level: debug, verbose, notice, warning or nothing."""
     logging.getLogger("hashslot").setLevel(VERBOSITY[level])

@@ -1,7 +1,7 @@
-"""Everything one node knows, without a socket, file or clock of its own.
+"""`Node`: all of one server's state, with no sockets, files or clock of its own.
 
-The server (`net/server.py`) gives it time and carries out what it asks for through `NodeIO`; tests give it a clock that they
-turn themselves and look at what it asked for.
+The server (`net/server.py`) supplies the time and performs the node's requests through `NodeIO`. Tests supply a manual
+clock and inspect those requests instead.
 """
 
 from __future__ import annotations
@@ -65,47 +65,50 @@ if TYPE_CHECKING:
 _EXPORTING = int(SlowPathFlags.EXPORTING)
 
 MAX_FIELD_EXPIRIES_PER_ITERATION = 10_000
-"""How many fields of hashes one loop turn expires: some ten milliseconds."""
+"""The maximum number of hash fields expired per event-loop iteration, which takes about ten milliseconds."""
 
 COMMANDS = CommandTable(GROUPS)
-"""Every command there is; its counters are the process's, which runs one node."""
+"""The table of all commands. Its counters are process-wide, which works because a process runs one node."""
 
 
 _SENSITIVE_SETTINGS = frozenset(name for name, setting in BY_NAME.items() if setting.sensitive)
 
 
 def redact_passwords(args: Args) -> Args:
-    """A request as others may see it: what AUTH and HELLO AUTH say is "(redacted)"."""
+    """Return `args` with the secrets of AUTH, HELLO, ACL SETUSER, CONFIG SET and MIGRATE replaced by "(redacted)"."""
     name = args[0].lower()
     if name == b"auth":
         return [args[0]] + [b"(redacted)"] * (len(args) - 1)
     if name == b"hello" and len(args) > 4:
-        shown = list(args)
-        for at in range(2, len(args) - 2):
-            if args[at].lower() == b"auth":
-                shown[at + 1 : at + 3] = [b"(redacted)"] * 2
+        redacted = list(args)
+        for index in range(2, len(args) - 2):
+            if args[index].lower() == b"auth":
+                redacted[index + 1 : index + 3] = [b"(redacted)"] * 2
                 break
-        return shown
+        return redacted
     if name == b"acl" and len(args) > 2 and args[1].lower() == b"setuser":
         return args[:2] + [b"(redacted)"] * (len(args) - 2)
     if name == b"config" and len(args) > 3 and args[1].lower() == b"set":
-        secret = [word.decode("latin-1").lower() in _SENSITIVE_SETTINGS for word in args[2::2]]
-        return args[:2] + [b"(redacted)" if at % 2 and secret[at // 2] else arg for at, arg in enumerate(args[2:])]
+        is_secret = [setting.decode("latin-1").lower() in _SENSITIVE_SETTINGS for setting in args[2::2]]
+        return args[:2] + [
+            b"(redacted)" if index % 2 and is_secret[index // 2] else arg for index, arg in enumerate(args[2:])
+        ]
     if name == b"migrate":
         return migrate.redact_passwords(args)
     return args
 
 
 def _build_command_table(config: Config) -> CommandTable:
-    """As this configuration has them."""
+    """Return the command table for `config`, with `rename-command` applied and REHEARSE added if it is enabled."""
     table = CommandTable([*GROUPS, *TEST_ONLY_GROUPS]) if config.enable_rehearse_command else COMMANDS
     return table.with_renames(config.renamed_commands)
 
 
 class Node:
-    """One server. Handlers reach it as `ctx.node`.
+    """The state and subsystems of one server. Command handlers reach it as `ctx.node`.
 
-    cluster: None for a standalone server. unusual: the sum of `Unusual` reasons that hold for every client.
+    `cluster` is None on a standalone server. `slow_path_flags` holds the `SlowPathFlags` bits that apply to every
+    client.
     """
 
     def __init__(
@@ -130,7 +133,9 @@ class Node:
         self.reply_gate = ReplyGate()
         self.pause = PauseState()
         self.debug = DebugSwitches()
-        self.databases = [Database(one, self.clustered, config) for one in range(1 if self.clustered else config.databases)]
+        self.databases = [
+            Database(index, self.clustered, config) for index in range(1 if self.clustered else config.databases)
+        ]
         self.clients: dict[int, Client] = {}
         self.monitors: dict[int, Client] = {}
         self.observers: list[KeyspaceObserver] = []
@@ -149,20 +154,20 @@ class Node:
         self.next_client_id = 1
         self.slow_path_flags = 0
         self.dirty = 0
-        """Changes since the last save (INFO rdb_changes_since_last_save)."""
+        """The number of changes since the last save (INFO rdb_changes_since_last_save)."""
         self.last_save_ms = now_ms
         self.shutdown = ShutdownController(self)
         self.rdb_saver = RdbSaver(self)
         self.load_progress: LoadProgress | None = None
-        """The data is being loaded from disk: `Unusual.LOADING`."""
+        """Set while the data is being loaded from disk (`SlowPathFlags.LOADING`)."""
         self.replication = Replication(self)
         self.aof = AppendOnlyFile(self)
         self.internal_client = Client(0, self.databases[0], now_ms)
-        """Stands for the node itself where it acts on its own: active expiry, DEBUG."""
+        """The client on whose behalf the node itself acts, for example in active expiry and DEBUG."""
         self.context = Context(self, self.internal_client, self.databases[0])
         self.context.now_ms = now_ms
         self.next_field_expiry_ms = LLONG_MAX
-        """When there may next be an expired field in a hash, in unix ms: nobody looks before that."""
+        """The earliest Unix time in ms at which a hash field may expire. Fields are not checked before then."""
         self.notifications = KeyspaceNotifier(self)
         self.key_access = KeyAccessTracker(self)
         self.slot_stats = SlotStats(self)
@@ -173,7 +178,7 @@ class Node:
         self.hotkeys = HotKeys(self)
         self.executor = Executor(self)
         self.suppress_propagation = False
-        """Replicas are not told what is written now (redis.set_repl)."""
+        """True while a script has turned off propagation to replicas (redis.set_repl)."""
         self.script_runner = ScriptRunner(self)
         self.script_debugging = ScriptDebugMode(self)
         self.scripts, self.libraries = ScriptCache(self.script_runner, self.stats), Libraries(self.script_runner)
@@ -183,23 +188,23 @@ class Node:
 
     @property
     def now_ms(self) -> int:
-        """Unix time in ms of this loop turn."""
+        """The Unix time in ms at the start of the current event-loop iteration."""
         return self.context.now_ms
 
     def set_time(self, now_ms: int) -> None:
-        """A new loop turn begins."""
+        """Set the cached time at the start of an event-loop iteration, and expire the hash fields that are due."""
         self.context.now_ms = now_ms
         if now_ms >= self.next_field_expiry_ms:
             self.expire_fields()
 
     def time_out_blocked_clients(self) -> None:
-        """Somebody's time to wait may be over."""
+        """Unblock the clients whose blocking command has timed out."""
         self.blocking.tick(self.io.clock_ms())
 
     # Clients ------------------------------------------------------------------------------------------------------
 
     def new_client(self) -> Client:
-        """A client that has just connected, registered under the next id."""
+        """Create and register the `Client` for a new connection, with the next client ID."""
         client = Client(self.next_client_id, self.databases[0], self.now_ms)
         self.next_client_id += 1
         self.users.assign_default_user(client)
@@ -207,7 +212,7 @@ class Node:
         return client
 
     def remove_client(self, client: Client) -> None:
-        """The connection is gone."""
+        """Remove a disconnected client from the node and all its subsystems."""
         self.clients.pop(client.id, None)
         self.watches.end(client)
         self.blocking.remove_client(client)
@@ -219,21 +224,21 @@ class Node:
         self.migrations.on_client_closed(client)
 
     def describe_client(self, client: Client) -> str:
-        """As CLIENT LIST shows it."""
+        """Return the CLIENT LIST line for `client`."""
         return format_client_line(client, self.now_ms, self.commands)
 
     def stop_monitoring(self, client: Client) -> None:
-        """This client shall not see requests any more (RESET, or it is gone)."""
+        """Take `client` out of MONITOR mode, on RESET or disconnect."""
         client.is_monitor = False
         self.monitors.pop(client.id, None)
         self.set_slow_path_flag(SlowPathFlags.MONITORED, bool(self.monitors))
 
-    def set_slow_path_flag(self, why: SlowPathFlags, holds: bool) -> None:
-        """Set or clear one reason for every client to take the slow way."""
-        self.slow_path_flags = self.slow_path_flags | int(why) if holds else self.slow_path_flags & ~int(why)
+    def set_slow_path_flag(self, flag: SlowPathFlags, enabled: bool) -> None:
+        """Set or clear a node-wide `flag` that sends every client's requests through the slow path."""
+        self.slow_path_flags = self.slow_path_flags | int(flag) if enabled else self.slow_path_flags & ~int(flag)
 
     def run(self, client: Client, args: Args) -> resp.Reply:
-        """Execute one request outside of a connection's chunk: errors come as CommandError values, not raised."""
+        """Execute one request outside a connection's read loop. A CommandError is counted and returned, not raised."""
         try:
             return self.executor.execute(client, args)
         except CommandError as error:
@@ -241,22 +246,25 @@ class Node:
             return error
 
     def feed_monitors(self, client: Client, args: Args, *, from_script: bool = False) -> None:
-        """Show a request to those who sent MONITOR."""
+        """Send a request from `client` to all clients in MONITOR mode, with passwords redacted."""
         seconds, ms = divmod(self.now_ms, 1000)
-        shown = b" ".join(quote_bytes(arg) for arg in redact_passwords(args))
+        formatted = b" ".join(quote_bytes(arg) for arg in redact_passwords(args))
         address = f"unix:{self.config.unixsocket}" if client.unix else client.address
         if from_script:
             address = "lua"
-        line = b"%d.%06d [%d %b] %b" % (seconds, ms * 1000, client.database.index, address.encode(), shown)
-        resets = args[0].lower() == b"reset"  # Who ends watching so does not see it.
-        for watcher in self.monitors.values():
-            if not (resets and watcher is client):
-                watcher.send(b"+%b\r\n" % line)
+        line = b"%d.%06d [%d %b] %b" % (seconds, ms * 1000, client.database.index, address.encode(), formatted)
+        is_reset = args[0].lower() == b"reset"  # A monitor does not see its own RESET.
+        for monitor in self.monitors.values():
+            if not (is_reset and monitor is client):
+                monitor.send(b"+%b\r\n" % line)
 
-    # Pausing ------------------------------------------------------------------------------------------------------
+    # Client pausing ---------------------------------------------------------------------------------------------------
 
     def pause_clients(self, until_ms: int, only_writes: bool) -> None:
-        """CLIENT PAUSE: a longer or stricter pause that is already on stays."""
+        """Pause all commands, or only writes, until Unix time `until_ms` (CLIENT PAUSE).
+
+        An active pause is never shortened or made less strict.
+        """
         pause = self.pause
         if pause.until_ms > self.now_ms:
             until_ms = max(until_ms, pause.until_ms)
@@ -266,12 +274,15 @@ class Node:
         self.maint_notifications.poll()
 
     def unpause_clients(self) -> None:
-        """CLIENT UNPAUSE, or the time is over."""
+        """End the pause started by `pause_clients` (CLIENT UNPAUSE)."""
         self.pause.until_ms = 0
         self._resume_clients()
 
     def pause_for_failover(self, until_ms: int) -> None:
-        """Until then no write comes in, whatever CLIENT says, and the replication stream stands still; 0 ends it."""
+        """Pause writes until `until_ms` so that the replication offset stops advancing during a failover. 0 ends the pause.
+
+        CLIENT UNPAUSE does not affect this pause.
+        """
         self.pause.failover_until_ms = until_ms
         if until_ms:
             self.set_slow_path_flag(SlowPathFlags.PAUSED, True)
@@ -279,68 +290,77 @@ class Node:
         else:
             self._resume_clients()
 
-    def pause_while_unconfirmed(self, uncovered: bool) -> None:
-        """Let no write in while those before wait for their cover: whoever waits here may still be told that nothing was
-        done."""
-        self.pause.writes_unconfirmed = uncovered
-        if uncovered:
+    def pause_while_unconfirmed(self, unconfirmed: bool) -> None:
+        """Pause new writes while earlier ones are `unconfirmed`, or resume them.
+
+        A paused write has not been executed, so its client can still be safely redirected or given an error.
+        """
+        self.pause.writes_unconfirmed = unconfirmed
+        if unconfirmed:
             self.set_slow_path_flag(SlowPathFlags.PAUSED, True)
         else:
             self._resume_clients()
 
     def pause_all_except(self, client: Client | None) -> None:
-        """Serve this client alone (REHEARSE CUT); None: everybody again."""
+        """Pause every client except `client` (REHEARSE CUT). None ends this pause."""
         self.pause.admitted_client_id = 0 if client is None else client.id
         self._resume_clients()
 
     def expire_pauses(self) -> None:
-        """End what is over by now."""
+        """End the pauses whose time is up, and resume the clients that they held."""
         if self.pause.drop_expired(self.now_ms, self.io.monotonic_ms()):
             self._resume_clients()
 
     def _resume_clients(self) -> None:
+        """Update the PAUSED flag after a pause has ended, and retry the requests of paused clients."""
         self.set_slow_path_flag(SlowPathFlags.PAUSED, self.pause.is_active)
         self.io.resume_clients()
 
     @property
     def planned_maintenance(self) -> MaintenanceState:
-        """What is about to happen to what clients talk to here."""
-        hands_over = self.pause.failover_until_ms > 0 or self.shutdown.is_pending or self.shutdown.is_exiting
+        """The upcoming changes that clients are notified about: slots that are leaving, a failover, or a full sync."""
+        is_handing_over = self.pause.failover_until_ms > 0 or self.shutdown.is_pending or self.shutdown.is_exiting
         if self.cluster is None:
-            following = self.replication.replica_side
-            primary = None if following is None else (following.host, following.port)
-            return MaintenanceState(0, hands_over, primary, following is not None and following.state == "sync")
-        slotmap, own = self.cluster.slotmap, self.cluster.slotmap.bits(self.cluster.myself.id)
+            replica_side = self.replication.replica_side
+            primary = None if replica_side is None else (replica_side.host, replica_side.port)
+            return MaintenanceState(0, is_handing_over, primary, replica_side is not None and replica_side.state == "sync")
+        slotmap, own_slots = self.cluster.slotmap, self.cluster.slotmap.bits(self.cluster.myself.id)
         return MaintenanceState(
-            own if hands_over else own & (slots_to_bits(slotmap.migrating) | self.migrations.exporting_bitmap)
+            own_slots
+            if is_handing_over
+            else own_slots & (slots_to_bits(slotmap.migrating) | self.migrations.exporting_bitmap)
         )
 
-    # Data ---------------------------------------------------------------------------------------------------------
+    # Routing, expiry and propagation ----------------------------------------------------------------------------------
 
     def check_redirect(self, client: Client, command: Command, keys: Sequence[bytes], slot: int, *, asking: bool) -> None:
-        """Return when a request for a slot that is not simply served may be served here all the same.
+        """Check whether a request for `slot` may run here although the slot is not in the normal owned state.
 
-        CommandError otherwise: MOVED, ASK, TRYAGAIN or CLUSTERDOWN.
+        Raises: CommandError with MOVED, ASK, TRYAGAIN or CLUSTERDOWN if it may not.
         """
         redirection.check_routing(self, client, command, keys, slot, asking=asking)
 
     def can_expire_keys(self) -> bool:
-        """Whether this node decides itself that keys are gone: not while others do, nor while writes are paused."""
-        stands_still = SlowPathFlags.PAUSED | SlowPathFlags.LOADING | SlowPathFlags.BUSY
-        return not self.is_expiry_external and not self.slow_path_flags & stands_still and not self.migrations.paused_slots
+        """Return whether this node may delete expired keys now.
+
+        It may not if another server decides expiry, or while it is paused, loading, running a busy script or handing
+        over slots.
+        """
+        frozen = SlowPathFlags.PAUSED | SlowPathFlags.LOADING | SlowPathFlags.BUSY
+        return not self.is_expiry_external and not self.slow_path_flags & frozen and not self.migrations.paused_slots
 
     @property
     def is_expiry_external(self) -> bool:
-        """Whether others decide that keys are gone: the primary, or who copies another server's data."""
+        """Whether another server decides when keys expire: this node's primary, or the source in `import-mode`."""
         return bool(self.slow_path_flags & SlowPathFlags.REPLICA) or self.config.import_mode
 
     @property
     def is_propagating(self) -> bool:
-        """Whether anybody wants to hear of changes: replicas, files."""
+        """Whether writes must be propagated: to replicas, the AOF, or the target of a slot migration."""
         return self.replication.is_feeding or self.slow_path_flags & _EXPORTING != 0
 
     def propagate(self, database: Database, args: Args) -> None:
-        """Append a command to the replication stream, and to those of slots that are on their way elsewhere."""
+        """Append a command to the replication stream, and to the streams of slots that are being exported."""
         if self.migrations.is_exporting:
             self.migrations.forward_write(self.context.slot, args)
         if self.suppress_propagation:
@@ -352,45 +372,51 @@ class Node:
 
     @contextmanager
     def propagate_atomically(self) -> Iterator[None]:
-        """What is propagated meanwhile takes effect as a whole elsewhere too: several commands go between MULTI and EXEC."""
+        """Collect the commands propagated inside the context, and propagate them together, in MULTI/EXEC if there are
+        several.
+
+        Nested uses join the outermost one.
+        """
         if self._atomic_batch is not None or not self.replication.is_feeding:
             yield
             return
-        unit = self._atomic_batch = []
+        batch = self._atomic_batch = []
         try:
             yield
         finally:
             self._atomic_batch = None
-            self.replication.feed_atomic(unit)
+            self.replication.feed_atomic(batch)
 
     def notify_observers(self, database: Database, event: str, key: bytes) -> None:
-        """Tell observers of a change."""
+        """Notify all observers that `event` has happened to `key`."""
         for observer in self.observers:
             observer.on_key_changed(database, event, key)
 
     def expire_fields(self) -> None:
-        """Remove the fields of hashes whose time has come, at the start of a loop turn: so nobody ever sees them.
+        """Delete expired hash fields and propagate HDEL. Called at the start of an event-loop iteration, before any
+        request.
 
-        Not on a replica, whose primary says HDEL, and at most so many in a turn; the others go in the next ones.
+        Does nothing on a replica, which waits for its primary's HDEL. At most `MAX_FIELD_EXPIRIES_PER_ITERATION` fields
+        are deleted per call; the rest follow in later iterations.
         """
         if not self.can_expire_keys():
             return
-        context, left = self.context, MAX_FIELD_EXPIRIES_PER_ITERATION
+        context, budget = self.context, MAX_FIELD_EXPIRIES_PER_ITERATION
         context.client = self.internal_client
         for database in self.databases:
-            while left > 0 and (found := database.pop_due_hash(self.now_ms)) is not None:
-                key, value = found
+            while budget > 0 and (due := database.pop_due_hash(self.now_ms)) is not None:
+                key, value = due
                 context.select_slot(database, database.get_slot(key))
                 if context.write(key) is None:
                     continue
-                gone = value.remove_expired(self.now_ms, left)
-                left -= len(gone)
-                self.stats.expired_subkeys += len(gone)
-                self.stats.expired_subkeys_active += len(gone)
-                if gone:
-                    self.propagate(database, [b"HDEL", key, *gone])
+                expired = value.remove_expired(self.now_ms, budget)
+                budget -= len(expired)
+                self.stats.expired_subkeys += len(expired)
+                self.stats.expired_subkeys_active += len(expired)
+                if expired:
+                    self.propagate(database, [b"HDEL", key, *expired])
                     self.notify_observers(database, "hexpired", key)
-                    context.notify_fields("hexpired", key, gone)
+                    context.notify_fields("hexpired", key, expired)
                 if not value.is_empty:
                     database.schedule_field_expiry(key, value)
                 else:
@@ -399,12 +425,14 @@ class Node:
         self.update_next_field_expiry()
 
     def update_next_field_expiry(self) -> None:
-        """Databases were loaded, or fields removed: find out when there may next be an expired field."""
+        """Recompute `next_field_expiry_ms`, after databases were loaded or fields were removed."""
         due = [database.next_field_expiry_ms for database in self.databases]
         self.next_field_expiry_ms = min((ms for ms in due if ms is not None), default=LLONG_MAX)
 
     def run_active_expiry(self, visits_max: int) -> int:
-        """Active expiry: look at the next keys that have a deadline. Returns how many were removed."""
+        """Check up to `visits_max` keys with a TTL in each database, delete the expired ones, and return how many were
+        deleted.
+        """
         removed = 0
         self.update_next_field_expiry()
         if not self.can_expire_keys() or not self.debug.active_expire:
@@ -424,41 +452,47 @@ class Node:
         return removed
 
     def drop_slots(self, slots: Sequence[int]) -> None:
-        """Remove all keys of slots that another node owns now, little by little; nobody sees them any more."""
+        """Hide the keys of `slots`, which another node owns now, and delete them incrementally."""
         self.migrations.cleaner.clean_slots(slots)
 
     def deliver_message(self, channel: bytes, message: bytes, sharded: bool) -> None:
-        """A peer's pub/sub message: for the subscribers of this node."""
+        """Deliver a pub/sub message from another node to this node's subscribers."""
         self.pubsub.publish(channel, message, sharded)
 
     def broadcast_message(self, channel: bytes, message: bytes, sharded: bool) -> None:
-        """Let the cluster's other nodes hand a pub/sub message to their subscribers."""
+        """Send a pub/sub message over the cluster bus, for the other nodes' subscribers.
+
+        Does nothing on a standalone server.
+        """
         if self.cluster is not None:
             self.io.apply_effects(self.cluster.publish(channel, message, sharded))
 
     def on_slots_changed(self) -> None:
-        """Slots may have other owners now: who listens to shard channels of those that left this shard is told so, who
-        waits for a key there is sent after it, and what was counted of them is forgotten."""
+        """Update the subsystems after slot ownership may have changed.
+
+        For slots that have left this shard, this unsubscribes shard-channel subscribers, invalidates tracked keys,
+        redirects blocked clients and discards slot statistics.
+        """
         cluster = self.cluster
         if cluster is None:
             return
-        head = cluster.shard_primary(cluster.myself)
-        known = (cluster.slotmap.version, head.id)
-        if known == self._seen_slot_state:
+        primary = cluster.shard_primary(cluster.myself)
+        state = (cluster.slotmap.version, primary.id)
+        if state == self._seen_slot_state:
             if self.migrations.is_polling:
                 self.migrations.check_ownership()
             return
-        self._seen_slot_state = known
+        self._seen_slot_state = state
         if self.pubsub.shard_channels or self.tracking.clients:
-            for one in (self.pubsub, self.tracking):
-                one.on_slots_lost(lambda slot: cluster.slot_owner(slot) is head)
-        self.slot_stats.reset_lost_slots(cluster.slotmap.bits(head.id))
+            for subsystem in (self.pubsub, self.tracking):
+                subsystem.on_slots_lost(lambda slot: cluster.slot_owner(slot) is primary)
+        self.slot_stats.reset_lost_slots(cluster.slotmap.bits(primary.id))
         self.blocking.on_slots_changed()
         self.maint_notifications.poll()
         self.migrations.check_ownership()
 
     def flush_databases(self, databases: Sequence[Database]) -> int:
-        """Drop all keys of these databases, which are freed little by little. Returns how many there were."""
+        """Remove all keys from `databases` and return how many there were. Their memory is freed incrementally."""
         count = 0
         for database in databases:
             count += len(database)
@@ -468,5 +502,5 @@ class Node:
             self.memory.drop_database(database)
         self.tracking.invalidate_all()
         context = self.context
-        context.select_slot(context.database, context.slot)  # so that it no longer holds what was dropped
+        context.select_slot(context.database, context.slot)  # Release the context's reference to the flushed keys.
         return count

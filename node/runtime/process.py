@@ -1,6 +1,7 @@
-"""From a configuration to a running node: the steps of a start, in order, and what goes wrong in each. I/O.
+"""Starts a node process from its configuration. Performs I/O: files, signals and the process environment.
 
-Used as redis-server is: log lines, exit status 1 for what can not start, daemonize, pidfile, lock and nodes.conf.
+Behaves like redis-server in its log lines, its exit status 1 on startup errors, `daemonize`, `pidfile` and the
+nodes.conf lock.
 """
 
 from __future__ import annotations
@@ -46,7 +47,7 @@ from hashslot.node.text.encodings import normalize_text
 log = logging.getLogger("hashslot")
 
 EXIT_ON_STDIN_EOF_VARIABLE = "HASHSLOT_ENDS_WITH_INPUT"
-"""The variable that ties a node to its launcher where that can not fork: it ends when its standard input does."""
+"""Set by a launcher that cannot fork. It makes the node shut down when its standard input is closed."""
 
 
 IMPORT_ROOT = str(Path(__file__).absolute().parents[3])
@@ -54,15 +55,18 @@ IMPORT_ROOT = str(Path(__file__).absolute().parents[3])
 
 
 class StartError(Exception):
-    """The node can not start; the text is for the log and for whoever started it."""
+    """The node cannot start. The message is written to the log and to stderr."""
 
 
 def read_config(arguments: Sequence[str]) -> Config:
-    """What a command line (`[FILE] [--option value ...]`) asks for. ConfigFileError when it is wrong."""
+    """Return the configuration for the command line `arguments` (`[FILE] [--option value ...]`).
+
+    Raises: ConfigFileError if the file or an option is invalid.
+    """
     config = Config()
-    wrong_user = partial(validate_user_directive, COMMANDS)
+    validate_user = partial(validate_user_directive, COMMANDS)
     loader = ConfigLoader(
-        config, REDIS_VERSION, lambda name: COMMANDS.find_by_full_name(name.encode()) is not None, wrong_user
+        config, REDIS_VERSION, lambda name: COMMANDS.find_by_full_name(name.encode()) is not None, validate_user
     )
     load_command_line(arguments, config, loader)
     loader.check_loaded_config()
@@ -70,10 +74,10 @@ def read_config(arguments: Sequence[str]) -> Config:
 
 
 def run_node(config: Config, arguments: Sequence[str] = (), parent_alive: int | None = None) -> int:
-    """Run one node until it is told to end. Returns the exit status.
+    """Run one node until it shuts down, and return the process exit status.
 
-    arguments: how it was started, so that DEBUG RESTART can start it again. parent_alive: a pipe's reading end; the
-    node ends when its writing end, which the launcher holds, is closed.
+    `arguments` is the node's command line, which DEBUG RESTART reuses. `parent_alive` is the read end of a pipe whose
+    write end the launcher holds; the node shuts down when that pipe is closed.
     """
     if config.daemonize and not detect_supervisor(config.supervised):
         _daemonize()
@@ -83,33 +87,31 @@ def run_node(config: Config, arguments: Sequence[str] = (), parent_alive: int | 
         return "S" if server and server.node.replication.replica_side else "M"
 
     try:
-        _change_directory(
-            config.dir
-        )  # Before the log: as in Redis, its name is relative to `dir`, wherever the two were set.
+        _change_directory(config.dir)  # Before opening the log: as in Redis, `logfile` is relative to `dir`.
     except StartError as error:
         print(f"hashslot: {error}", file=sys.stderr)
         return 1
     try:
-        system = (config.syslog_ident, config.syslog_facility) if config.syslog_enabled else None
-        logs.set_up(config.logfile, config.loglevel, role, system)
+        syslog = (config.syslog_ident, config.syslog_facility) if config.syslog_enabled else None
+        logs.set_up(config.logfile, config.loglevel, role, syslog)
         logs.set_format(config.log_format, config.log_timestamp_format)
         logs.set_crash_logging(config.crash_log_enabled)
         config.on_change("crash-log-enabled", logs.set_crash_logging)
         config.on_change("loglevel", logs.set_level)
         for name in ("log-format", "log-timestamp-format"):
-            config.on_change(name, lambda _form: logs.set_format(config.log_format, config.log_timestamp_format))
+            config.on_change(name, lambda _value: logs.set_format(config.log_format, config.log_timestamp_format))
     except OSError as error:
         print(f"Can't open the log file: {error.strerror}", file=sys.stderr)
         return 1
     try:
-        server, _held = _create_server(config, arguments)
+        server, _nodes_conf_lock = _create_server(config, arguments)
         if config.aclfile:
             server.node.users.load()
     except (StartError, AclFileError, OSError) as error:
         log.warning("%s", error)
         print(f"hashslot: {error}", file=sys.stderr)
         return 1
-    gc.freeze()  # What was made so far stays: the collector need not walk it while somebody waits.
+    gc.freeze()  # Everything allocated so far is long-lived, so exclude it from garbage collection.
     try:
         server.loop.run_until_complete(_serve(server, parent_alive))
     except (ListenError, OSError) as error:
@@ -127,40 +129,50 @@ def run_node(config: Config, arguments: Sequence[str] = (), parent_alive: int | 
 
 
 def _restart(arguments: Sequence[str]) -> None:
-    """Become a new process of the same node (DEBUG RESTART). Its locks and sockets end with this one."""
+    """Exec a new process for the same node (DEBUG RESTART). The exec releases this process's locks and sockets."""
     command, environment = build_node_command(arguments)
     os.execve(command[0], command, environment)
 
 
 def build_node_command(arguments: Sequence[str]) -> tuple[list[str], dict[str, str]]:
-    """Command line and environment of a new process that runs a node."""
+    """Return the command line and environment that run `hashslot node` with `arguments` in a new process."""
     return build_hashslot_command(["node", *arguments])
 
 
-def build_hashslot_command(words: Sequence[str]) -> tuple[list[str], dict[str, str]]:
-    """Command line and environment of `hashslot` with these words, installed or in a checkout. What the user's own
-    PYTHONPATH names is found, too: it may be where the packages are (`pip install --target`)."""
+def build_hashslot_command(args: Sequence[str]) -> tuple[list[str], dict[str, str]]:
+    """Return the command line and environment that run `hashslot` with `args`, whether it is installed or in a checkout.
+
+    The user's PYTHONPATH is preserved, because dependencies may be installed there (`pip install --target`).
+    """
     path = os.pathsep.join([IMPORT_ROOT, *filter(None, [os.environ.get("PYTHONPATH")])])
-    return [sys.executable, "-m", "hashslot", *words], {**os.environ, "PYTHONPATH": path}
+    return [sys.executable, "-m", "hashslot", *args], {**os.environ, "PYTHONPATH": path}
 
 
-def _change_directory(folder: str) -> None:
-    """Make the working directory of it that all relative names start from. StartError."""
-    if folder:
+def _change_directory(directory: str) -> None:
+    """Change the working directory to `directory`, unless it is "".
+
+    Raises: StartError if that fails.
+    """
+    if directory:
         try:
-            os.chdir(folder)
+            os.chdir(directory)
         except OSError as error:
-            raise StartError(f"Can't chdir to '{folder}': {error.strerror}") from error
+            raise StartError(f"Can't chdir to '{directory}': {error.strerror}") from error
 
 
 def _create_server(config: Config, arguments: Sequence[str]) -> tuple[NodeServer, IO[str] | None]:
-    """Everything up to opening sockets. StartError with the reason."""
+    """Perform every startup step before opening sockets. Return the server and the nodes.conf lock (None if standalone).
+
+    The caller must keep a reference to the lock for as long as the node runs.
+
+    Raises: StartError if the node cannot start with this configuration.
+    """
     _write_pidfile(config)
     log.log(NOTICE, "oO0OoO0OoO0Oo hashslot is starting oO0OoO0OoO0Oo")
     log.log(NOTICE, "hashslot version=%s, redis commands=%s, pid=%d", HASHSLOT_VERSION, REDIS_VERSION, os.getpid())
     log.log(NOTICE, "Engine: %s", ENGINE)
-    if idle := list_ineffective_settings(config):
-        log.log(NOTICE, "Set, but without effect here (hashslot node --help-settings says why): %s", ", ".join(idle))
+    if ineffective := list_ineffective_settings(config):
+        log.log(NOTICE, "Set, but without effect here (hashslot node --help-settings says why): %s", ", ".join(ineffective))
     set_cpu_affinity(config.server_cpulist)
     _warn_about_unused_aof(config)
     _lock_aof(config)
@@ -181,16 +193,16 @@ def _create_server(config: Config, arguments: Sequence[str]) -> tuple[NodeServer
         return NodeServer(config, loop, seeded, identity=identity), None
     if get_bus_port(config) > 65_535:
         raise StartError("Redis port number too high for cluster mode: port + 10000 must be below 65536. Set cluster-port.")
-    if why := validate_bus_protection(config):
-        raise StartError(why)
+    if problem := validate_bus_protection(config):
+        raise StartError(problem)
     path = Path(config.cluster_config_file)
-    held = _lock_nodes_conf(path)
+    lock_file = _lock_nodes_conf(path)
     cluster = _load_cluster(config, path, seeded)
-    return NodeServer(config, loop, seeded, cluster=cluster, identity=identity, nodes_conf=path), held
+    return NodeServer(config, loop, seeded, cluster=cluster, identity=identity, nodes_conf=path), lock_file
 
 
 def _warn_about_unused_aof(config: Config) -> None:
-    """Whoever brings a server's folder along must not find out later that the newest of its data is missing."""
+    """Log a warning if AOF files exist while `appendonly` is off, because they may hold newer data than the RDB file."""
     for name in () if config.appendonly else (config.appenddirname, config.appendfilename):
         if Path(name).exists():
             text = "%s is not read, and may have data that %s lacks: start with appendonly yes to have it."
@@ -198,28 +210,36 @@ def _warn_about_unused_aof(config: Config) -> None:
 
 
 def _lock_aof(config: Config) -> None:
-    """Take the lock of the append-only file, now or when that is switched on: of what two servers append to one file neither
-    finds its data again. To be called before others hear of the setting. StartError."""
-    held: list[IO[str]] = []
+    """Lock the AOF so that no second server can append to it and corrupt it.
 
-    def switched(wanted: bool) -> str | None:
+    Locks now if `appendonly` is on, otherwise when CONFIG SET enables it. Call this before registering other
+    `appendonly` listeners.
+
+    Raises: StartError if `appendonly` is on and another server holds the lock, or the lock file cannot be opened.
+    """
+    locks: list[IO[str]] = []
+
+    def on_appendonly_change(enabled: bool) -> str | None:
         path = lock_file_path(Path(config.dir).absolute(), config.appendfilename)
         try:
-            if wanted and not held:
-                held.append(acquire_lock(path))
+            if enabled and not locks:
+                locks.append(acquire_lock(path))
         except LockHeldError:
             return f"another server writes the append-only file in {path.parent}: choose another dir for this one"
         except OSError as error:
             return f"{path} can not be written: {error.strerror}"
         return None
 
-    config.on_change("appendonly", switched)
-    if why := switched(config.appendonly):
-        raise StartError(why[0].upper() + why[1:])
+    config.on_change("appendonly", on_appendonly_change)
+    if problem := on_appendonly_change(config.appendonly):
+        raise StartError(problem[0].upper() + problem[1:])
 
 
 def _fit_maxclients_to_file_limit(config: Config) -> None:
-    """Lower maxclients to what the system has file descriptors for. StartError when there are none for clients."""
+    """Raise the open-file limit to fit `maxclients`, and lower `maxclients` if the limit cannot be raised far enough.
+
+    Raises: StartError if the limit leaves no file descriptors for clients.
+    """
     wanted = config.maxclients
     possible = raise_open_files_limit(wanted)
     if possible < 1:
@@ -236,6 +256,10 @@ def _fit_maxclients_to_file_limit(config: Config) -> None:
 
 
 def _lock_nodes_conf(path: Path) -> IO[str]:
+    """Lock the nodes.conf at `path` and return the open lock file.
+
+    Raises: StartError if another node holds the lock.
+    """
     try:
         return acquire_lock(path.with_name(path.name + ".lock"))
     except LockHeldError:
@@ -246,7 +270,10 @@ def _lock_nodes_conf(path: Path) -> IO[str]:
 
 
 def _load_cluster(config: Config, path: Path, source: random.Random) -> ClusterMachine:
-    """The cluster as nodes.conf remembers it, or a new one of this node alone."""
+    """Return the cluster state stored at `path`, or a new single-node cluster if that file is missing or empty.
+
+    Raises: StartError if the file is corrupt.
+    """
     now_ms = monotonic_ms()
     settings = build_cluster_settings(config)
     data = normalize_text(path.read_bytes()) if path.exists() else b""
@@ -270,41 +297,42 @@ def _load_cluster(config: Config, path: Path, source: random.Random) -> ClusterM
 
 
 async def _serve(server: NodeServer, parent_alive: int | None) -> None:
-    with_input = bool(os.environ.get(EXIT_ON_STDIN_EOF_VARIABLE))
-    server.install_signal_handlers(("SIGTERM",) if parent_alive is not None or with_input else ("SIGTERM", "SIGINT"))
+    """Install signal handlers, start `server`, and run it until it shuts down or the launcher exits."""
+    exits_on_stdin_eof = bool(os.environ.get(EXIT_ON_STDIN_EOF_VARIABLE))
+    server.install_signal_handlers(("SIGTERM",) if parent_alive is not None or exits_on_stdin_eof else ("SIGTERM", "SIGINT"))
     await server.start()
-    # Requests make no cycles, so the collector has little to find but all data to walk: let it look seldom, and not at
-    # what is there from the start.
+    # Requests create no reference cycles, so a collection finds little but traverses all the data. Collect rarely, and
+    # exclude everything that was loaded at startup.
     gc.freeze()
     gc.set_threshold(50_000, 20, 100)
     if parent_alive is not None:
         server.loop.add_reader(parent_alive, _on_launcher_exit, server, parent_alive)
-    if with_input:
-        signal.signal(signal.SIGINT, signal.SIG_IGN)  # Ctrl-C is the launcher's, which ends its nodes in order.
+    if exits_on_stdin_eof:
+        signal.signal(signal.SIGINT, signal.SIG_IGN)  # The launcher handles Ctrl-C and stops its nodes.
         Thread(target=_shut_down_on_stdin_eof, args=(server,), daemon=True).start()
     await server.run()
 
 
 def _shut_down_on_stdin_eof(server: NodeServer) -> None:
-    """Where the launcher can not fork, it is no more when nobody can write to this process."""
+    """Block until stdin is closed, which means that the launcher has exited, then shut down. Runs in a thread."""
     while os.read(0, 4096):
         pass
     server.loop.call_soon_threadsafe(server.request_shutdown)
 
 
 def _on_launcher_exit(server: NodeServer, parent_alive: int) -> None:
-    """The launcher is no more: end in order, once."""
+    """Shut down gracefully because the launcher's end of the `parent_alive` pipe has been closed."""
     server.loop.remove_reader(parent_alive)
     server.request_shutdown()
 
 
 def _get_pidfile_path(config: Config) -> str:
-    """Where to write the process id: as set, or Redis's usual place for a daemon; "" for nowhere."""
+    """Return the configured `pidfile`, Redis's default path if the node is daemonized, or "" for none."""
     return config.pidfile or ("/var/run/redis.pid" if config.daemonize else "")
 
 
 def _write_pidfile(config: Config) -> None:
-    """As in Redis, a node runs without it where it can not be written: the usual place is root's."""
+    """Write the PID file, if any. As in Redis, a failure is only logged: the default path is writable only by root."""
     if pidfile := _get_pidfile_path(config):
         try:
             Path(pidfile).write_text(f"{os.getpid()}\n")
@@ -313,7 +341,7 @@ def _write_pidfile(config: Config) -> None:
 
 
 def _remove_pidfile(config: Config) -> None:
-    """Unless it is another's, who could write it."""
+    """Delete the PID file, unless it contains the PID of another process."""
     pidfile = _get_pidfile_path(config)
     with suppress(OSError):
         if pidfile and Path(pidfile).read_text().strip() == str(os.getpid()):
@@ -321,13 +349,16 @@ def _remove_pidfile(config: Config) -> None:
 
 
 def _daemonize() -> None:
-    """Go on in the background: fork, new session, standard streams to nowhere."""
+    """Continue in the background: fork, start a new session, and redirect the standard streams to /dev/null.
+
+    Raises: StartError on systems without fork.
+    """
     if not hasattr(os, "fork"):
         raise StartError("daemonize needs a system with fork")
     sys.stdout.flush()
     if os.fork():
         os._exit(0)
     os.setsid()
-    nowhere = os.open(os.devnull, os.O_RDWR)
+    devnull = os.open(os.devnull, os.O_RDWR)
     for stream in (0, 1, 2):
-        os.dup2(nowhere, stream)
+        os.dup2(devnull, stream)

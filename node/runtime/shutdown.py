@@ -1,11 +1,11 @@
-"""The end of a node in order: SHUTDOWN, and the signals that mean the same.
+"""Graceful shutdown, for the SHUTDOWN command and the equivalent signals.
 
-As in Redis: replicas get up to `shutdown-timeout` seconds to catch up while writes wait, then the data is saved if there
-are save points (or if asked to), and only then the process ends. From the moment of that save on no write is accepted,
-so nothing that was acknowledged is missing in the file.
+As in Redis, writes are paused while replicas get up to `shutdown-timeout` seconds to catch up. The data is then saved
+if save points are configured or SAVE was requested, and only then does the process exit. No write is accepted once that
+save starts, so the file contains every acknowledged write.
 
-With the word `failover` a primary of a cluster lets a replica take its place first, and stays for a moment to tell its
-clients where to go: they notice nothing.
+With the `failover` flag, a cluster primary first fails over to a replica and then stays up briefly to redirect its
+clients, so that they see no errors.
 """
 
 from __future__ import annotations
@@ -28,16 +28,16 @@ log = logging.getLogger("hashslot")
 
 SHUTDOWN_FAILED = "ERR Errors trying to SHUTDOWN. Check logs."
 _LINGER_AFTER_FAILOVER_MS = 1000
-"""For so long a node stays that has handed over."""
+"""How long a node keeps redirecting clients after it has failed over."""
 
 
 class ShutdownController:
-    """Whether and how a node is about to end."""
+    """Tracks a node's shutdown: the wait for replicas, the optional failover, the final save and the exit."""
 
     def __init__(self, node: Node) -> None:
         self._node = node
         self.is_exiting = False
-        """The process is about to end: nothing changes any more."""
+        """True once the process is committed to exiting. The data no longer changes."""
         self._pending_replies: list[Deferred] = []
         self._flags: frozenset[str] = frozenset()
         self._offset = 0
@@ -46,38 +46,41 @@ class ShutdownController:
 
     @property
     def is_pending(self) -> bool:
-        """Whether the node is to end as soon as its replicas have caught up, or one of them has its place."""
+        """Whether a shutdown is waiting for replicas to catch up or for a failover to finish."""
         return self._deadline_ms > 0
 
     @property
     def remaining_ms(self) -> int:
-        """For how long it waits at the most."""
+        """The maximum remaining wait of a pending shutdown."""
         return max(0, self._deadline_ms - self._node.io.monotonic_ms())
 
-    def request(self, words: Collection[str]) -> Reply:
-        """End the node. words: of "save", "nosave", "now", "force", "safe", "failover". What to reply: nothing when all goes
-        well.
+    def request(self, flags: Collection[str]) -> Reply:
+        """Shut the node down, first waiting for replicas if necessary.
 
-        CommandError when the data can not be saved and it was not said that the node shall end all the same.
+        `flags` may contain "save", "nosave", "now", "force", "safe" and "failover". Returns the reply for the
+        requesting client: `SILENCE` if the node is exiting, or a `Deferred` while it waits.
+
+        Raises: CommandError if a busy script is running and "nosave" is not set, or if the shutdown fails (see
+            `_save_and_exit`).
         """
         node = self._node
         if self.is_exiting:
             return NO_REPLY
         if node.slow_path_flags & SlowPathFlags.BUSY:
-            if "nosave" not in words:
+            if "nosave" not in flags:
                 raise CommandError(node.script_runner.busy_error)
-            words = {*words, "now"}  # What half a script has written is nobody's data.
+            flags = {*flags, "now"}  # Do not wait for replicas to receive a partly executed script.
         if not self.is_pending:
-            self._flags = frozenset(words)
+            self._flags = frozenset(flags)
             node.replication.flush()
             self._offset = node.replication.offset
-            if "failover" in words and "now" not in words:
+            if "failover" in flags and "now" not in flags:
                 self._start_failover()
-        if "now" in words or (not self._is_failing_over and self._have_replicas_caught_up()):
+        if "now" in flags or (not self._is_failing_over and self._have_replicas_caught_up()):
             return self._save_and_exit()
         if not self.is_pending:
-            late = sum(reached < self._offset for reached in node.reply_gate.acknowledged.values())
-            log.warning("%d replicas are behind: waiting for them before shutting down.", late)
+            lagging = sum(acked_offset < self._offset for acked_offset in node.reply_gate.acknowledged.values())
+            log.warning("%d replicas are behind: waiting for them before shutting down.", lagging)
             wait_ms = node.config.shutdown_timeout * 1000
             self._deadline_ms = node.io.monotonic_ms() + wait_ms
             node.pause_clients(node.now_ms + wait_ms, only_writes=True)
@@ -87,13 +90,18 @@ class ShutdownController:
         return deferred
 
     def abort(self) -> None:
-        """SHUTDOWN ABORT. CommandError when nothing is to be aborted."""
+        """Cancel a pending shutdown (SHUTDOWN ABORT).
+
+        Raises: CommandError if no shutdown is pending.
+        """
         if not self.is_pending:
             raise CommandError("ERR No shutdown in progress.")
         self._cancel()
 
     def tick(self, now_ms: int) -> None:
-        """Ten times a second: end when replicas have caught up, or their time is over."""
+        """Finish a pending shutdown once the replicas have caught up or the timeout has passed. Called ten times per
+        second.
+        """
         if self._is_failing_over and not self._has_failed_over and not self._is_voter:
             self._has_failed_over, self._deadline_ms = True, now_ms + _LINGER_AFTER_FAILOVER_MS
         if self._is_failing_over and now_ms < self._deadline_ms:
@@ -105,61 +113,68 @@ class ShutdownController:
                 log.warning("%s", error.text)
 
     def restart(self) -> None:
-        """End and start again (DEBUG RESTART), with the data if there are save points."""
+        """Exit and restart the process (DEBUG RESTART), saving first if save points are configured."""
         self._flags = frozenset(("force",))
         self._save_and_exit(restart=True)
 
     def _start_failover(self) -> None:
-        """Let the replica that has most of the data take this node's place, if there is one."""
+        """Ask the connected replica with the highest offset to fail over. Does nothing unless this node owns slots."""
         node, cluster = self._node, self._node.cluster
         if cluster is None or node.migrations.network is None or not self._is_voter:
             return
-        able = [replica for replica in cluster.myself.replicas if not replica.is_failed and replica.link is not None]
-        if not able:
+        candidates = [replica for replica in cluster.myself.replicas if not replica.is_failed and replica.link is not None]
+        if not candidates:
             log.warning("No replica can take over before shutting down.")
             return
-        chosen = max(able, key=lambda replica: replica.offset)
+        chosen = max(candidates, key=lambda replica: replica.offset)
         log.warning("Replica %s is to take over before shutting down.", chosen.display_name)
         self._is_failing_over = True
         self._deadline_ms = node.io.monotonic_ms() + node.config.cluster_manual_failover_timeout
         node.migrations.network.request_failover(chosen.id, self._on_failover_reply)
 
     def _on_failover_reply(self, error: str) -> None:
-        """The replica has begun to take over; error: why not."""
+        """Handle the replica's reply to CLUSTER FAILOVER. If `error` is not empty, continue the shutdown without a
+        failover.
+        """
         if error and self._is_failing_over:
             log.warning("It does not take over: %s", error)
             self._is_failing_over = False
 
     @property
     def _is_voter(self) -> bool:
-        """Whether the cluster misses this node: it is a primary that owns slots."""
+        """Whether this node is a cluster primary that owns slots."""
         cluster = self._node.cluster
         return cluster is not None and cluster.myself.is_primary and cluster.myself.slot_count > 0
 
     def _have_replicas_caught_up(self) -> bool:
-        return all(reached >= self._offset for reached in self._node.reply_gate.acknowledged.values())
+        """Return whether every replica has acknowledged the offset at which the shutdown began."""
+        return all(acked_offset >= self._offset for acked_offset in self._node.reply_gate.acknowledged.values())
 
     def _save_and_exit(self, restart: bool = False) -> Reply:
-        """Save, where that is wanted, and end."""
-        node, words = self._node, self._flags
-        if "safe" in words and self._is_voter:
+        """Save the RDB file if required, flush the AOF, and tell the server to exit, or to restart if `restart` is true.
+
+        Raises: CommandError, after cancelling the shutdown, if saving fails or if "safe" is set and this node owns
+            slots. The "force" flag overrides both.
+        """
+        node, flags = self._node, self._flags
+        if "safe" in flags and self._is_voter:
             log.warning("This node is a primary that owns slots: to shut it down is not safe.")
-            if "force" not in words:
+            if "force" not in flags:
                 self._cancel()
                 raise CommandError(SHUTDOWN_FAILED)
-        saving = node.rdb_saver
-        loading = bool(node.slow_path_flags & SlowPathFlags.LOADING)
-        if saving.can_save and not loading and ("save" in words or (saving.has_save_points and "nosave" not in words)):
+        saver = node.rdb_saver
+        is_loading = bool(node.slow_path_flags & SlowPathFlags.LOADING)
+        if saver.can_save and not is_loading and ("save" in flags or (saver.has_save_points and "nosave" not in flags)):
             log.warning("Saving the final RDB snapshot before exiting.")
             try:
-                saving.save_blocking()
+                saver.save_blocking()
             except (OSError, TypeError) as error:
                 log.warning("Error trying to save the DB, can't exit: %s", error)
-                if "force" not in words:
+                if "force" not in flags:
                     self._cancel()
                     raise CommandError(SHUTDOWN_FAILED) from error
         else:
-            saving.abort_background_save()
+            saver.abort_background_save()
         self._flush_aof()
         self.is_exiting = True
         node.pause_clients(LLONG_MAX, only_writes=True)
@@ -169,7 +184,10 @@ class ShutdownController:
         return NO_REPLY
 
     def _flush_aof(self) -> None:
-        """The disk gets all of it. CommandError when it does not, unless the node is to end all the same."""
+        """Write and fsync the rest of the AOF.
+
+        Raises: CommandError, after cancelling the shutdown, if that fails and "force" is not set.
+        """
         try:
             if not self._node.slow_path_flags & SlowPathFlags.LOADING:
                 self._node.aof.flush_on_shutdown()
@@ -180,6 +198,7 @@ class ShutdownController:
                 raise CommandError(SHUTDOWN_FAILED) from error
 
     def _cancel(self) -> None:
+        """Cancel the shutdown: resume writes, and send an error to the clients that are waiting for it."""
         waiting, self._pending_replies = self._pending_replies, []
         self._is_failing_over = self._has_failed_over = False
         if self._deadline_ms:

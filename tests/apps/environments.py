@@ -1,7 +1,7 @@
-"""An environment for each application, with its packages and nothing of ours: made when it is first needed, and kept.
+"""One isolated environment per application, with its packages and none of ours. Created on first use and cached.
 
-They lie in `$HASHSLOT_APPS_CACHE`, else in `~/.cache/hashslot-apps`, in a folder named by what is installed in it: whoever
-changes a requirement gets a new one.
+Environments are stored in `$HASHSLOT_APPS_CACHE` (default `~/.cache/hashslot-apps`), in a directory named after a hash
+of their packages, so changing a requirement creates a new one.
 """
 
 from __future__ import annotations
@@ -25,61 +25,66 @@ def _get_directory(kind: str, packages: Sequence[str]) -> Path:
 
 
 def is_installed(kind: str, packages: Sequence[str]) -> bool:
-    """Whether this environment was made before. kind: "python" or "node"."""
+    """Return whether this environment is already cached. `kind` is "python", "node" or "sources"."""
     return (_get_directory(kind, packages) / "complete").exists()
 
 
 def _ensure_environment(kind: str, packages: Sequence[str], make: Callable[[Path], None]) -> Path:
-    """The folder with these packages. One that could not be completed is made anew."""
-    folder = _get_directory(kind, packages)
-    mark = folder / "complete"
+    """Return the environment's directory, calling `make` to build it if it is missing or incomplete."""
+    directory = _get_directory(kind, packages)
+    mark = directory / "complete"
     CACHE.mkdir(parents=True, exist_ok=True)
-    with folder.with_suffix(".lock").open("w") as lock:
+    with directory.with_suffix(".lock").open("w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
         if not mark.exists():
-            shutil.rmtree(folder, ignore_errors=True)
-            make(folder)
+            shutil.rmtree(directory, ignore_errors=True)
+            make(directory)
             mark.write_text("\n".join(packages))
-    return folder
+    return directory
 
 
-def _run(command: Sequence[str | Path], folder: Path) -> None:
-    # The versions that our own tests are tied to are not those that users of an application have.
+def _run(command: Sequence[str | Path], directory: Path) -> None:
+    # Applications must resolve their own versions, not the ones that our tests are pinned to.
     environment = {name: value for name, value in os.environ.items() if name != "PIP_CONSTRAINT"}
-    done = subprocess.run(command, cwd=folder, env=environment, capture_output=True, text=True, timeout=INSTALL_TIMEOUT_S)
-    assert done.returncode == 0, f"{' '.join(map(str, command))}\n{done.stdout[-2000:]}\n{done.stderr[-3000:]}"
+    result = subprocess.run(
+        command, cwd=directory, env=environment, capture_output=True, text=True, timeout=INSTALL_TIMEOUT_S
+    )
+    assert result.returncode == 0, f"{' '.join(map(str, command))}\n{result.stdout[-2000:]}\n{result.stderr[-3000:]}"
 
 
 def ensure_python_environment(packages: Sequence[str]) -> Path:
-    """A Python interpreter that has these packages."""
+    """Return the interpreter of a virtual environment with `packages` installed."""
 
-    def make(folder: Path) -> None:
-        venv.create(folder, with_pip=True)
-        _run([folder / "bin" / "python", "-m", "pip", "install", "-q", "--disable-pip-version-check", *packages], folder)
+    def make(directory: Path) -> None:
+        venv.create(directory, with_pip=True)
+        _run(
+            [directory / "bin" / "python", "-m", "pip", "install", "-q", "--disable-pip-version-check", *packages], directory
+        )
 
     return _ensure_environment("python", packages, make) / "bin" / "python"
 
 
 def ensure_sources(package: str, packages: Sequence[str]) -> tuple[Path, Path]:
-    """A Python interpreter that has these packages, and the folder with the source distribution of one of them, which may
-    hold its tests. package: as `name==version`."""
+    """Return an interpreter with `packages` installed, and the unpacked sdist of `package`
+    (`name==version`) for its tests.
+    """
 
-    def make(folder: Path) -> None:
-        folder.mkdir()
+    def make(directory: Path) -> None:
+        directory.mkdir()
         pip = [ensure_python_environment(packages), "-m", "pip", "download", "-q", "--disable-pip-version-check"]
-        _run([*pip, "--no-deps", "--no-binary", ":all:", "--no-build-isolation", package], folder)
-        shutil.unpack_archive(next(folder.glob("*.tar.gz")), folder)
+        _run([*pip, "--no-deps", "--no-binary", ":all:", "--no-build-isolation", package], directory)
+        shutil.unpack_archive(next(directory.glob("*.tar.gz")), directory)
 
     found = _ensure_environment("sources", [package, *packages], make)
     return ensure_python_environment(packages), next(one for one in found.iterdir() if one.is_dir())
 
 
 def ensure_node_modules(packages: Sequence[str]) -> Path:
-    """A folder in whose `node_modules` these packages are."""
+    """Return a directory whose `node_modules` contains `packages`."""
 
-    def make(folder: Path) -> None:
-        folder.mkdir()
-        (folder / "package.json").write_text('{"private": true, "type": "module"}')
-        _run(["npm", "install", "--silent", "--no-fund", "--no-audit", "--ignore-scripts", *packages], folder)
+    def make(directory: Path) -> None:
+        directory.mkdir()
+        (directory / "package.json").write_text('{"private": true, "type": "module"}')
+        _run(["npm", "install", "--silent", "--no-fund", "--no-audit", "--ignore-scripts", *packages], directory)
 
     return _ensure_environment("node", packages, make)

@@ -1,9 +1,10 @@
-"""Applications on top of Redis, each in its usual configuration and in an environment of its own.
+"""Runs real applications against hashslot, each with its default configuration and in its own environment.
 
     HASHSLOT_APPS=all python -m pytest tests/apps
 
-runs all of them (the first time they are installed, which takes some minutes); `HASHSLOT_APPS=celery,bullmq` those. Without
-it only the few of `PART` run, in CI too, and elsewhere only where their environments are there already.
+runs all of them (the first run installs them, which takes a few minutes), and `HASHSLOT_APPS=celery,bullmq` runs a
+selection. Without the variable only `DEFAULT_APPS` run: always in CI, and elsewhere only if their environments are
+already cached.
 """
 
 from __future__ import annotations
@@ -29,7 +30,7 @@ DEFAULT_APPS = ("lock", "rq", "redlock")
 
 @dataclass(frozen=True)
 class App:
-    """packages: as they are asked for. script: in `python/` or `node/`. clustered: whether it can use a cluster."""
+    """An application to test: its script in `python/` or `node/`, its requirements, and whether it supports clusters."""
 
     script: str
     packages: tuple[str, ...]
@@ -57,13 +58,13 @@ APPS = {
 
 
 def is_selected(name: str) -> bool:
-    """Whether this application is to be tested in this run."""
+    """Return whether HASHSLOT_APPS, or the default selection, includes the application `name`."""
     wanted = os.environ.get("HASHSLOT_APPS", "")
     return name in wanted.split(",") or wanted == "all" if wanted else name in DEFAULT_APPS
 
 
 def run_app(name: str, url: str, *, clustered: bool = False) -> None:
-    """Run an application's script. AssertionError with what it has said when something does not work."""
+    """Run the script of the application `name` against `url`, and fail with its output if a check fails."""
     app = APPS[name]
     is_node = app.script.endswith(".mjs")
     if not is_selected(name):
@@ -73,13 +74,13 @@ def run_app(name: str, url: str, *, clustered: bool = False) -> None:
         pytest.skip(f"its packages are not installed yet: HASHSLOT_APPS={name} does that")
     if is_node:
         modules = ensure_node_modules(app.packages)
-        # Modules are looked for beside the script that asks for them.
+        # Node.js resolves modules relative to the importing script.
         for script in (HERE / "node").glob("*.mjs"):
             shutil.copy(script, modules / script.name)
         command, folder = ["node", app.script], modules
     else:
         command, folder = [str(ensure_python_environment(app.packages)), app.script], HERE / "python"
-    # What the tests' own interpreter was told is nothing that the application's should hear.
+    # Keep the test interpreter's settings away from the application's interpreter.
     environment = {key: value for key, value in os.environ.items() if not key.startswith(("PYTHON", "HASHSLOT", "VIRTUAL"))}
     command += [url, *(["cluster"] if clustered else [])]
     done = subprocess.run(command, cwd=folder, env=environment, capture_output=True, text=True, timeout=RUN_TIMEOUT_S)
@@ -88,11 +89,11 @@ def run_app(name: str, url: str, *, clustered: bool = False) -> None:
 
 
 @pytest.mark.parametrize("name", APPS)
-def test_on_a_node(name: str, tmp_path: Path) -> None:
+def test_app_works_on_a_standalone_server(name: str, tmp_path: Path) -> None:
     with start("hashslot", tmp_path) as server:
         run_app(name, f"redis://127.0.0.1:{server.port}/0")
 
 
 @pytest.mark.parametrize("name", [name for name, app in APPS.items() if app.clustered])
-def test_on_six_nodes(name: str, six_nodes: SixNodes) -> None:
+def test_app_works_on_a_cluster(name: str, six_nodes: SixNodes) -> None:
     run_app(name, f"redis://127.0.0.1:{six_nodes.port}/0", clustered=True)

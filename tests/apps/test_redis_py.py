@@ -1,6 +1,6 @@
-"""redis-py's own tests of what a server does by itself: what passes on redis-server passes here.
+"""Runs parts of redis-py's own test suite: every test that passes on a real server must pass on hashslot.
 
-They come from its source distribution. They are fetched when they are needed, and kept beside the applications.
+The tests come from redis-py's sdist, which is downloaded on first use and cached with the application environments.
 """
 
 from __future__ import annotations
@@ -38,20 +38,22 @@ TESTS = {
         "-k slowlog|latency|info|client|monitor|module|shutdown|resetstat|lastsave|time",
     ),
 }
-"""By subject: the server that judges, how many tests pass at least, and what pytest is told to run. Some are for newer
-servers than we say to be, and skipped here."""
+"""Per subject: the reference server, the minimum number of passing tests, and the pytest selection.
+
+Tests for versions newer than the one we report are skipped.
+"""
 
 
-def run_suite_against(kind: str, folder: Path, chosen: str) -> dict[str, str]:
-    """What came of each test on a server of this kind."""
+def run_suite_against(kind: str, directory: Path, selection: str) -> dict[str, str]:
+    """Start a server of `kind`, run the selected tests against it, and return each test's outcome."""
     python, sources = ensure_sources(VERSION, PACKAGES)
-    with start(kind, folder, *(["--enable-debug-command", "yes"])) as server:
-        return run_suite(python, sources, chosen, f"--redis-url=redis://127.0.0.1:{server.port}/0")
+    with start(kind, directory, *(["--enable-debug-command", "yes"])) as server:
+        return run_suite(python, sources, selection, f"--redis-url=redis://127.0.0.1:{server.port}/0")
 
 
-def run_suite(python: Path, sources: Path, chosen: str, *options: str) -> dict[str, str]:
-    """Run these of the tests in `sources`. options: for pytest."""
-    files, _, names = chosen.partition(" -k ")
+def run_suite(python: Path, sources: Path, selection: str, *options: str) -> dict[str, str]:
+    """Run the selected tests in `sources` with the pytest `options`, and return each test's outcome."""
+    files, _, names = selection.partition(" -k ")
     command = [str(python), "-m", "pytest", "-p", "no:cacheprovider", "-rA", "-q", "--timeout", "60", *options]
     command += [*(f"tests/{file}" for file in files.split()), "-k", names.replace("|", " or ")]
     environment = {name: value for name, value in os.environ.items() if not name.startswith(("PYTEST", "PYTHON"))}
@@ -62,16 +64,16 @@ def run_suite(python: Path, sources: Path, chosen: str, *options: str) -> dict[s
 
 
 def require_redis_py_tests() -> None:
-    """Skip where nobody has fetched them."""
+    """Skip the test outside CI unless redis-py's tests are cached or HASHSLOT_APPS is set."""
     if not (os.environ.get("CI") or os.environ.get("HASHSLOT_APPS") or is_installed("sources", [VERSION, *PACKAGES])):
         pytest.skip("redis-py's tests are not there yet: HASHSLOT_APPS=redis-py fetches them")
 
 
 @pytest.mark.parametrize("subject", TESTS)
-def test_what_passes_on_redis_server_passes_here(subject: str, tmp_path: Path) -> None:
+def test_redis_py_tests_that_pass_on_a_real_server_pass_on_hashslot(subject: str, tmp_path: Path) -> None:
     require_redis_py_tests()
-    judge, least, chosen = TESTS[subject]
-    theirs, ours = run_suite_against(judge, tmp_path, chosen), run_suite_against("hashslot", tmp_path, chosen)
+    reference, min_passed, selection = TESTS[subject]
+    theirs, ours = run_suite_against(reference, tmp_path, selection), run_suite_against("hashslot", tmp_path, selection)
     passed = {name for name, result in theirs.items() if result == "PASSED"}
     assert {name: result for name, result in ours.items() if name in passed and result != "PASSED"} == {}
-    assert len(passed & ours.keys()) > least
+    assert len(passed & ours.keys()) > min_passed

@@ -1,5 +1,8 @@
-"""redis-py's own tests of TLS: what passes on redis-server passes here. They want certificates beside them. One is for
-newer servers than we say to be, and skipped: `tests/tls` has the like."""
+"""Runs redis-py's own TLS tests: every test that passes on redis-server must pass on hashslot.
+
+They expect certificates in their source tree. One requires a newer version than we report and is skipped; `tests/tls`
+covers the same case.
+"""
 
 from __future__ import annotations
 
@@ -16,20 +19,20 @@ from tests.tls.certificates import create_certificates
 pytestmark = [pytest.mark.real, pytest.mark.timeout(900)]
 
 
-def test_what_passes_on_redis_server_passes_here(tmp_path: Path) -> None:
+def test_redis_py_tls_tests_that_pass_on_a_real_server_pass_on_hashslot(tmp_path: Path) -> None:
     require_redis_py_tests()
     python, fetched = ensure_sources(VERSION, PACKAGES)
     sources = tmp_path / "redis-py"
     shutil.copytree(fetched, sources)
-    made = create_certificates(sources / "dockers" / "standalone" / "tls")
+    certificates = create_certificates(sources / "dockers" / "standalone" / "tls")
     hosts = "subjectAltName = DNS:localhost, IP:127.0.0.1"
     for name, subject in (("redis", "/CN=localhost"), ("client", "/CN=client"), ("test_user", "/CN=test_user")):
-        made.sign(name, subject, extensions=hosts)
-        shutil.copy(made.directory / "node.key", made.directory / f"{name}.key")
+        certificates.sign(name, subject, extensions=hosts)
+        shutil.copy(certificates.directory / "node.key", certificates.directory / f"{name}.key")
     found = []
     for kind in ("redis8", "hashslot"):
         port = free_port()
-        options = [*made.build_server_options(port, auth_clients="optional"), "--tls-auth-clients-user", "CN"]
+        options = [*certificates.build_server_options(port, auth_clients="optional"), "--tls-auth-clients-user", "CN"]
         with start(kind, tmp_path, *options) as server:
             urls = (f"--redis-url=redis://127.0.0.1:{server.port}/0", f"--redis-ssl-url=rediss://localhost:{port}")
             found.append(run_suite(python, sources, "test_ssl.py test_asyncio/test_ssl.py -k TestSSL", *urls))

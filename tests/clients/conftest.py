@@ -1,4 +1,4 @@
-"""What the client tests share; the six nodes that they run against are in `six_nodes`."""
+"""Helpers shared by the client tests. The cluster that they use is defined in `six_nodes`."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from tests.clients.six_nodes import RUN, SixNodes, wait_until_replicas_listed
 __all__ = ["BIG", "RUN", "SixNodes", "require_library", "wait_until_replicas_listed", "require_tool"]
 
 BIG = bytes(range(256)) * 40960
-"""10 MiB with every byte value in it."""
+"""10 MiB containing every byte value."""
 
 
 def _skip_or_fail(text: str) -> None:
@@ -24,7 +24,7 @@ def _skip_or_fail(text: str) -> None:
 
 
 def require_library(name: str, package: str) -> Any:
-    """A client library; missing, it fails the test in CI and skips it elsewhere."""
+    """Import and return a client library. If it is missing, fail in CI and skip elsewhere."""
     try:
         return importlib.import_module(name)
     except ImportError:
@@ -32,7 +32,7 @@ def require_library(name: str, package: str) -> Any:
 
 
 def require_tool(name: str, package: str) -> str:
-    """The path of a program; missing, it fails the test in CI and skips it elsewhere."""
+    """Return the path of a program. If it is missing, fail in CI and skip elsewhere."""
     found = shutil.which(name)
     if found is None:
         _skip_or_fail(f"{name} is missing: apt-get install {package}")

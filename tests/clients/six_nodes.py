@@ -1,6 +1,6 @@
-"""Six nodes for all client tests of a session, started by the real launcher and ended as a user ends them.
+"""A six-node cluster shared by all client tests of a session, started by the real launcher and stopped with Ctrl-C.
 
-HASHSLOT_TEST_PORT=7000 runs the same tests against a cluster that runs already: a real one is the judge of the tests.
+HASHSLOT_TEST_PORT=7000 runs the same tests against an existing cluster. Pointing it at real Redis validates the tests.
 """
 
 from __future__ import annotations
@@ -18,12 +18,12 @@ import redis.cluster
 from tests.clients.up import UpProcess, until
 
 RUN = secrets.token_hex(4)
-"""In every key, so that a second run on the same cluster does not meet the first one's."""
+"""Included in every key, so that repeated runs on the same cluster do not collide."""
 
 
 @dataclass(frozen=True)
 class SixNodes:
-    """Where the cluster is. ours: whether it is hashslot's."""
+    """The cluster's first port, and whether it is a hashslot cluster started by this session."""
 
     port: int
     is_hashslot: bool
@@ -35,7 +35,7 @@ class SixNodes:
 
 @pytest.fixture(scope="session")
 def six_nodes() -> Iterator[SixNodes]:
-    """Three primaries, a replica each, usable. Afterwards Ctrl-C must leave nothing running."""
+    """A ready cluster of three primaries with one replica each. Afterwards, Ctrl-C must leave no process running."""
     if port := os.environ.get("HASHSLOT_TEST_PORT"):
         yield SixNodes(int(port), is_hashslot=False)
         return
@@ -49,7 +49,7 @@ def six_nodes() -> Iterator[SixNodes]:
 
 
 def wait_until_replicas_listed(ports: list[int]) -> None:
-    """Wait until clients are told of the replicas: as in Redis, only those whose offset is known and above 0."""
+    """Wait until CLUSTER SLOTS lists the replicas. As in Redis, a replica is listed only once its offset is above 0."""
     with redis.cluster.RedisCluster(host="127.0.0.1", port=ports[0]) as cluster:
         for number in range(50):
             cluster.set(f"first:{number}", number)

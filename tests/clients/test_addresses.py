@@ -1,7 +1,7 @@
-"""By what addresses nodes are found: those that are announced, those that clients are given, and new ones after a restart.
+"""Node addresses: announced addresses, the endpoints given to clients, and address changes across restarts.
 
-What redis-py, ioredis and redis-cli make of each kind of endpoint is written down here as tests, on our nodes; the same was
-seen on valkey-server 9.1. Nodes live on 127.0.0.x: on Linux all of these are this machine.
+The tests record how redis-py, ioredis and redis-cli handle each endpoint type; they behave the same on valkey-server
+9.1. Nodes listen on 127.0.0.x, all of which are loopback addresses on Linux.
 """
 
 from __future__ import annotations
@@ -33,35 +33,35 @@ SLOTS = [(0, 5460), (5461, 10922), (10923, 16383)]
 
 
 class MovableNode:
-    """A node that can be started again on another address, with its nodes.conf."""
+    """A node that can be restarted on a different IP address with the same nodes.conf."""
 
-    def __init__(self, folder: Path, kind: str, ip: str) -> None:
+    def __init__(self, directory: Path, kind: str, ip: str) -> None:
         self.kind = kind
         self.ip = ip
         self.port = find_free_port_range(1)
-        self.folder = folder / f"{kind}-{self.port}"
+        self.folder = directory / f"{kind}-{self.port}"
         self.folder.mkdir()
         self.process: ServerProcess | None = None
 
     def start(self, *options: str) -> None:
-        words = [
+        args = [
             "--port", str(self.port), "--bind", self.ip, "--bind-source-addr", self.ip, "--save", "",
             "--dir", str(self.folder), "--cluster-enabled", "yes", "--cluster-node-timeout", "1000", *options,
         ]  # fmt: skip
-        self.process = ServerProcess(self.kind, words, self.port, self.folder, "")
+        self.process = ServerProcess(self.kind, args, self.port, self.folder, "")
         self.process.client.close()
         self.process.client = redis.Redis(host=self.ip, port=self.port, protocol=2, socket_timeout=20)
         self.process.until(lambda: bool(self.execute("PING")), "ready")
 
-    def execute(self, *words: object) -> Any:
-        """A reply as it comes, in RESP2."""
+    def execute(self, *args: object) -> Any:
+        """Execute a command and return the unparsed RESP2 reply."""
         assert self.process is not None
         client = self.process.client
         client.response_callbacks.clear()
-        return client.execute_command(*words)
+        return client.execute_command(*args)
 
     def nodes(self) -> dict[str, list[str]]:
-        """CLUSTER NODES: words by id."""
+        """Return the fields of each CLUSTER NODES line, by node ID."""
         lines = self.execute("CLUSTER", "NODES").decode().splitlines()
         return {line.split()[0]: line.split() for line in lines}
 
@@ -72,13 +72,13 @@ class MovableNode:
 
 
 class MovableCluster:
-    """Three primaries that know each other."""
+    """A cluster of three primaries."""
 
-    def __init__(self, folder: Path, kinds: list[str], ips: list[str], *options: str) -> None:
-        self.all = [MovableNode(folder, kind, ip) for kind, ip in zip(kinds, ips, strict=True)]
+    def __init__(self, directory: Path, kinds: list[str], ips: list[str], *options: str) -> None:
+        self.all = [MovableNode(directory, kind, ip) for kind, ip in zip(kinds, ips, strict=True)]
         try:
-            for place in self.all:
-                place.start(*options)
+            for node in self.all:
+                node.start(*options)
             self.form_cluster()
         except BaseException:
             self.stop()
@@ -86,91 +86,91 @@ class MovableCluster:
 
     def form_cluster(self) -> None:
         first = self.all[0]
-        for place, (begin, end) in zip(self.all, SLOTS, strict=True):
-            place.execute("CLUSTER", "ADDSLOTSRANGE", begin, end)
-            if place is not first:
-                place.execute("CLUSTER", "MEET", first.ip, first.port)
+        for node, (begin, end) in zip(self.all, SLOTS, strict=True):
+            node.execute("CLUSTER", "ADDSLOTSRANGE", begin, end)
+            if node is not first:
+                node.execute("CLUSTER", "MEET", first.ip, first.port)
         until(self.is_usable, "usable", 30)
 
     def is_usable(self) -> bool:
-        for place in self.all:
-            info = place.execute("CLUSTER", "INFO").decode()
-            assert "cluster_state:ok" in info and "cluster_known_nodes:3" in info, f"{place.ip}: {info}"
+        for node in self.all:
+            info = node.execute("CLUSTER", "INFO").decode()
+            assert "cluster_state:ok" in info and "cluster_known_nodes:3" in info, f"{node.ip}: {info}"
         return True
 
     def all_nodes_know(self, ips: list[str]) -> bool:
-        """Whether every node knows every node by its address of now."""
-        for place in self.all:
-            nodes = place.nodes().values()
-            # Valkey shows its own former address until it is met at another, and tells nobody.
-            lines = [words for words in nodes if place.kind == "hashslot" or "myself" not in words[2]]
-            seen = {words[1].partition("@")[0] for words in lines}
+        """Return whether every node lists every node under its current address in `ips`."""
+        for node in self.all:
+            nodes = node.nodes().values()
+            # Valkey lists its own old address until it is met at the new one, but does not gossip it.
+            lines = [args for args in nodes if node.kind == "hashslot" or "myself" not in args[2]]
+            seen = {args[1].partition("@")[0] for args in lines}
             wanted = {f"{ip}:{other.port}" for ip, other in zip(ips, self.all, strict=True)}
-            assert seen <= wanted and len(seen) == len(lines), f"{place.ip} knows {seen}"
+            assert seen <= wanted and len(seen) == len(lines), f"{node.ip} knows {seen}"
         return self.is_usable()
 
-    def move(self, place: MovableNode, ip: str) -> None:
-        place.stop()
-        place.ip = ip
-        place.start()
+    def move(self, node: MovableNode, ip: str) -> None:
+        node.stop()
+        node.ip = ip
+        node.start()
 
     def stop(self) -> None:
-        for place in self.all:
-            place.stop()
+        for node in self.all:
+            node.stop()
 
 
-def execute_on_all(places: MovableCluster, *words: object) -> None:
-    for place in places.all:
-        place.execute(*words)
+def execute_on_all(cluster: MovableCluster, *args: object) -> None:
+    for node in cluster.all:
+        node.execute(*args)
 
 
 def run_redis_cli(*arguments: object) -> str:
-    """redis-cli's output, without the line breaks around it."""
+    """Run redis-cli and return its stripped output."""
     command = [require_tool("redis-cli", "redis-tools"), *map(str, arguments)]
     return subprocess.run(command, capture_output=True, text=True, timeout=60).stdout.strip()
 
 
 def find_key_on_node(index: int) -> str:
-    """A key of the node with that number."""
+    """Return a key that the node with this `index` serves."""
     begin, end = SLOTS[index]
     return next(key for key in map(str, range(1000)) if begin <= key_slot(key.encode()) <= end)
 
 
-# What clients are told ------------------------------------------------------------------------------------------------
+# Endpoints given to clients -------------------------------------------------------------------------------------------
 
 
 @pytest.fixture(scope="module")
 def local(tmp_path_factory: pytest.TempPathFactory) -> Iterator[MovableCluster]:
-    """Three of ours that listen on 127.0.0.1 and ::1; the last on ::1 alone would be another test."""
-    places = MovableCluster(tmp_path_factory.mktemp("local"), ["hashslot"] * 3, ["127.0.0.1"] * 3)
-    yield places
-    places.stop()
+    """Three hashslot primaries on 127.0.0.1."""
+    cluster = MovableCluster(tmp_path_factory.mktemp("local"), ["hashslot"] * 3, ["127.0.0.1"] * 3)
+    yield cluster
+    cluster.stop()
 
 
 @pytest.fixture
 def told(local: MovableCluster, request: pytest.FixtureRequest) -> Iterator[MovableCluster]:
-    """The three with these settings; afterwards without."""
+    """The three local nodes with the parametrized settings applied, and restored afterwards."""
     settings: dict[str, str] = request.param
     before = {name: local.all[0].execute("CONFIG", "GET", name)[1] for name in settings}
     for name, value in settings.items():
         execute_on_all(local, "CONFIG", "SET", name, value)
     announced = [value for name, value in settings.items() if "announce" in name]
-    if announced:  # The others hear of it by gossip.
-        until(lambda: all(count_in_cluster_slots(place, announced[0]) >= 3 for place in local.all), "told")
+    if announced:  # The other nodes learn the value through gossip.
+        until(lambda: all(count_in_cluster_slots(node, announced[0]) >= 3 for node in local.all), "told")
     yield local
     for name, value in before.items():
         execute_on_all(local, "CONFIG", "SET", name, value)
     if announced and announced[0] != "127.0.0.1":
-        until(lambda: not any(count_in_cluster_slots(place, announced[0]) for place in local.all), "told otherwise")
+        until(lambda: not any(count_in_cluster_slots(node, announced[0]) for node in local.all), "told otherwise")
 
 
-def count_in_cluster_slots(place: MovableNode, text: str) -> int:
-    """How often CLUSTER SLOTS says this."""
-    return str(place.execute("CLUSTER", "SLOTS")).count(text)
+def count_in_cluster_slots(node: MovableNode, text: str) -> int:
+    """Return how often `text` occurs in the node's CLUSTER SLOTS reply."""
+    return str(node.execute("CLUSTER", "SLOTS")).count(text)
 
 
 def write_with_redis_py(places: MovableCluster) -> list[str]:
-    """The hosts that it knows, after it has written to all nodes."""
+    """Write to every node with redis-py, and return the hosts that the client knows."""
     with RedisCluster(host="127.0.0.1", port=places.all[0].port, decode_responses=True) as cluster:
         for index in range(3):
             cluster.set(f"{{{find_key_on_node(index)}}}:{RUN}", index)
@@ -178,16 +178,16 @@ def write_with_redis_py(places: MovableCluster) -> list[str]:
         return sorted({str(node.host) for node in cluster.get_nodes()})
 
 
-def write_with_redis_cli(places: MovableCluster) -> list[str]:
-    """What it answers to a write on each of the three nodes, told to the first."""
+def write_with_redis_cli(cluster: MovableCluster) -> list[str]:
+    """Write to every node with `redis-cli -c` through the first one, and return the replies."""
     return [
-        run_redis_cli("-c", "-h", "127.0.0.1", "-p", places.all[0].port, "SET", find_key_on_node(index), "x")
+        run_redis_cli("-c", "-h", "127.0.0.1", "-p", cluster.all[0].port, "SET", find_key_on_node(index), "x")
         for index in range(3)
     ]
 
 
-def write_with_ioredis(places: MovableCluster) -> list[str]:
-    return run_script("address.mjs", "127.0.0.1", str(places.all[0].port), RUN)
+def write_with_ioredis(cluster: MovableCluster) -> list[str]:
+    return run_script("address.mjs", "127.0.0.1", str(cluster.all[0].port), RUN)
 
 
 IP, HOSTNAME, UNKNOWN = ({"cluster-preferred-endpoint-type": kind} for kind in ("ip", "hostname", "unknown-endpoint"))
@@ -195,13 +195,13 @@ REFUSED = ["failed: None of startup nodes is available"]
 
 
 @pytest.mark.parametrize("told", [IP], indirect=True)
-def test_addresses(told: MovableCluster) -> None:
+def test_all_clients_work_with_ip_endpoints(told: MovableCluster) -> None:
     assert write_with_redis_py(told) == write_with_ioredis(told) == ["127.0.0.1"]
     assert write_with_redis_cli(told) == ["OK"] * 3
 
 
 @pytest.mark.parametrize("told", [HOSTNAME | {"cluster-announce-hostname": "localhost"}], indirect=True)
-def test_host_names(told: MovableCluster) -> None:
+def test_all_clients_work_with_hostname_endpoints(told: MovableCluster) -> None:
     entry = told.all[0].execute("CLUSTER", "SLOTS")[1]
     assert entry[2][0] == b"localhost" and entry[2][3] == [b"ip", b"127.0.0.1"]
     assert write_with_redis_py(told) == ["127.0.0.1"], "redis-py takes localhost for 127.0.0.1"
@@ -210,8 +210,8 @@ def test_host_names(told: MovableCluster) -> None:
 
 
 @pytest.mark.parametrize("told", [HOSTNAME], indirect=True)
-def test_host_names_that_nobody_announced(told: MovableCluster) -> None:
-    """`?` is meant to be no name. Nobody connects to it."""
+def test_hostname_endpoints_without_an_announced_hostname_are_unusable(told: MovableCluster) -> None:
+    """The endpoint is `?`, which is deliberately not a valid host name."""
     assert told.all[0].execute("CLUSTER", "SLOTS")[1][2][0] == b"?"
     with pytest.raises(redis.exceptions.RedisClusterException, match=r"Redis Cluster cannot be connected"):
         write_with_redis_py(told)
@@ -220,8 +220,8 @@ def test_host_names_that_nobody_announced(told: MovableCluster) -> None:
 
 
 @pytest.mark.parametrize("told", [UNKNOWN], indirect=True)
-def test_unknown_endpoints(told: MovableCluster) -> None:
-    """No host: "the one where you asked". redis-py understands it; ioredis and redis-cli 7.0 do not."""
+def test_only_redis_py_supports_unknown_endpoints(told: MovableCluster) -> None:
+    """A null host means "the host you connected to". ioredis and redis-cli 7.0 do not support it."""
     assert told.all[0].execute("CLUSTER", "SLOTS")[1][2][0] is None
     with pytest.raises(redis.ResponseError, match=rf"^{key_slot(find_key_on_node(1).encode())} :{told.all[1].port}$"):
         told.all[0].execute("SET", find_key_on_node(1), "x")
@@ -231,37 +231,37 @@ def test_unknown_endpoints(told: MovableCluster) -> None:
 
 
 @pytest.mark.parametrize("told", [{"cluster-announce-client-ipv4": "127.0.0.7"}], indirect=True)
-def test_an_address_for_clients(told: MovableCluster) -> None:
+def test_announced_client_address_is_used_for_clients_but_not_for_the_bus(told: MovableCluster) -> None:
     assert [entry[2][0] for entry in told.all[0].execute("CLUSTER", "SLOTS")] == [b"127.0.0.7"] * 3
     with pytest.raises(redis.ResponseError, match=rf" 127\.0\.0\.7:{told.all[1].port}$"):
         told.all[0].execute("SET", find_key_on_node(1), "x")
-    assert all(words[7] == "connected" for words in told.all[0].nodes().values())
+    assert all(args[7] == "connected" for args in told.all[0].nodes().values())
     assert told.is_usable(), "the bus keeps its own addresses"
 
 
-def test_ports_for_clients_travel_to_valkey_and_back(tmp_path: Path) -> None:
-    """Each node says of the others what they say of themselves, and keeps it in its nodes.conf."""
-    places = MovableCluster(tmp_path, ["hashslot", "valkey", "hashslot"], ["127.0.0.1"] * 3)
+def test_announced_client_ports_are_exchanged_with_valkey(tmp_path: Path) -> None:
+    """Each node reports the ports that its peers announce, and stores them in its nodes.conf."""
+    cluster = MovableCluster(tmp_path, ["hashslot", "valkey", "hashslot"], ["127.0.0.1"] * 3)
     try:
-        for index, place in enumerate(places.all):
+        for index, place in enumerate(cluster.all):
             place.execute("CONFIG", "SET", "cluster-announce-client-tls-port", 9200 + index)
-            place.execute("CONFIG", "SET", "cluster-announce-client-port", 9100 + index)  # Last: it is waited for.
-        for place in places.all:
+            place.execute("CONFIG", "SET", "cluster-announce-client-port", 9100 + index)  # Set last: the test waits for it.
+        for place in cluster.all:
             until(lambda place=place: [entry[2][1] for entry in place.ask("CLUSTER", "SLOTS")] == [9100, 9101, 9102], "told")
-            assert all(words[7] == "connected" for words in place.nodes().values()), "nodes keep their own ports"
+            assert all(args[7] == "connected" for args in place.nodes().values()), "nodes keep their own ports"
             place.execute("CLUSTER", "SAVECONFIG")
             saved = parse_nodes_conf((place.folder / "nodes.conf").read_bytes()).nodes
             assert {node.client_address for node in saved} == {
                 ClientAddress(port=9100 + index, tls_port=9200 + index) for index in range(3)
             }
         with pytest.raises(redis.ResponseError, match=r" 127\.0\.0\.1:9101$"):
-            places.all[0].execute("SET", find_key_on_node(1), "x")
+            cluster.all[0].execute("SET", find_key_on_node(1), "x")
     finally:
-        places.stop()
+        cluster.stop()
 
 
-def test_as_valkey_shows_announced_addresses(tmp_path: Path) -> None:
-    """One node of each kind with the same settings tells the same of itself."""
+def test_announced_addresses_are_reported_as_by_valkey(tmp_path: Path) -> None:
+    """With the same settings, hashslot and Valkey describe themselves identically."""
     settings = {
         "cluster-announce-ip": "192.0.2.7", "cluster-announce-port": "7777", "cluster-announce-bus-port": "7878",
         "cluster-announce-hostname": "a.example", "cluster-announce-human-nodename": "Anna",
@@ -270,33 +270,33 @@ def test_as_valkey_shows_announced_addresses(tmp_path: Path) -> None:
     }  # fmt: skip
     told: dict[str, list[Any]] = {}
     for kind in ("hashslot", "valkey"):
-        place = MovableNode(tmp_path, kind, "127.0.0.1")
-        place.start()
+        node = MovableNode(tmp_path, kind, "127.0.0.1")
+        node.start()
         try:
-            place.execute("CLUSTER", "ADDSLOTSRANGE", 0, 16383)
+            node.execute("CLUSTER", "ADDSLOTSRANGE", 0, 16383)
             views = told[kind] = []
-            own = place.execute("CLUSTER", "MYID")
+            own = node.execute("CLUSTER", "MYID")
             for name, value in settings.items():
-                place.execute("CONFIG", "SET", name, value)
+                node.execute("CONFIG", "SET", name, value)
                 for kind_of_endpoint in ("ip", "hostname", "unknown-endpoint"):
-                    place.execute("CONFIG", "SET", "cluster-preferred-endpoint-type", kind_of_endpoint)
-                    views.append((name, kind_of_endpoint, read_announced_addresses(place, own)))
-            # What would make a nodes.conf that nobody can read. Valkey refuses it from 9.1.2 on.
+                    node.execute("CONFIG", "SET", "cluster-preferred-endpoint-type", kind_of_endpoint)
+                    views.append((name, kind_of_endpoint, read_announced_addresses(node, own)))
+            # These values would make nodes.conf unreadable. Valkey rejects them since 9.1.2.
             for value in ("a" * 46, "a b", "a,b", "a@b") if kind == "hashslot" else ():
                 with pytest.raises(redis.ResponseError, match="cluster-announce-ip"):
-                    place.execute("CONFIG", "SET", "cluster-announce-ip", value)
+                    node.execute("CONFIG", "SET", "cluster-announce-ip", value)
         finally:
-            place.stop()
+            node.stop()
     for ours, theirs in zip(told["hashslot"], told["valkey"], strict=True):
         assert ours == theirs
 
 
 def read_announced_addresses(place: MovableNode, own: bytes) -> list[Any]:
-    """SLOTS, the address in NODES and the fields of SHARDS that tell where a node is, without what is each node's own."""
+    """Return the address fields of CLUSTER SLOTS, NODES and SHARDS, with node-specific values masked."""
 
     def cleaned(value: Any) -> Any:
         if isinstance(value, list):
-            return [cleaned(one) for one in value]
+            return [cleaned(item) for item in value]
         if value == place.port:
             return "port"
         if isinstance(value, bytes):
@@ -315,8 +315,7 @@ def read_announced_addresses(place: MovableNode, own: bytes) -> list[Any]:
     return cleaned([slots, where[0].encode(), where[1:2], [list(pair) for pair in fields.items()]])
 
 
-def test_ipv6(tmp_path: Path) -> None:
-    """Nodes that have nothing but ::1: clients are led from one to the other."""
+def test_clients_are_redirected_between_ipv6_only_nodes(tmp_path: Path) -> None:
     places = MovableCluster(tmp_path, ["hashslot", "valkey", "hashslot"], ["::1"] * 3)
     try:
         assert places.all_nodes_know(["::1"] * 3)
@@ -331,37 +330,37 @@ def test_ipv6(tmp_path: Path) -> None:
         places.stop()
 
 
-# New addresses --------------------------------------------------------------------------------------------------------
+# Address changes ------------------------------------------------------------------------------------------------------
 
 
 @pytest.fixture(scope="module")
 def moving(tmp_path_factory: pytest.TempPathFactory) -> Iterator[MovableCluster]:
     ips = ["127.0.0.11", "127.0.0.12", "127.0.0.13"]
-    places = MovableCluster(tmp_path_factory.mktemp("moving"), ["hashslot", "valkey", "hashslot"], ips)
-    yield places
-    places.stop()
+    cluster = MovableCluster(tmp_path_factory.mktemp("moving"), ["hashslot", "valkey", "hashslot"], ips)
+    yield cluster
+    cluster.stop()
 
 
-def test_one_node_comes_back_elsewhere(moving: MovableCluster) -> None:
-    """Its nodes.conf tells it where the others are; they follow it."""
+def test_peers_follow_a_node_that_restarts_on_a_new_address(moving: MovableCluster) -> None:
+    """The restarted node finds its peers through its nodes.conf, and they update its address."""
     for number, (index, ip) in enumerate([(2, "127.0.0.23"), (1, "127.0.0.22"), (0, "127.0.0.21")]):
         moving.move(moving.all[index], ip)
-        ips = [place.ip for place in moving.all]
+        ips = [node.ip for node in moving.all]
         assert len({*ips} - {"127.0.0.11", "127.0.0.12", "127.0.0.13"}) == number + 1
         until(lambda ips=ips: moving.all_nodes_know(ips), f"known by {ips}", 30)
 
 
-def test_all_come_back_elsewhere(moving: MovableCluster) -> None:
-    """Nobody knows where anybody is: it takes one CLUSTER MEET a node, told to any of them; gossip does the rest."""
-    for place in moving.all:
-        place.stop()
-    for place, ip in zip(moving.all, ("127.0.0.31", "127.0.0.32", "127.0.0.33"), strict=True):
-        place.ip = ip
-        place.start()
+def test_cluster_meet_reunites_nodes_that_all_restarted_on_new_addresses(moving: MovableCluster) -> None:
+    """No stored address is valid. One CLUSTER MEET per node, sent to any node, is enough; gossip does the rest."""
+    for node in moving.all:
+        node.stop()
+    for node, ip in zip(moving.all, ("127.0.0.31", "127.0.0.32", "127.0.0.33"), strict=True):
+        node.ip = ip
+        node.start()
     first = moving.all[0]
-    for place in moving.all[1:]:
-        first.execute("CLUSTER", "MEET", place.ip, place.port)
-    until(lambda: moving.all_nodes_know([place.ip for place in moving.all]), "all found again", 40)
+    for node in moving.all[1:]:
+        first.execute("CLUSTER", "MEET", node.ip, node.port)
+    until(lambda: moving.all_nodes_know([node.ip for node in moving.all]), "all found again", 40)
     with RedisCluster(host=first.ip, port=first.port) as cluster:
         for index in range(3):
             assert cluster.set(find_key_on_node(index), "x")

@@ -1,6 +1,6 @@
-"""`hashslot cluster ...` on real processes: a cluster of our nodes, redis-server and valkey-server, changed and broken.
+"""`hashslot cluster ...` against real processes: a mixed cluster of hashslot, redis-server and valkey-server.
 
-Every test finds the cluster sound and leaves it so, with every key where it was written or moved to.
+Every test starts with a healthy cluster and must leave it healthy, with all keys intact.
 """
 
 from __future__ import annotations
@@ -36,17 +36,17 @@ KEYS = {f"key:{number}": str(number) for number in range(400)}
 MANY_SLOTS = range(2000, 2600)
 
 
-def run(*words: object, status: int = 0, **how: Any) -> Result:
-    """One `hashslot cluster` command in this process."""
-    done = CliRunner().invoke(main, ["cluster", *map(str, words)], prog_name="hashslot", **how)
-    if done.exception is not None and not isinstance(done.exception, SystemExit):
-        raise done.exception
-    assert done.exit_code == status, f"{words} -> {done.exit_code}\n{done.output}"
-    return done
+def run(*args: object, status: int = 0, **invoke_options: Any) -> Result:
+    """Run `hashslot cluster` in this process, and assert that it exits with `status`."""
+    result = CliRunner().invoke(main, ["cluster", *map(str, args)], prog_name="hashslot", **invoke_options)
+    if result.exception is not None and not isinstance(result.exception, SystemExit):
+        raise result.exception
+    assert result.exit_code == status, f"{args} -> {result.exit_code}\n{result.output}"
+    return result
 
 
 class MixedCluster:
-    """Four primaries of three kinds. Names: o (ours), r (redis), v and w (valkey)."""
+    """Four primaries of three kinds, named o (hashslot), r (Redis), and v and w (Valkey)."""
 
     def __init__(self, folder: Path) -> None:
         self.folder = folder
@@ -57,19 +57,19 @@ class MixedCluster:
         return start(kind, self.folder, *OPTIONS, *options, password=password)
 
     def __getattr__(self, name: str) -> str:
-        """The address of the node of this name."""
+        """Return the address of the node called `name`."""
         return address(self.nodes[name])
 
     def id_of(self, name: str) -> str:
         return str(self.execute(name, "CLUSTER", "MYID").decode())
 
-    def execute(self, name: str, *words: object) -> Any:
-        return self.nodes[name].client.execute_command(*words)
+    def execute(self, name: str, *args: object) -> Any:
+        return self.nodes[name].client.execute_command(*args)
 
     def slots_of(self, name: str) -> list[int]:
-        """The slots that the node claims for itself."""
-        shown = json.loads(run("info", self.r, "--json").output)
-        found = next(one for one in shown["nodes"] if f"{one['host']}:{one['port']}" == getattr(self, name))
+        """Return the slots that the node called `name` owns."""
+        output = json.loads(run("info", self.r, "--json").output)
+        found = next(node for node in output["nodes"] if f"{node['host']}:{node['port']}" == getattr(self, name))
         return [slot for first, last in found["slots"] for slot in range(first, last + 1)]
 
     def owner(self, slot: int) -> str:
@@ -79,13 +79,13 @@ class MixedCluster:
         return RedisCluster(host="127.0.0.1", port=self.nodes["r"].port, decode_responses=True)
 
     def assert_healthy(self) -> None:
-        """Nothing is wrong, no key lies outside its owner, and all keys have their values."""
+        """Assert that `check` finds no problems or stray keys, and that all keys have their values."""
         run("check", self.r, "--wait", 10, "--search-multiple-owners")
         with self.client() as client:
             assert {key: client.get(key) for key in KEYS} == KEYS
 
     def own_keys(self, name: str) -> list[str]:
-        """Keys that lie on this node."""
+        """Return the test keys that the node called `name` serves."""
         slots = set(self.slots_of(name))
         return [key for key in KEYS if key_slot(key.encode()) in slots]
 
@@ -99,8 +99,8 @@ def mixed(tmp_path_factory: pytest.TempPathFactory) -> Iterator[MixedCluster]:
     found = MixedCluster(tmp_path_factory.mktemp("admin"))
     try:
         hosts = [address(node) for node in found.nodes.values()]
-        shown = run("create", *hosts, "--dry-run")
-        assert "Dry run" in shown.output and "12288-16383" in shown.output
+        output = run("create", *hosts, "--dry-run")
+        assert "Dry run" in output.output and "12288-16383" in output.output
         assert b"cluster_slots_assigned:0" in found.execute("o", "CLUSTER", "INFO")
         run("create", *hosts, "--yes")
         with found.client() as client:
@@ -112,22 +112,22 @@ def mixed(tmp_path_factory: pytest.TempPathFactory) -> Iterator[MixedCluster]:
             node.stop()
 
 
-# Looking --------------------------------------------------------------------------------------------------------------
+# Inspection -----------------------------------------------------------------------------------------------------------
 
 
-def test_a_new_cluster_is_sound(mixed: MixedCluster) -> None:
-    shown = json.loads(run("check", mixed.o, "--json").output)
-    assert shown["ok"] and not shown["problems"] and shown["slots_covered"] == 16384
-    assert sum(one["keys"] for one in shown["nodes"]) == len(KEYS)
-    servers = sorted(one["server"].split()[0] for one in shown["nodes"])
+def test_newly_created_cluster_passes_check(mixed: MixedCluster) -> None:
+    output = json.loads(run("check", mixed.o, "--json").output)
+    assert output["ok"] and not output["problems"] and output["slots_covered"] == 16384
+    assert sum(node["keys"] for node in output["nodes"]) == len(KEYS)
+    servers = sorted(node["server"].split()[0] for node in output["nodes"])
     assert servers == ["hashslot", "redis", "valkey", "valkey"]
     text = run("info", mixed.v).output
     assert "4 primaries own 16,384 of 16,384 slots with 400 keys" in text
-    run("create", *[address(node) for node in mixed.nodes.values()], "--yes")  # to run it again changes nothing
+    run("create", *[address(node) for node in mixed.nodes.values()], "--yes")  # Repeating `create` changes nothing.
     mixed.assert_healthy()
 
 
-def test_call_asks_all(mixed: MixedCluster) -> None:
+def test_call_runs_the_command_on_all_selected_nodes(mixed: MixedCluster) -> None:
     lines = run("call", mixed.r, "CONFIG", "GET", "cluster-node-timeout").output.splitlines()
     assert lines.count("  2) 2000") == 4
     assert run("call", "--only", "replicas", mixed.r, "PING", status=1).stderr.endswith("has no replicas\n")
@@ -137,7 +137,7 @@ def test_call_asks_all(mixed: MixedCluster) -> None:
     run("set-timeout", mixed.r, 2000)
 
 
-def test_what_is_typed_wrong_or_can_not_be_is_one_line(mixed: MixedCluster) -> None:
+def test_invalid_arguments_and_impossible_requests_give_one_line_errors(mixed: MixedCluster) -> None:
     assert "connection refused" in run("check", "127.0.0.1:1", status=1).stderr
     assert "is not HOST:PORT" in run("check", "nonsense", status=2).stderr
     assert "no node is called 'x'" in run("reshard", mixed.r, "--to", "x", "--slots", 1, status=2).stderr
@@ -158,23 +158,23 @@ def test_what_is_typed_wrong_or_can_not_be_is_one_line(mixed: MixedCluster) -> N
         assert "hashslot cluster" in output
 
 
-# Moving ---------------------------------------------------------------------------------------------------------------
+# Moving slots ---------------------------------------------------------------------------------------------------------
 
 
-def test_what_is_missing_is_told_with_the_next_step(mixed: MixedCluster) -> None:
+def test_errors_suggest_the_next_step(mixed: MixedCluster) -> None:
     port = free_port()
-    shown = run("add-node", port, mixed.o, "--yes", status=1).output
-    assert f"hashslot node --port {port} --cluster-enabled yes" in shown
+    output = run("add-node", port, mixed.o, "--yes", status=1).output
+    assert f"hashslot node --port {port} --cluster-enabled yes" in output
     run("call", "--only", "primaries", mixed.o, "DBSIZE")
     assert "go before CLUSTER" in run("call", mixed.o, "DBSIZE", "--only", "primaries", status=2).output
 
 
-def test_a_node_goes_by_its_port_too(mixed: MixedCluster) -> None:
-    shown = run("reshard", mixed.o, "--to", mixed.o.rpartition(":")[2], "--slots", 1, "--dry-run").output
-    assert "Dry run" in shown
+def test_node_can_be_named_by_its_port(mixed: MixedCluster) -> None:
+    output = run("reshard", mixed.o, "--to", mixed.o.rpartition(":")[2], "--slots", 1, "--dry-run").output
+    assert "Dry run" in output
 
 
-def test_atomic_moves(mixed: MixedCluster) -> None:
+def test_reshard_with_atomic_migration(mixed: MixedCluster) -> None:
     before = mixed.slots_of("v")
     asked = ("reshard", mixed.r, "--from", mixed.v, "--to", mixed.w, "--slots", 300, "--method", "atomic")
     assert "atomic (MIGRATESLOTS)" in run(*asked, "--dry-run").output
@@ -186,7 +186,7 @@ def test_atomic_moves(mixed: MixedCluster) -> None:
 
 
 @pytest.mark.parametrize(("source", "target"), [("r", "o"), ("o", "r"), ("o", "v"), ("v", "o")])
-def test_classic_moves(mixed: MixedCluster, source: str, target: str) -> None:
+def test_reshard_with_classic_migration_between_server_kinds(mixed: MixedCluster, source: str, target: str) -> None:
     keys = mixed.own_keys(source)[:2]
     ranges = ",".join(str(key_slot(key.encode())) for key in keys)
     names = mixed.id_of(target)[:12]
@@ -206,7 +206,7 @@ def test_rebalance_by_weights(mixed: MixedCluster) -> None:
     assert "Nothing has to move" in run("rebalance", mixed.r, *weights, "--threshold", 0, "--yes").output
 
 
-def test_a_server_that_is_too_old_for_the_data_is_told(mixed: MixedCluster) -> None:
+def test_reshard_to_a_server_too_old_for_the_data_fails_cleanly(mixed: MixedCluster) -> None:
     key = mixed.own_keys("v")[0]
     slot = key_slot(key.encode())
     refused = run("reshard", mixed.r, "--to", mixed.r, "--ranges", slot, "--yes", status=1)
@@ -216,7 +216,7 @@ def test_a_server_that_is_too_old_for_the_data_is_told(mixed: MixedCluster) -> N
 
 @pytest.fixture
 def busy(mixed: MixedCluster) -> Iterator[str]:
-    """Who has MANY_SLOTS, with ten keys each: a move of them by one key a time takes a while."""
+    """The owner of MANY_SLOTS, with ten keys per slot, so that moving them one key at a time takes a while."""
     run("reshard", mixed.r, "--to", mixed.o, "--ranges", f"{MANY_SLOTS[0]}-{MANY_SLOTS[-1]}", "--yes")
     names = (f"busy:{number}" for number in itertools.count())
     keys = list(itertools.islice((name for name in names if key_slot(name.encode()) in MANY_SLOTS), 10 * len(MANY_SLOTS)))
@@ -232,17 +232,17 @@ def busy(mixed: MixedCluster) -> Iterator[str]:
 
 
 def start_reshard(mixed: MixedCluster) -> subprocess.Popen[str]:
-    """A reshard in its own process that has moved the first of many slots."""
+    """Start a reshard of MANY_SLOTS in a subprocess, and return once the first slot has moved."""
     ranges = f"{MANY_SLOTS[0]}-{MANY_SLOTS[-1]}"
-    words = ["reshard", mixed.r, "--to", mixed.v, "--ranges", ranges, "--yes", "--pipeline", "1"]
-    command = [sys.executable, "-m", "hashslot", "cluster", *words, "--method", "classic"]
+    args = ["reshard", mixed.r, "--to", mixed.v, "--ranges", ranges, "--yes", "--pipeline", "1"]
+    command = [sys.executable, "-m", "hashslot", "cluster", *args, "--method", "classic"]
     process = subprocess.Popen(command, cwd=ROOT, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
     until(lambda: mixed.owner(MANY_SLOTS[0]) == "v", "moving")
     assert process.poll() is None
     return process
 
 
-def test_ctrl_c_ends_the_step_and_leaves_nothing_open(mixed: MixedCluster, busy: str) -> None:
+def test_ctrl_c_finishes_the_current_slot_and_leaves_none_open(mixed: MixedCluster, busy: str) -> None:
     process = start_reshard(mixed)
     process.send_signal(signal.SIGINT)
     output, _ = process.communicate(timeout=30)
@@ -255,7 +255,7 @@ def test_ctrl_c_ends_the_step_and_leaves_nothing_open(mixed: MixedCluster, busy:
 
 
 @pytest.mark.parametrize("end", ["kill", "twice"])
-def test_what_breaks_off_is_fixed(mixed: MixedCluster, busy: str, end: str) -> None:
+def test_fix_repairs_an_interrupted_reshard(mixed: MixedCluster, busy: str, end: str) -> None:
     process = start_reshard(mixed)
     process.send_signal(signal.SIGKILL if end == "kill" else signal.SIGINT)
     if end == "twice":
@@ -267,30 +267,30 @@ def test_what_breaks_off_is_fixed(mixed: MixedCluster, busy: str, end: str) -> N
     if end == "twice":
         assert process.returncode == 1 and "hashslot cluster fix" in output, output
     found = json.loads(run("check", mixed.r, "--json", status=1).output)
-    assert {one["kind"] for one in found["problems"]} == {"open"}
+    assert {node["kind"] for node in found["problems"]} == {"open"}
     assert "not sound" in run("rebalance", mixed.r, "--yes", status=1).stderr
     assert "half moved" in run("fix", mixed.r, "--dry-run").output
     run("fix", mixed.r, "--yes")
     assert mixed.owner(MANY_SLOTS[0]) == "v" and mixed.owner(MANY_SLOTS[-1]) == busy
 
 
-# Repairing ------------------------------------------------------------------------------------------------------------
+# Repair ---------------------------------------------------------------------------------------------------------------
 
 
-def test_slots_without_an_owner_go_back_to_their_keys(mixed: MixedCluster) -> None:
+def test_fix_assigns_unowned_slots_to_the_node_that_has_their_keys(mixed: MixedCluster) -> None:
     key = mixed.own_keys("o")[0]
     slot = key_slot(key.encode())
     for name in mixed.nodes:
         mixed.execute(name, "CLUSTER", "DELSLOTS", slot)
     found = json.loads(run("check", mixed.r, "--json", status=1).output)
-    assert {"uncovered"} <= {one["kind"] for one in found["problems"]}
+    assert {"uncovered"} <= {node["kind"] for node in found["problems"]}
     run("fix", mixed.r, "--yes")
     assert mixed.owner(slot) == "o"
     mixed.assert_healthy()
 
 
 def plant_stray_key(mixed: MixedCluster, key: str, value: str) -> None:
-    """Leave a key on the redis-server, which does not own its slot."""
+    """Write a key on the redis-server although it does not own the key's slot."""
     slot = key_slot(key.encode())
     mixed.execute("r", "CLUSTER", "SETSLOT", slot, "IMPORTING", mixed.id_of(mixed.owner(slot)))
     client = mixed.nodes["r"].connect(single_connection_client=True)
@@ -300,7 +300,7 @@ def plant_stray_key(mixed: MixedCluster, key: str, value: str) -> None:
     mixed.execute("r", "CLUSTER", "SETSLOT", slot, "STABLE")
 
 
-def test_stray_keys_come_home(mixed: MixedCluster) -> None:
+def test_fix_moves_stray_keys_to_the_slot_owner(mixed: MixedCluster) -> None:
     key = mixed.own_keys("o")[1]
     other = f"{{{key}}}:stray"
     plant_stray_key(mixed, other, "lost")
@@ -314,7 +314,7 @@ def test_stray_keys_come_home(mixed: MixedCluster) -> None:
     mixed.assert_healthy()
 
 
-def test_two_values_of_a_key_are_not_decided_by_chance(mixed: MixedCluster) -> None:
+def test_fix_requires_a_conflict_policy_when_a_key_has_two_values(mixed: MixedCluster) -> None:
     key = mixed.own_keys("o")[1]
     plant_stray_key(mixed, key, "other")
     refused = run("fix", mixed.r, "--search-multiple-owners", "--yes", status=1)
@@ -323,10 +323,10 @@ def test_two_values_of_a_key_are_not_decided_by_chance(mixed: MixedCluster) -> N
     mixed.assert_healthy()
 
 
-# Members --------------------------------------------------------------------------------------------------------------
+# Membership -----------------------------------------------------------------------------------------------------------
 
 
-def test_nodes_come_and_go(mixed: MixedCluster) -> None:
+def test_nodes_can_be_added_and_removed(mixed: MixedCluster) -> None:
     with mixed.start("hashslot", "--cluster-announce-human-nodename", "blue") as new:
         where = address(new)
         assert "without slots" in run("add-node", where, mixed.r, "--dry-run").output
@@ -346,8 +346,8 @@ def test_nodes_come_and_go(mixed: MixedCluster) -> None:
         mixed.assert_healthy()
 
 
-def test_functions_come_along(mixed: MixedCluster) -> None:
-    """`call` brings a library to every node, and a new one gets it with its place."""
+def test_added_node_receives_the_function_libraries(mixed: MixedCluster) -> None:
+    """`call` loads a library on every node, and `add-node` copies it to the new node."""
     code = "#!lua name=come\nredis.register_function('along', function(keys) return redis.call('GET', keys[1]) end)"
     run("call", mixed.r, "FUNCTION", "LOAD", "REPLACE", code)
     with mixed.start("hashslot") as new:
@@ -358,8 +358,8 @@ def test_functions_come_along(mixed: MixedCluster) -> None:
     mixed.assert_healthy()
 
 
-def test_a_node_that_loads_is_asked_again() -> None:
-    """One that was just emptied follows who took its last slot, and may be loading when it is asked what became of it."""
+def test_loading_error_is_retried() -> None:
+    """A node that has lost its last slot becomes a replica of the new owner, and may be loading when it is queried."""
     with socket.create_server(("127.0.0.1", 0)) as listening:
 
         def answer() -> None:
@@ -375,7 +375,7 @@ def test_a_node_that_loads_is_asked_again() -> None:
         thread.join(10)
 
 
-def test_one_that_is_gone_is_forgotten(mixed: MixedCluster) -> None:
+def test_unreachable_node_can_be_removed(mixed: MixedCluster) -> None:
     with mixed.start("hashslot") as gone, mixed.start("redis") as full:
         run("add-node", address(gone), mixed.r, "--yes")
         full.client.execute_command("CLUSTER", "ADDSLOTS", 1)
@@ -394,9 +394,9 @@ def test_one_that_is_gone_is_forgotten(mixed: MixedCluster) -> None:
     mixed.assert_healthy()
 
 
-def test_a_cluster_of_one_with_a_password(mixed: MixedCluster) -> None:
-    with mixed.start("hashslot", password="secret") as one:
-        where = address(one)
+def test_single_node_cluster_with_a_password(mixed: MixedCluster) -> None:
+    with mixed.start("hashslot", password="secret") as node:
+        where = address(node)
         assert "-a" in run("create", where, "--allow-few", "--yes", status=1).stderr
         assert "does not take" in run("check", where, "-a", "wrong", status=1).stderr
         run("create", where, "--allow-few", "--yes", "-a", "secret")
@@ -404,12 +404,12 @@ def test_a_cluster_of_one_with_a_password(mixed: MixedCluster) -> None:
         assert "PONG" in run("call", "--askpass", where, "PING", input="secret\n").output
 
 
-def test_an_ipv6_address_is_shown_whole(capsys: pytest.CaptureFixture[str]) -> None:
+def test_ipv6_address_is_printed_in_full(capsys: pytest.CaptureFixture[str]) -> None:
     display.print_layout([PlannedShard(HostPort("fd00::1", 7000), (0, 16383), (HostPort("abc", 1),))])
     assert "[fd00::1]:7000" in capsys.readouterr().out
 
 
-def test_starting_a_node_does_not_read_the_admin_tools() -> None:
+def test_starting_a_node_does_not_import_the_admin_tool() -> None:
     code = (
         "import sys, hashslot.cli.main, hashslot.node.runtime.process\n"
         "print([name for name in sys.modules if 'admin' in name or name == 'redis'])"
@@ -418,7 +418,7 @@ def test_starting_a_node_does_not_read_the_admin_tools() -> None:
     assert done.stdout.strip() == "[]", done.stdout + done.stderr
 
 
-def test_a_server_that_is_no_cluster_node_is_told(mixed: MixedCluster) -> None:
+def test_standalone_server_is_rejected_with_a_hint(mixed: MixedCluster) -> None:
     with start("redis", mixed.folder) as plain:
         assert "cluster-enabled" in run("check", address(plain), status=1).stderr
         assert "cluster-enabled" in run("add-node", address(plain), mixed.r, "--yes", status=1).stderr

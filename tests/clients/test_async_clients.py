@@ -1,4 +1,4 @@
-"""Clients that live on an event loop: redis-py's asyncio cluster, coredis (anyio) and valkey-glide (a core in Rust)."""
+"""Asynchronous clients: redis-py's asyncio cluster client, coredis (anyio) and valkey-glide (Rust core)."""
 
 from __future__ import annotations
 
@@ -16,11 +16,11 @@ from tests.clients.conftest import BIG, RUN, SixNodes, require_library
 pytestmark = pytest.mark.real
 
 
-async def eventually(look: Callable[[], Awaitable[Any]], wanted: Any, timeout_s: float = 10.0) -> None:
-    """Wait until `look` answers what is wanted."""
+async def eventually(fetch: Callable[[], Awaitable[Any]], expected: Any, timeout_s: float = 10.0) -> None:
+    """Poll `fetch` until it returns `expected`. Fail after `timeout_s` seconds."""
     deadline = asyncio.get_running_loop().time() + timeout_s
-    while (seen := await look()) != wanted:
-        assert asyncio.get_running_loop().time() < deadline, f"{seen!r} is not {wanted!r}"
+    while (actual := await fetch()) != expected:
+        assert asyncio.get_running_loop().time() < deadline, f"{actual!r} is not {expected!r}"
         await asyncio.sleep(0.01)
 
 
@@ -36,7 +36,7 @@ def test_redis_py(six_nodes: SixNodes, protocol: int, in_c: bool, monkeypatch: p
 
 
 def parse_in_python(monkeypatch: pytest.MonkeyPatch, protocol: int) -> None:
-    """Let connections parse replies in Python although hiredis is installed."""
+    """Make connections use the Python parser even though hiredis is installed."""
     from redis._parsers import _AsyncHiredisParser, _AsyncRESP2Parser, _AsyncRESP3Parser
     from redis.asyncio.connection import AbstractConnection
 
@@ -170,7 +170,7 @@ def test_glide(six_nodes: SixNodes, resp: int) -> None:
     async def use() -> None:
         async with glide_client(six_nodes, resp) as client:
             names = [f"{prefix}:{number}" for number in range(100)]
-            assert await client.mset(dict.fromkeys(names, "same")) == "OK"  # split by slot by the client
+            assert await client.mset(dict.fromkeys(names, "same")) == "OK"  # The client splits this by slot.
             assert await client.mget([*names, f"{prefix}:none"]) == [b"same"] * 100 + [None]
             assert await client.exists(names) == 100
             for name in names:
@@ -203,7 +203,7 @@ def test_glide(six_nodes: SixNodes, resp: int) -> None:
 
 
 async def scan_with_glide(glide: Any, client: Any, pattern: str) -> set[bytes]:
-    """The cluster scan, which glide's core drives by slots."""
+    """Return the keys matching `pattern`, using glide's slot-based cluster scan."""
     found: set[bytes] = set()
     cursor = glide.ClusterScanCursor()
     while not cursor.is_finished():

@@ -1,4 +1,4 @@
-"""Clients that keep what they have read: redis-py's client-side cache on a node and on a cluster; node-redis's with it."""
+"""Client-side caching with redis-py and node-redis, on a standalone server and on a cluster."""
 
 from __future__ import annotations
 
@@ -26,19 +26,19 @@ def node() -> Iterator[ServerProcess]:
 
 
 def count_gets(servers: list[Any]) -> int:
-    """How many GETs were served."""
-    return sum(one.info("commandstats").get("cmdstat_get", {"calls": 0})["calls"] for one in servers)
+    """Return the total number of GET commands that `servers` have executed."""
+    return sum(server.info("commandstats").get("cmdstat_get", {"calls": 0})["calls"] for server in servers)
 
 
 def check_caching(cached: Any, other: Any, servers: list[Any]) -> None:
-    """What was read once is not asked for again, until somebody changes it."""
-    for turn in range(5):
+    """Assert that `cached` does not request a key again until `other` has changed it."""
+    for round_number in range(5):
         for key in KEYS:
-            other.set(key, f"{key} {turn}")
-        assert [cached.get(key) for key in KEYS] == [f"{key} {turn}" for key in KEYS]
+            other.set(key, f"{key} {round_number}")
+        assert [cached.get(key) for key in KEYS] == [f"{key} {round_number}" for key in KEYS]
         before = count_gets(servers)
         for _ in range(3):
-            assert [cached.get(key) for key in KEYS] == [f"{key} {turn}" for key in KEYS]
+            assert [cached.get(key) for key in KEYS] == [f"{key} {round_number}" for key in KEYS]
         assert count_gets(servers) == before
     other.delete(KEYS[0])
     assert cached.get(KEYS[0]) is None and cached.get(KEYS[1]) == f"{KEYS[1]} 4"

@@ -1,4 +1,4 @@
-"""Sessions that pages show, typed as they stand there."""
+"""Replays terminal sessions exactly as the documentation shows them."""
 
 from __future__ import annotations
 
@@ -20,8 +20,8 @@ pytestmark = pytest.mark.real
 _COLOURS = re.compile(r"\x1b\[[\d;]*m")
 
 
-def test_a_script_is_debugged(tmp_path: Path) -> None:
-    """docs/scripts.md shows two of the script's lines, and what is left of the stock: the last line takes from it."""
+def test_script_debugging_session_matches_the_docs(tmp_path: Path) -> None:
+    """docs/scripts.md shows only two of the script's lines. The test adds the last one, which decrements the stock."""
     (session,) = blocks("docs/scripts.md", "console")
     script = [*re.findall(r"^-> \d+ +(.*)$", session, re.M), "return redis.call('decrby', KEYS[1], ARGV[1])"]
     (tmp_path / "stock.lua").write_text("\n".join(script))
@@ -39,8 +39,8 @@ def test_a_script_is_debugged(tmp_path: Path) -> None:
     assert told[-len(shown) :] == shown
 
 
-def test_a_cluster_whose_default_user_is_off() -> None:
-    """The last commands of docs/access.md."""
+def test_documented_cluster_with_the_default_user_disabled_works() -> None:
+    """Runs the last two commands of docs/access.md."""
     up, check = (shlex.split(line) for line in shell_lines("docs/access.md")[-2:])
     assert (up[:2], check[:3]) == (["hashslot", "up"], ["hashslot", "cluster", "check"])
     with UpProcess(*up[2:]) as cluster:

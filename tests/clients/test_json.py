@@ -1,4 +1,4 @@
-"""redis-py's json(): every method, in both protocols, on one node and on six; documents outlive a full sync."""
+"""Every method of redis-py's json() in RESP2 and RESP3, standalone and in a cluster, and documents in a full sync."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ def client(request: pytest.FixtureRequest, node: ServerProcess) -> Iterator[Any]
         yield connected
 
 
-def test_documents(client: Any, tmp_path: FilePath) -> None:
+def test_document_commands(client: Any, tmp_path: FilePath) -> None:
     documents = client.json()
     assert documents.get("d") == DOC
     assert documents.get("d", "$") == [DOC]
@@ -63,7 +63,7 @@ def test_documents(client: Any, tmp_path: FilePath) -> None:
         documents.set("none", "$.a", 1)
 
 
-def test_values(client: Any) -> None:
+def test_scalar_and_object_commands(client: Any) -> None:
     documents = client.json()
     assert documents.type("d", "$.*") in (
         [["integer", "number", "string", "boolean", "null", "array", "object"]],
@@ -89,7 +89,7 @@ def test_values(client: Any) -> None:
     assert len(documents.debug("HELP")) == 2
 
 
-def test_arrays(client: Any) -> None:
+def test_array_commands(client: Any) -> None:
     documents = client.json()
     assert documents.arrappend("d", "$.a", 4, {"x": 5}) == [5]
     assert documents.arrappend("d", ".a", 6) == 6
@@ -106,7 +106,7 @@ def test_arrays(client: Any) -> None:
         documents.arrinsert("d", "$.a", 9, 0)
 
 
-def test_filters(client: Any) -> None:
+def test_jsonpath_filters(client: Any) -> None:
     books = [{"title": f"t{number}", "price": number / 2, "tags": ["x"] * (number % 3)} for number in range(20)]
     client.json().set("books", "$", {"books": books, "limit": 3})
     assert client.json().get("books", '$.books[?(@.price < $.limit && @.title =~ "[13]$")].title') == ["t1", "t3"]
@@ -121,7 +121,7 @@ def test_pipelines_and_transactions(client: Any) -> None:
     assert pipeline.execute() == [True, [2], {"a": 2}]
 
 
-def test_a_replica_gets_documents(node: ServerProcess, client: Any, tmp_path: FilePath) -> None:
+def test_documents_are_replicated(node: ServerProcess, client: Any, tmp_path: FilePath) -> None:
     with start("hashslot", tmp_path) as replica:
         client.json().set("big", "$", {"list": [{"n": number, "text": "é" * 50} for number in range(5000)]})
         replica.client.replicaof("127.0.0.1", node.port)
@@ -135,7 +135,7 @@ def test_a_replica_gets_documents(node: ServerProcess, client: Any, tmp_path: Fi
 
 
 @pytest.mark.parametrize("protocol", [2, 3])
-def test_a_cluster(six_nodes: SixNodes, protocol: int) -> None:
+def test_json_commands_work_in_a_cluster(six_nodes: SixNodes, protocol: int) -> None:
     if not six_nodes.is_hashslot:
         pytest.skip("the cluster is another's")
     with RedisCluster(host="127.0.0.1", port=six_nodes.port, protocol=protocol, decode_responses=True) as cluster:

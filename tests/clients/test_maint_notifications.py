@@ -1,4 +1,4 @@
-"""An application goes on while the cluster under it changes: redis-py hears what is about to move, and follows."""
+"""Applications keep running through migrations and failovers, helped by CLIENT MAINT_NOTIFICATIONS."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ THREADS = 4
 
 
 class BackgroundLoad:
-    """Threads of an application that write and read through one client. An error ends its thread."""
+    """Application threads that write and read through one client. An error is recorded and ends its thread."""
 
     def __init__(self, port: int, **options: Any) -> None:
         self.client = RedisCluster(host="127.0.0.1", port=port, decode_responses=True, **options)
@@ -42,16 +42,16 @@ class BackgroundLoad:
     def _count(self, number: int) -> None:
         try:
             while self._is_running:
-                turn = self.counts[number]
-                key = f"load:{number}:{turn % 100}"
-                assert self.client.set(key, turn)
-                assert self.client.get(key) == str(turn)
+                iteration = self.counts[number]
+                key = f"load:{number}:{iteration % 100}"
+                assert self.client.set(key, iteration)
+                assert self.client.get(key) == str(iteration)
                 self.counts[number] += 1
         except BaseException as error:
             self.errors.append(error)
 
     def wait_for_progress(self, count: int = 50) -> None:
-        """Wait until every thread has done so much more, or has ended."""
+        """Wait until every thread has completed `count` more iterations, and assert that none has failed."""
         goals = [done + count for done in self.counts]
         until(lambda: self.errors or all(done >= goal for done, goal in zip(self.counts, goals, strict=True)), "busy")
         assert not self.errors, self.errors
@@ -70,7 +70,7 @@ class BackgroundLoad:
 
 
 class NodeRedisLoad:
-    """The same in JavaScript, as a process of its own."""
+    """The equivalent of `BackgroundLoad` using node-redis, in a subprocess."""
 
     def __init__(self, port: int, kind: str) -> None:
         command = [require_tool("node", "nodejs"), "handoffs.mjs", str(port), RUN, kind]
@@ -80,7 +80,7 @@ class NodeRedisLoad:
         self.wait_for_progress()
 
     def wait_for_progress(self) -> None:
-        """Wait until it has done some more."""
+        """Wait for several more progress lines, and fail if the script has exited."""
         assert self._process.stdout is not None
         for _ in range(5):
             if not self._process.stdout.readline():
@@ -102,7 +102,7 @@ def cluster() -> Iterator[UpProcess]:
 
 
 def subscribe_to_notifications(port: int) -> RawConnection:
-    """A connection that asks for notices as redis-py does."""
+    """Return a connection that has enabled maintenance notifications the way redis-py does."""
     wire = RawConnection(port, 3)
     assert wire.call(b"CLIENT", b"MAINT_NOTIFICATIONS", b"ON", b"moving-endpoint-type", b"internal-ip") == ReplyTree(
         "+", b"OK"
@@ -111,22 +111,22 @@ def subscribe_to_notifications(port: int) -> RawConnection:
 
 
 def decode_message(tree: ReplyTree) -> Any:
-    """A message as lists of text."""
-    return [decode_message(one) for one in tree.value] if tree.kind in "*>" else tree.value.decode()
+    """Convert a parsed RESP message to nested lists of strings."""
+    return [decode_message(item) for item in tree.value] if tree.kind in "*>" else tree.value.decode()
 
 
 def replica_of(cluster: UpProcess, primary: int) -> int:
-    """The port of a replica of the node on this one."""
+    """Return the port of a replica of the node on port `primary`."""
     return next(port for port in cluster.ports if cluster.connect(port).info("replication").get("master_port") == primary)
 
 
 def owner(client: Any, slot: int) -> int:
-    """The port of the slot's owner, as the client believes."""
+    """Return the port of the owner of `slot` according to the client's slot cache."""
     return int(client.nodes_manager.slots_cache[slot][0].port)
 
 
 @pytest.mark.parametrize("method", ["atomic", "classic"])
-def test_slots_move_without_an_error(cluster: UpProcess, method: str) -> None:
+def test_slot_migration_causes_no_client_errors(cluster: UpProcess, method: str) -> None:
     ports = cluster.ports
     first = 1000 if method == "atomic" else 2000
     slots = range(first, first + 10)
@@ -149,7 +149,7 @@ def test_slots_move_without_an_error(cluster: UpProcess, method: str) -> None:
     assert not load.errors
 
 
-def test_a_failover_by_command_passes_without_an_error(cluster: UpProcess) -> None:
+def test_manual_failover_causes_no_client_errors(cluster: UpProcess) -> None:
     ports = cluster.ports
     with BackgroundLoad(ports[1]) as load, closing(subscribe_to_notifications(ports[0])) as wire:
         replica = replica_of(cluster, ports[0])
@@ -162,7 +162,7 @@ def test_a_failover_by_command_passes_without_an_error(cluster: UpProcess) -> No
     assert not load.errors
 
 
-def test_node_redis_goes_along_in_a_cluster(cluster: UpProcess) -> None:
+def test_node_redis_keeps_working_through_cluster_changes(cluster: UpProcess) -> None:
     ports = cluster.ports
     with NodeRedisLoad(ports[1], "cluster") as load:
         run(
@@ -174,8 +174,8 @@ def test_node_redis_goes_along_in_a_cluster(cluster: UpProcess) -> None:
         load.wait_for_progress()
 
 
-def test_node_redis_goes_along_when_a_server_hands_over(tmp_path: Path) -> None:
-    """It hears MOVING and writes to the new primary, of which nobody else has told it."""
+def test_node_redis_follows_a_standalone_failover(tmp_path: Path) -> None:
+    """The MOVING notification is the client's only source for the new primary's address."""
     with start("hashslot", tmp_path) as old, start("hashslot", tmp_path) as new:
         new.client.replicaof("127.0.0.1", old.port)
         new.until_in_sync()
@@ -187,22 +187,22 @@ def test_node_redis_goes_along_when_a_server_hands_over(tmp_path: Path) -> None:
             assert new.info()["role"] == "master" and new.info("stats")["total_commands_processed"] > 100
 
 
-def test_a_planned_shutdown_passes_without_an_error(cluster: UpProcess) -> None:
-    """SHUTDOWN FAILOVER: a replica has the node's place before it ends."""
+def test_shutdown_failover_causes_no_client_errors(cluster: UpProcess) -> None:
+    """A replica is promoted before the primary exits."""
     ports = cluster.ports
     with BackgroundLoad(ports[1]) as load:
         victim = owner(load.client, 16383)
-        heir, pid = replica_of(cluster, victim), cluster.pid_of(victim)
+        replica, pid = replica_of(cluster, victim), cluster.pid_of(victim)
         with pytest.raises(redis.ConnectionError):
             cluster.connect(victim).execute_command("SHUTDOWN", "FAILOVER")
         until(lambda: not is_alive(pid), "ended")
         load.wait_for_progress()
-        assert owner(load.client, 16383) == heir
+        assert owner(load.client, 16383) == replica
     assert not load.errors
 
 
-def test_a_death_passes_without_an_error(cluster: UpProcess) -> None:
-    """redis-py tries ten times and does not wait in between: until a replica is elected it takes more."""
+def test_killed_primary_causes_no_client_errors_with_enough_retries(cluster: UpProcess) -> None:
+    """By default redis-py retries ten times without a delay, which does not outlast an election."""
     ports = cluster.ports
     with (
         BackgroundLoad(ports[1], retry=Retry(NoBackoff(), 10_000)) as load,

@@ -1,6 +1,7 @@
-"""The memory of a real process: what INFO says it takes is what the system says, and a flush gives it back.
+"""Memory of a real process: INFO agrees with the operating system, and a flush returns memory to it.
 
-`HASHSLOT_WRITES=1000000 pytest -s tests/clients/test_memory.py` for so many writes and deletes; it prints what it came to.
+`HASHSLOT_WRITES=1000000 pytest -s tests/clients/test_memory.py` runs that many writes and deletes, and prints the
+results.
 """
 
 from __future__ import annotations
@@ -26,7 +27,7 @@ def read_resident_bytes(pid: int) -> int:
 
 
 @pytest.mark.skipif(not Path("/proc/self/statm").exists(), reason="this system does not tell it in /proc")
-def test_what_is_used_is_what_the_process_holds(tmp_path: Path) -> None:
+def test_used_memory_matches_the_resident_set_size(tmp_path: Path) -> None:
     rng = random.Random(6)
     with start("hashslot", tmp_path) as server:
         client = server.client
@@ -53,14 +54,14 @@ def test_what_is_used_is_what_the_process_holds(tmp_path: Path) -> None:
 
 
 def read_status_bytes(process: Path, name: str) -> int:
-    """Bytes, by a name in its status file."""
+    """Return the field `name` of the process's /proc status file, in bytes."""
     line = next(line for line in process.joinpath("status").read_text().splitlines() if line.startswith(name))
     return int(line.split()[1]) * 1024
 
 
 @pytest.mark.skipif(not Path("/proc/self/status").exists(), reason="this system does not tell it in /proc")
-def test_clients_that_send_much_at_once_take_no_more_than_they_may(tmp_path: Path) -> None:
-    """They are closed while they send, and what they had sent is free at once."""
+def test_clients_sending_large_requests_stay_within_the_memory_limit(tmp_path: Path) -> None:
+    """They are disconnected while sending, and their buffers are freed at once."""
 
     def send(port: int) -> None:
         with suppress(OSError), socket.create_connection(("127.0.0.1", port), 20) as client:
@@ -69,12 +70,12 @@ def test_clients_that_send_much_at_once_take_no_more_than_they_may(tmp_path: Pat
 
     with start("hashslot", tmp_path, "--maxmemory-clients", "4mb") as server, ThreadPoolExecutor(60) as pool:
         process = Path("/proc") / str(server.info("server")["process_id"])
-        process.joinpath("clear_refs").write_text("5")  # Forgets the peak, which a forked process has from its parent.
+        process.joinpath("clear_refs").write_text("5")  # Reset the peak RSS, which a forked process inherits.
         before = read_status_bytes(process, "VmRSS")
         clients = [pool.submit(send, server.port) for _ in range(60)]
         server.until(lambda: server.info("stats")["evicted_clients"] >= 58, "rid of them")
         grown = read_status_bytes(process, "VmHWM") - before
         server.stop()
         assert all(client.result() is None for client in clients)
-    # They send 180 MB in all. Plain Python takes more of it at once.
+    # The clients send 180 MB in total. The Python engine buffers more of it at a time.
     assert grown < (60 if NATIVE else 150) * MIB, grown

@@ -1,6 +1,6 @@
-"""`hashslot node` used as redis-server is: configuration, exit status, signals, files, limits of connections.
+"""`hashslot node` as a drop-in for redis-server: configuration, exit status, signals, files and connection limits.
 
-Where redis-server is installed, what both must do alike runs on it too: it is the judge of these tests.
+Tests of shared behavior also run against redis-server if it is installed, which validates the tests.
 """
 
 from __future__ import annotations
@@ -33,16 +33,16 @@ READY = "Ready to accept connections"
 
 
 class ServerRun(ClosedOnExit):
-    """One start of a server in a directory of its own."""
+    """A server process in its own directory, with its output captured. `text` is sent to its stdin."""
 
-    def __init__(self, kind: str, folder: Path, *arguments: str, text: str | None = None) -> None:
-        self._output = folder / f"output-{time.monotonic_ns()}.txt"
+    def __init__(self, kind: str, directory: Path, *arguments: str, text: str | None = None) -> None:
+        self._output = directory / f"output-{time.monotonic_ns()}.txt"
         environment = {**os.environ, "PYTHONPATH": str(ROOT)}
         with self._output.open("wb") as output:
             self.began = time.monotonic()
             self.process = subprocess.Popen(
                 [*program(kind), *arguments],
-                cwd=folder,
+                cwd=directory,
                 env=environment,
                 stdin=subprocess.PIPE,
                 stdout=output,
@@ -54,21 +54,21 @@ class ServerRun(ClosedOnExit):
         self.process.stdin.close()
 
     def text(self) -> str:
-        """Everything printed so far."""
+        """Return everything that the server has printed so far."""
         return self._output.read_text(errors="replace")
 
     def wait_until_ready(self) -> Self:
-        """Wait until it says that it is."""
+        """Wait until the server logs that it accepts connections, and return `self`."""
         until(lambda: READY in self.text() or self.process.poll() is not None, f"ready: {self.text()}")
         assert self.process.poll() is None, self.text()
         return self
 
     def wait_for_exit(self, timeout_s: float = 20.0) -> int:
-        """The exit status, when it has ended."""
+        """Wait for the server to exit and return its exit status."""
         return self.process.wait(timeout_s)
 
     def stop(self, number: signal.Signals = signal.SIGTERM) -> int:
-        """Send a signal and return the exit status."""
+        """Send the signal `number` and return the exit status."""
         self.process.send_signal(number)
         return self.wait_for_exit()
 
@@ -91,7 +91,7 @@ def client_of(port: int, **options: Any) -> Any:
 # Configuration --------------------------------------------------------------------------------------------------------
 
 
-def test_file_include_and_options_in_their_order(kind: str, tmp_path: Path) -> None:
+def test_config_file_includes_and_options_apply_in_order(kind: str, tmp_path: Path) -> None:
     port = free_port()
     (tmp_path / "more.conf").write_text("maxclients 111\ntimeout 7\n")
     (tmp_path / "redis.conf").write_text(
@@ -112,7 +112,7 @@ def test_file_include_and_options_in_their_order(kind: str, tmp_path: Path) -> N
         assert client.info("server")["config_file"] == str(tmp_path / "redis.conf")
 
 
-def test_standard_input(kind: str, tmp_path: Path) -> None:
+def test_configuration_is_read_from_stdin(kind: str, tmp_path: Path) -> None:
     port = free_port()
     with ServerRun(kind, tmp_path, "-", text=f"port {port}\nbind 127.0.0.1\nsave ''\nmaxclients 99\n").wait_until_ready():
         assert client_of(port).config_get("maxclients") == {"maxclients": "99"}
@@ -128,17 +128,19 @@ def test_standard_input(kind: str, tmp_path: Path) -> None:
         ("port 99999", 1, "argument must be between 0 and 65535 inclusive"),
     ],
 )
-def test_wrong_line_is_named(kind: str, tmp_path: Path, lines: str, number: int, reason: str) -> None:
+def test_invalid_config_line_is_reported_with_its_number(
+    kind: str, tmp_path: Path, lines: str, number: int, reason: str
+) -> None:
     (tmp_path / "redis.conf").write_text(lines + "\n")
     with ServerRun(kind, tmp_path, "redis.conf") as run:
         assert run.wait_for_exit() == 1
-        shown = run.text()
-        assert "*** FATAL CONFIG FILE ERROR (Redis" in shown
-        assert f"Reading the configuration file, at line {number}\n>>> '{lines.splitlines()[-1]}'\n{reason}" in shown
-        assert "Traceback" not in shown
+        output = run.text()
+        assert "*** FATAL CONFIG FILE ERROR (Redis" in output
+        assert f"Reading the configuration file, at line {number}\n>>> '{lines.splitlines()[-1]}'\n{reason}" in output
+        assert "Traceback" not in output
 
 
-def test_wrong_option_and_missing_file(kind: str, tmp_path: Path) -> None:
+def test_invalid_option_or_missing_config_file_exits_with_status_1(kind: str, tmp_path: Path) -> None:
     with ServerRun(kind, tmp_path, "--port", "many") as run:
         assert run.wait_for_exit() == 1
         assert ">>> 'port \"many\"'" in run.text()
@@ -147,7 +149,7 @@ def test_wrong_option_and_missing_file(kind: str, tmp_path: Path) -> None:
         assert "can't open config file '/nowhere/redis.conf': No such file or directory" in run.text()
 
 
-def test_the_log_level_can_be_set_while_it_runs(kind: str, tmp_path: Path) -> None:
+def test_loglevel_can_be_changed_at_runtime(kind: str, tmp_path: Path) -> None:
     with start(kind, tmp_path) as server:
         for level, lines in (("warning", 0), ("notice", 1)):
             server.client.config_set("loglevel", level)
@@ -178,11 +180,11 @@ def test_version(tmp_path: Path) -> None:
             assert re.match(versions + r" engine=(native|python \()", run.text())
 
 
-# Start and end --------------------------------------------------------------------------------------------------------
+# Startup and shutdown -------------------------------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])
-def test_signal_ends_it_in_order(kind: str, tmp_path: Path, number: signal.Signals) -> None:
+def test_signal_causes_a_graceful_shutdown(kind: str, tmp_path: Path, number: signal.Signals) -> None:
     port = free_port()
     with (
         ServerRun(kind, tmp_path, "--port", str(port), "--save", "").wait_until_ready() as run,
@@ -202,8 +204,8 @@ def test_shutdown_command(kind: str, tmp_path: Path) -> None:
         assert run.wait_for_exit() == 0
 
 
-def test_start_takes_so_long(tmp_path: Path, record_property: Any) -> None:
-    """A bare node's start is reported; a bound that a busy machine can not break is held."""
+def test_startup_time_is_bounded(tmp_path: Path, record_property: Any) -> None:
+    """Records a single node's startup time. The asserted bound is loose enough for a busy machine."""
     times = []
     for _ in range(3):
         port = free_port()
@@ -217,11 +219,11 @@ def test_start_takes_so_long(tmp_path: Path, record_property: Any) -> None:
 
 def test_daemon(kind: str, tmp_path: Path) -> None:
     port = free_port()
-    folder = tmp_path / "there"
-    folder.mkdir()
-    pidfile, logfile = folder / "node.pid", folder / "node.log"
-    # All names are relative to `dir`, which itself is to where it was started.
-    options = ["--daemonize", "yes", "--pidfile", pidfile.name, "--logfile", logfile.name, "--dir", folder.name]
+    directory = tmp_path / "there"
+    directory.mkdir()
+    pidfile, logfile = directory / "node.pid", directory / "node.log"
+    # Paths are relative to `dir`, which is itself relative to the initial working directory.
+    options = ["--daemonize", "yes", "--pidfile", pidfile.name, "--logfile", logfile.name, "--dir", directory.name]
     with ServerRun(kind, tmp_path, "--port", str(port), "--save", "", *options) as run:
         assert run.wait_for_exit() == 0
         until(lambda: logfile.exists() and READY in logfile.read_text(), "ready")
@@ -239,8 +241,8 @@ def test_daemon(kind: str, tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("daemonize", ["no", "yes"])
-def test_a_pidfile_that_can_not_be_written(kind: str, tmp_path: Path, daemonize: str) -> None:
-    """As with the usual place of it, where only root may write: the node runs, and ours says so."""
+def test_unwritable_pidfile_does_not_stop_the_server(kind: str, tmp_path: Path, daemonize: str) -> None:
+    """This happens with the default path, which only root can write. hashslot also logs a warning."""
     port = free_port()
     logfile = tmp_path / "node.log"
     options = ["--pidfile", "/nowhere/redis.pid", "--logfile", str(logfile), "--daemonize", daemonize, "--save", ""]
@@ -252,15 +254,15 @@ def test_a_pidfile_that_can_not_be_written(kind: str, tmp_path: Path, daemonize:
             client.shutdown(nosave=True)
 
 
-def test_an_append_only_file_of_another_server_is_told(tmp_path: Path) -> None:
-    """It starts, as Redis does with `appendonly no`, and says what it does not read."""
+def test_unused_aof_causes_a_warning(tmp_path: Path) -> None:
+    """Like Redis with `appendonly no`, the node starts without reading the AOF."""
     port = free_port()
     (tmp_path / "appendonlydir").mkdir()
     with ServerRun("hashslot", tmp_path, "--port", str(port)).wait_until_ready() as run:
         assert f"{tmp_path / 'appendonlydir'} is not read" in run.text()
 
 
-def test_port_in_use(kind: str, tmp_path: Path) -> None:
+def test_port_in_use_stops_startup(kind: str, tmp_path: Path) -> None:
     with socket.socket() as taken:
         taken.bind(("127.0.0.1", 0))
         taken.listen()
@@ -271,7 +273,7 @@ def test_port_in_use(kind: str, tmp_path: Path) -> None:
             assert "Address already in use" in run.text() and "Traceback" not in run.text()
 
 
-def test_bus_port_in_use(kind: str, tmp_path: Path) -> None:
+def test_bus_port_in_use_stops_startup(kind: str, tmp_path: Path) -> None:
     port = free_port()
     with socket.socket() as taken:
         taken.bind(("127.0.0.1", port + 10000))
@@ -282,28 +284,28 @@ def test_bus_port_in_use(kind: str, tmp_path: Path) -> None:
             assert f"127.0.0.1:{port + 10000}" in run.text() and "Traceback" not in run.text()
 
 
-def test_port_too_high_for_a_cluster(kind: str, tmp_path: Path) -> None:
+def test_port_too_high_for_cluster_mode_stops_startup(kind: str, tmp_path: Path) -> None:
     with ServerRun(kind, tmp_path, "--port", "65000", "--cluster-enabled", "yes") as run:
         assert run.wait_for_exit() == 1
         assert "port number too high" in run.text()
 
 
-def test_directory_that_is_not_there(kind: str, tmp_path: Path) -> None:
+def test_missing_directory_stops_startup(kind: str, tmp_path: Path) -> None:
     with ServerRun(kind, tmp_path, "--dir", "/nowhere/at/all") as run:
         assert run.wait_for_exit() == 1
         assert "No such file or directory" in run.text() and "Traceback" not in run.text()
 
 
-def test_log_file_that_can_not_be_opened(kind: str, tmp_path: Path) -> None:
+def test_unwritable_log_file_stops_startup(kind: str, tmp_path: Path) -> None:
     with ServerRun(kind, tmp_path, "--logfile", "/nowhere/at/all.log") as run:
         assert run.wait_for_exit() == 1
         assert "open" in run.text() and "log" in run.text() and "Traceback" not in run.text()
 
 
-# A directory in use, a nodes.conf that is damaged ---------------------------------------------------------------------
+# Locked and corrupt nodes.conf ----------------------------------------------------------------------------------------
 
 
-def test_second_node_on_the_same_directory(kind: str, tmp_path: Path) -> None:
+def test_second_node_in_the_same_directory_is_rejected(kind: str, tmp_path: Path) -> None:
     options = ["--cluster-enabled", "yes", "--save", "", "--dir", str(tmp_path)]
     with ServerRun(kind, tmp_path, "--port", str(free_port()), *options).wait_until_ready() as first:
         before = (tmp_path / "nodes.conf").read_text()
@@ -311,14 +313,14 @@ def test_second_node_on_the_same_directory(kind: str, tmp_path: Path) -> None:
             assert second.wait_for_exit() == 1
             assert "already used by a different" in second.text()
         assert (tmp_path / "nodes.conf").read_text() == before
-        first.process.kill()  # The lock goes with the process, however it ends.
+        first.process.kill()  # The lock is released even if the process is killed.
         first.wait_for_exit()
         with ServerRun(kind, tmp_path, "--port", str(free_port()), *options).wait_until_ready() as third:
             assert third.stop() == 0
 
 
-def test_damaged_nodes_conf(tmp_path: Path) -> None:
-    """Refused, with the line and the reason; the file stays as it is."""
+def test_corrupt_nodes_conf_stops_startup(tmp_path: Path) -> None:
+    """The error gives the line and the reason, and the file is left unchanged."""
     port = free_port()
     options = ["--port", str(port), "--cluster-enabled", "yes"]
     with ServerRun("hashslot", tmp_path, *options).wait_until_ready() as run:
@@ -388,7 +390,7 @@ def test_maxclients(running: tuple[ServerRun, int]) -> None:
             assert again.ping()
 
 
-def test_few_open_files_leave_some_to_the_node(kind: str, tmp_path: Path) -> None:
+def test_low_open_file_limit_reduces_maxclients(kind: str, tmp_path: Path) -> None:
     port = free_port()
     command = [*program(kind), "--port", str(port), "--dir", str(tmp_path), "--cluster-enabled", "yes"]
     limited = ["sh", "-c", 'ulimit -n 64 && exec "$@"', "sh", *command]
@@ -425,8 +427,8 @@ def test_idle_clients_are_closed(running: tuple[ServerRun, int]) -> None:
         assert time.monotonic() - began > 0.9
 
 
-def test_keep_alive_is_asked_of_the_kernel(running: tuple[ServerRun, int]) -> None:
-    """The kernel shows the timer of a connection on which keep-alive is set."""
+def test_tcp_keepalive_is_enabled_on_client_sockets(running: tuple[ServerRun, int]) -> None:
+    """/proc/net/tcp shows a timer for a connection that has keepalive enabled."""
     run, port = running
     with client_of(port) as client:
         assert client.config_get("tcp-keepalive") == {"tcp-keepalive": "300"}
@@ -444,12 +446,12 @@ def test_keep_alive_is_asked_of_the_kernel(running: tuple[ServerRun, int]) -> No
 
 
 def timer_of(pid: int, local: int, remote: int) -> str:
-    """The `tr` column of /proc/net/tcp for one connection."""
+    """Return the `tr` (active timer) column of /proc/net/tcp for the connection between these ports."""
     assert psutil.pid_exists(pid)
     for line in Path(f"/proc/{pid}/net/tcp").read_text().splitlines()[1:]:
-        words = line.split()
-        if (int(words[1].split(":")[1], 16), int(words[2].split(":")[1], 16)) == (local, remote):
-            return words[5].split(":")[0]
+        fields = line.split()
+        if (int(fields[1].split(":")[1], 16), int(fields[2].split(":")[1], 16)) == (local, remote):
+            return fields[5].split(":")[0]
     raise AssertionError("no such connection")
 
 

@@ -1,4 +1,4 @@
-"""Settings that touch the process and its sockets, beside redis-server."""
+"""Settings that affect the process and its sockets, compared with redis-server."""
 
 from __future__ import annotations
 
@@ -34,8 +34,8 @@ def responds_to_ping(port: int, host: str = "127.0.0.1") -> bool:
         return plain.recv(100) == b"+PONG\r\n"
 
 
-def test_the_port_moves(kind: str, tmp_path: Path) -> None:
-    """Whoever is connected stays; a port that is taken is refused, and the node goes on where it was."""
+def test_port_can_be_changed_at_runtime(kind: str, tmp_path: Path) -> None:
+    """Existing connections stay open. A port in use is rejected, and the node keeps its current one."""
     with start(kind, tmp_path) as server:
         old, new = server.port, free_port()
         server.client.set("x", "1")
@@ -54,7 +54,7 @@ def test_the_port_moves(kind: str, tmp_path: Path) -> None:
             until(lambda: responds_to_ping(old), "back")
 
 
-def test_the_addresses_move(kind: str, tmp_path: Path) -> None:
+def test_bind_addresses_can_be_changed_at_runtime(kind: str, tmp_path: Path) -> None:
     with start(kind, tmp_path) as server:
         assert not responds_to_ping(server.port, "127.0.0.2")
         assert server.client.config_set("bind", "127.0.0.2 127.0.0.1")
@@ -62,11 +62,11 @@ def test_the_addresses_move(kind: str, tmp_path: Path) -> None:
         with pytest.raises(redis.ResponseError, match=r"argument 'bind'.*Failed to bind to specified addresses"):
             server.client.config_set("bind", "999.1.1.1")
         assert server.client.config_get("bind") == {"bind": "127.0.0.2 127.0.0.1"}
-        if kind == "hashslot":  # redis-server 7.0 listens nowhere from here on.
+        if kind == "hashslot":  # redis-server 7.0 stops listening after the failed change.
             until(lambda: responds_to_ping(server.port), "listening as before")
 
 
-def test_other_nodes_see_where_it_connects_from(tmp_path: Path) -> None:
+def test_bind_source_addr_is_used_for_outgoing_connections(tmp_path: Path) -> None:
     with start("hashslot", tmp_path) as primary, start("hashslot", tmp_path) as replica:
         with pytest.raises(redis.ResponseError, match="bind-source-addr"):
             replica.client.config_set("bind-source-addr", "999.1.1.1")
@@ -76,13 +76,13 @@ def test_other_nodes_see_where_it_connects_from(tmp_path: Path) -> None:
         assert primary.info()["slave0"]["ip"] == "127.0.0.3"
 
 
-def test_nothing_to_listen_on(kind: str, tmp_path: Path) -> None:
+def test_startup_fails_without_any_listener(kind: str, tmp_path: Path) -> None:
     with ServerRun(kind, tmp_path, "--port", "0", "--save", "") as run:
         assert run.wait_for_exit() == 1
         assert "Configured to not listen anywhere, exiting" in run.text()
 
 
-def test_systemd_is_told(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_systemd_is_notified(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     path = tmp_path / "notify"
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as manager:
         manager.bind(str(path))
@@ -96,7 +96,7 @@ def test_systemd_is_told(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Non
             assert b"STOPPING=1" in manager.recv(1000)
 
 
-def test_settings_without_effect_are_named_at_the_start(tmp_path: Path) -> None:
+def test_settings_without_effect_are_logged_at_startup(tmp_path: Path) -> None:
     options = ("--port", str(free_port()), "--io-threads", "4", "--hz", "10", "--lazyfree-lazy-user-flush", "yes")
     with ServerRun("hashslot", tmp_path, *options).wait_until_ready() as run:
         named = [line for line in run.text().splitlines() if "without effect" in line]
@@ -111,8 +111,7 @@ _STAMPS = {
 
 
 @pytest.mark.parametrize("kind", ["hashslot", "valkey"])
-def test_log_lines_have_other_forms(kind: str, tmp_path: Path) -> None:
-    """From CONFIG SET on."""
+def test_log_formats_can_be_changed_at_runtime(kind: str, tmp_path: Path) -> None:
     with start(kind, tmp_path) as server:
         for stamps, stamp in _STAMPS.items():
             for form in ("logfmt", "json", "legacy"):
@@ -129,8 +128,8 @@ def test_log_lines_have_other_forms(kind: str, tmp_path: Path) -> None:
                 assert re.fullmatch(expected, line), line
 
 
-def test_commands_have_other_names(kind: str, tmp_path: Path) -> None:
-    """A primary and a replica that do not know the same names understand each other."""
+def test_renamed_commands_work_and_replicate(kind: str, tmp_path: Path) -> None:
+    """A primary and a replica with different `rename-command` settings still replicate correctly."""
     (tmp_path / "redis.conf").write_text(
         'rename-command FLUSHALL ""\nrename-command APPEND put\nrename-command STRLEN APPEND\nrename-command CONFIG Admin\n'
     )
@@ -149,7 +148,7 @@ def test_commands_have_other_names(kind: str, tmp_path: Path) -> None:
             transaction.execute_command("PUT", "y", "de")
             transaction.execute_command("APPEND", "y")
             assert transaction.execute() == [2, 2]
-        if kind == "hashslot":  # redis-server sends its own names, which nobody else knows.
+        if kind == "hashslot":  # redis-server propagates the renamed names, which the replica does not know.
             replica.until_caught_up(server)
             assert replica.client.mget("x", "y") == [b"abc", b"de"]
             replica.client.replicaof("NO", "ONE")
@@ -170,7 +169,7 @@ def test_commands_have_other_names(kind: str, tmp_path: Path) -> None:
         ("rename-command GET x\nrename-command SET X", "Target command name already exists"),
     ],
 )
-def test_names_that_can_not_be_had(kind: str, tmp_path: Path, lines: str, reason: str) -> None:
+def test_invalid_rename_command_stops_startup(kind: str, tmp_path: Path, lines: str, reason: str) -> None:
     (tmp_path / "redis.conf").write_text(lines + "\n")
     with ServerRun(kind, tmp_path, "redis.conf", "--port", str(free_port())) as run:
         assert run.wait_for_exit() == 1
@@ -180,16 +179,16 @@ def test_names_that_can_not_be_had(kind: str, tmp_path: Path, lines: str, reason
 @pytest.mark.parametrize(
     "head", ["POST / HTTP/1.1\r\nHost: here\r\n", "GET / HTTP/1.1\r\nHost: here\r\n", "post x\r\n", "*1\r\n$4\r\nPOST\r\n"]
 )
-def test_a_page_can_not_post_commands(kind: str, tmp_path: Path, head: str) -> None:
-    """In one piece, or with the body behind; the log says so."""
+def test_http_requests_cannot_run_commands(kind: str, tmp_path: Path, head: str) -> None:
+    """Whether the body arrives with the headers or after them. The attempt is logged."""
     with start(kind, tmp_path) as server:
         server.client.set("x", "1")
-        for pieces in ([head + "\r\nFLUSHALL\r\nSET y 1\r\n"], [head, "\r\nFLUSHALL\r\n"]):
+        for chunks in ([head + "\r\nFLUSHALL\r\nSET y 1\r\n"], [head, "\r\nFLUSHALL\r\n"]):
             with socket.create_connection(("127.0.0.1", server.port)) as browser:
                 browser.settimeout(10)
                 try:
-                    for piece in pieces:
-                        browser.sendall(piece.encode())
+                    for chunk in chunks:
+                        browser.sendall(chunk.encode())
                     while browser.recv(1000):
                         pass
                 except ConnectionError:
@@ -198,7 +197,7 @@ def test_a_page_can_not_post_commands(kind: str, tmp_path: Path, head: str) -> N
         assert server.log_text().count("Possible SECURITY ATTACK detected") == 1
 
 
-def test_the_node_keeps_to_its_processors(tmp_path: Path) -> None:
+def test_server_cpulist_sets_the_cpu_affinity(tmp_path: Path) -> None:
     assert parse_cpu_list("0,2-7:2, 9-10") == {0, 2, 4, 6, 9, 10}
     for wrong in ("", "x", "1-", "1-5:0"):
         with pytest.raises(ValueError, match="neither a processor"):
@@ -210,7 +209,7 @@ def test_the_node_keeps_to_its_processors(tmp_path: Path) -> None:
         assert "server_cpulist first has no effect" in server.log_text()
 
 
-def test_who_may_use_the_unix_socket(tmp_path: Path) -> None:
+def test_unix_socket_gets_the_configured_group_and_permissions(tmp_path: Path) -> None:
     path, group = tmp_path / "node.sock", os.getgroups()[0] if os.getgroups() else os.getgid()
     options = ["--port", "0", "--unixsocket", str(path), "--unixsocketperm", "770", "--save", "", "--unixsocketgroup"]
     with ServerRun("hashslot", tmp_path, *options, str(group)).wait_until_ready() as run:

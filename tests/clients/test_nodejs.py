@@ -1,4 +1,4 @@
-"""Clients of another language: ioredis and node-redis, each with a script in tests/clients/node."""
+"""Node.js clients: ioredis and node-redis, each driven by a script in tests/clients/node."""
 
 from __future__ import annotations
 
@@ -16,9 +16,10 @@ FOLDER = Path(__file__).parent / "node"
 
 
 def run_script(script: str, *arguments: str, client_flaw: str = "", tries: int = 1) -> list[str]:
-    """Names of the checks that held; AssertionError when the script fails or does not end.
+    """Run a Node.js script and return the names of the checks that passed. Fail if it fails or hangs.
 
-    client_flaw: what the client dies of now and then on real servers too; then it gets another of its `tries`.
+    `client_flaw` is the error text of a known client bug that also occurs on real servers. If the script fails with it,
+    it is rerun, up to `tries` times in total.
     """
     program = require_tool("node", "nodejs")
     if not (FOLDER / "node_modules").is_dir():
@@ -32,22 +33,22 @@ def run_script(script: str, *arguments: str, client_flaw: str = "", tries: int =
         return run_script(script, *before, f"{run}-{tries}", *arguments[2:], client_flaw=client_flaw, tries=tries - 1)
     lines = done.stdout.splitlines()
     assert done.returncode == 0, f"{script} {arguments}\n{done.stdout}\n{done.stderr}"
-    held = [line.removeprefix("ok ") for line in lines if line.startswith("ok ")]
-    assert lines[-1] == f"all {len(held)} checks held"
-    return held
+    passed = [line.removeprefix("ok ") for line in lines if line.startswith("ok ")]
+    assert lines[-1] == f"all {len(passed)} checks held"
+    return passed
 
 
 def test_ioredis(six_nodes: SixNodes) -> None:
-    held = run_script("ioredis.mjs", str(six_nodes.port), RUN)
-    assert len(held) == 13
-    assert {"crossslot", "scan", "big value", "auto pipelining over many slots", "reads from replicas"} <= set(held)
+    passed = run_script("ioredis.mjs", str(six_nodes.port), RUN)
+    assert len(passed) == 13
+    assert {"crossslot", "scan", "big value", "auto pipelining over many slots", "reads from replicas"} <= set(passed)
 
 
 @pytest.mark.parametrize("resp", ["2", "3"])
 def test_node_redis(six_nodes: SixNodes, resp: str) -> None:
-    # Many requests at once in RESP3: node-redis 5.12 sends one to a node that does not own its slot and does not catch the
-    # MOVED. Seen in 2 of 8 runs on our nodes, in 2 of 16 on six Valkey 9.1 nodes.
+    # With many concurrent requests in RESP3, node-redis 5.12 sometimes sends one to the wrong node and does not handle
+    # the MOVED. Seen in 2 of 8 runs on hashslot, and in 2 of 16 on six Valkey 9.1 nodes.
     flaw = "SimpleError: MOVED"
-    held = run_script("node-redis.mjs", str(six_nodes.port), RUN, resp, client_flaw=flaw, tries=6)
-    assert len(held) == 13
-    assert {"crossslot", "scan", "big value", "pipeline over many slots", "knows replicas", "hello"} <= set(held)
+    passed = run_script("node-redis.mjs", str(six_nodes.port), RUN, resp, client_flaw=flaw, tries=6)
+    assert len(passed) == 13
+    assert {"crossslot", "scan", "big value", "pipeline over many slots", "knows replicas", "hello"} <= set(passed)

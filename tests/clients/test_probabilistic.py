@@ -1,6 +1,6 @@
-"""redis-py's bf(), cf(), cms(), topk() and tdigest() on a node of ours, and what its replica gets by full sync and after.
+"""redis-py's bf(), cf(), cms(), topk() and tdigest() against hashslot, in RESP2 and RESP3, and their replication.
 
-And a reply to each in both protocols, parsed as redis-py parses those of Redis 8.
+redis-py must be able to parse every reply as it parses those of Redis 8.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ def client(request: pytest.FixtureRequest, server: ServerProcess) -> Iterator[An
 
 
 def get_info_fields(info: Any, *names: str) -> list[Any]:
-    """Some facts of an INFO reply, by the names on the wire: redis-py makes an object of it, in RESP3 a dict."""
+    """Return fields of an INFO reply by their wire names. redis-py returns an object in RESP2 and a dict in RESP3."""
     attributes = {
         "Capacity": "capacity",
         "Number of items inserted": "insertedNum",
@@ -46,14 +46,14 @@ def get_info_fields(info: Any, *names: str) -> list[Any]:
     return [info[name] if isinstance(info, dict) else info[attributes.get(name, name)] for name in names]
 
 
-def copy_filter(filters: Any, key: str, twin: str) -> None:
-    """Copy a filter with SCANDUMP and LOADCHUNK."""
-    number = 0
+def copy_filter(filters: Any, key: str, target: str) -> None:
+    """Copy the filter at `key` to `target` with SCANDUMP and LOADCHUNK."""
+    cursor = 0
     while True:
-        number, piece = filters.scandump(key, number)
-        if number == 0:
+        cursor, chunk = filters.scandump(key, cursor)
+        if cursor == 0:
             return
-        filters.loadchunk(twin, number, piece)
+        filters.loadchunk(target, cursor, chunk)
 
 
 def test_bf(client: Any, server: ServerProcess) -> None:
@@ -123,7 +123,7 @@ def test_tdigest(client: Any) -> None:
     assert get_info_fields(td.info("d"), "Merged weight", "Unmerged weight") == [0, 0]
 
 
-def test_a_replica_has_the_same_bytes(server: ServerProcess, tmp_path: Path) -> None:
+def test_replica_has_identical_dumps(server: ServerProcess, tmp_path: Path) -> None:
     primary = server.client
     primary.flushall()
 

@@ -1,6 +1,6 @@
-"""redis-py's pub/sub on a standalone node and on six: both protocols, patterns, handlers, sharded, keyspace events.
+"""redis-py's pub/sub, standalone and in a cluster: RESP2 and RESP3, patterns, handlers, shard channels, keyspace events.
 
-And a subscriber that does not read: `client-output-buffer-limit pubsub` cuts it, and nobody else notices.
+Also checks that `client-output-buffer-limit pubsub` disconnects a slow subscriber without affecting the others.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ def client(request: pytest.FixtureRequest, server: ServerProcess) -> Iterator[An
 
 
 def next_message(pubsub: Any, timeout_s: float = 10.0) -> dict[str, Any]:
-    """The next message, confirmations included."""
+    """Return the next message, including subscription confirmations."""
     deadline = time.monotonic() + timeout_s
     while time.monotonic() < deadline:
         message = pubsub.get_message(timeout=0.1)
@@ -62,7 +62,7 @@ def test_channels_and_patterns(client: Any) -> None:
         assert client.pubsub_numsub("a", "b", "c") == [("a", 1), ("b", 1), ("c", 0)]
         assert client.pubsub_numpat() == 1
         assert sorted(client.pubsub_channels()) == ["a", "b"]
-        if client.get_connection_kwargs()["protocol"] == 2:  # redis-py takes the reply of RESP3 for a message.
+        if client.get_connection_kwargs()["protocol"] == 2:  # In RESP3, redis-py mistakes the reply for a message.
             pubsub.ping("alive")
             assert next_message(pubsub)["data"] == "alive"
         pubsub.unsubscribe()
@@ -105,7 +105,7 @@ def test_keyspace_events(client: Any) -> None:
     client.config_set("notify-keyspace-events", "")
 
 
-def test_connection_lost_forgets(client: Any) -> None:
+def test_disconnect_removes_subscriptions(client: Any) -> None:
     pubsub = client.pubsub()
     pubsub.subscribe("lost")
     next_message(pubsub)
@@ -115,8 +115,7 @@ def test_connection_lost_forgets(client: Any) -> None:
     pubsub.close()
 
 
-def test_who_listens_may_be_idle(client: Any) -> None:
-    """`timeout` closes idle connections, but not those that wait for messages."""
+def test_idle_timeout_does_not_close_subscribers(client: Any) -> None:
     with client.pubsub() as pubsub, client.client() as idle:
         pubsub.subscribe("quiet")
         next_message(pubsub)
@@ -129,14 +128,14 @@ def test_who_listens_may_be_idle(client: Any) -> None:
 
 
 @pytest.mark.parametrize("protocol", [b"2", b"3"])
-def test_who_does_not_read_is_cut(server: ServerProcess, protocol: bytes) -> None:
-    """Its unread messages count against its class, also in RESP3; the one who reads misses nothing."""
+def test_slow_subscriber_is_disconnected(server: ServerProcess, protocol: bytes) -> None:
+    """The pubsub buffer limit applies in RESP3 too. A subscriber that keeps reading misses nothing."""
     client = server.client
     client.config_set("client-output-buffer-limit", "pubsub 1mb 0 0")
     before = client.info("stats")["client_output_buffer_limit_disconnections"]
-    with socket.create_connection(("127.0.0.1", server.port), timeout=10) as deaf, client.pubsub() as reader:
-        deaf.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4096)
-        deaf.sendall(resp.encode_request([b"HELLO", protocol]) + resp.encode_request([b"SUBSCRIBE", b"flood"]))
+    with socket.create_connection(("127.0.0.1", server.port), timeout=10) as slow, client.pubsub() as reader:
+        slow.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4096)
+        slow.sendall(resp.encode_request([b"HELLO", protocol]) + resp.encode_request([b"SUBSCRIBE", b"flood"]))
         reader.subscribe("flood")
         next_message(reader)
         until(lambda: client.pubsub_numsub("flood") == [(b"flood", 2)], "both subscribed")
@@ -149,8 +148,8 @@ def test_who_does_not_read_is_cut(server: ServerProcess, protocol: bytes) -> Non
     assert client.info("stats")["client_output_buffer_limit_disconnections"] == before + 1
 
 
-def test_replicas_hand_out_messages(tmp_path: Path, server: ServerProcess) -> None:
-    """Without a cluster, what is published on the primary reaches the subscribers of its replicas, ours or not."""
+def test_messages_reach_subscribers_of_replicas(tmp_path: Path, server: ServerProcess) -> None:
+    """Without a cluster, PUBLISH on the primary is replicated to both hashslot and Redis replicas."""
     for kind in ("hashslot", "redis"):
         with start(kind, tmp_path, "--replicaof", f"127.0.0.1 {server.port}") as replica:
             replica.until_in_sync()
@@ -166,8 +165,8 @@ def test_replicas_hand_out_messages(tmp_path: Path, server: ServerProcess) -> No
 
 
 @pytest.mark.parametrize("protocol", [2, 3])
-def test_six_nodes(six_nodes: SixNodes, protocol: int) -> None:
-    """RedisCluster's plain pub/sub, and its sharded one that has a connection for each shard."""
+def test_classic_and_sharded_pubsub_in_a_cluster(six_nodes: SixNodes, protocol: int) -> None:
+    """RedisCluster's sharded pub/sub uses one connection per shard."""
     with RedisCluster(host="127.0.0.1", port=six_nodes.port, protocol=protocol) as cluster:
         nodes = [ClusterNode("127.0.0.1", port) for port in six_nodes.ports]
         plain = [cluster.pubsub(node=node) for node in nodes]
@@ -192,7 +191,7 @@ def test_six_nodes(six_nodes: SixNodes, protocol: int) -> None:
 
 
 def _sharded(pubsub: Any, kind: str, count: int) -> list[dict[str, Any]]:
-    """Up to so many messages of a kind; each call asks one of the shards."""
+    """Return up to `count` messages of type `kind`. Each get_sharded_message call polls only one shard."""
     found: list[dict[str, Any]] = []
     deadline = time.monotonic() + 10
     while len(found) < count and time.monotonic() < deadline:

@@ -1,4 +1,4 @@
-"""Examples of redis-py as they stand on pages, on six nodes."""
+"""Runs the redis-py examples from the documentation, unchanged except for the port, against six nodes."""
 
 from __future__ import annotations
 

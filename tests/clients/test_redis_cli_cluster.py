@@ -1,7 +1,7 @@
-"""`redis-cli --cluster` on our nodes mixed with redis-server and valkey-server, while a redis-py client reads and writes.
+"""`redis-cli --cluster` on a mix of hashslot, redis-server and valkey-server, while a redis-py client reads and writes.
 
-One cluster is created, grown, resharded, broken, mended and shrunk by redis-cli alone; the tests build on each other in this
-order. At the end the client must have seen no error, and no increment may be missing.
+One cluster is created, grown, resharded, broken, repaired and shrunk using only redis-cli, so the tests depend on their
+order. At the end the client must have seen no errors and lost no increments.
 """
 
 from __future__ import annotations
@@ -34,12 +34,12 @@ cluster-node-timeout 5000
 repl-diskless-sync-delay 0
 """
 FIRST = ["hashslot", "hashslot", "redis", "hashslot", "hashslot", "valkey"]
-"""The first three become primaries. What Valkey 9 writes Redis 7.0 can not read, so nothing ever goes in that direction."""
+"""The first three become primaries. Redis 7.0 cannot read Valkey 9's payloads, so no data moves in that direction."""
 KEYS = 600
 
 
 class CounterLoad:
-    """A client that increments and reads all the time, on a thread."""
+    """A background thread that continuously increments and reads counters."""
 
     def __init__(self, port: int) -> None:
         self.done: dict[str, int] = {}
@@ -69,10 +69,10 @@ class CounterLoad:
 
 
 class EvolvingCluster:
-    """The cluster, as far as it has come."""
+    """The cluster that these tests change step by step."""
 
-    def __init__(self, folder: Path) -> None:
-        self.folder = folder
+    def __init__(self, directory: Path) -> None:
+        self.folder = directory
         self.nodes: list[ServerProcess] = []
         self.load: CounterLoad | None = None
 
@@ -89,21 +89,23 @@ class EvolvingCluster:
         return f"127.0.0.1:{self.nodes[number].port}"
 
     def settle(self) -> None:
-        """Wait until `check` finds nothing to complain about and every node is ok."""
+        """Wait until `check` finds no problems and every node reports `cluster_state:ok`."""
         until(lambda: self.cli("check", self.address(0)) and all(map(is_ok, self.nodes)), "agreed", 30)
 
     def cli(self, *arguments: object, status: int = 0, answers: str = "") -> str:
-        """What `redis-cli --cluster ...` prints; AssertionError when it ends with another status."""
+        """Run `redis-cli --cluster ...` with `answers` on stdin, assert that it exits with `status`, and
+        return its output.
+        """
         command = [require_tool("redis-cli", "redis-tools"), "--cluster", *map(str, arguments)]
-        done = subprocess.run(command, input=answers, capture_output=True, text=True, timeout=120)
-        assert done.returncode == status, f"{command} -> {done.returncode}\n{done.stdout}\n{done.stderr}"
-        return done.stdout
+        result = subprocess.run(command, input=answers, capture_output=True, text=True, timeout=120)
+        assert result.returncode == status, f"{command} -> {result.returncode}\n{result.stdout}\n{result.stderr}"
+        return result.stdout
 
 
-def execute(node: ServerProcess, *words: object) -> Any:
-    """A reply in RESP2, texts decoded."""
+def execute(node: ServerProcess, *args: object) -> Any:
+    """Execute a command in RESP2 and return the decoded reply."""
     with node.connect(protocol=2, decode_responses=True) as client:
-        return client.execute_command(*words)
+        return client.execute_command(*args)
 
 
 def is_ok(node: ServerProcess) -> bool:
@@ -117,21 +119,21 @@ def id_of(node: ServerProcess) -> str:
 
 
 def slots_of(node: ServerProcess) -> set[int]:
-    """The slots that the node owns, as itself says."""
+    """Return the slots that `node` claims for itself."""
     (line,) = [line for line in str(fetch_raw_cluster_reply(node, "NODES")).splitlines() if "myself" in line]
     ranges = [word.partition("-") for word in line.split()[8:] if not word.startswith("[")]
     return {slot for first, _, last in ranges for slot in range(int(first), int(last or first) + 1)}
 
 
 def fetch_raw_cluster_reply(node: ServerProcess, subcommand: str) -> str:
-    """CLUSTER NODES as it comes."""
+    """Return the unparsed reply to CLUSTER `subcommand`."""
     with node.connect(protocol=2) as client:
         client.set_response_callback(f"CLUSTER {subcommand}", lambda reply, **_: reply)
         return bytes(client.execute_command("CLUSTER", subcommand)).decode()
 
 
 def make_keys_in_slot(slot: int, count: int) -> list[str]:
-    """Keys of one slot."""
+    """Return `count` key names that hash to `slot`."""
     tag = next(number for number in range(1_000_000) if key_slot(b"%d" % number) == slot)
     return [f"{{{tag}}}:{number}" for number in range(count)]
 
@@ -153,8 +155,8 @@ def grown(tmp_path_factory: pytest.TempPathFactory) -> Iterator[EvolvingCluster]
 
 
 def test_create(grown: EvolvingCluster) -> None:
-    shown = grown.cli("create", *map(grown.address, range(6)), "--cluster-replicas", 1, "--cluster-yes")
-    assert "[OK] All 16384 slots covered." in shown and "[OK] All nodes agree about slots configuration." in shown
+    output = grown.cli("create", *map(grown.address, range(6)), "--cluster-replicas", 1, "--cluster-yes")
+    assert "[OK] All 16384 slots covered." in output and "[OK] All nodes agree about slots configuration." in output
     grown.settle()
     assert [len(slots_of(node)) for node in grown.nodes] == [5461, 5462, 5461, 0, 0, 0]
     with RedisCluster(host="127.0.0.1", port=grown.nodes[0].port) as cluster:
@@ -177,7 +179,7 @@ def test_info_call_and_set_timeout(grown: EvolvingCluster) -> None:
 
 
 def test_add_nodes(grown: EvolvingCluster) -> None:
-    """A primary of another kind, and a replica for it."""
+    """Adds a Valkey primary, and a replica for it."""
     valkey = grown.start("valkey")
     valkey.until(lambda: bool(valkey.client.ping()), "ready")
     assert "[OK] New node added correctly." in grown.cli("add-node", grown.address(6), grown.address(0))
@@ -185,10 +187,10 @@ def test_add_nodes(grown: EvolvingCluster) -> None:
     grown.settle()
     replica = grown.start("hashslot")
     replica.until(lambda: bool(replica.client.ping()), "ready")
-    shown = grown.cli(
+    output = grown.cli(
         "add-node", grown.address(7), grown.address(1), "--cluster-slave", "--cluster-master-id", id_of(valkey)
     )
-    assert "[OK] New node added correctly." in shown
+    assert "[OK] New node added correctly." in output
     replica.until_in_sync()
     grown.settle()
 
@@ -219,7 +221,7 @@ def test_reshard_from_all_to_another_kind_and_back(grown: EvolvingCluster) -> No
 
 
 def test_rebalance_by_weight(grown: EvolvingCluster) -> None:
-    """To where 100 slots and no more have to move."""
+    """The weights are chosen so that exactly 100 slots must move."""
     owned = [len(slots_of(grown.nodes[number])) for number in (0, 1, 2, 6)]
     wanted = [owned[0] - 50, owned[1], owned[2] - 50, owned[3] + 100]
     numbers = (0, 1, 2, 6)
@@ -235,7 +237,7 @@ def test_rebalance_by_weight(grown: EvolvingCluster) -> None:
 
 @pytest.mark.parametrize(("source", "target"), [(0, 6), (6, 0), (1, 2), (2, 0)])
 def test_fix_an_interrupted_move(grown: EvolvingCluster, source: int, target: int) -> None:
-    """Keys on both sides, the slot open on both: `fix` brings it to one owner with all keys."""
+    """The slot is open and has keys on both nodes. `fix` must move all of them to one owner."""
     one, other = grown.nodes[source], grown.nodes[target]
     slot = min(slots_of(one))
     names = make_keys_in_slot(slot, 8)
@@ -252,8 +254,8 @@ def test_fix_an_interrupted_move(grown: EvolvingCluster, source: int, target: in
         assert cluster.delete(*names) == 8
 
 
-def test_fix_half_of_an_opening(grown: EvolvingCluster) -> None:
-    """redis-cli was killed behind its first SETSLOT."""
+def test_fix_a_slot_that_is_open_on_one_side_only(grown: EvolvingCluster) -> None:
+    """This is the state when redis-cli is killed after its first SETSLOT."""
     ours, valkey = grown.nodes[0], grown.nodes[6]
     slot = min(slots_of(ours))
     execute(valkey, "CLUSTER", "SETSLOT", slot, "IMPORTING", id_of(ours))
@@ -269,8 +271,8 @@ def test_import_from_a_standalone_server(grown: EvolvingCluster) -> None:
     with start("redis", grown.folder) as lone:
         for number in range(40):
             lone.client.hset(f"imported:{number}", mapping={"number": number})
-        shown = grown.cli("import", grown.address(0), "--cluster-from", f"127.0.0.1:{lone.port}", "--cluster-replace")
-        assert "[ERR]" not in shown
+        output = grown.cli("import", grown.address(0), "--cluster-from", f"127.0.0.1:{lone.port}", "--cluster-replace")
+        assert "[ERR]" not in output
         assert lone.client.dbsize() == 0
     with RedisCluster(host="127.0.0.1", port=grown.nodes[0].port) as cluster:
         for number in range(40):
@@ -278,12 +280,12 @@ def test_import_from_a_standalone_server(grown: EvolvingCluster) -> None:
 
 
 def test_backup(grown: EvolvingCluster) -> None:
-    folder = grown.folder / "backup"
-    folder.mkdir()
-    assert "[OK] Backup created into" in grown.cli("backup", grown.address(0), folder)
-    shown = json.loads((folder / "nodes.json").read_text())
-    assert len(shown) == 8
-    saved = sorted(folder.glob("*.rdb"))
+    directory = grown.folder / "backup"
+    directory.mkdir()
+    assert "[OK] Backup created into" in grown.cli("backup", grown.address(0), directory)
+    output = json.loads((directory / "nodes.json").read_text())
+    assert len(output) == 8
+    saved = sorted(directory.glob("*.rdb"))
     assert len(saved) == 4 and all(one.read_bytes()[:5] in (b"REDIS", b"VALKE") for one in saved)
 
 
@@ -316,8 +318,8 @@ def test_empty_and_remove_a_node(grown: EvolvingCluster) -> None:
     assert sum(len(slots_of(node)) for node in grown.nodes) == 16384
 
 
-def test_uncovered_slots_are_given_to_somebody(grown: EvolvingCluster) -> None:
-    """Last but one, since the cluster is down meanwhile."""
+def test_fix_assigns_uncovered_slots(grown: EvolvingCluster) -> None:
+    """Runs second to last, after the load has stopped, because the cluster is down during this test."""
     assert grown.load is not None
     grown.load.stop()
     assert grown.load.errors == [], f"{len(grown.load.errors)} errors"
@@ -330,7 +332,7 @@ def test_uncovered_slots_are_given_to_somebody(grown: EvolvingCluster) -> None:
     grown.settle()
 
 
-def test_the_client_saw_nothing_of_it(grown: EvolvingCluster) -> None:
+def test_client_saw_no_errors_and_lost_no_increments(grown: EvolvingCluster) -> None:
     assert grown.load is not None
     assert sum(grown.load.done.values()) > 500
     with RedisCluster(host="127.0.0.1", port=grown.nodes[0].port) as cluster:

@@ -1,4 +1,4 @@
-"""redis-py's RedisCluster, and valkey-py's: both protocols, parser in C and in Python, bytes and text."""
+"""The cluster clients of redis-py and valkey-py: RESP2 and RESP3, the hiredis and Python parsers, bytes and text."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ def cluster(request: pytest.FixtureRequest, six_nodes: SixNodes, monkeypatch: py
 
 
 def parse_in_python(monkeypatch: pytest.MonkeyPatch, plain: type) -> None:
-    """Let connections parse replies in Python although hiredis is installed."""
+    """Make connections use the Python parser even though hiredis is installed."""
     original = redis.Connection.set_parser
 
     def set_parser(self: Any, parser: Any) -> None:
@@ -43,7 +43,7 @@ def parse_in_python(monkeypatch: pytest.MonkeyPatch, plain: type) -> None:
 
 
 def keys_of(cluster: Any, what: str, count: int) -> list[str]:
-    """Keys all over the cluster that no other test has."""
+    """Return `count` keys that are unique to this test and spread over the cluster."""
     return [f"redis-py:{RUN}:{cluster.test_name}:{what}:{number}" for number in range(count)]
 
 
@@ -184,7 +184,7 @@ def test_reads_from_replicas(six_nodes: SixNodes) -> None:
 
 
 def reads_served(cluster: Any) -> dict[int, int]:
-    """How often each node has run GET."""
+    """Return each node's GET count, by port."""
     return {
         node.port: cluster.info("commandstats", target_nodes=node).get("cmdstat_get", {}).get("calls", 0)
         for node in cluster.get_nodes()
@@ -223,14 +223,14 @@ def test_hello(six_nodes: SixNodes) -> None:
             one.execute_command("HELLO", "4")
 
 
-def test_wrong_start_nodes_are_survived(six_nodes: SixNodes) -> None:
-    """One of the addresses given answers, the others do not: the client finds all nodes through it."""
+def test_unreachable_startup_node_is_skipped(six_nodes: SixNodes) -> None:
+    """The client discovers all nodes through the one startup node that responds."""
     nodes = [ClusterNode("127.0.0.1", 1), ClusterNode("127.0.0.1", six_nodes.ports[-1])]
     with RedisCluster(startup_nodes=nodes, retry=Retry(NoBackoff(), 3)) as cluster:
         assert cluster.set("redis-py:start", "1")
 
 
-def test_client_that_knows_an_old_map_is_redirected(six_nodes: SixNodes) -> None:
+def test_client_with_a_stale_slot_map_is_redirected(six_nodes: SixNodes) -> None:
     with RedisCluster(host="127.0.0.1", port=six_nodes.port) as cluster:
         slot = cluster.keyslot("redis-py:old map")
         cache = cluster.nodes_manager.slots_cache

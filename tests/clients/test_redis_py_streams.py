@@ -1,4 +1,4 @@
-"""redis-py's methods for what streams learnt in Redis 8.2 and 8.4, through RedisCluster on six nodes."""
+"""redis-py's methods for the stream features of Redis 8.2 and 8.4, through RedisCluster on six nodes."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ def cluster(request: pytest.FixtureRequest, six_nodes: SixNodes) -> Iterator[Any
         yield client
 
 
-def test_entries_that_groups_know_of(cluster: Any, request: pytest.FixtureRequest) -> None:
+def test_deleting_entries_that_consumer_groups_reference(cluster: Any, request: pytest.FixtureRequest) -> None:
     stream = f"{request.node.name}:{RUN}"
     given = [cluster.xadd(stream, {"number": number}) for number in range(6)]
     for name in ("first", "second"):
@@ -36,7 +36,7 @@ def test_entries_that_groups_know_of(cluster: Any, request: pytest.FixtureReques
     assert cluster.xpending(stream, "first")["pending"] == cluster.xpending(stream, "second")["pending"] == 1
 
 
-def test_claiming_while_reading(cluster: Any, request: pytest.FixtureRequest) -> None:
+def test_xreadgroup_claims_idle_entries(cluster: Any, request: pytest.FixtureRequest) -> None:
     stream = f"{request.node.name}:{RUN}"
     old = cluster.xadd(stream, {"job": "old"})
     cluster.xgroup_create(stream, "workers", 0)

@@ -1,4 +1,4 @@
-"""`hashslot up` as a user sees it: what it prints, what it refuses, how it ends, what it leaves behind."""
+"""`hashslot up` from the user's side: its output, its errors, how it stops, and the files that it leaves."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ def folder(tmp_path: Path) -> Path:
 
 
 def read_topology(cluster: UpProcess) -> dict[str, tuple[str, ...]]:
-    """Node id -> address, flags, primary and slots, as the first node says."""
+    """Return the address, flags, primary and slots of each node by ID, according to the first node."""
     with cluster.connect(decode_responses=True) as client:
         lines = client.execute_command("CLUSTER", "NODES").splitlines()
     words = [line.split() for line in lines]
@@ -43,31 +43,31 @@ def read_topology(cluster: UpProcess) -> dict[str, tuple[str, ...]]:
 
 
 def in_sync(client: Any) -> bool:
-    """Whether this replica follows its primary's stream."""
+    """Return whether this replica's link to its primary is up."""
     return bool(client.info("replication").get("master_link_status") == "up")
 
 
-# What it prints -------------------------------------------------------------------------------------------------------
+# Output ---------------------------------------------------------------------------------------------------------------
 
 
-def test_table_and_hints_then_ctrl_c(folder: Path) -> None:
+def test_prints_node_table_and_hints_and_stops_on_ctrl_c(folder: Path) -> None:
     with UpProcess(interpreter=True) as cluster:
-        shown = cluster.text()
-        rows = re.findall(r"127\.0\.0\.1:(\d+) +\W+ (primary|replica) +\W +([0-9-]*) *\W", shown)
-        assert [int(port) for port, _, _ in rows] == cluster.ports, shown
+        output = cluster.text()
+        rows = re.findall(r"127\.0\.0\.1:(\d+) +\W+ (primary|replica) +\W +([0-9-]*) *\W", output)
+        assert [int(port) for port, _, _ in rows] == cluster.ports, output
         assert [role for _, role, _ in rows] == ["primary"] * 3 + ["replica"] * 3
         assert [slots for _, _, slots in rows] == ["0-5460", "5461-10922", "10923-16383", "", "", ""]
-        assert f'RedisCluster(host="127.0.0.1", port={cluster.port})' in shown
-        assert f"redis-cli -c -h 127.0.0.1 -p {cluster.port}" in shown
-        assert "Nothing is kept" in shown
+        assert f'RedisCluster(host="127.0.0.1", port={cluster.port})' in output
+        assert f"redis-cli -c -h 127.0.0.1 -p {cluster.port}" in output
+        assert "Nothing is kept" in output
         assert len(cluster.node_pids) == 6
-        assert all(str(pid) in shown for pid in cluster.node_pids)
+        assert all(str(pid) in output for pid in cluster.node_pids)
         for port in cluster.ports:
             with cluster.connect(port) as client:
                 assert client.cluster("INFO")["cluster_state"] == "ok"
                 role = client.info("replication")
                 assert role["role"] == "master" or role["master_link_status"] == "up"
-        # It is usable when it says so: the next line of a user's script writes and reads.
+        # The cluster must be usable as soon as it is reported ready.
         with RedisCluster(host="127.0.0.1", port=cluster.port) as client:
             assert client.set("x", "1") and client.get("x") == b"1"
         with cluster.connect() as client:
@@ -80,30 +80,30 @@ def test_table_and_hints_then_ctrl_c(folder: Path) -> None:
         assert not temporary.exists(), "a temporary cluster leaves no files"
 
 
-# What it refuses ------------------------------------------------------------------------------------------------------
+# Startup errors -------------------------------------------------------------------------------------------------------
 
 
 def assert_refused(*options: str, nodes: int = 6, port: int = 0) -> str:
-    """The line that says why; asserts status 2, one line, and that nothing runs afterwards."""
+    """Assert that `hashslot up` exits with status 2 and leaves no process running, and return its one-line error."""
     with UpProcess(*options, nodes=nodes, port=port, wait=False) as cluster:
         status = cluster.process.wait(20)
-        shown = cluster.text().strip()
-        assert status == 2, f"status {status}: {shown}"
-        assert len(shown.splitlines()) == 1, shown
-        assert shown.startswith("hashslot up: ")
+        output = cluster.text().strip()
+        assert status == 2, f"status {status}: {output}"
+        assert len(output.splitlines()) == 1, output
+        assert output.startswith("hashslot up: ")
         if not port:
             cluster.assert_nothing_left()
-        return shown
+        return output
 
 
 @pytest.mark.parametrize("offset", [2, 10_003], ids=["client port", "bus port"])
-def test_port_in_use(offset: int) -> None:
+def test_port_in_use_is_rejected(offset: int) -> None:
     first = find_free_port_range(6)
     with socket.socket() as taken:
         taken.bind(("127.0.0.1", first + offset))
         taken.listen()
-        shown = assert_refused(port=first)
-        assert f"port {first + offset} on 127.0.0.1" in shown and "--port" in shown
+        output = assert_refused(port=first)
+        assert f"port {first + offset} on 127.0.0.1" in output and "--port" in output
 
 
 def test_too_few_nodes_for_the_replicas() -> None:
@@ -131,12 +131,12 @@ def test_ports_out_of_range() -> None:
         (("--cluster-enabled", "no"), "leave it out"),
     ],
 )
-def test_wrong_node_option(options: tuple[str, ...], reason: str) -> None:
-    shown = assert_refused(*options)
-    assert reason in shown and options[0] in shown
+def test_invalid_node_option_is_rejected(options: tuple[str, ...], reason: str) -> None:
+    output = assert_refused(*options)
+    assert reason in output and options[0] in output
 
 
-def test_directory_of_something_else(folder: Path) -> None:
+def test_directory_with_unrelated_files_is_rejected(folder: Path) -> None:
     folder.mkdir()
     (folder / "thesis.txt").write_text("mine")
     assert "thesis.txt" in assert_refused("--dir", str(folder))
@@ -144,21 +144,21 @@ def test_directory_of_something_else(folder: Path) -> None:
     assert sorted(entry.name for entry in folder.iterdir()) == ["cluster.lock", "thesis.txt"]
 
 
-def test_directory_that_can_not_be_made(tmp_path: Path) -> None:
+def test_directory_that_cannot_be_created_is_rejected(tmp_path: Path) -> None:
     (tmp_path / "file").write_text("")
     assert str(tmp_path / "file") in assert_refused("--dir", str(tmp_path / "file" / "below"))
 
 
-def test_damaged_layout(folder: Path) -> None:
+def test_corrupt_manifest_is_rejected(folder: Path) -> None:
     folder.mkdir()
     (folder / "cluster.json").write_text('{"nodes": 6,')
     assert "damaged" in assert_refused("--dir", str(folder))
 
 
-# How it ends ----------------------------------------------------------------------------------------------------------
+# Stopping -------------------------------------------------------------------------------------------------------------
 
 
-def test_terminated_also_with_a_node_that_stands_still() -> None:
+def test_sigterm_also_stops_a_suspended_node() -> None:
     with UpProcess(nodes=3) as cluster:
         os.kill(cluster.node_pids[0], signal.SIGSTOP)
         os.kill(cluster.process.pid, signal.SIGTERM)
@@ -166,15 +166,15 @@ def test_terminated_also_with_a_node_that_stands_still() -> None:
         cluster.assert_nothing_left()
 
 
-def test_killed_launcher_takes_its_nodes_along() -> None:
+def test_nodes_exit_when_the_launcher_is_killed() -> None:
     with UpProcess(nodes=3) as cluster:
         os.kill(cluster.process.pid, signal.SIGKILL)
         cluster.process.wait(20)
         cluster.assert_nothing_left()
 
 
-def test_ends_with_the_program_that_started_it(tmp_path: Path) -> None:
-    """If it is told to: a test run that is killed leaves nothing."""
+def test_with_parent_stops_the_cluster_when_the_parent_exits(tmp_path: Path) -> None:
+    """A test run that is killed must leave no process behind."""
     port = find_free_port_range(2)
     command = [*COMMAND, "up", "--with-parent", "--nodes", "2", "--port", str(port)]
     program = f"import subprocess, sys; subprocess.Popen({command!r}); sys.stdin.read()"
@@ -185,8 +185,7 @@ def test_ends_with_the_program_that_started_it(tmp_path: Path) -> None:
     until(lambda: not any(is_listening(one) for one in (port, port + 1)), "ended")
 
 
-def test_stopped_while_it_starts() -> None:
-    """Ctrl-C before the cluster is usable leaves nothing either."""
+def test_ctrl_c_during_startup_leaves_nothing_running() -> None:
     with UpProcess(wait=False) as cluster:
         cluster.node_pids = until(cluster.children, "started the first node")
         status = cluster.finish(signal.SIGINT)
@@ -194,16 +193,16 @@ def test_stopped_while_it_starts() -> None:
         cluster.assert_nothing_left()
 
 
-def test_who_watches_needs_little() -> None:
-    """It runs as long as the cluster: what it imports would be held all the time."""
+def test_supervisor_imports_no_heavy_modules() -> None:
+    """The supervisor runs as long as the cluster does, so its imports would stay in memory."""
     program = "import sys; import hashslot.cli.supervisor; print(*sys.modules)"
     command = [sys.executable, "-SPc", program]
-    done = subprocess.run(command, env={**os.environ, "PYTHONPATH": str(ROOT)}, capture_output=True, text=True, check=True)
-    assert not {"typing", "re", "pathlib", "subprocess", "msgspec", "click"} & set(done.stdout.split())
+    result = subprocess.run(command, env={**os.environ, "PYTHONPATH": str(ROOT)}, capture_output=True, text=True, check=True)
+    assert not {"typing", "re", "pathlib", "subprocess", "msgspec", "click"} & set(result.stdout.split())
 
 
-def test_nobody_reads_what_it_prints() -> None:
-    """`hashslot up | head`: the cluster goes on when there is something to tell, and ends in order."""
+def test_closed_stdout_does_not_stop_the_cluster() -> None:
+    """With `hashslot up | head`, the launcher survives printing a message and still shuts down gracefully."""
     port = find_free_port_range(2)
     command = [*COMMAND, "up", "--with-parent", "--nodes", "2", "--port", str(port)]
     with subprocess.Popen(command, env={**os.environ, "PYTHONPATH": str(ROOT)}, stdout=subprocess.PIPE) as process:
@@ -215,7 +214,7 @@ def test_nobody_reads_what_it_prints() -> None:
             os.kill(client.info("server")["process_id"], signal.SIGKILL)
         until(lambda: not is_listening(port + 1), "one node less")
         with client_of(port) as client:
-            client.wait(1, 300)  # longer than it takes the launcher to see it
+            client.wait(1, 300)  # Longer than the launcher needs to notice the exit.
             assert client.ping()
         process.terminate()
         assert process.wait(20) == 0
@@ -225,7 +224,7 @@ def test_nobody_reads_what_it_prints() -> None:
 # --dir ----------------------------------------------------------------------------------------------------------------
 
 
-def test_second_start_finds_its_topology(folder: Path) -> None:
+def test_restart_with_dir_keeps_the_topology(folder: Path) -> None:
     options = ("--dir", str(folder))
     with UpProcess(*options) as cluster:
         first, port = read_topology(cluster), cluster.port
@@ -233,7 +232,7 @@ def test_second_start_finds_its_topology(folder: Path) -> None:
         with UpProcess(*options, port=port, wait=False) as second:
             assert second.process.wait(20) == 2
             assert "another hashslot" in second.text() or "in use" in second.text()
-        with UpProcess(*options, wait=False) as third:  # other ports, same directory
+        with UpProcess(*options, wait=False) as third:  # Different ports, same directory.
             assert third.process.wait(20) == 2
             assert "another hashslot" in third.text()
         assert cluster.finish() == 0
@@ -246,14 +245,14 @@ def test_second_start_finds_its_topology(folder: Path) -> None:
         assert again.finish() == 0
         again.assert_nothing_left()
     for options_of_another in (("--replicas", "2"), ("--replicas", "0")):
-        shown = assert_refused(*options, *options_of_another, port=port)
-        assert "holds another cluster" in shown and "--replicas 1" in shown and f"--port {port}" in shown
+        output = assert_refused(*options, *options_of_another, port=port)
+        assert "holds another cluster" in output and "--replicas 1" in output and f"--port {port}" in output
     assert "del-node" in assert_refused(*options, nodes=5, port=port)
     assert "holds another cluster" in assert_refused(*options)
 
 
-def test_slots_moved_by_hand_are_found_again(folder: Path) -> None:
-    """What the nodes have agreed on since the first start counts, not what was planned then."""
+def test_manually_moved_slots_survive_a_restart(folder: Path) -> None:
+    """The nodes' current topology takes precedence over the initial plan."""
     with UpProcess("--dir", str(folder), nodes=2) as cluster:
         port = cluster.port
         with cluster.connect(port) as giver, cluster.connect(port + 1) as taker:
@@ -273,7 +272,7 @@ def test_slots_moved_by_hand_are_found_again(folder: Path) -> None:
 
 @pytest.fixture
 def grown(grown_once: tuple[int, Path], folder: Path) -> tuple[int, Path]:
-    """The first port of a cluster of three nodes, kept in `folder`, that has grown by one, kept apart; all are stopped."""
+    """A stopped three-node cluster in `folder` plus one external member: its first port and that member's directory."""
     port, kept = grown_once
     shutil.copytree(kept, folder.parent, dirs_exist_ok=True)
     return port, folder.parent / "apart"
@@ -302,16 +301,16 @@ SHORT = ("--cluster-node-timeout", "1000")
 
 
 def start_extra_node(port: int, folder: Path) -> ServerRun:
-    """A node that somebody starts by hand."""
+    """Start a cluster-mode node manually, outside the launcher."""
     options = ["--port", str(port), "--cluster-enabled", "yes", "--cluster-announce-ip", "127.0.0.1", *SHORT]
     return ServerRun("hashslot", folder, "--dir", str(folder), *options).wait_until_ready()
 
 
 def admin(*words: str) -> None:
-    """`hashslot cluster ...`, which must do what it is asked for."""
+    """Run `hashslot cluster ...` and assert that it succeeds."""
     command = [*COMMAND, "cluster", *words, "--yes"]
-    done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, timeout=60, check=False)
-    assert done.returncode == 0, done.stdout + done.stderr
+    result = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, timeout=60, check=False)
+    assert result.returncode == 0, result.stdout + result.stderr
 
 
 def has_all_keys(port: int, **options: Any) -> bool:
@@ -319,8 +318,8 @@ def has_all_keys(port: int, **options: Any) -> bool:
         return all(client.get(f"key {number}") == str(number).encode() for number in range(200))
 
 
-def test_a_member_that_is_kept_elsewhere_is_waited_for(grown: tuple[int, Path], folder: Path) -> None:
-    """It is named, with what it owns; the cluster is usable once it is there."""
+def test_launcher_waits_for_an_external_member(grown: tuple[int, Path], folder: Path) -> None:
+    """The launcher names the member and its slot count, and reports ready once it is running."""
     port, apart = grown
     with UpProcess("--dir", str(folder), nodes=3, port=port, wait=False) as cluster:
         missing = rf"Waiting: 127\.0\.0\.1:{port + 3} owns 4,0\d\d slots and is not running"
@@ -332,15 +331,15 @@ def test_a_member_that_is_kept_elsewhere_is_waited_for(grown: tuple[int, Path], 
         assert cluster.finish() == 0
 
 
-def test_a_member_that_is_kept_elsewhere_may_run_first(grown: tuple[int, Path], folder: Path) -> None:
+def test_external_member_may_start_first(grown: tuple[int, Path], folder: Path) -> None:
     port, apart = grown
     with start_extra_node(port + 3, apart), UpProcess("--dir", str(folder), nodes=3, port=port) as cluster:
         assert has_all_keys(port)
         assert cluster.finish() == 0
 
 
-def test_members_in_the_folder_are_started_and_who_has_left_is_not(grown: tuple[int, Path], folder: Path) -> None:
-    """Added by hand, or taken out by `del-node`: the next start finds who is in the cluster."""
+def test_current_members_are_started_and_removed_ones_are_not(grown: tuple[int, Path], folder: Path) -> None:
+    """The next start reflects nodes that were added manually or removed with `del-node`."""
     port, apart = grown
     apart.rename(folder / str(port + 3))
     with UpProcess("--dir", str(folder), nodes=3, port=port) as cluster:
@@ -354,8 +353,8 @@ def test_members_in_the_folder_are_started_and_who_has_left_is_not(grown: tuple[
         assert cluster.finish() == 0
 
 
-def test_more_nodes_than_before_are_added(folder: Path) -> None:
-    """In one command: two primaries with a replica each become three, and the data is spread anew."""
+def test_larger_node_count_grows_the_cluster(folder: Path) -> None:
+    """One command turns two shards of two nodes into three, and rebalances the data."""
     port = find_free_port_range(6)
     kept = ("--dir", str(folder))
     with UpProcess(*kept, "--replicas", "1", "--requirepass", "secret", *SHORT, nodes=4, port=port) as cluster:
@@ -363,7 +362,7 @@ def test_more_nodes_than_before_are_added(folder: Path) -> None:
             for number in range(200):
                 client.set(f"key {number}", number)
         assert cluster.finish() == 0
-    for _ in range(2):  # The second start finds it as it is.
+    for _ in range(2):  # The second start must find the cluster unchanged.
         with UpProcess(*kept, nodes=6, port=port) as cluster:
             with cluster.connect(password="secret", decode_responses=True) as client:
                 lines = [line.split() for line in client.execute_command("CLUSTER", "NODES").splitlines()]
@@ -373,8 +372,8 @@ def test_more_nodes_than_before_are_added(folder: Path) -> None:
             assert cluster.finish() == 0
 
 
-def test_a_node_whose_folder_is_gone_comes_back_as_itself(folder: Path) -> None:
-    """Its replica has the data. When all folders are gone, the cluster is a new one of the same kind."""
+def test_node_with_a_deleted_directory_restarts_with_the_same_id(folder: Path) -> None:
+    """Its replica still has the data. If all node directories are gone, a new cluster of the same shape is created."""
     options = ("--dir", str(folder), "--replicas", "1", *SHORT)
     with UpProcess(*options, nodes=4) as cluster:
         port, before = cluster.port, read_topology(cluster)
@@ -394,8 +393,8 @@ def test_a_node_whose_folder_is_gone_comes_back_as_itself(folder: Path) -> None:
         assert cluster.finish() == 0
 
 
-def test_what_a_cluster_was_started_with_holds_until_something_else_is_said(folder: Path) -> None:
-    """The password above all: a start that forgets it would let everybody in."""
+def test_stored_options_apply_until_overridden(folder: Path) -> None:
+    """This matters most for the password: a restart that dropped it would leave the cluster open."""
     port = find_free_port_range(2)
 
     def check(password: str, clients: str, *options: str) -> None:
@@ -418,24 +417,24 @@ def test_what_a_cluster_was_started_with_holds_until_something_else_is_said(fold
     assert stat.S_IMODE((folder / "cluster.json").stat().st_mode) == 0o600
 
 
-def test_a_folder_of_an_earlier_release_opens(folder: Path) -> None:
-    """Its cluster.json has no options."""
+def test_directory_from_an_earlier_release_opens(folder: Path) -> None:
+    """Its cluster.json has no "options" key."""
     with UpProcess("--dir", str(folder), nodes=2) as cluster:
         port, first = cluster.port, read_topology(cluster)
         assert cluster.finish() == 0
     path = folder / "cluster.json"
-    known = json.loads(path.read_text())
-    del known["options"]
-    path.write_text(json.dumps(known))
+    manifest = json.loads(path.read_text())
+    del manifest["options"]
+    path.write_text(json.dumps(manifest))
     with UpProcess("--dir", str(folder), nodes=2, port=port) as cluster:
         assert read_topology(cluster) == first
         assert cluster.finish() == 0
 
 
-# Kinds of cluster -----------------------------------------------------------------------------------------------------
+# Cluster shapes -------------------------------------------------------------------------------------------------------
 
 
-def test_one_node_serves_everything() -> None:
+def test_single_node_serves_all_slots() -> None:
     with UpProcess(nodes=1) as cluster:
         with cluster.connect() as client:
             for number in range(100):
@@ -464,10 +463,10 @@ def test_password_and_options_for_all_nodes() -> None:
         cluster.assert_nothing_left()
 
 
-# Nodes that die -------------------------------------------------------------------------------------------------------
+# Node crashes ---------------------------------------------------------------------------------------------------------
 
 
-def test_dead_node_is_reported_and_the_rest_goes_on() -> None:
+def test_dead_node_is_reported_and_the_others_keep_serving() -> None:
     with UpProcess("--cluster-node-timeout", "1000", "--cluster-require-full-coverage", "no", nodes=3) as cluster:
         victim = cluster.ports[2]
         pid = cluster.pid_of(victim)
@@ -482,8 +481,8 @@ def test_dead_node_is_reported_and_the_rest_goes_on() -> None:
         cluster.assert_nothing_left()
 
 
-def test_dead_nodes_come_back_with_restart() -> None:
-    """A replica, which is in sync again with what was written meanwhile, and a primary, whose replica keeps the data."""
+def test_restart_option_restarts_dead_nodes() -> None:
+    """A replica resyncs the writes that it missed. A primary's data survives on its replica."""
     with UpProcess("--restart", "--replicas", "1", "--cluster-node-timeout", "3000", nodes=4) as cluster:
         primary, replica = cluster.ports[0], cluster.ports[2]
         with cluster.connect(replica) as client:
@@ -511,17 +510,17 @@ def test_dead_nodes_come_back_with_restart() -> None:
 
 
 def restart(cluster: UpProcess, port: int) -> None:
-    """Kill the node on this port and wait until the launcher has started it again."""
+    """Kill the node on `port` and wait until the launcher has restarted it."""
     pid = cluster.pid_of(port)
     os.kill(pid, signal.SIGKILL)
-    told = re.compile(rf"node 127\.0\.0\.1:{port} started again \(pid (\d+)\)")
-    until(lambda: told.search(cluster.text()), "started again")
+    restart_message = re.compile(rf"node 127\.0\.0\.1:{port} started again \(pid (\d+)\)")
+    until(lambda: restart_message.search(cluster.text()), "started again")
     until(lambda: cluster.pid_of(port) != pid, "answering again")
     assert not is_alive(pid)
     cluster.node_pids = cluster.children()
 
 
-def test_all_nodes_dead_ends_the_launcher() -> None:
+def test_launcher_exits_when_all_nodes_are_dead() -> None:
     with UpProcess(nodes=2) as cluster:
         for pid in cluster.node_pids:
             os.kill(pid, signal.SIGKILL)
@@ -533,11 +532,16 @@ def test_all_nodes_dead_ends_the_launcher() -> None:
 # Files ----------------------------------------------------------------------------------------------------------------
 
 
-def test_what_a_kept_cluster_looks_like_on_disk(folder: Path) -> None:
+def test_files_of_a_persistent_cluster(folder: Path) -> None:
     with UpProcess("--dir", str(folder), nodes=2) as cluster:
-        known = json.loads((folder / "cluster.json").read_text())
-        assert (known["nodes"], known["replicas"], known["port"], known["bind"]) == (2, 0, cluster.port, "127.0.0.1")
-        assert len({member["id"] for member in known["members"]}) == 2
+        manifest = json.loads((folder / "cluster.json").read_text())
+        assert (manifest["nodes"], manifest["replicas"], manifest["port"], manifest["bind"]) == (
+            2,
+            0,
+            cluster.port,
+            "127.0.0.1",
+        )
+        assert len({member["id"] for member in manifest["members"]}) == 2
         for port in cluster.ports:
             assert (folder / str(port) / "nodes.conf").is_file()
             assert "Ready to accept connections" in (folder / str(port) / "node.log").read_text()
@@ -546,7 +550,7 @@ def test_what_a_kept_cluster_looks_like_on_disk(folder: Path) -> None:
 
 @pytest.fixture(autouse=True)
 def _working_directory_stays_clean() -> Iterator[None]:
-    """Nothing may be written where the user happens to be."""
+    """Assert that the test leaves no node files in the working directory."""
     before = set(os.listdir())
     yield
     new = set(os.listdir()) - before
@@ -554,6 +558,6 @@ def _working_directory_stays_clean() -> Iterator[None]:
 
 
 @pytest.mark.parametrize(("word", "instead"), [("status", "cluster info"), ("stop", "Ctrl-C"), ("start", "hashslot up")])
-def test_commands_that_people_expect_are_answered(word: str, instead: str) -> None:
-    done = CliRunner().invoke(main, [word], prog_name="hashslot")
-    assert done.exit_code == 2 and instead in done.output
+def test_commonly_guessed_subcommands_get_a_hint(word: str, instead: str) -> None:
+    result = CliRunner().invoke(main, [word], prog_name="hashslot")
+    assert result.exit_code == 2 and instead in result.output

@@ -1,9 +1,9 @@
-"""Measures ten runs of `hashslot up`: time until six nodes are usable, and their memory. Not a test.
+"""Measures how long `hashslot up` takes to make six nodes usable, and their memory, over ten runs. Not a test.
 
     python -m tests.clients.time_to_usable [RUNS]
 
-Seconds from the start of the interpreter until all six nodes answer `cluster_state:ok` and all replicas are in sync, as
-asked by another process; memory as proportional set size (a page shared by n processes counts 1/n for each).
+Time runs from the interpreter's start until another process sees `cluster_state:ok` on all six nodes and all replicas
+in sync. Memory is the proportional set size (a page shared by n processes counts 1/n for each).
 """
 
 from __future__ import annotations
@@ -19,14 +19,14 @@ from tests.clients.up import UpProcess, find_free_port_range
 _BAR_S = 1.0
 
 
-def usable(facts: dict[str, str]) -> bool:
-    """Whether this node is as `hashslot up` promises."""
-    in_sync = facts.get("role") == "master" or facts.get("master_link_status") == "up"
-    return facts.get("cluster_state") == "ok" and in_sync
+def usable(status: dict[str, str]) -> bool:
+    """Return whether a node's status shows `cluster_state:ok` and, for a replica, a working replication link."""
+    in_sync = status.get("role") == "master" or status.get("master_link_status") == "up"
+    return status.get("cluster_state") == "ok" and in_sync
 
 
 def proportional_memory_kib(pids: list[int]) -> int:
-    """Sum of the processes' proportional set sizes, in KiB."""
+    """Return the total proportional set size of `pids`, in KiB."""
     total = 0
     for pid in pids:
         for line in Path(f"/proc/{pid}/smaps_rollup").read_text().splitlines():
@@ -36,7 +36,7 @@ def proportional_memory_kib(pids: list[int]) -> int:
 
 
 def measure() -> tuple[float, float, int, int]:
-    """Of one launch: seconds until usable, seconds until it says so, KiB of the six nodes, KiB with the launcher."""
+    """Launch once. Return the seconds until usable and until reported ready, and the KiB without and with the launcher."""
     port = find_free_port_range(6)
     began = time.monotonic()
     with UpProcess(port=port, wait=False, interpreter=True) as cluster:

@@ -1,6 +1,6 @@
-"""`hashslot up` as a user's shell runs it: its own process group, output in a file, ended by a signal.
+"""Runs `hashslot up` as a shell would: in its own process group, with output to a file, stopped by a signal.
 
-with Up() as cluster:
+with UpProcess() as cluster:
     RedisCluster(host="127.0.0.1", port=cluster.port)
 """
 
@@ -34,7 +34,7 @@ READY = "Ctrl-C ends all nodes."
 
 
 def until(holds: Callable[[], Any], what: str, timeout_s: float = 20.0) -> Any:
-    """Wait for something that will be so soon and return it; AssertionError when it is not, with the last reason."""
+    """Poll `holds` until it returns a true value, and return that value. Fail with the last error after `timeout_s`."""
     deadline = time.monotonic() + timeout_s
     reason = ""
     while time.monotonic() < deadline:
@@ -48,7 +48,7 @@ def until(holds: Callable[[], Any], what: str, timeout_s: float = 20.0) -> Any:
 
 
 def find_free_port_range(count: int) -> int:
-    """First of `count` consecutive ports that are free, with those 10000 above them (the bus) free as well."""
+    """Return the first of `count` consecutive free ports whose bus ports (10000 higher) are also free."""
     source = random.SystemRandom()
     while True:
         first = source.randrange(20000, 22700 - count)
@@ -63,13 +63,13 @@ def find_free_port_range(count: int) -> int:
 
 
 def is_listening(port: int) -> bool:
-    """Whether somebody listens on this port of 127.0.0.1."""
+    """Return whether anything is listening on 127.0.0.1:`port`."""
     with socket.socket() as probe:
         return probe.connect_ex(("127.0.0.1", port)) == 0
 
 
 def is_alive(pid: int) -> bool:
-    """Whether the process runs; one that has ended and is not yet waited for does not."""
+    """Return whether the process exists and is not a zombie."""
     try:
         return bool(psutil.Process(pid).status() != psutil.STATUS_ZOMBIE)
     except psutil.NoSuchProcess:
@@ -77,9 +77,10 @@ def is_alive(pid: int) -> bool:
 
 
 class UpProcess(ClosedOnExit):
-    """One run of `hashslot up`. `node_pids`: the nodes that were running when it became ready.
+    """One run of `hashslot up`. `node_pids` are the nodes that were running when it became ready.
 
-    interpreter: start it as a shell does, in place of forking it from a process that has imported the program.
+    With `interpreter`, it is started in a new interpreter instead of being forked from one that has already imported
+    hashslot.
     """
 
     def __init__(self, *options: str, nodes: int = 6, port: int = 0, wait: bool = True, interpreter: bool = False) -> None:
@@ -105,15 +106,15 @@ class UpProcess(ClosedOnExit):
 
     @property
     def ports(self) -> list[int]:
-        """Client ports of all nodes."""
+        """The client ports of all nodes."""
         return list(range(self.port, self.port + self.nodes))
 
     def text(self) -> str:
-        """Everything printed so far, both streams."""
+        """Return everything printed to stdout and stderr so far."""
         return self._output.read_text(errors="replace")
 
     def wait_until_ready(self, timeout_s: float = 40.0) -> None:
-        """Return when it has said that it is usable; AssertionError with its output when it ends or takes too long."""
+        """Wait for the ready message. Fail with the output if the launcher exits or `timeout_s` passes."""
         deadline = time.monotonic() + timeout_s
         while READY not in self.text():
             status = self.process.poll()
@@ -125,7 +126,7 @@ class UpProcess(ClosedOnExit):
         self.node_pids = self.children()
 
     def children(self) -> list[int]:
-        """The nodes' process ids as the system sees them now."""
+        """Return the PIDs of the launcher's live descendants."""
         try:
             found = psutil.Process(self.process.pid).children(recursive=True)
         except psutil.NoSuchProcess:
@@ -133,12 +134,12 @@ class UpProcess(ClosedOnExit):
         return [child.pid for child in found if is_alive(child.pid)]
 
     def connect(self, port: int = 0, **options: Any) -> Any:
-        """A plain client of one node, the first unless told otherwise."""
+        """Return a non-cluster client for the node on `port`, by default the first node."""
         options.setdefault("retry", Retry(NoBackoff(), 0))
         return redis.Redis(port=port or self.port, socket_timeout=20, **options)
 
     def pid_of(self, port: int, **options: Any) -> int:
-        """Process id of the node on this port, as it says itself."""
+        """Return the PID that the node on `port` reports in INFO."""
         with self.connect(port, **options) as client:
             return int(client.info("server")["process_id"])
 
@@ -149,14 +150,14 @@ class UpProcess(ClosedOnExit):
         return self.process.wait(timeout_s)
 
     def assert_nothing_left(self, timeout_s: float = 10.0) -> None:
-        """No node runs and no port is taken any more."""
+        """Assert that no node is running and none of the ports is in use."""
         until(lambda: not [pid for pid in self.node_pids if is_alive(pid)], "rid of all nodes", timeout_s)
         assert not self.children()
         taken = [port for port in self.ports if is_listening(port) or is_listening(port + 10000)]
         assert not taken, f"somebody still listens on {taken}"
 
     def close(self) -> None:
-        """End everything, whatever state it is in."""
+        """Stop the launcher and all nodes, by force if necessary."""
         pids = {*self.node_pids, *self.children()}
         if self.process.poll() is None:
             with contextlib.suppress(subprocess.TimeoutExpired):

@@ -1,4 +1,4 @@
-"""docker-compose.yml brought up by one of the compose programs, through testcontainers."""
+"""Starts docker-compose.yml with either compose program, through testcontainers."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ HOST = "127.0.0.1"
 
 
 class ComposeProgram(DockerCompose):
-    """testcontainers' DockerCompose for a given program: it knows only `docker compose` and options of version 2."""
+    """A DockerCompose that runs a given `program`. The base class supports only `docker compose` version 2."""
 
     program: list[str]
 
@@ -30,18 +30,18 @@ class ComposeProgram(DockerCompose):
     def compose_command_property(self) -> list[str]:
         return [*self.program, "-f", str(ROOT / "docker-compose.yml")]
 
-    def run(self, *words: str) -> None:
-        """Any of its commands."""
-        self._run_command(cmd=[*self.compose_command_property, *words])
+    def run(self, *args: str) -> None:
+        """Run a compose subcommand."""
+        self._run_command(cmd=[*self.compose_command_property, *args])
 
     def down(self, *options: str) -> None:
-        """Remove the containers; with `--volumes` what they kept as well."""
+        """Remove the containers and, with `--volumes`, their data."""
         self.run("down", *options)
 
 
 @dataclass(frozen=True, slots=True)
 class ComposeCluster:
-    """The cluster of docker-compose.yml while it runs."""
+    """The running cluster of docker-compose.yml."""
 
     engine: Engine
     compose: ComposeProgram
@@ -52,7 +52,7 @@ class ComposeCluster:
         return f"{self.project}_default"
 
     def containers(self) -> dict[str, Container]:
-        """Service name -> container, for all that exist."""
+        """Return all of the project's containers, by service name."""
         found = self.engine.client.containers.list(
             all=True, filters={"label": [f"com.docker.compose.project={self.project}"]}
         )
@@ -62,21 +62,21 @@ class ComposeCluster:
         return self.containers()[f"node-{index}"]
 
     def node(self, index: int) -> redis.Redis[str]:
-        """A plain client of one node through its published port."""
+        """Return a non-cluster client for one node, through its published port."""
         return redis.Redis(HOST, PORTS[index], decode_responses=True, socket_timeout=5)
 
     def members(self, seen_by: int) -> dict[int, dict[str, Any]]:
-        """Port -> what node `seen_by` has of that member in CLUSTER NODES, as redis-py reads it."""
+        """Return the CLUSTER NODES entries of the node with index `seen_by`, as parsed by redis-py and keyed by port."""
         with self.node(seen_by) as client:
             lines: dict[str, dict[str, Any]] = client.execute_command("CLUSTER NODES")
         return {int(address.rpartition(":")[2]): member for address, member in lines.items()}
 
     def flags(self, seen_by: int, index: int) -> set[str]:
-        """The flags that node `seen_by` has for node `index`."""
+        """Return the flags that node `seen_by` lists for node `index`."""
         return set(self.members(seen_by)[PORTS[index]]["flags"].split(","))
 
     def wait_healthy(self, limit_s: float = 60.0) -> None:
-        """Until the image's own health check is content in all six."""
+        """Wait until the image's health check passes in all six containers."""
 
         def healthy() -> bool:
             states = [container.attrs["State"] for container in self.containers().values()]
@@ -90,7 +90,7 @@ class ComposeCluster:
             raise TimeoutError(f"{error}\n{self.report()}") from None
 
     def report(self) -> str:
-        """State and last lines of every container, for a failed test."""
+        """Return the state and last log lines of every container, for a failure message."""
         parts = []
         for name, container in sorted(self.containers().items()):
             health = container.attrs["State"].get("Health", {})
@@ -101,7 +101,7 @@ class ComposeCluster:
 
 
 def find_taken_ports() -> list[int]:
-    """Those of the six ports on which something listens already."""
+    """Return those of the six published ports that are already in use."""
     taken = []
     for port in PORTS:
         with socket.socket() as probe:
@@ -115,9 +115,11 @@ def find_taken_ports() -> list[int]:
 
 @contextmanager
 def six_nodes(engine: Engine, program: list[str], project: str, *, waits: bool) -> Iterator[ComposeCluster]:
-    """Bring the six up until all are healthy, as on a fresh checkout, and take all of it down afterwards, volumes too.
+    """Start the six containers as from a fresh checkout and wait until they are healthy.
 
-    waits: the program knows `up --wait`, as the docs have it.
+    Remove them and their volumes afterwards.
+
+    `waits` is whether the program supports `up --wait`, the form that the documentation shows.
     """
     if taken := find_taken_ports():
         raise RuntimeError(f"the compose file publishes 7000-7005, and something listens on {taken} already")

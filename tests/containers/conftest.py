@@ -1,4 +1,4 @@
-"""One engine for all tests here, with the image that they run."""
+"""Session fixtures for the container tests: a Docker engine and the hashslot image."""
 
 from __future__ import annotations
 
@@ -18,14 +18,14 @@ IN_CI = os.environ.get("CI") == "true"
 
 
 def page_commands(mark: str) -> list[list[str]]:
-    """The words of the commands below a mark on docs/containers.md."""
+    """Return the argument lists of the commands under the marker `mark` in docs/containers.md."""
     found = re.search(rf"<!-- command: {mark} -->\n```sh\n(.*?)\n```", PAGE, re.DOTALL)
     assert found is not None
     return [shlex.split(line) for line in found[1].splitlines()]
 
 
 def skip_or_fail(reason: str) -> NoReturn:
-    """Skip with the reason; in CI nothing is skipped for want of a tool."""
+    """Skip the test because a tool is missing, or fail it in CI."""
     if IN_CI:
         pytest.fail(reason, pytrace=False)
     pytest.skip(reason)
@@ -33,14 +33,15 @@ def skip_or_fail(reason: str) -> NoReturn:
 
 @pytest.fixture(scope="session")
 def engine() -> Iterator[object]:
-    """A Docker engine, where docker's own clients find it too."""
+    """A Docker engine, with the environment set so that Docker's own clients use it too."""
     from tests.containers.engine import MissingTool, running_engine
 
     try:
         with running_engine() as found, pytest.MonkeyPatch.context() as environment:
             if found.url:
                 environment.setenv("DOCKER_HOST", found.url)
-            # One builder for all, so that each image is built once; the other needs buildx, which Debian does not have.
+            # Use the classic builder everywhere, so that each image is built once. BuildKit needs buildx, which Debian
+            # lacks.
             environment.setenv("DOCKER_BUILDKIT", "0")
             environment.setenv("TESTCONTAINERS_RYUK_DISABLED", "true")  # Its image would have to be pulled.
             yield found
@@ -50,7 +51,7 @@ def engine() -> Iterator[object]:
 
 @pytest.fixture(scope="session")
 def base(engine: object) -> str:
-    """The Dockerfile's base image, in the engine."""
+    """The name of the Dockerfile's base image, which is made available in the engine."""
     from tests.containers.engine import Engine, MissingTool, ensure_bases
 
     assert isinstance(engine, Engine)
@@ -62,7 +63,7 @@ def base(engine: object) -> str:
 
 @pytest.fixture(scope="session")
 def image(base: str) -> str:
-    """The image, built with the command of the docs."""
+    """The name of the hashslot image, built with the documented command."""
     built = subprocess.run(page_commands("image")[0], cwd=ROOT, capture_output=True, text=True, timeout=500, check=False)
     assert built.returncode == 0, built.stdout + built.stderr
     return "hashslot"

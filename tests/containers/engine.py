@@ -1,10 +1,9 @@
-"""A Docker engine for the container tests: the one that runs here, or one started by hand for as long as the tests run.
+"""A Docker engine for the container tests: the one already running, or a private one for the duration of the tests.
 
-Machines that build this project have Docker's client but no engine and reach no image registry. So the tests bring
-both: `dockerd` as Debian packages it, on directories and a socket of its own, and a base image made from the
-machine's own Debian mirror under the name that deploy/Dockerfile asks for. What belongs to the machine (mirror,
-certificates, pip's index) is read while the tests run and never written down here. Where an engine runs already it is
-used as it is, and an image that it has is never replaced.
+Build machines may have the Docker client but no engine and no access to an image registry. The tests then start
+Debian's `dockerd` with its own directories and socket, and build the base image named in deploy/Dockerfile from the
+machine's Debian mirror. Machine-specific settings (mirror, certificates, pip index) are read at run time and never
+stored here. An engine that is already running is used as it is, and its existing images are never replaced.
 """
 
 from __future__ import annotations
@@ -29,17 +28,17 @@ from docker.errors import DockerException, ImageNotFound
 ROOT = Path(__file__).resolve().parents[2]
 DOCKERFILE = ROOT / "deploy" / "Dockerfile"
 PACKAGES = "python3,python3-venv,libpython3-dev,ca-certificates"
-"""What python:3.12-slim has too: Python with its headers, and no compiler."""
+"""Matches python:3.12-slim: Python with its headers, and no compiler."""
 START_LIMIT_S = 60.0
 
 
 class MissingTool(Exception):
-    """Something is not installed. The text says what to install."""
+    """A required tool is not installed. The message says what to install."""
 
 
 @dataclass(frozen=True, slots=True)
 class Engine:
-    """A reachable engine. `ours`: these tests started it and end it, so nobody else's images are in it."""
+    """A reachable Docker engine. `is_owned` is true if these tests started it, so that it holds no other images."""
 
     url: str
     is_owned: bool
@@ -47,7 +46,10 @@ class Engine:
 
 
 def wait_until(what: str, limit_s: float, condition: Callable[[], bool], step_s: float = 0.1) -> None:
-    """Ask `condition` until it holds. Raises TimeoutError naming `what` after `limit_s` seconds."""
+    """Poll `condition` until it is true.
+
+    Raises: TimeoutError naming `what` after `limit_s` seconds.
+    """
     deadline = time.monotonic() + limit_s
     while not condition():
         if time.monotonic() > deadline:
@@ -56,7 +58,7 @@ def wait_until(what: str, limit_s: float, condition: Callable[[], bool], step_s:
 
 
 def try_connect(url: str | None) -> docker.DockerClient | None:
-    """A client of the engine at `url` (None: where the environment says), or None when none answers there."""
+    """Return a client for the engine at `url` (None: from the environment), or None if it does not respond."""
     try:
         client = docker.from_env() if url is None else docker.DockerClient(base_url=url)
     except DockerException:
@@ -71,10 +73,9 @@ def try_connect(url: str | None) -> docker.DockerClient | None:
 
 @contextmanager
 def running_engine() -> Iterator[Engine]:
-    """The machine's engine, or one of our own that ends with the context.
+    """Yield the machine's engine, or a private one that stops when the context exits.
 
-    Raises MissingTool when there is none and none can be started, RuntimeError with the log's end when it does not
-    start.
+    Raises: MissingTool if there is none and none can be started; RuntimeError with the log's tail if it fails to start.
     """
     client = try_connect(None)
     if client is not None:
@@ -96,12 +97,12 @@ def running_engine() -> Iterator[Engine]:
 @contextmanager
 def _dockerd(directory: Path) -> Iterator[Engine]:
     url = f"unix://{directory}/docker.sock"
-    (directory / "daemon.json").write_text("{}")  # not the machine's own settings
+    (directory / "daemon.json").write_text("{}")  # Ignore the machine's own daemon settings.
     command = ["dockerd", f"--host={url}"]
     places = {"config-file": "daemon.json", "data-root": "data", "exec-root": "exec", "pidfile": "pid"}
     command += [f"--{option}={directory / name}" for option, name in places.items()]
     if shutil.which("setpriv"):
-        command = ["setpriv", "--pdeathsig", "TERM", *command]  # a killed test run leaves no engine behind
+        command = ["setpriv", "--pdeathsig", "TERM", *command]  # Stop the engine if the tests are killed.
     had_bridge = Path("/sys/class/net/docker0").exists()
     log = directory / "log"
     with log.open("wb") as output:
@@ -133,14 +134,14 @@ def _wait_for_engine(url: str, process: subprocess.Popen[bytes], log: Path) -> d
 
 
 def base_names(dockerfile: str) -> list[str]:
-    """The images that a Dockerfile starts from, without its own stages."""
+    """Return the images that a Dockerfile builds on, excluding its own stages."""
     stages = re.findall(r"^FROM\s+(\S+)(?:\s+AS\s+(\S+))?", dockerfile, re.MULTILINE | re.IGNORECASE)
     own = {stage for _, stage in stages if stage}
     return sorted({image for image, _ in stages} - own)
 
 
 def ensure_bases(engine: Engine) -> str:
-    """See to it that the Dockerfile's base is in the engine: there already, pulled, or made here. Gives its name."""
+    """Make the Dockerfile's base image available, by pulling it or building it locally, and return its name."""
     (name,) = base_names(DOCKERFILE.read_text())
     try:
         engine.client.images.get(name)
@@ -152,7 +153,7 @@ def ensure_bases(engine: Engine) -> str:
             engine.client.images.pull(*name.split(":"))
             return name
         except DockerException:
-            pass  # no registry in reach: make it
+            pass  # No registry is reachable, so build it.
     repository, _, tag = name.partition(":")
     changes = [f"ENV {key}={value}" for key, value in pip_environment(os.environ).items()]
     engine.client.api.import_image_from_file(
@@ -162,7 +163,7 @@ def ensure_bases(engine: Engine) -> str:
 
 
 def pip_environment(environ: Mapping[str, str]) -> dict[str, str]:
-    """This machine's pip settings that hold inside a container too: certificates, index, time limit; no local paths."""
+    """Return this machine's pip settings that also apply in a container: certificates, index and timeout, but no paths."""
     found = {"PIP_CERT": "/etc/ssl/certs/ca-certificates.crt"}
     command = [sys.executable, "-m", "pip", "config", "list"]
     listing = subprocess.run(command, capture_output=True, text=True, check=False)
@@ -177,7 +178,10 @@ def pip_environment(environ: Mapping[str, str]) -> dict[str, str]:
 
 
 def debian_source() -> tuple[str, str]:
-    """Mirror and suite of this machine's own Debian. Raises MissingTool where it is none."""
+    """Return the mirror and suite of this machine's Debian installation.
+
+    Raises: MissingTool if this is not Debian.
+    """
     release = dict(re.findall(r'^(\w+)="?([^"\n]*)"?$', Path("/etc/os-release").read_text(), re.MULTILINE))
     suite = release.get("VERSION_CODENAME", "")
     directory = Path("/etc/apt/sources.list.d")
@@ -195,9 +199,11 @@ def debian_source() -> tuple[str, str]:
 
 
 def base_archive() -> Path:
-    """A tar file with a minimal Debian, its Python and this machine's certificates; made once, then kept in a cache.
+    """Return a cached tar file of a minimal Debian with Python and this machine's certificates.
 
-    Takes about a minute the first time. Raises MissingTool without root or debootstrap.
+    Building it takes about a minute.
+
+    Raises: MissingTool without root or debootstrap.
     """
     if shutil.which("debootstrap") is None:
         raise MissingTool("the base image cannot be pulled, nor made here: apt-get install debootstrap")
@@ -231,13 +237,13 @@ def base_archive() -> Path:
 
 
 def compose_commands() -> dict[str, list[str]]:
-    """The compose programs here: "v2" (the plugin, or its program by itself; 5 is like it) and "v1" (1.29)."""
+    """Return the installed compose commands: "v2" (plugin or standalone, version 2 or later) and "v1" (1.29)."""
     places = os.environ.get("PATH", "").split(os.pathsep)
     candidates = [["docker", "compose"]] if shutil.which("docker") else []
     candidates += [[str(path)] for place in places if (path := Path(place) / "docker-compose").is_file()]
     found: dict[str, list[str]] = {}
     for command in candidates:
         answer = subprocess.run([*command, "version"], capture_output=True, text=True, check=False)
-        if answer.returncode == 0:  # Whoever builds it writes any version, or none.
+        if answer.returncode == 0:  # Packagers set arbitrary version strings, or none.
             found.setdefault("v1" if re.search(r"version:? v?1\.", answer.stdout) else "v2", command)
     return found

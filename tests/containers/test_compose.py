@@ -1,7 +1,7 @@
-"""docker-compose.yml with a real engine: six containers that clients use from the host and from another container.
+"""docker-compose.yml on a real engine: six containers, used by clients on the host and in another container.
 
-Runs with each compose program there is: `docker compose` (v2) and docker-compose 1.29. What is missing skips these
-tests with a line that says what to install, and fails them in CI.
+Runs with both `docker compose` (v2) and docker-compose 1.29. A missing tool skips the tests with an installation hint,
+or fails them in CI.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ INSTALL = {
     "v2": "docker compose v2 is missing: apt-get install docker-compose-plugin, or docker-compose of conda-forge",
 }
 pytestmark = pytest.mark.timeout(600)
-"""The first of them waits for a base image and for ours, in which the native engine is compiled."""
+"""The first test waits for the base image and for ours, which compiles the native engine."""
 NODE_TIMEOUT_S = 5.0  # cluster-node-timeout in docker-compose.yml
 
 CLIENT = """
@@ -54,19 +54,19 @@ print(json.dumps({"same": same, "outside": outside, "moved": moved, "nodes": nod
 
 
 def connect_from_host() -> redis.RedisCluster[str]:
-    """The README's client."""
+    """Return a client created as in the README."""
     return redis.RedisCluster(host=HOST, port=7000, decode_responses=True)
 
 
 def list_announced_ports(nodes: ComposeCluster, index: int) -> list[int]:
-    """The ports that node `index` gives to clients in CLUSTER SLOTS."""
+    """Return the ports that node `index` lists in CLUSTER SLOTS."""
     with nodes.node(index) as client:
         slots = client.execute_command("CLUSTER SLOTS")
     return sorted({owner[1] for _first, _last, *owners in slots for owner in owners})
 
 
 def run_in_container(nodes: ComposeCluster, image: str, program: str) -> str:
-    """What `program` prints in a container of its own on the six nodes' network; its last line when it fails."""
+    """Run the Python `program` in a new container on the cluster's network, and return its output."""
     command = ["/client/bin/python3", "-c", program]
     container = nodes.engine.client.containers.run(image, command, network=nodes.network, detach=True)
     try:
@@ -80,7 +80,7 @@ def run_in_container(nodes: ComposeCluster, image: str, program: str) -> str:
 
 @pytest.fixture(scope="session")
 def client_image(engine: Engine, base: str) -> str:
-    """A container that has nothing but redis-py, as an application's would."""
+    """An image with nothing but redis-py, like an application's."""
     install = f"python3 -m venv /client && /client/bin/pip install --no-cache-dir redis=={redis.__version__}"
     recipe = BytesIO(f"FROM {base}\nRUN {install}\n".encode())
     image, _ = engine.client.images.build(fileobj=recipe, tag="hashslot-test-client", rm=True)
@@ -98,7 +98,7 @@ def nodes(request: pytest.FixtureRequest, engine: Engine, base: str) -> Iterator
 
 
 def test_rediscluster_on_the_host_writes_and_reads_on_all_six(nodes: ComposeCluster) -> None:
-    # A node lists a replica once it has heard of its offset, which may be a ping after the replica itself is healthy.
+    # A node lists a replica only once it knows its offset, which can take one more ping after the replica is healthy.
     wait_until(
         "every node listing six", 15, lambda: all(list_announced_ports(nodes, index) == [*PORTS] for index in range(6))
     )
@@ -111,7 +111,7 @@ def test_rediscluster_on_the_host_writes_and_reads_on_all_six(nodes: ComposeClus
         assert cluster.cluster_info(target_nodes=cluster.get_random_node())["cluster_state"] == "ok"
 
 
-def test_the_same_cluster_from_another_container(nodes: ComposeCluster, client_image: str) -> None:
+def test_another_container_reaches_the_same_cluster(nodes: ComposeCluster, client_image: str) -> None:
     with connect_from_host() as cluster:
         for number in range(200):
             cluster.set(f"outside:{number}", number)
@@ -128,7 +128,7 @@ def test_the_same_cluster_from_another_container(nodes: ComposeCluster, client_i
 
 def test_redirects_name_an_address_that_the_host_reaches(nodes: ComposeCluster) -> None:
     with nodes.node(0) as client, pytest.raises(redis.exceptions.MovedError) as moved:
-        client.set("foo", "1")  # slot 12182: the third primary's
+        client.set("foo", "1")  # Slot 12182 belongs to the third primary.
     assert (moved.value.host, moved.value.port) == (HOST, 7002)
 
 
@@ -140,7 +140,7 @@ def test_the_bus_uses_the_containers_own_addresses(nodes: ComposeCluster) -> Non
     assert {words[1].partition(":")[0] for words in members} == {one[nodes.network]["IPAddress"] for one in networks}
 
 
-def test_the_native_engine_runs_and_no_compiler_came_along(nodes: ComposeCluster) -> None:
+def test_image_runs_the_native_engine_and_has_no_compiler(nodes: ComposeCluster) -> None:
     with nodes.node(0) as client:
         assert client.info("server")["engine"] == "native"
     for program in ("cc", "gcc", "clang", "ld", "as"):
@@ -148,7 +148,7 @@ def test_the_native_engine_runs_and_no_compiler_came_along(nodes: ComposeCluster
         assert code != 0, f"the image has {text.decode().strip()}"
 
 
-def test_the_profile_tls(nodes: ComposeCluster, tmp_path: Path) -> None:
+def test_tls_profile_serves_tls_clients(nodes: ComposeCluster, tmp_path: Path) -> None:
     nodes.compose.run("--profile", "tls", "up", "-d", "tls")
     container = nodes.containers()["tls"]
     try:
@@ -168,12 +168,12 @@ def test_the_profile_tls(nodes: ComposeCluster, tmp_path: Path) -> None:
         container.remove(force=True)
 
 
-def test_a_nodes_own_container_has_the_tools(nodes: ComposeCluster) -> None:
+def test_admin_tool_works_inside_a_node_container(nodes: ComposeCluster) -> None:
     code, text = nodes.container(0).exec_run(["hashslot", "cluster", "check"])
     assert code == 0 and b"No problem found." in text
 
 
-def test_nodes_are_process_one_and_not_root(nodes: ComposeCluster) -> None:
+def test_nodes_run_as_pid_1_and_not_as_root(nodes: ComposeCluster) -> None:
     code, text = nodes.container(3).exec_run(["python3", "-c", "print(open('/proc/1/status').read())"])
     status = dict(line.split(":", 1) for line in text.decode().splitlines() if ":" in line)
     assert code == 0
@@ -182,7 +182,7 @@ def test_nodes_are_process_one_and_not_root(nodes: ComposeCluster) -> None:
     assert b"entrypoint.py" not in command, "the entry script did not exec the node"
 
 
-def test_stop_is_an_orderly_shutdown_and_start_brings_the_same_node_back(nodes: ComposeCluster) -> None:
+def test_stop_shuts_down_gracefully_and_start_restores_the_same_node(nodes: ComposeCluster) -> None:
     container = nodes.container(4)
     with nodes.node(4) as client:
         before = client.execute_command("CLUSTER MYID")
@@ -195,7 +195,7 @@ def test_stop_is_an_orderly_shutdown_and_start_brings_the_same_node_back(nodes: 
         assert client.execute_command("CLUSTER MYID") == before
 
 
-def test_a_killed_container_is_seen_as_failed_and_welcomed_back(nodes: ComposeCluster) -> None:
+def test_killed_container_is_marked_failed_and_rejoins(nodes: ComposeCluster) -> None:
     victim, others = 5, [0, 1, 2, 3, 4]
     assert all("fail" not in nodes.flags(index, victim) for index in others)
     nodes.container(victim).kill()
@@ -204,7 +204,7 @@ def test_a_killed_container_is_seen_as_failed_and_welcomed_back(nodes: ComposeCl
         4 * NODE_TIMEOUT_S,
         lambda: all("fail" in nodes.flags(index, victim) for index in others),
     )
-    # The slots of a killed replica have their primary: clients go on.
+    # The killed node is a replica, so clients are unaffected.
     with connect_from_host() as cluster:
         for number in range(50):
             assert cluster.set(f"after:{number}", number)
@@ -217,8 +217,8 @@ def test_a_killed_container_is_seen_as_failed_and_welcomed_back(nodes: ComposeCl
     )
 
 
-def test_new_containers_with_new_addresses_are_the_old_cluster(nodes: ComposeCluster) -> None:
-    """`down` and `up`: volumes stay, containers and their addresses do not."""
+def test_cluster_survives_recreating_containers_with_new_addresses(nodes: ComposeCluster) -> None:
+    """After `down` and `up` the volumes remain, but the containers and their addresses are new."""
 
     before = {port: member["node_id"] for port, member in nodes.members(1).items()}
     nodes.compose.down()

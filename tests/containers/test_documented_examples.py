@@ -1,4 +1,4 @@
-"""docs/containers.md: its examples, as they stand there, on the image that its command makes."""
+"""Runs the examples of docs/containers.md, unchanged, on the image that its build command produces."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ def docker(*words: str) -> str:
     return done.stdout.strip()
 
 
-def test_one_container_for_this_machine_and_others(image: str) -> None:
+def test_single_container_cluster_is_reachable(image: str) -> None:
     _, (program, command, *words) = page_commands("image")
     assert (program, command) == ("docker", "run")
     name = docker("run", "--detach", *words)
@@ -50,15 +50,15 @@ def test_one_container_for_this_machine_and_others(image: str) -> None:
         docker("rm", "--force", name)
 
 
-def test_python(image: str) -> None:
+def test_python_example(image: str) -> None:
     program = [sys.executable, "-c", example("python")]
     done = subprocess.run(program, capture_output=True, text=True, timeout=100, check=False)
     assert (done.stdout, done.returncode) == ("1\n", 0), done.stderr
 
 
-def test_nodejs(image: str, tmp_path: Path) -> None:
-    """ioredis comes through ports that nobody has chosen."""
-    script = FOLDER / "example.mjs"  # Where its packages are.
+def test_nodejs_example(image: str, tmp_path: Path) -> None:
+    """ioredis connects through randomly assigned published ports."""
+    script = FOLDER / "example.mjs"  # Next to its node_modules.
     script.write_text(example("js") + 'console.log("ok example");\nconsole.log("all 1 checks held");\n')
     try:
         assert run_script(script.name) == ["example"]
@@ -66,8 +66,7 @@ def test_nodejs(image: str, tmp_path: Path) -> None:
         script.unlink()
 
 
-def test_a_container_for_each_node(image: str) -> None:
-    """One of them stands still, and its replica takes over, as on machines of their own."""
+def test_paused_container_fails_over_with_one_container_per_node(image: str) -> None:
     settings = {"cluster-node-timeout": 1000}
     options = {"name": "first-of-six", "labels": {"whose": "mine"}}
     with HashslotClusterContainer(image, apart=True, password="secret", settings=settings, **options) as cluster:
@@ -82,11 +81,11 @@ def test_a_container_for_each_node(image: str) -> None:
         until(lambda: client.get("a") == "1", "served by the replica")
 
 
-def test_an_image_that_is_missing_is_told_with_the_command(engine: object) -> None:
+def test_missing_image_error_gives_the_build_command(engine: object) -> None:
     with pytest.raises(NotStarted, match=r"no image .* `docker build -t hashslot"):
         HashslotClusterContainer("hashslot:none").start()
 
 
-def test_nodes_that_do_not_start_are_told_in_their_own_words(image: str) -> None:
+def test_startup_error_includes_the_node_logs(image: str) -> None:
     with pytest.raises(NotStarted, match="maxclients"), HashslotClusterContainer(settings={"maxclients": "many"}):
         pass

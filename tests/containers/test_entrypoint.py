@@ -1,4 +1,4 @@
-"""The entry script's decisions, without an engine: topology, addresses, networks. A real Valkey judges the file."""
+"""The container entry point, tested without Docker: topology, addresses and networks. A real Valkey validates the file."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ def make_config(hostname: str = "node-0", **environ: str) -> entrypoint.Containe
 
 
 def free_base() -> int:
-    """The first of six neighbouring ports on which nothing listens; drawn, since other tests look for some too."""
+    """Return the first of six consecutive free ports, chosen at random because other tests look for ports too."""
     while True:
         base = random.randrange(20_000, 32_000)
         try:
@@ -47,7 +47,7 @@ def free_base() -> int:
 
 
 def lines_by_id(text: str) -> dict[str, list[str]]:
-    return {words[0]: words[1:] for line in text.splitlines() if (words := line.split()) and words[0] != "vars"}
+    return {fields[0]: fields[1:] for line in text.splitlines() if (fields := line.split()) and fields[0] != "vars"}
 
 
 def test_all_members_compute_one_topology() -> None:
@@ -55,26 +55,27 @@ def test_all_members_compute_one_topology() -> None:
     assert len(set(texts)) == 6, "each marks itself"
     assert len({text.replace("myself,", "") for text in texts}) == 1
     for index, text in enumerate(texts):
-        (mine,) = [words for words in lines_by_id(text).values() if words[1].startswith("myself,")]
+        (mine,) = [fields for fields in lines_by_id(text).values() if fields[1].startswith("myself,")]
         assert mine[0].startswith(f"172.18.0.{index + 2}:{7000 + index}@{17000 + index},")
 
 
 def test_three_primaries_share_the_slots_and_have_a_replica_each() -> None:
     members = lines_by_id(entrypoint.build_initial_nodes_conf(make_config(), ADDRESSES))
-    primaries = {name: words for name, words in members.items() if words[1].endswith("master")}
-    replicas = [words for words in members.values() if words[1].endswith("slave")]
-    assert [words[7] for words in primaries.values()] == ["0-5460", "5461-10922", "10923-16383"]  # as redis-cli divides
-    assert [words[5] for words in primaries.values()] == ["1", "2", "3"]
-    assert sorted(words[2] for words in replicas) == sorted(primaries)
+    primaries = {name: fields for name, fields in members.items() if fields[1].endswith("master")}
+    replicas = [fields for fields in members.values() if fields[1].endswith("slave")]
+    # The same split as redis-cli's.
+    assert [fields[7] for fields in primaries.values()] == ["0-5460", "5461-10922", "10923-16383"]
+    assert [fields[5] for fields in primaries.values()] == ["1", "2", "3"]
+    assert sorted(fields[2] for fields in replicas) == sorted(primaries)
 
 
 @pytest.mark.parametrize(("members", "replicas", "primaries"), [(1, 0, 1), (3, 0, 3), (7, 1, 3), (9, 2, 3), (99, 0, 99)])
-def test_every_slot_has_one_owner_and_every_node_a_place(members: int, replicas: int, primaries: int) -> None:
+def test_every_slot_has_one_owner_and_every_node_a_role(members: int, replicas: int, primaries: int) -> None:
     names = [f"n{index}" for index in range(members)]
     text = " ".join(f"{name}:{7000 + index}" for index, name in enumerate(names))
-    made = entrypoint.read_container_config({"HASHSLOT_MEMBERS": text, "HASHSLOT_REPLICAS": str(replicas)}, names[-1])
-    conf = lines_by_id(entrypoint.build_initial_nodes_conf(made, dict.fromkeys(names, "10.0.0.1")))
-    ranges = [words[7].split("-") for words in conf.values() if words[1].endswith("master")]
+    config = entrypoint.read_container_config({"HASHSLOT_MEMBERS": text, "HASHSLOT_REPLICAS": str(replicas)}, names[-1])
+    conf = lines_by_id(entrypoint.build_initial_nodes_conf(config, dict.fromkeys(names, "10.0.0.1")))
+    ranges = [fields[7].split("-") for fields in conf.values() if fields[1].endswith("master")]
     owned = [slot for ends in ranges for slot in range(int(ends[0]), int(ends[-1]) + 1)]
     assert len(ranges) == primaries
     assert sorted(owned) == list(range(16_384))
@@ -99,7 +100,7 @@ def test_another_cluster_name_gives_other_ids() -> None:
         ({"HASHSLOT_ADDRESS": "0.0.0.0"}, "node-0", "cannot connect to 0.0.0.0"),
     ],
 )
-def test_a_wrong_recipe_is_one_clear_line(environ: Mapping[str, str], hostname: str, reason: str) -> None:
+def test_invalid_environment_gives_a_clear_error(environ: Mapping[str, str], hostname: str, reason: str) -> None:
     with pytest.raises(ContainerConfigError, match=reason):
         entrypoint.read_container_config({"HASHSLOT_MEMBERS": SIX, **environ}, hostname)
 
@@ -110,26 +111,26 @@ def test_too_few_members_for_the_replicas() -> None:
 
 
 def test_new_addresses_replace_old_ones_and_nothing_else_changes() -> None:
-    made = make_config()
-    before = entrypoint.build_initial_nodes_conf(made, ADDRESSES)
+    config = make_config()
+    before = entrypoint.build_initial_nodes_conf(config, ADDRESSES)
     stranger = f"{'e' * 40} 172.18.0.3:7009@17009,,shard-id={'d' * 40} master - 0 0 9 connected\n"
     swapped = {**ADDRESSES, "node-0": "172.18.0.7", "node-5": "172.18.0.2"}
-    after = entrypoint.update_member_addresses(stranger + before, made, swapped)
-    assert after == stranger + entrypoint.build_initial_nodes_conf(made, swapped)
+    after = entrypoint.update_member_addresses(stranger + before, config, swapped)
+    assert after == stranger + entrypoint.build_initial_nodes_conf(config, swapped)
 
 
 def test_a_member_without_an_address_keeps_its_last_one() -> None:
-    made = make_config()
-    before = entrypoint.build_initial_nodes_conf(made, ADDRESSES)
+    config = make_config()
+    before = entrypoint.build_initial_nodes_conf(config, ADDRESSES)
     present = {host: ip for host, ip in ADDRESSES.items() if host != "node-5"}
-    assert entrypoint.update_member_addresses(before, made, present) == before
+    assert entrypoint.update_member_addresses(before, config, present) == before
 
 
 @pytest.mark.parametrize("cut", range(0, 700, 7))
 def test_a_damaged_file_is_left_for_the_node_to_report(cut: int) -> None:
-    made = make_config()
-    before = entrypoint.build_initial_nodes_conf(made, ADDRESSES)[:cut]
-    assert entrypoint.update_member_addresses(before, made, ADDRESSES) == before
+    config = make_config()
+    before = entrypoint.build_initial_nodes_conf(config, ADDRESSES)[:cut]
+    assert entrypoint.update_member_addresses(before, config, ADDRESSES) == before
 
 
 def test_peers_of_the_containers_network_are_inside_and_its_gateway_is_not() -> None:
@@ -153,7 +154,7 @@ def test_the_wait_ends_when_the_slowest_name_resolves() -> None:
     assert "node-3" not in entrypoint.resolve_hosts(hosts, 1, find, lambda: now[0], sleep)
 
 
-def test_first_start_needs_everybody_and_later_ones_do_not(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_only_the_first_start_needs_all_members_to_resolve(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     here = dict(ADDRESSES)
     monkeypatch.setattr(entrypoint, "resolve_hosts", lambda hosts, wait_s: {one: here[one] for one in hosts if one in here})
     del here["node-4"]
@@ -169,7 +170,7 @@ def test_first_start_needs_everybody_and_later_ones_do_not(tmp_path: Path, monke
     assert [path.name for path in tmp_path.iterdir()] == ["nodes.conf"]
 
 
-def test_without_members_the_command_is_hashslots_own(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_container_command_selects_the_hashslot_subcommand(monkeypatch: pytest.MonkeyPatch) -> None:
     ran: list[list[str]] = []
     monkeypatch.setattr("os.execvp", lambda program, command: ran.append(command))
     entrypoint.main([], {})
@@ -178,7 +179,7 @@ def test_without_members_the_command_is_hashslots_own(monkeypatch: pytest.Monkey
     assert [command[:2] for command in ran] == [["hashslot", "up"], ["hashslot", "node"], ["hashslot", "cluster"]]
 
 
-def test_a_wrong_recipe_ends_with_status_two() -> None:
+def test_invalid_environment_exits_with_status_2() -> None:
     command = [sys.executable, entrypoint.__file__]
     environ = {"HASHSLOT_MEMBERS": "a:1 b:2", "PYTHONPATH": PYTHONPATH}
     ended = subprocess.run(command, env=environ, capture_output=True, text=True, check=False)
@@ -190,15 +191,15 @@ def test_a_wrong_recipe_ends_with_status_two() -> None:
 def test_a_real_valkey_starts_from_the_file(tmp_path: Path) -> None:
     base = free_base()
     members = " ".join(f"node-{index}:{base + index}" for index in range(6))
-    made = make_config("node-1", HASHSLOT_MEMBERS=members, HASHSLOT_ADDRESS="127.0.0.1")
-    (tmp_path / "nodes.conf").write_text(entrypoint.build_initial_nodes_conf(made, dict.fromkeys(ADDRESSES, "127.0.0.1")))
-    options = {"port": made.me.port, "cluster-enabled": "yes", "dir": tmp_path, "save": "", "bind": "127.0.0.1"}
+    config = make_config("node-1", HASHSLOT_MEMBERS=members, HASHSLOT_ADDRESS="127.0.0.1")
+    (tmp_path / "nodes.conf").write_text(entrypoint.build_initial_nodes_conf(config, dict.fromkeys(ADDRESSES, "127.0.0.1")))
+    options = {"port": config.me.port, "cluster-enabled": "yes", "dir": tmp_path, "save": "", "bind": "127.0.0.1"}
     command = [*program("valkey"), *(word for name, value in options.items() for word in (f"--{name}", str(value)))]
     with (tmp_path / "log").open("w") as log:
         process = subprocess.Popen(command, stdout=log)
     try:
-        client = redis.Redis(port=made.me.port, decode_responses=True, retry=Retry(ConstantBackoff(0.05), 100))
-        planned = entrypoint.plan_members(made, {})
+        client = redis.Redis(port=config.me.port, decode_responses=True, retry=Retry(ConstantBackoff(0.05), 100))
+        planned = entrypoint.plan_members(config, {})
         assert client.execute_command("CLUSTER MYID") == planned[1].id
         seen = client.execute_command("CLUSTER NODES")
         assert {member["node_id"] for member in seen.values()} == {one.id for one in planned}
@@ -223,11 +224,11 @@ def test_a_real_valkey_starts_from_the_file(tmp_path: Path) -> None:
         ("", "no INFO"),
     ],
 )
-def test_health_is_what_a_client_needs(info: str, reason: str) -> None:
+def test_health_check_requires_cluster_ok_and_a_replication_link(info: str, reason: str) -> None:
     assert healthcheck.find_problem(info) == reason
 
 
-def test_the_health_check_asks_its_own_members_port() -> None:
+def test_health_check_uses_the_port_of_its_own_member() -> None:
     assert healthcheck.find_own_port({"HASHSLOT_MEMBERS": SIX}, "node-4") == 7004
     assert healthcheck.find_own_port({"HASHSLOT_MEMBERS": SIX, "HASHSLOT_PORT": "1"}, "node-4") == 1
     assert healthcheck.find_own_port({}, "3f2a") == 7000

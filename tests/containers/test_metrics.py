@@ -1,4 +1,4 @@
-"""The profile `metrics`: what its dashboard asks is there, as redis_exporter and Prometheus have it from six nodes."""
+"""The `metrics` compose profile: every dashboard query returns data from redis_exporter and Prometheus on six nodes."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ METRICS = Path(__file__).parents[2] / "deploy" / "metrics"
 PANELS = json.loads((METRICS / "dashboard.json").read_text())["panels"]
 QUERIES = {(panel["title"], target["expr"]) for panel in PANELS for target in panel["targets"]}
 EMPTY_WITHOUT_LIMIT = ("redis_memory_max_bytes > 0",)
-"""What has an answer only where there is a limit."""
+"""Queries that return data only if `maxmemory` is set."""
 
 
 def program(name: str) -> str:
@@ -37,25 +37,25 @@ def program(name: str) -> str:
 
 @pytest.fixture(scope="module")
 def prometheus(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
-    """The URL of a Prometheus with the file of the profile, in which only the addresses are others."""
-    folder = tmp_path_factory.mktemp("metrics")
+    """The URL of a Prometheus that uses the profile's configuration with only the addresses changed."""
+    directory = tmp_path_factory.mktemp("metrics")
     exporter, port = free_port(), free_port()
-    with Cluster() as cluster, ExitStack() as ending:
+    with Cluster() as cluster, ExitStack() as exit_stack:
         client = cluster.get_client()
         for number in range(100):
             client.set(f"key:{number}", number)
         text = (METRICS / "prometheus.yml").read_text()
         text = re.sub(r"node-(\d):\d+", lambda found: f"127.0.0.1:{cluster.ports[int(found[1])]}", text)
         text = text.replace("redis-exporter:9121", f"127.0.0.1:{exporter}").replace("interval: 5s", "interval: 500ms")
-        (folder / "prometheus.yml").write_text(text)
+        (directory / "prometheus.yml").write_text(text)
         for command in (
             [program("prometheus-redis-exporter"), "-redis.addr=", f"-web.listen-address=127.0.0.1:{exporter}"],
-            [program("prometheus"), f"--config.file={folder}/prometheus.yml", f"--storage.tsdb.path={folder}/data",
+            [program("prometheus"), f"--config.file={directory}/prometheus.yml", f"--storage.tsdb.path={directory}/data",
              f"--web.listen-address=127.0.0.1:{port}"],
         ):  # fmt: skip
             process = subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
-            ending.callback(process.wait)
-            ending.callback(process.terminate)
+            exit_stack.callback(process.wait)
+            exit_stack.callback(process.terminate)
         url = f"http://127.0.0.1:{port}"
         deadline = time.monotonic() + 60
         while not query_prometheus(url, "min(count_over_time(redis_up[1m])) >= 4 and sum(redis_up) == 6"):
@@ -65,33 +65,33 @@ def prometheus(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
 
 
 def query_prometheus(url: str, query: str) -> list[Any]:
-    """What Prometheus answers, nothing while it starts."""
+    """Return the result of a Prometheus query, or an empty list while Prometheus is starting."""
     query = query.replace("$__rate_interval", "1m").replace("$__range", "15m")
     try:
         with urlopen(f"{url}/api/v1/query?{urlencode({'query': query})}", timeout=10) as reply:
-            told = json.load(reply)
+            results = json.load(reply)
     except ConnectionError:
         return []
     except OSError as error:
         if "refused" in str(error) or "503" in str(error):
             return []
         raise AssertionError(f"{query}: {error}") from None
-    result: list[Any] = told["data"]["result"]
+    result: list[Any] = results["data"]["result"]
     return result
 
 
-def test_every_panel_has_an_answer(prometheus: str) -> None:
+def test_every_dashboard_query_returns_data(prometheus: str) -> None:
     empty = {
         query for query in QUERIES if not query_prometheus(prometheus, query[1]) and query[1] not in EMPTY_WITHOUT_LIMIT
     }
     assert not empty
 
 
-def test_it_tells_the_truth(prometheus: str) -> None:
-    told = {
+def test_dashboard_values_match_the_cluster(prometheus: str) -> None:
+    results = {
         title: query_prometheus(prometheus, query)[0]["value"][1]
         for title, query in QUERIES
         if "redis_memory_max" not in query
     }
-    assert (told["Cluster"], told["Nodes that answer"], told["Slots served"]) == ("1", "6", "16384")
-    assert (told["Keys of all primaries"], told["Failovers"]) == ("100", "0")
+    assert (results["Cluster"], results["Nodes that answer"], results["Slots served"]) == ("1", "6", "16384")
+    assert (results["Keys of all primaries"], results["Failovers"]) == ("100", "0")

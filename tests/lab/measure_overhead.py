@@ -1,8 +1,8 @@
-"""What the lab costs, and whether its page grows: `python -m tests.lab.measured [--minutes 10]`, on a machine that is idle.
+"""Measures the lab's overhead and whether its page leaks: `python -m tests.lab.measure_overhead [--minutes 10]`.
 
-First a lab watches a cluster with a load that is not its own (`hashslot lab HOST:PORT`) every other quarter of a minute: the
-processor time of the nodes with it and without it says what it costs them. Then Chromium has the page of a lab open, with a
-load, for so many minutes: what is in the page and in its memory is counted once a minute. It all takes a quarter of an hour.
+First, a lab is attached to a cluster under an external load for alternating 15-second periods; the nodes' CPU time with
+and without it gives the overhead. Then Chromium keeps a lab page open under load, and its DOM size and memory are
+recorded every minute. Takes about 15 minutes and needs an idle machine.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ SETTLES_S = 3.0
 
 @contextmanager
 def generate_load(port: int, load: str) -> Iterator[None]:
-    """A load from this process, while the context lasts."""
+    """Send `load` to the cluster from this process for the duration of the context."""
     ends = threading.Event()
 
     async def run() -> None:
@@ -62,7 +62,7 @@ def read_cpu_seconds(pids: list[int]) -> float:
 
 
 def measure_cpu_fraction(pids: list[int], seconds: float) -> float:
-    """Of a processor, that these processes take together."""
+    """Return the fraction of one CPU that the processes `pids` use together over `seconds`."""
     time.sleep(SETTLES_S)
     before, began = read_cpu_seconds(pids), time.monotonic()
     time.sleep(seconds)
@@ -70,7 +70,7 @@ def measure_cpu_fraction(pids: list[int], seconds: float) -> float:
 
 
 def measure_node_overhead(rounds: int, seconds: float, load: str) -> None:
-    """Print what the nodes take with a lab and without one."""
+    """Print the nodes' CPU use with and without a lab attached."""
     alone, watched = [], []
     with UpProcess("--cluster-slot-stats-enabled", "yes") as cluster, generate_load(cluster.port, load):
         for _ in range(rounds):
@@ -89,7 +89,7 @@ def measure_node_overhead(rounds: int, seconds: float, load: str) -> None:
 
 
 def measure_page_growth(minutes: int) -> None:
-    """Print, once a minute, how much there is in the page."""
+    """Print the page's size once per minute."""
     from playwright.sync_api import sync_playwright
 
     with subprocess.Popen(LAB, cwd=ROOT, stdout=subprocess.PIPE, text=True) as lab, sync_playwright() as tool:

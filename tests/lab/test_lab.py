@@ -1,4 +1,4 @@
-"""The lab as people use it: in a real browser, in front of real nodes. It needs Chromium."""
+"""End-to-end tests of the lab with real nodes and a real browser. Requires Chromium."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ LAB = [sys.executable, "-m", "hashslot", "lab", "--no-open"]
 
 @pytest.fixture(scope="module")
 def browser() -> Iterator[Any]:
-    """Chromium, as Debian has it."""
+    """The system's Chromium, driven by Playwright."""
     from playwright.sync_api import sync_playwright
 
     program = shutil.which("chromium") or shutil.which("google-chrome")
@@ -42,25 +42,25 @@ def browser() -> Iterator[Any]:
         running.close()
 
 
-def open_page(browser: Any, url: str, **how: Any) -> Any:
-    page = browser.new_page(**how)
+def open_page(browser: Any, url: str, **options: Any) -> Any:
+    page = browser.new_page(**options)
     page.wrong = []
     page.on("pageerror", page.wrong.append)
-    page.on("console", lambda said: page.wrong.append(said.text) if said.type == "error" else None)
+    page.on("console", lambda message: page.wrong.append(message.text) if message.type == "error" else None)
     page.goto(url)
     page.locator("#nodes tr").first.wait_for()
     return page
 
 
 def read_slot_colors(page: Any) -> list[tuple[int, ...]]:
-    """Of slots 0, 8191 and 16383."""
+    """Return the colors of slots 0, 8191 and 16383 on the map."""
     page.evaluate("() => new Promise((done) => requestAnimationFrame(() => requestAnimationFrame(done)))")
     script = """() => [[0, 0], [127, 63], [127, 127]].map(([x, y]) =>
         [...document.getElementById("map").getContext("2d").getImageData(x, y, 1, 1).data])"""
     return [tuple(one) for one in page.evaluate(script)]
 
 
-def test_a_kill_a_failover_and_a_move(browser: Any) -> None:
+def test_page_shows_a_kill_a_failover_and_a_slot_move(browser: Any) -> None:
     with subprocess.Popen([*LAB, "--load", "zipf,rate=50"], cwd=ROOT, stdout=subprocess.PIPE, text=True) as lab:
         try:
             assert lab.stdout is not None
@@ -100,8 +100,8 @@ def test_a_kill_a_failover_and_a_move(browser: Any) -> None:
             assert lab.wait(60) == 0
 
 
-def test_ten_minutes_do_not_make_the_page_grow(browser: Any) -> None:
-    """As many frames as ten minutes bring, with an event in each; and people who do not see it can use it."""
+def test_page_does_not_grow_over_ten_minutes_of_frames(browser: Any) -> None:
+    """Each frame carries an event. Also runs an accessibility check."""
     from axe_playwright_python.sync_playwright import Axe
 
     from hashslot.lab.metrics import LabMetrics
@@ -151,9 +151,9 @@ def test_ten_minutes_do_not_make_the_page_grow(browser: Any) -> None:
         site.server_close()
 
 
-def run_lab(tmp_path: Path, *words: str, frames: int) -> list[dict[str, Any]]:
-    """What `--json` writes first, and what it writes to a file."""
-    with subprocess.Popen([*LAB, "--json", *words], cwd=ROOT, stdout=subprocess.PIPE, text=True) as lab:
+def run_lab(tmp_path: Path, *args: str, frames: int) -> list[dict[str, Any]]:
+    """Run `hashslot lab --json` and return its first `frames` frames."""
+    with subprocess.Popen([*LAB, "--json", *args], cwd=ROOT, stdout=subprocess.PIPE, text=True) as lab:
         assert lab.stdout is not None
         found = [json.loads(lab.stdout.readline()) for _ in range(frames)]
         lab.terminate()
@@ -162,8 +162,8 @@ def run_lab(tmp_path: Path, *words: str, frames: int) -> list[dict[str, Any]]:
     return found
 
 
-def test_all_that_can_be_done() -> None:
-    """Each action, what it says, and what comes of it; over the page's own requests, without a browser."""
+def test_every_action_takes_effect_and_returns_its_command() -> None:
+    """Uses the page's HTTP requests directly, without a browser."""
     command = [*LAB, "--nodes", "3", "--load", "rate=100"]
     with subprocess.Popen(command, cwd=ROOT, stdout=subprocess.PIPE, text=True) as lab:
         try:
@@ -216,7 +216,7 @@ def test_all_that_can_be_done() -> None:
             assert lab.wait(30) == 0, "one that stands still ends, too"
 
 
-def test_a_page_that_opens_late_in_a_replay_knows_what_happened(tmp_path: Path) -> None:
+def test_page_opened_late_in_a_replay_gets_the_earlier_events(tmp_path: Path) -> None:
     file = tmp_path / "recorded.jsonl"
     frame = {"t": 1.0, "nodes": [], "slots": [], "events": [{"t": 1.0, "kind": "votes", "text": "first"}]}
     file.write_text(f"{json.dumps(frame)}\n{json.dumps({**frame, 't': 1.1, 'events': []})}\n")
@@ -233,7 +233,7 @@ def test_a_page_that_opens_late_in_a_replay_knows_what_happened(tmp_path: Path) 
         assert lab.wait(60) == 0
 
 
-def test_a_real_server_is_watched_recorded_and_shown_again(tmp_path: Path) -> None:
+def test_valkey_cluster_can_be_watched_recorded_and_replayed(tmp_path: Path) -> None:
     with start("valkey", tmp_path, "--cluster-enabled", "yes") as real:
         real.client.execute_command("CLUSTER", "ADDSLOTSRANGE", 0, 16_383)
         real.until(lambda: b"state:ok" in real.client.execute_command("CLUSTER", "INFO"), "whole")
@@ -248,14 +248,14 @@ def test_a_real_server_is_watched_recorded_and_shown_again(tmp_path: Path) -> No
     assert replayed[1]["nodes"] == found[0]["nodes"]
 
 
-def test_what_is_typed_wrong_is_told_in_one_line(tmp_path: Path) -> None:
+def test_invalid_arguments_give_one_line_errors(tmp_path: Path) -> None:
     broken = tmp_path / "broken.jsonl"
     broken.write_text('{"t": 1}\n')
-    for words, said in (
+    for args, message in (
         (["127.0.0.1:1"], "127.0.0.1:1 is no node of a cluster, or does not answer (127.0.0.1:1: "),
         (["--load", "fast"], "'fast' is no part of a load"),
         (["--replay", str(broken)], "line 1: this is not what `hashslot lab --record` writes"),
     ):
-        running = fork(["lab", "--json", *words], tmp_path / "said")
+        running = fork(["lab", "--json", *args], tmp_path / "said")
         assert running.wait() == 2
-        assert said in (tmp_path / "said").read_text()
+        assert message in (tmp_path / "said").read_text()

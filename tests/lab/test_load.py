@@ -1,4 +1,4 @@
-"""A load: what its text says, and which requests are drawn."""
+"""The load generator: parsing load descriptions, sampling requests and following redirects."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ from hashslot.lab.load import InvalidLoadError, LoadGenerator, LoadSpec, Request
         ("", LoadSpec()),
     ],
 )
-def test_texts(text: str, load: LoadSpec) -> None:
+def test_load_descriptions_parse_and_round_trip(text: str, load: LoadSpec) -> None:
     assert parse_load(text) == load
     assert parse_load(str(load)).rate == load.rate
     assert not load.rate or parse_load(str(load)) == load
@@ -41,28 +41,28 @@ def test_texts(text: str, load: LoadSpec) -> None:
         ("reads=nan", "reads of a load is between"),
     ],
 )
-def test_what_is_no_load(text: str, cause: str) -> None:
+def test_invalid_load_description_is_rejected(text: str, cause: str) -> None:
     with pytest.raises(InvalidLoadError, match=cause):
         parse_load(text)
 
 
-def test_keys_are_drawn_as_often_as_the_law_says() -> None:
-    drawer = RequestSampler(LoadSpec(skew=1.0, keys=100, reads=0.5), random.Random(1))
-    drawn = [drawer.next_request() for _ in range(20_000)]
-    keys = Counter(str(one[1]) for one in drawn)
+def test_key_frequencies_follow_the_zipf_distribution() -> None:
+    sampler = RequestSampler(LoadSpec(skew=1.0, keys=100, reads=0.5), random.Random(1))
+    requests = [sampler.next_request() for _ in range(20_000)]
+    keys = Counter(str(request[1]) for request in requests)
     assert 1.8 < keys["lab:0"] / keys["lab:1"] < 2.2 and len(keys) == 100
-    assert 0.48 < sum(one[0] == "GET" for one in drawn) / len(drawn) < 0.52
+    assert 0.48 < sum(request[0] == "GET" for request in requests) / len(requests) < 0.52
 
 
-def test_a_hot_key_in_parts_and_keys_with_tags() -> None:
-    drawer = RequestSampler(LoadSpec(split=3, tags=0.5), random.Random(1))
-    assert {drawer.make_key(0) for _ in range(50)} == {"lab:0#0", "lab:0#1", "lab:0#2"}
-    tagged = [rank for rank in range(1, 101) if "{" in drawer.make_key(rank)]
+def test_hot_key_is_split_and_keys_get_hash_tags() -> None:
+    sampler = RequestSampler(LoadSpec(split=3, tags=0.5), random.Random(1))
+    assert {sampler.make_key(0) for _ in range(50)} == {"lab:0#0", "lab:0#1", "lab:0#2"}
+    tagged = [rank for rank in range(1, 101) if "{" in sampler.make_key(rank)]
     assert len(tagged) == 50
 
 
 class FakeConnectionPool:
-    """Two nodes in the place of `Wires`: the second has all slots, the first knows it."""
+    """Replaces `LabConnectionPool` with two nodes: the second owns all slots, and the first redirects to it."""
 
     OWNER = ("127.0.0.1", 2)
 
@@ -75,17 +75,17 @@ class FakeConnectionPool:
         return self
 
     async def execute(self, requests: Any, timeout_s: float) -> Any:
-        address, words = self.address, requests[-1]
-        self.requests_seen.append((address[1], str(words[0])))
+        address, args = self.address, requests[-1]
+        self.requests_seen.append((address[1], str(args[0])))
         await asyncio.sleep(0)
-        if words[0] == "CLUSTER":
+        if args[0] == "CLUSTER":
             return [[0, 16_383, [b"", 2, b"id"], [b"127.0.0.1", 1, b"other", []]]]
         if address != self.OWNER:
-            raise NodeReplyError(f"MOVED {key_slot(str(words[1]).encode())} :2")
+            raise NodeReplyError(f"MOVED {key_slot(str(args[1]).encode())} :2")
         return b"OK"
 
 
-def test_after_a_move_the_client_asks_who_has_which_slots() -> None:
+def test_moved_reply_refreshes_the_slot_map() -> None:
     nodes = FakeConnectionPool()
 
     async def run() -> LoadGenerator:

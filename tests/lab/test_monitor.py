@@ -1,4 +1,4 @@
-"""What the lab asks nodes, and how often. No node runs: their answers are written here."""
+"""Which commands the lab's monitor sends to nodes, and how often. The nodes are fakes."""
 
 from __future__ import annotations
 
@@ -16,11 +16,11 @@ from hashslot.lab.monitor import ClusterMonitor
 from tests.lab.test_timeline import HEALTHY, format_cluster_nodes
 
 SPEEDUP = 20
-"""Looks come so many times faster than with real nodes."""
+"""Sampling runs this many times faster than with real nodes."""
 
 
 class FakeNodes:
-    """Stands in for the connections to three nodes. silent: ports that do not answer."""
+    """Replaces the connection pool with three fake nodes. Ports in `silent` do not respond."""
 
     def __init__(self) -> None:
         self.request_counts: Counter[str] = Counter()
@@ -40,23 +40,23 @@ class _FakeConnection:
     async def execute_all(self, requests: Sequence[Sequence[Any]], timeout_s: float) -> list[Any]:
         if self._port in self._nodes.silent:
             raise NoReplyError("no answer")
-        return [self._reply(" ".join(words)) for words in requests]
+        return [self._reply(" ".join(command)) for command in requests]
 
-    def _reply(self, words: str) -> bytes:
-        self._nodes.request_counts[words] += 1
+    def _reply(self, command: str) -> bytes:
+        self._nodes.request_counts[command] += 1
         myself = list(HEALTHY)[self._port - 7000]
         return {
             "CLUSTER NODES": format_cluster_nodes(myself, HEALTHY).encode(),
             "CLUSTER INFO": b"cluster_state:ok\r\n",
-        }.get(words, b"")
+        }.get(command, b"")
 
 
 async def _check_polling(nodes: FakeNodes) -> None:
     frames: list[dict[str, Any]] = []
     client = LoadGenerator(LabConnectionPool(ConnectOptions()), parse_load("none"), random.Random(1))
-    watcher = ClusterMonitor(("127.0.0.1", 7000), nodes, client, frames.append)
-    await watcher.connect()
-    task = asyncio.create_task(watcher.run())
+    monitor = ClusterMonitor(("127.0.0.1", 7000), nodes, client, frames.append)
+    await monitor.connect()
+    task = asyncio.create_task(monitor.run())
 
     async def looks(count: int) -> Counter[str]:
         """What is asked during so many."""
@@ -77,7 +77,7 @@ async def _check_polling(nodes: FakeNodes) -> None:
     await client.close()
 
 
-def test_a_calm_cluster_is_left_alone(monkeypatch: Any) -> None:
+def test_idle_cluster_is_polled_less_often(monkeypatch: Any) -> None:
     monkeypatch.setattr(monitor, "_SAMPLE_INTERVAL_S", monitor._SAMPLE_INTERVAL_S / SPEEDUP)
     monkeypatch.setattr(monitor, "_IDLE_AFTER_S", monitor._IDLE_AFTER_S / SPEEDUP)
     asyncio.run(_check_polling(FakeNodes()))

@@ -1,4 +1,4 @@
-"""What two looks at a cluster tell, and what is measured from look to look. No node runs."""
+"""The lab's timeline events and metrics, derived from hand-written samples without running nodes."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ OK = ClusterInfoSample(state="ok")
 
 
 def format_cluster_nodes(myself: str, lines: dict[str, str]) -> str:
-    """CLUSTER NODES of one node. lines: what follows the address, by node."""
+    """Return the CLUSTER NODES text of node `myself`. `lines` gives the fields after the address, by node ID."""
     told = []
     for node, rest in lines.items():
         flags, *others = rest.split(" ")
@@ -52,20 +52,20 @@ def make_sample(
 
 
 def format_events(found: list[TimelineEvent]) -> list[str]:
-    return [f"{one.kind}: {one.text}" for one in found]
+    return [f"{item.kind}: {item.text}" for item in found]
 
 
 FIRST = make_sample(1.0, HEALTHY, ClusterSample(0.0))
 
 
-def test_a_first_look_tells_no_news() -> None:
+def test_first_sample_produces_no_events() -> None:
     assert detect_events(ClusterSample(0.0), FIRST) == []
     assert FIRST.slot_counts == {A: 10_000, B: 6384}
     assert FIRST.ranges == [(0, 9999, A), (10_000, 16_383, B)]
-    assert [one.state for one in FIRST.nodes.values()] == ["up"] * 3
+    assert [item.state for item in FIRST.nodes.values()] == ["up"] * 3
 
 
-def test_a_failover_is_told_in_its_order() -> None:
+def test_failover_events_appear_in_order() -> None:
     silent = make_sample(2.0, HEALTHY, FIRST, silent=A)
     assert format_events(detect_events(FIRST, silent)) == ["silent: 127.0.0.1:7000 does not answer"]
     failed = {**HEALTHY, A: "master,fail - 0 0 1 disconnected 0-9999"}
@@ -88,7 +88,7 @@ def test_a_failover_is_told_in_its_order() -> None:
     ]
 
 
-def test_who_suspects_is_named_and_who_is_cut_off_is_not_believed() -> None:
+def test_suspicion_names_the_reporter_and_ignores_partitioned_nodes() -> None:
     doubts = {A: "master,fail? - 0 0 1 connected 0-9999", B: "master,fail? - 0 0 2 connected 10000-16383"}
     views = {
         A: format_cluster_nodes(A, {**HEALTHY, B: doubts[B]}),
@@ -102,10 +102,10 @@ def test_who_suspects_is_named_and_who_is_cut_off_is_not_believed() -> None:
     ]
     views[B] = format_cluster_nodes(B, {**HEALTHY, A: "master,fail - 0 0 1 connected 0-9999"})
     decided = build_sample(3.0, [(parse_nodes_reply(text), OK) for text in views.values()], both)
-    assert [one.state for one in decided.nodes.values()] == ["failed", "up", "up"] and decided.nodes[A].is_responding
+    assert [item.state for item in decided.nodes.values()] == ["failed", "up", "up"] and decided.nodes[A].is_responding
 
 
-def test_a_removed_node_is_gone_though_it_answers() -> None:
+def test_removed_node_is_dropped_even_if_it_responds() -> None:
     two = {A: HEALTHY[A], B: HEALTHY[B]}
     views = [
         format_cluster_nodes(A, two),
@@ -118,70 +118,70 @@ def test_a_removed_node_is_gone_though_it_answers() -> None:
     assert build_sample(2.0, answers[2:], ClusterSample(0.0)).nodes.keys() == {C}, "a cluster of one node is one"
 
 
-def test_of_two_that_claim_a_slot_the_greater_epoch_has_it() -> None:
+def test_higher_config_epoch_wins_a_contested_slot() -> None:
     back = {**HEALTHY, C: "master - 0 0 5 connected 0-9999"}
     assert make_sample(2.0, back, FIRST).slot_counts == {B: 6384, C: 10_000}
 
 
-def test_an_outage_lasts_from_the_last_answer_to_the_next() -> None:
-    figures = LabMetrics()
-    assert figures.on_sample(ClusterSample(0.0), FIRST) == []
+def test_outage_spans_from_the_last_served_sample_to_the_next() -> None:
+    metrics = LabMetrics()
+    assert metrics.on_sample(ClusterSample(0.0), FIRST) == []
     silent = make_sample(1.5, HEALTHY, FIRST, silent=A)
-    assert figures.on_sample(FIRST, silent) == []
-    assert figures.build_frame(silent, [], False)["figures"]["slots_without_owner"] == 10_000
+    assert metrics.on_sample(FIRST, silent) == []
+    assert metrics.build_frame(silent, [], False)["figures"]["slots_without_owner"] == 10_000
     back = make_sample(4.0, HEALTHY, silent)
-    assert format_events(figures.on_sample(silent, back)) == ["outage: slots 0-9999 (10,000) had no owner for 3.00 s"]
-    told = figures.build_frame(back, [], False)["figures"]
+    assert format_events(metrics.on_sample(silent, back)) == ["outage: slots 0-9999 (10,000) had no owner for 3.00 s"]
+    told = metrics.build_frame(back, [], False)["figures"]
     assert (told["slots_without_owner"], told["last_outage_s"], told["longest_outage_s"]) == (0, 3.0, 3.0)
 
 
-def test_slots_that_were_down_for_other_times_are_told_apart() -> None:
-    """Nodes refuse all slots while some have no owner (cluster-require-full-coverage)."""
-    figures, down = LabMetrics(), ClusterInfoSample("fail")
+def test_outages_of_different_lengths_are_reported_separately() -> None:
+    """With cluster-require-full-coverage, nodes refuse all slots while any slot has no owner."""
+    metrics, down = LabMetrics(), ClusterInfoSample("fail")
     silent = make_sample(1.0, HEALTHY, FIRST, silent=A)
     for _ in range(2):
-        figures.on_sample(FIRST, silent)
+        metrics.on_sample(FIRST, silent)
         silent = make_sample(2.0, HEALTHY, silent, silent=A)
     refusing = make_sample(3.0, HEALTHY, silent, silent=A, b=down, c=down)
-    figures.on_sample(silent, refusing)
+    metrics.on_sample(silent, refusing)
     back = make_sample(4.0, HEALTHY, refusing)
     assert format_events(detect_events(silent, refusing)) == ["silent: 2 nodes take the cluster for down"]
     assert format_events(detect_events(refusing, back)) == [
         "back: 127.0.0.1:7000 answers again",
         "back: 2 nodes serve again",
     ]
-    assert format_events(figures.on_sample(refusing, back)) == [
+    assert format_events(metrics.on_sample(refusing, back)) == [
         "outage: slots 10000-16383 (6,384) had no owner for 2.00 s",
         "outage: slots 0-9999 (10,000) had no owner for 3.00 s",
     ]
 
 
-def test_nobody_answers() -> None:
+def test_topology_is_kept_when_no_node_responds() -> None:
     gone = build_sample(9.0, [], FIRST)
-    assert [one.state for one in gone.nodes.values()] == ["silent"] * 3 and gone.slot_counts == FIRST.slot_counts
+    assert [item.state for item in gone.nodes.values()] == ["silent"] * 3 and gone.slot_counts == FIRST.slot_counts
 
 
-def test_slots_on_their_way_and_keys_that_have_moved() -> None:
-    figures = LabMetrics()
+def test_migrating_slots_and_moved_keys_are_reported() -> None:
+    metrics = LabMetrics()
     for slot in range(10):
-        figures.on_slot_stats(slot, 5, None)
+        metrics.on_slot_stats(slot, 5, None)
     open_slot = {**HEALTHY, A: f"master - 0 0 1 connected 0-9999 [7->-{B}]"}
     moving = make_sample(2.0, open_slot, FIRST)
     assert format_events(detect_events(FIRST, moving)) == ["moving: slot 7 on the way from 127.0.0.1:7000 to 127.0.0.1:7001"]
     after = {**HEALTHY, B: "master - 0 0 6 connected 0-9 10000-16383", A: "master - 0 0 1 connected 10-9999"}
     moved = make_sample(3.0, after, moving)
     assert find_owner_changes(moving, moved) == {(A, B): list(range(10))}
-    figures.on_sample(moving, moved)
-    assert figures.build_frame(moved, [], False)["figures"]["keys_moved"] == 50
+    metrics.on_sample(moving, moved)
+    assert metrics.build_frame(moved, [], False)["figures"]["keys_moved"] == 50
 
 
-def test_slots_that_move_as_a_whole() -> None:
-    """As Valkey 9 and Redis 8.4 tell of them: the source, the target, and one that has ended."""
+def test_atomic_migrations_are_parsed_in_both_formats() -> None:
+    """Valkey 9 and Redis 8.4 replies, each with an export, an import and a finished migration."""
     valkey = {"operation": "EXPORT", "slot_ranges": "5-5 20-21", "target_node": B, "source_node": A, "state": "snapshotting"}
     redis = {"slots": "5-5 20-21", "source": A, "dest": B, "operation": "migrate", "state": "send-bulk-and-stream"}
     for job, gets, ended in ((valkey, "IMPORT", "success"), (redis, "import", "completed")):
         replies = [{**job, "state": ended, "slot_ranges": "9-9", "slots": "9-9"}, {**job, "operation": gets}, job]
-        told = parse_slot_migrations([[word.encode() for pair in one.items() for word in pair] for one in replies])
+        told = parse_slot_migrations([[word.encode() for pair in item.items() for word in pair] for item in replies])
         assert told == dict.fromkeys((5, 20, 21), (A, B))
     answers = [(parse_nodes_reply(format_cluster_nodes(node, HEALTHY)), OK) for node in HEALTHY]
     moving = build_sample(2.0, answers, FIRST, {**told, 12_000: (A, B)})
@@ -191,20 +191,20 @@ def test_slots_that_move_as_a_whole() -> None:
     assert LabMetrics().build_frame(moving, [], False)["moving"] == [[5, 5, A, B], [20, 21, A, B]]
 
 
-def test_redirects_are_told_when_they_have_ended_or_go_on_for_long() -> None:
+def test_redirects_are_reported_when_they_stop_or_after_ten_seconds() -> None:
     redirects = RedirectTracker()
     seen = [redirects.on_counts(float(at), moved, 1 if moved else 0) for at, moved in enumerate([0, 3, 5, 5, 5])]
     told = ["redirects: the load was sent to other nodes: 5 MOVED and 1 ASK"]
-    assert [format_events(one) for one in seen] == [[], [], [], told, []]
+    assert [format_events(item) for item in seen] == [[], [], [], told, []]
     assert [at for at in range(25) if redirects.on_counts(float(at), 6 + at, 1)] == [9, 19]
 
 
-def test_a_terminal_shows_all_that_there_is_room_for() -> None:
-    figures = LabMetrics()
-    figures.on_slot_stats(0, 100, None)
+def test_terminal_view_shows_as_much_as_fits() -> None:
+    metrics = LabMetrics()
+    metrics.on_slot_stats(0, 100, None)
     client = {"p50": 1.5, "p99": 2.0, "p999": 3.0, "requests": 50, "errors_in_all": 1, "redirects_in_all": 2}
     news = [TimelineEvent(float(at), "votes", f"127.0.0.1:7001 votes {at}") for at in range(100)]
-    frame = figures.build_frame(FIRST, news, True) | {"load": {"text": "zipf:1.1"}, "client": client}
+    frame = metrics.build_frame(FIRST, news, True) | {"load": {"text": "zipf:1.1"}, "client": client}
     for width, height in ((80, 24), (120, 50)):
         console = Console(width=width, height=height, record=True, file=io.StringIO())
         console.print(TerminalView(console).render(frame))
@@ -214,33 +214,33 @@ def test_a_terminal_shows_all_that_there_is_room_for() -> None:
         assert lines[5].startswith("slots  █░░░") and "99.9 % 3.0 ms" in "".join(lines)
 
 
-def test_rates_are_those_between_two_answers_and_none_after_a_restart() -> None:
-    figures = LabMetrics()
-    figures.on_node_stats(1.0, A, NodeStats(requests=1000, cpu_s=1.0, offset=500), 0)
-    figures.on_node_stats(3.0, A, NodeStats(requests=5000, cpu_s=1.5, offset=900), 4000)
-    figures.on_node_stats(3.0, B, NodeStats(), 0)
-    figures.on_node_stats(3.0, C, NodeStats(offset=850), 0)
-    frame = figures.build_frame(FIRST, [], False)
+def test_rates_come_from_consecutive_polls_and_skip_restarts() -> None:
+    metrics = LabMetrics()
+    metrics.on_node_stats(1.0, A, NodeStats(requests=1000, cpu_s=1.0, offset=500), 0)
+    metrics.on_node_stats(3.0, A, NodeStats(requests=5000, cpu_s=1.5, offset=900), 4000)
+    metrics.on_node_stats(3.0, B, NodeStats(), 0)
+    metrics.on_node_stats(3.0, C, NodeStats(offset=850), 0)
+    frame = metrics.build_frame(FIRST, [], False)
     node = frame["nodes"][0]
     assert (node["requests"], node["cpu"], node["lag"], frame["nodes"][2]["lag"]) == (2000, 25.0, 0, 50)
     assert frame["figures"]["largest_to_mean"] == 2.0 and frame["figures"]["bus_bytes"] is None
-    figures.on_node_stats(4.0, A, NodeStats(requests=10), 10)
-    assert figures.build_frame(FIRST, [], False)["nodes"][0]["requests"] == 2000
+    metrics.on_node_stats(4.0, A, NodeStats(requests=10), 10)
+    assert metrics.build_frame(FIRST, [], False)["nodes"][0]["requests"] == 2000
 
 
-def test_heat_is_keys_until_processor_time_is_told() -> None:
-    figures = LabMetrics()
-    figures.on_slot_stats(3, 100, None)
-    frame = figures.build_frame(FIRST, [], True)
+def test_heat_map_uses_key_counts_until_cpu_time_is_reported() -> None:
+    metrics = LabMetrics()
+    metrics.on_slot_stats(3, 100, None)
+    frame = metrics.build_frame(FIRST, [], True)
     heat = base64.b64decode(frame["heat"])
     assert (len(heat), heat[3], sum(heat), frame["heat_of"]) == (16_384, 255, 255, "keys")
-    figures.on_slot_stats(4, 1, 50)
-    figures.on_slot_stats(4, 1, 60)
-    frame = figures.build_frame(FIRST, [], True)
+    metrics.on_slot_stats(4, 1, 50)
+    metrics.on_slot_stats(4, 1, 60)
+    frame = metrics.build_frame(FIRST, [], True)
     assert (base64.b64decode(frame["heat"])[3:5], frame["heat_of"]) == (b"\0\xff", "processor time")
 
 
-def test_what_servers_tell() -> None:
+def test_info_fields_are_parsed() -> None:
     offsets = {"slave_repl_offset": "70", "master_repl_offset": "60"}
     info = {"role": "slave", "used_cpu_user": "1.5", "used_cpu_sys": "?", **offsets}
     assert parse_node_stats({**info, "redis_version": "7.0.15", "master_link_status": "up"}, 3) == NodeStats(

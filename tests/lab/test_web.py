@@ -1,4 +1,4 @@
-"""Who may talk to the lab's page, on a site that knows no cluster."""
+"""Access control and frame streaming in the lab's HTTP server, without a cluster."""
 
 from __future__ import annotations
 
@@ -34,11 +34,11 @@ def site(request: pytest.FixtureRequest) -> Iterator[LabHttpServer]:
 def send_request(
     site: LabHttpServer, method: str, path: str, headers: dict[str, str], body: bytes = b""
 ) -> tuple[int, bytes]:
-    link = http.client.HTTPConnection("127.0.0.1", site.port, timeout=10)
-    link.request(method, path, body, {"Host": f"127.0.0.1:{site.port}", **headers})
-    reply = link.getresponse()
+    connection = http.client.HTTPConnection("127.0.0.1", site.port, timeout=10)
+    connection.request(method, path, body, {"Host": f"127.0.0.1:{site.port}", **headers})
+    reply = connection.getresponse()
     found = reply.status, b"" if path == "/frames" and reply.status == 200 else reply.read()
-    link.close()
+    connection.close()
     return found
 
 
@@ -46,61 +46,61 @@ def headers(site: LabHttpServer, **more: str) -> dict[str, str]:
     return {**PAGE_HEADERS, "X-Lab-Token": site.token or "none", **more}
 
 
-def test_the_page_and_what_it_asks(site: LabHttpServer) -> None:
+def test_page_frames_and_posts_are_served(site: LabHttpServer) -> None:
     status, page = send_request(site, "GET", "/", {})
     assert status == 200 and b"hashslot lab" in page
     assert send_request(site, "POST", "/ask", headers(site), b'{"key": "a"}') == (200, b'{"echo": {"key": "a"}}')
     assert send_request(site, "GET", "/frames", headers(site))[0] == 200
 
 
-def test_other_pages_are_refused(site: LabHttpServer) -> None:
-    """A page of another origin can not send our header without being asked first, which this server does not answer."""
+def test_cross_origin_requests_are_rejected(site: LabHttpServer) -> None:
+    """A cross-origin page can send our header only after a CORS preflight, which this server rejects."""
     assert send_request(site, "POST", "/ask", {"Content-Type": "text/plain"}, b"{}")[0] == 403
     assert send_request(site, "GET", "/frames", {})[0] == 403
     assert send_request(site, "OPTIONS", "/ask", {"Origin": "http://other.example"})[0] == 501
 
 
-def test_another_name_for_this_address_is_refused(site: LabHttpServer) -> None:
-    status, said = send_request(site, "GET", "/", {"Host": f"other.example:{site.port}"})
-    assert (status, said) == (
-        (200, said) if site.token else (421, f"open the lab at http://127.0.0.1:{site.port}/\n".encode())
+def test_unknown_host_header_is_rejected(site: LabHttpServer) -> None:
+    status, body = send_request(site, "GET", "/", {"Host": f"other.example:{site.port}"})
+    assert (status, body) == (
+        (200, body) if site.token else (421, f"open the lab at http://127.0.0.1:{site.port}/\n".encode())
     )
     for host in (f"LOCALHOST:{site.port}", "[::1]:8080", "[::1]", "127.0.0.1"):
         assert send_request(site, "GET", "/", {"Host": host})[0] == 200, f"{host}, as at the other end of a tunnel"
 
 
 @pytest.mark.parametrize(("body", "status"), [(b"[]", 400), (b"{", 400), (b"\xff", 400), (b" " * 100_001, 413)])
-def test_what_no_page_sends(site: LabHttpServer, body: bytes, status: int) -> None:
+def test_malformed_or_oversized_post_is_rejected(site: LabHttpServer, body: bytes, status: int) -> None:
     assert send_request(site, "POST", "/ask", headers(site), body)[0] == status
 
 
-def test_nothing_but_the_page_is_there(site: LabHttpServer) -> None:
+def test_only_the_page_files_are_served(site: LabHttpServer) -> None:
     assert [send_request(site, "GET", path, headers(site))[0] for path in ("/../web.py", "/lab")] == [404] * 2
 
 
 def read_frames(site: LabHttpServer, count: int, between: Any) -> list[dict[str, Any]]:
-    link = http.client.HTTPConnection("127.0.0.1", site.port, timeout=10)
-    link.request("GET", "/frames", headers={"Host": f"127.0.0.1:{site.port}", **headers(site)})
-    reply = link.getresponse()
+    connection = http.client.HTTPConnection("127.0.0.1", site.port, timeout=10)
+    connection.request("GET", "/frames", headers={"Host": f"127.0.0.1:{site.port}", **headers(site)})
+    reply = connection.getresponse()
     frames = [json.loads(reply.readline())]
     between()
     frames += [json.loads(reply.readline()) for _ in range(count - 1)]
-    link.close()
+    connection.close()
     return frames
 
 
-def test_frames_come_as_lines(site: LabHttpServer) -> None:
+def test_frames_are_streamed_as_json_lines(site: LabHttpServer) -> None:
     later = [{"t": 1.0}, {"t": 2.0}]
     assert read_frames(site, 3, lambda: [site.frames.publish(one) for one in later]) == [{"t": 0.0}, *later]
 
 
-def test_processes_of_the_lab_find_packages_where_this_one_does(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_subprocesses_inherit_pythonpath(monkeypatch: pytest.MonkeyPatch) -> None:
     for given, found in (("/a:/b", [IMPORT_ROOT, "/a", "/b"]), ("", [IMPORT_ROOT])):
         monkeypatch.setenv("PYTHONPATH", given)
         assert build_hashslot_command([])[1]["PYTHONPATH"].split(":") == found
 
 
-def test_one_that_does_not_read_is_let_go() -> None:
+def test_slow_subscriber_is_dropped() -> None:
     frames = FrameBroadcaster()
     slow, quick = frames.subscribe(), frames.subscribe()
     assert slow is not None and quick is not None
@@ -111,7 +111,7 @@ def test_one_that_does_not_read_is_let_go() -> None:
 
 
 @pytest.mark.skipif(not socket.has_ipv6, reason="this system has no IPv6")
-def test_a_page_on_ipv6() -> None:
+def test_server_can_listen_on_ipv6() -> None:
     try:
         site = LabHttpServer(("::1", 0), "", FrameBroadcaster(), dict, lambda asked: asked)
     except OSError as error:

@@ -1,7 +1,7 @@
-"""What an installation carries: a compiled engine from an sdist, or plain Python that says why.
+"""What a build produces: a compiled native engine, or a pure-Python wheel that records why there is none.
 
-Runs the build hook as pip does, in the environment of the tests instead of one made for it. The environment is cut down to
-what a machine without git, Cython or a compiler has.
+Runs the build hook as pip does, but in the tests' environment, restricted to imitate a machine without git, Cython or a
+compiler.
 """
 
 from __future__ import annotations
@@ -21,13 +21,13 @@ from hashslot.node.engine import choice
 
 pytest.importorskip("hatchling", reason="pip install hatchling")
 
-pytestmark = pytest.mark.timeout(600)  # One of them compiles the whole engine.
+pytestmark = pytest.mark.timeout(600)  # One test compiles the whole engine.
 ROOT = Path(__file__).parents[2]
 NATIVE = "hashslot/node/engine/native/"
 
 
 def hatchling(source: Path, target: str, folder: Path, **environment: str) -> subprocess.CompletedProcess[str]:
-    """Build `target` ("sdist", "wheel") of the tree `source` into `folder`."""
+    """Build `target` ("sdist" or "wheel") from the tree `source` into `folder`."""
     command = [sys.executable, "-m", "hatchling", "build", "-t", target, "-d", str(folder)]
     settings = {"HASHSLOT_NATIVE": "", **environment}
     return subprocess.run(
@@ -36,7 +36,7 @@ def hatchling(source: Path, target: str, folder: Path, **environment: str) -> su
 
 
 def version_of(wheel: Path, folder: Path) -> str:
-    """What `hashslot --version` of the unpacked wheel says."""
+    """Unpack `wheel` into `folder` and return the output of its `hashslot --version`."""
     zipfile.ZipFile(wheel).extractall(folder)
     environment = {**os.environ, "PYTHONPATH": str(folder), "HASHSLOT_NATIVE": ""}
     command = [sys.executable, "-m", "hashslot", "--version"]
@@ -46,7 +46,7 @@ def version_of(wheel: Path, folder: Path) -> str:
 
 
 def without_tools(folder: Path) -> dict[str, str]:
-    """An environment whose PATH has no program, and so no compiler, and where Cython can not be imported."""
+    """Return environment variables with an empty PATH, so that there is no compiler, and with Cython not importable."""
     folder.mkdir()
     for name in ("cython.py", "Cython.py"):
         (folder / name).write_text("raise ImportError('there is no Cython here')\n")
@@ -79,7 +79,7 @@ def test_an_sdist_becomes_a_native_wheel_without_git_and_cython(tmp_path: Path) 
     ("asked", "reason"),
     [("", "no C compiler was found when it was installed"), ("0", "HASHSLOT_NATIVE=0 was set when it was installed")],
 )
-def test_a_plain_wheel_says_why(asked: str, reason: str, tmp_path: Path) -> None:
+def test_pure_python_wheel_reports_why_it_has_no_native_engine(asked: str, reason: str, tmp_path: Path) -> None:
     ran = hatchling(ROOT, "wheel", tmp_path, **without_tools(tmp_path / "bin"), HASHSLOT_NATIVE=asked)
     assert ran.returncode == 0, ran.stderr
     (wheel,) = tmp_path.glob("*.whl")
@@ -87,12 +87,12 @@ def test_a_plain_wheel_says_why(asked: str, reason: str, tmp_path: Path) -> None
     assert version_of(wheel, tmp_path / "installed").endswith(f"engine=python ({reason})")
 
 
-def test_an_engine_that_was_asked_for_and_can_not_be_built_is_an_error(tmp_path: Path) -> None:
+def test_build_fails_if_the_native_engine_is_required_but_cannot_be_built(tmp_path: Path) -> None:
     ran = hatchling(ROOT, "wheel", tmp_path, **without_tools(tmp_path / "bin"), HASHSLOT_NATIVE="1")
     assert ran.returncode != 0
     assert "no C compiler was found" in ran.stderr
     assert not list(tmp_path.glob("*.whl"))
 
 
-def test_the_reason_is_where_the_node_looks_for_it() -> None:
+def test_build_hook_and_node_agree_on_the_reason_file_name() -> None:
     assert build_native.NOT_BUILT == choice.NOT_BUILT

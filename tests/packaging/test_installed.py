@@ -1,4 +1,4 @@
-"""Installed outside of the checkout, from each kind of package, the program does its main job."""
+"""hashslot works when installed outside the checkout, from a wheel, an sdist or a git URL."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ def test_it(redis_cluster):
 
 
 def package(kind: str, folder: Path) -> str:
-    """What pip is told to install."""
+    """Return the pip requirement for the package `kind`, building it into `folder` if necessary."""
     if kind == "git":
         return f"git+file://{ROOT}"
     built = hatchling(ROOT, kind, folder, HASHSLOT_NATIVE="0")
@@ -33,8 +33,8 @@ def package(kind: str, folder: Path) -> str:
 
 
 @pytest.mark.parametrize("kind", ["wheel", "sdist", "git"])
-def test_it_runs(kind: str, tmp_path: Path) -> None:
-    """In an environment that sees this one's packages, for what it needs; in plain Python, so that nothing is compiled."""
+def test_installed_package_runs(kind: str, tmp_path: Path) -> None:
+    """Reuses this environment's dependencies, and uses the Python engine so that nothing is compiled."""
     venv.create(tmp_path / "venv", with_pip=False)
     programs = tmp_path / "venv" / "bin"
     packages = sysconfig.get_path("purelib")

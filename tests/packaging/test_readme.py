@@ -1,4 +1,4 @@
-"""The ways to start it that the README shows, as somebody types them who has cloned it: each ends in six nodes."""
+"""Each start command in the README brings up six nodes from a fresh clone."""
 
 from __future__ import annotations
 
@@ -30,15 +30,16 @@ def checkout(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return folder
 
 
-def test_there_are_three() -> None:
+def test_readme_has_three_start_commands() -> None:
     assert [one.split()[0] for one in COMMANDS] == ["python3", "uvx", "uvx"]
 
 
 @pytest.mark.skipif(os.name != "posix", reason="is for a POSIX shell")
 @pytest.mark.parametrize("command", COMMANDS, ids=["pip", "uvx", "uvx-git"])
-def test_it_starts(command: str, checkout: Path) -> None:
-    """In plain Python, so that nothing is compiled, and on free ports."""
-    path = os.pathsep.join([os.environ["PATH"], str(Path(sys.executable).parent)])  # Where pip puts uvx.
+def test_readme_command_starts_a_cluster(command: str, checkout: Path) -> None:
+    """Uses free ports, and the Python engine so that nothing is compiled."""
+    # pip installs uvx next to the interpreter.
+    path = os.pathsep.join([os.environ["PATH"], str(Path(sys.executable).parent)])
     if shutil.which(command.split()[0], path=path) is None:
         pytest.skip("uvx is missing: pip install uv")
     environment = {**os.environ, "HASHSLOT_NATIVE": "0", "PATH": path}

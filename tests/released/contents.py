@@ -1,4 +1,4 @@
-"""The requests that made the data of the stored files: today's code answers them in the same way."""
+"""The requests that created the data in the stored files. The tests replay them to get the expected values."""
 
 from __future__ import annotations
 
@@ -53,4 +53,4 @@ EXTRA_QUERIES: dict[str, list[list[object]]] = {
     "top-k": [["TOPK.LIST", "top-k", "WITHCOUNT"], ["TOPK.INFO", "top-k"]],
     "t-digest": [["TDIGEST.QUANTILE", "t-digest", 0.5], ["TDIGEST.INFO", "t-digest"]],
 }
-"""What is asked of a key beside DUMP, where a table may have another order or a filter another form."""
+"""Queries used instead of comparing DUMP, for keys whose serialized order or form may differ."""

@@ -1,8 +1,8 @@
-"""What the released program stored opens today, whole.
+"""Files written by an earlier release still load completely.
 
-The files in `of_7e64a04` were made by the code of commit 7e64a04 in plain Python: `hashslot node --port 19306` was sent
-`contents.STANDALONE` and SAVE; `hashslot up --nodes 4 --replicas 1 --port 19307 --dir cluster --save "3600 1"` was sent
-`contents.CLUSTER` and Ctrl-C. Nothing was changed in them; logs and locks were left out.
+The files in `of_7e64a04` were written by commit 7e64a04 on the Python engine. `hashslot node --port 19306` received
+`contents.STANDALONE` and SAVE. `hashslot up --nodes 4 --replicas 1 --port 19307 --dir cluster --save "3600 1"` received
+`contents.CLUSTER` and Ctrl-C. The files are unmodified; logs and lock files were left out.
 """
 
 from __future__ import annotations
@@ -23,17 +23,17 @@ from tests.replication.world import WorldNode, load
 
 STORED = Path(__file__).with_name("of_7e64a04")
 UNORDERED = ("table", "hashtable", "bloom", "cuckoo", "count-min", "top-k", "t-digest", "stream")
-"""Keys whose DUMP differs in order, or in the time at which somebody read."""
+"""Keys whose DUMP may differ in element order or in stored access times."""
 
 
-def run_or_error_text(redis: Harness | WorldNode, *words: object) -> object:
+def run_or_error_text(redis: Harness | WorldNode, *args: object) -> object:
     try:
-        return redis.run(*words)
+        return redis.run(*args)
     except CommandError as error:
         return error.text
 
 
-def test_a_snapshot_of_every_type(tmp_path: Path) -> None:
+def test_old_rdb_file_with_every_type_loads(tmp_path: Path) -> None:
     path = Path(shutil.copy(STORED / "dump.rdb", tmp_path))
     today, stored = Harness(), load(path)
     for request in STANDALONE:
@@ -56,25 +56,27 @@ def test_a_snapshot_of_every_type(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("port", range(19307, 19311))
-def test_nodes_conf(port: int) -> None:
+def test_old_nodes_conf_parses_and_round_trips(port: int) -> None:
     data = (STORED / "cluster" / str(port) / "nodes.conf").read_bytes()
     state = parse_nodes_conf(data)
     assert len(state.nodes) == 4 and parse_nodes_conf(format_nodes_conf(state)) == state
 
 
-def test_cluster_json(tmp_path: Path) -> None:
-    folder = Path(shutil.copytree(STORED / "cluster", tmp_path / "cluster"))
-    record = cluster_dir.read_manifest(folder)
-    assert record is not None
-    assert (record.nodes, record.replicas, record.port, record.options) == (4, 1, 19307, ()), "options were not noted"
-    members = cluster_dir.load_membership(folder, record)
+def test_old_cluster_json_loads(tmp_path: Path) -> None:
+    directory = Path(shutil.copytree(STORED / "cluster", tmp_path / "cluster"))
+    manifest = cluster_dir.read_manifest(directory)
+    assert manifest is not None
+    assert (manifest.nodes, manifest.replicas, manifest.port, manifest.options) == (4, 1, 19307, ()), (
+        "options were not noted"
+    )
+    members = cluster_dir.load_membership(directory, manifest)
     assert members is not None and [one.address.port for one in members.local] == [19307, 19308, 19309, 19310]
     assert not members.recreated_dirs and sum(one.slot_count for one in members.local) == 16384
 
 
-def test_a_cluster_starts_with_its_data(tmp_path: Path) -> None:
-    folder = Path(shutil.copytree(STORED / "cluster", tmp_path / "cluster"))
-    with UpProcess("--dir", str(folder), nodes=4, port=19307):
+def test_old_cluster_directory_starts_with_its_data(tmp_path: Path) -> None:
+    directory = Path(shutil.copytree(STORED / "cluster", tmp_path / "cluster"))
+    with UpProcess("--dir", str(directory), nodes=4, port=19307):
         client = redis.RedisCluster(host="127.0.0.1", port=19307)
         assert [client.get(key) for _, key, _ in CLUSTER] == [str(value).encode() for _, _, value in CLUSTER]
         assert client.dbsize(target_nodes=redis.RedisCluster.PRIMARIES) == len(CLUSTER)

@@ -1,4 +1,4 @@
-"""A RedisCluster on the session's six nodes, in both protocols, and keys of a test's own."""
+"""Fixtures for application scenarios: RedisCluster clients in RESP2 and RESP3, and key names unique to each test."""
 
 from __future__ import annotations
 
@@ -16,22 +16,22 @@ _numbers = itertools.count()
 
 @pytest.fixture(params=[2, 3], ids=["resp2", "resp3"])
 def protocol(request: pytest.FixtureRequest) -> int:
-    """The RESP version that the test's clients speak."""
+    """The RESP version that the test's clients use."""
     found: int = request.param
     return found
 
 
 @pytest.fixture
 def connect(six_nodes: SixNodes, protocol: int) -> Iterator[Callable[[], Any]]:
-    """Makes one more client of the cluster, as another process of the application would have."""
-    made: list[Any] = []
+    """A function that creates another cluster client, as a second application process would."""
+    clients: list[Any] = []
 
-    def one_more() -> Any:
-        made.append(RedisCluster(host="127.0.0.1", port=six_nodes.port, protocol=protocol, decode_responses=True))
-        return made[-1]
+    def create_client() -> Any:
+        clients.append(RedisCluster(host="127.0.0.1", port=six_nodes.port, protocol=protocol, decode_responses=True))
+        return clients[-1]
 
-    yield one_more
-    for client in made:
+    yield create_client
+    for client in clients:
         client.close()
 
 
@@ -43,12 +43,12 @@ def client(connect: Callable[[], Any]) -> Any:
 
 @pytest.fixture
 def name() -> Callable[[str], str]:
-    """Names of keys that no other test uses; what is in braces decides the slot, as ever."""
+    """A function that makes a key name unique to this test. A hash tag in the name still determines the slot."""
     number = next(_numbers)
     return lambda text: f"{text}:{RUN}:{number}"
 
 
 def supports_command(client: Any, command: str) -> bool:
-    """Whether the servers have this command."""
+    """Return whether the servers implement `command`."""
     node = client.get_redis_connection(client.get_random_node())
     return bool(node.command_list(pattern=command.lower()))

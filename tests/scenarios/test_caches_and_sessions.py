@@ -1,4 +1,4 @@
-"""Values that go away by themselves: a cache, sessions, a rate limit."""
+"""Application scenarios with expiring keys: a cache, sessions and rate limits."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ Name = Callable[[str], str]
 
 
 def test_cache_with_ttl(client: Any, name: Name) -> None:
-    """What is asked for is computed once, served from the cache while it lasts, and computed again afterwards."""
+    """A value is computed once, served from the cache until its TTL expires, and then computed again."""
     computed: list[int] = []
 
     def product(number: int, ttl_ms: int) -> dict[str, int]:
@@ -42,7 +42,7 @@ def test_cache_with_ttl(client: Any, name: Name) -> None:
 
 
 def test_cache_across_slots(client: Any, name: Name) -> None:
-    """Many keys at once, invalidation of one group by its tag, and a reader that keeps what it reads alive."""
+    """Bulk reads and writes, invalidating a group by its hash tag, and a reader that refreshes the TTL."""
     keys = [name(f"page:{number}") for number in range(100)]
     client.mset_nonatomic({key: f"<p>{key}" for key in keys})
     assert client.mget_nonatomic(keys) == [f"<p>{key}" for key in keys]
@@ -61,7 +61,7 @@ def test_cache_across_slots(client: Any, name: Name) -> None:
 
 
 def test_sessions(client: Any, name: Name) -> None:
-    """A hash a session: read and written field by field, kept alive by use, gone when it is not used."""
+    """One hash per session: fields are read and written individually, use refreshes the TTL, and an idle session expires."""
     key = name("session:4711")
     client.hset(key, mapping={"user": "ann", "csrf": "t0ken", "views": 0})
     client.expire(key, 600)
@@ -74,7 +74,7 @@ def test_sessions(client: Any, name: Name) -> None:
     assert 600 < client.ttl(key) <= 1800
     client.hdel(key, "csrf")
     assert client.hexists(key, "csrf") in (0, False)
-    with client.pipeline() as pipeline:  # a login elsewhere: all sessions of many users at once, whatever their slots
+    with client.pipeline() as pipeline:  # Access many users' sessions at once, across slots.
         for number in range(50):
             pipeline.hset(name(f"session:{number}"), mapping={"user": f"user{number}", "at": number})
             pipeline.expire(name(f"session:{number}"), 600)
@@ -88,7 +88,7 @@ def test_sessions(client: Any, name: Name) -> None:
 
 
 def test_fields_that_expire(client: Any, name: Name) -> None:
-    """Where the server can, one-time secrets of a session leave before the session does."""
+    """With field TTLs, a session's one-time secret expires before the session does."""
     key = name("session:otp")
     client.hset(key, mapping={"user": "ann", "otp": "123456"})
     if not supports_command(client, "HPEXPIRE"):
@@ -101,7 +101,7 @@ def test_fields_that_expire(client: Any, name: Name) -> None:
 
 
 def test_fixed_window_limit(client: Any, name: Name) -> None:
-    """INCR and EXPIRE: ten requests a window; the next window starts from nothing."""
+    """INCR and EXPIRE allow ten requests per window, and the next window starts at zero."""
     key = name("limit:10.0.0.1")
 
     def allowed(window_ms: int) -> bool:
@@ -118,7 +118,7 @@ def test_fixed_window_limit(client: Any, name: Name) -> None:
 
 
 def test_sliding_window_limit(client: Any, name: Name) -> None:
-    """A sorted set of the times of requests; the clock is the test's, so the window slides as it says."""
+    """A sorted set of request timestamps. The test supplies the time, so it controls how the window slides."""
     key = name("sliding:ann")
     limit, window_ms = 5, 1000
 
@@ -133,6 +133,6 @@ def test_sliding_window_limit(client: Any, name: Name) -> None:
 
     start_ms = 1_700_000_000_000
     assert [allowed(start_ms + 10 * step) for step in range(7)] == [True] * 5 + [False] * 2
-    assert not allowed(start_ms + 1000)  # what was refused counts too
+    assert not allowed(start_ms + 1000)  # Rejected requests count too.
     assert allowed(start_ms + 2001)
     assert client.zcard(key) == 1

@@ -1,4 +1,4 @@
-"""Data that is asked questions: a leaderboard, places nearby, unique visitors, feature flags."""
+"""Application scenarios that query collections: a leaderboard, nearby places, unique visitors and feature flags."""
 
 from __future__ import annotations
 
@@ -11,11 +11,11 @@ import pytest
 pytestmark = pytest.mark.real
 Name = Callable[[str], str]
 PLAYERS = {2: 10_000, 3: 100_000}
-"""By protocol, so that the two together stay short."""
+"""The player count for each protocol, chosen to keep the total run time short."""
 
 
 def test_leaderboard(client: Any, name: Name, protocol: int) -> None:
-    """Ranks, the top, the neighbours of a player, beside the same in Python."""
+    """Ranks, the top players and a player's neighbors match the same computation in Python."""
     board, count, source = name("board"), PLAYERS[protocol], random.Random(4)
     scores = {f"player:{number:06d}": float(source.randrange(1_000_000)) for number in range(count)}
     players = list(scores.items())
@@ -52,7 +52,7 @@ CITIES = {
 
 
 def test_nearby(client: Any, name: Name) -> None:
-    """Places within a radius and a box, nearest first, with distances; moved places are found where they are."""
+    """Radius and box searches return the nearest first, with distances, and reflect moved places."""
     key = name("{geo}:places")
     assert client.geoadd(key, [word for city, place in CITIES.items() for word in (*place, city)]) == len(CITIES)
     assert client.geodist(key, "Palermo", "Catania", unit="km") == pytest.approx(166.2742, abs=0.001)
@@ -74,7 +74,7 @@ def test_nearby(client: Any, name: Name) -> None:
 
 
 def test_unique_visitors(client: Any, name: Name) -> None:
-    """Twelve kilobytes a day whatever comes; days together count who came on several once; within 3 %."""
+    """Each day takes 12 KB regardless of traffic. Merged days count repeat visitors once. Counts are within 3%."""
     source = random.Random(11)
     seen: list[set[int]] = []
     for day in range(3):
@@ -95,7 +95,7 @@ def test_unique_visitors(client: Any, name: Name) -> None:
 
 
 def test_feature_flags(client: Any, name: Name) -> None:
-    """A bit a user: who has a feature, how many have, who has both; small counters in a bit field."""
+    """One bit per user: test a flag, count users, intersect two flags, and keep small counters in a bit field."""
     source = random.Random(3)
     dark, beta = name("{flags}:dark"), name("{flags}:beta")
     has: dict[str, set[int]] = {key: set(source.sample(range(20_000), 300)) for key in (dark, beta)}

@@ -1,4 +1,4 @@
-"""Who may do what when: a lock with a token and a timeout, and transactions that notice the others."""
+"""Application scenarios with concurrency control: a lock with a token and a TTL, and optimistic transactions."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ WORKERS = 4
 
 
 def release_by_watching(client: Any, key: str, token: str) -> bool:
-    """Delete the lock if it is still ours, without a script and without DELEX."""
+    """Delete the lock if it still holds `token`, using WATCH instead of a script or DELEX."""
     with client.pipeline(transaction=True) as pipeline:
         try:
             pipeline.watch(key)
@@ -33,7 +33,7 @@ def release_by_watching(client: Any, key: str, token: str) -> bool:
 
 
 def release_by_value(client: Any, key: str, token: str) -> bool:
-    """The same in one command of Redis 8.4."""
+    """Delete the lock if it still holds `token`, using DELEX (Redis 8.4)."""
     return bool(client.execute_command("DELEX", key, "IFEQ", token))
 
 
@@ -44,8 +44,8 @@ def _releases(client: Any) -> list[Release]:
     return [release_by_watching, *([release_by_value] if supports_command(client, "DELEX") else [])]
 
 
-def test_lock_excludes(client: Any, connect: Callable[[], Any], name: Name) -> None:
-    """Several workers read, add one and write back under the lock: nothing is lost."""
+def test_lock_provides_mutual_exclusion(client: Any, connect: Callable[[], Any], name: Name) -> None:
+    """Several workers read, increment and write a counter under the lock, and no update is lost."""
     clients = [connect() for _ in range(WORKERS)]
     for turn, release in enumerate(_releases(client)):
         lock, counter = name(f"lock:{turn}"), name(f"counter:{turn}")
@@ -64,7 +64,7 @@ def test_lock_excludes(client: Any, connect: Callable[[], Any], name: Name) -> N
         assert client.exists(lock) == 0
 
 
-def test_lock_that_ran_out_is_not_released_by_its_old_owner(client: Any, name: Name) -> None:
+def test_expired_lock_cannot_be_released_by_its_old_owner(client: Any, name: Name) -> None:
     for turn, release in enumerate(_releases(client)):
         key = name(f"lock:{turn}")
         assert client.set(key, "first", nx=True, px=20)
@@ -74,8 +74,8 @@ def test_lock_that_ran_out_is_not_released_by_its_old_owner(client: Any, name: N
         assert release(client, key, "second") and not release(client, key, "second")
 
 
-def test_library_lock_needs_scripts_or_works(client: Any, name: Name) -> None:
-    """redis-py's own Lock releases with a Lua script: on servers without EVAL it says so, and the lock stays."""
+def test_redis_py_lock_is_released_if_scripts_are_supported(client: Any, name: Name) -> None:
+    """redis-py's Lock releases with a Lua script. Without EVAL the release fails and the lock remains."""
     key = name("library lock")
     lock = client.lock(key, timeout=60)
     assert lock.acquire(blocking=False)
@@ -89,7 +89,7 @@ def test_library_lock_needs_scripts_or_works(client: Any, name: Name) -> None:
 
 
 def test_transfer_between_accounts(client: Any, connect: Callable[[], Any], name: Name) -> None:
-    """Optimistic transactions on one slot: whoever was overtaken tries again, and no money is made or lost."""
+    """Optimistic transactions on one slot retry after a conflict, and the total balance is preserved."""
     accounts = [name("{bank}:" + owner) for owner in ("ann", "bob", "cem")]
     client.mset(dict.fromkeys(accounts, 100))
     lost: list[int] = []

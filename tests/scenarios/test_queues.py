@@ -1,4 +1,4 @@
-"""Work that is handed out: lists with a processing list, and a stream with consumers of which one crashes."""
+"""Work queues: lists with a processing list per worker, and a stream consumer group in which one consumer crashes."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ Name = Callable[[str], str]
 
 
 def test_reliable_queue(client: Any, connect: Callable[[], Any], name: Name) -> None:
-    """BLMOVE: each job is on the list of who works on it until it is done; what a crash leaves there is put back."""
+    """BLMOVE keeps each job on its worker's list until it is done. Jobs left there by a crash are requeued."""
     waiting, done = name("{jobs}:waiting"), name("{jobs}:done")
     crashed = name("{jobs}:of:crashed")
 
@@ -38,7 +38,7 @@ def test_reliable_queue(client: Any, connect: Callable[[], Any], name: Name) -> 
         for number in range(60):
             client.lpush(waiting, f"job:{number}")
         while client.lmove(crashed, waiting, "RIGHT", "LEFT") is not None:
-            pass  # the reaper
+            pass  # Requeue the crashed worker's jobs.
         until(lambda: client.llen(done) == 62, "all done")
         client.lpush(waiting, "stop", "stop", "stop")
         for worker in workers:
@@ -49,7 +49,7 @@ def test_reliable_queue(client: Any, connect: Callable[[], Any], name: Name) -> 
 
 
 def test_waiting_workers_are_served_in_order(client: Any, connect: Callable[[], Any], name: Name) -> None:
-    """Who waited first gets the first job."""
+    """The worker that has been blocked longest gets the first job."""
     queue = name("fifo")
     got: list[tuple[int, str]] = []
     lock = threading.Lock()
@@ -78,7 +78,7 @@ def test_waiting_workers_are_served_in_order(client: Any, connect: Callable[[], 
 
 
 def test_consumer_group_with_a_crash(client: Any, connect: Callable[[], Any], name: Name) -> None:
-    """What the crashed consumer had not acknowledged is claimed by another, and every entry is worked on."""
+    """Another consumer claims the crashed consumer's unacknowledged entries, so every entry is processed."""
     stream, group = name("orders"), "billing"
     client.xgroup_create(stream, group, id="0", mkstream=True)
     with pytest.raises(ResponseError, match="BUSYGROUP"):
@@ -88,7 +88,7 @@ def test_consumer_group_with_a_crash(client: Any, connect: Callable[[], Any], na
     [(_, entries)] = pairs(doomed.xreadgroup(group, "doomed", {stream: ">"}, count=10))
     for entry, _fields in entries[:4]:
         assert doomed.xack(stream, group, entry) == 1
-    doomed.close()  # with six entries in its hands
+    doomed.close()  # With six entries pending.
     worked: Counter[str] = Counter(entry for entry, _ in entries[:4])
 
     def consume(consumer: str) -> None:
@@ -124,7 +124,7 @@ def test_consumer_group_with_a_crash(client: Any, connect: Callable[[], Any], na
 
 
 def pairs(reply: Any) -> list[tuple[str, Any]]:
-    """XREADGROUP's reply by stream, whatever the protocol: [(stream, [(id, fields), ...])]."""
+    """Normalize an XREADGROUP reply from either protocol to [(stream, [(id, fields), ...])]."""
     if not reply:
         return []
     if not isinstance(reply, dict):

@@ -1,8 +1,8 @@
-"""Measures what a test waits for: the plugin's import, the start, each reset, each failure. Not a test.
+"""Measures what the pytest fixtures cost: importing the plugin, startup, each reset and each failure. Not a test.
 
-    python -m tests.testing.figures [ROUNDS]
+    python -m tests.testing.measure_fixtures [ROUNDS]
 
-Of several rounds the shortest counts: what else runs on the machine makes all others longer.
+The fastest round is reported, because other load on the machine only makes rounds slower.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ _IMPORT = "import pytest, time; began = time.perf_counter(); import hashslot.plu
 
 
 def measure_best_ms(action: Callable[[], object], rounds: int, before: Callable[[], object] = lambda: None) -> float:
-    """Milliseconds that it takes at best."""
+    """Return the fastest of `rounds` runs of `action`, in ms. `before` runs untimed before each."""
     times = []
     for _ in range(rounds):
         before()
@@ -33,13 +33,13 @@ def measure_best_ms(action: Callable[[], object], rounds: int, before: Callable[
 
 
 def print_result(what: str, took_ms: float, bar_ms: float = 0) -> None:
-    """One line. bar_ms: what it is to stay below; 0 for nothing."""
+    """Print one measurement, and whether it is below the target `bar_ms` (0 for no target)."""
     held = "held" if took_ms < bar_ms else "MISSED"
     print(f"{what:45} {took_ms:8.2f} ms" + (f"   bar {bar_ms:g}: {held}" if bar_ms else ""))
 
 
 def measure_start_ms() -> float:
-    """Milliseconds until six nodes are ready."""
+    """Return the time until six nodes are ready, in ms."""
     began = time.perf_counter()
     with Cluster():
         return (time.perf_counter() - began) * 1000

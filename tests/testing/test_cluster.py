@@ -1,4 +1,4 @@
-"""`hashslot.Cluster` as a program uses it: what a client meets in each failure, and that nothing of it stays."""
+"""`hashslot.Cluster` from a user's program: what clients see during each failure, and that nothing is left behind."""
 
 from __future__ import annotations
 
@@ -34,15 +34,15 @@ def cluster() -> Iterator[Cluster]:
 
 @pytest.fixture
 def client(cluster: Cluster) -> Iterator[Any]:
-    """Of a cluster that is as new."""
+    """A client of the freshly reset cluster."""
     cluster.reset()
-    with cluster.get_client(socket_timeout=TIMEOUT_S) as made:
-        yield made
+    with cluster.get_client(socket_timeout=TIMEOUT_S) as new_client:
+        yield new_client
 
 
 def roles(cluster: Cluster) -> list[bool]:
-    """Which nodes are primaries, as they say themselves."""
-    return [cluster._execute([one], ["ROLE"])[0][0][0] == b"master" for one in cluster.nodes]
+    """Return, for each node, whether ROLE reports it as a primary."""
+    return [cluster._execute([node], ["ROLE"])[0][0][0] == b"master" for node in cluster.nodes]
 
 
 def test_three_primaries_and_their_replicas_on_free_ports(cluster: Cluster, client: Any) -> None:
@@ -56,7 +56,7 @@ def test_reset_empties_replicas_too(cluster: Cluster, client: Any) -> None:
     for number in range(50):
         client.set(f"k{number}", 1)
     cluster.reset()
-    assert [cluster._execute([one], ["DBSIZE"]) for one in cluster.nodes] == [[[0]]] * 6
+    assert [cluster._execute([node], ["DBSIZE"]) for node in cluster.nodes] == [[[0]]] * 6
 
 
 def test_a_killed_primary_is_replaced_and_comes_back_as_a_replica(cluster: Cluster, client: Any) -> None:
@@ -66,26 +66,26 @@ def test_a_killed_primary_is_replaced_and_comes_back_as_a_replica(cluster: Clust
     assert not is_alive(before.pid)
     assert client.get("a") == b"1" and client.incr("a") == 2
     cluster.heal()
-    assert before.number in [one.number for one in cluster.replicas_of("a")]
+    assert before.number in [node.number for node in cluster.replicas_of("a")]
     assert cluster.nodes[before.number].pid != before.pid
     cluster.reset()
     assert roles(cluster) == [True] * 3 + [False] * 3, "everybody has his place again"
     assert client.get("a") is None
 
 
-def test_without_a_failover_the_slots_have_no_owner_until_one_is_asked_for(cluster: Cluster, client: Any) -> None:
+def test_kill_without_failover_leaves_slots_unavailable_until_failover_is_called(cluster: Cluster, client: Any) -> None:
     client.set("a", 1)
     cluster.kill("a", failover=False)
     with pytest.raises(redis.RedisError):
         client.get("a")
-    told = cluster._execute(cluster._reachable_nodes, ["CLUSTER", "INFO"])
-    assert all(b"cluster_state:fail" in info for (info,) in told), "every node knows"
+    replies = cluster._execute(cluster._reachable_nodes, ["CLUSTER", "INFO"])
+    assert all(b"cluster_state:fail" in info for (info,) in replies), "every node knows"
     cluster.failover("a")
     assert client.get("a") == b"1"
 
 
 @pytest.mark.parametrize("how", ["pause", "cut_off"])
-def test_a_primary_that_does_not_answer_is_replaced_and_learns_it_before_it_answers(
+def test_unresponsive_primary_is_replaced_and_learns_it_before_serving_again(
     cluster: Cluster, client: Any, how: str
 ) -> None:
     client.set("a", 1)
@@ -102,7 +102,7 @@ def test_a_primary_that_does_not_answer_is_replaced_and_learns_it_before_it_answ
     assert client.get("a") == b"2"
 
 
-def test_both_sides_of_a_cut_go_on_among_themselves(cluster: Cluster, client: Any) -> None:
+def test_both_sides_of_a_partition_stay_connected_internally(cluster: Cluster, client: Any) -> None:
     primary = cluster.node("a")
     (replica,) = cluster.replicas_of(primary)
     client.set("a", 1)
@@ -113,45 +113,45 @@ def test_both_sides_of_a_cut_go_on_among_themselves(cluster: Cluster, client: An
     assert client.get("a") == b"1" and cluster.node("a") == primary
 
 
-def test_who_comes_after_a_failure_finds_the_others(cluster: Cluster, client: Any) -> None:
+def test_url_points_to_a_live_node_after_a_kill(cluster: Cluster, client: Any) -> None:
     first = cluster.nodes[0]
     cluster.kill(first)
     assert cluster.port != first.port and redis.RedisCluster.from_url(cluster.url).set("a", 1)
 
 
 @pytest.mark.parametrize("nodes", [2, 4])
-def test_a_small_cluster_serves_at_once_too(nodes: int) -> None:
-    """One primary of two, or the only one, is no minority: what is left would wait for others."""
+def test_small_cluster_serves_immediately_after_a_failure(nodes: int) -> None:
+    """With one or two primaries the survivors are not a majority, and would normally wait for the others."""
     with Cluster(nodes=nodes, replicas=1) as cluster:
         cluster.get_client().set("a", 1)
         for how in (cluster.kill, cluster.cut_off):
             how("a")
-            told = cluster._execute(cluster._reachable_nodes, ["CLUSTER", "INFO"])
-            assert all(b"cluster_state:ok" in info for (info,) in told)
+            replies = cluster._execute(cluster._reachable_nodes, ["CLUSTER", "INFO"])
+            assert all(b"cluster_state:ok" in info for (info,) in replies)
             assert cluster.get_client().get("a") == b"1"
             cluster.heal()
 
 
-def test_one_failure_after_the_other(cluster: Cluster, client: Any) -> None:
+def test_consecutive_failures_in_one_shard(cluster: Cluster, client: Any) -> None:
     first = cluster.node("a")
     cluster.kill("a")
-    cluster.kill("a")  # Its successor: nobody is left who has the slot.
+    cluster.kill("a")  # Kill the promoted replica too, so that no node has the slot.
     cluster.restart(first)
-    assert first.number in [one.number for one in cluster._reachable_nodes], "a replica whose primary is gone"
-    other = next(one for one in cluster._reachable_nodes if one.number != first.number)
+    assert first.number in [node.number for node in cluster._reachable_nodes], "a replica whose primary is gone"
+    other = next(node for node in cluster._reachable_nodes if node.number != first.number)
     cluster.pause(other)
     cluster.kill(other)
     cluster.pause(other)
     cluster.cut_off(other)
     cluster.heal()
     assert len(cluster._reachable_nodes) == 6 and client.set("a", 1)
-    for one in cluster.nodes:
-        cluster.kill(one)
+    for node in cluster.nodes:
+        cluster.kill(node)
     cluster.heal()
     assert cluster.get_client().set("a", 1)
 
 
-def test_a_failover_in_order_loses_nothing(cluster: Cluster, client: Any) -> None:
+def test_coordinated_failover_loses_no_data(cluster: Cluster, client: Any) -> None:
     client.set("a", 1)
     before = cluster.node("a")
     cluster.failover("a")
@@ -162,7 +162,7 @@ def test_a_failover_in_order_loses_nothing(cluster: Cluster, client: Any) -> Non
         cluster.failover("a")
 
 
-def test_a_node_restarts(cluster: Cluster, client: Any) -> None:
+def test_restarted_primary_returns_as_a_replica(cluster: Cluster, client: Any) -> None:
     client.set("a", 1)
     before = cluster.node("a")
     cluster.restart(before)
@@ -172,7 +172,7 @@ def test_a_node_restarts(cluster: Cluster, client: Any) -> None:
 
 def test_a_slot_moves_with_its_keys(cluster: Cluster, client: Any) -> None:
     client.set("a", 1)
-    target = next(one for one in cluster.nodes[:3] if one != cluster.node("a"))
+    target = next(node for node in cluster.nodes[:3] if node != cluster.node("a"))
     cluster.move_slot("a", to=target)
     assert cluster.node("a") == target and client.get("a") == b"1"
 
@@ -181,7 +181,7 @@ def test_a_slot_moves_with_its_keys(cluster: Cluster, client: Any) -> None:
     ("what", "after"),
     [("MOVED", 1), ("ASK", 1), ("TRYAGAIN", 1), ("CLUSTERDOWN", 1), ("CLOSED", 1), ("LOST", 2)],
 )
-def test_answers_that_redis_py_deals_with(cluster: Cluster, client: Any, what: str, after: int) -> None:
+def test_redis_py_recovers_from_retryable_injected_faults(cluster: Cluster, client: Any, what: str, after: int) -> None:
     cluster.answer("n", what)
     assert client.incr("n") == after, "a request whose reply is lost is run again"
 
@@ -190,7 +190,9 @@ def test_answers_that_redis_py_deals_with(cluster: Cluster, client: Any, what: s
     ("what", "error"),
     [("LOADING", redis.BusyLoadingError), ("READONLY", redis.ReadOnlyError), ("ERR no luck today", redis.ResponseError)],
 )
-def test_answers_that_are_for_the_application(cluster: Cluster, client: Any, what: str, error: type[Exception]) -> None:
+def test_other_injected_faults_reach_the_application(
+    cluster: Cluster, client: Any, what: str, error: type[Exception]
+) -> None:
     cluster.answer("n", what, times=2)
     for _ in range(2):
         with pytest.raises(error):
@@ -201,14 +203,14 @@ def test_answers_that_are_for_the_application(cluster: Cluster, client: Any, wha
     assert client.incr("n") == 1, "what nobody has met is forgotten"
 
 
-def test_a_delay(cluster: Cluster, client: Any) -> None:
+def test_delay_postpones_the_request(cluster: Cluster, client: Any) -> None:
     cluster.delay("n", 0.1)
     began = time.monotonic()
     assert client.incr("n") == 1
     assert time.monotonic() - began >= 0.1
 
 
-def test_data_that_was_loaded_is_there_after_each_reset(cluster: Cluster, client: Any) -> None:
+def test_reset_restores_the_loaded_data(cluster: Cluster, client: Any) -> None:
     def fill(data: Any) -> None:
         data.hset("h", mapping={"a": 1})
         data.set("n", 1, ex=1000)
@@ -229,10 +231,10 @@ def test_data_that_was_loaded_is_there_after_each_reset(cluster: Cluster, client
         cluster._send_launcher_command("keep")
 
 
-# Other servers, and the end -------------------------------------------------------------------------------------------
+# Other configurations, and shutdown -----------------------------------------------------------------------------------
 
 
-def test_a_standalone_server_with_settings_of_its_own() -> None:
+def test_standalone_server_with_custom_settings() -> None:
     with Server(requirepass="s/e@c#r%t", databases=3, load=lambda client: client.set("a", 1)) as server:
         client = server.get_client(db=0)
         assert client.get("a") == b"1" and client.config_get("databases") == {"databases": "3"}
@@ -242,7 +244,7 @@ def test_a_standalone_server_with_settings_of_its_own() -> None:
         assert redis.Redis.from_url(server.url).ping()
 
 
-def test_a_node_with_an_append_only_file_goes_back_too() -> None:
+def test_reset_works_with_appendonly() -> None:
     with Cluster(nodes=1, appendonly=True, load=lambda client: client.set("a", 1)) as cluster:
         client = cluster.get_client()
         client.incr("a")
@@ -255,7 +257,7 @@ def test_a_node_with_an_append_only_file_goes_back_too() -> None:
         assert client.get("a") == b"1"
 
 
-def test_what_can_not_be_started_is_told() -> None:
+def test_not_started_explains_the_problem() -> None:
     for use in (Cluster().get_client, Server().reset, lambda: Cluster().kill("a")):
         with pytest.raises(NotStarted, match="call start"):
             use()
@@ -265,7 +267,7 @@ def test_what_can_not_be_started_is_told() -> None:
         Cluster(nodes=1, no_such_setting=1).start()
 
 
-def test_from_asyncio() -> None:
+def test_async_context_manager() -> None:
     async def use() -> Any:
         async with Cluster(nodes=1) as cluster:
             client = cluster.get_async_client()
@@ -294,12 +296,12 @@ if {system!r} == "win32":
     asyncio.SelectorEventLoop.add_reader = asyncio.SelectorEventLoop.add_signal_handler = missing
 sys.platform = {system!r} if {system!r} == "darwin" else "elsewhere"
 """
-"""Takes from each interpreter what other systems do not have. Their own libraries can not be had here."""
+"""Removes the features that other operating systems lack. Their own libraries cannot be tested here."""
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="is about other systems than this one")
 @pytest.mark.parametrize("system", ["darwin", "win32"])
-def test_it_needs_nothing_that_only_linux_has(tmp_path: Path, system: str) -> None:
+def test_works_without_linux_only_features(tmp_path: Path, system: str) -> None:
     program = """
         from hashslot import Cluster
 
@@ -326,8 +328,8 @@ WITHOUT_FORK = "import os; del os.fork; from hashslot.testing.__main__ import ma
 
 @pytest.mark.skipif(os.name != "posix", reason="needs SIGKILL")
 @pytest.mark.parametrize("forks", [True, False])
-def test_nothing_is_left_of_a_program_that_was_killed(tmp_path: Path, forks: bool) -> None:
-    """forks: else as on Windows, where each node is a new interpreter."""
+def test_nodes_and_files_are_removed_when_the_program_is_killed(tmp_path: Path, forks: bool) -> None:
+    """Without `forks`, each node is a new interpreter, as on Windows."""
     program = f"""
         import sys, time
         from hashslot import Cluster, directed
@@ -354,7 +356,7 @@ def test_nothing_is_left_of_a_program_that_was_killed(tmp_path: Path, forks: boo
 
 
 @pytest.mark.skipif(os.name != "posix", reason="needs SIGKILL")
-def test_nodes_that_were_not_forked_end_with_their_launcher(tmp_path: Path) -> None:
+def test_nodes_that_were_not_forked_exit_with_their_launcher(tmp_path: Path) -> None:
     program, environment = [sys.executable, "-c", WITHOUT_FORK], {**os.environ, "TMPDIR": str(tmp_path)}
     with subprocess.Popen(program, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True, env=environment) as launcher:
         assert launcher.stdin is not None and launcher.stdout is not None

@@ -1,4 +1,4 @@
-"""docs/testing.md: its commands and examples, as they stand there."""
+"""Runs the commands and examples of docs/testing.md unchanged."""
 
 from __future__ import annotations
 
@@ -24,13 +24,13 @@ PROGRAMS = [one for one in EXAMPLES if one not in TESTS]
 
 
 def command(mark: str) -> list[str]:
-    """The words of the command below a mark."""
+    """Return the arguments of the command under the marker `mark`."""
     found = re.search(rf"<!-- command: {mark} -->\n```sh\n(.*?)\n```", PAGE)
     assert found is not None
     return shlex.split(found[1])
 
 
-def test_the_examples_are_tests_that_pass(pytester: pytest.Pytester) -> None:
+def test_example_tests_pass(pytester: pytest.Pytester) -> None:
     assert len(TESTS) == 6
     pytester.makepyfile(**{f"test_{number}": text for number, text in enumerate(TESTS)})
     pytester.makeini("[pytest]\nasyncio_default_fixture_loop_scope = function")
@@ -41,13 +41,13 @@ def test_the_examples_are_tests_that_pass(pytester: pytest.Pytester) -> None:
 
 
 @pytest.mark.parametrize("program", PROGRAMS, ids=["sync", "asyncio"])
-def test_the_programs_run(program: str) -> None:
+def test_example_programs_run(program: str) -> None:
     done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, timeout=100, check=False)
     assert (done.stdout.strip(), done.stderr) in (("1", ""), ("b'1'", ""))
 
 
-def test_it_is_installed_with_one_line(tmp_path: Path) -> None:
-    """Into an environment that sees this one's packages: what it needs is not fetched again, and nothing is compiled."""
+def test_install_command_provides_the_fixtures(tmp_path: Path) -> None:
+    """Reuses this environment's dependencies, and uses the Python engine so that nothing is compiled."""
     venv.create(tmp_path / "venv", with_pip=False)
     python = tmp_path / "venv" / "bin" / "python"
     packages = sysconfig.get_path("purelib")

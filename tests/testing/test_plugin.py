@@ -1,4 +1,4 @@
-"""The fixtures, in runs of pytest of their own."""
+"""The pytest fixtures, each tested in a nested pytest run."""
 
 from __future__ import annotations
 
@@ -32,12 +32,12 @@ def run(pytester: pytest.Pytester) -> pytest.Pytester:
 
 @pytest.fixture(scope="module")
 def running() -> Iterator[Cluster]:
-    """A cluster of somebody else's."""
+    """A cluster that was not started by the nested pytest run."""
     with Cluster(nodes=3, requirepass="secret") as cluster:
         yield cluster
 
 
-def test_each_test_begins_with_a_cluster_that_is_as_new(run: pytest.Pytester) -> None:
+def test_each_test_starts_with_a_reset_cluster(run: pytest.Pytester) -> None:
     run.makepyfile(
         """
         import pytest
@@ -84,7 +84,7 @@ def test_each_test_begins_with_a_cluster_that_is_as_new(run: pytest.Pytester) ->
     run.runpytest_inprocess("-p", "no:cacheprovider").assert_outcomes(passed=7)
 
 
-def test_options_are_arguments_then_flags_then_lines_of_the_ini_file(run: pytest.Pytester) -> None:
+def test_factory_arguments_override_flags_which_override_the_ini_file(run: pytest.Pytester) -> None:
     run.makeini(
         INI
         + """
@@ -119,13 +119,13 @@ def test_options_are_arguments_then_flags_then_lines_of_the_ini_file(run: pytest
     run.runpytest_inprocess("-p", "no:cacheprovider", *flags).assert_outcomes(passed=2)
 
 
-def test_settings_are_read_as_people_write_them() -> None:
+def test_settings_are_parsed_in_redis_conf_and_ini_syntax() -> None:
     lines = ["maxclients 100", "hz\t20", "Cluster-Node-Timeout = 7000", "appendonly=yes", 'save ""', "bind 127.0.0.1 ::1"]
-    told = {
+    expected = {
         "maxclients": "100", "hz": "20", "cluster_node_timeout": "7000", "appendonly": "yes", "save": "",
         "bind": "127.0.0.1 ::1",
     }  # fmt: skip
-    assert factories._parse_option("settings", lines) == told
+    assert factories._parse_option("settings", lines) == expected
 
 
 @pytest.mark.parametrize(
@@ -136,7 +136,7 @@ def test_settings_are_read_as_people_write_them() -> None:
         ("setting", "maxclients", "redis_cluster_settings: 'maxclients' has no value"),
     ],
 )
-def test_an_option_that_is_wrong_is_named(run: pytest.Pytester, option: str, value: str, told: str) -> None:
+def test_invalid_option_is_named_in_the_error(run: pytest.Pytester, option: str, value: str, told: str) -> None:
     run.makepyfile("def test_it(redis_cluster): pass")
     done = run.runpytest_inprocess("-p", "no:cacheprovider", f"--redis-cluster-{option}", value)
     done.assert_outcomes(errors=1)
@@ -146,7 +146,7 @@ def test_an_option_that_is_wrong_is_named(run: pytest.Pytester, option: str, val
 @pytest.mark.skipif(os.name != "posix", reason="sends signals")
 @pytest.mark.parametrize("workers", [1, 2])
 def test_each_worker_has_a_cluster_and_ctrl_c_leaves_nothing(tmp_path: Path, workers: int) -> None:
-    """workers: processes of pytest-xdist; with one it is pytest alone."""
+    """With one worker, pytest runs without pytest-xdist."""
     options = ["-n", str(workers)] if workers > 1 else []
     if options:
         pytest.importorskip("xdist", reason="pip install pytest-xdist")
@@ -168,12 +168,13 @@ def test_it(redis_cluster_proc, number):
     )
     command = [sys.executable, "-m", "pytest", "-p", "no:cacheprovider", "--redis-cluster-nodes", "1", *options]
 
-    def hears_ctrl_c() -> None:  # What a shell has started in the background does not.
+    def restore_sigint() -> None:  # What a shell has started in the background does not.
+        """A shell starts background jobs with SIGINT ignored."""
         signal.signal(signal.SIGINT, signal.SIG_DFL)
 
     with subprocess.Popen(
         command, cwd=tmp_path, env={**os.environ, "TMPDIR": str(temporary)}, stdout=subprocess.PIPE, text=True,
-        start_new_session=True, preexec_fn=hears_ctrl_c,
+        start_new_session=True, preexec_fn=restore_sigint,
     ) as session:  # fmt: skip
         names = [str(number) for number in range(workers)]
         until(lambda: sorted(path.name for path in told.iterdir()) == names, "all at work", 60)
@@ -187,7 +188,7 @@ def test_it(redis_cluster_proc, number):
     until(lambda: not list(temporary.glob("hashslot*")), "rid of their folders")
 
 
-def test_a_cluster_that_runs_already(run: pytest.Pytester, running: Cluster) -> None:
+def test_noproc_fixture_uses_an_existing_cluster(run: pytest.Pytester, running: Cluster) -> None:
     run.makepyfile(
         f"""
         from hashslot import factories
@@ -205,7 +206,7 @@ def test_a_cluster_that_runs_already(run: pytest.Pytester, running: Cluster) -> 
     run.runpytest_inprocess("-p", "no:cacheprovider", *flags).assert_outcomes(passed=2)
 
 
-def test_a_standalone_server(run: pytest.Pytester) -> None:
+def test_standalone_server_fixtures(run: pytest.Pytester) -> None:
     run.makepyfile(
         """
         import pytest

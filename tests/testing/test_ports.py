@@ -1,4 +1,4 @@
-"""Ports of nodes on this machine: what is said of one that is taken, and free ones."""
+"""Local ports: the error for a port in use, and reserving free ports."""
 
 from __future__ import annotations
 
@@ -17,26 +17,30 @@ from tests.clients.up import UpProcess
 
 @pytest.fixture
 def taken() -> Iterator[int]:
-    """A port on which somebody listens."""
+    """A port that is in use."""
     with socket.create_server(("127.0.0.1", 0)) as server:
         yield server.getsockname()[1]
 
 
-def test_a_port_that_is_taken_is_named_with_the_way_round_it(taken: int) -> None:
+def test_port_in_use_error_names_the_port_and_a_remedy(taken: int) -> None:
     for address in (Address("127.0.0.1", taken, 0), Address("127.0.0.1", 0, taken)):
-        why = ports.find_bind_problem(address)
-        assert f"port {taken} on 127.0.0.1" in why and "--port (0: any that are free)" in why and "AirPlay" not in why
+        problem = ports.find_bind_problem(address)
+        assert (
+            f"port {taken} on 127.0.0.1" in problem
+            and "--port (0: any that are free)" in problem
+            and "AirPlay" not in problem
+        )
     assert not ports.find_bind_problem(Address("127.0.0.1", 0, 0))
 
 
-def test_on_a_mac_it_may_be_airplay(taken: int, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_airplay_hint_appears_for_its_ports_on_macos(taken: int, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(sys, "platform", "darwin")
     assert "AirPlay" not in ports.find_bind_problem(Address("127.0.0.1", taken, 0))
     monkeypatch.setattr(ports, "_AIRPLAY", (taken,))
     assert "AirPlay" in ports.find_bind_problem(Address("127.0.0.1", taken, 0))
 
 
-def test_free_ports_stay_those_of_their_nodes() -> None:
+def test_reserved_ports_cannot_be_taken_by_others() -> None:
     free = ports.PortReservation("127.0.0.1")
     (one,) = free.reserve(1)
     if sys.platform == "linux":
@@ -49,9 +53,9 @@ def test_free_ports_stay_those_of_their_nodes() -> None:
 
 
 @pytest.mark.real
-def test_up_takes_free_ports_and_tells_them() -> None:
+def test_up_with_port_0_picks_and_prints_free_ports() -> None:
     with UpProcess("--port", "0", nodes=1) as cluster:
-        told = re.search(r"RedisCluster\(host=\"127.0.0.1\", port=(\d+)\)", cluster.text())
-        assert told is not None
-        with redis.RedisCluster(host="127.0.0.1", port=int(told[1])) as client:
+        match = re.search(r"RedisCluster\(host=\"127.0.0.1\", port=(\d+)\)", cluster.text())
+        assert match is not None
+        with redis.RedisCluster(host="127.0.0.1", port=int(match[1])) as client:
             assert client.set("a", 1)

@@ -1,4 +1,4 @@
-"""arq: a worker. Jobs that are retried, come later, and are there once."""
+"""arq with a worker: retried, deferred and deduplicated jobs."""
 
 from __future__ import annotations
 

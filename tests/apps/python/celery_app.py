@@ -1,4 +1,4 @@
-"""Celery: a worker with Redis as broker and result backend. Tasks that are retried, delayed, and joined in a chord."""
+"""Celery with Redis as broker and result backend: retried and delayed tasks, and a chord."""
 
 from __future__ import annotations
 

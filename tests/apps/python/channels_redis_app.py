@@ -1,4 +1,4 @@
-"""channels-redis: the layers of Django Channels. A message to one, to a group, and to a channel that is full."""
+"""channels-redis, the channel layers of Django Channels: direct messages, groups and full channels."""
 
 from __future__ import annotations
 

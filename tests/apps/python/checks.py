@@ -1,4 +1,4 @@
-"""What the scripts of this folder share: each proves what an application's users do, and says so line by line."""
+"""Helpers for the application scripts. Each script exercises typical use and prints one line per passed check."""
 
 from __future__ import annotations
 
@@ -12,18 +12,20 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 
 URL, _, _KIND = (os.environ.get("APP_URL") or " ".join(sys.argv[1:])).partition(" ")
-"""redis://host:port/0 of a node, or of one of six. A worker is told by the environment: its arguments are its own."""
+"""redis://host:port/0 of a standalone server or a cluster node. Workers get it from APP_URL, as they
+parse argv themselves.
+"""
 CLUSTERED = _KIND == "cluster"
 
 
 def ok(name: str, holds: object = True) -> None:
-    """One thing that works."""
+    """Assert `holds` and report the check `name` as passed."""
     assert holds, name
     print("ok", name, flush=True)
 
 
 def until(holds: Callable[[], object], what: str, timeout_s: float = 30.0) -> object:
-    """Wait for what somebody else does."""
+    """Poll `holds` until it returns a true value, and return that value. Fail after `timeout_s` seconds."""
     deadline = time.monotonic() + timeout_s
     while not (found := holds()):
         assert time.monotonic() < deadline, f"not {what} in {timeout_s} s"
@@ -33,7 +35,7 @@ def until(holds: Callable[[], object], what: str, timeout_s: float = 30.0) -> ob
 
 @contextmanager
 def worker(*command: str | Path) -> Iterator[subprocess.Popen[bytes]]:
-    """The application's own worker process, started as its users do. `python -m` comes first."""
+    """Run the application's own worker as `python -m <command>` for the duration of the context."""
     environment = {**os.environ, "APP_URL": f"{URL} {_KIND}".strip()}
     process = subprocess.Popen(
         [sys.executable, "-m", *map(str, command)], cwd=Path(__file__).parent, env=environment, start_new_session=True
@@ -45,7 +47,7 @@ def worker(*command: str | Path) -> Iterator[subprocess.Popen[bytes]]:
         with suppress(subprocess.TimeoutExpired):
             process.wait(15)
         with suppress(ProcessLookupError):
-            os.killpg(process.pid, signal.SIGKILL)  # With the processes that it has started, and that may not end.
+            os.killpg(process.pid, signal.SIGKILL)  # Also kills its children, which may not exit otherwise.
         process.wait()
 
 

@@ -1,4 +1,4 @@
-"""Dramatiq: a worker process. Messages that are retried, and those that come later."""
+"""Dramatiq with a worker process: retried and delayed messages."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Flask-Limiter: limits that are reached, by fixed and by moving windows."""
+"""Flask-Limiter: rate limits with fixed, moving and sliding windows."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from flask_limiter.util import get_remote_address
 
 
 def answers(strategy: str) -> list[int]:
-    """The statuses of five requests where three a minute are allowed."""
+    """Return the HTTP statuses of five requests under a limit of three per minute."""
     app = Flask(__name__)
     storage = URL.replace("redis://", "redis+cluster://").rpartition("/")[0] if CLUSTERED else URL
     limiter = Limiter(get_remote_address, app=app, storage_uri=storage, strategy=strategy, key_prefix=strategy)

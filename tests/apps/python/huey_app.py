@@ -1,4 +1,4 @@
-"""Huey: a consumer process. Tasks that are retried, come later, have a priority, and a lock."""
+"""Huey with a consumer process: retried, scheduled and prioritized tasks, and a lock."""
 
 from __future__ import annotations
 
@@ -31,6 +31,6 @@ def main() -> None:
 
 
 if __name__ == "__main__":
-    import huey_app  # A task is named by its module: the consumer must find it there.
+    import huey_app  # Task names include the module name, which must match the consumer's.
 
     huey_app.main()

@@ -1,4 +1,4 @@
-"""redis-py's Lock: taken by one, extended, released, and not by who does not hold it."""
+"""redis-py's Lock: mutual exclusion, extension, and release only by its owner."""
 
 from __future__ import annotations
 

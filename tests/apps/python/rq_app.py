@@ -1,4 +1,4 @@
-"""RQ: a worker with its scheduler. Jobs that are retried, jobs that come later, and those of rq-scheduler."""
+"""RQ with a worker and its scheduler: retried and delayed jobs, and rq-scheduler."""
 
 from __future__ import annotations
 

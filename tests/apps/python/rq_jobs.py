@@ -1,4 +1,4 @@
-"""What RQ's workers import: the jobs of `rq_app.py`."""
+"""The jobs of `rq_app.py`, in a module that RQ's workers can import."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from redis import Redis
 
 
 def flaky(url: str, name: str) -> int:
-    """Fails when it is called for the first time."""
+    """Fail on the first call for `name`, then return the call count."""
     calls = Redis.from_url(url).incr(f"calls:{name}")
     if calls < 2:
         raise ValueError("not yet")

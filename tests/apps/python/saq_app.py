@@ -1,4 +1,4 @@
-"""SAQ: a worker. Jobs that are retried, come later, and are there once."""
+"""SAQ with a worker: retried, scheduled and deduplicated jobs."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ async def flaky(context: dict[str, object], *, number: int) -> int:
 async def main() -> None:
     queue = Queue.from_url(URL)
     await queue.connect()
-    await queue.sweep()  # Else the worker does so at its start, and takes a job that is just retried for lost.
+    await queue.sweep()  # Otherwise the worker sweeps at startup and treats a job that is being retried as lost.
     worker = Worker(queue, functions=[flaky], concurrency=2, dequeue_timeout=0.1)
     running = asyncio.create_task(worker.start())
     ok("a job that fails twice is retried", await queue.apply("flaky", number=21, retries=3) == 42)

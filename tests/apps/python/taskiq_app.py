@@ -1,4 +1,4 @@
-"""taskiq: workers on a list and on a stream, with results; in a cluster the brokers made for one."""
+"""taskiq with list and stream brokers and a result backend, using the cluster variants on a cluster."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ async def flaky(number: int) -> int:
 
 
 def task_of(broker: AsyncBroker) -> AsyncTaskiqDecoratedTask:
-    """The task on this broker, which retries and keeps results."""
+    """Register `flaky` on `broker`, with retries and a result backend."""
     complete = broker.with_result_backend(results).with_middlewares(SimpleRetryMiddleware(default_retry_count=3))
     return complete.task(task_name="flaky", retry_on_error=True)(flaky)
 
