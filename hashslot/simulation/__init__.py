@@ -1,1 +1,4 @@
-"""Many nodes' real decisions on a simulated clock, network and disk, replayable from a seed: `hashslot simulate`."""
+"""The simulator behind `hashslot simulate`.
+
+It runs the production cluster state machines on a simulated clock, network and disk, reproducibly from a seed.
+"""

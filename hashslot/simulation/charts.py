@@ -1,8 +1,8 @@
-"""Charts as small SVG files: lines with their spread, bars, and what hosts were over time.
+"""Draw line charts, bar charts and host timelines as small SVG files.
 
-Drawn here and not by a library: the same figures give the same bytes on every machine, a chart is a few kilobytes that a
-repository can keep, and it follows the reader's light or dark scheme. Colours are told apart by the colour-blind, and lines
-by their marks too.
+No plotting library is used, so the same data gives the same bytes on every machine, and a chart is small enough to
+commit. Charts follow the reader's light or dark color scheme. The palette is colorblind-safe, and lines also differ by
+marker.
 """
 
 from __future__ import annotations
@@ -17,9 +17,9 @@ WIDTH, LEFT, RIGHT, PLOT_HEIGHT = 760, 76, 24, 300
 COLOURS = ("#0072b2", "#d55e00", "#009e73", "#cc79a7", "#e69f00", "#56b4e9", "#8a6d3b", "#666699")
 MARKERS = ("circle", "square", "diamond", "triangle")
 CHARACTER_WIDTH = 6.7
-"""Width of a letter at 12 pixels, on average."""
+"""The average width of a character in pixels, at a font size of 12."""
 LOG_SCALE_RATIO = 20
-"""An axis whose greatest value is so many times its least is logarithmic."""
+"""An axis is logarithmic if its maximum is at least this many times its minimum."""
 
 _STYLE = (
     "text{font:12px system-ui,sans-serif;fill:#222}"
@@ -30,77 +30,82 @@ _STYLE = (
 
 @dataclass(slots=True)
 class ChartLine:
-    """points: x, and the least, middle and greatest y there."""
+    """One named series of a line chart. Each point is (x, minimum y, median y, maximum y)."""
 
     name: str
     points: list[tuple[float, float, float, float]] = field(default_factory=list)
 
 
 class _Axis:
-    """Where values stand between two pixels."""
+    """A linear or logarithmic scale that maps `values` to the pixels from `first_px` to `last_px`."""
 
     def __init__(self, values: Sequence[float], first_px: float, last_px: float, *, from_zero: bool = False) -> None:
-        least, most = min(values), max(values)
-        self.is_log = least > 0 and most / least >= LOG_SCALE_RATIO
+        lowest, highest = min(values), max(values)
+        self.is_log = lowest > 0 and highest / lowest >= LOG_SCALE_RATIO
         if self.is_log:
-            self.ticks = _choose_log_ticks(least, most)
+            self.ticks = _choose_log_ticks(lowest, highest)
         else:
-            self.ticks = _choose_linear_ticks(0.0 if from_zero and least >= 0 else least, most)
-        self._low, self._high = min(self.ticks[0], least), max(self.ticks[-1], most)
+            self.ticks = _choose_linear_ticks(0.0 if from_zero and lowest >= 0 else lowest, highest)
+        self._low, self._high = min(self.ticks[0], lowest), max(self.ticks[-1], highest)
         self._first_px, self._last_px = first_px, last_px
 
     def to_pixel(self, value: float) -> float:
+        """Return the pixel coordinate of `value`."""
         low, high = self._low, self._high
         if self.is_log:
             low, high, value = math.log(low), math.log(high), math.log(max(value, low))
-        part = (value - low) / (high - low) if high > low else 0.5
-        return round(self._first_px + part * (self._last_px - self._first_px), 1)
+        fraction = (value - low) / (high - low) if high > low else 0.5
+        return round(self._first_px + fraction * (self._last_px - self._first_px), 1)
 
 
 def _choose_linear_ticks(low: float, high: float) -> list[float]:
-    """Round numbers, some five of them, from at most `low` to at least `high`."""
+    """Return about five round tick values that span at least `low` to `high`."""
     span = high - low or abs(high) or 1.0
     step = 10 ** math.floor(math.log10(span / 5))
     step *= next(factor for factor in (1, 2, 5, 10) if span / (step * factor) <= 6)
     first, last = math.floor(low / step + 1e-9), math.ceil(high / step - 1e-9)
-    return [round(at * step, 10) for at in range(first, max(last, first + 1) + 1)]
+    return [round(index * step, 10) for index in range(first, max(last, first + 1) + 1)]
 
 
 def _choose_log_ticks(low: float, high: float) -> list[float]:
+    """Return tick values for a logarithmic axis that spans at least `low` to `high`."""
     decades = range(math.floor(math.log10(low)), math.ceil(math.log10(high)) + 1)
     factors = (1, 2, 5) if len(decades) <= 4 else (1,)
     ticks = [round(factor * 10.0**decade, 10) for decade in decades for factor in factors]
-    first = max([at for at, tick in enumerate(ticks) if tick <= low], default=0)
-    last = min([at for at, tick in enumerate(ticks) if tick >= high], default=len(ticks) - 1)
+    first = max([index for index, tick in enumerate(ticks) if tick <= low], default=0)
+    last = min([index for index, tick in enumerate(ticks) if tick >= high], default=len(ticks) - 1)
     return ticks[first : last + 1]
 
 
 def format_tick(value: float) -> str:
-    """As it stands at an axis."""
+    """Format an axis label, abbreviating large values with k or M."""
     if abs(value) >= 10_000:
         return f"{value / 1000:,.0f}k" if abs(value) < 1e6 else f"{value / 1e6:g}M"
     return f"{value:g}"
 
 
 def _escape_xml(text: str) -> str:
-    """As it may stand in XML."""
+    """Escape `text` for XML, replacing unprintable characters with `?`."""
     return escape("".join(letter if letter.isprintable() else "?" for letter in text))
 
 
-def _svg_text(x: float, y: float, text: str, more: str = "") -> str:
-    return f'<text x="{x:g}" y="{y:g}"{more}>{_escape_xml(text)}</text>'
+def _svg_text(x: float, y: float, text: str, attributes: str = "") -> str:
+    """Return an SVG `<text>` element at (`x`, `y`), with extra `attributes` inserted verbatim."""
+    return f'<text x="{x:g}" y="{y:g}"{attributes}>{_escape_xml(text)}</text>'
 
 
 def _wrap_title(text: str) -> list[str]:
-    lines, most = [""], int((WIDTH - 40) / CHARACTER_WIDTH / 1.2)
+    """Split a chart title into lines that fit the chart's width."""
+    lines, max_length = [""], int((WIDTH - 40) / CHARACTER_WIDTH / 1.2)
     for word in text.split():
-        if lines[-1] and len(lines[-1]) + len(word) >= most:
+        if lines[-1] and len(lines[-1]) + len(word) >= max_length:
             lines.append("")
         lines[-1] = f"{lines[-1]} {word}".strip()
     return lines
 
 
 def _svg_marker(kind: str, x: float, y: float, colour: str) -> str:
+    """Return the SVG element for a data point marker. `kind` is one of `MARKERS`."""
     shapes = {
         "circle": f'<circle cx="{x:g}" cy="{y:g}" r="4" fill="{colour}"/>',
         "square": f'<path d="M{x - 4:g} {y - 4:g}h8v8h-8z" fill="{colour}"/>',
@@ -111,9 +116,10 @@ def _svg_marker(kind: str, x: float, y: float, colour: str) -> str:
 
 
 class _ChartCanvas:
-    """A drawing that grows downwards: title, legend, plot."""
+    """An SVG drawing that is laid out from top to bottom: title, legend, plot area."""
 
     def __init__(self, title: str, names: Sequence[str], colours: Sequence[str] = COLOURS, *, marks: bool = False) -> None:
+        """Draw the title and a legend of `names`. `marks` gives each legend entry its own marker shape."""
         self.parts: list[str] = []
         self.top = 8.0
         self._title = title
@@ -121,19 +127,19 @@ class _ChartCanvas:
             self.top += 18
             self.parts.append(_svg_text(20, self.top, line, ' class="h"'))
         x, self.top = 20.0, self.top + 22
-        for at, name in enumerate(names):
+        for index, name in enumerate(names):
             width = 28 + len(name) * CHARACTER_WIDTH
             if x > 20 and x + width > WIDTH - 20:
                 x, self.top = 20.0, self.top + 18
-            colour = colours[at % len(colours)]
-            self.parts.append(_svg_marker(MARKERS[at % len(MARKERS)] if marks else "square", x + 5, self.top - 4, colour))
+            colour = colours[index % len(colours)]
+            self.parts.append(_svg_marker(MARKERS[index % len(MARKERS)] if marks else "square", x + 5, self.top - 4, colour))
             self.parts.append(_svg_text(x + 16, self.top, name))
             x += width
         self.top += 14 if names else -8
         self.bottom = self.top + PLOT_HEIGHT
 
     def draw_y_axis(self, axis: _Axis, label: str) -> None:
-        """Lines across the plot, with their values, and what they are of."""
+        """Draw the horizontal grid lines, their tick labels and the y-axis `label`."""
         for tick in axis.ticks:
             y = axis.to_pixel(tick)
             self.parts.append(f'<path class="g" d="M{LEFT} {y:g}H{WIDTH - RIGHT}"/>')
@@ -142,10 +148,12 @@ class _ChartCanvas:
         self.parts.append(_svg_text(18, middle, label, f' text-anchor="middle" transform="rotate(-90 18 {middle:g})"'))
 
     def draw_x_axis(self, label: str) -> None:
+        """Draw the x-axis line and its `label`."""
         self.parts.append(f'<path class="a" d="M{LEFT} {self.bottom:g}H{WIDTH - RIGHT}"/>')
         self.parts.append(_svg_text((LEFT + WIDTH - RIGHT) / 2, self.bottom + 40, label, ' text-anchor="middle"'))
 
     def render_svg(self) -> str:
+        """Return the finished SVG document."""
         height = round(self.bottom + 54)
         head = f'<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 {WIDTH} {height}" width="{WIDTH}" role="img">'
         style = f"<title>{_escape_xml(self._title)}</title><style>{_STYLE}</style>"
@@ -153,50 +161,52 @@ class _ChartCanvas:
 
 
 def draw_line_chart(title: str, x_label: str, y_label: str, lines: Sequence[ChartLine]) -> str:
-    """Lines through the middle of several runs; thin strokes reach from the least to the greatest."""
-    sheet = _ChartCanvas(title, [line.name for line in lines] if len(lines) > 1 else [], marks=True)
+    """Return an SVG line chart. Each line connects medians, with error bars from minimum to maximum."""
+    canvas = _ChartCanvas(title, [line.name for line in lines] if len(lines) > 1 else [], marks=True)
     x_axis = _Axis([point[0] for line in lines for point in line.points], LEFT + 14, WIDTH - RIGHT - 14)
     values = [value for line in lines for point in line.points for value in point[1:]]
-    y_axis = _Axis(values, sheet.bottom, sheet.top, from_zero=True)
-    sheet.draw_y_axis(y_axis, y_label)
-    stand = sorted({point[0] for line in lines for point in line.points})
-    for tick in stand if len(stand) <= 8 else x_axis.ticks:
-        sheet.parts.append(_svg_text(x_axis.to_pixel(tick), sheet.bottom + 18, format_tick(tick), ' text-anchor="middle"'))
-    for at, line in enumerate(lines):
-        colour, mark = COLOURS[at % len(COLOURS)], MARKERS[at % len(MARKERS)]
-        places = [(x_axis.to_pixel(x), *map(y_axis.to_pixel, ys)) for x, *ys in line.points]
-        path = "L".join(f"{x:g} {middle:g}" for x, _, middle, _ in places)
-        sheet.parts.append(f'<path d="M{path}" fill="none" stroke="{colour}" stroke-width="2"/>')
-        spread = "".join(f"M{x:g} {low:g}V{high:g}" for x, low, _, high in places if low != high)
-        if spread:
-            sheet.parts.append(f'<path d="{spread}" stroke="{colour}" opacity=".6"/>')
-        sheet.parts += [_svg_marker(mark, x, middle, colour) for x, _, middle, _ in places]
-    sheet.draw_x_axis(x_label)
-    return sheet.render_svg()
+    y_axis = _Axis(values, canvas.bottom, canvas.top, from_zero=True)
+    canvas.draw_y_axis(y_axis, y_label)
+    x_values = sorted({point[0] for line in lines for point in line.points})
+    for tick in x_values if len(x_values) <= 8 else x_axis.ticks:
+        canvas.parts.append(_svg_text(x_axis.to_pixel(tick), canvas.bottom + 18, format_tick(tick), ' text-anchor="middle"'))
+    for index, line in enumerate(lines):
+        colour, mark = COLOURS[index % len(COLOURS)], MARKERS[index % len(MARKERS)]
+        pixels = [(x_axis.to_pixel(x), *map(y_axis.to_pixel, ys)) for x, *ys in line.points]
+        path = "L".join(f"{x:g} {middle:g}" for x, _, middle, _ in pixels)
+        canvas.parts.append(f'<path d="M{path}" fill="none" stroke="{colour}" stroke-width="2"/>')
+        error_bars = "".join(f"M{x:g} {low:g}V{high:g}" for x, low, _, high in pixels if low != high)
+        if error_bars:
+            canvas.parts.append(f'<path d="{error_bars}" stroke="{colour}" opacity=".6"/>')
+        canvas.parts += [_svg_marker(mark, x, middle, colour) for x, _, middle, _ in pixels]
+    canvas.draw_x_axis(x_label)
+    return canvas.render_svg()
 
 
 def draw_bar_chart(
     title: str, x_label: str, y_label: str, groups: Sequence[str], bars: Mapping[str, Sequence[float]]
 ) -> str:
-    """Bars side by side in groups, each with its value on top. bars: by name, one for each group."""
-    sheet = _ChartCanvas(title, list(bars) if len(bars) > 1 else [])
-    axis = _Axis([0.0, *(value for row in bars.values() for value in row)], sheet.bottom, sheet.top, from_zero=True)
-    sheet.draw_y_axis(axis, y_label)
-    room = (WIDTH - RIGHT - LEFT) / len(groups)
-    width = min(60.0, room * 0.84 / len(bars))
-    for at, group in enumerate(groups):
-        middle = LEFT + room * (at + 0.5)
-        sheet.parts.append(_svg_text(middle, sheet.bottom + 18, group, ' text-anchor="middle"'))
-        for number_, row in enumerate(bars.values()):
-            x, y = middle + (number_ - len(bars) / 2) * width, axis.to_pixel(row[at])
-            colour = COLOURS[number_ % len(COLOURS)]
-            outline = f"M{x + 1:.1f} {sheet.bottom:g}V{y:g}h{width - 2:.1f}V{sheet.bottom:g}z"
-            sheet.parts.append(f'<path d="{outline}" fill="{colour}"/>')
+    """Return an SVG chart of grouped bars, labelled with their values. `bars` maps each series to one value per group."""
+    canvas = _ChartCanvas(title, list(bars) if len(bars) > 1 else [])
+    axis = _Axis([0.0, *(value for row in bars.values() for value in row)], canvas.bottom, canvas.top, from_zero=True)
+    canvas.draw_y_axis(axis, y_label)
+    group_width = (WIDTH - RIGHT - LEFT) / len(groups)
+    width = min(60.0, group_width * 0.84 / len(bars))
+    for index, group in enumerate(groups):
+        middle = LEFT + group_width * (index + 0.5)
+        canvas.parts.append(_svg_text(middle, canvas.bottom + 18, group, ' text-anchor="middle"'))
+        for series_index, row in enumerate(bars.values()):
+            x, y = middle + (series_index - len(bars) / 2) * width, axis.to_pixel(row[index])
+            colour = COLOURS[series_index % len(COLOURS)]
+            outline = f"M{x + 1:.1f} {canvas.bottom:g}V{y:g}h{width - 2:.1f}V{canvas.bottom:g}z"
+            canvas.parts.append(f'<path d="{outline}" fill="{colour}"/>')
             if width >= 22:
-                shown = f"{row[at]:.3g}" if row[at] < 1000 else format_tick(round(row[at]))
-                sheet.parts.append(_svg_text(round(x + width / 2, 1), y - 4, shown, ' class="v" text-anchor="middle"'))
-    sheet.draw_x_axis(x_label)
-    return sheet.render_svg()
+                value_label = f"{row[index]:.3g}" if row[index] < 1000 else format_tick(round(row[index]))
+                canvas.parts.append(
+                    _svg_text(round(x + width / 2, 1), y - 4, value_label, ' class="v" text-anchor="middle"')
+                )
+    canvas.draw_x_axis(x_label)
+    return canvas.render_svg()
 
 
 def draw_timeline_chart(
@@ -206,7 +216,11 @@ def draw_timeline_chart(
     colours: Mapping[str, str],
     marks: Sequence[tuple[int, str]],
 ) -> str:
-    """What each host was at every moment. colours: by state. marks: moments that get a line, and their names."""
+    """Return an SVG timeline with one lane per host, colored by the host's state.
+
+    `lanes` maps each host to its (start time in ms, state) changes, and `colours` maps states to colors. Each (time in
+    ms, label) in `marks` is drawn as a labelled vertical line.
+    """
     drawn = {
         state
         for lane in lanes.values()
@@ -214,27 +228,27 @@ def draw_timeline_chart(
         if (until_ms - since_ms) * (WIDTH - RIGHT - LEFT) > length_ms
     }
     states = [state for state in colours if state in drawn]
-    sheet = _ChartCanvas(title, states, [colours[state] for state in states])
-    sheet.top += 14 * len(marks)
+    canvas = _ChartCanvas(title, states, [colours[state] for state in states])
+    canvas.top += 14 * len(marks)
     row = 26
-    sheet.bottom = sheet.top + row * len(lanes) + 6
+    canvas.bottom = canvas.top + row * len(lanes) + 6
     axis = _Axis([0.0, length_ms / 1000], LEFT, WIDTH - RIGHT)
-    for at, (name, lane) in enumerate(lanes.items()):
-        y = sheet.top + at * row + 6
-        sheet.parts.append(_svg_text(LEFT - 8, y + 14, name, ' text-anchor="end"'))
+    for index, (name, lane) in enumerate(lanes.items()):
+        y = canvas.top + index * row + 6
+        canvas.parts.append(_svg_text(LEFT - 8, y + 14, name, ' text-anchor="end"'))
         for (since_ms, state), (until_ms, _) in pairwise([*lane, (length_ms, "")]):
             x, end = axis.to_pixel(since_ms / 1000), axis.to_pixel(until_ms / 1000)
             if state in drawn and end > x:
                 colour = colours[state]
                 outline = f"M{x:g} {y:g}H{end:g}v{row - 6}H{x:g}z"
-                sheet.parts.append(f'<path d="{outline}" fill="{colour}"><title>{state}</title></path>')
-    for at, (time_ms, name) in enumerate(marks):
-        x, y = axis.to_pixel(time_ms / 1000), sheet.top - 14 * (len(marks) - at) + 8
+                canvas.parts.append(f'<path d="{outline}" fill="{colour}"><title>{state}</title></path>')
+    for index, (time_ms, name) in enumerate(marks):
+        x, y = axis.to_pixel(time_ms / 1000), canvas.top - 14 * (len(marks) - index) + 8
         is_right = x > (LEFT + WIDTH) * 0.6
         anchor = ' text-anchor="end"' if is_right else ""
-        sheet.parts.append(f'<path class="a" d="M{x:g} {y - 8:g}V{sheet.bottom:g}"/>')
-        sheet.parts.append(_svg_text(x - 4 if is_right else x + 4, y, name, anchor))
+        canvas.parts.append(f'<path class="a" d="M{x:g} {y - 8:g}V{canvas.bottom:g}"/>')
+        canvas.parts.append(_svg_text(x - 4 if is_right else x + 4, y, name, anchor))
     for tick in axis.ticks:
-        sheet.parts.append(_svg_text(axis.to_pixel(tick), sheet.bottom + 18, format_tick(tick), ' text-anchor="middle"'))
-    sheet.draw_x_axis("time, s")
-    return sheet.render_svg()
+        canvas.parts.append(_svg_text(axis.to_pixel(tick), canvas.bottom + 18, format_tick(tick), ' text-anchor="middle"'))
+    canvas.draw_x_axis("time, s")
+    return canvas.render_svg()

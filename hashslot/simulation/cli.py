@@ -1,4 +1,4 @@
-"""`hashslot simulate ...`: what is typed, and what is printed. I/O."""
+"""The `hashslot simulate` command: argument parsing and output. Performs I/O: terminal and files."""
 
 from __future__ import annotations
 
@@ -13,11 +13,11 @@ if TYPE_CHECKING:
     from hashslot.simulation.report import Report
 
 _WIDTH = 120
-"""Where the output is no terminal."""
+"""The output width when standard output is not a terminal."""
 _MAX_EVENTS = 40
 _MAX_LINE_LENGTH = 500
 _MAX_RUNS_WITH_TEXT = 10
-"""So many runs at most say more than their figures."""
+"""Text results are printed for at most this many runs."""
 
 
 @click.command()
@@ -72,6 +72,7 @@ def simulate(
 
 
 def _list_scenarios() -> None:
+    """Print the name and question of each built-in scenario."""
     from hashslot.simulation.scenario import READY, load_scenario
 
     for name in READY:
@@ -80,6 +81,7 @@ def _list_scenarios() -> None:
 
 
 def _read_scenario_source(name: str) -> str:
+    """Return the source text of a built-in scenario or a scenario file."""
     from inspect import getsourcefile
 
     from hashslot.simulation.scenario import load_scenario
@@ -92,6 +94,10 @@ def _read_scenario_source(name: str) -> str:
 def _run_and_report(
     name: str, settings: tuple[str, ...], seeds: range, files: tuple[Path, ...], figure: str, jobs: int
 ) -> None:
+    """Run the scenario `name` with the `PARAMETER=VALUE` pairs in `settings`, print the report, and write `files`.
+
+    Raises: ScenarioError for invalid input or an output file that cannot be written.
+    """
     from hashslot.simulation.report import Report
     from hashslot.simulation.scenario import load_scenario
     from hashslot.simulation.sweep import run_sweep
@@ -100,19 +106,19 @@ def _run_and_report(
     for path in files:
         if path.suffix.lower() not in (".svg", ".csv", ".jsonl"):
             raise ScenarioError(f"{path} can not be written: give a name that ends in .svg, .csv or .jsonl")
-    given: dict[str, list[str]] = {}
+    parameters: dict[str, list[str]] = {}
     for setting in settings:
-        word, equals, value = setting.partition("=")
+        parameter, equals, value = setting.partition("=")
         if not equals:
             raise ScenarioError(f"{setting!r} says nothing: write PARAMETER=VALUE")
-        given.setdefault(word, []).extend(split_values(value))
-    found = load_scenario(name)
-    with _create_progress_bar() as tell:
-        report = Report(found, run_sweep(found, given, seeds, jobs, tell))
+        parameters.setdefault(parameter, []).extend(split_values(value))
+    scenario = load_scenario(name)
+    with _create_progress_bar() as on_progress:
+        report = Report(scenario, run_sweep(scenario, parameters, seeds, jobs, on_progress))
     _print_report(report)
     for path in files:
-        kind = path.suffix.lower()
-        text = report.svg(figure) if kind == ".svg" else report.csv() if kind == ".csv" else report.json_lines()
+        suffix = path.suffix.lower()
+        text = report.svg(figure) if suffix == ".svg" else report.csv() if suffix == ".csv" else report.json_lines()
         try:
             path.write_text(text, encoding="utf-8", newline="\n")
         except OSError as error:
@@ -121,7 +127,7 @@ def _run_and_report(
 
 
 def _create_progress_bar() -> Any:
-    """A bar on the terminal, for as long as there is more than one run to come."""
+    """Return a context manager that yields a progress callback, or None if standard error is not a terminal."""
     if not sys.stderr.isatty():
         return nullcontext()
     from hashslot.simulation.progress import RunProgressBar
@@ -130,6 +136,7 @@ def _create_progress_bar() -> Any:
 
 
 def _print_report(report: Report) -> None:
+    """Print the report: the question, the fixed parameters, the results table, the timeline and any text results."""
     from rich.console import Console
     from rich.table import Table
     from rich.text import Text
@@ -138,27 +145,29 @@ def _print_report(report: Report) -> None:
 
     console = Console(highlight=False, width=None if sys.stdout.isatty() else _WIDTH)
 
-    def say(text: str) -> None:
+    def print_line(text: str) -> None:
         console.print(text, markup=False, soft_wrap=True)
 
-    say(report.scenario.question)
+    print_line(report.scenario.question)
     fixed = [name for name in report.runs[0].parameters if name not in report.swept]
     values = {name: format_value(report.runs[0].parameters[name]) for name in fixed}
-    told = [f"{format_name(name)}={value}" for name, value in values.items() if value]
-    say(" ".join([*told, report.seeds]))
-    heads, rows = report.table()
+    assignments = [f"{format_name(name)}={value}" for name, value in values.items() if value]
+    print_line(" ".join([*assignments, report.seeds]))
+    headings, rows = report.table()
     table = Table(header_style="bold")
-    for at, head in enumerate(heads):
-        table.add_column(head, justify="left" if at == 0 else "right")
+    for index, heading in enumerate(headings):
+        table.add_column(heading, justify="left" if index == 0 else "right")
     for row in rows:
         table.add_row(*map(Text, row))
     console.print(table)
-    moments = report.timeline()
-    for time, host, text in moments[:_MAX_EVENTS]:
-        say(f"{time:>10}  {host:<4} {text}")
-    if len(moments) > _MAX_EVENTS:
-        say(f"... and {len(moments) - _MAX_EVENTS} more: -o FILE.jsonl has all")
+    events = report.timeline()
+    for time, host, text in events[:_MAX_EVENTS]:
+        print_line(f"{time:>10}  {host:<4} {text}")
+    if len(events) > _MAX_EVENTS:
+        print_line(f"... and {len(events) - _MAX_EVENTS} more: -o FILE.jsonl has all")
     for run in report.runs[:_MAX_RUNS_WITH_TEXT]:
         for line in (line for text in run.figures.values() if isinstance(text, str) for line in text.splitlines()):
-            rest = len(line) - _MAX_LINE_LENGTH
-            say(line if rest <= 0 else f"{line[:_MAX_LINE_LENGTH]} ... {rest:,} letters more: -o FILE.jsonl has all")
+            excess = len(line) - _MAX_LINE_LENGTH
+            print_line(
+                line if excess <= 0 else f"{line[:_MAX_LINE_LENGTH]} ... {excess:,} letters more: -o FILE.jsonl has all"
+            )

@@ -1,11 +1,6 @@
-"""A simulated cluster with clients, and what can be done to it: `hashslot simulate` and notebooks play with this.
+"""A simulated cluster with client traffic and fault injection, for `hashslot simulate` and notebooks.
 
-    cluster = Cluster(seed=1, nodes=6, node_timeout="2s")
-    cluster.kill("p1")
-    cluster.run("5s")
-    print(cluster.figures())
-
-p1, p2 ... are the hosts that begin as primaries, r1, r2 ... those that begin as replicas, r1 of p1 and so on in turn.
+It is exported as `hashslot.simulate.Cluster`.
 """
 
 from __future__ import annotations
@@ -41,17 +36,37 @@ DEFAULTS: dict[str, Any] = {
     "writes": 50,
     "wait": 0,
 }
-"""What every cluster can be told: `Cluster` explains it."""
+"""The parameters of every simulated cluster, with their defaults. `SimulatedCluster` explains them."""
 
 
 class SimulatedCluster(World):
-    """nodes: how many hosts, of them so many replicas for each primary. node_timeout: `cluster-node-timeout`.
+    """A converged cluster on a simulated clock and network, with clients that write continuously.
 
-    latency: the mean time from host to host; messages take from half to one and a half of it. loss: the share of messages
-    whose packets are lost, which TCP sends again. disk: how long a node waits until its nodes.conf is safe. writes: how many
-    a second clients send to the slots of each primary; wait: how many replicas they then WAIT for. tells: keep a time line.
+    Hosts p1, p2, ... start as primaries and r1, r2, ... as replicas: r1 replicates p1, r2 replicates p2, and so on
+    round-robin. Methods that take `who` accept a host name, a comma-separated or iterable list of names, or "all". A
+    fault with `lasts` is undone after that duration.
 
-    Times are milliseconds, or have a unit: "2s". They are whole milliseconds inside.
+    Durations are milliseconds or strings with a unit, such as "2s", and are rounded to whole milliseconds.
+
+    Args:
+        seed: The same seed gives the same run.
+        nodes: The total number of hosts.
+        replicas: The number of replicas per primary.
+        node_timeout: The value of `cluster-node-timeout`.
+        latency: The mean one-way delay. Each message takes between 0.5 and 1.5 times as long.
+        loss: The fraction of messages whose packets are lost and retransmitted by TCP.
+        disk: How long a node blocks while it fsyncs nodes.conf.
+        writes: The writes per second that clients send to each shard.
+        wait: The number of replicas that clients WAIT for after each write.
+        tells: Whether to record a timeline of events.
+
+    Raises: ScenarioError if a parameter is invalid.
+
+    Example:
+        cluster = simulate.Cluster(seed=1, nodes=6, node_timeout="2s")
+        cluster.kill("p1")
+        cluster.run("5s")
+        print(cluster.figures())
     """
 
     def __init__(
@@ -72,13 +87,13 @@ class SimulatedCluster(World):
         if self.timeout_ms < 100:
             raise ScenarioError(f"a node timeout of {self.timeout_ms} ms is too short: give 100ms or more")
         limits = {"nodes": (nodes, MAX_NODES), "replicas": (replicas, nodes), "writes": (writes, MAX_WRITE_RATE)}
-        for name, (value, most) in limits.items():
-            if not 0 <= value <= most:
-                raise ScenarioError(f"{name}={value} can not be played: give {name} from 0 to {most}")
+        for name, (value, maximum) in limits.items():
+            if not 0 <= value <= maximum:
+                raise ScenarioError(f"{name}={value} can not be played: give {name} from 0 to {maximum}")
         self.disk_ms = parse_duration_ms(disk, "a time for the disk")
         self.primary_count = max(1, nodes // (replicas + 1))
-        self._first_slots = [round(at * SLOT_COUNT / self.primary_count) for at in range(self.primary_count)]
-        """The first slot of each shard, as it is planned."""
+        self._first_slots = [round(index * SLOT_COUNT / self.primary_count) for index in range(self.primary_count)]
+        """The first slot of each shard in the initial layout."""
         self.hosts: list[SimulatedHost] = []
         self.network.tcp = True
         self._baseline_faults = _build_network_faults(latency, loss)
@@ -96,7 +111,7 @@ class SimulatedCluster(World):
         self._writes_per_second = writes * self.primary_count
         self._writes_sent = 0
         self._last_ack_ms = [self.now_ms] * self.primary_count
-        """Of each shard: when a write was acknowledged last."""
+        """For each shard, the time of the last acknowledged write."""
         self._longest_gap_ms = [0] * self.primary_count
         self.acknowledged: list[int] = []
         self.unknown = self.refused = 0
@@ -104,8 +119,8 @@ class SimulatedCluster(World):
             self._send_client_write()
 
     def new_host(self, name: str, ip: str, settings: MachineSettings) -> SimulatedHost:
-        at = len(self.hosts)
-        name = f"p{at + 1}" if at < self.primary_count else f"r{at + 1 - self.primary_count}"
+        index = len(self.hosts)
+        name = f"p{index + 1}" if index < self.primary_count else f"r{index + 1 - self.primary_count}"
         host = SimulatedHost(self, name, ip, settings)
         self.hosts.append(host)
         return host
@@ -114,34 +129,41 @@ class SimulatedCluster(World):
 
     @property
     def time_ms(self) -> int:
-        """Since the cluster was there."""
+        """The simulated time since the cluster became ready."""
         return self.now_ms - self._started_ms
 
     def run(self, duration: Any) -> None:
-        """Let time pass."""
+        """Advance the simulated time by `duration`."""
         super().run(parse_duration_ms(duration))
 
     def run_until_served(self, limit: Any = None) -> bool:
-        """Let time pass until every slot is served by somebody, and a little more. Whether that was so in time."""
+        """Run until every slot is served, then 200 ms longer. Return whether that happened within `limit`.
+
+        The default limit is 20 node timeouts.
+        """
         limit_ms = UNTIL_SERVED_TIMEOUTS * self.timeout_ms if limit is None else parse_duration_ms(limit)
-        ends_ms = self.now_ms + limit_ms
-        while not self._are_all_slots_served() and self.now_ms < ends_ms:
+        deadline_ms = self.now_ms + limit_ms
+        while not self._are_all_slots_served() and self.now_ms < deadline_ms:
             self.run(10)
         served = self._are_all_slots_served()
         self.run(200)
         return served
 
     def _are_all_slots_served(self) -> bool:
+        """Return whether every slot has a running, unpaused primary that considers the cluster to be up."""
         served = 0
         for host in self.hosts:
             if host.running and host.paused_events is None and host.cluster.ok and host.cluster.myself.is_primary:
                 served |= host.cluster.slotmap.bits(host.id)
         return served.bit_count() == SLOT_COUNT
 
-    # What goes wrong ----------------------------------------------------------------------------------------------
+    # Fault injection --------------------------------------------------------------------------------------------------
 
     def find_hosts(self, who: str | Iterable[str]) -> list[SimulatedHost]:
-        """The hosts of these names; "all" are all. ScenarioError."""
+        """Return the hosts that `who` names; "all" selects every host.
+
+        Raises: ScenarioError for an unknown name.
+        """
         names = split_values(who) if isinstance(who, str) else list(who)
         if names == ["all"]:
             return list(self.hosts)
@@ -149,52 +171,52 @@ class SimulatedCluster(World):
         return [hosts[resolve_name(name, list(hosts), "host")] for name in names]
 
     def kill(self, who: str | Iterable[str], lasts: Any = None) -> None:
-        """Processes end at once, with their data (`kill -9`); the system closes their connections."""
+        """Kill the processes on `who`, as `kill -9` does. Their data is lost, and their peers see the connections close."""
         hosts = [host for host in self.find_hosts(who) if host.running]
         self._inject_fault("is killed", hosts, SimulatedHost.kill, lasts, "is started", _start_if_down)
 
     def power_off(self, who: str | Iterable[str], lasts: Any = None) -> None:
-        """Hosts lose their power: nobody is told, and what they had not sent is gone."""
+        """Cut the power of `who`. Peers see no connection close, and data still in flight is lost."""
         hosts = [host for host in self.find_hosts(who) if host.running]
         self._inject_fault("has no power", hosts, SimulatedHost.power_off, lasts, "is started", _start_if_down)
 
     def start(self, who: str | Iterable[str]) -> None:
-        """Start processes that were killed, from their nodes.conf and without data."""
+        """Restart the stopped processes on `who` from their nodes.conf, without data."""
         self._inject_fault("is started", [host for host in self.find_hosts(who) if not host.running], _start_if_down)
 
     def pause(self, who: str | Iterable[str], lasts: Any = None) -> None:
-        """Processes stand still (SIGSTOP, a suspended machine); what comes in waits."""
+        """Freeze the processes on `who`, like SIGSTOP or a suspended machine. Their input is queued."""
         hosts = [host for host in self.find_hosts(who) if host.running and host.paused_events is None]
         self._inject_fault("stands still", hosts, SimulatedHost.pause, lasts, "goes on", _resume_if_paused)
 
     def cut(self, who: str | Iterable[str], lasts: Any = None) -> None:
-        """The network between these hosts and all others is cut. Clients reach both sides."""
+        """Partition `who` from all other hosts. Clients can still reach both sides."""
         hosts = self.find_hosts(who)
         names = {host.name for host in hosts}
         before = set(self.network.partitioned_pairs)
         self.network.partition(names, [host.name for host in self.hosts if host.name not in names])
-        new = self.network.partitioned_pairs - before
+        added_pairs = self.network.partitioned_pairs - before
 
-        def mend(_: SimulatedHost) -> None:
-            self.network.partitioned_pairs -= new
+        def heal_partition(_: SimulatedHost) -> None:
+            self.network.partitioned_pairs -= added_pairs
 
-        self._inject_fault("is cut off", hosts, None, lasts, "is connected again", mend)
+        self._inject_fault("is cut off", hosts, None, lasts, "is connected again", heal_partition)
 
     def slow(self, who: str | Iterable[str], by: Any = SLOW_MS, lasts: Any = None) -> None:
-        """Everything to and from these hosts takes longer by so much."""
+        """Delay all messages to and from `who` by the additional duration `by`."""
         hosts, by_ms = self.find_hosts(who), parse_duration_ms(by)
-        pairs = {(one.name, other.name) for one in hosts for other in self.hosts if one is not other}
-        pairs |= {(other, one) for one, other in pairs}
+        pairs = {(host.name, other.name) for host in hosts for other in self.hosts if host is not other}
+        pairs |= {(other, host) for host, other in pairs}
 
-        def mend(_: SimulatedHost) -> None:
+        def remove_delay(_: SimulatedHost) -> None:
             for pair in pairs:
                 self.network.extra_delay_ms.pop(pair, None)
 
         self.network.extra_delay_ms.update(dict.fromkeys(pairs, by_ms))
-        self._inject_fault(f"is slower by {by_ms} ms", hosts, None, lasts, "is as fast as before", mend)
+        self._inject_fault(f"is slower by {by_ms} ms", hosts, None, lasts, "is as fast as before", remove_delay)
 
     def lose(self, share: Any, lasts: Any = None) -> None:
-        """From now on so many messages lose their packets."""
+        """Make the network lose the packets of the fraction `share` of all messages, given as "1%" or 0.01."""
         faults = NetworkFaults(loss=_parse_loss_rate(share), delay_ms=self._baseline_faults.delay_ms)
         self.set_network_faults(faults)
         self._record_event("", f"{faults.loss:.1%} of the messages are lost")
@@ -202,7 +224,10 @@ class SimulatedCluster(World):
             self.clock.call_later(parse_duration_ms(lasts), lambda: self.set_network_faults(self._baseline_faults))
 
     def failover(self, who: str) -> None:
-        """CLUSTER FAILOVER on a replica: it takes its primary's place, and nothing is lost."""
+        """Run CLUSTER FAILOVER on the replica `who`, which then replaces its primary without losing writes.
+
+        Raises: ScenarioError if the node rejects the command.
+        """
         for host in self.find_hosts(who):
             try:
                 host.apply_effects(host.cluster.operations.failover(FailoverMode.DEFAULT, host.now_ms))
@@ -211,7 +236,7 @@ class SimulatedCluster(World):
             self._record_event(host.name, "is told to take over")
 
     def heal(self) -> None:
-        """End all faults, and start or wake everybody."""
+        """End all network faults, resume all paused hosts and restart all stopped ones."""
         self.network.heal()
         self.set_network_faults(self._baseline_faults)
         for host in self.hosts:
@@ -224,17 +249,21 @@ class SimulatedCluster(World):
 
     def _inject_fault(
         self,
-        what: str,
+        description: str,
         hosts: Sequence[SimulatedHost],
         begin: Callable[[SimulatedHost], None] | None,
         lasts: Any = None,
-        after: str = "",
+        end_description: str = "",
         end: Callable[[SimulatedHost], None] | None = None,
     ) -> None:
+        """Apply `begin` to each of `hosts` and record `description` in the timeline.
+
+        If `lasts` is given, apply `end` to each host after that duration and record `end_description`.
+        """
         for host in hosts:
             if begin is not None:
                 begin(host)
-            self._record_event(host.name, what)
+            self._record_event(host.name, description)
             self._record_state(host)
         if lasts is None or end is None:
             return
@@ -242,23 +271,28 @@ class SimulatedCluster(World):
         def undo() -> None:
             for host in hosts:
                 end(host)
-                self._record_event(host.name, after)
+                self._record_event(host.name, end_description)
                 self._record_state(host)
 
         self.clock.call_later(parse_duration_ms(lasts), undo)
 
     def _record_event(self, name: str, text: str) -> None:
+        """Add an event for the host `name` to the timeline, if one is being recorded."""
         if self.recorder is not None:
             self.recorder.record_event(name, text)
 
     def _record_state(self, host: SimulatedHost) -> None:
+        """Add the current state of `host` to the timeline, if one is being recorded."""
         if self.recorder is not None:
             self.recorder.record_state(host)
 
     # Clients ------------------------------------------------------------------------------------------------------
 
     def _send_client_write(self) -> None:
-        """A client's write, to whoever takes it: clients learn at once who serves a slot, and reach every host."""
+        """Send one write to the next shard in turn, and schedule the following write.
+
+        Clients can reach every host, and know at once which hosts serve a slot.
+        """
         shard, self._writes_sent = self._writes_sent % self.primary_count, self._writes_sent + 1
         first, end = (*self._first_slots, SLOT_COUNT)[shard : shard + 2]
         slot = first + random_below(self._client_random, end - first)
@@ -270,7 +304,10 @@ class SimulatedCluster(World):
         self.clock.call_at(self._started_ms + self._writes_sent * 1000 // self._writes_per_second, self._send_client_write)
 
     def on_write_reply(self, host: SimulatedHost, value: int, kept: bool) -> None:
-        """A client has its reply; or, with `kept` False, its connection has ended and it does not know."""
+        """Count the outcome of the write `value`, or first WAIT for replicas if clients are configured to.
+
+        `kept` is True if `host` replied OK, and False if it closed the connection, which leaves the outcome unknown.
+        """
         if not kept:
             self.unknown += 1
         elif self._wait_replicas:
@@ -279,20 +316,25 @@ class SimulatedCluster(World):
             self._acknowledge(value)
 
     def _acknowledge(self, value: int) -> None:
+        """Record the write `value` as acknowledged, and update its shard's longest outage."""
         shard = self._find_shard(value)
         self._longest_gap_ms[shard] = self.longest_outage_ms(shard)
         self._last_ack_ms[shard] = self.now_ms
         self.acknowledged.append(value)
 
     def _find_shard(self, value: int) -> int:
+        """Return the index of the shard that the write `value` belongs to."""
         return bisect(self._first_slots, value % SLOT_COUNT) - 1
 
     def longest_outage_ms(self, shard: int) -> int:
-        """The longest time so far in which no write to a slot of this shard, counted from 0, was acknowledged."""
+        """Return the longest time so far without an acknowledged write to `shard` (counted from 0)."""
         return max(self._longest_gap_ms[shard], self.now_ms - self._last_ack_ms[shard])
 
     def count_lost_writes(self) -> int:
-        """How many acknowledged writes nobody has who serves their slots, or would if it were told to."""
+        """Return the number of acknowledged writes that are missing on their shard's current primary.
+
+        If several running primaries claim a shard, the one with the highest config epoch counts.
+        """
         owners: dict[int, SimulatedHost] = {}
         for host in self.hosts:
             if host.running and host.cluster.myself.is_primary:
@@ -301,12 +343,16 @@ class SimulatedCluster(World):
                     other = owners.get(shard)
                     if bits >> first & 1 and (other is None or other.cluster.myself.config_epoch < epoch):
                         owners[shard] = host
-        held = {shard: set(host.writes) for shard, host in owners.items()}
-        nothing = set[int]()
-        return sum(value not in held.get(self._find_shard(value), nothing) for value in self.acknowledged)
+        stored = {shard: set(host.writes) for shard, host in owners.items()}
+        empty = set[int]()
+        return sum(value not in stored.get(self._find_shard(value), empty) for value in self.acknowledged)
 
     def figures(self) -> dict[str, float]:
-        """What has come of it. Without clients there is none."""
+        """Return the run's metrics by name, or an empty dict if clients do not write (`writes=0`).
+
+        The keys are `without_owner_ms` (the longest write outage of any shard) and the numbers of `acknowledged`,
+        `lost`, `unknown` and `refused` writes.
+        """
         if not self._writes_per_second:
             return {}
         return {
@@ -319,6 +365,10 @@ class SimulatedCluster(World):
 
 
 def _parse_loss_rate(given: Any) -> float:
+    """Parse a packet loss rate such as "1%" or 0.01.
+
+    Raises: ScenarioError unless it is at least 0 and less than 1.
+    """
     share = parse_value(given)
     if isinstance(share, str) or not 0 <= share < 1:
         raise ScenarioError(f"{given!r} is no share that can be lost: write 1% or 0.01")
@@ -326,6 +376,7 @@ def _parse_loss_rate(given: Any) -> float:
 
 
 def _build_network_faults(latency: Any, loss: Any) -> NetworkFaults:
+    """Return the network faults for a mean one-way `latency` and a packet `loss` rate."""
     mean_ms = parse_duration_ms(latency, "a latency")
     return NetworkFaults(loss=_parse_loss_rate(loss), delay_ms=(mean_ms // 2, mean_ms + (mean_ms + 1) // 2))
 

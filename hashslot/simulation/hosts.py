@@ -1,6 +1,6 @@
-"""Hosts that replicate as real nodes do: over a connection of their own, in order, as fast as the network lets it.
+"""Simulated hosts that replicate as real nodes do: in order, over a dedicated connection, with network delays.
 
-What a process has sent before it is killed still arrives. Of a host that loses its power nothing more comes.
+Data that a process sent before it was killed still arrives. Data in flight from a host that loses power does not.
 """
 
 from __future__ import annotations
@@ -20,7 +20,10 @@ if TYPE_CHECKING:
 
 
 class SimReplicationLink:
-    """A replica's link to its primary, made when it had all of the primary's data. log: what the primary has written."""
+    """A replica's link to its primary, created once the replica has all the primary's data.
+
+    `log` is the primary's write log.
+    """
 
     def __init__(self, primary: SimulatedHost, replica: SimulatedHost) -> None:
         self.primary = primary
@@ -33,7 +36,7 @@ class SimReplicationLink:
 
     @property
     def is_up(self) -> bool:
-        """Whether both processes are still those that have made it."""
+        """Whether the two processes that opened the link are still running, and the primary still has the same log."""
         ends = (self._connection.a, self._connection.b)
         return (
             all(end.host.running and end.host.incarnation == end.incarnation for end in ends)
@@ -42,43 +45,48 @@ class SimReplicationLink:
 
     @property
     def _is_current(self) -> bool:
-        """Whether the replica still takes this for its primary's stream: who was elected hangs up."""
+        """Whether the replica still reads this link as its primary's stream. A promoted replica does not."""
         return self.replica.stream is self and self.replica.following[0] == self.primary.id
 
     def send(self) -> None:
-        """All that stands in the log by now is on its way."""
+        """Send everything that is in the primary's log now to the replica."""
         until = len(self.log)
         self._transmit(self._connection.a, lambda: self._apply_log(until))
 
-    def request_ack(self, heard: Callable[[int], None]) -> None:
-        """REPLCONF GETACK, behind all that was written. heard: is told how much the replica has, if the answer comes."""
+    def request_ack(self, on_ack: Callable[[int], None]) -> None:
+        """Send REPLCONF GETACK after all logged writes. If the ACK arrives, call `on_ack` with the replica's offset."""
         until = len(self.log)
 
-        def answer() -> None:
+        def send_ack() -> None:
             if self._is_current:
                 self._apply_log(until)
                 offset = len(self.replica.writes)
-                self._transmit(self._connection.b, lambda: heard(offset))
+                self._transmit(self._connection.b, lambda: on_ack(offset))
 
-        self._transmit(self._connection.a, answer)
+        self._transmit(self._connection.a, send_ack)
 
     def drop_in_flight(self) -> None:
-        """The primary's host has no power: what has not arrived yet never will."""
+        """Discard the data in flight to the replica, because the primary's host has lost power."""
         if self._connection.b.in_flight is not None:
             self._connection.b.in_flight.clear()
 
     def _transmit(self, source: ConnectionEnd, action: Callable[[], None]) -> None:
+        """Send a message from the `source` end. `action` runs when the other host receives it."""
         network = self.primary.world.network
         network.transmit_reliably(self._connection, source, lambda target: target.host.receive(action))
 
     def _apply_log(self, until: int) -> None:
+        """Append the primary's log, up to the offset `until`, to the replica's data."""
         replica = self.replica
         if self._is_current and len(replica.writes) < until:
             replica.writes += self.log[len(replica.writes) : until]
 
 
 class SimulatedHost(ServingNode):
-    """One host of a `Cluster`. stream: its link, while it is a replica; followers: its replicas' links."""
+    """One host of a `SimulatedCluster`.
+
+    `stream` is its link to its primary while it is a replica, and `followers` are the links of its own replicas.
+    """
 
     world: SimulatedCluster
 
@@ -88,9 +96,9 @@ class SimulatedHost(ServingNode):
         self.followers: list[SimReplicationLink] = []
         self._deferred_actions: list[Callable[[], None]] = []
         self._busy_until_ms = 0
-        """Until when the process waits for its disk, and does nothing else."""
+        """The time until which the process is blocked on its disk."""
 
-    # Life ---------------------------------------------------------------------------------------------------------
+    # Lifecycle --------------------------------------------------------------------------------------------------------
 
     def start(self, saved: SavedState | None = None) -> None:
         self._busy_until_ms = 0
@@ -100,17 +108,20 @@ class SimulatedHost(ServingNode):
         if not self._defer_if_disk_busy(lambda: self.step(event)):
             super().step(event)
 
-    def _defer_if_disk_busy(self, then: Callable[[], None]) -> bool:
-        """Whether something has to wait until nodes.conf is on disk. It is done afterwards, by the process as it is now."""
-        wait_ms, life = self._busy_until_ms - self.world.now_ms, self.incarnation
+    def _defer_if_disk_busy(self, action: Callable[[], None]) -> bool:
+        """If the process is blocked on fsyncing nodes.conf, schedule `action` for afterwards and return True.
+
+        The action is dropped if the process restarts in between.
+        """
+        wait_ms, incarnation = self._busy_until_ms - self.world.now_ms, self.incarnation
         if wait_ms <= 0 or not self.running:
             return False
 
-        def go_on() -> None:
-            if self.incarnation == life:
-                then()
+        def run_deferred() -> None:
+            if self.incarnation == incarnation:
+                action()
 
-        self.world.clock.call_later(wait_ms, go_on)
+        self.world.clock.call_later(wait_ms, run_deferred)
         return True
 
     def _persist(self, lasting: bool) -> None:
@@ -120,25 +131,25 @@ class SimulatedHost(ServingNode):
             self.world.network.busy_until_ms[self.name] = self._busy_until_ms
 
     def kill(self) -> None:
-        """The process ends; the system closes its connections."""
+        """Kill the process, dropping its queued input. Its peers see the connections close."""
         self.queued, self.held, self._deferred_actions = [], [], []
         self.replies.values.clear()
         super().kill()
 
     def power_off(self) -> None:
-        """The host is gone at once: nobody is told, and of its disk only what was synced is left."""
+        """Cut the host's power. Peers are not notified, and only the fsynced version of nodes.conf survives."""
         self.saved = self.synced
         for _, end in self.ends.values():
             end.open = False
         self.ends.clear()
-        for stream in self.followers:
-            stream.drop_in_flight()
+        for link in self.followers:
+            link.drop_in_flight()
         self.kill()
 
     def resume(self) -> None:
         super().resume()
-        unread, self._deferred_actions = self._deferred_actions, []
-        for action in unread:
+        deferred, self._deferred_actions = self._deferred_actions, []
+        for action in deferred:
             action()
         queued, self.queued = self.queued, []
         self.retry_writes(queued)
@@ -152,30 +163,32 @@ class SimulatedHost(ServingNode):
         return self._defer_if_disk_busy(lambda: self.retry_writes([value])) or super().handle_client_write(value)
 
     def on_write_logged(self, slot: int, value: int) -> None:
-        for stream in self._get_live_links():
-            stream.send()
+        for link in self._get_live_links():
+            link.send()
 
     def reply_to_client(self, value: int, kept: bool) -> None:
         self.world.on_write_reply(self, value, kept)
 
     def wait_for_replicas(self, replicas: int, done: Callable[[], None]) -> None:
-        """WAIT: done is called when so many replicas have all that is written now."""
-        life, until, confirmed = self.incarnation, len(self.writes), set[str]()
+        """Simulate WAIT: call `done` once `replicas` replicas have acknowledged everything written so far."""
+        incarnation, until, confirmed = self.incarnation, len(self.writes), set[str]()
 
-        def heard_from(name: str) -> Callable[[int], None]:
-            def heard(offset: int) -> None:
-                if self.running and self.incarnation == life and offset >= until and name not in confirmed:
+        def make_ack_handler(name: str) -> Callable[[int], None]:
+            def on_ack(offset: int) -> None:
+                if self.running and self.incarnation == incarnation and offset >= until and name not in confirmed:
                     confirmed.add(name)
                     if len(confirmed) == replicas:
                         done()
 
-            return heard
+            return on_ack
 
-        for stream in self._get_live_links():
-            stream.request_ack(heard_from(stream.replica.name))
+        for link in self._get_live_links():
+            link.request_ack(make_ack_handler(link.replica.name))
 
     def receive(self, action: Callable[[], None]) -> None:
-        """Something has come over a replication link."""
+        """Run `action`, which has arrived over a replication link, now or once the process is no longer
+        paused or blocked.
+        """
         if self._defer_if_disk_busy(lambda: self.receive(action)):
             return
         if self.paused_events is not None:
@@ -184,35 +197,41 @@ class SimulatedHost(ServingNode):
             action()
 
     def replicate(self) -> bool:
-        """Whether the link to the primary is up. A new one begins with all that the primary has."""
+        """Connect to the primary if necessary, and return whether the replication link is up.
+
+        A new link starts with a copy of all the primary's data.
+        """
         node, ip = self.following
-        stream = self.stream
-        if stream is None or not stream.is_up or stream.primary.id != node or stream.primary.ip != ip:
+        link = self.stream
+        if link is None or not link.is_up or link.primary.id != node or link.primary.ip != ip:
             if not super().replicate():
                 return False
             primary = self.world.find_host(ip)
             assert isinstance(primary, SimulatedHost)
-            stream = self.stream = SimReplicationLink(primary, self)
-            primary.followers.append(stream)
-        return self.world.network.can_connect(self.name, stream.primary.name) and stream.primary.paused_events is None
+            link = self.stream = SimReplicationLink(primary, self)
+            primary.followers.append(link)
+        return self.world.network.can_connect(self.name, link.primary.name) and link.primary.paused_events is None
 
     def _get_live_links(self) -> list[SimReplicationLink]:
-        if any(not stream.is_up or stream.replica.stream is not stream for stream in self.followers):
-            self.followers = [one for one in self.followers if one.is_up and one.replica.stream is one]
+        """Return the links of the replicas that are still connected, dropping the others."""
+        if any(not link.is_up or link.replica.stream is not link for link in self.followers):
+            self.followers = [
+                follower for follower in self.followers if follower.is_up and follower.replica.stream is follower
+            ]
         return self.followers
 
     def _request_replica_acks(self) -> None:
-        life = self.incarnation
+        incarnation = self.incarnation
         self.cluster.stream_end = len(self.writes)
         self.cluster.on_getack_sent()
 
-        def heard_from(replica: SimulatedHost) -> Callable[[int], None]:
-            def heard(offset: int) -> None:
-                if self.running and self.incarnation == life:
+        def make_ack_handler(replica: SimulatedHost) -> Callable[[int], None]:
+            def on_ack(offset: int) -> None:
+                if self.running and self.incarnation == incarnation:
                     self.cluster.stream_end = len(self.writes)
                     self.apply_effects(self.cluster.on_replica_ack(replica.ip, self.settings.port, offset, self.now_ms))
 
-            return heard
+            return on_ack
 
-        for stream in self._get_live_links():
-            stream.request_ack(heard_from(stream.replica))
+        for link in self._get_live_links():
+            link.request_ack(make_ack_handler(link.replica))

@@ -1,6 +1,6 @@
-"""Keys to try things with: made ones, or the user's own, from a file or a function. I/O (files).
+"""Key sets for scenarios: generated, read from a file, or returned by a user's function. Performs I/O: reads files.
 
-Keys are counted: one that stands there twice is asked for twice as often.
+Each key has a weight. A key that occurs twice in the input is requested twice as often.
 """
 
 from __future__ import annotations
@@ -22,41 +22,47 @@ _BYTE_ORDER_MARKS = ((b"\xff\xfe", "utf-16"), (b"\xfe\xff", "utf-16"), (b"\xef\x
 
 
 def zipf_weights(count: int, skew: float) -> list[float]:
-    """How often each of so many keys is asked for, the first most; together 1."""
-    weights = [(at + 1) ** -skew for at in range(count)]
+    """Return the request shares of `count` keys under Zipf's law with the exponent `skew`, largest first. They sum to 1."""
+    weights = [(index + 1) ** -skew for index in range(count)]
     total = sum(weights)
     return [weight / total for weight in weights]
 
 
-def load_key_weights(what: str | Callable[[], Iterable[str | bytes]], count: int, seed: int) -> Mapping[bytes, float]:
-    """Keys and how often each is asked for.
+def load_key_weights(source: str | Callable[[], Iterable[str | bytes]], count: int, seed: int) -> Mapping[bytes, float]:
+    """Return the keys that `source` describes, each with its relative request frequency.
 
-    what: `uniform`, `zipf`, `tagged` (keys share tags, some tags have many); a file with a key a line; FILE.py:FUNCTION, or
-    a function, that returns keys. ScenarioError.
+    `source` is one of:
+    - `uniform`, `zipf` or `tagged` (keys share hash tags of uneven popularity), which generate `count` keys;
+    - the path of a file with one key per line;
+    - a function that returns keys, or its name as `FILE.py:FUNCTION`.
+
+    Raises: ScenarioError if the source does not exist, is empty or is too large.
     """
-    if callable(what):
-        return count_keys(what(), "the function")
-    if what == "uniform":
-        return {b"key:%d:%d" % (seed, at): 1.0 for at in range(count)}
-    if what == "zipf":
-        return {b"key:%d:%d" % (seed, at): weight for at, weight in enumerate(zipf_weights(count, ZIPF_EXPONENT))}
-    if what == "tagged":
+    if callable(source):
+        return count_keys(source(), "the function")
+    if source == "uniform":
+        return {b"key:%d:%d" % (seed, index): 1.0 for index in range(count)}
+    if source == "zipf":
+        return {b"key:%d:%d" % (seed, index): weight for index, weight in enumerate(zipf_weights(count, ZIPF_EXPONENT))}
+    if source == "tagged":
         tags = max(1, count // KEYS_PER_TAG)
         drawn = Random(f"{seed} tags").choices(range(tags), zipf_weights(tags, ZIPF_EXPONENT), k=count)
-        return {b"{user:%d:%d}:%d" % (seed, tag, at): 1.0 for at, tag in enumerate(drawn)}
-    if ".py:" in what:
-        return count_keys(load_function(what)(), what)
-    path = Path(what)
+        return {b"{user:%d:%d}:%d" % (seed, tag, index): 1.0 for index, tag in enumerate(drawn)}
+    if ".py:" in source:
+        return count_keys(load_function(source)(), source)
+    path = Path(source)
     if not path.is_file():
-        made = ", ".join(GENERATED_KEY_SETS)
-        raise ScenarioError(f"there are no keys {what!r}: give {made}, a file with a key a line, or FILE.py:FUNCTION")
+        choices = ", ".join(GENERATED_KEY_SETS)
+        raise ScenarioError(f"there are no keys {source!r}: give {choices}, a file with a key a line, or FILE.py:FUNCTION")
     if path.stat().st_size > MAX_FILE_BYTES:
-        raise ScenarioError(f"{what} is larger than {MAX_FILE_BYTES >> 20} MB: a part of it says as much (head -n 1000000)")
-    return count_keys(split_key_lines(path.read_bytes()), what)
+        raise ScenarioError(
+            f"{source} is larger than {MAX_FILE_BYTES >> 20} MB: a part of it says as much (head -n 1000000)"
+        )
+    return count_keys(split_key_lines(path.read_bytes()), source)
 
 
 def split_key_lines(data: bytes) -> Iterable[bytes]:
-    """A key a line, as clients send them: UTF-16 becomes UTF-8, ends of lines and empty lines are no part of any."""
+    """Yield the non-blank lines of a key file without their line endings. UTF-16 is converted to UTF-8."""
     for mark, encoding in _BYTE_ORDER_MARKS:
         if data.startswith(mark):
             data = data.decode(encoding, "replace").encode()
@@ -65,17 +71,23 @@ def split_key_lines(data: bytes) -> Iterable[bytes]:
             yield line
 
 
-def count_keys(some: Iterable[str | bytes], whose: str) -> Mapping[bytes, float]:
-    """Each key with how often it is there. ScenarioError when there is none."""
-    found = Counter(key if isinstance(key, bytes) else str(key).encode() for key in some)
-    if not found:
-        raise ScenarioError(f"{whose} has no keys: one a line is wanted")
-    return {key: float(number) for key, number in found.items()}
+def count_keys(keys: Iterable[str | bytes], source_name: str) -> Mapping[bytes, float]:
+    """Return the number of occurrences of each of `keys`.
+
+    Raises: ScenarioError, naming `source_name`, if there are no keys.
+    """
+    counts = Counter(key if isinstance(key, bytes) else str(key).encode() for key in keys)
+    if not counts:
+        raise ScenarioError(f"{source_name} has no keys: one a line is wanted")
+    return {key: float(number) for key, number in counts.items()}
 
 
-def load_function(what: str) -> Callable[..., Any]:
-    """The function that FILE.py:FUNCTION names. ScenarioError."""
-    name, _, function = what.rpartition(":")
+def load_function(reference: str) -> Callable[..., Any]:
+    """Execute the file in `reference`, which has the form `FILE.py:FUNCTION`, and return the function.
+
+    Raises: ScenarioError if the file or the function does not exist.
+    """
+    name, _, function = reference.rpartition(":")
     path = Path(name)
     if not path.is_file():
         raise ScenarioError(f"there is no file {name}")

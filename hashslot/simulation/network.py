@@ -1,11 +1,12 @@
-"""A network that loses, delays, doubles and reorders, splits and heals, as its seed says. Times are simulated ms.
+"""A simulated clock, and a seeded network that loses, delays, duplicates and reorders messages and can be partitioned.
 
-Connections behave as TCP's do (in order, nothing lost) unless faults are set, which break more than any real network
-would: the cores must not rest on order. Across a partition nothing arrives and nobody is told.
+Times are simulated milliseconds. Without faults, connections are ordered and lossless. By default, faults apply to
+single messages, which is harsher than any real network and checks that the state machines do not depend on ordering. A
+partition drops messages silently.
 
-With `tcp` set a connection keeps TCP's promises to the end: what can not pass or was lost is sent again, what was sent
-before a close arrives before it, and who sends to a host that knows nothing of the connection is told. Only whole
-frames that are sent over several links, or again, come twice; and connections break.
+With `tcp` set, connections keep TCP's guarantees under faults: lost or blocked messages are retransmitted, data sent
+before a close arrives before it, and sending to a host that does not know the connection resets it. Duplicates then
+occur only for whole frames that a node may send again or over several links.
 """
 
 from __future__ import annotations
@@ -22,7 +23,7 @@ RETRANSMIT_MS = (20, 200)
 
 @dataclass(slots=True)
 class NetworkFaults:
-    """Chances from 0 to 1 that a message is lost, comes twice, overtakes others; delay_ms: least and most."""
+    """The probabilities (0 to 1) that a message is lost, duplicated or reordered, and its minimum and maximum delay."""
 
     loss: float = 0.0
     duplication: float = 0.0
@@ -31,7 +32,7 @@ class NetworkFaults:
 
 
 def random_below(random: Random, count: int) -> int:
-    """`random.randrange(count)`, the same draw in a third of the time."""
+    """Return the same value as `random.randrange(count)`, in about a third of the time."""
     bits = count.bit_length()
     drawn = random.getrandbits(bits)
     while drawn >= count:
@@ -40,16 +41,18 @@ def random_below(random: Random, count: int) -> int:
 
 
 class SimClock:
-    """Things to do, in the order of their times; ties in the order of their coming."""
+    """A simulated clock that runs scheduled actions in time order, and simultaneous ones in the order of scheduling."""
 
     def __init__(self, now_ms: int) -> None:
         self.now_ms = now_ms
         self._times: list[int] = []
-        """A heap of those for which there is anything in `_due`: thousands of messages share a millisecond."""
+        """A heap of the distinct times in `_due`. Grouping by time is faster, as thousands of messages
+        share a millisecond.
+        """
         self._due: dict[int, deque[Callable[[], None]]] = {}
 
     def call_at(self, time_ms: int, action: Callable[[], None]) -> None:
-        """Do something then, or now if that is over."""
+        """Schedule `action` for `time_ms`, or for the current time if that has passed."""
         if time_ms < self.now_ms:
             time_ms = self.now_ms
         due = self._due.get(time_ms)
@@ -59,18 +62,18 @@ class SimClock:
         due.append(action)
 
     def call_later(self, delay_ms: int, action: Callable[[], None]) -> None:
-        """Do something after a while."""
+        """Schedule `action` to run after `delay_ms`."""
         self.call_at(self.now_ms + delay_ms, action)
 
     def run_until(self, time_ms: int) -> None:
-        """Let time pass."""
+        """Advance the clock to `time_ms`, running all actions that are due by then."""
         times = self._times
         while times and times[0] <= time_ms:
             self.now_ms = now_ms = times[0]
             due = self._due[now_ms]
             while due:
                 due.popleft()()
-            if self._due.get(now_ms) is due:  # Unless one of them has let time pass itself.
+            if self._due.get(now_ms) is due:  # Unless one of the actions advanced the clock itself.
                 heapq.heappop(times)
                 del self._due[now_ms]
         self.now_ms = max(time_ms, self.now_ms)
@@ -78,7 +81,7 @@ class SimClock:
 
 @dataclass(slots=True, eq=False)
 class ConnectionEnd:
-    """One end of a connection: whose it is, and the number of the link there."""
+    """One end of a connection: its host, and the ID of the bus link on that host."""
 
     host: Any
     link: int
@@ -86,12 +89,12 @@ class ConnectionEnd:
     incarnation: int = 0
     open: bool = True
     in_flight: deque[tuple[int, Callable[[ConnectionEnd], None]]] | None = None
-    """With `tcp`, once there was anything: what is to arrive here, and when at the earliest."""
+    """With `tcp`, the messages on their way to this end, each with its earliest arrival time. None until the first one."""
 
 
 @dataclass(slots=True, eq=False)
 class SimConnection:
-    """Two ends; b is the one that accepted."""
+    """A connection between two hosts. `a` is the end that connected and `b` the end that accepted."""
 
     a: ConnectionEnd
     b: ConnectionEnd
@@ -103,10 +106,13 @@ class SimConnection:
 
 @dataclass(slots=True)
 class SimNetwork:
-    """Carries messages between hosts. cut: unordered pairs of host names that cannot hear each other.
+    """Delivers messages between hosts, subject to faults and partitions.
 
-    deaf: (from, to) of which nothing arrives in that direction. clogged: (from, to) -> how much later everything comes, ms.
-    faultless: every message arrives once, in order, after as long as `faults` says; nobody is cut off.
+    Attributes:
+        partitioned_pairs: Unordered pairs of host names that cannot reach each other.
+        one_way_blocks: (sender, receiver) pairs for which nothing arrives in that direction.
+        extra_delay_ms: The additional delay for each (sender, receiver) pair.
+        faultless: A fast mode that applies only the delay in `faults`, and ignores other faults and partitions.
     """
 
     clock: SimClock
@@ -119,46 +125,50 @@ class SimNetwork:
     one_way_blocks: set[tuple[str, str]] = field(default_factory=set)
     extra_delay_ms: dict[tuple[str, str], int] = field(default_factory=dict)
     busy_until_ms: dict[str, int] = field(default_factory=dict)
-    """Hosts that wait for their disks -> until when nothing that they send leaves."""
+    """For each host that is blocked on its disk, the time before which its messages do not leave."""
 
     def partition(self, *groups: Iterable[str]) -> None:
-        """Cut every pair of hosts that are in different groups."""
+        """Partition the network so that hosts in different `groups` cannot reach each other."""
         sides = [list(group) for group in groups]
         for index, side in enumerate(sides):
             for other in sides[index + 1 :]:
-                self.partitioned_pairs.update(frozenset((one, another)) for one in side for another in other)
+                self.partitioned_pairs.update(frozenset((host, other_host)) for host in side for other_host in other)
 
     def heal(self) -> None:
-        """Everyone hears everyone, and nothing is lost any longer."""
+        """Remove all partitions, extra delays and message faults."""
         self.partitioned_pairs.clear()
         self.one_way_blocks.clear()
         self.extra_delay_ms.clear()
         self.faults = NetworkFaults()
 
-    def can_reach(self, one: str, other: str) -> bool:
-        """Whether messages pass from the one host to the other now."""
+    def can_reach(self, sender: str, receiver: str) -> bool:
+        """Return whether messages from the host `sender` currently reach the host `receiver`."""
         if not self.partitioned_pairs and not self.one_way_blocks:
             return True
-        return one == other or (
-            frozenset((one, other)) not in self.partitioned_pairs and (one, other) not in self.one_way_blocks
+        return sender == receiver or (
+            frozenset((sender, receiver)) not in self.partitioned_pairs and (sender, receiver) not in self.one_way_blocks
         )
 
-    def can_connect(self, one: str, other: str) -> bool:
-        """Whether messages pass both ways."""
-        return self.can_reach(one, other) and self.can_reach(other, one)
+    def can_connect(self, first: str, second: str) -> bool:
+        """Return whether messages pass in both directions between the two hosts."""
+        return self.can_reach(first, second) and self.can_reach(second, first)
 
     def draw_delay_ms(self) -> int:
-        """How long the next message takes."""
-        least_ms, most_ms = self.faults.delay_ms
-        return least_ms + random_below(self.random, most_ms + 1 - least_ms)
+        """Return a random delay for the next message."""
+        min_ms, max_ms = self.faults.delay_ms
+        return min_ms + random_below(self.random, max_ms + 1 - min_ms)
 
-    def draw_retransmit_delay_ms(self, patience_ms: int) -> int:
-        """With `tcp`, how much later something comes because packets were lost: each time after twice the patience."""
+    def draw_retransmit_delay_ms(self, timeout_ms: int) -> int:
+        """Return a random extra delay from TCP retransmissions, whose timeout starts at `timeout_ms` and doubles with
+        each loss.
+
+        The result is 0 unless `tcp` is set.
+        """
         if not self.faults.loss:
             return 0
         waited_ms = 0
         while self.tcp and self.random.random() < self.faults.loss:
-            waited_ms, patience_ms = waited_ms + patience_ms, 2 * patience_ms
+            waited_ms, timeout_ms = waited_ms + timeout_ms, 2 * timeout_ms
         return waited_ms
 
     def transmit(
@@ -169,11 +179,16 @@ class SimNetwork:
         *,
         may_repeat: bool = False,
     ) -> None:
-        """Bring a message from one end of a connection to the other, or not. may_repeat: with `tcp`, it may come twice."""
+        """Send a message from the `source` end of `connection`, subject to faults.
+
+        `deliver` is called with the receiving end.
+
+        With `tcp`, the message can be duplicated only if `may_repeat` is true.
+        """
         if self.faultless:
             target = connection.other_end(source)
-            least_ms, most_ms = self.faults.delay_ms
-            arrival_ms = self.clock.now_ms + least_ms + int(self.random.random() * (most_ms + 1 - least_ms))
+            min_ms, max_ms = self.faults.delay_ms
+            arrival_ms = self.clock.now_ms + min_ms + int(self.random.random() * (max_ms + 1 - min_ms))
             target.last_arrival_ms = arrival_ms = max(arrival_ms, target.last_arrival_ms)
             self.clock.call_at(arrival_ms, lambda: None if connection.closed else deliver(target))
             return
@@ -199,17 +214,20 @@ class SimNetwork:
     def transmit_reliably(
         self, connection: SimConnection, source: ConnectionEnd, deliver: Callable[[ConnectionEnd], None]
     ) -> None:
-        """Send something over a connection that keeps its order and loses nothing."""
+        """Send a message from the `source` end in order and without loss, as TCP does.
+
+        `deliver` is called with the receiving end.
+        """
         target, now_ms = connection.other_end(source), self.clock.now_ms
         self.messages_sent += 1
         if target.in_flight is None:
             target.in_flight = deque()
-        slower_ms = self.draw_retransmit_delay_ms(RETRANSMIT_MS[1])
+        extra_ms = self.draw_retransmit_delay_ms(RETRANSMIT_MS[1])
         if self.extra_delay_ms:
-            slower_ms += self.extra_delay_ms.get((source.host.name, target.host.name), 0)
+            extra_ms += self.extra_delay_ms.get((source.host.name, target.host.name), 0)
         if self.busy_until_ms:
-            slower_ms += max(0, self.busy_until_ms.get(source.host.name, 0) - now_ms)
-        ready_ms = now_ms + self.draw_delay_ms() + slower_ms
+            extra_ms += max(0, self.busy_until_ms.get(source.host.name, 0) - now_ms)
+        ready_ms = now_ms + self.draw_delay_ms() + extra_ms
         target.in_flight.append((ready_ms, deliver))
         if len(target.in_flight) > 1:
             return
@@ -219,7 +237,7 @@ class SimNetwork:
             self._deliver_due(source, target)
 
     def _deliver_due(self, source: ConnectionEnd, target: ConnectionEnd) -> None:
-        """Deliver what is due, one after the other; what can not pass is tried again."""
+        """Deliver the due messages in flight to `target`, in order. Retry later while a partition blocks them."""
         arriving, now_ms = target.in_flight, self.clock.now_ms
         assert arriving is not None
         while arriving:
@@ -237,6 +255,6 @@ class SimNetwork:
             arriving.popleft()
 
     def _reset_connection(self, end: ConnectionEnd) -> None:
-        """The other side knows nothing of this connection: so is its sender told."""
+        """Close the sending `end` and notify its host, like a TCP RST from a peer that does not know the connection."""
         end.open = False
         self.clock.call_later(self.draw_delay_ms(), lambda: end.host.on_disconnected(end))

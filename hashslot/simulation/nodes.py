@@ -1,9 +1,10 @@
-"""Simulated nodes: each runs a real `Cluster`, with a disk that keeps what was persisted and nothing else.
+"""Simulated nodes. Each runs the real `ClusterMachine`, with a disk that holds only what the machine has persisted.
 
-Their data is a list of writes, gone with the process unless it is durable; a replica copies its primary's at every tick, as
-far as the network lets it. The length of the list is the replication offset. A host has clocks of its own: one on the wall,
-which may differ from the world's and is set at times, and one that only goes forwards, from what the wall showed when the
-process began.
+A node's data is a list of writes whose length is the replication offset. It is lost with the process unless the node is
+durable. A replica copies its primary's list at every tick, if the network allows it.
+
+Each host has two clocks. Its wall clock may differ from the world's and may jump. Its monotonic clock starts from the
+wall clock's value when the process starts.
 """
 
 from __future__ import annotations
@@ -30,25 +31,33 @@ TICK_MS = 100
 
 
 class HeldWriteReplies:
-    """Those that wait behind their writes until it is known that their node is not cut off (`gate.Held`)."""
+    """Replies to writes that are withheld until the writes are confirmed. Stands in for a connection waiting at the gate."""
 
     def __init__(self, answer: Callable[[int, bool], None]) -> None:
         self.values: list[int] = []
         self._answer = answer
 
     def on_released(self, kept: bool) -> None:
+        """Release all withheld replies.
+
+        `kept` is False if the writes could not be confirmed, so the connection closes instead.
+        """
         values, self.values = self.values, []
         for value in values:
             self._answer(value, kept)
 
 
 class SimNode:
-    """One host. name: its name in tests; ip may change at a restart. saved: what is on its disk.
+    """One simulated host and the node process on it. Its `ip` may change at a restart.
 
-    durable: its data survives the process, with the name of the shard whose it is; load_ms: how long it takes to load it.
-    lag: how many writes a replica stays behind. plain: as Redis, it knows nothing of primaries that come back empty.
-    unwilling: a replica that calls its data too old, of which it tells nobody. sync_ms: how long it takes to be given all
-    data; until then it keeps what it had.
+    Attributes:
+        saved: The contents of its nodes.conf.
+        durable: Whether its data, and the ID of the shard that the data belongs to, survive a restart.
+        load_ms: How long loading that data takes.
+        lag: How many writes it stays behind as a replica.
+        behaves_like_redis: Whether it lacks the protection against primaries that restart empty.
+        reports_stale_data: Whether, as a replica, it considers its data too old for a failover, without telling its peers.
+        full_sync_ms: How long a full sync takes. The replica keeps its old data until then.
     """
 
     def __init__(self, world: World, name: str, ip: str, settings: MachineSettings) -> None:
@@ -59,12 +68,12 @@ class SimNode:
         self.random = Random(f"{world.seed} {name}")
         self.saved: SavedState | None = None
         self.synced: SavedState | None = None
-        """What is left of that when the power fails."""
+        """The last fsynced version of `saved`, which survives a power failure."""
         self.running = False
         self.paused_events: list[events.Event] | None = None
         self.ends: dict[int, tuple[SimConnection, ConnectionEnd]] = {}
         self.incarnation = 0
-        """Counts starts, so that what was meant for an earlier life is not done in this one."""
+        """The number of starts. Scheduled callbacks compare it so that they do not act on a later process."""
         self.lost_slots: set[int] = set()
         self.following: tuple[NodeId | None, str] = (None, "")
         self.delivered: list[bytes] = []
@@ -80,14 +89,14 @@ class SimNode:
         self.reports_stale_data = False
         self.full_sync_ms = 0
         self.current_full_sync: tuple[NodeId | None, int] = (None, 0)
-        """From whom it is being given all data, and since when."""
+        """The primary that is sending a full sync, and the time at which the sync started."""
         self.link_heard_ms: int | None = None
         self.paused_writes = False
         self.wall_offset_ms = 0
-        """By how much the clock on the wall differs from the world's."""
+        """The offset of this host's wall clock from the world's clock."""
         self.clock_offset_ms = 0
         self.clock_ppm = 0
-        """By so many millionths the host's clocks go too fast."""
+        """The drift of this host's clocks, in parts per million."""
         self.cluster = ClusterMachine(settings, self.random, now_ms=world.now_ms)
 
     @property
@@ -96,14 +105,14 @@ class SimNode:
 
     @property
     def now_ms(self) -> int:
-        """By the clock that only goes forwards."""
+        """The time on this host's monotonic clock."""
         now_ms = self.world.clock.now_ms + self.clock_offset_ms
         return now_ms if not self.clock_ppm else now_ms + self.world.age_ms * self.clock_ppm // 1_000_000
 
-    # Life ---------------------------------------------------------------------------------------------------------
+    # Lifecycle --------------------------------------------------------------------------------------------------------
 
     def start(self, saved: SavedState | None = None) -> None:
-        """Begin, or begin again: from a given state, else from the disk, else as a new node."""
+        """Start or restart the process from the state `saved`, or else from its nodes.conf, or else as a new node."""
         self.clock_offset_ms = self.wall_offset_ms
         now_ms = self.now_ms
         if saved is None and self.saved is not None:
@@ -124,13 +133,14 @@ class SimNode:
         self.world.clock.call_later(self.random.randrange(TICK_MS), self._make_tick_callback(self.incarnation))
 
     def _load_data_file(self, now_ms: int) -> None:
+        """Start loading the data that a durable node has on disk, and report its shard and offset to the state machine."""
         self.loaded_ms = now_ms + self.load_ms
         self.cluster.loading = self.load_ms > 0
         self.cluster.on_data_loaded(self.file_shard, len(self.writes))
         self.link_heard_ms = now_ms - (self.world.now_ms - self.file_ms)
 
     def kill(self) -> None:
-        """End at once: peers see their connections close."""
+        """Kill the process. Its peers see the connections close."""
         self.file_shard, self.file_ms = self.cluster.shard_name, self.world.now_ms
         self.running = False
         self.paused_events = None
@@ -140,18 +150,20 @@ class SimNode:
         self.ends.clear()
 
     def pause(self) -> None:
-        """Stand still; what comes in waits."""
+        """Freeze the process. Incoming events are queued."""
         self.paused_events = []
 
     def resume(self) -> None:
-        """Go on, first with what has waited."""
+        """Unfreeze the process and handle the queued events."""
         waiting, self.paused_events = self.paused_events or [], None
         for event in waiting:
             self.step(event)
 
-    def _make_tick_callback(self, life: int) -> Callable[[], None]:
+    def _make_tick_callback(self, incarnation: int) -> Callable[[], None]:
+        """Return a callback that ticks the node every `TICK_MS` for as long as the process of this `incarnation` runs."""
+
         def tick() -> None:
-            if self.running and self.incarnation == life:
+            if self.running and self.incarnation == incarnation:
                 if self.paused_events is None:
                     self._report_replication_state()
                     self.step(events.Tick())
@@ -162,24 +174,24 @@ class SimNode:
     # Data ---------------------------------------------------------------------------------------------------------
 
     def write(self, slot: int, value: int) -> bool:
-        """A client's write; whether it was taken."""
+        """Append a client's write to the log if this node currently serves `slot`. Return whether it did."""
         if not self.running or self.paused_events is not None or self.paused_writes or not self.cluster.served_slots[slot]:
             return False
         self.writes.append(value)
         return True
 
     def notify_writes(self) -> None:
-        """Writes were done whose replies are about to leave: the machine is told."""
+        """Notify the state machine that writes have been executed and their replies are about to be sent."""
         self.cluster.stream_end = len(self.writes)
         self.apply_effects(self.cluster.on_writes(self.now_ms))
 
     def check_lease(self) -> None:
-        """Somebody stands before the guard."""
+        """Make the state machine check its lease, because a client is waiting at the write guard."""
         self.cluster.stream_end = len(self.writes)
         self.apply_effects(self.cluster.check_lease(self.now_ms))
 
     def _request_replica_acks(self) -> None:
-        """REPLCONF GETACK, in the stream: it comes behind all that was written, and the answers come as they can."""
+        """Send REPLCONF GETACK to all replicas, after all writes in the replication stream."""
         self.cluster.stream_end = len(self.writes)
         self.cluster.on_getack_sent()
         for node in self.world.nodes:
@@ -188,28 +200,40 @@ class SimNode:
                     self.world.network.draw_delay_ms(), self._make_getack_callback(node, node.incarnation, self.incarnation)
                 )
 
-    def _make_getack_callback(self, replica: SimNode, its_life: int, life: int) -> Callable[[], None]:
-        connects = self.world.network.can_connect
+    def _make_getack_callback(self, replica: SimNode, replica_incarnation: int, incarnation: int) -> Callable[[], None]:
+        """Return the callback for a GETACK's arrival at `replica`, which catches up and sends its ACK.
 
-        def answer() -> None:
+        The exchange is dropped if either process has restarted since the given incarnations, or is paused or
+        unreachable.
+        """
+        can_connect = self.world.network.can_connect
+
+        def on_ack() -> None:
             if (
                 self.running
-                and self.incarnation == life
+                and self.incarnation == incarnation
                 and self.paused_events is None
-                and connects(self.name, replica.name)
+                and can_connect(self.name, replica.name)
             ):
                 self.cluster.stream_end = len(self.writes)
                 effects = self.cluster.on_replica_ack(replica.ip, self.settings.port, len(replica.writes), self.now_ms)
                 self.apply_effects(effects)
 
-        def arrive() -> None:
-            if replica.running and replica.incarnation == its_life and replica.paused_events is None and replica.replicate():
-                self.world.clock.call_later(self.world.network.draw_delay_ms(), answer)
+        def on_arrival() -> None:
+            if (
+                replica.running
+                and replica.incarnation == replica_incarnation
+                and replica.paused_events is None
+                and replica.replicate()
+            ):
+                self.world.clock.call_later(self.world.network.draw_delay_ms(), on_ack)
 
-        return arrive
+        return on_arrival
 
     def replicate(self) -> bool:
-        """A replica copies what its primary has; whether the link is up."""
+        """Copy new writes from the primary, or advance a full sync if the histories differ. Return
+        whether the link is up.
+        """
         if self.cluster.loading:
             return False
         node, ip = self.following
@@ -218,13 +242,13 @@ class SimNode:
             return False
         if not self.world.network.can_connect(self.name, primary.name):
             return False
-        theirs = primary.writes
-        if theirs[: len(self.writes)] == self.writes:
-            self.writes = theirs[: max(len(self.writes), len(theirs) - self.lag)]
+        primary_writes = primary.writes
+        if primary_writes[: len(self.writes)] == self.writes:
+            self.writes = primary_writes[: max(len(self.writes), len(primary_writes) - self.lag)]
             return True
         if primary.cluster.should_defer_full_sync(len(self.writes)):
             return False
-        if not self.behaves_like_redis and not self.cluster.can_accept_full_sync(len(theirs)):
+        if not self.behaves_like_redis and not self.cluster.can_accept_full_sync(len(primary_writes)):
             self.apply_effects(self.cluster.on_full_sync_refused(self.now_ms))
             return False
         if self.current_full_sync[0] != node:
@@ -232,11 +256,13 @@ class SimNode:
         if self.world.now_ms - self.current_full_sync[1] < self.full_sync_ms:
             return False
         self.current_full_sync = (None, 0)
-        self.writes = list(theirs)
+        self.writes = list(primary_writes)
         return True
 
     def _report_replication_state(self) -> None:
-        """What the bus tells the machine ten times a second."""
+        """Replicate, then report the loading state, offset and link status to the state machine, as a real node does at
+        each tick.
+        """
         self.cluster.loading = self.now_ms < self.loaded_ms
         self.cluster.gossip.wall_ahead_ms = self.wall_offset_ms - self.clock_offset_ms
         if self.behaves_like_redis:
@@ -251,19 +277,22 @@ class SimNode:
             self.apply_effects(self.cluster.set_offset(len(self.writes), self.now_ms, data_link))
 
     def _pause_writes(self) -> None:
+        """Pause client writes for a manual failover, then report the final offset to the state machine."""
         self.paused_writes = True
-        life = self.incarnation
+        incarnation = self.incarnation
 
-        def tell() -> None:
-            if self.incarnation == life and self.running:
+        def report_paused() -> None:
+            if self.incarnation == incarnation and self.running:
                 self.apply_effects(self.cluster.on_writes_paused(len(self.writes), self.now_ms))
 
-        self.world.clock.call_later(0, tell)
+        self.world.clock.call_later(0, report_paused)
 
     # Steps --------------------------------------------------------------------------------------------------------
 
     def step(self, event: events.Event) -> None:
-        """Feed the core one event and do what it says."""
+        """Feed `event` to the state machine and apply its effects. A paused node queues the event; a
+        stopped one drops it.
+        """
         if not self.running:
             return
         if self.paused_events is not None:
@@ -273,7 +302,10 @@ class SimNode:
         self.apply_effects(self.cluster.step(event, self.now_ms), event)
 
     def apply_effects(self, effects: Sequence[events.Effect], cause: events.Event | None = None) -> None:
-        """Do what the core decided, in order. cause: None for an order."""
+        """Apply the state machine's `effects` in order.
+
+        `cause` is the event that produced them, or None for an admin command.
+        """
         if self.world.watch is not None:
             self.world.watch(self, cause, effects)
         for effect in effects:
@@ -282,22 +314,23 @@ class SimNode:
             self.world.after_step(self)
 
     def on_disconnected(self, end: ConnectionEnd) -> None:
-        """One of this host's connections is gone."""
-        found = self.ends.get(end.link)
-        if found is not None and found[1] is end:
+        """Notify the state machine that the connection at `end` has closed, unless the link is already gone."""
+        entry = self.ends.get(end.link)
+        if entry is not None and entry[1] is end:
             del self.ends[end.link]
             self.step(events.LinkClosed(end.link))
 
     def _apply_effect(self, effect: events.Effect) -> None:
+        """Apply one effect of the state machine to the simulated network, disk or data."""
         match effect:
             case events.SendMessage():
                 self._send(effect.link, effect.message)
             case events.Connect():
                 self.world.connect(self, effect)
             case events.CloseLink():
-                found = self.ends.pop(effect.link, None)
-                if found is not None:
-                    self.world.close(*found)
+                entry = self.ends.pop(effect.link, None)
+                if entry is not None:
+                    self.world.close(*entry)
             case events.Persist():
                 self._persist(effect.durable)
             case events.RoleChanged():
@@ -316,17 +349,19 @@ class SimNode:
                 self.logs.append(effect.text)
 
     def _persist(self, lasting: bool) -> None:
+        """Save the state machine's state as nodes.conf. Only an fsynced version survives a power failure."""
         self.saved = self.cluster.saved_state()
         self.synced = self.saved if lasting else self.synced
 
     def _send(self, link: int, message: Message) -> None:
+        """Send `message` over the bus `link`, or queue it if the link is still connecting."""
         if self.world.before_send is not None:
             self.world.before_send(self, link, message)
-        found = self.ends.get(link)
-        if found is None:
+        entry = self.ends.get(link)
+        if entry is None:
             self.world.unsent_messages.setdefault((self.name, link), []).append(message)
             return
-        connection, end = found
+        connection, end = entry
         if self.world.on_the_wire and not isinstance(message, LightPublish):
             message = decode(encode(message))
         self.world.network.transmit(

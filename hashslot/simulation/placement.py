@@ -1,6 +1,6 @@
-"""Which node has a key: Redis's slots, and the ways of others to say so. Pure functions of hashes.
+"""Key placement schemes: Redis's hash slots and the alternatives that the `placement` scenario compares them with.
 
-Every scheme is given the same part of a key, what stands in its braces, so that keys that belong together stay together.
+Every built-in scheme hashes only a key's hash tag, if it has one, so that tagged keys stay together.
 """
 
 from __future__ import annotations
@@ -17,24 +17,24 @@ from hashslot.gossip.ids import NodeId
 from hashslot.gossip.messages import SLOT_COUNT
 
 VIRTUAL_NODES = 160
-"""Places of each node on the ring, as Ketama has them."""
+"""The number of points that each node has on the ring, as in Ketama."""
 _MASK = (1 << 64) - 1
 
 
 def hash64(data: bytes) -> int:
-    """64 bits that depend on every byte."""
+    """Return a 64-bit hash of `data`."""
     return int.from_bytes(blake2b(data, digest_size=8).digest(), "little")
 
 
 def mix64(value: int) -> int:
-    """Other 64 bits for every 64 bits (the finalizer of splitmix64)."""
+    """Scramble a 64-bit integer with the finalizer of splitmix64."""
     value = (value ^ value >> 30) * 0xBF58476D1CE4E5B9 & _MASK
     value = (value ^ value >> 27) * 0x94D049BB133111EB & _MASK
     return value ^ value >> 31
 
 
 class HashedKeys:
-    """Some keys, each hashed once for all schemes."""
+    """A list of keys whose slots and hashes are computed once and shared by all schemes."""
 
     def __init__(self, names: Sequence[bytes]) -> None:
         self.names = names
@@ -49,29 +49,29 @@ class HashedKeys:
 
 
 class PlacementScheme(ABC):
-    """Says where keys are, while nodes come and go."""
+    """A rule that assigns keys to a changing set of nodes."""
 
     def __init__(self, nodes: Sequence[str]) -> None:
         self.nodes = list(nodes)
 
     @abstractmethod
     def place(self, keys: HashedKeys) -> list[str]:
-        """The node of each key."""
+        """Return the name of the node that owns each of `keys`."""
 
     def add(self, node: str) -> None:
-        """A node comes."""
+        """Add `node` to the scheme."""
         self.nodes.append(node)
 
     def remove(self, node: str) -> None:
-        """A node goes. Where nodes are numbers, the last one takes its number."""
-        at = self.nodes.index(node)
+        """Remove `node`. The last node takes over its index, which matters for schemes that number their nodes."""
+        index = self.nodes.index(node)
         last = self.nodes.pop()
         if last != node:
-            self.nodes[at] = last
+            self.nodes[index] = last
 
 
 class HashSlotScheme(PlacementScheme):
-    """16,384 slots, each on a node: who has which is written down, and changes by as few as can be."""
+    """Redis Cluster's scheme: 16,384 slots with explicit owners, of which as few as possible move when the nodes change."""
 
     def __init__(self, nodes: Sequence[str]) -> None:
         super().__init__(nodes)
@@ -101,48 +101,48 @@ class HashSlotScheme(PlacementScheme):
 
 
 class RingScheme(PlacementScheme):
-    """Consistent hashing: nodes stand on a ring at many places each, and a key belongs to the next one."""
+    """Consistent hashing: each node has many points on a ring, and a key belongs to the next point after its hash."""
 
     def place(self, keys: HashedKeys) -> list[str]:
-        points = sorted((hash64(f"{node}-{at}".encode()), node) for node in self.nodes for at in range(VIRTUAL_NODES))
+        points = sorted((hash64(f"{node}-{index}".encode()), node) for node in self.nodes for index in range(VIRTUAL_NODES))
         hashes = [point for point, _ in points]
-        return [points[bisect(hashes, own) % len(points)][1] for own in keys.hashes]
+        return [points[bisect(hashes, key_hash) % len(points)][1] for key_hash in keys.hashes]
 
 
 class RendezvousScheme(PlacementScheme):
-    """Highest random weight: every node draws a number for the key, and the greatest has it."""
+    """Rendezvous hashing: each node computes a pseudo-random weight for the key, and the highest weight wins."""
 
     def place(self, keys: HashedKeys) -> list[str]:
         seeds = [(hash64(node.encode()), node) for node in self.nodes]
-        return [max([(mix64(own ^ seed), node) for seed, node in seeds])[1] for own in keys.hashes]
+        return [max([(mix64(key_hash ^ seed), node) for seed, node in seeds])[1] for key_hash in keys.hashes]
 
 
 class JumpHashScheme(PlacementScheme):
-    """Jump consistent hash (Lamping and Veach): nodes are numbers, and keys jump ahead only to new ones."""
+    """Jump consistent hashing (Lamping and Veach): nodes are numbered, and keys move only to newly added nodes."""
 
     def place(self, keys: HashedKeys) -> list[str]:
-        return [self.nodes[jump_hash(own, len(self.nodes))] for own in keys.hashes]
+        return [self.nodes[jump_hash(key_hash, len(self.nodes))] for key_hash in keys.hashes]
 
 
 def jump_hash(key: int, count: int) -> int:
-    """The number of the key's node."""
-    at, ahead = -1, 0
-    while ahead < count:
-        at = ahead
+    """Return the bucket, from 0 to `count` - 1, that jump consistent hashing assigns to the 64-bit `key`."""
+    bucket, next_bucket = -1, 0
+    while next_bucket < count:
+        bucket = next_bucket
         key = (key * 2862933555777941757 + 1) & _MASK
-        ahead = int((at + 1) * ((1 << 31) / ((key >> 33) + 1)))
-    return at
+        next_bucket = int((bucket + 1) * ((1 << 31) / ((key >> 33) + 1)))
+    return bucket
 
 
 class ModuloScheme(PlacementScheme):
-    """The hash modulo the number of nodes."""
+    """Assigns each key by its hash modulo the number of nodes."""
 
     def place(self, keys: HashedKeys) -> list[str]:
-        return [self.nodes[own % len(self.nodes)] for own in keys.hashes]
+        return [self.nodes[key_hash % len(self.nodes)] for key_hash in keys.hashes]
 
 
 class CustomScheme(PlacementScheme):
-    """A function of the user's: it is given the key and the names of all nodes, and returns one of them."""
+    """A user's scheme: `function` receives a key and the names of all nodes, and returns one of the names."""
 
     def __init__(self, nodes: Sequence[str], function: Callable[[bytes, list[str]], str]) -> None:
         super().__init__(nodes)

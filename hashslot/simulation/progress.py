@@ -1,4 +1,4 @@
-"""A progress bar for many runs. I/O (terminal)."""
+"""A progress bar for simulation runs. Performs I/O: terminal."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn, T
 
 
 class RunProgressBar:
-    """Is told how many of how many runs are done. Of a single one nobody knows how long it takes: the bar only moves."""
+    """A progress bar that is called with the numbers of finished and total runs. For a single run it is indeterminate."""
 
     def __init__(self) -> None:
         columns = (TextColumn("runs"), BarColumn(), MofNCompleteColumn(), TimeRemainingColumn())

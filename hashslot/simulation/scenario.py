@@ -1,8 +1,9 @@
-"""A scenario: a question, its parameters, and a function that plays it. Read from Python, TOML or a function. I/O (files).
+"""Load a scenario (a question, parameters and a function) from Python or TOML. Performs I/O: reads files.
 
-A Python file has a docstring, whose first line is the question, and a function `scenario`. Its parameters are those of the
-scenario, with their defaults; a tuple of several values is tried one by one. The first may be `cluster`, a simulated one
-that can then be told everything that `Cluster` takes, and `seed` gets the seed. What it returns are figures, by name.
+A Python scenario file has a docstring whose first line is the question, and a function `scenario` that returns metrics
+by name. The function's parameters and their defaults are those of the scenario; a tuple default is swept value by
+value. Two names are special: `seed` receives the seed, and a first parameter `cluster` receives a `SimulatedCluster`
+and adds that class's parameters to the scenario.
 """
 
 from __future__ import annotations
@@ -28,7 +29,7 @@ _TOP_LEVEL_KEYS = ("question", "lasts", "faults", "chart")
 
 @dataclass(frozen=True, slots=True)
 class ChartSpec:
-    """What a chart shows: figure y over parameter x, a line or bar for each value of `by`; "" for the first there is."""
+    """What a chart shows: the metric `y` over the parameter `x`, with one series per value of `by`. "" picks a default."""
 
     y: str = ""
     x: str = ""
@@ -37,7 +38,7 @@ class ChartSpec:
 
 @dataclass(frozen=True, slots=True)
 class ScenarioRun:
-    """One run: what it was told, its seed, and its figures. tale: of a cluster, when one was asked for."""
+    """The parameters, seed and metrics (`figures`) of one run, and its cluster's `timeline` if one was recorded."""
 
     parameters: dict[str, Any]
     seed: int
@@ -47,7 +48,10 @@ class ScenarioRun:
 
 @dataclass(frozen=True)
 class Scenario:
-    """source: by which other processes find it, "" when they can not. defaults: of all parameters."""
+    """A loaded scenario. `defaults` has the default of every parameter.
+
+    `source` is the name or path from which worker processes can load it, or "" if they cannot.
+    """
 
     source: str
     question: str
@@ -55,58 +59,69 @@ class Scenario:
     defaults: dict[str, Any]
     chart: ChartSpec = field(default_factory=ChartSpec)
     in_process: bool = False
-    """All runs are done in this process."""
+    """Whether all runs must be done in the calling process."""
 
     @property
     def has_cluster(self) -> bool:
+        """Whether the scenario's function takes a simulated cluster."""
         return "cluster" in inspect.signature(self.function).parameters
 
     def resolve_parameters(self, given: Mapping[str, Any]) -> dict[str, list[Any]]:
-        """Every parameter's values, one or several. ScenarioError."""
-        chosen = {name: list(one) if isinstance(one, tuple) else [one] for name, one in self.defaults.items()}
-        for typed, values in given.items():
-            name = resolve_name(typed, list(self.defaults), "parameter")
+        """Return the list of values to sweep for every parameter, with `given` overriding the defaults.
+
+        Raises: ScenarioError for an unknown parameter or an invalid value.
+        """
+        resolved = {name: list(value) if isinstance(value, tuple) else [value] for name, value in self.defaults.items()}
+        for given_name, values in given.items():
+            name = resolve_name(given_name, list(self.defaults), "parameter")
             default = self.defaults[name]
-            kind = default[0] if isinstance(default, tuple) else default
-            some = list(values) if isinstance(values, list | tuple | range) else [values]
-            if not some:
-                raise ScenarioError(f"{typed} has no value: write {typed}={kind}")
-            chosen[name] = [coerce_parameter(name, value, kind) for value in some]
-        return chosen
+            example = default[0] if isinstance(default, tuple) else default
+            given_values = list(values) if isinstance(values, list | tuple | range) else [values]
+            if not given_values:
+                raise ScenarioError(f"{given_name} has no value: write {given_name}={example}")
+            resolved[name] = [coerce_parameter(name, value, example) for value in given_values]
+        return resolved
 
     def run_once(self, parameters: dict[str, Any], seed: int, *, record_timeline: bool = False) -> ScenarioRun:
-        """One run, of one value for each parameter."""
-        wanted = inspect.signature(self.function).parameters
-        own = {name: value for name, value in parameters.items() if name in wanted}
+        """Run the scenario once with one value for each parameter, and return the result."""
+        accepted = inspect.signature(self.function).parameters
+        arguments = {name: value for name, value in parameters.items() if name in accepted}
         parameters = {name: value.__name__ if callable(value) else value for name, value in parameters.items()}
-        if "seed" in wanted:
-            own["seed"] = seed
+        if "seed" in accepted:
+            arguments["seed"] = seed
         if not self.has_cluster:
-            return ScenarioRun(parameters, seed, _check_metrics(self.function(**own)))
+            return ScenarioRun(parameters, seed, _check_metrics(self.function(**arguments)))
         cluster = SimulatedCluster(seed, **{name: parameters[name] for name in DEFAULTS}, tells=record_timeline)
-        found = _check_metrics(self.function(cluster, **own))
-        tale = cluster.recorder.finish() if cluster.recorder is not None else None
-        return ScenarioRun(parameters, seed, {**cluster.figures(), **found}, tale)
+        metrics = _check_metrics(self.function(cluster, **arguments))
+        timeline = cluster.recorder.finish() if cluster.recorder is not None else None
+        return ScenarioRun(parameters, seed, {**cluster.figures(), **metrics}, timeline)
 
 
-def _check_metrics(found: Any) -> dict[str, Any]:
-    if found is None:
+def _check_metrics(result: Any) -> dict[str, Any]:
+    """Return a scenario function's `result` as a dict of metrics; None gives an empty dict.
+
+    Raises: ScenarioError if it is not a mapping with string keys.
+    """
+    if result is None:
         return {}
-    if not isinstance(found, Mapping) or not all(isinstance(name, str) for name in found):
-        raise ScenarioError(f"a scenario returns figures by name, as {{'gap_ms': 12}}, or nothing: this one {found!r:.60}")
-    return dict(found)
+    if not isinstance(result, Mapping) or not all(isinstance(name, str) for name in result):
+        raise ScenarioError(f"a scenario returns figures by name, as {{'gap_ms': 12}}, or nothing: this one {result!r:.60}")
+    return dict(result)
 
 
-def load_scenario(what: str | Path | Callable[..., Any]) -> Scenario:
-    """The scenario of this name, in this file, or that this function is. ScenarioError."""
-    if callable(what):
-        return scenario_from_function(what)
-    name = str(what)
+def load_scenario(source: str | Path | Callable[..., Any]) -> Scenario:
+    """Load a scenario from a built-in name, the path of a .toml or .py file, or a function.
+
+    Raises: ScenarioError if there is no such scenario or the file is invalid.
+    """
+    if callable(source):
+        return scenario_from_function(source)
+    name = str(source)
     if name in READY:
         return _scenario_from_module(importlib.import_module(f"hashslot.simulation.ready.{name.replace('-', '_')}"), name)
     path = Path(name)
     if not path.is_file():
-        resolve_name(name, [one.replace("-", "_") for one in READY], "scenario or file")
+        resolve_name(name, [ready_name.replace("-", "_") for ready_name in READY], "scenario or file")
         raise ScenarioError(f"there is no file {name}")
     if path.suffix.lower() == ".toml":
         return _load_toml_scenario(path)
@@ -116,18 +131,22 @@ def load_scenario(what: str | Path | Callable[..., Any]) -> Scenario:
 
 
 def scenario_from_function(function: Callable[..., Any], module: Any = None, source: str = "") -> Scenario:
-    """A function as a scenario; what the module says beside it counts, too."""
-    told = inspect.getdoc(module if module is not None else function) or function.__name__.replace("_", " ")
-    taken = inspect.signature(function).parameters
-    defaults = dict(DEFAULTS) if "cluster" in taken else {}
-    for name, one in taken.items():
+    """Wrap `function` as a scenario. If `module` is given, its docstring, `CHART` and `HERE` apply too."""
+    docstring = inspect.getdoc(module if module is not None else function) or function.__name__.replace("_", " ")
+    parameters = inspect.signature(function).parameters
+    defaults = dict(DEFAULTS) if "cluster" in parameters else {}
+    for name, parameter in parameters.items():
         if name not in ("cluster", "seed"):
-            defaults[name] = None if one.default is one.empty else one.default
-    chart, here = ChartSpec(**getattr(module, "CHART", {})), getattr(module, "HERE", False)
-    return Scenario(source, told.split("\n")[0], function, defaults, chart, here)
+            defaults[name] = None if parameter.default is parameter.empty else parameter.default
+    chart, in_process = ChartSpec(**getattr(module, "CHART", {})), getattr(module, "HERE", False)
+    return Scenario(source, docstring.split("\n")[0], function, defaults, chart, in_process)
 
 
 def _scenario_from_module(module: Any, source: str) -> Scenario:
+    """Return the scenario that `module` defines.
+
+    Raises: ScenarioError if it has no function `scenario`.
+    """
     function = getattr(module, "scenario", None)
     if not callable(function):
         raise ScenarioError(f"{source} has no function `scenario`; the shortest is:\n{_EXAMPLE}")
@@ -135,6 +154,7 @@ def _scenario_from_module(module: Any, source: str) -> Scenario:
 
 
 def _load_python_scenario(path: Path) -> Scenario:
+    """Execute the Python file at `path` and return the scenario that it defines."""
     spec = importlib.util.spec_from_file_location("scenario", path)
     assert spec is not None and spec.loader is not None
     module = importlib.util.module_from_spec(spec)
@@ -149,64 +169,79 @@ def _load_python_scenario(path: Path) -> Scenario:
 
 
 def _load_toml_scenario(path: Path) -> Scenario:
-    """The file of a cluster, its parameters on top, then [[faults]]: `at`, what, to whom, and for how long."""
+    """Load a TOML scenario: cluster parameters at the top level, followed by `[[faults]]` tables.
+
+    Raises: ScenarioError if the file is invalid.
+    """
     try:
-        told = tomllib.loads(path.read_bytes().decode("utf-8-sig"))
+        document = tomllib.loads(path.read_bytes().decode("utf-8-sig"))
     except UnicodeDecodeError:
         raise ScenarioError(f"{path} is not UTF-8: save it as that") from None
     except tomllib.TOMLDecodeError as error:
         raise ScenarioError(f"{path}: {error}") from None
     defaults = dict(DEFAULTS)
-    for typed, value in told.items():
-        name = resolve_name(typed, [*DEFAULTS, *_TOP_LEVEL_KEYS], "setting")
+    for key, value in document.items():
+        name = resolve_name(key, [*DEFAULTS, *_TOP_LEVEL_KEYS], "setting")
         if name in defaults:
             values = value if isinstance(value, list) else [value]
-            fitted = tuple(coerce_parameter(name, one, DEFAULTS[name]) for one in values)
+            fitted = tuple(coerce_parameter(name, item, DEFAULTS[name]) for item in values)
             if not fitted:
-                raise ScenarioError(f"{typed} has no value: write {typed} = {DEFAULTS[name]}")
+                raise ScenarioError(f"{key} has no value: write {key} = {DEFAULTS[name]}")
             defaults[name] = fitted if len(fitted) > 1 else fitted[0]
-    given = told.get("faults", [])
-    faults = [_parse_fault(one, at + 1) for at, one in enumerate([given] if isinstance(given, dict) else given)]
-    lasts_ms = parse_duration_ms(told["lasts"]) if "lasts" in told else max((at for at, _ in faults), default=0) + 10_000
+    fault_tables = document.get("faults", [])
+    faults = [
+        _parse_fault(item, index + 1)
+        for index, item in enumerate([fault_tables] if isinstance(fault_tables, dict) else fault_tables)
+    ]
+    lasts_ms = (
+        parse_duration_ms(document["lasts"])
+        if "lasts" in document
+        else max((index for index, _ in faults), default=0) + 10_000
+    )
 
     def scenario(cluster: SimulatedCluster) -> None:
         for at_ms, begin in faults:
             cluster.clock.call_later(at_ms, lambda begin=begin: begin(cluster))  # type: ignore[misc]
         cluster.run(lasts_ms)
 
-    question = str(told.get("question", f"What happens in {path.name}?"))
-    return Scenario(str(path), question, scenario, defaults, _parse_chart_spec(told.get("chart", {})))
+    question = str(document.get("question", f"What happens in {path.name}?"))
+    return Scenario(str(path), question, scenario, defaults, _parse_chart_spec(document.get("chart", {})))
 
 
-def _parse_chart_spec(told: Any) -> ChartSpec:
-    if not isinstance(told, dict) or not set(told) <= {"x", "y", "by"} or not _are_strings(list(told.values())):
+def _parse_chart_spec(table: Any) -> ChartSpec:
+    """Parse the `chart` table of a TOML scenario."""
+    if not isinstance(table, dict) or not set(table) <= {"x", "y", "by"} or not _are_strings(list(table.values())):
         raise ScenarioError('a chart is written so: chart = { y = "lost", x = "node-timeout", by = "nodes" }')
-    return ChartSpec(**{axis: name.replace("-", "_") for axis, name in told.items()})
+    return ChartSpec(**{axis: name.replace("-", "_") for axis, name in table.items()})
 
 
-def _are_strings(given: list[Any]) -> bool:
-    return all(isinstance(one, str) for one in given)
+def _are_strings(items: list[Any]) -> bool:
+    return all(isinstance(item, str) for item in items)
 
 
-def _parse_fault(told: Any, place: int) -> tuple[int, Callable[[SimulatedCluster], None]]:
-    if not isinstance(told, dict):
-        raise ScenarioError(f'fault {place} is {told!r}: write [[faults]], and below it at = "2s" and kill = "p1"')
-    given = {
-        resolve_name(name, [*_FAULT_ACTIONS, "at", "lasts", "by"], f"word of fault {place}"): value
-        for name, value in told.items()
+def _parse_fault(table: Any, number: int) -> tuple[int, Callable[[SimulatedCluster], None]]:
+    """Parse one `[[faults]]` table into its start time in milliseconds and a function that injects the fault.
+
+    `number` is the fault's position in the file, counted from 1, for error messages.
+    """
+    if not isinstance(table, dict):
+        raise ScenarioError(f'fault {number} is {table!r}: write [[faults]], and below it at = "2s" and kill = "p1"')
+    fields = {
+        resolve_name(name, [*_FAULT_ACTIONS, "at", "lasts", "by"], f"word of fault {number}"): value
+        for name, value in table.items()
     }
-    actions = [name for name in given if name in _FAULT_ACTIONS]
+    actions = [name for name in fields if name in _FAULT_ACTIONS]
     if len(actions) != 1:
-        raise ScenarioError(f"fault {place} does {len(actions) or 'no'} things: give it one of {', '.join(_FAULT_ACTIONS)}")
-    more = {name: given[name] for name in ("lasts", "by") if name in given}
-    who = given[actions[0]]
+        raise ScenarioError(f"fault {number} does {len(actions) or 'no'} things: give it one of {', '.join(_FAULT_ACTIONS)}")
+    options = {name: fields[name] for name in ("lasts", "by") if name in fields}
+    who = fields[actions[0]]
     if actions[0] != "lose" and not _are_strings(who if isinstance(who, list) else [who]):
-        raise ScenarioError(f'fault {place}: {actions[0]} = {who!r} names no host: write "p1" or "p1, r1"')
+        raise ScenarioError(f'fault {number}: {actions[0]} = {who!r} names no host: write "p1" or "p1, r1"')
 
     def begin(cluster: SimulatedCluster) -> None:
         try:
-            getattr(cluster, actions[0])(who, **more)
+            getattr(cluster, actions[0])(who, **options)
         except TypeError:
-            raise ScenarioError(f"fault {place}: {actions[0]} takes no {' and no '.join(more)}") from None
+            raise ScenarioError(f"fault {number}: {actions[0]} takes no {' and no '.join(options)}") from None
 
-    return parse_duration_ms(given.get("at", 0)), begin
+    return parse_duration_ms(fields.get("at", 0)), begin

@@ -1,7 +1,7 @@
-"""One real node among hundreds of scripted ones: what the bus costs it, without the work of all the others.
+"""One real node among hundreds of scripted peers, to measure its bus traffic without simulating all the others.
 
-In health all nodes of a large cluster do the same. So whatever this one sends, its peers send too: for each PING that it
-sends one comes in, and what they tell of third nodes is as old as what it knows itself.
+In a healthy large cluster all nodes behave alike, so the peers mirror the real node. For each PING that it sends, it
+receives one, and the peers' gossip about third nodes is as old as its own knowledge.
 """
 
 from __future__ import annotations
@@ -25,15 +25,16 @@ _NOW_MS = 1_700_000_000_000
 
 
 class ScriptedCluster:
-    """A planned cluster of `count` nodes, of which the first is real. messages, size: sent by it since `reset`.
+    """A cluster of `count` nodes in which only the first runs the real state machine.
 
-    silent: members that say nothing any more.
+    `messages` and `size` count the messages and bytes that it has sent since `reset`. Peers whose IDs are in `silent`
+    stop sending.
     """
 
     def __init__(self, count: int, *, replicas: int = 1, timeout_ms: int = 2000, seed: int = 1) -> None:
         random = self._random = Random(f"{seed} crowd")
         layout = plan_topology(
-            [Address(f"10.0.{at // 250}.{at % 250 + 1}", PORT, BUS_PORT) for at in range(count)], replicas, random
+            [Address(f"10.0.{index // 250}.{index % 250 + 1}", PORT, BUS_PORT) for index in range(count)], replicas, random
         )
         saved = build_saved_state(layout, layout[0].id)
         settings = MachineSettings(port=PORT, bus_port=BUS_PORT, node_timeout_ms=timeout_ms)
@@ -66,19 +67,21 @@ class ScriptedCluster:
         self._ping_order: deque[NodeId] = deque()
 
     def reset(self) -> None:
-        """Count from here."""
+        """Reset the message and byte counters."""
         self.messages = self.size = 0
 
     def run(self, duration_ms: int) -> None:
-        """Let time pass."""
+        """Advance the simulated time by `duration_ms`, one cron tick at a time."""
         for _ in range(duration_ms // TICK_MS):
             self.now_ms += TICK_MS
             self._step(events.Tick())
 
     def _step(self, event: events.Event) -> None:
+        """Feed `event` to the real node and apply its effects."""
         self._apply_effects(self.cluster.step(event, self.now_ms))
 
     def _apply_effects(self, effects: Sequence[events.Effect]) -> None:
+        """Open the real node's connections at once, count its messages, and respond to its pings."""
         for effect in effects:
             if isinstance(effect, events.Connect):
                 self._step(events.LinkOpened(effect.link))
@@ -89,7 +92,7 @@ class ScriptedCluster:
                     self._on_ping_sent(effect.link)
 
     def _on_ping_sent(self, link: int) -> None:
-        """The member answers, and another one pings."""
+        """Answer the real node's PING on `link` with a PONG, and make the next peer in turn send it a PING."""
         member = self.cluster.member_of_link(link)
         if member is None or member.id in self.silent:
             return
@@ -107,7 +110,9 @@ class ScriptedCluster:
             )
 
     def _build_gossip_section(self) -> tuple[GossipEntry, ...]:
-        """Of a few members, each with the age of what this node knows of another."""
+        """Return gossip entries about a few random members, each as old as the real node's knowledge of another random
+        member.
+        """
         everyone = self.cluster.gossip.members.all_members
         entries = []
         for member in self._random.sample(everyone, self._gossip_count):

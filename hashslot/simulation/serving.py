@@ -1,6 +1,6 @@
-"""Hosts whose clients are served behind the guard that real connections ask (`node/engine/gate.py`).
+"""Simulated hosts that serve client writes through the same `Guard` as real connections (`node/engine/gate.py`).
 
-A client's write is a number, which names its slot. Once it is done it is an entry of the replication log.
+A client's write is an integer that encodes its slot. Executing it appends it to the replication log.
 """
 
 from __future__ import annotations
@@ -20,9 +20,9 @@ if TYPE_CHECKING:
 
 
 class ServingNode(SimNode, ABC):
-    """queued: writes that have come while the process stood still. held: those that wait for the lease.
+    """A simulated node that serves client writes. Subclasses decide what happens with a write and with its reply.
 
-    What is done with a write, and with its reply, its subclasses say.
+    `queued` holds the writes that arrived while the process was paused, and `held` those that wait for the lease.
     """
 
     def __init__(self, world: World, name: str, ip: str, settings: MachineSettings) -> None:
@@ -32,60 +32,63 @@ class ServingNode(SimNode, ABC):
         self.replies = HeldWriteReplies(self.reply_to_client)
         self._guard = self._create_guard()
         self._is_guard_stale = False
-        """Steps were done since the guard has looked: it does so when somebody asks it."""
+        """Whether the state machine has stepped since the guard's last refresh, which is done lazily."""
 
     @abstractmethod
     def get_slot(self, value: int) -> int:
-        """Where a client's write belongs."""
+        """Return the slot of the client write `value`."""
 
     @abstractmethod
     def on_write_logged(self, slot: int, value: int) -> None:
-        """A write stands in the log. Its client knows nothing of it yet."""
+        """Handle the write `value` to `slot`, which has been appended to the log but not yet answered."""
 
     @abstractmethod
     def reply_to_client(self, value: int, kept: bool) -> None:
-        """The client is told that its write is done; or, where it is not sure to last, its connection ends."""
+        """Acknowledge the write `value` to its client or, if `kept` is False (it was not confirmed),
+        close the connection.
+        """
 
     def accepts_writes(self, slot: int) -> bool:
-        """Whether writes to a slot that this node serves are let in."""
+        """Return whether writes to `slot`, which this node serves, are currently accepted."""
         return not self.paused_writes
 
     # The guard ----------------------------------------------------------------------------------------------------
 
     @property
     def guard(self) -> LeaseGuard:
-        """As it is after the last step."""
+        """The write guard, refreshed if the state machine has stepped since it was last used."""
         if self._is_guard_stale:
             self._is_guard_stale = False
             self._guard.refresh()
         return self._guard
 
     def refresh_guard(self) -> None:
-        """After every step."""
+        """Mark the guard as stale after a step, and refresh it at once if clients are waiting on it."""
         self._is_guard_stale = True
         if self._guard.has_waiters:
             self._is_guard_stale = False
             self._guard.refresh()
 
     def _create_guard(self) -> LeaseGuard:
-        life = self.incarnation
+        """Create a write guard for the current process, driven by the simulated clock."""
+        incarnation = self.incarnation
 
         def check() -> None:
-            if self.running and self.incarnation == life and self.paused_events is None:
+            if self.running and self.incarnation == incarnation and self.paused_events is None:
                 self.check_lease()
                 if self._is_guard_stale:
                     self._is_guard_stale = False
                     self._guard.refresh()
 
-        def look_again() -> None:
-            if self.running and self.incarnation == life:
+        def recheck() -> None:
+            if self.running and self.incarnation == incarnation:
                 self._guard._recheck()
 
         return LeaseGuard(
             self.cluster,
             lambda: self.now_ms * 1_000_000,
             check,
-            lambda seconds, _: self.world.clock.call_later(max(1, round(seconds * 1000)), look_again),
+            lambda seconds, _: self.world.clock.call_later(max(1, round(seconds * 1000)), recheck),
         )
 
     def start(self, saved: SavedState | None = None) -> None:
@@ -100,7 +103,10 @@ class ServingNode(SimNode, ABC):
     # Clients ------------------------------------------------------------------------------------------------------
 
     def handle_client_write(self, value: int) -> bool:
-        """Whether this node has taken charge of a client's write; it may acknowledge it later, or never."""
+        """Execute, queue or refuse the client write `value`. Return False if it is refused.
+
+        A write that is not refused may be acknowledged later, or never.
+        """
         if not self.running:
             return False
         slot = self.get_slot(value)
@@ -110,7 +116,7 @@ class ServingNode(SimNode, ABC):
             self.queued.append(value)
             return True
         if not self.cluster.served_slots[slot] and not self.cluster.myself.slot_count:
-            return False  # Who owns nothing has no lease to look at.
+            return False  # A node without slots has no lease to check.
         now_ns, guard = self.now_ms * 1_000_000, self.guard
         if now_ns >= guard.lease_end_ns and guard.decide(self, executed=False) is GuardVerdict.WAIT:
             self.held.append(value)
@@ -122,13 +128,16 @@ class ServingNode(SimNode, ABC):
         return True
 
     def _send_or_hold_reply(self, value: int) -> None:
-        """As a connection at the end of its loop turn (`Server._end_turn`, `Connection.leave`)."""
-        now_ns, life = self.now_ms * 1_000_000, self.incarnation
+        """Acknowledge the executed write `value`, or withhold the reply until the guard confirms it.
+
+        This mirrors what a real connection does at the end of an event-loop iteration.
+        """
+        now_ns, incarnation = self.now_ms * 1_000_000, self.incarnation
         if now_ns >= self.guard.report_writes_at_ns:
             self.notify_writes()
         guard = self.guard
         verdict = GuardVerdict.PROCEED if now_ns < guard.reply_until_ns else guard.decide(self.replies, executed=True)
-        if not self.running or self.incarnation != life:
+        if not self.running or self.incarnation != incarnation:
             return
         if verdict is GuardVerdict.WAIT:
             self.replies.values.append(value)
@@ -136,11 +145,11 @@ class ServingNode(SimNode, ABC):
             self.reply_to_client(value, verdict is GuardVerdict.PROCEED)
 
     def retry_writes(self, values: list[int]) -> None:
-        """Writes that have waited."""
+        """Handle client writes that were queued or held back."""
         for value in values:
             self.handle_client_write(value)
 
     def on_released(self, kept: bool) -> None:
-        """The guard has made up its mind about the clients that wait."""
+        """Retry the held writes, once the guard has decided whether this node may serve."""
         held, self.held = self.held, []
         self.retry_writes(held)

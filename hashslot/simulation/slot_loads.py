@@ -1,4 +1,7 @@
-"""What the slots of a running cluster cost, node by node: asked with CLUSTER SLOT-STATS, or read from a file. I/O."""
+"""Per-slot load statistics of a real cluster, fetched with CLUSTER SLOT-STATS or read from a file.
+
+Performs I/O: sockets and files.
+"""
 
 from __future__ import annotations
 
@@ -22,19 +25,25 @@ KEY_COUNT_METRIC, CPU_METRIC = "key-count", "cpu-usec"
 
 @dataclass(slots=True)
 class SlotLoads:
-    """slots: of each primary, by its address. costs: by metric, one number a slot."""
+    """The slots and load of a cluster.
+
+    `slots` maps each primary's address to its slots; `costs` has one value per slot and metric.
+    """
 
     slots: dict[NodeId, list[int]]
     costs: dict[str, list[int]] = field(default_factory=dict)
 
     def choose_default_metric(self) -> str:
-        """The metric that says most: CPU time where it was counted, else the number of keys."""
+        """Return the most informative metric: CPU time if the cluster has counted it, otherwise the number of keys."""
         return CPU_METRIC if any(self.costs.get(CPU_METRIC, ())) else KEY_COUNT_METRIC
 
 
 def save_slot_loads(path: Path, loads: SlotLoads) -> None:
-    """For `read`. ScenarioError."""
-    slots = {node: slots_to_ranges(own) for node, own in loads.slots.items()}
+    """Write `loads` to a JSON file that `read_slot_loads` can read.
+
+    Raises: ScenarioError if the file cannot be written.
+    """
+    slots = {node: slots_to_ranges(owned) for node, owned in loads.slots.items()}
     costs = {name: {str(slot): cost for slot, cost in enumerate(row) if cost} for name, row in loads.costs.items()}
     try:
         path.write_text(json.dumps({"slots": slots, "costs": costs}) + "\n", encoding="utf-8")
@@ -43,21 +52,27 @@ def save_slot_loads(path: Path, loads: SlotLoads) -> None:
 
 
 def read_slot_loads(path: Path) -> SlotLoads:
-    """What `save=` has written. ScenarioError."""
+    """Read slot statistics from a file that `save_slot_loads` has written.
+
+    Raises: ScenarioError if the file has another format.
+    """
     try:
-        told = json.loads(path.read_bytes())
+        document = json.loads(path.read_bytes())
         slots = {
             NodeId(node): [slot for first, last in ranges for slot in range(first, last + 1)]
-            for node, ranges in told["slots"].items()
+            for node, ranges in document["slots"].items()
         }
-        costs = {name: [int(row.get(str(slot), 0)) for slot in range(SLOT_COUNT)] for name, row in told["costs"].items()}
+        costs = {name: [int(row.get(str(slot), 0)) for slot in range(SLOT_COUNT)] for name, row in document["costs"].items()}
     except (ValueError, KeyError, TypeError, AttributeError):
         raise ScenarioError(f"{path} has no slot statistics: `save={path}` writes those of a running cluster") from None
     return SlotLoads(slots, costs)
 
 
 def fetch_slot_loads(entry: str) -> SlotLoads:
-    """Of the cluster at HOST:PORT or redis://USER:PASSWORD@HOST:PORT (rediss:// for TLS). ScenarioError."""
+    """Fetch slot statistics from the cluster at `entry`: HOST:PORT, or a `redis://` or `rediss://` URL with credentials.
+
+    Raises: ScenarioError if the address is invalid or the cluster cannot be queried.
+    """
     access = ConnectOptions(password=next((os.environ[name] for name in AUTH_VARIABLES if name in os.environ), ""))
     if "://" in entry:
         url = urlsplit(entry)
@@ -74,31 +89,35 @@ def fetch_slot_loads(entry: str) -> SlotLoads:
     except ValueError as error:
         raise ScenarioError(str(error)) from None
     try:
-        with RemoteCluster(host, access) as running:
-            return _collect_slot_loads(running)
+        with RemoteCluster(host, access) as cluster:
+            return _collect_slot_loads(cluster)
     except AdminError as error:
         raise ScenarioError(str(error)) from None
 
 
-def _collect_slot_loads(running: RemoteCluster) -> SlotLoads:
-    names = {one.id: NodeId(str(one.host)) for one in running.observed.primaries}
-    found = SlotLoads({names[node]: list(own) for node, own in running.observed.slots.items()})
-    answers = running.execute_on_each(list(names), [("CLUSTER", "SLOT-STATS", "SLOTSRANGE", 0, SLOT_COUNT - 1)])
+def _collect_slot_loads(cluster: RemoteCluster) -> SlotLoads:
+    """Query every primary of `cluster` with CLUSTER SLOT-STATS, falling back to key counts if a server
+    lacks that command.
+    """
+    names = {primary.id: NodeId(str(primary.host)) for primary in cluster.observed.primaries}
+    loads = SlotLoads({names[node]: list(owned) for node, owned in cluster.observed.slots.items()})
+    answers = cluster.execute_on_each(list(names), [("CLUSTER", "SLOT-STATS", "SLOTSRANGE", 0, SLOT_COUNT - 1)])
     for (answer,) in answers.values():
-        if isinstance(answer, ErrorReply):  # It is older than that command.
-            counts = running.count_keys(range(SLOT_COUNT))
-            found.costs = {
-                KEY_COUNT_METRIC: [sum(own.get(slot, 0) for own in counts.values()) for slot in range(SLOT_COUNT)]
+        if isinstance(answer, ErrorReply):  # The server predates CLUSTER SLOT-STATS.
+            counts = cluster.count_keys(range(SLOT_COUNT))
+            loads.costs = {
+                KEY_COUNT_METRIC: [sum(owned.get(slot, 0) for owned in counts.values()) for slot in range(SLOT_COUNT)]
             }
-            return found
+            return loads
         if isinstance(answer, AdminError):
             raise answer
         for slot, costs in answer:
-            _add_slot_costs(found, int(slot), costs)
-    return found
+            _add_slot_costs(loads, int(slot), costs)
+    return loads
 
 
-def _add_slot_costs(found: SlotLoads, slot: int, costs: Sequence[bytes | int]) -> None:
+def _add_slot_costs(loads: SlotLoads, slot: int, costs: Sequence[bytes | int]) -> None:
+    """Add the metrics of `slot` to `loads`. `costs` alternates between metric names and values, as in the RESP2 reply."""
     for name, cost in zip(costs[::2], costs[1::2], strict=True):
-        called = name.decode() if isinstance(name, bytes) else str(name)
-        found.costs.setdefault(called, [0] * SLOT_COUNT)[slot] += int(cost)
+        metric = name.decode() if isinstance(name, bytes) else str(name)
+        loads.costs.setdefault(metric, [0] * SLOT_COUNT)[slot] += int(cost)

@@ -1,6 +1,6 @@
-"""Many runs of a scenario: every combination of its parameters with every seed, on all processors. I/O (processes).
+"""Run a scenario for every combination of parameter values and seeds, in parallel. Performs I/O: worker processes.
 
-The order of the runs, and what is in each, depends neither on how many run at a time nor on which is ready first.
+The order and results of the runs do not depend on the number of workers or on which finishes first.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from hashslot.simulation.scenario import Scenario, ScenarioRun, load_scenario
 from hashslot.simulation.values import ScenarioError
 
 _MAX_IN_PROCESS_RUNS = 3
-"""So many runs are done before other processes would have started."""
+"""Up to this many runs finish sooner than worker processes would start."""
 
 
 def run_sweep(
@@ -30,16 +30,19 @@ def run_sweep(
     jobs: int = 0,
     on_progress: Callable[[int, int], None] | None = None,
 ) -> list[ScenarioRun]:
-    """All of them. jobs: processes at a time, 0 for one a processor. tell: hears how many of how many are done.
+    """Run `scenario` for every combination of the `given` parameter values and `seeds`, and return the results in order.
 
-    A single run keeps its time line. ScenarioError.
+    `jobs` is the number of worker processes, or 0 for one per CPU. `on_progress` is called with the numbers of finished
+    and total runs. A timeline is recorded only if there is a single run.
+
+    Raises: ScenarioError if a parameter is invalid or the scenario fails.
     """
     choices = scenario.resolve_parameters(given)
     names = list(choices)
-    cells = [dict(zip(names, values, strict=True)) for values in itertools.product(*choices.values())]
-    planned = [(cell, seed) for cell in cells for seed in seeds]
+    combinations = [dict(zip(names, values, strict=True)) for values in itertools.product(*choices.values())]
+    planned = [(combination, seed) for combination in combinations for seed in seeds]
     jobs = min(jobs or os.cpu_count() or 1, len(planned))
-    played = list[ScenarioRun]()
+    results = list[ScenarioRun]()
     if on_progress is not None:
         on_progress(0, len(planned))
     for run in (
@@ -47,30 +50,33 @@ def run_sweep(
         if _should_use_workers(scenario, planned, jobs)
         else _run_in_process(scenario, planned)
     ):
-        played.append(run)
+        results.append(run)
         if on_progress is not None:
-            on_progress(len(played), len(planned))
-    return played
+            on_progress(len(results), len(planned))
+    return results
 
 
 def _should_use_workers(scenario: Scenario, planned: list[tuple[dict[str, Any], int]], jobs: int) -> bool:
+    """Return whether the `planned` runs can be sent to worker processes, and are numerous enough to benefit."""
     if scenario.in_process or not scenario.source or jobs < 2 or len(planned) <= _MAX_IN_PROCESS_RUNS:
         return False
     return not any(callable(value) for parameters, _ in planned for value in parameters.values())
 
 
 def _run_in_process(scenario: Scenario, planned: list[tuple[dict[str, Any], int]]) -> Iterator[ScenarioRun]:
+    """Yield the result of each planned (parameters, seed) run, executed in this process."""
     for parameters, seed in planned:
         yield scenario.run_once(parameters, seed, record_timeline=len(planned) == 1)
 
 
 def _run_in_workers(scenario: Scenario, planned: list[tuple[dict[str, Any], int]], jobs: int) -> Iterator[ScenarioRun]:
+    """Yield the result of each planned (parameters, seed) run in order, executed by `jobs` worker processes."""
     workers = [SweepWorker() for _ in range(jobs)]
     idle = SimpleQueue[SweepWorker]()
     for worker in workers:
         idle.put(worker)
 
-    def play(one: tuple[dict[str, Any], int]) -> ScenarioRun:
+    def run_on_idle_worker(one: tuple[dict[str, Any], int]) -> ScenarioRun:
         worker = idle.get()
         try:
             return worker.run_once(scenario.source, *one)
@@ -79,7 +85,7 @@ def _run_in_workers(scenario: Scenario, planned: list[tuple[dict[str, Any], int]
 
     with ThreadPoolExecutor(jobs) as pool:
         try:
-            yield from pool.map(play, planned)
+            yield from pool.map(run_on_idle_worker, planned)
         finally:
             pool.shutdown(wait=False, cancel_futures=True)
             for worker in workers:
@@ -87,9 +93,10 @@ def _run_in_workers(scenario: Scenario, planned: list[tuple[dict[str, Any], int]
 
 
 class SweepWorker:
-    """A process that plays runs, one after the other.
+    """A subprocess that executes scenario runs one at a time.
 
-    multiprocessing would import the user's program into it, which may be a notebook, or begin runs itself.
+    `multiprocessing` is avoided because it imports the user's main program, which may be a notebook or may start runs
+    itself.
     """
 
     def __init__(self) -> None:
@@ -100,7 +107,10 @@ class SweepWorker:
         self._process = subprocess.Popen(command, env=environment, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
 
     def run_once(self, source: str, parameters: dict[str, Any], seed: int) -> ScenarioRun:
-        """One run. What the scenario raises is raised here."""
+        """Execute one run of the scenario `source` in the worker and return its result.
+
+        Raises: ScenarioError if the scenario fails or the worker dies.
+        """
         requests, answers = self._process.stdin, self._process.stdout
         assert requests is not None and answers is not None
         pickle.dump((source, parameters, seed), requests)
@@ -115,24 +125,26 @@ class SweepWorker:
         return answer
 
     def terminate(self) -> None:
-        """End it, whatever it does."""
+        """Kill the worker process, even during a run, and wait for it to exit."""
         self._process.kill()
         self._process.communicate()
 
 
 def serve_requests() -> None:
-    """The other side of `Worker`, until nobody asks any more."""
-    gc.set_threshold(200_000, 20, 100)  # Little of a run is garbage before its end, and to look for it takes time.
+    """Run a `SweepWorker`'s main loop: read run requests from standard input and write results to standard output,
+    until EOF.
+    """
+    gc.set_threshold(200_000, 20, 100)  # A run creates little garbage before it ends, so collect rarely.
     requests, answers = sys.stdin.buffer, sys.stdout.buffer
-    sys.stdout = sys.stderr  # What a scenario prints is no answer.
-    known_ones: dict[str, Scenario] = {}
+    sys.stdout = sys.stderr  # Keep a scenario's prints out of the result stream.
+    scenarios: dict[str, Scenario] = {}
     while True:
         try:
             source, parameters, seed = pickle.load(requests)
         except (EOFError, KeyboardInterrupt):
             return
         try:
-            scenario = known_ones.get(source) or known_ones.setdefault(source, load_scenario(source))
+            scenario = scenarios.get(source) or scenarios.setdefault(source, load_scenario(source))
             answer: ScenarioRun | BaseException = scenario.run_once(parameters, seed)
         except (Exception, KeyboardInterrupt) as error:
             answer = error if isinstance(error, ScenarioError) else ScenarioError(f"{source}, seed {seed}: {error!r}")

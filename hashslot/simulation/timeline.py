@@ -1,4 +1,4 @@
-"""What happened in a simulated cluster, for people: a time line, and what each host was at every moment."""
+"""Record a simulated cluster's timeline: its events, and the state of each host over time."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ REPLICA, PAUSED, DOWN = "replica", "stands still", "down"
 
 @dataclass(frozen=True, slots=True)
 class TimelineEvent:
-    """Something that happened. host: "" for the network."""
+    """One event of the timeline. `host` is "" for events of the network."""
 
     time_ms: int
     host: str
@@ -32,7 +32,9 @@ class TimelineEvent:
 
 @dataclass(slots=True)
 class Timeline:
-    """A story that is over, without the cluster that it is about. lanes: host -> since when it was what."""
+    """The recorded history of a run, independent of its cluster. `lanes` maps each host to its (time in
+    ms, state) changes.
+    """
 
     events: list[TimelineEvent] = field(default_factory=list)
     lanes: dict[str, list[tuple[int, str]]] = field(default_factory=dict)
@@ -40,7 +42,7 @@ class Timeline:
 
 
 class TimelineRecorder:
-    """Watches a cluster."""
+    """Records the log lines and host states of `cluster` by installing its `watch` and `after_step` hooks."""
 
     def __init__(self, cluster: SimulatedCluster) -> None:
         self._cluster = cluster
@@ -51,31 +53,34 @@ class TimelineRecorder:
         cluster.after_step = self.record_state
 
     def finish(self) -> Timeline:
-        """All of it."""
+        """Set the timeline's length to the current time and return the timeline."""
         self.timeline.length_ms = self._cluster.time_ms
         return self.timeline
 
     def record_event(self, name: str, text: str) -> None:
-        """Something happens to a host."""
+        """Add the event `text` for the host `name` at the current time."""
         self.timeline.events.append(TimelineEvent(self._cluster.time_ms, name, text))
 
     def record_state(self, host: SimNode) -> None:
-        """A host may be something else than before."""
+        """Add the current state of `host` to its lane, if the state has changed."""
         lane, state = self.timeline.lanes[host.name], _classify_host(host)
         if lane[-1][1] != state:
             lane.append((self._cluster.time_ms, state))
 
     def _record_log_lines(self, node: SimNode, cause: events.Event | None, effects: Sequence[events.Effect]) -> None:
+        """Add the notice and warning log lines among a step's `effects` as events."""
         for effect in effects:
             if isinstance(effect, events.Log) and effect.level in _RECORDED_LEVELS:
                 self.record_event(node.name, self._replace_node_ids(effect.text))
 
     def _replace_node_ids(self, text: str) -> str:
+        """Replace the node IDs in a log line with host names, and shorten unknown IDs."""
         names = {str(host.id): host.name for host in self._cluster.hosts}
-        return _NODE_ID.sub(lambda found: names.get(str(found[1]), str(found[1])[:8]), text)
+        return _NODE_ID.sub(lambda match: names.get(str(match[1]), str(match[1])[:8]), text)
 
 
 def _classify_host(host: SimNode) -> str:
+    """Return the timeline state of `host`, such as `SERVES`, `REPLICA` or `DOWN`."""
     cluster = host.cluster
     if not host.running:
         return DOWN

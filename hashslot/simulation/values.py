@@ -1,4 +1,4 @@
-"""Values as people type them: `2s`, `500 ms`, `1%`, several by commas. Times become ms, shares numbers from 0 to 1."""
+"""Parse and format scenario values such as `2s`, `500 ms` and `1%`. Durations become milliseconds, percentages fractions."""
 
 from __future__ import annotations
 
@@ -15,11 +15,11 @@ _NUMBER = re.compile(r"([+-]?(?:\d[\d_]*)?(?:\.\d+)?(?:e[+-]?\d+)?)\s*(ms|s|min|
 
 
 class ScenarioError(Exception):
-    """Something can not be simulated as it was asked for. The text is one line: what is wrong, and what to do about it."""
+    """A scenario or its parameters are invalid. The message says what is wrong and how to fix it."""
 
 
 def parse_value(given: Any) -> ParameterValue:
-    """A number, with its unit or without; anything else is text."""
+    """Parse `given` as a number with an optional unit, or return it as a string if it is not one."""
     if isinstance(given, int | float):
         return given
     text = str(given).strip()
@@ -33,7 +33,10 @@ def parse_value(given: Any) -> ParameterValue:
 
 
 def parse_duration_ms(given: Any, what: str = "a time") -> int:
-    """A duration; without a unit it is in milliseconds. ScenarioError."""
+    """Parse a duration such as "2s" into milliseconds, the default unit. `what` names the value in the error message.
+
+    Raises: ScenarioError if `given` is not a non-negative duration.
+    """
     value = parse_value(given)
     if isinstance(value, str) or value < 0:
         raise ScenarioError(f"{given!r} is not {what}: write 500ms, 2s or 1min")
@@ -41,7 +44,10 @@ def parse_duration_ms(given: Any, what: str = "a time") -> int:
 
 
 def coerce_parameter(name: str, given: Any, default: Any) -> Any:
-    """A parameter's value, of the kind that its default has; functions stay as they are. ScenarioError."""
+    """Convert the value `given` for the parameter `name` to the type of its `default`. Functions are returned unchanged.
+
+    Raises: ScenarioError if the value does not fit that type.
+    """
     if callable(given):
         return given
     if isinstance(default, str):
@@ -57,22 +63,29 @@ def coerce_parameter(name: str, given: Any, default: Any) -> Any:
 
 
 def split_values(text: str) -> list[str]:
-    """The values in `1s, 2s,5s`."""
+    """Split a comma-separated list such as `1s, 2s,5s`, dropping empty items."""
     return [part.strip() for part in text.split(",") if part.strip()]
 
 
 def format_name(name: str) -> str:
-    """A parameter's name as it is typed."""
+    """Return a parameter's name as it is typed on the command line, with hyphens."""
     return name.replace("_", "-")
 
 
 def resolve_name(name: str, names: Sequence[str], what: str) -> str:
-    """The name as programs write it. ScenarioError with the nearest ones when there is none like it."""
-    found = name.strip().lower().replace("-", "_").replace(" ", "_")
-    if found in names:
-        return found
-    near = get_close_matches(found, names, 1)
-    hint = f"did you mean {format_name(near[0])}?" if near else f"there are {', '.join(map(format_name, names))}"
+    """Return the entry of `names` that `name` matches, ignoring case and treating hyphens and spaces as underscores.
+
+    Raises: ScenarioError with a suggestion if none matches. `what` says what kind of name it is, such as "parameter".
+    """
+    normalized = name.strip().lower().replace("-", "_").replace(" ", "_")
+    if normalized in names:
+        return normalized
+    close_matches = get_close_matches(normalized, names, 1)
+    hint = (
+        f"did you mean {format_name(close_matches[0])}?"
+        if close_matches
+        else f"there are {', '.join(map(format_name, names))}"
+    )
     raise ScenarioError(f"there is no {what} {name!r}: {hint}")
 
 
@@ -108,20 +121,20 @@ _SUFFIXES = {"ms": "ms", "s": "s", "kb": "kB", "percent": "%"}
 
 
 def format_label(name: str) -> str:
-    """A parameter or figure for people, with its unit: `without_owner_ms` is "without owner, ms"."""
+    """Return the axis label for a parameter or metric, with its unit: `gap_ms` becomes "gap, ms"."""
     if name in LABELS:
         return LABELS[name]
-    words, _, last = name.rpartition("_")
-    return f"{words.replace('_', ' ')}, {_SUFFIXES[last]}" if words and last in _SUFFIXES else name.replace("_", " ")
+    stem, _, suffix = name.rpartition("_")
+    return f"{stem.replace('_', ' ')}, {_SUFFIXES[suffix]}" if stem and suffix in _SUFFIXES else name.replace("_", " ")
 
 
 def format_heading(name: str) -> str:
-    """The same as the head of a column, which has less room."""
+    """Return the table heading for a parameter or metric, which may be shorter than its axis label."""
     return _COLUMN_HEADINGS.get(name) or format_label(name)
 
 
 def format_value(value: Any) -> str:
-    """A figure for people: no more digits than mean something."""
+    """Format a metric for display. Floats get three significant digits, or no decimals from 1000 up."""
     if isinstance(value, float):
         return f"{value:.0f}" if abs(value) >= 1000 else f"{value:.3g}"
     return str(value)

@@ -1,4 +1,4 @@
-"""A cluster under simulation: its hosts, what connects them, and how they are asked."""
+"""The base of every simulation: a set of hosts, their clock and network, and queries about the cluster's state."""
 
 from __future__ import annotations
 
@@ -22,7 +22,11 @@ PORT, BUS_PORT = 7000, 17000
 
 
 class World:
-    """seed: of everything random. timeout_ms: the node timeout. on_the_wire: pass every message through the codec."""
+    """Simulated hosts with a shared clock and network.
+
+    `seed` determines all randomness, and `timeout_ms` is the node timeout. `on_the_wire` passes every bus message
+    through the codec.
+    """
 
     def __init__(self, seed: int, *, timeout_ms: int = 2000, on_the_wire: bool = False) -> None:
         self.seed = seed
@@ -33,16 +37,18 @@ class World:
         self.network = SimNetwork(self.clock, self.random)
         self.nodes: list[SimNode] = []
         self._hosts_by_ip: dict[str, SimNode] = {}
-        """Address -> the host that was last found there."""
+        """A cache of the host that was last found at each IP address."""
         self.unsent_messages: dict[tuple[str, int], list[Message]] = {}
         self.settings: dict[str, object] = {}
-        """What every host's settings differ in, in those added from now on."""
+        """Overrides of the cluster settings for hosts that are added later."""
         self.watch: Callable[[SimNode, events.Event | None, Sequence[events.Effect]], None] | None = None
-        """Is shown every step: who, the event (None: an order), the effects."""
+        """A hook called before a step's effects are applied, with the node, the event (None for an admin command) and
+        the effects.
+        """
         self.before_send: Callable[[SimNode, int, Message], None] | None = None
-        """Is shown every message before it leaves: who sends it, over which of its links."""
+        """A hook called before each message is sent, with the sender, the link and the message."""
         self.after_step: Callable[[SimNode], None] | None = None
-        """Is told who has just carried out the effects of a step."""
+        """A hook called with the node that has just applied the effects of a step."""
 
     def __str__(self) -> str:
         return f"seed {self.seed} at {self.age_ms} ms"
@@ -53,33 +59,33 @@ class World:
 
     @property
     def age_ms(self) -> int:
-        """How long the world has been."""
+        """The simulated time since the world was created."""
         return self.now_ms - EPOCH_START_MS
 
     # Hosts --------------------------------------------------------------------------------------------------------
 
     def add_node(self, **settings: object) -> SimNode:
-        """A new host, not yet running."""
+        """Add a host with the given overrides of the cluster settings, without starting it."""
         index = len(self.nodes)
-        given = MachineSettings(port=PORT, bus_port=BUS_PORT, node_timeout_ms=self.timeout_ms)
-        chosen = replace(given, **{**self.settings, **settings})
-        node = self.new_host(f"n{index}", f"10.0.{index // 250}.{index % 250 + 1}", chosen)
+        defaults = MachineSettings(port=PORT, bus_port=BUS_PORT, node_timeout_ms=self.timeout_ms)
+        node_settings = replace(defaults, **{**self.settings, **settings})
+        node = self.new_host(f"n{index}", f"10.0.{index // 250}.{index % 250 + 1}", node_settings)
         self.nodes.append(node)
         return node
 
     def new_host(self, name: str, ip: str, settings: MachineSettings) -> SimNode:
-        """A host of the kind that this world has."""
+        """Create a host object. Subclasses override this to use their own host class."""
         return SimNode(self, name, ip, settings)
 
     def start_new_nodes(self, count: int) -> list[SimNode]:
-        """So many new hosts, running, that do not know each other."""
+        """Add and start `count` nodes that do not know each other."""
         nodes = [self.add_node() for _ in range(count)]
         for node in nodes:
             node.start()
         return nodes
 
     def start_planned_cluster(self, count: int, replicas: int) -> list[SimNode]:
-        """A cluster that starts from its layout."""
+        """Start `count` nodes from a precomputed topology with `replicas` replicas per primary, as `hashslot up` does."""
         nodes = [self.add_node() for _ in range(count)]
         layout = plan_topology([Address(node.ip, PORT, BUS_PORT) for node in nodes], replicas, self.random)
         for node, planned in zip(nodes, layout, strict=True):
@@ -87,31 +93,31 @@ class World:
         return nodes
 
     def create_cluster_by_meet(self, primaries: int) -> list[SimNode]:
-        """A cluster of primaries as redis-cli creates it: slots, epochs, then one MEET each."""
+        """Start `primaries` nodes and form a cluster as redis-cli does: assign slots and config epochs, then send MEETs."""
         nodes = self.start_new_nodes(primaries)
         for index, node in enumerate(nodes):
-            first, end = (round(at * SLOT_COUNT / primaries) for at in (index, index + 1))
+            first, end = (round(position * SLOT_COUNT / primaries) for position in (index, index + 1))
             node.apply_effects(node.cluster.operations.add_slots(range(first, end), self.now_ms))
             node.apply_effects(node.cluster.operations.set_config_epoch(index + 1, self.now_ms))
         self.meet(nodes)
         return nodes
 
     def meet(self, nodes: Sequence[SimNode]) -> None:
-        """Everyone meets the first."""
+        """Make each of `nodes` send CLUSTER MEET to the first."""
         for node in nodes[1:]:
             node.apply_effects(node.cluster.operations.meet(nodes[0].ip, PORT, BUS_PORT, self.now_ms))
 
     def list_running_nodes(self) -> list[SimNode]:
-        """Hosts that are up and not paused."""
+        """Return the nodes that are running and not paused."""
         return [node for node in self.nodes if node.running and node.paused_events is None]
 
     def forget_unsent(self, host: SimNode) -> None:
-        """What was to be sent over connections that are not made yet never will be."""
+        """Drop the messages that `host` has queued for links that are still connecting."""
         for key in [key for key in self.unsent_messages if key[0] == host.name]:
             del self.unsent_messages[key]
 
     def revive_nodes(self, nodes: Iterable[SimNode], chance: float = 1.0) -> None:
-        """Start who is down and let go on who is paused, each with that probability."""
+        """Restart those of `nodes` that are down and resume those that are paused, each with the probability `chance`."""
         for node in nodes:
             if node.running and node.paused_events is None:
                 continue
@@ -125,11 +131,14 @@ class World:
     # Time ---------------------------------------------------------------------------------------------------------
 
     def run(self, duration_ms: int) -> None:
-        """Let time pass."""
+        """Advance the simulated time by `duration_ms`."""
         self.clock.run_until(self.now_ms + duration_ms)
 
     def run_until(self, holds: Callable[[], bool], limit_ms: int, what: str = "") -> int:
-        """Let time pass until something holds; how long it took, ms. AssertionError when it takes too long."""
+        """Advance the simulated time until `holds()` is true, and return the elapsed milliseconds.
+
+        Raises: AssertionError, naming the condition as `what`, if that takes longer than `limit_ms`.
+        """
         start_ms = self.now_ms
         while not holds():
             assert self.now_ms - start_ms <= limit_ms, f"{what or holds} does not hold after {limit_ms} ms, {self}"
@@ -139,21 +148,25 @@ class World:
     # The network --------------------------------------------------------------------------------------------------
 
     def find_host(self, ip: str) -> SimNode | None:
-        """The host that has this address now."""
-        found = self._hosts_by_ip.get(ip)
-        if found is None or found.ip != ip:
-            found = next((one for one in self.nodes if one.ip == ip), None)
-            if found is not None:
-                self._hosts_by_ip[ip] = found
-        return found
+        """Return the host that currently has the address `ip`, or None."""
+        host = self._hosts_by_ip.get(ip)
+        if host is None or host.ip != ip:
+            host = next((node for node in self.nodes if node.ip == ip), None)
+            if host is not None:
+                self._hosts_by_ip[ip] = host
+        return host
 
     def connect(self, source: SimNode, effect: events.Connect) -> None:
-        """Try to make a connection; it is refused where nobody listens and gets no answer across a partition."""
-        life = source.incarnation
+        """Start the connection attempt that `effect` requests for `source`.
 
-        def arrive() -> None:
+        The attempt is refused if the target's process is down, and times out if the host is unknown or partitioned
+        away.
+        """
+        incarnation = source.incarnation
+
+        def on_arrival() -> None:
             target = self.find_host(effect.ip) if effect.bus_port == BUS_PORT else None
-            if not source.running or source.incarnation != life or effect.link not in source.cluster.gossip.links:
+            if not source.running or source.incarnation != incarnation or effect.link not in source.cluster.gossip.links:
                 return
             if target is None or not self.network.can_connect(source.name, target.name):
                 self.clock.call_later(CONNECT_TIMEOUT_MS, refuse)
@@ -163,14 +176,15 @@ class World:
                 self._establish_connection(source, effect.link, target)
 
         def refuse() -> None:
-            if source.incarnation == life:
+            if source.incarnation == incarnation:
                 source.step(events.LinkClosed(effect.link))
 
         self.clock.call_later(
-            self.network.draw_delay_ms() + self.network.draw_retransmit_delay_ms(CONNECT_TIMEOUT_MS), arrive
+            self.network.draw_delay_ms() + self.network.draw_retransmit_delay_ms(CONNECT_TIMEOUT_MS), on_arrival
         )
 
     def _establish_connection(self, source: SimNode, link: int, target: SimNode) -> None:
+        """Connect `source`'s outbound `link` to `target`, notify both nodes, and send the messages queued for the link."""
         accepted = ConnectionEnd(target, target.cluster.new_link_id(), incarnation=target.incarnation)
         connection = SimConnection(ConnectionEnd(source, link, incarnation=source.incarnation), accepted)
         source.ends[link] = (connection, connection.a)
@@ -181,7 +195,7 @@ class World:
             source._send(link, message)
 
     def close(self, connection: SimConnection, end: ConnectionEnd) -> None:
-        """One end is closed: the other is told, unless they are cut off."""
+        """Close one `end` of `connection`, and notify the other host if it can be reached."""
         other = connection.other_end(end)
         other_host: SimNode = other.host
         if self.network.tcp:
@@ -192,22 +206,22 @@ class World:
         connection.closed = True
         if not self.network.can_reach(end.host.name, other_host.name):
             return
-        life = other_host.incarnation
+        incarnation = other_host.incarnation
 
-        def tell() -> None:
-            if other_host.incarnation == life and other_host.ends.pop(other.link, None) is not None:
+        def notify_peer() -> None:
+            if other_host.incarnation == incarnation and other_host.ends.pop(other.link, None) is not None:
                 other_host.step(events.LinkClosed(other.link))
 
-        self.clock.call_later(self.network.draw_delay_ms(), tell)
+        self.clock.call_later(self.network.draw_delay_ms(), notify_peer)
 
     def set_network_faults(self, faults: NetworkFaults) -> None:
-        """From now on messages fare like this."""
+        """Apply `faults` to all messages that are sent from this point on."""
         self.network.faults = faults
 
-    # Asking -------------------------------------------------------------------------------------------------------
+    # Queries ----------------------------------------------------------------------------------------------------------
 
     def are_fully_meshed(self, nodes: Iterable[SimNode]) -> bool:
-        """Whether these nodes know exactly each other, by their real ids, with links both ways."""
+        """Return whether each of `nodes` knows exactly these nodes, with no handshake pending."""
         nodes = list(nodes)
         ids = {node.id for node in nodes}
         return all(
@@ -217,12 +231,14 @@ class World:
         )
 
     def get_slot_owners(self, node: SimNode) -> tuple[tuple[NodeId, bytes], ...]:
-        """Who owns what, as a node sees it."""
+        """Return the (owner ID, slot bitmap) pairs in the slot map of `node`, sorted."""
         slotmap = node.cluster.slotmap
         return tuple(sorted((owner, slotmap.bitmap(owner)) for owner in slotmap.owners()))
 
     def has_converged(self, nodes: Iterable[SimNode] | None = None) -> bool:
-        """Whether running nodes see the same owners, roles and epochs, and the cluster as ok."""
+        """Return whether `nodes` (default: all running) agree on slot owners, roles and epochs, and report the cluster
+        as ok.
+        """
         views = {
             (
                 self.get_slot_owners(node),
@@ -240,12 +256,12 @@ class World:
         return len(views) == 1 and next(iter(views))[2]
 
     def get_perceived_state(self, node: SimNode, of: SimNode) -> str:
-        """How a node sees another: `ok`, `pfail`, `fail` or `unknown`."""
+        """Return the state in which `node` sees the node `of`: "ok", "pfail", "fail" or "unknown"."""
         member = node.cluster.members.get(of.id)
         if member is None:
             return "unknown"
         return "fail" if member.flags & FAIL else "pfail" if member.flags & PFAIL else "ok"
 
     def is_seen_by_all_as(self, of: SimNode, as_what: str) -> bool:
-        """Whether every running node but itself sees it so."""
+        """Return whether every other running node sees the node `of` in the state `as_what`, such as "fail"."""
         return all(self.get_perceived_state(node, of) == as_what for node in self.list_running_nodes() if node is not of)

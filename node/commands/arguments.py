@@ -1,7 +1,7 @@
-"""Reading a request's arguments: numbers, options and cursors, with errors in Redis's words.
+"""Parse command arguments: numbers, options and cursors, with Redis's error replies.
 
-Every handler that takes a number or an option reads it here, so that one rule has one text. The rules are those of
-`getLongLongFromObjectOrReply` and its neighbours (`object.c`) and of the commands' pages.
+All handlers parse their numbers and options here, so that each rule has one error text. The rules follow
+`getLongLongFromObjectOrReply` and related functions in Redis's `object.c`, and the command reference.
 """
 
 from __future__ import annotations
@@ -27,11 +27,14 @@ _MS_PER_UNIT = {b"EX": 1000, b"PX": 1, b"EXAT": 1000, b"PXAT": 1}
 SPACES = b" \t\n\v\f\r"
 
 EXPIRY_UNITS = frozenset(_MS_PER_UNIT)
-"""The options that say when a key expires: EX and PX from now on, EXAT and PXAT in unix time, in seconds or ms."""
+"""The options that set an expiry: EX and PX take a TTL, EXAT and PXAT a Unix time, in seconds or milliseconds."""
 
 
 def parse_integer(text: bytes) -> int:
-    """A signed 64-bit integer. CommandError when `text` is not one."""
+    """Parse a signed 64-bit integer.
+
+    Raises: CommandError if `text` is not one.
+    """
     number = parse_int(text)
     if number is None:
         raise CommandError(NOT_AN_INTEGER)
@@ -39,7 +42,10 @@ def parse_integer(text: bytes) -> int:
 
 
 def parse_integer_between(text: bytes, low: int, high: int) -> int:
-    """An integer from `low` to `high`, both included; CommandError otherwise."""
+    """Parse an integer between `low` and `high`, inclusive.
+
+    Raises: CommandError if `text` is not an integer or is out of range.
+    """
     number = parse_integer(text)
     if not low <= number <= high:
         raise CommandError(f"ERR value is out of range, value must between {low} and {high}")
@@ -47,7 +53,10 @@ def parse_integer_between(text: bytes, low: int, high: int) -> int:
 
 
 def parse_int32(text: bytes) -> int:
-    """An integer that has to fit a C int; CommandError otherwise."""
+    """Parse an integer that fits a C `int`.
+
+    Raises: CommandError if `text` is not an integer or is out of range.
+    """
     number = parse_integer(text)
     if not INT_MIN <= number <= INT_MAX:
         raise CommandError(NOT_AN_INTEGER)
@@ -55,7 +64,10 @@ def parse_int32(text: bytes) -> int:
 
 
 def parse_non_negative_integer(text: bytes) -> int:
-    """An integer that is not negative; CommandError otherwise."""
+    """Parse an integer that is 0 or greater.
+
+    Raises: CommandError if `text` is not one.
+    """
     number = parse_int(text)
     if number is None or number < 0:
         raise CommandError("ERR value is out of range, must be positive")
@@ -63,7 +75,10 @@ def parse_non_negative_integer(text: bytes) -> int:
 
 
 def parse_long_double(text: bytes) -> LongDouble:
-    """A floating point number as INCRBYFLOAT calculates with. CommandError when `text` is not one."""
+    """Parse a floating-point number with the `long double` precision that INCRBYFLOAT uses.
+
+    Raises: CommandError if `text` is not a valid float.
+    """
     number = parse_float(text)
     if number is None:
         raise CommandError(NOT_A_FLOAT)
@@ -71,9 +86,11 @@ def parse_long_double(text: bytes) -> LongDouble:
 
 
 def parse_expiry_ms(unit: bytes, amount: bytes, now_ms: int, command: str) -> int:
-    """The unix time in ms that an option like EX 10 names. `command` is the lower-case name that the error tells.
+    """Convert an expiry option such as `EX 10` to an absolute Unix time in milliseconds.
 
-    CommandError when the amount is no integer, not positive, or beyond what 64 bits of ms hold.
+    `unit` is one of `EXPIRY_UNITS`. `command` is the lower-case command name for the error message.
+
+    Raises: CommandError if `amount` is not a positive integer, or the result does not fit 64 bits.
     """
     number = parse_integer(amount)
     scale = _MS_PER_UNIT[unit]
@@ -84,7 +101,10 @@ def parse_expiry_ms(unit: bytes, amount: bytes, now_ms: int, command: str) -> in
 
 
 def parse_timeout_ms(text: bytes, now_ms: int) -> int:
-    """How long a blocking command may wait: seconds with a fraction, 0 for as long as it takes. CommandError otherwise."""
+    """Convert a blocking command's timeout from seconds (possibly fractional) to milliseconds. 0 means no timeout.
+
+    Raises: CommandError if `text` is not a number, is negative, or overflows when added to `now_ms`.
+    """
     seconds = parse_double(text)
     if seconds is None or math.isnan(seconds):
         raise CommandError("ERR timeout is not a float or out of range")
@@ -96,14 +116,15 @@ def parse_timeout_ms(text: bytes, now_ms: int) -> int:
 
 
 class OptionReader:
-    """The options behind a command's fixed arguments, one after the other.
+    """An iterator over the options that follow a command's fixed arguments, starting at `args[first]`.
 
-    options = Options(args, 3)
-    for word in options:            # in upper case
-        if word == b"COUNT":
-            count = options.integer()
-        else:
-            raise CommandError(SYNTAX)
+    Example:
+        options = OptionReader(args, 3)
+        for option in options:  # in upper case
+            if option == b"COUNT":
+                count = options.next_integer()
+            else:
+                raise CommandError(SYNTAX)
     """
 
     __slots__ = ("_args", "_index")
@@ -116,31 +137,34 @@ class OptionReader:
         return self
 
     def __next__(self) -> bytes:
-        at = self._index
-        if at >= len(self._args):
+        index = self._index
+        if index >= len(self._args):
             raise StopIteration
-        self._index = at + 1
-        return self._args[at].upper()
+        self._index = index + 1
+        return self._args[index].upper()
 
     def next_value(self) -> bytes:
-        """The argument behind the option just read. CommandError (syntax error) when there is none."""
-        at = self._index
-        if at >= len(self._args):
+        """Consume and return the argument that follows the current option.
+
+        Raises: CommandError (syntax error) if no argument is left.
+        """
+        index = self._index
+        if index >= len(self._args):
             raise CommandError(SYNTAX)
-        self._index = at + 1
-        return self._args[at]
+        self._index = index + 1
+        return self._args[index]
 
     def count_remaining(self) -> int:
-        """How many arguments come behind the option just read."""
+        """Return the number of arguments that have not been consumed yet."""
         return len(self._args) - self._index
 
     def next_integer(self) -> int:
-        """Like `value`, and an integer."""
+        """Consume the argument that follows the current option and parse it as an integer."""
         return parse_integer(self.next_value())
 
 
 def parse_unsigned(text: bytes) -> int | None:
-    """What C's `strtoul` reads as a whole, up to a zero byte; None when it does not."""
+    """Parse `text`, up to its first NUL byte, as C's `strtoul` does. Return None unless all of it is a number."""
     text = text.partition(b"\0")[0]
     if not text:
         return 0
@@ -154,7 +178,10 @@ def parse_unsigned(text: bytes) -> int | None:
 
 
 def parse_scan_cursor(text: bytes) -> int:
-    """The cursor of SCAN and its kin. CommandError when it is none."""
+    """Parse the cursor of SCAN, HSCAN, SSCAN or ZSCAN.
+
+    Raises: CommandError if `text` is not an unsigned 64-bit integer.
+    """
     number = parse_unsigned(text)
     if number is None:
         raise CommandError("ERR invalid cursor")
@@ -162,7 +189,10 @@ def parse_scan_cursor(text: bytes) -> int:
 
 
 def parse_scan_count(text: bytes) -> int:
-    """The amount behind COUNT. CommandError when it is no integer or less than 1."""
+    """Parse the value of a scan command's COUNT option.
+
+    Raises: CommandError if `text` is not an integer or is less than 1.
+    """
     count = parse_integer(text)
     if not 1 <= count <= LONG_MAX:
         raise CommandError(SYNTAX)
@@ -170,5 +200,5 @@ def parse_scan_count(text: bytes) -> int:
 
 
 def parse_scan_pattern(text: bytes) -> Matcher | None:
-    """The pattern behind MATCH; None for "*", which takes everything, the empty text included."""
+    """Compile the pattern of a scan command's MATCH option. Return None for `*`, which also matches the empty string."""
     return None if text == b"*" else compile_glob(text)

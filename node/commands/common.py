@@ -1,4 +1,4 @@
-"""What several of the key and server commands have in common, beside `node.commands.arguments`."""
+"""Helpers shared by several key and server commands. Argument parsing is in `arguments.py`."""
 
 from __future__ import annotations
 
@@ -16,29 +16,35 @@ if TYPE_CHECKING:
 
 
 def get_database(node: Node, index: int) -> Database:
-    """The database of that number; CommandError when there is none."""
+    """Return the database numbered `index`.
+
+    Raises: CommandError if the index is out of range.
+    """
     if not 0 <= index < len(node.databases):
         raise CommandError(errors.INVALID_DB)
     return node.databases[index]
 
 
 def build_save_options(node: Node) -> SaveOptions:
-    """How values are written to payloads, by the settings of this node."""
+    """Return the options for serializing DUMP payloads, according to the node's settings."""
     config = node.config
     limits = EncodingLimits(config.hash_max_listpack_entries, config.hash_max_listpack_value)
     version = RDB_VERSION_VALKEY if config.dump_payload_format == "valkey" else RDB_VERSION_FIELD_EXPIRY
     return SaveOptions(limits, compress=config.rdbcompression, version=version)
 
 
-def track_field_expiry(ctx: Context, key: bytes, found: Hash) -> None:
-    """Fields of the hash at `key` may expire earlier than before, or under another key."""
-    next_ms = ctx.database.schedule_field_expiry(key, found)
+def track_field_expiry(ctx: Context, key: bytes, hash_value: Hash) -> None:
+    """Register the field expiry times of `hash_value`, stored at `key`, with active expiry.
+
+    Call this when a field may expire earlier than before, or when the hash has moved to another key.
+    """
+    next_ms = ctx.database.schedule_field_expiry(key, hash_value)
     if next_ms is not None and next_ms < ctx.node.next_field_expiry_ms:
         ctx.node.next_field_expiry_ms = next_ms
 
 
 def store_value(ctx: Context, key: bytes, value: Value, expiry_ms: int | None) -> None:
-    """Put a value with its deadline where the context points."""
+    """Store `value` at `key` in the context's current database and slot, with an optional absolute expiry time."""
     ctx.set(key, value)
     if expiry_ms is not None:
         ctx.set_expiry(key, expiry_ms)
@@ -48,5 +54,5 @@ def store_value(ctx: Context, key: bytes, value: Value, expiry_ms: int | None) -
 
 
 def get_expiry_delete_command(ctx: Context) -> bytes:
-    """The command by which the removal of a key whose time has come is told."""
+    """Return the command that propagates the deletion of an expired key: UNLINK or DEL, per `lazyfree-lazy-expire`."""
     return b"UNLINK" if ctx.node.config.lazyfree_lazy_expire else b"DEL"

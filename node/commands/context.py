@@ -1,4 +1,4 @@
-"""The `Context` of commands that ask more of the node than its data: INFO, CLIENT, REPLICAOF, SHUTDOWN and their like."""
+"""The `Context` for commands that need more of the node than its data, such as INFO, CLIENT, REPLICAOF and SHUTDOWN."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ if TYPE_CHECKING:
 
 
 class Context(context.Context):
-    """The one that every handler gets. `ctx.node` is all of the node here; `engine/context.py` says what the rest is for."""
+    """The context that every handler receives, with `ctx.node` typed as the whole node. See `node/engine/context.py`."""
 
     __slots__ = ()
 

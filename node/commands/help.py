@@ -1,4 +1,4 @@
-"""The HELP subcommand of every container, from its declarations: the syntax and summary of each subcommand."""
+"""The HELP subcommand of container commands, generated from the syntax and summary of each subcommand."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ _WIDTH = 74
 
 
 def format_help_lines(command: Command) -> list[str]:
-    """What HELP of a container shows, framed by the first and the last two lines that every Redis HELP has."""
+    """Return the HELP lines of a container command, with a first line and a closing HELP entry as in Redis."""
     name = command.name.upper()
     lines = [f"{name} <subcommand> [<arg> [value] [opt] ...]. Subcommands are:"]
     for subcommand in command.subcommands.values():
@@ -26,7 +26,7 @@ def format_help_lines(command: Command) -> list[str]:
 
 
 def add_help(group: CommandGroup, container: str, *, since: str, acl: tuple[str, ...] | None = None) -> None:
-    """Declare HELP of a container of this group, behind its other subcommands."""
+    """Declare the HELP subcommand of `container` in `group`. Call this after declaring its other subcommands."""
     group.command(
         f"{container} HELP",
         arity=2,
@@ -39,7 +39,7 @@ def add_help(group: CommandGroup, container: str, *, since: str, acl: tuple[str,
 
 
 def container_help(ctx: Context, args: Args) -> Reply:
-    """The handler of "X HELP" for any container X."""
+    """Handle the HELP subcommand of any container command."""
     command = ctx.node.commands.find(args[0])
     assert command is not None
     return format_help_lines(command)

@@ -1,5 +1,7 @@
-"""What lies above the commands: with the rooms below, all that they ask of a node. For type checkers only: see
-`node/engine/above.py`."""
+"""Protocols for what command handlers need from the layers above them. Used by type checkers only.
+
+See `node/engine/interfaces.py` for how these protocols are checked.
+"""
 
 from __future__ import annotations
 
@@ -21,7 +23,7 @@ from hashslot.node.stats.slot_stats import SlotStats
 
 
 class Node(interfaces.Node, Protocol):
-    """The node that commands look at and turn."""
+    """The node as command handlers see it."""
 
     debug: DebugSwitches
     script_debugging: ScriptDebugMode
@@ -44,7 +46,7 @@ class Node(interfaces.Node, Protocol):
 
 
 class ShutdownControl(Ending, Protocol):
-    """`program/closing.py`: SHUTDOWN."""
+    """The part of the node's shutdown logic that SHUTDOWN and DEBUG RESTART use."""
 
     def abort(self) -> None: ...
     def request(self, words: Collection[str]) -> Reply: ...

@@ -1,4 +1,4 @@
-"""The declared settings: one table a theme, every setting declared once with its type, bounds and default.
+"""Server settings. Each is declared once, with its type, bounds and default, in a class for its topic.
 
-``node.config.Config`` inherits from the tables; nothing else reads them.
+`config.Config` inherits from these classes; no other code uses them directly.
 """

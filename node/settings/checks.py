@@ -1,4 +1,7 @@
-"""Checks of single values that go beyond their type: file names, host names, addresses, title templates."""
+"""Validators for setting values that need more than a type check: file names, hostnames, addresses and templates.
+
+Each returns the reason why a value is invalid, or None if it is valid.
+"""
 
 from __future__ import annotations
 
@@ -8,7 +11,7 @@ import string
 from hashslot.cluster.networks import parse_networks
 from hashslot.gossip.fields import is_ip
 
-#: Words of a title template, and whether they stand for something in any process.
+# The variables of `proc-title-template`, and whether each expands to a non-empty text in every process.
 _TITLE_VARIABLES = {
     "title": False,
     "listen-addr": True,
@@ -26,33 +29,33 @@ _NO_RDMA = "No RDMA building support."
 
 
 def check_dbfilename(name: str) -> str | None:
-    """``dbfilename``: no path."""
+    """Return an error message if the `dbfilename` value is a path, else None."""
     return "dbfilename can't be a path, just a filename" if "/" in name else None
 
 
 def check_appendfilename(name: str) -> str | None:
-    """``appendfilename``: a name, no path."""
+    """Return an error message if the `appendfilename` value is empty or a path, else None."""
     if not name:
         return "appendfilename can't be empty"
     return "appendfilename can't be a path, just a filename" if "/" in name else None
 
 
 def check_appenddirname(name: str) -> str | None:
-    """``appenddirname``: a name, no path."""
+    """Return an error message if the `appenddirname` value is empty or a path, else None."""
     if not name:
         return "appenddirname can't be empty"
     return "appenddirname can't be a path, just a dirname" if "/" in name else None
 
 
 def check_announce_ip(text: str) -> str | None:
-    """``cluster-announce-ip``: what the bus and nodes.conf can hold, which is an address or a short name."""
+    """Return an error message unless `cluster-announce-ip` fits the bus and nodes.conf: an IP address or a short name."""
     if len(text) > _MAX_IP:
         return "cluster-announce-ip is too long"
     return None if is_ip(text) else "cluster-announce-ip contains invalid character"
 
 
 def check_hostname(name: str) -> str | None:
-    """``cluster-announce-hostname``: letters, digits, hyphens and dots, below 256 characters."""
+    """Return an error message unless the hostname has at most 255 letters, digits, hyphens and dots."""
     if len(name) > _MAX_HOST_NAME:
         return "Hostnames must be less than 256 characters"
     if not set(name) <= _HOSTNAME_CHARACTERS:
@@ -61,14 +64,14 @@ def check_hostname(name: str) -> str | None:
 
 
 def check_human_nodename(name: str) -> str | None:
-    """``cluster-announce-human-nodename``: no spaces, control characters or those that nodes.conf uses itself."""
+    """Return an error message if the node name has spaces, control characters, or characters reserved by nodes.conf."""
     if any(letter <= " " or letter in _NOT_IN_NODE_NAMES for letter in name):
         return "Announced human node name contained invalid character"
     return None
 
 
 def check_ipv4(text: str) -> str | None:
-    """An IPv4 address or nothing."""
+    """Return an error message unless `text` is an IPv4 address or empty."""
     try:
         ipaddress.IPv4Address(text or "0.0.0.0")
     except ValueError:
@@ -77,7 +80,7 @@ def check_ipv4(text: str) -> str | None:
 
 
 def check_networks(text: str) -> str | None:
-    """``cluster-internal-networks``: addresses and networks, some with ``!`` before them, or nothing."""
+    """Return an error message unless `text` is a list of addresses and networks, each optionally negated with `!`."""
     try:
         parse_networks(text)
     except ValueError as error:
@@ -86,7 +89,7 @@ def check_networks(text: str) -> str | None:
 
 
 def check_ipv6(text: str) -> str | None:
-    """An IPv6 address or nothing."""
+    """Return an error message unless `text` is an IPv6 address or empty."""
     try:
         ipaddress.IPv6Address(text or "::")
     except ValueError:
@@ -95,40 +98,40 @@ def check_ipv6(text: str) -> str | None:
 
 
 def check_title_template(text: str) -> str | None:
-    """``proc-title-template``: braces hold known words only, and the title is not empty."""
+    """Return an error message if `proc-title-template` uses an unknown variable or could expand to an empty title."""
     reason = "template format is invalid or contains unknown variables"
-    shown, rest = False, text
+    has_content, rest = False, text
     while rest:
         before, opened, rest = rest.partition("{")
-        shown = shown or bool(before.strip())
+        has_content = has_content or bool(before.strip())
         if opened and rest.startswith("{"):
-            shown, rest = True, rest[1:]
+            has_content, rest = True, rest[1:]
         elif opened:
-            word, closed, rest = rest.partition("}")
-            if not closed or word not in _TITLE_VARIABLES:
+            variable, closed, rest = rest.partition("}")
+            if not closed or variable not in _TITLE_VARIABLES:
                 return reason
-            shown = shown or _TITLE_VARIABLES[word]
-    return None if shown else reason
+            has_content = has_content or _TITLE_VARIABLES[variable]
+    return None if has_content else reason
 
 
 def check_shutdown_options(value: str) -> str | None:
-    """``shutdown-on-*``: save and nosave exclude each other."""
-    words = value.split()
-    if "save" in words and "nosave" in words:
+    """Return an error message if a `shutdown-on-*` value has both `save` and `nosave`, else None."""
+    options = value.split()
+    if "save" in options and "nosave" in options:
         return "shutdown options SAVE and NOSAVE can't be used simultaneously"
     return None
 
 
 def reject_rdma_bind(_text: str) -> str:
-    """``rdma-bind``: there is no RDMA here, as in a Valkey built without it."""
+    """Return the error message for any `rdma-bind` value, as Valkey does when it is built without RDMA."""
     return _NO_RDMA
 
 
 def reject_rdma_port(port: int) -> str | None:
-    """``rdma-port``: none but 0, for the same reason."""
+    """Return an error message for any `rdma-port` except 0, because RDMA is not supported."""
     return _NO_RDMA if port else None
 
 
 def check_locale(text: str) -> str | None:
-    """``locale-collate``: only the C locale and the environment's; strings compare by bytes."""
+    """Return an error message unless `locale-collate` is empty or a C locale, because strings are compared bytewise."""
     return None if text in ("", "C", "POSIX", "C.UTF-8", "C.utf8") else "Invalid locale name"

@@ -1,4 +1,4 @@
-"""Settings of the cluster and of replication."""
+"""Declarations of the cluster and replication settings."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ MB = 1 << 20
 
 
 class ClusterModeSettings:
-    """The cluster: who we say we are, when a node counts as failed, when we serve."""
+    """Settings for cluster mode: announced addresses, failure detection, failover and availability."""
 
     cluster_enabled = Bool(False, immutable=True)
     cluster_config_file = Text("nodes.conf", empty=True, immutable=True)
@@ -51,7 +51,7 @@ class ClusterModeSettings:
 
 
 class ReplicationSettings:
-    """Primary and replica."""
+    """Settings for replication, on both the primary and the replica side."""
 
     replicaof = PrimaryAddress(None, "slaveof", immutable=True)
     masterauth = Text("", "primaryauth", sensitive=True)

@@ -1,6 +1,6 @@
-"""Settings whose value is more than one word: save points, buffer limits, event classes, addresses, percentiles.
+"""Setting types with compound values, such as save points, buffer limits, event classes, addresses and percentiles.
 
-Each is a type of its own because Redis gives each its own grammar, its own errors and its own lines in the file.
+Each needs its own type because Redis gives it its own grammar, error messages and format in the configuration file.
 """
 
 from __future__ import annotations
@@ -18,13 +18,15 @@ MAX_BIND_ADDRESSES = 16
 
 
 class SaveSchedule(Setting[SavePoints]):
-    """Pairs of seconds and changes. Several lines of one file add up; an empty text means none."""
+    """The `save` setting: pairs of seconds and changes. Lines of one file accumulate, and an empty
+    string clears the list.
+    """
 
     type_description = "pairs of seconds and changes"
     multi_argument = True
 
     def parse(self, args: Sequence[str], current: SavePoints, accumulate: bool = False) -> SavePoints:
-        kept = current if accumulate else ()
+        earlier_points = current if accumulate else ()
         if len(args) == 1 and not args[0]:
             return ()
         if len(args) % 2:
@@ -35,7 +37,7 @@ class SaveSchedule(Setting[SavePoints]):
             if seconds is None or changes is None or seconds < 1 or changes < 0:
                 raise SettingError("Invalid save parameters")
             points.append((seconds, changes))
-        return (*kept, *points)
+        return (*earlier_points, *points)
 
     def format(self, value: SavePoints) -> str:
         return " ".join(f"{seconds} {changes}" for seconds, changes in value)
@@ -45,7 +47,9 @@ class SaveSchedule(Setting[SavePoints]):
 
 
 class BufferLimit(NamedTuple):
-    """Limits of one client class: bytes (hard), bytes (soft) held for seconds; 0 means no limit."""
+    """The output buffer limits of one client class, in bytes. `soft` may be exceeded for `soft_seconds`.
+    0 means no limit.
+    """
 
     hard: int
     soft: int
@@ -61,7 +65,7 @@ class BufferLimits(NamedTuple):
 
 
 class OutputBufferLimit(Setting[BufferLimits]):
-    """``class hard soft seconds``, as often as wanted; classes that are not named keep their limits."""
+    """The `client-output-buffer-limit` setting: repeated `class hard soft seconds`. Omitted classes keep their limits."""
 
     type_description = "class, hard limit, soft limit, seconds"
     multi_argument = True
@@ -70,12 +74,12 @@ class OutputBufferLimit(Setting[BufferLimits]):
         if len(args) % 4:
             raise SettingError("Wrong number of arguments in buffer limit configuration.")
         limits = current
-        for at in range(0, len(args), 4):
-            name = args[at].lower()
+        for index in range(0, len(args), 4):
+            name = args[index].lower()
             name = "replica" if name == "slave" else name
             if name not in BufferLimits._fields:
                 raise SettingError("Invalid client class specified in buffer limit configuration.")
-            hard, soft, seconds = parse_memory(args[at + 1]), parse_memory(args[at + 2]), strtoll(args[at + 3])
+            hard, soft, seconds = parse_memory(args[index + 1]), parse_memory(args[index + 2]), strtoll(args[index + 3])
             if hard is None or soft is None or seconds is None or seconds < 0:
                 raise SettingError("Error in hard, soft or soft_seconds setting in buffer limit configuration.")
             limits = limits._replace(**{name: BufferLimit(hard, soft, seconds)})
@@ -93,33 +97,33 @@ class OutputBufferLimit(Setting[BufferLimits]):
 
 
 KEYSPACE_CLASSES = "g$lshzxetd"
-"""What `A` stands for, and arrays (`a`), which are shown apart since Redis 7.2 has none."""
+"""The event classes that `A` stands for. It also covers arrays (`a`), which are handled apart because Redis 7.2 has none."""
 
 _KEYSPACE_OTHERS = "KEmnocSTIV"
 
 
 class KeyspaceEvents(Setting[str]):
-    """Event classes of notifications, kept in Redis's order (``AKE``)."""
+    """The `notify-keyspace-events` setting, normalized to Redis's letter order (`AKE`)."""
 
     type_description = "event classes"
 
     def parse_one(self, text: str) -> str:
-        chosen = set(text)
-        if chosen - set("Aa" + KEYSPACE_CLASSES + _KEYSPACE_OTHERS):
+        letters = set(text)
+        if letters - set("Aa" + KEYSPACE_CLASSES + _KEYSPACE_OTHERS):
             raise SettingError("Invalid event class character. Use 'Ag$lshzxeKEtmdn'.")
-        classes = "".join(letter for letter in KEYSPACE_CLASSES if letter in chosen or "A" in chosen)
+        classes = "".join(letter for letter in KEYSPACE_CLASSES if letter in letters or "A" in letters)
         if len(classes) == len(KEYSPACE_CLASSES):
             classes = "A"
-        elif "a" in chosen:
+        elif "a" in letters:
             classes += "a"
-        return classes + "".join(letter for letter in _KEYSPACE_OTHERS if letter in chosen)
+        return classes + "".join(letter for letter in _KEYSPACE_OTHERS if letter in letters)
 
     def format_config_lines(self, value: str) -> list[tuple[str, bool]]:
         return [(quote(value), value != self.default)]
 
 
 class BindAddresses(Setting[tuple[str, ...]]):
-    """Addresses to listen on; a leading minus allows one to be absent. None: no TCP."""
+    """The `bind` setting. A leading `-` marks an address as optional, and an empty list disables TCP."""
 
     type_description = "addresses"
     multi_argument = True
@@ -137,7 +141,7 @@ class BindAddresses(Setting[tuple[str, ...]]):
 
 
 class PrimaryAddress(Setting["tuple[str, int] | None"]):
-    """Host and port of the primary to replicate, or ``no one``."""
+    """The `replicaof` setting: the primary's host and port, or `no one`."""
 
     type_description = "host and port"
     multi_argument = True
@@ -162,7 +166,7 @@ class PrimaryAddress(Setting["tuple[str, int] | None"]):
 
 
 class OomScores(Setting[tuple[int, int, int]]):
-    """Three scores: primary, replica, child process."""
+    """The `oom-score-adj-values` setting: the scores of a primary, a replica and a child process."""
 
     type_description = "three integers -2000..2000"
     multi_argument = True
@@ -181,7 +185,7 @@ class OomScores(Setting[tuple[int, int, int]]):
 
 
 class Percentiles(Setting[tuple[float, ...]]):
-    """Percentiles of INFO's latency section."""
+    """The percentiles that INFO latencystats reports."""
 
     type_description = "percentiles"
     multi_argument = True
@@ -207,12 +211,14 @@ class Percentiles(Setting[tuple[float, ...]]):
 
 
 def format_trimmed_float(number: float) -> str:
-    """A number without the zeros at its end: 99.9, 50."""
+    """Format `number` without trailing zeros: 99.9, 50."""
     return f"{number:f}".rstrip("0").rstrip(".")
 
 
 class WorkingDirectory(Setting[str]):
-    """The working directory, absolute; a relative one is taken from the current one and must exist."""
+    """The `dir` setting, stored as an absolute path. It must exist; a relative path is resolved against
+    the current value.
+    """
 
     type_description = "directory"
 

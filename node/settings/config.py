@@ -1,8 +1,9 @@
-"""The configuration of one node: every setting of Redis 7.2 and Valkey 8 and 9, and how CONFIG GET and SET see them.
+"""The configuration of one node: the settings of Redis 7.2 and Valkey 8 and 9, with CONFIG GET and CONFIG SET semantics.
 
-The settings are declared in ``node.settings``; this module looks them up by name and alias, sets several at once or
-none, tells whoever listens, and answers patterns. It reads no file (``node.config_file`` does) and opens no socket.
-Typed attribute access is the fast path: ``config.maxclients`` is an int in the instance's dictionary.
+The other modules of this package declare the settings. This one looks them up by name, alias or pattern, changes
+several atomically, and notifies listeners. `config_file.py` reads configuration files.
+
+Attribute access is typed and fast: `config.maxclients` is a plain int in the instance's `__dict__`.
 """
 
 from __future__ import annotations
@@ -23,11 +24,11 @@ Listener = Callable[[Any], "str | None"]
 
 
 class HashslotSettings:
-    """Settings that only hashslot has: none so far."""
+    """A base class of `Config` reserved for settings that are specific to hashslot."""
 
 
 class ConfigError(Exception):
-    """CONFIG SET refused; the text is the whole error reply (``ERR CONFIG SET failed ...``)."""
+    """CONFIG SET was rejected. The message is the complete error reply (`ERR CONFIG SET failed ...`)."""
 
 
 class Config(
@@ -41,10 +42,11 @@ class Config(
     TlsSettings,
     HashslotSettings,
 ):
-    """The values of all settings of one node. Starts with the defaults; ``directory`` is the start of ``dir``.
+    """The current values of all settings of one node, initially the defaults. `directory` is the initial value of `dir`.
 
-    Lines of a file that are no settings are kept beside them for the rooms that read them: ``user_lines``,
-    ``renamed_commands`` (old name, new name or empty), ``module_lines``.
+    Directives of the configuration file that are not settings are stored for the subpackages that use them:
+    `user_lines`, `module_lines` and `renamed_commands` (pairs of old and new name; an empty new name disables the
+    command).
     """
 
     def __init__(self, directory: str = "") -> None:
@@ -58,11 +60,17 @@ class Config(
         self.__dict__["dir"] = directory or os.getcwd()
 
     def get(self, name: str) -> Any:
-        """The value of a setting by its name or alias; KeyError when there is none such."""
+        """Return the value of the setting with this name or alias.
+
+        Raises: KeyError if there is no such setting.
+        """
         return self.__dict__[BY_NAME[name.lower()].attribute]
 
     def format_value(self, name: str) -> str:
-        """The value as CONFIG GET prints it; KeyError for an unknown name."""
+        """Return the value of the setting `name` as CONFIG GET prints it.
+
+        Raises: KeyError if there is no such setting.
+        """
         setting = BY_NAME[name.lower()]
         return setting.format(self.__dict__[setting.attribute])
 
@@ -73,36 +81,42 @@ class Config(
     def on_change(self, setting: str, listener: Listener) -> None: ...
 
     def on_change(self, setting: str | AnySetting, listener: Listener) -> None:
-        """Calls ``listener`` with the new value when CONFIG SET changed the setting.
+        """Register `listener` to be called with the new value whenever CONFIG SET changes `setting`.
 
-        A text that it returns vetoes the whole CONFIG SET and becomes the error's reason; everything is put back then,
-        and listeners that had already agreed are called again with the old value.
+        A listener can veto the whole CONFIG SET by returning a reason for the error reply. All values are then
+        restored, and the listeners of the settings handled so far are called again with the old values.
         """
         name = BY_NAME[setting.lower()].name if isinstance(setting, str) else setting.name
         self._listeners.setdefault(name, []).append(listener)
 
     def set_many(self, values: Mapping[str, str] | Sequence[tuple[str, str]], *, local: bool = True) -> None:
-        """CONFIG SET: all of the settings or none; raises ConfigError with Redis's reply.
+        """Set all of `values` or none of them, as CONFIG SET does.
 
-        ``local``: the client is on this machine, which ``enable-protected-configs local`` asks for.
+        `local` says whether the client is on this machine, which `enable-protected-configs local` requires.
+
+        Raises: ConfigError with Redis's error reply.
         """
         pairs = list(values.items()) if isinstance(values, Mapping) else list(values)
-        chosen = self._resolve_names(pairs, local)
-        before = {setting.attribute: self.__dict__[setting.attribute] for _, setting, _ in chosen}
+        resolved = self._resolve_names(pairs, local)
+        old_values = {setting.attribute: self.__dict__[setting.attribute] for _, setting, _ in resolved}
         try:
-            for name, setting, value in chosen:
+            for name, setting, value in resolved:
                 args = (value.split(" ") if value else []) if setting.multi_argument else [value]
                 try:
                     self.__dict__[setting.attribute] = setting.parse(args, self.__dict__[setting.attribute])
                 except SettingError as error:
                     raise _config_set_error(name, str(error)) from None
-            self._notify_listeners([(name, setting) for name, setting, _ in chosen], before)
+            self._notify_listeners([(name, setting) for name, setting, _ in resolved], old_values)
         except ConfigError:
-            self.__dict__.update(before)
+            self.__dict__.update(old_values)
             raise
 
     def _resolve_names(self, pairs: Sequence[tuple[str, str]], local: bool) -> list[tuple[str, AnySetting, str]]:
-        chosen: list[tuple[str, AnySetting, str]] = []
+        """Look up the name in each (name, value) pair and return (lower-case name, setting, value) triples.
+
+        Raises: ConfigError for a setting that is unknown, immutable, protected from this client, or repeated.
+        """
+        resolved: list[tuple[str, AnySetting, str]] = []
         for given, value in pairs:
             name = given.lower()
             setting = BY_NAME.get(name)
@@ -112,46 +126,58 @@ class Config(
                 raise _config_set_error(given, "can't set immutable config")
             if setting.protected and not self._can_set_protected(local):
                 raise _config_set_error(given, "can't set protected config")
-            if any(name == other for other, _, _ in chosen):
+            if any(name == other for other, _, _ in resolved):
                 raise _config_set_error(given, "duplicate parameter")
-            chosen.append((name, setting, value))
-        return chosen
+            resolved.append((name, setting, value))
+        return resolved
 
     def _can_set_protected(self, local: bool) -> bool:
+        """Return whether `enable-protected-configs` lets a client change protected settings. `local`: it is on this
+        machine.
+        """
         allowed = self.enable_protected_configs
         return allowed == "yes" or (allowed == "local" and local)
 
-    def _notify_listeners(self, settings: Sequence[tuple[str, AnySetting]], before: Mapping[str, Any]) -> None:
-        told: list[AnySetting] = []
+    def _notify_listeners(self, settings: Sequence[tuple[str, AnySetting]], old_values: Mapping[str, Any]) -> None:
+        """Call the listeners of each of `settings` whose value differs from `old_values`.
+
+        Raises: ConfigError if a listener vetoes the change, after restoring `old_values` and notifying the listeners of
+            that.
+        """
+        notified: list[AnySetting] = []
         for name, setting in settings:
-            same = self.__dict__[setting.attribute] == before[setting.attribute] and not setting.always_notify
-            if setting in told or same:
+            unchanged = self.__dict__[setting.attribute] == old_values[setting.attribute] and not setting.always_notify
+            if setting in notified or unchanged:
                 continue
-            told.append(setting)
+            notified.append(setting)
             for listener in self._listeners.get(setting.name, ()):
                 reason = listener(self.__dict__[setting.attribute])
                 if reason is not None:
-                    self.__dict__.update(before)
-                    self._notify_rollback(told)
+                    self.__dict__.update(old_values)
+                    self._notify_rollback(notified)
                     raise _config_set_error(name, reason)
 
     def _notify_rollback(self, settings: Sequence[AnySetting]) -> None:
+        """Call the listeners of `settings` with the restored values after a vetoed CONFIG SET."""
         for setting in settings:
             for listener in self._listeners.get(setting.name, ()):
                 listener(self.__dict__[setting.attribute])
 
     def set_args(self, args: Sequence[bytes], *, local: bool = True) -> None:
-        """CONFIG SET as it arrives: names and values in turn, in bytes; raises ConfigError."""
+        """Apply the raw arguments of CONFIG SET, which alternate between names and values.
+
+        Raises: ConfigError with Redis's error reply.
+        """
         texts = [to_text(arg) for arg in args]
         self.set_many(list(zip(texts[::2], texts[1::2], strict=True)), local=local)
 
     def get_matching(self, patterns: Iterable[bytes]) -> dict[bytes, bytes]:
-        """CONFIG GET: names (aliases too) that match any of the patterns, in any case, and their values.
+        """Return the names, including aliases, and values of the settings that match any of `patterns`, as CONFIG GET does.
 
-        A pattern without ``*``, ``?`` and ``[`` is a name; only so are hidden settings found, and the name is answered
-        as it was asked.
+        Matching ignores case. A pattern without `*`, `?` or `[` is an exact name: it is the only way to get a hidden
+        setting, and the reply repeats its spelling.
         """
-        found: dict[bytes, bytes] = {}
+        result: dict[bytes, bytes] = {}
         seen: set[bytes] = set()
         for pattern in patterns:
             if not any(special in pattern for special in b"*?["):
@@ -163,23 +189,27 @@ class Config(
             for name, setting in named:
                 if name.lower() not in seen:
                     seen.add(name.lower())
-                    found[name] = to_bytes(setting.format(self.__dict__[setting.attribute]))
-        return found
+                    result[name] = to_bytes(setting.format(self.__dict__[setting.attribute]))
+        return result
 
     def load(self, name: str, args: Sequence[str], accumulate: bool = False) -> None:
-        """Sets one setting from a file's line, immutable ones too; raises SettingError or KeyError.
+        """Set one setting from a configuration file line, even if it is immutable. Listeners are not called.
 
-        ``again``: the same load has set it before (save points add up). Listeners are not called.
+        `accumulate` is true if an earlier line has set the same setting; `save` lines then add up.
+
+        Raises: SettingError for an invalid value, KeyError for an unknown name.
         """
         setting = BY_NAME[name.lower()]
         self.__dict__[setting.attribute] = setting.parse(args, self.__dict__[setting.attribute], accumulate)
 
 
 def _config_set_error(name: str, reason: str) -> ConfigError:
+    """Return Redis's CONFIG SET error for the setting `name`."""
     return ConfigError(f"ERR CONFIG SET failed (possibly related to argument '{name}') - {reason}")
 
 
 def _collect_settings() -> list[AnySetting]:
+    """Return every setting that the base classes of `Config` declare."""
     tables = [table for table in Config.__mro__ if table is not Config]
     return [member for table in tables for member in vars(table).values() if isinstance(member, Setting)]
 
@@ -192,5 +222,8 @@ _VISIBLE: tuple[tuple[bytes, AnySetting], ...] = tuple(
 
 
 def list_ineffective_settings(config: Config) -> list[str]:
-    """Names of the settings that ask for something that has no effect here, sorted: `meanings.NO_EFFECT` says why."""
+    """Return the sorted names of the settings that have a non-default value but no effect in hashslot.
+
+    `descriptions.NO_EFFECT` gives the reason for each.
+    """
     return sorted(name for name in NO_EFFECT if config.get(name) != BY_NAME[name].default)

@@ -1,7 +1,7 @@
-"""redis.conf and the command line: from text to a filled ``Config``, and the errors a user sees when that fails.
+"""Load redis.conf files and command-line options into a `Config`.
 
-Programs that start redis-server read its error block and its way of joining arguments; both are kept as they are.
-Reads files: I/O.
+Programs that start redis-server depend on the format of its configuration errors and on how it joins arguments, so both
+are reproduced exactly. Performs I/O: reads files.
 """
 
 from __future__ import annotations
@@ -18,61 +18,65 @@ from hashslot.node.settings.unsupported import check_line_supported
 from hashslot.node.text.encodings import normalize_text
 from hashslot.node.text.quoting import split_arguments
 
-#: Settings of old versions that a file may still name; they say nothing and are not kept.
+# Settings of old Redis versions that a file may still contain. They are accepted and ignored.
 OBSOLETE_SETTINGS = frozenset(("list-max-ziplist-entries", "list-max-ziplist-value", "lua-replicate-commands"))
 
 _BAD_DIRECTIVE = "Bad directive or wrong number of arguments"
 
 
 class ConfigFileError(Exception):
-    """A configuration that cannot be used; the text is what redis-server prints before it exits with status 1."""
+    """The configuration is invalid. The message is what redis-server prints before it exits with status 1."""
 
 
 class FatalConfigError(ConfigFileError):
-    """A file that cannot be opened; redis-server logs this as one warning line."""
+    """A configuration file cannot be opened. redis-server logs this as a single warning line."""
 
 
 def split_config_line(line: str) -> list[str] | None:
-    """The words of a configuration line; None for unbalanced quotes. A zero byte ends the line."""
-    words = split_arguments(to_bytes(line).partition(b"\0")[0])
-    return None if words is None else [to_text(word) for word in words]
+    """Split a configuration line into arguments, stopping at a NUL byte. Return None if its quotes are unbalanced."""
+    tokens = split_arguments(to_bytes(line).partition(b"\0")[0])
+    return None if tokens is None else [to_text(token) for token in tokens]
 
 
-def _split_user_arguments(words: list[str]) -> list[str]:
-    """A user's name and rules, which are one word on a command line: --user 'ann on nopass'."""
-    return (split_config_line(words[0]) or words) if len(words) == 1 else words
+def _split_user_arguments(args: list[str]) -> list[str]:
+    """Return the name and rules of a `user` directive, splitting them if they came as one argument: `--user 'ann on
+    nopass'`.
+    """
+    return (split_config_line(args[0]) or args) if len(args) == 1 else args
 
 
 def format_options_as_config(args: Sequence[str]) -> str:
-    """The lines that command-line options stand for: ``--port 7000 --save ''`` becomes two lines, values quoted.
+    """Convert command-line options to configuration lines with quoted values: `--port 7000 --save ''` becomes two lines.
 
-    As redis-server joins them: behind an option's name the next argument is its value even if it begins with two
-    dashes; ``--save`` alone, or followed by another option, means no save points; ``"--port 7000"`` in one argument
-    is a whole line.
+    The rules are those of redis-server:
+    - The argument after an option's name is its value, even if it starts with two dashes.
+    - `--save` at the end, or followed by another option, means no save points.
+    - A single argument such as `"--port 7000"` is a complete line.
     """
     parts: list[str] = []
-    name_is_open = False
-    for at, arg in enumerate(args):
-        if arg.startswith("--") and not name_is_open:
+    expects_value = False
+    for index, arg in enumerate(args):
+        if arg.startswith("--") and not expects_value:
             parts.append(("\n" if parts else "") + arg[2:])
-            words = split_config_line(arg)
-            name_is_open = words is not None and len(words) == 1
-            follower = args[at + 1] if at + 1 < len(args) else None
-            if name_is_open and arg.lower() == "--save" and (follower is None or follower.startswith("--")):
+            tokens = split_config_line(arg)
+            expects_value = tokens is not None and len(tokens) == 1
+            next_arg = args[index + 1] if index + 1 < len(args) else None
+            if expects_value and arg.lower() == "--save" and (next_arg is None or next_arg.startswith("--")):
                 parts.append(' ""')
-                name_is_open = False
+                expects_value = False
         else:
             parts.append(" " + quote(arg))
-            name_is_open = False
+            expects_value = False
     return "".join(parts)
 
 
 class ConfigLoader:
-    """Reads lines into a ``Config``. One loader is one start of a node: what its lines say adds up.
+    """Loads configuration lines into a `Config`. Use one loader per node start, because repeated lines can accumulate.
 
-    ``known_command``: says whether a command exists, for ``rename-command``; every name passes without it.
-    ``wrong_user``: says why there can be no such user, given the whole configuration, its name and its rules.
-    ``version``: the version named in the error block.
+    Args:
+        version: The Redis version to name in error messages.
+        command_exists: Checks the names in `rename-command`. Without it, every name is accepted.
+        validate_user: Given the config, a user's name and its rules, returns why the user is invalid, or None.
     """
 
     def __init__(
@@ -88,11 +92,14 @@ class ConfigLoader:
         self.validate_user = validate_user
         self._loaded: set[str] = set()
         self._lines_to_check: dict[str, tuple[int, str]] = {}
-        """Lines that may rely on something that is not here, with their numbers: of a setting, the last one counts."""
+        """The numbered lines that `check_loaded_config` validates. For each setting, only its last line is stored."""
         self._including: list[str] = []
 
     def load_text(self, text: str) -> None:
-        """Takes all lines of ``text``; raises ConfigFileError that names the line and the reason."""
+        """Load every line of `text`.
+
+        Raises: ConfigFileError with the offending line and the reason.
+        """
         for number, raw in enumerate(text.split("\n"), 1):
             line = raw.strip(" \t\r\n")
             if not line or line.startswith("#"):
@@ -112,31 +119,39 @@ class ConfigLoader:
             )
 
     def _build_line_error(self, number: int, line: str, reason: str) -> ConfigFileError:
+        """Return redis-server's error block for the invalid `line` with the given line `number`."""
         return ConfigFileError(
             f"\n*** FATAL CONFIG FILE ERROR (Redis {self.version}) ***\n"
             f"Reading the configuration file, at line {number}\n>>> '{line}'\n{reason}"
         )
 
     def check_loaded_config(self) -> None:
-        """All is loaded: ConfigFileError with the line that relies on something that is not here, or on a wrong user."""
+        """Validate the configuration after all lines have been loaded.
+
+        Raises: ConfigFileError for a line that requires an unsupported feature or declares an invalid user.
+        """
         for number, line in self._lines_to_check.values():
-            words = split_config_line(line) or []
-            if words[0].lower() != "user":
-                reason = check_line_supported(self.config, words)
+            tokens = split_config_line(line) or []
+            if tokens[0].lower() != "user":
+                reason = check_line_supported(self.config, tokens)
             else:
-                name, *rules = _split_user_arguments(words[1:])
+                name, *rules = _split_user_arguments(tokens[1:])
                 reason = self.validate_user and self.validate_user(self.config, name, rules)
             if reason is not None:
                 raise self._build_line_error(number, line, reason)
 
     def load_file(self, path: str, extra: str = "", stdin: BinaryIO | None = None) -> None:
-        """Takes a file (none if ``path`` is empty), then standard input if given, then the lines of ``extra``."""
+        """Load the file at `path` (unless it is empty), then `stdin` if given, then the lines in `extra`."""
         text = self._read_file(path) if path else ""
         if stdin is not None:
             text += to_text(normalize_text(stdin.read()))
         self.load_text(f"{text}\n{extra}" if extra else text)
 
     def _read_file(self, path: str) -> str:
+        """Return the text of the file at `path`, which is relative to `dir`.
+
+        Raises: FatalConfigError if the file cannot be opened.
+        """
         try:
             with open(os.path.join(self.config.dir, path), "rb") as file:
                 return to_text(normalize_text(file.read()))
@@ -144,12 +159,16 @@ class ConfigLoader:
             raise FatalConfigError(f"Fatal error, can't open config file '{path}': {error.strerror}") from None
 
     def _load_line(self, line: str) -> None:
-        words = split_config_line(line)
-        if words is None:
+        """Apply one configuration line.
+
+        Raises: SettingError if the line is invalid.
+        """
+        tokens = split_config_line(line)
+        if tokens is None:
             raise SettingError("Unbalanced quotes in configuration line")
-        if not words:
+        if not tokens:
             return
-        name, *args = words
+        name, *args = tokens
         name = name.lower()
         if name in BY_NAME:
             self._load_setting(name, args)
@@ -159,6 +178,7 @@ class ConfigLoader:
             raise SettingError(_BAD_DIRECTIVE)
 
     def _load_setting(self, name: str, args: list[str]) -> None:
+        """Set the setting `name` from `args`. A multi-argument value that came as one string is split first."""
         setting = BY_NAME[name]
         if setting.multi_argument and len(args) == 1 and args[0]:
             split = split_config_line(args[0])
@@ -169,7 +189,7 @@ class ConfigLoader:
         self._loaded.add(setting.name)
 
     def _load_directive(self, name: str, args: list[str]) -> bool:
-        """Lines that are no settings; False when the line is none of them either."""
+        """Apply a line that is not a setting, such as `include` or `user`. Return False if it is not a known directive."""
         if name == "include" and len(args) == 1:
             self._load_include(args[0])
         elif name == "rename-command" and len(args) == 2:
@@ -189,7 +209,7 @@ class ConfigLoader:
         return True
 
     def _load_rename_command(self, old: str, new: str) -> None:
-        """`rename-command`, which takes effect line by line: a name that is free by now can be taken."""
+        """Record a `rename-command` line. Renames apply in order, so a name that an earlier line has freed can be reused."""
         if not self._is_command(old):
             raise SettingError("No such command in rename-command")
         if new and new != old and self.command_exists is not None and self._is_command(new):
@@ -197,13 +217,17 @@ class ConfigLoader:
         self.config.renamed_commands.append((old, new))
 
     def _is_command(self, name: str) -> bool:
-        """Whether there is a command of that name after the lines so far."""
+        """Return whether a command called `name` exists after the `rename-command` lines so far."""
         for old, new in reversed(self.config.renamed_commands):
             if name in (new, old):
                 return name == new
         return self.command_exists is None or ("|" not in name and self.command_exists(name))
 
     def _load_include(self, pattern: str) -> None:
+        """Load the files that an `include` path or glob `pattern` names.
+
+        Raises: SettingError if the includes form a cycle.
+        """
         directory = self.config.dir
         if any(special in pattern for special in "*?["):
             paths = sorted(glob.glob(os.path.join(directory, pattern)))
@@ -220,11 +244,13 @@ class ConfigLoader:
 def load_command_line(
     argv: Sequence[str], config: Config, loader: ConfigLoader | None = None, stdin: BinaryIO | None = None
 ) -> None:
-    """Fills ``config`` from the arguments behind the program's name, as redis-server takes them.
+    """Load the program's arguments `argv` into `config`, as redis-server does.
 
-    The first argument is a file unless it begins with a dash; ``-`` as the first or the last one reads standard input
-    (``stdin``, or the process's own); options come last and win. ``config.file`` becomes the file's absolute path.
-    Raises ConfigFileError.
+    The first argument is a configuration file unless it starts with a dash; `config.file` is set to its absolute path.
+    `-` as the first or last argument reads `stdin` (by default the process's standard input). Options are applied last
+    and take precedence.
+
+    Raises: ConfigFileError if the configuration is invalid.
     """
     args = list(argv)
     path = ""

@@ -1,7 +1,7 @@
-"""CONFIG REWRITE: the file that a node was started from, changed so that it says what the node now does.
+"""CONFIG REWRITE: update the node's configuration file to match its current settings.
 
-Comments and the order of lines stay; a setting's line is replaced where it stands; settings that differ from their
-default and have no line are added at the end, below a comment that says who wrote them. Writes files: I/O.
+Comments and line order are preserved, and each setting's line is replaced in place. Non-default settings that have no
+line are appended below a marker comment. Performs I/O: writes files.
 """
 
 from __future__ import annotations
@@ -21,66 +21,72 @@ _DIRECTIVES = frozenset(("include", "rename-command", "user", "loadmodule"))
 
 
 def rewrite_config_text(text: str, config: Config, user_lines: Sequence[str] | None = None) -> str:
-    """The new text of a configuration file whose old text is ``text``.
+    """Return the configuration file `text` updated with the current values in `config`.
 
-    ``user_lines``: the ``user ...`` lines of the ACL, without the first word; old ones are replaced by them (None:
-    they stay). Lines that are no settings stay; one that cannot be read is put behind ``# ???``.
+    `user_lines` are the ACL users' lines without the leading `user`; they replace the existing ones, which None leaves
+    unchanged. Other directives are preserved, and unrecognized lines are commented out with `# ???`.
     """
-    lines, places, signed = _index_lines(text)
-    wanted: list[tuple[str, list[tuple[str, bool]]]] = []
+    lines, positions, has_signature = _index_lines(text)
+    entries: list[tuple[str, list[tuple[str, bool]]]] = []
     for setting in SETTINGS:
-        if not setting.hidden or setting.name in places or config.get(setting.name) != setting.default:
-            wanted.append((setting.name, setting.format_config_lines(config.get(setting.name))))
+        if not setting.hidden or setting.name in positions or config.get(setting.name) != setting.default:
+            entries.append((setting.name, setting.format_config_lines(config.get(setting.name))))
     if user_lines is not None:
-        wanted.append(("user", [(line, True) for line in user_lines]))
-    for name, bodies in wanted:
-        free = places.get(name, [])
+        entries.append(("user", [(line, True) for line in user_lines]))
+    for name, bodies in entries:
+        unused_positions = positions.get(name, [])
         for body, differs in bodies:
             line = f"{name} {body}"
-            if free:
-                lines[free.pop(0)] = line
+            if unused_positions:
+                lines[unused_positions.pop(0)] = line
             elif differs:
-                if not signed:
+                if not has_signature:
                     lines.append(SIGNATURE)
-                    signed = True
+                    has_signature = True
                 lines.append(line)
-        for at in free:
-            lines[at] = ""
+        for index in unused_positions:
+            lines[index] = ""
     return _join_lines(lines)
 
 
 def _index_lines(text: str) -> tuple[list[str], dict[str, list[int]], bool]:
-    """The old lines, where each setting stands in them (under its own name, not an alias), whether we signed them."""
+    """Split a configuration file into lines and index them.
+
+    Return the lines, the line indexes of each setting (by canonical name) or directive, and whether the file has the
+    CONFIG REWRITE marker comment.
+    """
     lines: list[str] = []
-    places: dict[str, list[int]] = {}
-    signed = False
+    positions: dict[str, list[int]] = {}
+    has_signature = False
     for raw in text.split("\n") if text else ():
         line = raw.strip(" \t\r\n")
         if not line or line.startswith("#"):
-            signed = signed or line == SIGNATURE
+            has_signature = has_signature or line == SIGNATURE
             lines.append(line)
             continue
-        words = split_config_line(line)
-        name = words[0].lower() if words else ""
+        tokens = split_config_line(line)
+        name = tokens[0].lower() if tokens else ""
         setting = BY_NAME.get(name)
         if setting is None and name not in _DIRECTIVES:
             lines.append(f"# ??? {line}")
             continue
-        places.setdefault(setting.name if setting is not None else name, []).append(len(lines))
+        positions.setdefault(setting.name if setting is not None else name, []).append(len(lines))
         lines.append(line)
-    return lines, places, signed
+    return lines, positions, has_signature
 
 
 def _join_lines(lines: Sequence[str]) -> str:
-    """The lines as a text; of several empty lines one stays."""
-    kept = [line for at, line in enumerate(lines) if line or at == 0 or lines[at - 1]]
-    return "\n".join(kept) + "\n"
+    """Join `lines` into a file's text, collapsing runs of empty lines into one."""
+    collapsed = [line for index, line in enumerate(lines) if line or index == 0 or lines[index - 1]]
+    return "\n".join(collapsed) + "\n"
 
 
 def rewrite_config_file(path: str, config: Config, user_lines: Sequence[str] | None = None) -> None:
-    """Rewrites the file at ``path`` (made if absent) so that it is never half written, even over a crash.
+    """Rewrite or create the configuration file at `path` atomically, so that a crash cannot leave it half written.
 
-    Its permissions are the old file's, or 0644 less the umask. Raises OSError, with the old file intact.
+    The file keeps its permissions; a new file gets 0644 minus the umask.
+
+    Raises: OSError if writing fails. The old file is then intact.
     """
     try:
         with open(path, "rb") as file:

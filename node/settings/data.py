@@ -1,4 +1,4 @@
-"""Settings of the data: memory, encodings, files and TLS."""
+"""Declarations of the memory, encoding, persistence and TLS settings."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ MB = 1 << 20
 
 
 class MemorySettings:
-    """Memory limit, eviction, encodings and lazy freeing."""
+    """Settings for the memory limit, eviction, encodings and lazy freeing."""
 
     maxmemory = MemorySize(0, high=ULLONG_MAX)
     maxmemory_policy = Choice(
@@ -57,7 +57,7 @@ class MemorySettings:
 
 
 class FileSettings:
-    """Snapshots and the append-only file."""
+    """Settings for RDB snapshots and the append-only file."""
 
     save = SaveSchedule(((3600, 1), (300, 100), (60, 10000)))
     dbfilename = Text("dump.rdb", empty=True, protected=True, check=checks.check_dbfilename)
@@ -88,7 +88,7 @@ class FileSettings:
 
 
 class TlsSettings:
-    """TLS."""
+    """Settings for TLS."""
 
     tls_port = Int(0, high=65535)
     tls_cluster = Bool(False)

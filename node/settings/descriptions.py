@@ -1,13 +1,13 @@
-"""What each setting does here: one table that says of every one which of three kinds it is.
+"""The support level and description of every setting. Each setting is in exactly one of three tables.
 
-- `WORKS`: it does what it does elsewhere; a sentence says what.
-- `NO_EFFECT`: there is nothing here that it could change, and why. It is accepted and shown, and the log names it at the
-  start.
-- `MISSING`: what it asks for is not there, and somebody relies on it: a guard, a bound, data that is kept. The start is
-  refused with its line, and so is CONFIG SET. Its default asks for nothing, and is accepted.
+- `SUPPORTED`: it works as in Redis or Valkey.
+- `NO_EFFECT`: hashslot has nothing that it could change. It is accepted and shown by CONFIG GET, and a non-default
+  value is logged at startup.
+- `UNSUPPORTED`: it asks for a safeguard, limit or stored data that hashslot lacks and that a user may rely on. Any
+  value but the default stops startup, and CONFIG SET rejects it.
 
-A setting that begins to work moves into `WORKS`: that is all, as far as the settings are concerned. `docs/settings.md` and
-`--help-settings` are made from here.
+When you implement a setting, move it to `SUPPORTED`. `docs/settings.md` and `--help-settings` are generated from these
+tables.
 """
 
 from __future__ import annotations
@@ -245,7 +245,7 @@ SUPPORTED = {
     "zset-max-listpack-entries": "A sorted set with more members is kept in an index.",
     "zset-max-listpack-value": "A sorted set with a longer member is kept in an index.",
 }
-"""By the setting's name."""
+"""Setting name -> what it does."""
 
 _NO_EFFECT_BY_REASON = {
     "A cluster has one database.": "cluster-databases",
@@ -313,7 +313,7 @@ _NO_EFFECT_BY_REASON = {
     ),
 }
 NO_EFFECT = {name: why for why, names in _NO_EFFECT_BY_REASON.items() for name in names.split()}
-"""By the setting's name: why."""
+"""Setting name -> why it has no effect."""
 
 UNSUPPORTED = {
     "aof-load-corrupt-tail-max-size": "A damaged append-only file is not cut off but where a request is incomplete",
@@ -321,4 +321,4 @@ UNSUPPORTED = {
     "slowlog-entry-max-argc": "SLOWLOG keeps up to 32 arguments of a request",
     "slowlog-entry-max-string-len": "SLOWLOG keeps up to 128 bytes of an argument",
 }
-"""By the setting's name: what is not there, and what to do without it."""
+"""Setting name -> what is unsupported, and any alternative."""

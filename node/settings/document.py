@@ -1,6 +1,7 @@
-"""The settings as a page: ``docs/settings.md`` is this text, and ``hashslot node --help-settings`` prints its like.
+"""Generate the settings reference: `docs/settings.md` and the output of `hashslot node --help-settings`.
 
-Run ``python -m hashslot.node.settings.document`` from the repository's root to write the page anew: I/O.
+Run `python -m hashslot.node.settings.document` in the repository's root to regenerate the page. Performs I/O: writes
+that file.
 """
 
 from __future__ import annotations
@@ -63,25 +64,34 @@ Names that Redis itself no longer knows: `list-max-ziplist-entries`, `list-max-z
 
 
 def _format_mutability(setting: AnySetting) -> str:
+    """Return the text of the column that says when `setting` can be changed."""
     if setting.immutable:
         return "at start"
     return "protected" if setting.protected else "any time"
 
 
-def _format_row(setting: AnySetting, told: str) -> str:
+def _format_row(setting: AnySetting, description: str) -> str:
+    """Return the Markdown table row for `setting`."""
     default = "" if setting.name == "dir" else setting.format(setting.default)
     names = f"`{setting.name}`" + "".join(f", `{alias}`" for alias in setting.aliases)
     hidden = " (hidden)" if setting.hidden else ""
-    return f"| {names}{hidden} | {setting.describe_type()} | {f'`{default}`' if default else ''} | {_format_mutability(setting)} | {told} |"
+    return f"| {names}{hidden} | {setting.describe_type()} | {f'`{default}`' if default else ''} | {_format_mutability(setting)} | {description} |"
 
 
-def _format_table(meanings: Mapping[str, str], heading: str) -> list[str]:
+def _format_table(descriptions: Mapping[str, str], heading: str) -> list[str]:
+    """Return the lines of a Markdown table of the settings in `descriptions`. `heading` titles its last column."""
     head = f"| name | value | default | when | {heading} |\n| --- | --- | --- | --- | --- |"
-    return [head, *(_format_row(BY_NAME[name], f"{told.removesuffix('.')}.") for name, told in sorted(meanings.items()))]
+    return [
+        head,
+        *(
+            _format_row(BY_NAME[name], f"{description.removesuffix('.')}.")
+            for name, description in sorted(descriptions.items())
+        ),
+    ]
 
 
 def render_page() -> str:
-    """The whole page in Markdown."""
+    """Return the Markdown source of `docs/settings.md`."""
     lines = [
         _INTRODUCTION,
         "## With an effect\n",
@@ -93,19 +103,23 @@ def render_page() -> str:
 
 
 def render_help_text() -> str:
-    """What ``hashslot node --help-settings`` prints."""
+    """Return the output of `hashslot node --help-settings`."""
     lines = ["Settings:"]
-    for name, told in sorted(SUPPORTED.items()):
+    for name, description in sorted(SUPPORTED.items()):
         setting = BY_NAME[name]
         default = setting.format(setting.default) or "(empty)"
         lines.append(
-            f"{name:<44} {_format_mutability(setting):<10} {setting.describe_type()}; default: {default}\n    {told}"
+            f"{name:<44} {_format_mutability(setting):<10} {setting.describe_type()}; default: {default}\n    {description}"
         )
-    lines += ["", "Accepted, without effect here:", *(f"  {name:<42} {told}" for name, told in sorted(NO_EFFECT.items()))]
+    lines += [
+        "",
+        "Accepted, without effect here:",
+        *(f"  {name:<42} {description}" for name, description in sorted(NO_EFFECT.items())),
+    ]
     lines += [
         "",
         "Not there yet, refused when set:",
-        *(f"  {name:<42} {told}." for name, told in sorted(UNSUPPORTED.items())),
+        *(f"  {name:<42} {description}." for name, description in sorted(UNSUPPORTED.items())),
     ]
     return "\n".join(lines)
 

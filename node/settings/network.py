@@ -1,4 +1,4 @@
-"""Settings of sockets, clients, processes, logs and commands."""
+"""Declarations of the network, client, process, logging and command settings."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ _SHUTDOWN_OPTIONS = "default save nosave now force"
 
 
 class NetworkSettings:
-    """Listening, connections and what one client may use."""
+    """Settings for listening sockets, connections and per-client limits."""
 
     port = Int(6379, high=65535)
     bind = BindAddresses(("127.0.0.1", "-::1"))
@@ -64,7 +64,7 @@ class NetworkSettings:
 
 
 class ProcessSettings:
-    """The process: files, logs, signals, titles and what the operating system grants."""
+    """Settings for the process: files, logging, signals, its title and operating-system options."""
 
     dir = WorkingDirectory(protected=True)
     daemonize = Bool(False, immutable=True)
@@ -105,7 +105,7 @@ class ProcessSettings:
 
 
 class CommandSettings:
-    """Commands: what is allowed, what is measured and what is told."""
+    """Settings that enable commands, and control their statistics and notifications."""
 
     databases = Int(16, low=1, immutable=True)
     enable_protected_configs = Choice("no", "no yes local", immutable=True)

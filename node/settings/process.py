@@ -1,4 +1,4 @@
-"""What a node is told beside its settings: which process it is, and what DEBUG turns."""
+"""Per-process state that is not a setting: the process's identity and the switches that DEBUG sets."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from msgspec import Struct, field
 
 
 class ProcessIdentity(Struct):
-    """What a process is, fixed at its start."""
+    """Facts about the server process that are fixed at startup, such as its run ID and configuration file."""
 
     run_id: str
     pid: int = 0
@@ -17,8 +17,7 @@ class ProcessIdentity(Struct):
 
 
 class DebugSwitches(Struct):
-    """What DEBUG can turn: `active_expire` (SET-ACTIVE-EXPIRE), bus packets to drop (DROP-CLUSTER-PACKET-FILTER), whether
-    scripts may call what they usually may not (SET-DISABLE-DENY-SCRIPTS)."""
+    """Switches that DEBUG subcommands set, such as SET-ACTIVE-EXPIRE, DROP-CLUSTER-PACKET-FILTER and PAUSE-CRON."""
 
     active_expire: bool = True
     drop_packet_filter: int = -1

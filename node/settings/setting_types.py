@@ -1,9 +1,9 @@
-"""The types a setting can have: how its text is read, checked, printed and written back to a file.
+"""The types of settings: how each is parsed, validated, formatted and written back to a configuration file.
 
-A setting is a descriptor that only reads (no ``__set__``): the value lies in the instance's ``__dict__`` under the same
-name, so that ``config.maxclients`` costs a plain attribute access, is typed, and cannot be assigned by accident.
+A setting is a non-data descriptor (it has no `__set__`). Its value is stored in the instance's `__dict__` under the
+same name, so `config.maxclients` is a typed, plain attribute access.
 
-Words of the errors follow Redis 7 (``argument must be 'yes' or 'no'``); clients and tests match them.
+Error messages match Redis 7 (`argument must be 'yes' or 'no'`), because clients and tests compare them.
 """
 
 from __future__ import annotations
@@ -17,16 +17,16 @@ T = TypeVar("T")
 
 
 class SettingError(ValueError):
-    """A value that a setting refuses; its text is Redis's reason."""
+    """A setting's value is invalid. The message is Redis's reason."""
 
 
 def to_bytes(text: str) -> bytes:
-    """Configuration text as bytes; bytes that are no UTF-8 travel as surrogate escapes."""
+    """Encode configuration text, turning surrogate escapes back into the original non-UTF-8 bytes."""
     return text.encode("utf-8", "surrogateescape")
 
 
 def to_text(raw: bytes) -> str:
-    """Bytes as configuration text, the inverse of ``to_bytes``."""
+    """Decode bytes to configuration text; the inverse of `to_bytes`."""
     return raw.decode("utf-8", "surrogateescape")
 
 
@@ -34,18 +34,22 @@ _ESCAPES = {92: "\\\\", 34: '\\"', 10: "\\n", 13: "\\r", 9: "\\t", 7: "\\a", 8: 
 
 
 def quote(text: str) -> str:
-    """The text in double quotes with escapes, so that a configuration line reads it back (``sdscatrepr``)."""
+    """Return `text` double-quoted and escaped for a configuration line, as Redis's `sdscatrepr` does."""
     parts = (_ESCAPES.get(byte) or (chr(byte) if 32 <= byte < 127 else f"\\x{byte:02x}") for byte in to_bytes(text))
     return f'"{"".join(parts)}"'
 
 
 class Setting(Generic[T]):
-    """One declared setting. ``T`` is the type of its value.
+    """The declaration of one setting, whose value has the type `T`. `descriptions.py` says what each setting does.
 
-    ``aliases``: other names that mean the same. ``immutable``: only a file or the command line can set it.
-    ``protected``: CONFIG SET needs ``enable-protected-configs``. ``hidden``: CONFIG GET shows it only by its exact
-    name. ``sensitive``: its value stays out of logs. ``renews``: to set it again to what it is means something, too.
-    What it does here, if anything: ``meanings``.
+    Args:
+        aliases: Other names of the same setting.
+        immutable: Only a configuration file or the command line can set it.
+        protected: CONFIG SET requires `enable-protected-configs`.
+        hidden: CONFIG GET returns it only by its exact name.
+        sensitive: Its value must not be logged.
+        always_notify: Listeners are called even if CONFIG SET does not change the value.
+        check: Returns the reason why a parsed value is invalid, or None.
     """
 
     type_description = "text"
@@ -88,9 +92,12 @@ class Setting(Generic[T]):
         return self if instance is None else self.default
 
     def parse(self, args: Sequence[str], current: T, accumulate: bool = False) -> T:
-        """The value that ``args`` mean, given the current one; raises SettingError with Redis's reason.
+        """Parse and validate the setting's arguments `args`, and return the new value.
 
-        ``loading``: the line comes from a file that already set this setting once, for those that add up.
+        `current` is the present value. `accumulate` is true if an earlier line of the configuration file has set it,
+        which matters for settings whose lines add up.
+
+        Raises: SettingError with Redis's reason.
         """
         if len(args) != 1:
             raise SettingError("wrong number of arguments")
@@ -100,22 +107,26 @@ class Setting(Generic[T]):
         return value
 
     def parse_one(self, text: str) -> T:
-        """The value that one text means; raises SettingError. Types of several words override ``parse`` instead."""
+        """Parse a single-argument value. Multi-argument types override `parse` instead.
+
+        Raises: SettingError if `text` is invalid.
+        """
         raise SettingError("wrong number of arguments")
 
     def format(self, value: T) -> str:
-        """The value as CONFIG GET prints it."""
+        """Format `value` as CONFIG GET prints it."""
         return str(value)
 
     def format_config_lines(self, value: T) -> list[tuple[str, bool]]:
-        """The lines (behind the name) that CONFIG REWRITE writes; False where the line only states a default.
+        """Return what CONFIG REWRITE writes after the setting's name, as one (text, is_required) pair per line.
 
-        No line at all removes the setting from the file.
+        A line that only states the default is not required: it replaces an existing line but is not appended. An empty
+        list removes the setting from the file.
         """
         return [(self.format(value), value != self.default)]
 
     def describe_type(self) -> str:
-        """The type in words, for the documentation."""
+        """Describe the accepted values for the documentation."""
         return self.type_description
 
 
@@ -123,7 +134,7 @@ AnySetting = Setting[Any]
 
 
 class Bool(Setting[bool]):
-    """``yes`` or ``no``."""
+    """A setting that is `yes` or `no`."""
 
     type_description = "yes or no"
 
@@ -138,7 +149,10 @@ class Bool(Setting[bool]):
 
 
 class Int(Setting[int]):
-    """An integer within bounds (inclusive); ``clamp`` narrows what is accepted silently, as Redis does with hz."""
+    """An integer between `low` and `high`, inclusive.
+
+    An accepted value is then silently limited to `clamp`, like Redis's `hz`.
+    """
 
     type_description = "integer"
     parse_error = "argument couldn't be parsed into an integer"
@@ -158,11 +172,11 @@ class Int(Setting[int]):
         self.clamp = clamp
 
     def read_number(self, text: str) -> int | None:
-        """The number in the text, None if there is none."""
+        """Return the number in `text`, or None if it is malformed."""
         return parse_int(to_bytes(text))
 
     def format_bound(self, value: int) -> str:
-        """A bound as the error prints it."""
+        """Format a lower or upper bound for error messages and the documentation."""
         return str(value)
 
     def parse_one(self, text: str) -> int:
@@ -175,7 +189,7 @@ class Int(Setting[int]):
         return value
 
     def check_bounds(self, value: int) -> None:
-        """Raises SettingError for a number out of bounds."""
+        """Raise SettingError if `value` is out of bounds."""
         if not self.low <= value <= self.high:
             raise SettingError(
                 f"argument must be between {self.format_bound(self.low)} and {self.format_bound(self.high)} inclusive"
@@ -202,7 +216,7 @@ class Octal(Int):
 
 
 class MemorySize(Int):
-    """A size in bytes, with units (``100mb``)."""
+    """A size in bytes, with an optional unit (`100mb`)."""
 
     type_description = "size"
     parse_error = "argument must be a memory value"
@@ -222,7 +236,7 @@ class MemorySize(Int):
 
 
 class SignedMemorySize(MemorySize):
-    """A size of which -1 has a meaning of its own."""
+    """A size that may also be negative, for settings where -1 has a special meaning."""
 
     def read_number(self, text: str) -> int | None:
         if text.startswith("-"):
@@ -231,7 +245,7 @@ class SignedMemorySize(MemorySize):
 
 
 class MemoryOrPercent(MemorySize):
-    """A size, or a share of maxmemory (``5%``), kept as a negative number (-5)."""
+    """A size, or a percentage of `maxmemory`. A percentage is stored as a negative number: `5%` is -5."""
 
     type_description = "size or percent"
     parse_error = "argument must be a memory or percent value"
@@ -254,7 +268,10 @@ class MemoryOrPercent(MemorySize):
 
 
 class Choice(Setting[str]):
-    """One word of a list, in any case. ``also``: words of later servers, accepted but not listed in the error."""
+    """One of the space-separated `choices`, ignoring case.
+
+    `also` holds values of newer servers, which are accepted but not listed in the error message.
+    """
 
     type_description = "one of"
 
@@ -264,7 +281,10 @@ class Choice(Setting[str]):
         self.also = also.split()
 
     def match_choice(self, text: str) -> str:
-        """The word as declared; raises SettingError when it is none of them."""
+        """Return the declared spelling of the choice that `text` names.
+
+        Raises: SettingError if it is not one of the choices.
+        """
         lowered = text.lower()
         for choice in (*self.choices, *self.also):
             if choice.lower() == lowered:
@@ -279,21 +299,21 @@ class Choice(Setting[str]):
 
 
 class MultiChoice(Choice):
-    """Several words of a list; the first word means none of the others."""
+    """Any subset of `choices`. The first choice stands for the empty set."""
 
     type_description = "some of"
     multi_argument = True
 
     def parse(self, args: Sequence[str], current: str, accumulate: bool = False) -> str:
-        words = {self.match_choice(text) for text in args or ("",)}
-        value = " ".join(word for word in (*self.choices[1:], *self.also) if word in words) or self.choices[0]
+        selected = {self.match_choice(text) for text in args or ("",)}
+        value = " ".join(choice for choice in (*self.choices[1:], *self.also) if choice in selected) or self.choices[0]
         if self.check is not None and (reason := self.check(value)) is not None:
             raise SettingError(reason)
         return value
 
 
 class Text(Setting[str]):
-    """Any text. ``empty``: an empty text is a value of its own; otherwise it means unset and leaves the file."""
+    """A string. Unless `empty` is true, the empty string means "unset", and CONFIG REWRITE removes the setting's line."""
 
     def __init__(self, default: str = "", *aliases: str, empty: bool = False, **flags: Any) -> None:
         super().__init__(default, *aliases, **flags)

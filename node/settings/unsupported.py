@@ -1,6 +1,6 @@
-"""What a configuration relies on and this node does not have: a start with it is refused, and so is CONFIG SET.
+"""Reject configurations that rely on features that hashslot lacks, both at startup and in CONFIG SET.
 
-The settings are `meanings.MISSING`. `loadmodule`, a line that is no setting, asks for more.
+This covers the settings in `descriptions.UNSUPPORTED` and the `loadmodule` directive.
 """
 
 from __future__ import annotations
@@ -17,11 +17,11 @@ from hashslot.node.settings.descriptions import NO_EFFECT, UNSUPPORTED
 log = logging.getLogger("hashslot")
 
 _BUILT_IN_MODULES = ("json", "bloom")
-"""Parts of the names of modules whose commands are here without them."""
+"""`loadmodule` is accepted if the module's file name contains one of these, because its commands are built in."""
 
 
 def watch_unsupported_settings(config: Config) -> None:
-    """From now on CONFIG SET refuses what is missing here, with the reason, and the log says what has no effect."""
+    """Register listeners that make CONFIG SET reject unsupported settings and log those that have no effect."""
     for name in UNSUPPORTED:
         config.on_change(name, partial(_check_unsupported_value, name))
     for name in NO_EFFECT:
@@ -29,12 +29,16 @@ def watch_unsupported_settings(config: Config) -> None:
 
 
 def _log_no_effect(name: str, _value: object) -> None:
+    """Log that CONFIG SET has changed the setting `name`, which has no effect, and why."""
     log.log(NOTICE, "CONFIG SET %s has no effect here: %s", name, NO_EFFECT[name])
 
 
-def check_line_supported(config: Config, words: Sequence[str]) -> str | None:
-    """Why a node can not start with this line, given all the others; None when it can. words: of the line."""
-    name, *args = words
+def check_line_supported(config: Config, tokens: Sequence[str]) -> str | None:
+    """Return why the configuration line split into `tokens` prevents startup, or None if it does not.
+
+    A setting is judged by its final value in `config`, since a later line may override this one.
+    """
+    name, *args = tokens
     name = name.lower()
     if name == "loadmodule":
         built_in = any(part in PurePath(args[0]).name.lower() for part in _BUILT_IN_MODULES)
@@ -48,5 +52,5 @@ def check_line_supported(config: Config, words: Sequence[str]) -> str | None:
 
 
 def _check_unsupported_value(name: str, value: object) -> str | None:
-    """Why this value can not be had; None for the default, which asks for nothing."""
+    """Return why the unsupported setting `name` cannot have `value`, or None if `value` is its default."""
     return None if value == BY_NAME[name].default else UNSUPPORTED[name]

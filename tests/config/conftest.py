@@ -1,4 +1,4 @@
-"""Real servers to compare with: redis-server 7.0 for configuration, valkey-server 9.1 for how newer ones print."""
+"""Real servers for comparison: redis-server 7.0 for configuration, and valkey-server 9.1 for newer settings and formats."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The configuration's own promises: all or nothing, listeners and their veto, typed access, the page that tells it."""
+"""Tests of `Config`: atomic CONFIG SET, listeners and vetoes, typed attributes, and the generated settings page."""
 
 from __future__ import annotations
 
@@ -20,32 +20,32 @@ def test_attributes_are_typed_plain_values() -> None:
         config.get("nothing")
 
 
-def test_all_or_nothing() -> None:
+def test_set_many_changes_nothing_if_one_value_is_invalid() -> None:
     config = Config()
     with pytest.raises(ConfigError, match=r"related to argument 'hz'\) - argument couldn't"):
         config.set_many({"timeout": "5", "maxmemory": "1gb", "hz": "x"})
     assert (config.timeout, config.maxmemory, config.hz) == (0, 0, 10)
 
 
-def test_listeners_hear_changes_only() -> None:
+def test_listeners_are_called_only_for_changed_values() -> None:
     config = Config()
-    heard: list[object] = []
-    config.on_change("slave-priority", heard.append)
-    config.on_change(Config.timeout, heard.append)
+    received: list[object] = []
+    config.on_change("slave-priority", received.append)
+    config.on_change(Config.timeout, received.append)
     config.set_many({"replica-priority": "100", "timeout": "7"})
     config.set_many([("slave-priority", "5"), ("replica-priority", "6")])
-    assert heard == [7, 6]
+    assert received == [7, 6]
 
 
-def test_a_veto_puts_everything_back_and_says_so() -> None:
+def test_listener_veto_restores_all_values_and_notifies_listeners() -> None:
     config = Config()
-    heard: list[tuple[str, int]] = []
+    received: list[tuple[str, int]] = []
 
     def timeout(value: int) -> None:
-        heard.append(("timeout", value))
+        received.append(("timeout", value))
 
     def clients(value: int) -> str | None:
-        heard.append(("maxclients", value))
+        received.append(("maxclients", value))
         return "Unable to set" if value > 20000 else None
 
     config.on_change(Config.timeout, timeout)
@@ -54,13 +54,13 @@ def test_a_veto_puts_everything_back_and_says_so() -> None:
         config.set_many({"timeout": "9", "maxclients": "30000", "hz": "50"})
     assert str(raised.value) == "ERR CONFIG SET failed (possibly related to argument 'maxclients') - Unable to set"
     assert (config.timeout, config.maxclients, config.hz) == (0, 10000, 10)
-    assert heard == [("timeout", 9), ("maxclients", 30000), ("timeout", 0), ("maxclients", 10000)]
+    assert received == [("timeout", 9), ("maxclients", 30000), ("timeout", 0), ("maxclients", 10000)]
 
 
 @pytest.mark.parametrize(
     ("allowed", "local", "passes"), [("no", True, 0), ("local", False, 0), ("local", True, 1), ("yes", False, 1)]
 )
-def test_protected_settings(allowed: str, local: bool, passes: int) -> None:
+def test_protected_settings_require_enable_protected_configs(allowed: str, local: bool, passes: int) -> None:
     config = Config()
     config.load("enable-protected-configs", [allowed])
     if passes:
@@ -72,9 +72,9 @@ def test_protected_settings(allowed: str, local: bool, passes: int) -> None:
 
 
 def test_two_configurations_share_nothing() -> None:
-    one, other = Config(), Config()
-    one.set_many({"hz": "99"})
-    one.user_lines.append(("a",))
+    first, other = Config(), Config()
+    first.set_many({"hz": "99"})
+    first.user_lines.append(("a",))
     assert (other.hz, other.user_lines) == (10, [])
 
 
@@ -84,7 +84,7 @@ def test_hidden_settings_need_their_exact_name() -> None:
     assert config.get_matching([b"key-load-delay"]) == {b"key-load-delay": b"0"}
 
 
-def test_newer_words_are_taken_but_not_listed() -> None:
+def test_choices_of_newer_servers_are_accepted_but_not_listed_in_errors() -> None:
     config = Config()
     config.set_many(
         {"repl-diskless-load": "flush-before-load", "loglevel": "nothing", "shutdown-on-sigterm": "failover safe"}
@@ -113,11 +113,11 @@ def test_settings_of_newer_servers_are_checked(name: str, value: str, reason: st
         Config().set_many({name: value})
 
 
-def test_the_page_is_up_to_date() -> None:
+def test_settings_page_is_up_to_date() -> None:
     assert PAGE.read_text(encoding="utf-8") == render_page(), "run: python -m hashslot.node.settings.document"
 
 
-def test_the_page_and_the_help_name_everything() -> None:
-    text, told = render_page(), render_help_text()
+def test_settings_page_and_help_list_every_setting() -> None:
+    text, help_output = render_page(), render_help_text()
     assert all(f"`{name}`" in text for name in BY_NAME)
-    assert all(setting.name in told for setting in SETTINGS)
+    assert all(setting.name in help_output for setting in SETTINGS)

@@ -1,4 +1,4 @@
-"""Configuration files and command lines: the same words and the same error blocks as redis-server 7.0."""
+"""Configuration files and command lines are parsed as redis-server 7.0 parses them, with the same error blocks."""
 
 from __future__ import annotations
 
@@ -24,17 +24,17 @@ from tests.servers import program
 
 COMMANDS = frozenset(("get", "set", "flushall", "config"))
 
-#: A line that no server takes: it ends a good file, so that the real server never starts.
+# An invalid last line for an otherwise valid file, so that the real server exits instead of starting.
 END = "zzz-no-such-setting"
 
 
 def create_loader(config: Config) -> ConfigLoader:
-    """Ours, with the version of the server that we compare with."""
+    """Return a loader that reports the version of the server that we compare with."""
     return ConfigLoader(config, "7.0.15", lambda name: name in COMMANDS)
 
 
 def our_error(args: list[str], stdin: bytes = b"", directory: str = "") -> str:
-    """What we print for a command line that must fail."""
+    """Return hashslot's error message for a command line that must fail."""
     config = Config(directory)
     with pytest.raises(ConfigFileError) as raised:
         load_command_line(args, config, create_loader(config), io.BytesIO(stdin))
@@ -42,7 +42,7 @@ def our_error(args: list[str], stdin: bytes = b"", directory: str = "") -> str:
 
 
 def redis_error(args: list[str], stdin: bytes = b"", directory: str = "") -> str:
-    """What redis-server prints for it (the block, or the text of its one log line)."""
+    """Return redis-server's error for the same command line: the error block, or the text of its single log line."""
     done = subprocess.run(
         [*program("redis"), *args], input=stdin, capture_output=True, timeout=20, cwd=directory or None, check=False
     )
@@ -73,7 +73,7 @@ BAD_LINES = [
 
 
 @pytest.mark.parametrize("line", BAD_LINES)
-def test_a_bad_line_is_refused_in_the_same_words(line: str, tmp_path: Path) -> None:
+def test_invalid_line_gives_the_same_error_as_redis(line: str, tmp_path: Path) -> None:
     path = tmp_path / "node.conf"
     path.write_bytes(b"# comment\n\n" + to_bytes(line) + b"\n" + END.encode() + b"\n")
     assert our_error([str(path)]) == redis_error([str(path)])
@@ -93,7 +93,7 @@ GOOD_LINES = [
 
 
 @pytest.mark.parametrize("line", GOOD_LINES)
-def test_a_good_line_is_taken(line: str, tmp_path: Path) -> None:
+def test_valid_line_is_accepted_as_by_redis(line: str, tmp_path: Path) -> None:
     path = tmp_path / "node.conf"
     path.write_bytes(to_bytes(line) + b"\n" + END.encode() + b"\n")
     assert our_error([str(path)], directory=str(tmp_path)) == redis_error([str(path)], directory=str(tmp_path))
@@ -123,7 +123,7 @@ def test_command_lines_are_joined_as_redis_joins_them(args: list[str], tmp_path:
     assert our_error(args, stdin, str(tmp_path)) == redis_error(args, stdin, str(tmp_path))
 
 
-def test_options_come_after_the_file_and_win(tmp_path: Path) -> None:
+def test_command_line_options_override_the_file(tmp_path: Path) -> None:
     path = tmp_path / "node.conf"
     path.write_text("port 7001\nsave 60 1\nmaxmemory 1gb\nuser bob on +@all\nrename-command GET ''\nloadmodule a.so b\n")
     config = Config()
@@ -140,7 +140,7 @@ def test_options_come_after_the_file_and_win(tmp_path: Path) -> None:
     assert config.file == str(path)
 
 
-def test_includes_are_relative_to_the_directory_and_take_globs(tmp_path: Path) -> None:
+def test_includes_are_relative_to_dir_and_accept_globs(tmp_path: Path) -> None:
     for name, text in (("b.conf", "hz 22\n"), ("a.conf", "hz 11\ntimeout 3\n"), ("one", "port 5\n")):
         (tmp_path / name).write_text(text)
     config = Config(str(tmp_path))
@@ -150,7 +150,7 @@ def test_includes_are_relative_to_the_directory_and_take_globs(tmp_path: Path) -
         ConfigLoader(config).load_text("include two\n")
 
 
-def test_an_include_that_leads_back_is_refused(tmp_path: Path) -> None:
+def test_include_cycle_is_rejected(tmp_path: Path) -> None:
     (tmp_path / "a").write_text("include b\n")
     (tmp_path / "b").write_text("include a\n")
     with pytest.raises(ConfigFileError, match="leads back to itself"):
@@ -164,7 +164,7 @@ def test_an_error_in_an_included_file_names_its_own_line(tmp_path: Path) -> None
     assert our_error(args, directory=str(tmp_path)) == redis_error(args, directory=str(tmp_path))
 
 
-def test_standard_input(tmp_path: Path) -> None:
+def test_config_is_read_from_standard_input(tmp_path: Path) -> None:
     config = Config(str(tmp_path))
     load_command_line(["-"], config, stdin=io.BytesIO(b"port 1\nhz 3"))
     assert (config.port, config.hz, config.file) == (1, 3, "")
@@ -180,14 +180,14 @@ def test_a_zero_byte_ends_a_line() -> None:
 
 @settings(deadline=None)
 @given(st.lists(st.binary(max_size=20), max_size=5))
-def test_quoting_is_read_back(words: list[bytes]) -> None:
+def test_quoted_values_round_trip(words: list[bytes]) -> None:
     texts = [to_text(word) for word in words]
     assert split_config_line(" ".join(map(quote, texts))) == texts
 
 
 @settings(deadline=None)
 @given(st.binary(max_size=200))
-def test_no_bytes_break_the_reader(raw: bytes) -> None:
+def test_arbitrary_bytes_raise_only_config_file_error(raw: bytes) -> None:
     config = Config(os.sep)
     try:
         ConfigLoader(config).load_text(to_text(raw))

@@ -1,4 +1,4 @@
-"""Globs against KEYS of redis-server 7.0 (it has no DEBUG STRINGMATCH-LEN) and against a plain reading of the rules."""
+"""Glob matching, compared with KEYS of redis-server 7.0 (which has no DEBUG STRINGMATCH-LEN) and a naive matcher."""
 
 from __future__ import annotations
 
@@ -19,14 +19,17 @@ TEXTS = sorted({bytes(letters) for size in range(4) for letters in itertools.pro
 
 @pytest.fixture(scope="module")
 def keys(redis70: Client) -> Client:
-    """The real server with every short text as a key."""
+    """A client of the real server, which holds every string of `TEXTS` as a key."""
     redis70.flushall()
     redis70.mset(dict.fromkeys(TEXTS, b""))
     return redis70
 
 
 def keys_matched_by_redis(keys: Client, pattern: bytes) -> list[bytes]:
-    """The keys that match; KEYS itself treats ``*`` as everything, where the matcher wants one byte at least."""
+    """Return the keys that KEYS matches.
+
+    The empty key is dropped for `*`, which KEYS special-cases and the matcher does not.
+    """
     return sorted(text for text in keys.keys(pattern) if pattern != b"*" or text)
 
 
@@ -41,20 +44,20 @@ def keys_matched_by_redis(keys: Client, pattern: bytes) -> list[bytes]:
         b"[\\a-b]", b"[a-\\b]", b"[a-\\]]", b"*]", b"]", b"^a", b"-", b"[\\^a]", b"*[]", b"?[", b"[a]*[^b]", b"\\[a]",
     ],
 )  # fmt: skip
-def test_odd_patterns(pattern: bytes, keys: Client) -> None:
+def test_unusual_patterns_match_as_in_redis(pattern: bytes, keys: Client) -> None:
     assert sorted(text for text in TEXTS if match(pattern, text)) == keys_matched_by_redis(keys, pattern)
 
 
 @settings(deadline=None, max_examples=300)
 @given(pattern=PATTERNS)
 @example(pattern=b"*a*b*")
-def test_generated_patterns(pattern: bytes, keys: Client) -> None:
+def test_generated_patterns_match_as_in_redis(pattern: bytes, keys: Client) -> None:
     compiled = compile_glob(pattern)
     assert sorted(text for text in TEXTS if compiled(text)) == keys_matched_by_redis(keys, pattern)
 
 
 def reference_match(pattern: bytes, text: bytes) -> bool:
-    """The rules of ``*``, ``?`` and letters in the plainest way; the empty text is apart (see ``compile_glob``)."""
+    """Match `*`, `?` and literals by naive recursion. The empty text is a special case; see `compile_glob`."""
     if not pattern:
         return not text
     if pattern[:1] == b"*":
@@ -67,13 +70,13 @@ def reference_match(pattern: bytes, text: bytes) -> bool:
     st.lists(st.sampled_from([b"a", b"b", b"*", b"?"]), max_size=8).map(b"".join),
     st.lists(st.sampled_from([b"a", b"b", b"\n"]), max_size=12).map(b"".join),
 )
-def test_stars_find_every_way(pattern: bytes, text: bytes) -> None:
+def test_wildcards_agree_with_the_reference_matcher(pattern: bytes, text: bytes) -> None:
     assert match(pattern, text) == (reference_match(pattern, text) if text else not pattern)
 
 
 @settings(deadline=None, max_examples=200)
 @given(PATTERNS.filter(lambda pattern: b"[" not in pattern and b"\\" not in pattern), st.binary(max_size=6))
-def test_case_is_ignored_on_both_sides(pattern: bytes, text: bytes) -> None:
+def test_nocase_ignores_case_in_pattern_and_text(pattern: bytes, text: bytes) -> None:
     assert match(pattern, text, True) == match(pattern.lower(), text.lower())
 
 
@@ -87,7 +90,7 @@ def test_case_is_ignored_on_both_sides(pattern: bytes, text: bytes) -> None:
         (b"[\\A]", b"a", False),
     ],
 )
-def test_case_in_brackets(pattern: bytes, text: bytes, expected: bool) -> None:
+def test_nocase_matching_in_brackets(pattern: bytes, text: bytes, expected: bool) -> None:
     assert match(pattern, text, True) is expected
 
 

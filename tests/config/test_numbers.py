@@ -1,4 +1,4 @@
-"""Numbers against real servers: what they read, what they print, how the 80-bit sums round."""
+"""Number parsing, formatting and 80-bit addition, compared with real servers."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ ODD_TEXTS = [
 
 
 def run_for_status(client: Client, *words: str) -> str:
-    """An error's text, or ``ok``."""
+    """Run a command and return "ok", or the text of its error."""
     try:
         client.execute_command(*words)
     except redis.ResponseError as error:
@@ -49,7 +49,7 @@ def run_for_status(client: Client, *words: str) -> str:
 
 
 @pytest.mark.parametrize("text", ODD_TEXTS, ids=lambda text: repr(text)[:20])
-def test_which_texts_are_floats(text: str, redis70: Client) -> None:
+def test_floats_are_parsed_as_by_redis(text: str, redis70: Client) -> None:
     redis70.delete("float", "zset")
     wide, narrow = parse_float(text.encode()), parse_double(text.encode())
     if wide is None:
@@ -61,7 +61,7 @@ def test_which_texts_are_floats(text: str, redis70: Client) -> None:
 
 
 def long_double_text(rnd: random.Random) -> str:
-    """A text that INCRBYFLOAT may meet."""
+    """Return a random operand for INCRBYFLOAT."""
     kind = rnd.randrange(8)
     if kind == 0:
         return str(rnd.randrange(-(10**20), 10**20))
@@ -98,15 +98,15 @@ def long_double_text(rnd: random.Random) -> str:
 
 
 def our_sum(left: str, right: str) -> str | bytes:
-    """What our INCRBYFLOAT would answer."""
-    one, other = parse_float(left.encode()), parse_float(right.encode())
-    if one is None or other is None:
+    """Return hashslot's INCRBYFLOAT result or error text for two operands."""
+    augend, addend = parse_float(left.encode()), parse_float(right.encode())
+    if augend is None or addend is None:
         return "value is not a valid float"
-    total = add_float(one, other)
+    total = add_float(augend, addend)
     return "increment would produce NaN or Infinity" if total is None else format_long_double(total)
 
 
-def test_sums_of_long_doubles(redis70: Client) -> None:
+def test_long_double_sums_match_redis(redis70: Client) -> None:
     rnd = random.Random(FUZZ_SEED)
     for _ in range(1500):
         left, right = long_double_text(rnd), long_double_text(rnd)
@@ -117,7 +117,7 @@ def test_sums_of_long_doubles(redis70: Client) -> None:
 
 
 def random_double(rnd: random.Random) -> float:
-    """A float of any size and any number of digits."""
+    """Return a random float of any magnitude and number of digits."""
     kind = rnd.randrange(6)
     if kind == 0:
         return float(rnd.randrange(-(10 ** rnd.randrange(1, 25)), 10 ** rnd.randrange(1, 25)))
@@ -144,7 +144,7 @@ def test_scores_are_printed_as_the_servers_print_them(redis70: Client, valkey91:
             assert server.eval(script, 0) == [printed], f"HASHSLOT_FUZZ_SEED={FUZZ_SEED}: {value!r}"
 
 
-def test_digits_are_the_servers_even_where_shorter_ones_exist(valkey91: Client) -> None:
+def test_double_digits_match_valkey_even_if_a_shorter_form_exists(valkey91: Client) -> None:
     values = [952.19144, 4.818666325738723, 0.04616966723504368, 8.961304128790565e232, 92773519163127.38, 5e-324, 4.52e-136]
     for value in values:
         valkey91.execute_command("ZADD", "z2", repr(value), "m")
@@ -158,7 +158,7 @@ def test_minus_zero_keeps_its_sign(redis70: Client, valkey91: Client) -> None:
         assert server.eval("return {redis.call('ZRANGE', 'skiplist', 0, -1, 'WITHSCORES')[2]}", 0) == [printed]
 
 
-def test_which_texts_are_integers(redis70: Client) -> None:
+def test_integers_are_parsed_as_by_redis(redis70: Client) -> None:
     texts = [
         "",
         "0",
@@ -190,18 +190,18 @@ def test_which_texts_are_integers(redis70: Client) -> None:
 
 
 @given(st.integers(-(1 << 65), 1 << 65))
-def test_integers_are_read_back(value: int) -> None:
+def test_integers_round_trip(value: int) -> None:
     assert parse_int(b"%d" % value) == (value if LLONG_MIN <= value <= LLONG_MAX else None)
 
 
 @given(st.floats(allow_nan=False))
-def test_doubles_are_read_back(value: float) -> None:
+def test_doubles_round_trip(value: float) -> None:
     assert parse_double(format_double(value)) == value
     assert parse_double(format_double_17g(value)) == value
 
 
 @given(st.floats(allow_nan=False, allow_infinity=False))
-def test_a_double_is_a_long_double(value: float) -> None:
+def test_every_double_is_exact_as_a_long_double(value: float) -> None:
     wide = parse_float(value.hex().encode())
     assert (
         wide is not None and wide.mantissa * 2.0 ** max(wide.exponent, -1000) * 2.0 ** min(wide.exponent + 1000, 0) == value
@@ -219,12 +219,12 @@ def test_a_double_is_a_long_double(value: float) -> None:
         ("17179869184gb", None),
     ],
 )  # fmt: skip
-def test_sizes(text: str, value: int | None) -> None:
+def test_memory_sizes_are_parsed_with_units(text: str, value: int | None) -> None:
     assert parse_memory(text) == value == parse_memory(text.encode())
 
 
 @given(st.integers(0, (1 << 64) - 1))
-def test_sizes_are_read_back(value: int) -> None:
+def test_memory_sizes_round_trip(value: int) -> None:
     assert parse_memory(format_memory(value)) == value
 
 

@@ -1,4 +1,4 @@
-"""Every setting against redis-server 7.0: the same values, the same errors, the same printing."""
+"""Every setting, compared with redis-server 7.0: accepted values, error messages and CONFIG GET output."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from hashslot.node.settings.setting_types import Choice, Int, MemorySize, MultiC
 from hashslot.node.text.numbers import INT_MAX, LLONG_MAX, UINT_MAX
 from tests.config.conftest import Client
 
-#: Names whose setting touches the real process or our connection to it.
+# Settings that would affect the real server's process or our connection to it.
 TOUCHES_PROCESS = {"port", "bind", "tls-port", "oom-score-adj", "requirepass", "watchdog-period", "appendonly", "dir"}
 
 #: Defaults that differ from 7.0's on purpose (or because the fixture sets them).
@@ -101,7 +101,7 @@ SPECIAL = {
     "dbfilename": ["x.rdb", "a/b", "/x", "."],
     "repl-diskless-load": ["flush"],
 }
-#: What differs on purpose, and why.
+# Settings that intentionally accept more values than Redis 7.0, with the reason.
 WIDER = {
     "loglevel": "7.2 adds nothing",
     "maxmemory-samples": "7.2 bounds it by 64",
@@ -113,7 +113,7 @@ WIDER = {
 
 
 def values_for(name: str) -> list[str]:
-    """Values worth trying on a setting."""
+    """Return the values to try for the setting `name`."""
     setting = BY_NAME[name]
     values = COMMON + SPECIAL.get(name, [])
     if isinstance(setting, Int):
@@ -128,29 +128,29 @@ def values_for(name: str) -> list[str]:
 
 
 def set_and_get_on_server(server: Client, name: str, value: str) -> str:
-    """What the real server says to CONFIG SET, then to CONFIG GET."""
+    """Return the real server's replies to CONFIG SET and a following CONFIG GET."""
     try:
         answer = server.execute_command("CONFIG", "SET", name, value)
-        said = "OK" if answer in (b"OK", True) else str(answer)
+        reply = "OK" if answer in (b"OK", True) else str(answer)
     except redis.ResponseError as error:
-        said = str(error)
-    shown = server.execute_command("CONFIG", "GET", name)
-    raw = next(iter(shown.values())) if isinstance(shown, dict) else shown[1]
-    return f"{said.removeprefix('ERR ')} -> {raw.decode('utf-8', 'surrogateescape') if isinstance(raw, bytes) else raw}"
+        reply = str(error)
+    values = server.execute_command("CONFIG", "GET", name)
+    raw = next(iter(values.values())) if isinstance(values, dict) else values[1]
+    return f"{reply.removeprefix('ERR ')} -> {raw.decode('utf-8', 'surrogateescape') if isinstance(raw, bytes) else raw}"
 
 
 def set_and_get_on_config(config: Config, name: str, value: str) -> str:
-    """What we say to the same."""
+    """Return the replies of `config` to CONFIG SET and a following CONFIG GET."""
     try:
         config.set_many({name: value})
-        said = "OK"
+        reply = "OK"
     except ConfigError as error:
-        said = str(error)
-    return f"{said.removeprefix('ERR ')} -> {config.format_value(name)}"
+        reply = str(error)
+    return f"{reply.removeprefix('ERR ')} -> {config.format_value(name)}"
 
 
 def is_skipped(name: str, value: str) -> bool:
-    """Values that would hurt the real server, or where newer servers are meant."""
+    """Return whether `value` would harm the real server, or is one for which hashslot follows newer servers."""
     setting = BY_NAME[name]
     if name in WIDER and value.lower() in ("nothing", "volatile-lrm", "allkeys-lrm", "", *COMMON, *NUMBERS):
         return True
@@ -168,8 +168,8 @@ def is_skipped(name: str, value: str) -> bool:
 
 @pytest.fixture(scope="module")
 def names(redis70: Client) -> list[str]:
-    shown = redis70.execute_command("CONFIG", "GET", "*")
-    return sorted(name.decode() if isinstance(name, bytes) else name for name in shown)
+    values = redis70.execute_command("CONFIG", "GET", "*")
+    return sorted(name.decode() if isinstance(name, bytes) else name for name in values)
 
 
 def test_every_name_of_the_real_servers_is_known(names: list[str], valkey91: Client) -> None:
@@ -180,8 +180,8 @@ def test_every_name_of_the_real_servers_is_known(names: list[str], valkey91: Cli
 
 def test_defaults_are_printed_as_redis_prints_them(names: list[str], redis70: Client) -> None:
     config = Config()
-    shown = redis70.execute_command("CONFIG", "GET", "*")
-    theirs = {key.decode(): value.decode() for key, value in shown.items()}
+    values = redis70.execute_command("CONFIG", "GET", "*")
+    theirs = {key.decode(): value.decode() for key, value in values.items()}
     different = {
         name: (theirs[name], config.format_value(name))
         for name in names
@@ -190,15 +190,15 @@ def test_defaults_are_printed_as_redis_prints_them(names: list[str], redis70: Cl
     assert different == {}
 
 
-#: Where 9.1 differs from 7.2 on purpose; we follow 7.2 (or the build does not have it).
+# Settings for which hashslot intentionally differs from Valkey 9.1, or which that build lacks.
 VALKEY_ONLY_TOUCHES = {"rdma-bind", "hash-seed", "slot-migration-max-failover-repl-bytes"}
-VALKEY_ONLY_TOUCHES |= {"cluster-announce-human-nodename"}  # 9.1.0 takes spaces, which end the field in nodes.conf.
+VALKEY_ONLY_TOUCHES |= {"cluster-announce-human-nodename"}  # Valkey 9.1.0 accepts spaces, which break nodes.conf.
 
 
-def test_settings_of_valkey_take_and_refuse_what_valkey_does(names: list[str], valkey91: Client) -> None:
+def test_valkey_settings_accept_and_reject_the_same_values_as_valkey(names: list[str], valkey91: Client) -> None:
     config = Config()
-    shown = valkey91.execute_command("CONFIG", "GET", "*")
-    newer = {key.decode(): value.decode() for key, value in shown.items() if key.decode() not in names}
+    values = valkey91.execute_command("CONFIG", "GET", "*")
+    newer = {key.decode(): value.decode() for key, value in values.items() if key.decode() not in names}
     assert len(newer) > 40
     assert {name: text for name, text in newer.items() if config.format_value(name) != text} == {}
     different = []
@@ -213,7 +213,7 @@ def test_settings_of_valkey_take_and_refuse_what_valkey_does(names: list[str], v
     assert different == [], "\n" + "\n".join(map(str, different))
 
 
-def test_every_setting_takes_and_refuses_what_redis_does(names: list[str], redis70: Client) -> None:
+def test_every_setting_accepts_and_rejects_the_same_values_as_redis(names: list[str], redis70: Client) -> None:
     config = Config()
     config.load("enable-protected-configs", ["yes"])
     tried = 0
@@ -253,7 +253,7 @@ def test_every_setting_takes_and_refuses_what_redis_does(names: list[str], redis
         ["lua-time-limit", "x"], ["TIMEOUT", "3", "Hash-Max-Ziplist-Entries", "-4"],
     ],
 )  # fmt: skip
-def test_several_at_once(args: list[str], redis70: Client) -> None:
+def test_config_set_of_several_settings_matches_redis(args: list[str], redis70: Client) -> None:
     config = Config()
     for name in ("timeout", "hz", "lfu-decay-time", "replica-priority"):
         redis70.execute_command("CONFIG", "SET", name, config.format_value(name))
@@ -279,14 +279,14 @@ def test_several_at_once(args: list[str], redis70: Client) -> None:
         ["repl*-p*y"], ["\\*"], ["a\\bc"], ["maxclient\\s"], ["maxclient\\s*"], ["[^a-y]*"], ["slaveof", "replicaof"],
     ],
 )  # fmt: skip
-def test_config_get(patterns: list[str], redis70: Client, names: list[str]) -> None:
-    shown = redis70.execute_command("CONFIG", "GET", *patterns)
-    theirs = {key.decode() for key in shown}
+def test_config_get_patterns_match_the_same_names_as_redis(patterns: list[str], redis70: Client, names: list[str]) -> None:
+    values = redis70.execute_command("CONFIG", "GET", *patterns)
+    theirs = {key.decode() for key in values}
     mine = {key.decode() for key in Config().get_matching([pattern.encode() for pattern in patterns])}
     assert mine - {name for name in BY_NAME if name not in names and name not in patterns} == theirs
 
 
-def test_text_settings_take_any_bytes(redis70: Client) -> None:
+def test_text_settings_accept_any_bytes(redis70: Client) -> None:
     raw = b"\xff\x00 a\xc3\xa9"
     config = Config()
     config.set_args([b"masterauth", raw])

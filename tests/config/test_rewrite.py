@@ -1,4 +1,4 @@
-"""CONFIG REWRITE: the same file out of the same file as redis-server 7.0 writes, and never half a file."""
+"""CONFIG REWRITE produces the same file as redis-server 7.0, and writes it atomically."""
 
 from __future__ import annotations
 
@@ -60,14 +60,14 @@ CHANGES: list[dict[str, str]] = [
 
 
 def sorted_tail(text: str) -> tuple[list[str], list[str]]:
-    """The kept part in order; what was added, sorted (Redis adds in the order of a hash table), without users."""
+    """Return the preserved lines in order and the appended lines sorted (Redis appends in hash order), without users."""
     lines = [line for line in text.split("\n") if not line.startswith("user ")]
     at = lines.index(SIGNATURE)
     return lines[:at], sorted(line for line in lines[at + 1 :] if line)
 
 
 @pytest.mark.parametrize("changes", CHANGES, ids=lambda changes: ",".join(changes) or "none")
-def test_the_file_is_what_redis_writes(changes: dict[str, str], tmp_path: Path) -> None:
+def test_rewritten_file_matches_redis(changes: dict[str, str], tmp_path: Path) -> None:
     theirs, mine = tmp_path / "theirs.conf", tmp_path / "mine.conf"
     theirs.write_text(OLD_FILE)
     options = ["--enable-protected-configs", "yes", "--requirepass", ""]
@@ -86,7 +86,7 @@ def test_the_file_is_what_redis_writes(changes: dict[str, str], tmp_path: Path) 
             assert sorted_tail(mine.read_text()) == sorted_tail(theirs.read_text())
 
 
-def test_every_setting_is_read_back() -> None:
+def test_every_setting_survives_rewrite_and_reload() -> None:
     config = Config("/")
     for setting in SETTINGS:
         config.__dict__[setting.attribute] = pick_non_default_value(setting.name, config)
@@ -108,7 +108,7 @@ CANDIDATES = [
 
 
 def pick_non_default_value(name: str, config: Config) -> object:
-    """A value that is not the default, where one is easily found; it need not make sense."""
+    """Return a non-default value for the setting `name` if one of `CANDIDATES` parses. It need not be sensible."""
     setting = BY_NAME[name]
     for text in CANDIDATES:
         try:
@@ -120,7 +120,7 @@ def pick_non_default_value(name: str, config: Config) -> object:
     return config.get(name)
 
 
-def test_an_empty_file_gets_what_differs() -> None:
+def test_empty_file_gets_the_non_default_settings() -> None:
     config = Config("/")
     config.set_many({"maxclients": "77"})
     lines = rewrite_config_text("", config).split("\n")
@@ -131,7 +131,7 @@ def test_an_empty_file_gets_what_differs() -> None:
     }  # fmt: skip
 
 
-def test_user_lines_are_replaced_or_left() -> None:
+def test_user_lines_are_replaced_only_if_given() -> None:
     old = "user a on\nport 1\nuser b off\n"
     assert "user a on\nport 6379\nuser b off\n" in rewrite_config_text(old, Config("/"))
     assert rewrite_config_text(old, Config("/"), ["c on"]).startswith("user c on\nport 6379\n\n# Generated")
@@ -158,7 +158,7 @@ def test_a_rewrite_is_atomic_and_keeps_the_mode(tmp_path: Path, monkeypatch: pyt
     assert sorted(entry.name for entry in tmp_path.iterdir()) == ["node.conf"]
 
 
-def test_a_missing_file_is_made(tmp_path: Path) -> None:
+def test_missing_file_is_created(tmp_path: Path) -> None:
     path = tmp_path / "new.conf"
     rewrite_config_file(str(path), Config("/"))
     assert path.read_text().startswith(SIGNATURE)

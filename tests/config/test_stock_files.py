@@ -1,4 +1,4 @@
-"""Files with the lines that the ones delivered with Redis 2.8 to 8.0 have in effect: a node starts on each."""
+"""A node accepts the active lines of the redis.conf files that ship with Redis 2.8 to 8.0."""
 
 from __future__ import annotations
 
@@ -84,20 +84,20 @@ SINCE = {
 
 
 def build_stock_config(version: str) -> str:
-    """What a file of this version says; later lines replace earlier ones."""
+    """Return the active lines of the stock redis.conf of `version`. Later lines override earlier ones."""
     return FIRST + "".join(lines for since, lines in SINCE.items() if since <= version)
 
 
 @pytest.mark.parametrize("version", ["2.8", *SINCE])
-def test_a_file_of_each_version(version: str, tmp_path: Path) -> None:
+def test_stock_config_of_each_version_loads(version: str, tmp_path: Path) -> None:
     (tmp_path / "redis.conf").write_text(build_stock_config(version))
     config = read_config([str(tmp_path / "redis.conf"), "--dir", str(tmp_path)])
     assert (config.port, len(config.save), config.tcp_keepalive) == (6379, 3, 0 if version == "2.8" else 300)
     assert set(list_ineffective_settings(config)) <= {"always-show-logo", "aof-use-rdb-preamble"}, "defaults ask for nothing"
 
 
-def test_the_real_one_of_this_machine(tmp_path: Path) -> None:
-    """What the package of redis-server installs, where somebody may read it."""
+def test_system_redis_conf_loads(tmp_path: Path) -> None:
+    """Load the file that the redis-server package installs, if it is readable."""
     path = Path("/etc/redis/redis.conf")
     try:
         text = path.read_text()
@@ -107,8 +107,8 @@ def test_the_real_one_of_this_machine(tmp_path: Path) -> None:
     assert read_config([str(tmp_path / "redis.conf"), "--dir", str(tmp_path)]).port == 6379
 
 
-def test_a_file_that_a_real_server_has_rewritten(tmp_path: Path) -> None:
-    """CONFIG REWRITE says more than people do: the default user, with the hash of its password."""
+def test_file_rewritten_by_redis_loads(tmp_path: Path) -> None:
+    """CONFIG REWRITE adds lines that people do not write, such as the default user with its password hash."""
     program = shutil.which("redis-server")
     if program is None:
         pytest.skip("redis-server is missing")

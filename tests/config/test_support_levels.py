@@ -1,4 +1,4 @@
-"""Every setting works, has no effect here, or is refused: there is no fourth kind."""
+"""Every setting is supported, has no effect, or is rejected as unsupported."""
 
 from __future__ import annotations
 
@@ -17,11 +17,11 @@ from hashslot.node.settings.unsupported import watch_unsupported_settings
 
 SPECIAL = {"latency-tracking-info-percentiles": "50", "oom-score-adj-values": "1 2 3", "proc-title-template": "{title} x"}
 ONE_VALUE = {"rdma-bind", "rdma-port", "locale-collate"}
-"""Nothing but the default can be set, or what can be means the same."""
+"""Settings that accept only their default, or values that mean the same."""
 
 
 def pick_non_default_value(setting: AnySetting) -> str:
-    """A value that is not the default."""
+    """Return a valid value for `setting` that differs from its default."""
     if setting.name in SPECIAL:
         return SPECIAL[setting.name]
     if isinstance(setting, Bool):
@@ -33,36 +33,36 @@ def pick_non_default_value(setting: AnySetting) -> str:
     return "something"
 
 
-def test_each_setting_is_of_one_kind() -> None:
+def test_each_setting_has_exactly_one_support_level() -> None:
     kinds = (SUPPORTED.keys(), NO_EFFECT.keys(), UNSUPPORTED.keys())
     assert sorted(name for kind in kinds for name in kind) == sorted(setting.name for setting in SETTINGS)
-    told = [*SUPPORTED.values(), *NO_EFFECT.values(), *(f"{reason}." for reason in UNSUPPORTED.values())]
-    assert all(meaning.endswith(".") and "|" not in meaning for meaning in told)
+    descriptions = [*SUPPORTED.values(), *NO_EFFECT.values(), *(f"{reason}." for reason in UNSUPPORTED.values())]
+    assert all(description.endswith(".") and "|" not in description for description in descriptions)
 
 
-def test_settings_that_work_are_looked_at_and_no_others() -> None:
-    """One that begins to work must move into the other table."""
+def test_exactly_the_supported_settings_are_used_by_the_code() -> None:
+    """A setting that gets implemented must move to `SUPPORTED`."""
     root = PAGE.parent.parent
-    files = [path for floor in ("node", "cluster") for kind in ("py", "pxi") for path in (root / floor).rglob(f"*.{kind}")]
-    looks = [path for path in files if path.parent.name != "settings" or path.name in ("config.py", "config_file.py")]
-    code = "\n".join(path.read_text(encoding="utf-8") for path in looks)
-    words = set(re.findall(r"[\w-]+", code)) | {"shutdown-on-sigint"}  # made of the signal's name
+    files = [path for layer in ("node", "cluster") for kind in ("py", "pxi") for path in (root / layer).rglob(f"*.{kind}")]
+    searched = [path for path in files if path.parent.name != "settings" or path.name in ("config.py", "config_file.py")]
+    code = "\n".join(path.read_text(encoding="utf-8") for path in searched)
+    words = set(re.findall(r"[\w-]+", code)) | {"shutdown-on-sigint"}  # Built from the signal's name.
     assert {name for name in SUPPORTED if not words & {name, BY_NAME[name].attribute}} == set()
     read = set(re.findall(r"config\.(\w+)", code))
-    told = {"hz"}  # INFO shows it.
-    assert {name for name in NO_EFFECT if BY_NAME[name].attribute in read} == told
+    only_reported = {"hz"}  # INFO shows it.
+    assert {name for name in NO_EFFECT if BY_NAME[name].attribute in read} == only_reported
 
 
 @pytest.mark.parametrize("name", sorted(NO_EFFECT.keys() - ONE_VALUE))
-def test_one_without_effect_is_taken_and_named(name: str) -> None:
+def test_setting_without_effect_is_accepted_and_listed(name: str) -> None:
     value = pick_non_default_value(BY_NAME[name])
     assert list_ineffective_settings(read_config([f"--{name}", value])) == [name]
     assert list_ineffective_settings(read_config([f"--{name}", BY_NAME[name].format(BY_NAME[name].default)])) == []
 
 
 @pytest.mark.parametrize("name", sorted(UNSUPPORTED))
-def test_a_start_that_relies_on_what_is_missing_is_refused(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    """With the line and the reason. The default is what a node does anyway, and what is said last counts."""
+def test_unsupported_setting_stops_startup(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The error names the line and the reason. The default value is accepted, and the last line for a setting counts."""
     setting = BY_NAME[name]
     value, default = pick_non_default_value(setting), setting.format(setting.default)
 
@@ -80,7 +80,7 @@ def test_a_start_that_relies_on_what_is_missing_is_refused(name: str, monkeypatc
 
 
 @pytest.mark.parametrize("name", sorted(name for name in UNSUPPORTED if not BY_NAME[name].immutable))
-def test_so_is_config_set(name: str) -> None:
+def test_config_set_rejects_unsupported_setting(name: str) -> None:
     config = Config()
     watch_unsupported_settings(config)
     with pytest.raises(ConfigError, match=re.escape(UNSUPPORTED[name])):
@@ -104,7 +104,7 @@ def test_so_is_config_set(name: str) -> None:
         ("loadmodule /usr/lib/redis/modules/redisearch.so", "There are no modules"),
     ],
 )
-def test_lines_that_are_no_settings(line: str, reason: str) -> None:
+def test_directives_are_accepted_or_rejected_with_a_reason(line: str, reason: str) -> None:
     options = [f"--{one}" for one in line.split(" --")]
     if not reason:
         read_config(options)

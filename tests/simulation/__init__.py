@@ -1,1 +1,1 @@
-"""Many nodes' real cores under a simulated clock, network and disk, replayable from a seed."""
+"""Tests that run the real cluster state machines on a simulated clock, network and disk, reproducibly from a seed."""

@@ -1,8 +1,10 @@
-"""Many storms: `python -m tests.simulation --seeds N --from S [--faults crash,cut] [--shape 3x3] [--by-kind]`.
+"""Run randomized fault simulations.
 
-Each seed is one storm. What fails is printed with the command that runs it alone; the table at the end says what happened,
-and how many acknowledged writes were lost. With --by-kind every kind of fault has its storms for itself. Each processor has
-a process of its own (--jobs); what is told of a storm does not depend on that.
+Usage: `python -m tests.simulation --seeds N --from S [--faults crash,cut] [--shape 3x3] [--by-kind]`.
+
+Each seed is one fault run. A failed run is printed with the command that reproduces it. The final table counts what
+happened, including lost acknowledged writes. With --by-kind, each kind of fault is run separately. The results do not
+depend on the number of processes (--jobs).
 """
 
 from __future__ import annotations
@@ -26,14 +28,14 @@ from tests.simulation.fault_schedule import SHAPES, FaultRunOutcome
 from tests.simulation.faults import DEFAULT_KINDS, KINDS
 
 TABLE_WIDTH = 200
-"""Columns, where the output is no terminal."""
+"""The table's width in columns when the output is not a terminal."""
 COMPARED_EVERY = 200
-"""Of so many compiled storms one also runs as it is written, and must have the same outcome."""
+"""One in this many compiled runs is repeated uncompiled, and must have the same outcome."""
 
 
 @dataclass(slots=True)
 class RunTotals:
-    """What some storms have come to."""
+    """The summed counters of several fault runs."""
 
     runs: int = 0
     failed: int = 0
@@ -78,7 +80,9 @@ class RunTotals:
 def _iter_outcomes(
     pool: ProcessPoolExecutor, seeds: range, shape: str, kinds: tuple[str, ...], rule: str | None
 ) -> Iterator[FaultRunOutcome]:
-    """In the order of their seeds, never many more at a time than there are processes: it may end at any time."""
+    """Yield the outcomes of `seeds` in order. Only a few runs are submitted ahead, so that the caller
+    can stop at any time.
+    """
     waiting = []
     ahead = 4 * (os.cpu_count() or 1)
     for seed in seeds:
@@ -90,6 +94,7 @@ def _iter_outcomes(
 
 
 def _build_table(sums: dict[str, RunTotals]) -> Table:
+    """Return the summary table, with one row for each entry of `sums`."""
     table = Table(title="Storms")
     heads = (
         "faults",
@@ -166,7 +171,7 @@ def main(
     console = Console(width=None if sys.stdout.isatty() else TABLE_WIDTH)
     if is_compiled:
         with console.status("compiling"):
-            sys.path.insert(0, str(compiled.build()))  # For the workers: this process has imported what is written.
+            sys.path.insert(0, str(compiled.build()))  # For the workers; this process has already imported the source.
     sums = {name: RunTotals() for name in series}
     ends = time.monotonic() + minutes * 60 if minutes else None
     bars = (
@@ -176,7 +181,7 @@ def main(
         TimeElapsedColumn(),
         TimeRemainingColumn(),
     )
-    # Little of a storm is garbage before its end, and to look for it takes time.
+    # A run creates little garbage before it ends, so collect rarely.
     workers = ProcessPoolExecutor(jobs, multiprocessing.get_context("spawn"), gc.set_threshold, (200_000, 20, 100))
     with workers as pool, Progress(*bars, console=console) as progress:
         task = progress.add_task("storms", total=seeds * len(series))

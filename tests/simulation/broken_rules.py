@@ -1,4 +1,4 @@
-"""Rules broken on purpose, to see that the simulation notices: each replaces a piece of the real machine for a while."""
+"""Deliberately broken safety rules, to check that the simulation detects them. Each patches the real state machine."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from tests.simulation import fault_schedule
 
 
 def _vote_for_every_request(core: ClusterCore, candidate: Member, header: BusHeader, link: BusLink, now_ms: int) -> None:
-    """Votes for everybody who asks, as often as asked."""
+    """Grant every vote request, even several in one epoch."""
     if core.myself.is_voter and candidate.primary is not None and header.current_epoch >= core.current_epoch:
         core.last_vote_epoch = core.current_epoch
         core.votes[candidate.primary.id] = Vote(candidate.id, now_ms)
@@ -30,23 +30,25 @@ def _vote_for_every_request(core: ClusterCore, candidate: Member, header: BusHea
 
 
 def _trust_unverified_message(gossip: Gossip, link: BusLink, sender: Member | None, message: Message, now_ms: int) -> None:
-    """Whatever comes over an accepted link is its sender's word."""
+    """Treat any message on an inbound link as verified."""
     gossip._on_verified_message(link, sender, message, now_ms)
 
 
 class _SaveWithoutVotes:
-    """A node whose votes are kept in memory only: what is written to disk does not tell of them."""
+    """A replacement for `saved_state` that omits the last vote, so that votes exist only in memory."""
 
     def __init__(self) -> None:
         self._saved_state = ClusterMachine.saved_state
 
     def __call__(self, cluster: ClusterMachine) -> object:
         state = self._saved_state(cluster)
-        epoch = max((one.config_epoch for one in state.nodes), default=0)
+        epoch = max((node.config_epoch for node in state.nodes), default=0)
         return type(state)(state.nodes, epoch, 0, state.migrating, state.importing)
 
 
 def _make_patcher(*patches: tuple[object, str, object]) -> Callable[[], ExitStack]:
+    """Return a function that applies the (target, attribute name, value) `patches` until its ExitStack closes."""
+
     def begin() -> ExitStack:
         stack = ExitStack()
         for target, name, value in patches:
@@ -61,8 +63,11 @@ _forgetful = _SaveWithoutVotes()
 
 @dataclass(frozen=True, slots=True)
 class BrokenRule:
-    """A broken rule. faults: which bring it to light. notices: what the check says that finds it (a regular expression).
-    first: the seed to begin with, where it takes many."""
+    """One way to break a safety rule.
+
+    `faults` are the kinds of fault that expose it, and `expected_error` is a regular expression for the check that must
+    fail. `first_seed` skips ahead if few seeds expose it.
+    """
 
     begin: Callable[[], ExitStack]
     faults: tuple[str, ...]
@@ -109,7 +114,7 @@ RULES: dict[str, BrokenRule] = {
         "acknowledges a write",
     ),
     "vote against a primary that holds a lease": BrokenRule(
-        # Where replies of writes wait for cover nobody is told what the two have done: without that the lease stands alone.
+        # Write confirmation would hide the missing lease by withholding replies, so disable it too.
         _make_patcher(
             (Member, "last_pong_sent_ms", property(lambda _: -(10**15), lambda *_: None)),
             (write_confirmation, "is_needed", lambda *_: False),
@@ -148,14 +153,17 @@ RULES: dict[str, BrokenRule] = {
 
 @contextmanager
 def break_rule(name: str) -> Iterator[BrokenRule]:
-    """While this lasts, the rule does not hold. KeyError for an unknown one."""
+    """Break the rule `name` for the duration of the context.
+
+    Raises: KeyError for an unknown rule.
+    """
     rule = RULES[name]
     with rule.begin():
         yield rule
 
 
 def run(seed: int, shape: str, kinds: tuple[str, ...], rule: str | None) -> fault_schedule.FaultRunOutcome:
-    """A storm, with a rule broken or none."""
+    """Execute one fault run, with `rule` broken unless it is None."""
     with break_rule(rule) if rule else nullcontext():
         return fault_schedule.run(seed, shape, kinds)
 

@@ -1,7 +1,7 @@
-"""A copy of what storms run, compiled by mypyc: the same storms in a fraction of the time, for long series.
+"""Build a mypyc-compiled copy of the code that fault runs execute, which makes long series several times faster.
 
-Two things are spelled out in the copy, since mypyc can not see through them: constants are marked `Final`, and a msgspec
-`Struct` becomes a class with the methods that msgspec would give it. No rule is touched.
+The copy makes two things explicit that mypyc cannot infer: constants are marked `Final`, and each msgspec `Struct`
+becomes a plain class with the methods that msgspec would generate. The logic is unchanged.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ COMPILED = {
     "node/simulation": "network nodes serving world",
     "tests/simulation": "storm storm_nodes world",
 }
-"""By folder: the modules in which a storm spends its time."""
+"""By directory, the modules in which a fault run spends its time."""
 
 _REPLACE = """
 from typing import Any
@@ -44,12 +44,12 @@ setup(ext_modules=modules, packages=[], script_args=["build_ext", "--inplace"])
 
 
 def _generate_struct_methods(name: str, fields: list[ast.AnnAssign], options: dict[str | None, object]) -> str:
-    """What msgspec makes of a Struct's fields."""
-    names = tuple(ast.unparse(one.target) for one in fields)
+    """Return the source of the methods that msgspec would generate for the Struct `name`."""
+    names = tuple(ast.unparse(item.target) for item in fields)
     parameters, lines = ["self"], ["pass"]
-    for field, one in zip(names, fields, strict=True):
-        kind, value = ast.unparse(one.annotation), field
-        match one.value:
+    for field, item in zip(names, fields, strict=True):
+        kind, value = ast.unparse(item.annotation), field
+        match item.value:
             case None:
                 parameters.append(f"{field}: {kind}")
             case ast.Call(keywords=[ast.keyword("default_factory", factory)]):
@@ -68,7 +68,7 @@ def _generate_struct_methods(name: str, fields: list[ast.AnnAssign], options: di
 
 
 def _prepare_for_mypyc(source: str) -> str:
-    """A module as mypyc is to see it."""
+    """Return a module's `source` with `Final` constants and with Structs rewritten as plain classes."""
     body: list[ast.stmt] = []
     for statement in ast.parse(source).body:
         body.append(statement)
@@ -76,36 +76,36 @@ def _prepare_for_mypyc(source: str) -> str:
             case ast.ImportFrom(module="__future__"):
                 body += ast.parse("from typing import Final").body
             case ast.Assign(targets=[ast.Name(name)]) if name.isupper() and name != "SLOT_COUNT":
-                # Of that one mypyc would work out 1 << 16384, and fail to write it down.
+                # For SLOT_COUNT, mypyc would fold 1 << 16384 and fail to emit the result.
                 body[-1:] = ast.parse(f"{name}: Final = {ast.unparse(statement.value)}").body
             case ast.ClassDef(bases=[ast.Name("Struct" | "NamedTuple")]):
-                fields = [one for one in statement.body if isinstance(one, ast.AnnAssign)]
-                options = {one.arg: ast.literal_eval(one.value) for one in statement.keywords}
+                fields = [item for item in statement.body if isinstance(item, ast.AnnAssign)]
+                options = {item.arg: ast.literal_eval(item.value) for item in statement.keywords}
                 methods = ast.parse(_generate_struct_methods(statement.name, fields, options)).body
-                statement.body = [one for one in statement.body if one not in fields] + methods
+                statement.body = [item for item in statement.body if item not in fields] + methods
                 statement.bases, statement.keywords = [], []
     return ast.unparse(ast.Module(body, []))
 
 
 def build() -> Path:
-    """The folder to import the copy from. It is made when a source has changed, which takes some minutes."""
-    paths = [ROOT / "tests/__init__.py", *(path for folder in COPIED for path in (ROOT / folder).rglob("*.py"))]
+    """Return the directory to import the compiled copy from. It is rebuilt, which takes minutes, if a source has changed."""
+    paths = [ROOT / "tests/__init__.py", *(path for directory in COPIED for path in (ROOT / directory).rglob("*.py"))]
     sources = {
         path.relative_to(ROOT).as_posix(): path.read_text().replace("from msgspec.structs import", "from structs import")
         for path in paths
     }
-    names = [f"{folder}/{module}.py" for folder, modules in COMPILED.items() for module in modules.split()]
+    names = [f"{directory}/{module}.py" for directory, modules in COMPILED.items() for module in modules.split()]
     compiled = {name: _prepare_for_mypyc(sources[name]) for name in names}
     copy = ROOT / "build/storms" / sys.implementation.cache_tag
-    made = copy / hashlib.sha256(repr(compiled).encode()).hexdigest()
-    if not made.exists():
+    stamp = copy / hashlib.sha256(repr(compiled).encode()).hexdigest()
+    if not stamp.exists():
         shutil.rmtree(copy, ignore_errors=True)
     for name, text in (sources | compiled | {"structs.py": _REPLACE, "mypy.ini": "[mypy]"}).items():
         (copy / name).parent.mkdir(parents=True, exist_ok=True)
         (copy / name).write_text(text)
-    if not made.exists():
+    if not stamp.exists():
         done = subprocess.run([sys.executable, "-c", _SETUP, *names], cwd=copy, capture_output=True, text=True)
         if done.returncode:
             sys.exit(f"{done.stdout}{done.stderr}\nThe storms can not be compiled; they run without --compiled, too.")
-        made.touch()
+        stamp.touch()
     return copy

@@ -1,4 +1,4 @@
-"""A failing simulation names its seed: run it again with that and it fails again."""
+"""Add the seed to the report of each failed simulation test, so that the failure can be reproduced."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from tests.simulation.world import CheckedWorld
 
 @pytest.hookimpl(hookwrapper=True)
 def pytest_runtest_makereport(item: pytest.Item, call: pytest.CallInfo[None]):  # type: ignore[no-untyped-def]
-    """Print the worlds that a failed test had made."""
+    """Add the seed and simulated time of each world that a failed test created to its report."""
     outcome = yield
     report = outcome.get_result()
     if report.when == "call" and report.failed:

@@ -1,4 +1,4 @@
-"""What is counted in a storm."""
+"""The counters of a fault run."""
 
 from __future__ import annotations
 
@@ -7,23 +7,23 @@ from dataclasses import dataclass, field
 
 @dataclass(slots=True)
 class FaultRunCounts:
-    """What has happened in a storm. healed_ms: from the end of all faults to agreement."""
+    """What happened in one fault run. `healed_ms` is the time from the end of all faults to convergence."""
 
     acknowledged: int = 0
     unanswered: int = 0
-    """Done by nodes that could not tell what would become of it, and so ended the connection."""
+    """Writes that a node executed but could not confirm, so that it closed the connection."""
     lost: int = 0
     lost_late: int = 0
-    """Acknowledged when the write's slot was already served by a successor; the lease makes it impossible."""
+    """Writes acknowledged after a successor was already serving the slot. The lease must keep this at 0."""
     promotions: int = 0
     with_rivals: int = 0
-    """Promotions for which another replica of the primary was fit to be compared."""
+    """Promotions in which another eligible replica of the same primary could be compared with the winner."""
     votes: int = 0
     crashes: int = 0
     torn: int = 0
     moves: int = 0
     migrated: int = 0
-    """How often slots were taken over as a whole."""
+    """Completed takeovers in atomic slot migrations."""
     forgeries: int = 0
     healed_ms: int = 0
     faults: dict[str, int] = field(default_factory=dict)

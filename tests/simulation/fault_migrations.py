@@ -1,4 +1,4 @@
-"""Slots that move as a whole in a storm: the jobs of its hosts, and the administrators who order and cancel them."""
+"""Atomic slot migrations in a fault run: the hosts' jobs, and the operator who starts and cancels them."""
 
 from __future__ import annotations
 
@@ -19,14 +19,14 @@ if TYPE_CHECKING:
     from tests.simulation.fault_run import FaultRun
 
 SLOTS = tuple(range(500, SLOT_COUNT, 1024))
-"""To which clients write."""
+"""The slots that clients write to."""
 CANCEL_PROBABILITY = 0.15
 ALL_SLOTS_PROBABILITY = 0.1
-"""How often all slots of the source are to move."""
+"""The probability that a migration moves all slots of its source."""
 
 
 class FaultRunMigrationHost(MigrationHost):
-    """The jobs of a host whose data is its replication log."""
+    """The migration jobs of a host whose data is its replication log."""
 
     node: FaultRunNode
     world: FaultRun
@@ -61,11 +61,11 @@ class FaultRunMigrationHost(MigrationHost):
 
     @property
     def has_active_job(self) -> bool:
-        """Whether a job is still this host's to bring to an end."""
+        """Whether this host is responsible for a job that has not ended."""
         return any(job.stage not in FINAL_STAGES and not getattr(job, "tracking", False) for job in self.jobs)
 
     def drop_unowned_slots(self) -> None:
-        """This host has just become a primary, or has started as one: keys of slots that are not its own must go."""
+        """Delete the keys of slots that this host does not own, after it has been promoted or has started as a primary."""
         cluster = self.node.cluster
         if cluster.myself.is_primary:
             own = cluster.slotmap.bits(cluster.myself.id) | self.undecided_slots
@@ -73,7 +73,7 @@ class FaultRunMigrationHost(MigrationHost):
 
 
 def _pick_slot_ranges(host: FaultRunNode, random: Random) -> list[SlotRange]:
-    """Some slots of a host, among them such to which clients write; [] when it has none."""
+    """Return random ranges of the slots of `host`, including some that clients write to, or [] if it owns none."""
     cluster = host.cluster
     own = cluster.slotmap.bits(cluster.myself.id)
     if random.random() < ALL_SLOTS_PROBABILITY:
@@ -90,9 +90,9 @@ def _pick_slot_ranges(host: FaultRunNode, random: Random) -> list[SlotRange]:
     return ranges
 
 
-def move(storm: FaultRun, random: Random) -> None:
-    """CLUSTER MIGRATESLOTS: slots go to another primary as a whole; now and then CANCELSLOTMIGRATIONS."""
-    up = [host for host in storm.hosts if host.running and host.paused_events is None]
+def move(fault_run: FaultRun, random: Random) -> None:
+    """Start an atomic migration to another primary (CLUSTER MIGRATESLOTS), or occasionally cancel migrations."""
+    up = [host for host in fault_run.hosts if host.running and host.paused_events is None]
     if random.random() < CANCEL_PROBABILITY:
         for host in up:
             for job in host.mover.jobs[:]:

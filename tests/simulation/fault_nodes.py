@@ -1,8 +1,7 @@
-"""Nodes of a storm: they may die between any two effects of a step, their disks may be lost, their clients are served
-behind the guard that real connections ask (`node/engine/gate.py`).
+"""The nodes of a fault run. They can crash between any two effects of a step, and can lose their disks.
 
-The replication log holds clients' values, each of which names its slot (`slot_of`), and marks below zero where all of a
-slot was dropped. A value is acknowledged as soon as it is in the primary's log.
+Clients are served through the same guard as real connections (`node/engine/gate.py`). The replication log holds the
+clients' values, each of which encodes its slot (`slot_of`), and negative markers where a whole slot was dropped.
 """
 
 from __future__ import annotations
@@ -28,17 +27,17 @@ if TYPE_CHECKING:
 
 
 def slot_of(value: int) -> int:
-    """Where a client's value belongs."""
+    """Return the slot of a client's `value`."""
     return SLOTS[value % len(SLOTS)]
 
 
 def drop_mark(slot: int) -> int:
-    """What stands in the log where everything of a slot was removed."""
+    """Return the log entry that marks the deletion of all keys in `slot`."""
     return -1 - SLOTS.index(slot)
 
 
 def contents(log: Iterable[int]) -> dict[int, set[int]]:
-    """Slot -> the values that are there after this log."""
+    """Replay `log` and return the values that each slot then holds."""
     held: dict[int, set[int]] = {slot: set() for slot in SLOTS}
     for value in log:
         if value < 0:
@@ -50,17 +49,24 @@ def contents(log: Iterable[int]) -> dict[int, set[int]]:
 
 @dataclass(slots=True)
 class ScheduledCrash:
-    """When a node dies: after so many further effects, of which, with in_write, the last is a write of nodes.conf."""
+    """A crash that happens after `effects` more effects.
+
+    With `in_write`, it waits for a write of nodes.conf and interrupts it.
+    """
 
     effects: int
     in_write: bool = False
 
 
 class FaultRunNode(ServingNode):
-    """rate: how many entries a replica applies a tick, None for all there are.
+    """A node of a fault run.
 
-    disk: files beside nodes.conf, which nobody may ever read. offsets: how much it had at recent ticks. data_of: the shard
-    whose data it has, "" for none. stream: its link, where that is a real one.
+    Attributes:
+        rate: How many log entries it applies per tick as a replica, or None for no limit.
+        disk: Leftover files beside nodes.conf, which must never be read.
+        offsets: Its replication offset at recent ticks.
+        data_shard: The shard whose data it holds, or "" for none.
+        stream: Its replication link, if that uses a real socket.
     """
 
     def __init__(self, world: FaultRun, name: str, ip: str, settings: MachineSettings) -> None:
@@ -76,7 +82,7 @@ class FaultRunNode(ServingNode):
         self.stream: SocketReplicationLink | None = None
         self.mover = FaultRunMigrationHost(world, self, world.movers)
 
-    # Life ---------------------------------------------------------------------------------------------------------
+    # Lifecycle --------------------------------------------------------------------------------------------------------
 
     def start(self, saved: SavedState | None = None) -> None:
         super().start(saved)
@@ -89,7 +95,7 @@ class FaultRunNode(ServingNode):
         self.mover.drop_unowned_slots()
 
     def kill(self, *, silent: bool = False) -> None:
-        """silent: as when the power fails; nobody is told that connections are gone."""
+        """Kill the process. With `silent`, as in a power failure, its peers do not see the connections close."""
         self.scheduled_crash = None
         self.close_socket_link()
         self.queued, self.held = [], []
@@ -105,7 +111,7 @@ class FaultRunNode(ServingNode):
         super().kill()
 
     def lose_disk(self) -> None:
-        """All that this host remembers is gone; it will be another node."""
+        """Erase this host's disk, so that it restarts as a new node."""
         assert not self.running
         self.saved = self.synced = None
         self.writes = []
@@ -125,25 +131,28 @@ class FaultRunNode(ServingNode):
             self.retry_writes(queued)
 
     def apply_effects(self, effects: Sequence[events.Effect], cause: events.Event | None = None) -> None:
-        life = self.incarnation
+        incarnation = self.incarnation
         for effect in effects:
             if self.scheduled_crash is not None and self.crash_if_due(effect, self.scheduled_crash):
                 return
             self._apply_effect(effect)
-            if not self.running or self.incarnation != life:
+            if not self.running or self.incarnation != incarnation:
                 return
         self.fault_run.check(self)
         self.refresh_guard()
 
-    def crash_if_due(self, effect: object, doom: ScheduledCrash) -> bool:
-        """Whether the host dies in place of carrying out this effect (or, if it is the file's, in the middle of that)."""
-        doom.effects -= 1
+    def crash_if_due(self, effect: object, crash: ScheduledCrash) -> bool:
+        """Count `effect` towards the scheduled `crash`, and crash the host if it is due. Return whether the host crashed.
+
+        The host crashes instead of applying the effect or, for a write of nodes.conf, in the middle of it.
+        """
+        crash.effects -= 1
         is_write = isinstance(effect, events.Persist)
-        if doom.effects > 0 or (doom.in_write and not is_write):
+        if crash.effects > 0 or (crash.in_write and not is_write):
             return False
         random = self.fault_run.random
         if is_write and random.random() < 0.5:
-            self._apply_effect(events.Persist())  # The new file has its name, and nothing else has happened.
+            self._apply_effect(events.Persist())  # The new file has been renamed into place, and nothing else has happened.
         elif is_write:
             text = format_nodes_conf(self.cluster.saved_state())
             self.disk[f"nodes.conf.{len(self.disk)}.tmp"] = text[: random.randrange(len(text))]
@@ -199,23 +208,23 @@ class FaultRunNode(ServingNode):
         return True
 
     def close_socket_link(self) -> None:
-        """The link that is a real one ends, whatever of it was read."""
+        """Close the replication link that uses a real socket, however much of it has been read."""
         stream, self.stream = self.stream, None
         if stream is not None:
             stream.end(None)
 
     def on_primary_write(self) -> None:
-        """Its primary has written: without waiting for the next tick a replica takes it in."""
+        """Replicate the primary's new write at once instead of at the next tick, unless this replica is slowed or paused."""
         if self.running and self.paused_events is None and self.rate is None and self.link_heard_ms is not None:
             self.replicate()
 
     def drop_slots(self) -> None:
-        """Slots went to another node: their keys must go."""
+        """Drop the keys of the slots that have moved to another node."""
         lost, self.lost_slots = self.lost_slots, set()
         self.writes = self.writes + [drop_mark(slot) for slot in SLOTS if slot in lost]
 
     def values(self, slot: int) -> list[int]:
-        """What clients have written there, and is not dropped."""
+        """Return the sorted client values that `slot` currently holds."""
         return sorted(contents(self.writes)[slot])
 
     def _report_replication_state(self) -> None:
@@ -231,7 +240,7 @@ class FaultRunNode(ServingNode):
             self.mover.tick()
 
     def get_past_offset(self, ago_ms: int) -> int:
-        """How much it had then, and has not dropped since; 0 when that is not known."""
+        """Return the lowest offset that this node has had in the last `ago_ms`, or 0 if that is unknown."""
         then = self.fault_run.now_ms - ago_ms
         if not self.offsets or self.offsets[0][0] > then:
             return 0
@@ -239,5 +248,5 @@ class FaultRunNode(ServingNode):
 
 
 def new_random(seed: int, what: str) -> Random:
-    """Chance of its own, so that one more draw in one place changes nothing in another."""
+    """Return a separate random generator for the purpose `what`, so that an extra draw in one does not affect the others."""
     return Random(f"{seed} {what}")

@@ -1,17 +1,17 @@
-"""A cluster in a storm: clients that write all the time, and what must hold after every step whatever happens.
+"""A fault run: a cluster under random faults and continuous writes, with safety invariants checked after every step.
 
-On top of what `World` checks (one owner a slot and epoch, one vote a voter and epoch, nothing told before it is saved,
-epochs that never go back):
+`CheckedWorld` already checks that a slot has one owner per epoch, a voter votes once per epoch, nothing is advertised
+before it is saved, and epochs never decrease. This module adds these invariants:
 
-- What is on disk never goes back: epochs, the last vote.
-- Who is elected has the votes of a majority, really sent in that epoch.
-- No replica is promoted over a better one. Precisely: within `patience_ms` of the first node's finding that the primary has
-  failed, while another replica of that primary had, one node timeout ago and ever since, more data than the winner has now;
-  was up, willing and untouched by any fault for that timeout; and the voters were untouched for that long, too.
-- Who is elected has data of the shard whose slots it takes, and all of it that had reached its host.
-- A write is acknowledged by one node at a time: never while another serves the slot under a greater epoch, never under a
-  smaller epoch than an earlier acknowledgement of the slot.
-- No epoch is ever taken from a stranger.
+- The epochs and the last vote on disk never decrease.
+- An elected replica has the votes of a majority, actually sent in that epoch.
+- No replica is promoted over a better one. Precisely: within the voters' grace period after the primary was first
+  marked as failed, no other replica has had more data than the winner for a whole node timeout while it was running,
+  eligible and free of faults, and the voters were free of faults too.
+- An elected replica has data of the shard whose slots it takes over, including everything that had reached its host.
+- Only one node at a time acknowledges writes to a slot: never while another serves it with a higher epoch, and never
+  with a lower epoch than an earlier acknowledgement.
+- No epoch is ever adopted from a node that is not a member.
 """
 
 from __future__ import annotations
@@ -38,14 +38,16 @@ from tests.simulation.world import CheckedWorld
 FORGED_EPOCH = 10_000_000
 WRITE_EVERY_MS = 25
 AGREED_WITHIN_MS = 30_000
-"""After healing. The longest of all waits is that of a primary that has come back empty, 4 timeouts and 5 s."""
+"""The limit for convergence after healing. The longest wait is that of a primary that restarted empty: 4
+timeouts and 5 s.
+"""
 MOVED_WITHIN_MS = 90_000
-"""Who has lost its other end without a word waits for it for a minute."""
+"""The limit for migrations to end. A job whose peer has vanished silently waits for a minute."""
 CALM_MS = 3000
 
 
 class FaultRun(CheckedWorld):
-    """lenient: faults that no network has are among those that come: what rests on order is not checked."""
+    """One fault run. `lenient` skips the checks that depend on message order, for faults that no TCP network has."""
 
     def __init__(self, seed: int, *, timeout_ms: int = 2000, lenient: bool = False, checks_owners: bool = True) -> None:
         super().__init__(seed, timeout_ms=timeout_ms, checks_owners=checks_owners)
@@ -58,11 +60,11 @@ class FaultRun(CheckedWorld):
         self.calm_since_ms: dict[str, int] = {}
         self.pending: list[Callable[[], None]] = []
         self.replaced: list[tuple[FaultRunNode, NodeId]] = []
-        """Hosts that lost their disks, and who they were."""
+        """The hosts that lost their disks, each with its former node ID."""
         self.acks: list[tuple[int, str, int]] = []
         self.late: set[int] = set()
         self.moved: set[int] = set()
-        """Slots that administrators have moved, or begun to, by SETSLOT."""
+        """The slots for which a SETSLOT migration has been started."""
         self._ack_epochs: dict[int, int] = {}
         self._clients = new_random(seed, "clients")
         self._written = 0
@@ -76,16 +78,17 @@ class FaultRun(CheckedWorld):
         return node
 
     def forget_host(self, host: FaultRunNode) -> None:
-        """This host is another node from now on. What the one that it was did still counts: its votes, and the epochs under
-        which it owned slots and acknowledged writes, so far as the disk of anybody who is left holds them.
+        """Treat `host` as a new node from here on, after it has lost its disk.
 
-        Epochs above those, whose news were still on their way, went with its own disk. They are nobody's: who takes the next
-        one can not know that it was taken before, and nobody claims anything under it any longer.
+        The former node's votes still count, as do the epochs in which it owned slots and acknowledged writes, provided
+        that some remaining disk holds them. Higher epochs, which were still in flight, were lost with its disk. They
+        are released: a node that takes such an epoch cannot know that it was used, and no node claims slots in it any
+        more.
         """
         self.forget(host)
         former = f"{host.name} until {self.age_ms} ms"
-        self.votes = {(former if name == host.name else name, at): one for (name, at), one in self.votes.items()}
-        known = max((one.saved.current_epoch for one in self.hosts if one.saved is not None), default=0)
+        self.votes = {(former if name == host.name else name, at): peer for (name, at), peer in self.votes.items()}
+        known = max((peer.saved.current_epoch for peer in self.hosts if peer.saved is not None), default=0)
         self._owned = {
             epoch: {former if name == host.name else name: bits for name, bits in owned.items()}
             for epoch, owned in self._owned.items()
@@ -96,7 +99,7 @@ class FaultRun(CheckedWorld):
     # Faults -------------------------------------------------------------------------------------------------------
 
     def register_fault(self, hosts: Iterable[FaultRunNode], duration_ms: int, undo: Callable[[], None]) -> None:
-        """Something is wrong with these hosts until it is undone, then or at the storm's end."""
+        """Mark `hosts` as affected by a fault, and call `undo` after `duration_ms` or at the end of the run."""
         names = [host.name for host in hosts]
         for name in names:
             self.active_faults[name] += 1
@@ -113,24 +116,24 @@ class FaultRun(CheckedWorld):
         self.clock.call_later(duration_ms, end)
 
     def is_calm(self, name: str, for_ms: int) -> bool:
-        """Whether no fault has touched this host for so long."""
+        """Return whether no fault has affected the host `name` for the last `for_ms`."""
         return not self.active_faults[name] and self.now_ms - self.calm_since_ms[name] >= for_ms
 
     def on_crash(self, node: FaultRunNode) -> None:
-        """A doomed node has died in the middle of a step."""
+        """Count a crash of `node` and schedule its restart."""
         self.counts.crashes += 1
         self.counts.torn += bool(node.disk)
         self.register_fault([node], self.random.choice([50, 500, 2500, 9000]), lambda: self.restart(node))
 
     def restart(self, node: FaultRunNode) -> None:
-        """Start a node that is down."""
+        """Start `node` if it is down."""
         if not node.running:
             node.start()
 
     # Clients ------------------------------------------------------------------------------------------------------
 
     def begin_writing(self) -> None:
-        """A write every so often, to whoever takes it; clients reach every host at any time."""
+        """Send a write to whichever host accepts it, and schedule the next. Clients can always reach every host."""
         if self.is_over:
             return
         self._written += 1
@@ -143,7 +146,7 @@ class FaultRun(CheckedWorld):
         self.clock.call_later(WRITE_EVERY_MS, self.begin_writing)
 
     def on_write_acknowledged(self, node: FaultRunNode, value: int) -> None:
-        """A client has been told that its write is done."""
+        """Record that `node` has acknowledged the write `value`, and check that it was entitled to."""
         slot, epoch = slot_of(value), node.cluster.myself.config_epoch
         self.acks.append((self.now_ms, node.name, value))
         self.counts.acknowledged += 1
@@ -155,8 +158,8 @@ class FaultRun(CheckedWorld):
             and other.cluster.served_slots[slot]
             and other.cluster.myself.config_epoch > epoch
         ]
-        # SETSLOT NODE is obeyed by a target that can not know whether its source, or a successor that was cut off from that,
-        # has heard of the move: until it hears of the claim it serves the slot, too.
+        # The target obeys SETSLOT NODE without knowing whether the source, or a partitioned successor of the source,
+        # has learned of the move. Until that node sees the claim, it serves the slot too.
         is_late = slot not in self.moved and (successors or epoch < self._ack_epochs.get(slot, 0))
         if is_late and not self._has_moved_with_slot(slot, epoch, value):
             self.late.add(value)
@@ -167,8 +170,10 @@ class FaultRun(CheckedWorld):
         self._ack_epochs[slot] = max(epoch, self._ack_epochs.get(slot, 0))
 
     def _has_moved_with_slot(self, slot: int, epoch: int, value: int) -> bool:
-        """Whether a shard that has had the slot since has this value: a reply that waited may leave after its slot, with
-        what was written."""
+        """Return whether a shard that has owned `slot` since `epoch` holds `value`.
+
+        A withheld reply may be sent after its slot has migrated together with the write.
+        """
         for host in self.hosts:
             head = host.cluster.shard_primary(host.cluster.myself)
             if head.config_epoch > epoch and host.cluster.slot_owner(slot) is head and value in host.writes:
@@ -176,7 +181,7 @@ class FaultRun(CheckedWorld):
         return False
 
     def on_write_logged(self, node: FaultRunNode) -> None:
-        """A client's write was done: it is in the stream."""
+        """Schedule the replicas of `node` to read the write that it has just added to its replication stream."""
         for other in self.hosts:
             if other.following[0] == node.id:
                 self.clock.call_later(self.network.draw_delay_ms(), other.on_primary_write)
@@ -184,13 +189,13 @@ class FaultRun(CheckedWorld):
     # Checks -------------------------------------------------------------------------------------------------------
 
     def check_disk(self, node: FaultRunNode, before: SavedState | None, after: SavedState) -> None:
-        """nodes.conf was replaced."""
+        """Check that a new version of nodes.conf does not move any epoch or vote backwards."""
         if before is None:
             return
         assert after.current_epoch >= before.current_epoch, f"{node.name}'s epoch on disk goes back, {self}"
         assert after.last_vote_epoch >= before.last_vote_epoch, f"{node.name}'s vote on disk goes back, {self}"
-        for one, other in ((before, after),):
-            (then,) = [entry for entry in one.nodes if entry.flags & NodeFlag.MYSELF]
+        for peer, other in ((before, after),):
+            (then,) = [entry for entry in peer.nodes if entry.flags & NodeFlag.MYSELF]
             (now,) = [entry for entry in other.nodes if entry.flags & NodeFlag.MYSELF]
             went_back = now.config_epoch < then.config_epoch and now.primary is None
             assert not went_back, f"{node.name}'s config epoch on disk goes back, {self}"
@@ -211,13 +216,16 @@ class FaultRun(CheckedWorld):
             node.mover.drop_unowned_slots()
 
     def _check_promotion(self, winner: FaultRunNode, former: NodeId) -> None:
+        """Check that `winner` was entitled to replace the primary `former`: its votes, its data, and that no rival was
+        better.
+        """
         self.counts.promotions += 1
         cluster, timeout_ms = winner.cluster, self.timeout_ms
         epoch = cluster.myself.config_epoch
         voters = [name for (name, at), candidate in self.votes.items() if at == epoch and candidate == winner.id]
         needed = quorum(cluster.slotmap.owner_count)
         assert len(voters) >= needed, f"{winner.name} is elected in epoch {epoch} with {voters} of {needed} votes, {self}"
-        # Whose replica it was may have told it late that it belongs to another shard than before.
+        # Its former primary may have told it late that it belongs to another shard.
         shards = {cluster.shard_name, *(host.cluster.shard_name for host in self.hosts if host.id == former)}
         assert winner.data_shard in shards, f"{winner.name} takes a shard over without its data, {self}"
         failures = [
@@ -240,7 +248,7 @@ class FaultRun(CheckedWorld):
             )
 
     def _is_eligible_rival(self, rival: FaultRunNode, former: NodeId) -> bool:
-        """Whether it could take over from this primary as well as anybody."""
+        """Return whether `rival` is a healthy replica of the primary `former` that could have been elected."""
         if not rival.running or rival.paused_events is not None or not self.is_calm(rival.name, CALM_MS):
             return False
         myself = rival.cluster.myself
@@ -249,10 +257,12 @@ class FaultRun(CheckedWorld):
         willing = willing and rival.data_shard == rival.cluster.shard_name
         return is_replica and willing and self.now_ms - rival.born_ms >= CALM_MS
 
-    # The end ------------------------------------------------------------------------------------------------------
+    # The end of the run -----------------------------------------------------------------------------------------------
 
     def settle(self) -> None:
-        """All faults end, administrators repair what is theirs to repair; then everyone agrees, and every slot is owned."""
+        """End all faults, make the repairs that an operator would make, and wait until all nodes agree and every slot
+        is owned.
+        """
         while self.pending:
             self.pending[0]()
         self.network.heal()
@@ -277,9 +287,9 @@ class FaultRun(CheckedWorld):
         self.run_until(lambda: self.has_converged(self.hosts), AGREED_WITHIN_MS, "agreement after repair")
         self.is_over = True
         self.run(3000)
-        # A connection that was tried before the end of the faults may have made a node fail another since, for a while.
+        # A connection attempt from before the faults ended may still make one node mark another as failed for a while.
         self.run_until(lambda: self.has_converged(self.hosts), AGREED_WITHIN_MS, "agreement that lasts")
-        # A replica that has more than its primary gets there by taking its place, of which the others have to hear.
+        # A replica with more data than its primary resolves that by a failover, which the others then have to learn of.
         self.run_until(
             lambda: not self._find_out_of_sync_replicas() and self.has_converged(self.hosts),
             AGREED_WITHIN_MS,
@@ -288,7 +298,10 @@ class FaultRun(CheckedWorld):
         self.check_end()
 
     def _has_converged_except_open_slots(self) -> bool:
-        """Whose a slot is that a node is importing it learns from SETSLOT alone; until then it may be wrong."""
+        """Return whether all nodes agree on the owners of the slots that are not being imported.
+
+        An importing node learns a slot's owner only from SETSLOT, so its view may be stale until then.
+        """
         opened = slots_to_bits(slot for host in self.hosts for slot in host.cluster.slotmap.importing)
         views = {
             tuple(
@@ -303,7 +316,9 @@ class FaultRun(CheckedWorld):
         return len(views) == 1 and all(host.cluster.ok for host in self.hosts)
 
     def _open_slots_have_one_owner(self) -> bool:
-        """Not so for a round trip after SETSLOT NODE at the target."""
+        """Return whether each importing or migrating slot has one claimant. It has two for a round trip
+        after SETSLOT NODE.
+        """
         opened = {slot for host in self.hosts for slot in (*host.cluster.slotmap.importing, *host.cluster.slotmap.migrating)}
         return all(len(self._find_claimants(slot)) == 1 for slot in opened)
 
@@ -311,27 +326,27 @@ class FaultRun(CheckedWorld):
         return [host for host in self.hosts if host.cluster.slotmap.bits(host.id) >> slot & 1]
 
     def _find_out_of_sync_replicas(self) -> list[str]:
-        """Replicas that have not exactly what their primaries have."""
+        """Return the names of the replicas whose data differs from their primary's."""
         names = []
         for host in self.hosts:
-            primary = next((one for one in self.hosts if one.id == host.following[0]), None)
+            primary = next((peer for peer in self.hosts if peer.id == host.following[0]), None)
             if primary is not None and primary.writes != host.writes:
                 names.append(host.name)
         return names
 
     def _replace_members(self) -> None:
-        """Hosts without a past join, and stand in for who they were; as redis-cli would have it."""
+        """Add the hosts that lost their disks to the cluster as new nodes in place of the old ones, as with redis-cli."""
         gone = {former for _, former in self.replaced}
         newcomers = [host for host in dict.fromkeys(host for host, _ in self.replaced) if host.id not in gone]
         old = [host for host in self.hosts if host not in newcomers] or newcomers[:1]
         for host in self.hosts:
             mine = host.cluster.myself.primary
-            if mine is not None and mine.id in gone:  # It has no data with which to take over, or nobody is left to vote.
-                heads = {one.id for one in host.cluster.members.values() if one.is_primary and one.slot_count} - gone
+            if mine is not None and mine.id in gone:  # It has no data to take over with, or no voters are left.
+                heads = {peer.id for peer in host.cluster.members.values() if peer.is_primary and peer.slot_count} - gone
                 if heads:
                     host.apply_effects(host.cluster.operations.replicate(min(heads), True, host.now_ms))
                 else:
-                    host.replica_of = None  # Nobody has elected it.
+                    host.replica_of = None  # This promotion is not an election.
                     host.apply_effects(host.cluster.operations.failover(FailoverMode.TAKEOVER, host.now_ms))
                     self.run(1000)
             for former in sorted(gone):
@@ -349,18 +364,19 @@ class FaultRun(CheckedWorld):
     def _all_joined(self) -> bool:
         ids = {host.id for host in self.hosts}
         return all(
-            ids <= host.cluster.members.keys() and not any(one.flags & HANDSHAKE for one in host.cluster.members.values())
+            ids <= host.cluster.members.keys() and not any(peer.flags & HANDSHAKE for peer in host.cluster.members.values())
             for host in self.hosts
         )
 
     def _assign_role(self, host: FaultRunNode) -> None:
-        """Give a newcomer the slots that nobody owns, else the primary that has fewest replicas.
+        """Assign the unowned slots to the new node `host`, or else make it a replica of the primary with the fewest
+        replicas.
 
-        One that was in the middle of a reshard when it lost its disk may have lost that slot by now, and follow who won it:
-        slots that nobody owns are for primaries.
+        A node that lost its disk during a reshard may have lost that slot and become a replica of the winner. The
+        unowned slots then go to its primary.
         """
         if host.cluster.myself.is_replica:
-            host = next(one for one in self.hosts if one.id == host.following[0])
+            host = next(peer for peer in self.hosts if peer.id == host.following[0])
         cluster = host.cluster
         owned = 0
         for other in self.hosts:
@@ -371,12 +387,12 @@ class FaultRun(CheckedWorld):
             host.apply_effects(cluster.operations.add_slots(slots, host.now_ms))
             host.apply_effects(cluster.operations.bump_epoch(host.now_ms)[2])
         elif cluster.myself.is_primary and not cluster.myself.slot_count:
-            heads = [one for one in cluster.members.values() if one.is_primary and one.slot_count]
-            fewest = min(heads, key=lambda one: (len(one.replicas), one.id))
+            heads = [peer for peer in cluster.members.values() if peer.is_primary and peer.slot_count]
+            fewest = min(heads, key=lambda peer: (len(peer.replicas), peer.id))
             host.apply_effects(cluster.operations.replicate(fewest.id, False, host.now_ms))
 
     def _close_slots(self) -> None:
-        """redis-cli --cluster fix: keys of open slots go to the owner, then the slots are closed."""
+        """Do what `redis-cli --cluster fix` does: move the keys of open slots to their owners, then close the slots."""
         for host in self.hosts:
             slotmap = host.cluster.slotmap
             for slot in [*slotmap.importing, *slotmap.migrating]:
@@ -387,7 +403,7 @@ class FaultRun(CheckedWorld):
                     host.apply_effects(host.cluster.operations.set_slot_stable(slot, host.now_ms))
 
     def move_keys(self, slot: int, source: FaultRunNode, target: FaultRunNode) -> None:
-        """MIGRATE of all keys of a slot."""
+        """Move all keys of `slot` from `source` to `target`, as MIGRATE does."""
         there = contents(target.writes)[slot]
         moved = sorted(contents(source.writes)[slot] - there)
         target.writes = target.writes + moved
@@ -395,13 +411,13 @@ class FaultRun(CheckedWorld):
         source.drop_slots()
 
     def owner_of(self, slot: int) -> FaultRunNode:
-        """Who owns the slot, in its own eyes."""
+        """Return the single node that claims `slot` in its own slot map."""
         owners = self._find_claimants(slot)
         assert len(owners) == 1, f"slot {slot} has owners {[host.name for host in owners]}, {self}"
         return owners[0]
 
     def check_end(self) -> None:
-        """Every slot has its owner, which serves it; replicas have what their primaries have; count what is lost."""
+        """Check that every slot is owned and served and that replicas match their primaries, and count the lost writes."""
         assert self.has_converged(self.hosts), f"agreement did not last, {self}"
         bits = 0
         for host in self.hosts:

@@ -1,4 +1,4 @@
-"""From a seed to a storm: the cluster, the faults and their times; the same seed gives the same storm, step by step."""
+"""Derive a fault run from a seed: the cluster, the faults and their times. The same seed gives exactly the same run."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from tests.simulation.faults import DEFAULT_KINDS, KINDS, UNREALISTIC_KINDS
 from tests.simulation.world import CheckedWorld
 
 SHAPES = {"3x2": (6, 1), "3x3": (9, 2), "5x1": (5, 0)}
-"""Primaries x copies -> nodes, replicas of each primary."""
+"""Shape name (primaries x copies) -> the number of nodes, and of replicas per primary."""
 SETTLE_MS = 4000
 LASTS_MS = (20_000, 90_000)
 GAPS_MS = (50, 300, 1000, 2000, 4000, 8000)
@@ -21,7 +21,7 @@ GAPS_MS = (50, 300, 1000, 2000, 4000, 8000)
 
 @dataclass(slots=True)
 class FaultRunOutcome:
-    """How a storm has ended. error: what did not hold, "" when all did."""
+    """The result of a fault run. `error` describes the violated invariant, or is "" if all held."""
 
     seed: int
     shape: str
@@ -32,45 +32,45 @@ class FaultRunOutcome:
 
     @property
     def rerun_command(self) -> str:
-        """The command that runs this storm alone."""
+        """The shell command that reproduces this run."""
         kinds = "" if self.kinds == DEFAULT_KINDS else f" --faults {','.join(self.kinds)}"
         return f"python -m tests.simulation --from {self.seed} --seeds 1 --shape {self.shape}{kinds}"
 
 
 def default_shape(seed: int) -> str:
-    """The shape that a seed has unless another is asked for."""
+    """Return the cluster shape that `seed` uses unless another is requested."""
     return list(SHAPES)[seed % len(SHAPES)]
 
 
 def run(seed: int, shape: str = "", kinds: Sequence[str] = DEFAULT_KINDS) -> FaultRunOutcome:
-    """Run a storm to its end, or until something does not hold."""
+    """Execute the fault run for `seed` with the given `kinds` of fault, until it ends or an invariant is violated."""
     shape = shape or default_shape(seed)
     random = new_random(seed, "faults")
-    storm = FaultRun(seed, lenient=bool(UNREALISTIC_KINDS & set(kinds)))
-    CheckedWorld.instances.remove(storm)
+    fault_run = FaultRun(seed, lenient=bool(UNREALISTIC_KINDS & set(kinds)))
+    CheckedWorld.instances.remove(fault_run)
     if random.random() < 0.5:
-        storm.settings = {"require_full_coverage": False}
-    outcome = FaultRunOutcome(seed, shape, tuple(kinds), storm.counts, 0)
+        fault_run.settings = {"require_full_coverage": False}
+    outcome = FaultRunOutcome(seed, shape, tuple(kinds), fault_run.counts, 0)
     try:
-        storm.start_planned_cluster(*SHAPES[shape])
-        storm.run_until(storm.has_converged, 2000, "agreement from the plan")
-        storm.run(SETTLE_MS)
-        storm.begin_writing()
-        storm.run(1000)
-        # A storm of few kinds is a storm, too; one of all kinds shows what they do to each other.
+        fault_run.start_planned_cluster(*SHAPES[shape])
+        fault_run.run_until(fault_run.has_converged, 2000, "agreement from the plan")
+        fault_run.run(SETTLE_MS)
+        fault_run.begin_writing()
+        fault_run.run(1000)
+        # Some runs use only a few kinds of fault; runs with all kinds show how they interact.
         chosen = sorted(random.sample(list(kinds), random.randrange(1, len(kinds) + 1)))
         busy = random.choice(GAPS_MS[1:])
-        ends_ms = storm.now_ms + random.randrange(*LASTS_MS)
-        while storm.now_ms < ends_ms:
+        ends_ms = fault_run.now_ms + random.randrange(*LASTS_MS)
+        while fault_run.now_ms < ends_ms:
             kind = random.choice(chosen)
-            storm.counts.faults[kind] = storm.counts.faults.get(kind, 0) + 1
-            KINDS[kind](storm, random)
-            storm.run(random.choice([gap for gap in GAPS_MS if gap <= busy]))
-        storm.settle()
+            fault_run.counts.faults[kind] = fault_run.counts.faults.get(kind, 0) + 1
+            KINDS[kind](fault_run, random)
+            fault_run.run(random.choice([gap for gap in GAPS_MS if gap <= busy]))
+        fault_run.settle()
     except AssertionError as error:
         outcome.error = str(error).split("\n")[0] or repr(error)
-    except Exception as error:  # What a core raises is a find, too.
+    except Exception as error:  # An exception in a state machine is a finding too.
         raised_at = traceback.extract_tb(error.__traceback__)[-1]
         outcome.error = f"{error!r} in {raised_at.filename}:{raised_at.lineno}, seed {seed}"
-    outcome.simulated_ms = storm.age_ms
+    outcome.simulated_ms = fault_run.age_ms
     return outcome

@@ -1,4 +1,4 @@
-"""What can go wrong in a storm: each kind begins something that ends by itself, or with the storm."""
+"""The kinds of fault in a fault run. Each function injects one fault, which ends by itself or with the run."""
 
 from __future__ import annotations
 
@@ -29,72 +29,73 @@ Fault = Callable[[FaultRun, Random], None]
 DURATIONS_MS = (100, 400, 900, 1500, 2200, 3000, 5000, 9000, 15_000)
 
 
-def _list_running_hosts(storm: FaultRun) -> list[FaultRunNode]:
-    return [host for host in storm.hosts if host.running and host.paused_events is None]
+def _list_running_hosts(fault_run: FaultRun) -> list[FaultRunNode]:
+    return [host for host in fault_run.hosts if host.running and host.paused_events is None]
 
 
-def _pick_running_host(storm: FaultRun, random: Random) -> FaultRunNode | None:
-    """A host that is up; more often than not a primary."""
-    up = _list_running_hosts(storm)
+def _pick_running_host(fault_run: FaultRun, random: Random) -> FaultRunNode | None:
+    """Return a random running host, preferring primaries, or None if there is none."""
+    up = _list_running_hosts(fault_run)
     primaries = [host for host in up if host.cluster.myself.is_primary]
     among = primaries if primaries and random.random() < 0.6 else up
     return random.choice(among) if among else None
 
 
-def _pick_two_hosts(storm: FaultRun, random: Random) -> tuple[FaultRunNode, FaultRunNode]:
-    one, other = random.sample(storm.hosts, 2)
-    return one, other
+def _pick_two_hosts(fault_run: FaultRun, random: Random) -> tuple[FaultRunNode, FaultRunNode]:
+    first, other = random.sample(fault_run.hosts, 2)
+    return first, other
 
 
 # Hosts ----------------------------------------------------------------------------------------------------------------
 
 
-def _crash(storm: FaultRun, random: Random, *, durable: bool) -> None:
-    host = _pick_running_host(storm, random)
+def _crash(fault_run: FaultRun, random: Random, *, durable: bool) -> None:
+    """Schedule a random host to crash after a random number of effects. `durable` says whether its data survives."""
+    host = _pick_running_host(fault_run, random)
     if host is not None:
         host.durable = durable
         host.scheduled_crash = ScheduledCrash(random.randrange(1, 40))
 
 
-def crash(storm: FaultRun, random: Random) -> None:
-    """A process dies between any two effects; its data is gone, its nodes.conf is not."""
-    _crash(storm, random, durable=False)
+def crash(fault_run: FaultRun, random: Random) -> None:
+    """Crash a process between two effects. It loses its data but keeps its nodes.conf."""
+    _crash(fault_run, random, durable=False)
 
 
-def durable(storm: FaultRun, random: Random) -> None:
-    """The same with data that is on disk (appendfsync always)."""
-    _crash(storm, random, durable=True)
+def durable(fault_run: FaultRun, random: Random) -> None:
+    """Crash a process whose data is on disk, as with `appendfsync always`."""
+    _crash(fault_run, random, durable=True)
 
 
-def torn(storm: FaultRun, random: Random) -> None:
-    """Hosts die in the middle of their next write of nodes.conf; somebody else's death makes them write."""
-    victim = _pick_running_host(storm, random)
+def torn(fault_run: FaultRun, random: Random) -> None:
+    """Crash hosts during their next write of nodes.conf, which is provoked by crashing another host."""
+    victim = _pick_running_host(fault_run, random)
     if victim is None:
         return
-    for host in _list_running_hosts(storm):
+    for host in _list_running_hosts(fault_run):
         if host is not victim and random.random() < 0.4:
             host.scheduled_crash = ScheduledCrash(1, in_write=True)
     victim.kill(silent=random.random() < 0.5)
-    storm.on_crash(victim)
+    fault_run.on_crash(victim)
 
 
-def blank(storm: FaultRun, random: Random) -> None:
-    """A host loses its disk with all that it knew: nobody of that name will ever come back."""
-    if len(storm.replaced) >= 2:
+def blank(fault_run: FaultRun, random: Random) -> None:
+    """Destroy a host's disk, so that its node ID never returns."""
+    if len(fault_run.replaced) >= 2:
         return
-    host = _pick_running_host(storm, random)
+    host = _pick_running_host(fault_run, random)
     if host is None:
         return
     host.kill(silent=random.random() < 0.5)
-    storm.counts.crashes += 1
-    storm.replaced.append((host, host.id))
+    fault_run.counts.crashes += 1
+    fault_run.replaced.append((host, host.id))
     host.lose_disk()
-    storm.register_fault([host], random.choice(DURATIONS_MS), lambda: storm.restart(host))
+    fault_run.register_fault([host], random.choice(DURATIONS_MS), lambda: fault_run.restart(host))
 
 
-def pause(storm: FaultRun, random: Random) -> None:
-    """SIGSTOP, a suspended machine, a long pause of anything; clients' requests wait in the sockets."""
-    host = _pick_running_host(storm, random)
+def pause(fault_run: FaultRun, random: Random) -> None:
+    """Freeze a process, like SIGSTOP or a suspended machine. Client requests wait in its sockets."""
+    host = _pick_running_host(fault_run, random)
     if host is None:
         return
     host.pause()
@@ -104,56 +105,56 @@ def pause(storm: FaultRun, random: Random) -> None:
         if host.running and host.incarnation == life and host.paused_events is not None:
             host.resume()
 
-    storm.register_fault([host], random.choice(DURATIONS_MS), undo)
+    fault_run.register_fault([host], random.choice(DURATIONS_MS), undo)
 
 
-def clock(storm: FaultRun, random: Random) -> None:
-    """The clock on the wall is set, or a host's clocks go too fast or too slow by a little."""
-    host = random.choice(storm.hosts)
+def clock(fault_run: FaultRun, random: Random) -> None:
+    """Step a host's wall clock, or make its clocks drift slightly."""
+    host = random.choice(fault_run.hosts)
     if random.random() < 0.3:
         before_ms = host.now_ms
         host.clock_ppm = random.choice([-300, -50, 0, 50, 300])
-        gained_ms = before_ms - host.now_ms  # What it has gained so far stays.
+        gained_ms = before_ms - host.now_ms  # Keep the drift accumulated so far.
         host.clock_offset_ms += gained_ms
         host.wall_offset_ms += gained_ms
     else:
         host.wall_offset_ms += random.choice([-1, 1]) * random.choice([20, 90, 300, 900, 1000, 2500, 10_000, 3_600_000])
-    storm.register_fault([host], 1, lambda: None)
+    fault_run.register_fault([host], 1, lambda: None)
 
 
-def slow(storm: FaultRun, random: Random) -> None:
-    """A replica takes its primary's stream in slowly."""
-    host = random.choice(storm.hosts)
+def slow(fault_run: FaultRun, random: Random) -> None:
+    """Make a replica apply its primary's stream slowly."""
+    host = random.choice(fault_run.hosts)
     host.rate = random.choice([0, 1, 2])
 
     def undo() -> None:
         host.rate = None
 
-    storm.register_fault([], random.choice(DURATIONS_MS), undo)
+    fault_run.register_fault([], random.choice(DURATIONS_MS), undo)
 
 
-def busy(storm: FaultRun, random: Random) -> None:
-    """Machines with more to do than they can: processes run for a moment and then stand still for longer."""
-    runs_ms, stands_ms = random.choice([(100, 400), (200, 900), (400, 1700)])
-    hosts = random.sample(_list_running_hosts(storm), random.randrange(len(_list_running_hosts(storm)) + 1))
-    standing: set[str] = set()
+def busy(fault_run: FaultRun, random: Random) -> None:
+    """Overload machines, so that their processes run briefly and then freeze for longer."""
+    runs_ms, frozen_ms = random.choice([(100, 400), (200, 900), (400, 1700)])
+    hosts = random.sample(_list_running_hosts(fault_run), random.randrange(len(_list_running_hosts(fault_run)) + 1))
+    frozen: set[str] = set()
     over: list[bool] = []
 
-    def stand(host: FaultRunNode) -> None:
+    def freeze(host: FaultRunNode) -> None:
         if over:
             return
         if host.running and host.paused_events is None:
             host.pause()
-            standing.add(host.name)
-        storm.clock.call_later(stands_ms, lambda: run(host))
+            frozen.add(host.name)
+        fault_run.clock.call_later(frozen_ms, lambda: run(host))
 
     def run(host: FaultRunNode) -> None:
-        if host.name in standing:
-            standing.discard(host.name)
+        if host.name in frozen:
+            frozen.discard(host.name)
             if host.running and host.paused_events is not None:
                 host.resume()
         if not over:
-            storm.clock.call_later(runs_ms, lambda: stand(host))
+            fault_run.clock.call_later(runs_ms, lambda: freeze(host))
 
     def undo() -> None:
         over.append(True)
@@ -161,47 +162,51 @@ def busy(storm: FaultRun, random: Random) -> None:
             run(host)
 
     for host in hosts:
-        storm.clock.call_later(random.randrange(runs_ms + stands_ms), lambda host=host: stand(host))  # type: ignore[misc]
-    storm.register_fault(hosts, random.choice(DURATIONS_MS), undo)
+        fault_run.clock.call_later(random.randrange(runs_ms + frozen_ms), lambda host=host: freeze(host))  # type: ignore[misc]
+    fault_run.register_fault(hosts, random.choice(DURATIONS_MS), undo)
 
 
-def _schedule_crash(storm: FaultRun, random: Random, host: FaultRunNode) -> None:
+def _schedule_crash(fault_run: FaultRun, random: Random, host: FaultRunNode) -> None:
     def die() -> None:
         if host.running:
             host.kill(silent=random.random() < 0.5)
-            storm.on_crash(host)
+            fault_run.on_crash(host)
 
-    storm.register_fault([], random.choice([50, 300, 1000]), die)
+    fault_run.register_fault([], random.choice([50, 300, 1000]), die)
 
 
-def join(storm: FaultRun, random: Random) -> None:
-    """A replica goes to another shard, whose data takes its time to reach it. The primary there may die before."""
-    replicas = [host for host in _list_running_hosts(storm) if host.cluster.myself.is_replica]
+def join(fault_run: FaultRun, random: Random) -> None:
+    """Move a replica to another shard with a slow full sync. The new primary may die before the sync ends."""
+    replicas = [host for host in _list_running_hosts(fault_run) if host.cluster.myself.is_replica]
     if not replicas:
         return
     host = random.choice(replicas)
-    heads = [one for one in _list_running_hosts(storm) if one.cluster.myself.slot_count and one.id != host.following[0]]
-    heads = [one for one in heads if one.id in host.cluster.members and host.cluster.members[one.id].is_primary]
+    heads = [
+        first
+        for first in _list_running_hosts(fault_run)
+        if first.cluster.myself.slot_count and first.id != host.following[0]
+    ]
+    heads = [first for first in heads if first.id in host.cluster.members and host.cluster.members[first.id].is_primary]
     if not heads:
         return
     head = random.choice(heads)
     host.full_sync_ms = random.choice([400, 3000, 9000])
     host.apply_effects(host.cluster.operations.replicate(head.id, True, host.now_ms))
     if random.random() < 0.7:
-        _schedule_crash(storm, random, head)
+        _schedule_crash(fault_run, random, head)
 
     def undo() -> None:
         host.full_sync_ms = 0
 
-    storm.register_fault([host], random.choice(DURATIONS_MS), undo)
+    fault_run.register_fault([host], random.choice(DURATIONS_MS), undo)
 
 
-def unread(storm: FaultRun, random: Random) -> None:
-    """A replica has no time to read its socket, in which its primary's stream lies when that dies."""
-    in_sync = {host.id: host for host in _list_running_hosts(storm) if host.cluster.myself.is_primary}
+def unread(fault_run: FaultRun, random: Random) -> None:
+    """Stop a replica from reading its socket, so that its primary's stream is still buffered there when the primary dies."""
+    in_sync = {host.id: host for host in _list_running_hosts(fault_run) if host.cluster.myself.is_primary}
     replicas = [
         host
-        for host in _list_running_hosts(storm)
+        for host in _list_running_hosts(fault_run)
         if host.stream is None and host.following[0] in in_sync and host.replicate() and host.cluster.myself.is_replica
     ]
     if not replicas:
@@ -212,93 +217,99 @@ def unread(storm: FaultRun, random: Random) -> None:
         return
     stream = host.stream = SocketReplicationLink(host, primary)
     if random.random() < 0.7:
-        _schedule_crash(storm, random, primary)
+        _schedule_crash(fault_run, random, primary)
 
     def undo() -> None:
         stream.reads = True
 
-    storm.register_fault([host], random.choice(DURATIONS_MS), undo)
+    fault_run.register_fault([host], random.choice(DURATIONS_MS), undo)
 
 
 # The network ----------------------------------------------------------------------------------------------------------
 
 
-def cut(storm: FaultRun, random: Random) -> None:
-    """Hosts are split into two or three groups."""
-    hosts = storm.hosts[:]
+def cut(fault_run: FaultRun, random: Random) -> None:
+    """Partition the hosts into two or three groups."""
+    hosts = fault_run.hosts[:]
     random.shuffle(hosts)
     first = random.randrange(1, len(hosts))
     second = random.randrange(first, len(hosts))
     groups = [hosts[:first], hosts[first:second], hosts[second:]]
-    before = set(storm.network.partitioned_pairs)
-    storm.network.partition(*[[host.name for host in group] for group in groups])
-    new = storm.network.partitioned_pairs - before
-    storm.register_fault(hosts, random.choice(DURATIONS_MS), lambda: storm.network.partitioned_pairs.difference_update(new))
-
-
-def oneway(storm: FaultRun, random: Random) -> None:
-    """Nothing of what some hosts send arrives at some others."""
-    speakers = random.sample(storm.hosts, random.randrange(1, len(storm.hosts)))
-    listeners = [host for host in random.sample(storm.hosts, random.randrange(1, len(storm.hosts))) if host not in speakers]
-    new = {(one.name, other.name) for one in speakers for other in listeners} - storm.network.one_way_blocks
-    storm.network.one_way_blocks |= new
-    storm.register_fault(
-        [*speakers, *listeners], random.choice(DURATIONS_MS), lambda: storm.network.one_way_blocks.difference_update(new)
+    before = set(fault_run.network.partitioned_pairs)
+    fault_run.network.partition(*[[host.name for host in group] for group in groups])
+    new = fault_run.network.partitioned_pairs - before
+    fault_run.register_fault(
+        hosts, random.choice(DURATIONS_MS), lambda: fault_run.network.partitioned_pairs.difference_update(new)
     )
 
 
-def clog(storm: FaultRun, random: Random) -> None:
-    """Some links, each way by itself, are slow: what is sent over them comes late, in order."""
+def oneway(fault_run: FaultRun, random: Random) -> None:
+    """Block all messages from some hosts to some others, in one direction only."""
+    speakers = random.sample(fault_run.hosts, random.randrange(1, len(fault_run.hosts)))
+    listeners = [
+        host for host in random.sample(fault_run.hosts, random.randrange(1, len(fault_run.hosts))) if host not in speakers
+    ]
+    new = {(first.name, other.name) for first in speakers for other in listeners} - fault_run.network.one_way_blocks
+    fault_run.network.one_way_blocks |= new
+    fault_run.register_fault(
+        [*speakers, *listeners], random.choice(DURATIONS_MS), lambda: fault_run.network.one_way_blocks.difference_update(new)
+    )
+
+
+def clog(fault_run: FaultRun, random: Random) -> None:
+    """Delay some links, each direction separately. Messages stay in order."""
     hosts = set()
     new: dict[tuple[str, str], int] = {}
-    for _ in range(random.randrange(1, 2 * len(storm.hosts))):
-        one, other = _pick_two_hosts(storm, random)
-        hosts |= {one, other}
-        new[one.name, other.name] = random.choice([50, 300, 900, 1900, 4000])
-    storm.network.extra_delay_ms.update(new)
+    for _ in range(random.randrange(1, 2 * len(fault_run.hosts))):
+        first, other = _pick_two_hosts(fault_run, random)
+        hosts |= {first, other}
+        new[first.name, other.name] = random.choice([50, 300, 900, 1900, 4000])
+    fault_run.network.extra_delay_ms.update(new)
 
     def undo() -> None:
         for link in new:
-            storm.network.extra_delay_ms.pop(link, None)
+            fault_run.network.extra_delay_ms.pop(link, None)
 
-    storm.register_fault(sorted(hosts, key=lambda host: host.name), random.choice(DURATIONS_MS), undo)
+    fault_run.register_fault(sorted(hosts, key=lambda host: host.name), random.choice(DURATIONS_MS), undo)
 
 
-def noise(storm: FaultRun, random: Random) -> None:
-    """Every message takes its own time, so that links overtake each other; frames that may come twice do; links break."""
+def noise(fault_run: FaultRun, random: Random) -> None:
+    """Add random delays so that links overtake each other, duplicate the frames that may repeat, and break links."""
     faults = NetworkFaults(duplication=0.3, delay_ms=(0, random.choice([20, 100, 300])))
-    storm.set_network_faults(faults)
-    for host in _list_running_hosts(storm):
+    fault_run.set_network_faults(faults)
+    for host in _list_running_hosts(fault_run):
         for connection, end in list(host.ends.values()):
             if random.random() < 0.1:
-                storm.close(connection, end)
+                fault_run.close(connection, end)
                 host.on_disconnected(end)
 
     def undo() -> None:
-        if storm.network.faults is faults:
-            storm.set_network_faults(NetworkFaults())
+        if fault_run.network.faults is faults:
+            fault_run.set_network_faults(NetworkFaults())
 
-    storm.register_fault(storm.hosts, random.choice(DURATIONS_MS), undo)
-
-
-def lossy(storm: FaultRun, random: Random) -> None:
-    """What no TCP does: single messages are lost, come twice, overtake each other."""
-    storm.network.tcp = False
-    storm.set_network_faults(NetworkFaults(loss=random.random() * 0.1, duplication=0.1, reorder=0.2, delay_ms=(0, 50)))
-    storm.register_fault(storm.hosts, random.choice(DURATIONS_MS), lambda: storm.set_network_faults(NetworkFaults()))
+    fault_run.register_fault(fault_run.hosts, random.choice(DURATIONS_MS), undo)
 
 
-def stranger(storm: FaultRun, random: Random) -> None:
-    """Somebody connects, calls itself a member and tells of epochs, slots, failures and votes that are none."""
-    up = _list_running_hosts(storm)
+def lossy(fault_run: FaultRun, random: Random) -> None:
+    """Lose, duplicate and reorder single messages, which TCP never does."""
+    fault_run.network.tcp = False
+    fault_run.set_network_faults(NetworkFaults(loss=random.random() * 0.1, duplication=0.1, reorder=0.2, delay_ms=(0, 50)))
+    fault_run.register_fault(
+        fault_run.hosts, random.choice(DURATIONS_MS), lambda: fault_run.set_network_faults(NetworkFaults())
+    )
+
+
+def stranger(fault_run: FaultRun, random: Random) -> None:
+    """Connect as an impostor of a member and send forged epochs, slot claims, failure reports and votes."""
+    up = _list_running_hosts(fault_run)
     if not up:
         return
     target = random.choice(up)
-    members = [one for one in target.cluster.members.values() if one is not target.cluster.myself]
+    members = [first for first in target.cluster.members.values() if first is not target.cluster.myself]
     if not members:
         return
     name = random.choice(members)
-    told = next((host for host in storm.hosts if host.id == name.id), target).cluster.build_header()
+    told = next((host for host in fault_run.hosts if host.id == name.id), target).cluster.build_header()
     header = type(told)(
         sender=name.id,
         port=told.port,
@@ -328,17 +339,17 @@ def stranger(storm: FaultRun, random: Random) -> None:
     for message in forged[: random.randrange(1, 8)]:
         target.step(MessageReceived(link, message))
     target.step(LinkClosed(link))
-    storm.unsent_messages.clear()
-    storm.counts.forgeries += 1
-    storm.register_fault([target], 1, lambda: None)
+    fault_run.unsent_messages.clear()
+    fault_run.counts.forgeries += 1
+    fault_run.register_fault([target], 1, lambda: None)
 
 
-# Administrators -------------------------------------------------------------------------------------------------------
+# Operator actions -----------------------------------------------------------------------------------------------------
 
 
-def failover(storm: FaultRun, random: Random) -> None:
-    """CLUSTER FAILOVER on a replica."""
-    replicas = [host for host in _list_running_hosts(storm) if host.cluster.myself.is_replica]
+def failover(fault_run: FaultRun, random: Random) -> None:
+    """Run CLUSTER FAILOVER on a random replica."""
+    replicas = [host for host in _list_running_hosts(fault_run) if host.cluster.myself.is_replica]
     if replicas:
         host = random.choice(replicas)
         try:
@@ -347,28 +358,29 @@ def failover(storm: FaultRun, random: Random) -> None:
             return
 
 
-def reshard(storm: FaultRun, random: Random) -> None:
-    """A slot moves as redis-cli moves it, with pauses between the orders in which anything may happen.
+def reshard(fault_run: FaultRun, random: Random) -> None:
+    """Move a slot with SETSLOT and MIGRATE as redis-cli does, with pauses between the steps in which other faults can
+    occur.
 
-    redis-cli leaves slots alone that are open already. As a real node does, each that is given an order has its replicas
-    note it first (`node/commands/cluster_slots.py`).
+    Like redis-cli, this skips slots that are already open. Like a real node, each primary has its replicas apply
+    SETSLOT first (`node/commands/cluster/slots.py`).
     """
     primaries = [
-        host for host in _list_running_hosts(storm) if host.cluster.myself.is_primary and host.cluster.myself.slot_count
+        host for host in _list_running_hosts(fault_run) if host.cluster.myself.is_primary and host.cluster.myself.slot_count
     ]
     if len(primaries) < 2:
         return
     source, target = random.sample(primaries, 2)
     opened = {
         slot
-        for host in _list_running_hosts(storm)
+        for host in _list_running_hosts(fault_run)
         for slot in (*host.cluster.slotmap.migrating, *host.cluster.slotmap.importing)
     }
     slots = [slot for slot in SLOTS if source.cluster.served_slots[slot] and slot not in opened]
     if not slots:
         return
     slot = random.choice(slots)
-    storm.moved.add(slot)
+    fault_run.moved.add(slot)
 
     def order(host: FaultRunNode, what: Callable[[], None]) -> bool:
         if not host.running or host.paused_events is not None or not host.cluster.myself.is_primary:
@@ -385,7 +397,7 @@ def reshard(storm: FaultRun, random: Random) -> None:
     def set_slot(host: FaultRunNode, action: SlotAction, other: FaultRunNode) -> None:
         what = SetSlotRequest(slot, action, other.id)
         host.cluster.operations.validate_setslot(what, bool(contents(host.writes)[slot]))
-        for replica in _list_running_hosts(storm):
+        for replica in _list_running_hosts(fault_run):
             if replica.following[0] == host.id and replica.cluster.myself.is_replica and replica.replicate():
                 replica.apply_effects(replica.cluster.operations.set_slot(what, True, replica.now_ms, from_primary=True))
         host.apply_effects(host.cluster.operations.set_slot(what, bool(contents(host.writes)[slot]), host.now_ms))
@@ -393,8 +405,8 @@ def reshard(storm: FaultRun, random: Random) -> None:
     def move() -> None:
         cluster = source.cluster
         if source.running and cluster.slot_owner(slot) is cluster.myself and slot in cluster.slotmap.migrating:
-            storm.move_keys(slot, source, target)
-            storm.counts.moves += 1
+            fault_run.move_keys(slot, source, target)
+            fault_run.counts.moves += 1
         else:
             raise ClusterError("ERR not the source any more")
 
@@ -406,16 +418,16 @@ def reshard(storm: FaultRun, random: Random) -> None:
         (source, lambda: set_slot(source, SlotAction.NODE, target)),
     ]
 
-    def go_on(step: int) -> None:
-        if step < len(orders) and not storm.is_over and order(*orders[step]):
-            storm.clock.call_later(random.choice([1, 20, 300, 1500]), lambda: go_on(step + 1))
+    def run_step(step: int) -> None:
+        if step < len(orders) and not fault_run.is_over and order(*orders[step]):
+            fault_run.clock.call_later(random.choice([1, 20, 300, 1500]), lambda: run_step(step + 1))
 
-    go_on(0)
+    run_step(0)
 
 
 KINDS: dict[str, Fault] = {
-    one.__name__: one
-    for one in (
+    first.__name__: first
+    for first in (
         crash,
         durable,
         torn,
@@ -438,5 +450,5 @@ KINDS: dict[str, Fault] = {
     )
 }
 UNREALISTIC_KINDS = frozenset(("lossy",))
-"""Beyond what the rules promise to stand: not among those that come unasked, and less is checked."""
+"""Faults beyond what the protocol is designed to tolerate. They run only on request, and with fewer checks."""
 DEFAULT_KINDS = tuple(kind for kind in KINDS if kind not in UNREALISTIC_KINDS)

@@ -1,9 +1,11 @@
-"""Simulated clusters beside real ones: `python -m tests.simulation.measured [--nodes 6,12] [--timeout-ms 1000,2000]`.
+"""Compare simulated clusters with real ones: `python -m tests.simulation.measured [--nodes 6,12] [--timeout-ms 1000,2000]`.
 
-For each size and node timeout real clusters are started on this machine (`hashslot up`). What their buses send is read from
-the kernel's counters of their connections; then a primary is killed, and its replica is asked to take a write until it does.
-The scenarios `gossip` and `failover` play the same. With --loss 1% (Linux, root) both lose packets: it starts itself anew in
-a network namespace of its own, on whose loopback nothing but this cluster is disturbed.
+For each size and node timeout, real clusters are started on this machine with `hashslot up`. Their bus traffic is read
+from the kernel's socket counters. Then a primary is killed, and a write is retried on its replica until it succeeds.
+The `gossip` and `failover` scenarios simulate the same.
+
+With --loss 1% (Linux, root), both lose packets. The program then restarts in its own network namespace, so that only
+this cluster is affected.
 """
 
 from __future__ import annotations
@@ -36,25 +38,25 @@ SEEDS = 10
 
 
 def bus_bytes(ports: list[int]) -> int:
-    """What has been sent over the buses of these nodes so far, as the kernel has counted it."""
+    """Return the bytes sent so far on the bus connections of the nodes at `ports`, as counted by the kernel."""
     buses = {port + 10_000 for port in ports}
     lines = subprocess.run(["ss", "-tinH"], capture_output=True, text=True, check=True).stdout.splitlines()
     total = 0
-    for head, facts in zip(lines[::2], lines[1::2], strict=False):
+    for head, details in zip(lines[::2], lines[1::2], strict=False):
         ends = {int(word.rpartition(":")[2]) for word in head.split()[3:5]}
-        sent = re.search(r"bytes_sent:(\d+)", facts)
+        sent = re.search(r"bytes_sent:(\d+)", details)
         if ends & buses and sent:
             total += int(sent[1])
     return total
 
 
 def measure_failover_ms(cluster: UpProcess) -> float:
-    """Kill a primary; how long it takes until its replica takes a write."""
+    """Kill a primary and return the milliseconds until its replica accepts a write."""
     with cluster.connect() as client:
         nodes = client.execute_command("CLUSTER NODES")
-    victim = next(one for one in nodes.values() if "myself" in one["flags"])
-    heirs = [address for address, one in nodes.items() if one["master_id"] == victim["node_id"]]
-    port = int(heirs[0].split("@")[0].rpartition(":")[2])
+    victim = next(item for item in nodes.values() if "myself" in item["flags"])
+    replicas = [address for address, item in nodes.items() if item["master_id"] == victim["node_id"]]
+    port = int(replicas[0].split("@")[0].rpartition(":")[2])
     first, last = (int(slot) for slot in victim["slots"][0])
     key = next(name for name in map(str, range(10**6)) if first <= key_slot(name.encode()) <= last)
     pid = cluster.pid_of(cluster.port)
@@ -71,7 +73,7 @@ def measure_failover_ms(cluster: UpProcess) -> float:
 
 
 def measure_real_cluster(nodes: int, timeout_ms: int, kills: int) -> tuple[float, float]:
-    """kB that a node sends in a second; median ms without an owner."""
+    """Return a real cluster's bus traffic in kB per node and second, and its median failover time in milliseconds."""
     gaps, rates = [], []
     for at in range(kills):
         with UpProcess("--cluster-node-timeout", str(timeout_ms), nodes=nodes) as cluster:
@@ -85,26 +87,26 @@ def measure_real_cluster(nodes: int, timeout_ms: int, kills: int) -> tuple[float
 
 
 def measure_fsync_ms() -> int:
-    """How long this machine needs until a file like nodes.conf is safe: nodes wait for that several times in a failover."""
+    """Return how long this machine takes to fsync a file like nodes.conf, which nodes do several times in a failover."""
     took = []
-    with tempfile.TemporaryDirectory() as folder:
+    with tempfile.TemporaryDirectory() as directory:
         for _ in range(20):
             began = time.monotonic()
-            write_atomically(Path(folder, "nodes.conf"), b"x" * 1500)
+            write_atomically(Path(directory, "nodes.conf"), b"x" * 1500)
             took.append((time.monotonic() - began) * 1000)
     return round(median(took))
 
 
 def simulate_cluster(nodes: int, timeout_ms: int, loss: str, disk: int) -> tuple[float, float]:
-    """The same, played."""
+    """Return the simulated bus traffic and failover time, in the units of `measure_real_cluster`."""
     sent = run_sweep(load_scenario("gossip"), {"nodes": nodes, "node_timeout": timeout_ms}, range(1, 4))
-    told = {"nodes": nodes, "node_timeout": timeout_ms, "latency": 0, "loss": loss, "disk": disk}
-    gaps = run_sweep(load_scenario("failover"), told, range(1, 1 + SEEDS))
-    return median(one.figures["sent_kb"] for one in sent), median(one.figures["without_owner_ms"] for one in gaps)
+    parameters = {"nodes": nodes, "node_timeout": timeout_ms, "latency": 0, "loss": loss, "disk": disk}
+    gaps = run_sweep(load_scenario("failover"), parameters, range(1, 1 + SEEDS))
+    return median(item.figures["sent_kb"] for item in sent), median(item.figures["without_owner_ms"] for item in gaps)
 
 
 def _reexec_in_lossy_namespace(loss: str) -> None:
-    """Go on in a network namespace that loses packets."""
+    """Replace this process with a copy that runs in a new network namespace with the packet loss rate `loss`."""
     drop = f"iptables -A INPUT -m statistic --mode random --probability {float(parse_value(loss)):.4f} -j DROP"
     set_up = f"ip link set lo up && {drop}"
     again = [sys.executable, "-m", "tests.simulation.measured", *sys.argv[1:]]
@@ -127,7 +129,7 @@ def main(nodes: str, timeout_ms: str, kills: int, loss: str) -> None:
     for count in map(int, nodes.split(",")):
         for timeout in map(int, timeout_ms.split(",")):
             real, played = measure_real_cluster(count, timeout, kills), simulate_cluster(count, timeout, loss, disk)
-            off = [f"{one / other - 1:+.1%}" for one, other in zip(played, real, strict=True)]
+            off = [f"{item / other - 1:+.1%}" for item, other in zip(played, real, strict=True)]
             table.add_row(
                 str(count),
                 f"{timeout} ms",

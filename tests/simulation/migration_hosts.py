@@ -1,6 +1,7 @@
-"""Hosts that move slots: real migration jobs, on a simulated connection between two hosts, with whatever data they keep.
+"""Simulated hosts that run the real slot migration jobs over a simulated connection.
 
-What the data is, its subclasses say: a dict (`test_migration.py`), the replication log of a storm (`storm_moves.py`).
+Subclasses supply the data: a dict in `test_migration.py`, and the replication log of a fault run in
+`fault_migrations.py`.
 """
 
 from __future__ import annotations
@@ -22,8 +23,10 @@ TICK_MS = 100
 
 
 class MigrationConnection:
-    """The connection between source and target: in order, nothing lost while it lives. Across a partition and to a stopped
-    host what was sent arrives late, as TCP brings it."""
+    """The connection between a migration's source and target, ordered and lossless while it is open.
+
+    As with TCP, data sent across a partition or to a paused host arrives late.
+    """
 
     def __init__(self, world: CheckedWorld, one: MigrationHost, other: MigrationHost) -> None:
         self.world = world
@@ -35,23 +38,28 @@ class MigrationConnection:
             world.clock.call_later(1, partial(self._pump, end))
 
     def other(self, end: MigrationHost) -> MigrationHost:
+        """Return the host at the opposite end from `end`."""
         return self.ends[1] if end is self.ends[0] else self.ends[0]
 
     def send(self, source: MigrationHost, act: Callable[[Any], None]) -> None:
-        """Have something done at the other end. act: is given the other host."""
+        """Queue `act` to be called with the other host when it arrives there."""
         if not self.closed:
             self.queues[self.other(source).node.name].append(act)
 
     def backlog(self, source: MigrationHost) -> int:
-        """How much waits to leave."""
+        """Return the number of messages from `source` that have not been delivered yet."""
         return len(self.queues[self.other(source).node.name])
 
     def _are_both_ends_alive(self) -> bool:
         return all(
-            end.node.running and end.node.incarnation == life for end, life in zip(self.ends, self.incarnations, strict=True)
+            end.node.running and end.node.incarnation == incarnation
+            for end, incarnation in zip(self.ends, self.incarnations, strict=True)
         )
 
     def _pump(self, end: MigrationHost) -> None:
+        """Deliver the queued messages to `end` if it is reachable, or report the broken connection, and schedule the
+        next attempt.
+        """
         world, other = self.world, self.other(end)
         passes = world.network.can_connect(end.node.name, other.node.name) and end.node.paused_events is None
         if passes and (self.closed or not self._are_both_ends_alive()):
@@ -65,7 +73,7 @@ class MigrationConnection:
 
 
 class MigrationHost:
-    """One host's jobs. others: all hosts' by name. held: slots whose writes are kept out."""
+    """The migration jobs of one host. `others` has all hosts by name; `held` counts the pauses of writes on each slot."""
 
     export_kind: type[ExportJob] = ExportJob
     import_kind: type[ImportJob] = ImportJob
@@ -82,33 +90,35 @@ class MigrationHost:
         self._polled_ms: dict[str, int] = {}
         others[node.name] = self
 
-    # Data, as the subclass has it ---------------------------------------------------------------------------------
+    # Data, supplied by subclasses -------------------------------------------------------------------------------------
 
     def read_slot(self, slot: int) -> Any:
-        """All that a slot holds now, to be given to `put` elsewhere."""
+        """Return the current contents of `slot`, in the form that `put` accepts."""
         raise NotImplementedError
 
     def put(self, slot: int, keys: Any) -> None:
-        """Add what a source sends."""
+        """Add `keys`, received from a source, to `slot`."""
         raise NotImplementedError
 
     def drop(self, slots: Sequence[int]) -> None:
-        """Remove all keys of these slots."""
+        """Delete all keys in `slots`."""
         raise NotImplementedError
 
     def is_replicated(self) -> bool:
-        """Whether the replicas have all that is here."""
+        """Return whether the replicas have all of this host's data."""
         return True
 
     def before_effect(self, effect: migration.Effect) -> bool:
-        """An effect of a job is about to be carried out; whether the host still lives."""
+        """Hook called before a job's `effect` is applied. Return whether the host is still alive."""
         return True
 
-    # Life ---------------------------------------------------------------------------------------------------------
+    # Lifecycle --------------------------------------------------------------------------------------------------------
 
     @property
     def undecided_slots(self) -> int:
-        """Slots whose keys must stay, although another node owns them, until it is known who has them."""
+        """A bitmap of imported slots whose keys must be retained, although another node owns them, until the handover
+        is decided.
+        """
         bits = 0
         for grant in self.node.cluster.slotmap.accepted_grants.values():
             bits |= grant.bits
@@ -119,13 +129,13 @@ class MigrationHost:
         return self.node.running and self.node.paused_events is None
 
     def on_process_exit(self) -> None:
-        """The process is gone."""
+        """Drop all jobs and write pauses, because the process has exited."""
         self.jobs, self.connections, self._streaming = [], {}, {}
         self.held.clear()
         self._polled_ms.clear()
 
     def resume(self) -> None:
-        """The process has just started: `node/migration/jobs.py`'s `resume`."""
+        """Recreate the jobs recorded in nodes.conf after a restart, as `node/migration/jobs.py` does."""
         for grant in self.node.cluster.slotmap.grants.values():
             job = self.export_kind.from_saved_grant(grant, self.node.id, self.world.now_ms)
             self.jobs.append(job)
@@ -135,43 +145,43 @@ class MigrationHost:
             self.jobs.append(self.import_kind.from_saved_grant(grant, self.node.id, self.world.now_ms, epoch))
 
     def forward_write(self, slot: int, keys: Any) -> None:
-        """A client has written this."""
-        for name, wire in self._streaming.items():
+        """Forward a client's write to the targets of the exports that are streaming `slot`."""
+        for name, connection in self._streaming.items():
             if any(job.name == name and job.bits >> slot & 1 for job in self.jobs):
-                wire.send(self, lambda to, name=name: to.apply(name, slot, keys))  # type: ignore[misc]
+                connection.send(self, lambda to, name=name: to.apply(name, slot, keys))  # type: ignore[misc]
 
     def apply(self, name: str, slot: int, keys: Any) -> None:
-        """A source sends this."""
+        """Store `keys` from the source of the job `name`, if that import is still in progress."""
         if any(job.name == name and isinstance(job, ImportJob) and job.in_progress for job in self.jobs):
             self.put(slot, keys)
 
     # Jobs ---------------------------------------------------------------------------------------------------------
 
     def is_migrating(self, slot: int) -> bool:
-        """Whether the slot is on the move."""
+        """Return whether an unfinished job includes `slot`."""
         return any(job.stage not in FINAL_STAGES and job.bits >> slot & 1 for job in self.jobs)
 
     def start_export(self, to: MigrationHost, ranges: Sequence[SlotRange], name: str) -> ExportJob:
-        """CLUSTER MIGRATESLOTS."""
+        """Start exporting `ranges` to the host `to`, as CLUSTER MIGRATESLOTS does."""
         job = self.export_kind(name, self.node.id, to.node.id, ranges, self.world.now_ms, pause_ms=10_000, timeout_ms=60_000)
         self.jobs.append(job)
-        wire = self.connections[job.name] = MigrationConnection(self.world, self, to)
-        wire.send(self, lambda other: other.establish(wire, name, self.node.id, ranges))
+        connection = self.connections[job.name] = MigrationConnection(self.world, self, to)
+        connection.send(self, lambda other: other.establish(connection, name, self.node.id, ranges))
         return job
 
-    def establish(self, wire: MigrationConnection, name: str, source: NodeId, ranges: Sequence[SlotRange]) -> None:
-        """CLUSTER SYNCSLOTS ESTABLISH."""
+    def establish(self, connection: MigrationConnection, name: str, source: NodeId, ranges: Sequence[SlotRange]) -> None:
+        """Start the import job `name`, as CLUSTER SYNCSLOTS ESTABLISH does."""
         job = self.import_kind(name, source, self.node.id, ranges, self.world.now_ms, timeout_ms=60_000)
         cluster = self.node.cluster
         owns = not job.bits & ~cluster.slotmap.bits(source)
         opened = cluster.slotmap.importing or cluster.slotmap.migrating
         if not owns or opened or not cluster.myself.is_primary or any(self.is_migrating(slot) for slot in job.slots):
-            wire.closed = True
+            connection.closed = True
             return
         self.drop(job.slots)
         self.jobs.append(job)
-        self.connections[name] = wire
-        wire.send(self, lambda other: other.step_named(name, migration.ImportAccepted()))
+        self.connections[name] = connection
+        connection.send(self, lambda other: other.step_named(name, migration.ImportAccepted()))
 
     def step_named(self, name: str, event: migration.Event) -> None:
         for job in self.jobs[:]:
@@ -179,32 +189,32 @@ class MigrationHost:
                 self.step(job, event)
 
     def step(self, job: ExportJob | ImportJob, event: migration.Event) -> None:
-        """Feed a job an event and do what it says."""
+        """Feed `event` to `job` and apply the resulting effects."""
         if job not in self.jobs:
             return
         if isinstance(event, migration.PeerMessage) and isinstance(job, ImportJob):
             job.record_activity(self.world.now_ms)
-        life = self.node.incarnation
+        incarnation = self.node.incarnation
         for effect in job.step(event, self.world.now_ms):
-            if not self.before_effect(effect) or not self.node.running or self.node.incarnation != life:
+            if not self.before_effect(effect) or not self.node.running or self.node.incarnation != incarnation:
                 return
             self._apply_job_effect(job, effect)
-            if not self.node.running or self.node.incarnation != life:
+            if not self.node.running or self.node.incarnation != incarnation:
                 return
 
-    def on_connection_lost(self, wire: MigrationConnection) -> None:
+    def on_connection_lost(self, connection: MigrationConnection) -> None:
         for name, one in list(self.connections.items()):
-            if one is wire:
+            if one is connection:
                 self.step_named(name, migration.JobFailure("connection lost", connection_lost=True))
 
     def refresh_owners(self) -> None:
-        """Slots, roles or beliefs may be other than before."""
+        """Report the current slot owners and roles to every unfinished job."""
         for job in self.jobs[:]:
             if job.stage not in FINAL_STAGES:
                 self.step(job, self.node.cluster.operations.ownership_status(job, self._polled_ms.get(job.name)))
 
     def tick(self) -> None:
-        """Ten times a second."""
+        """Run the periodic work of all jobs. Called ten times a second."""
         self.refresh_owners()
         for job in self.jobs[:]:
             self.step(job, migration.JobTick())
@@ -213,12 +223,12 @@ class MigrationHost:
         self.node.apply_effects(effects)
 
     def _apply_job_effect(self, job: ExportJob | ImportJob, effect: migration.Effect) -> None:
-        wire = self.connections.get(job.name)
+        connection = self.connections.get(job.name)
         orders, now_ms = self.node.cluster.operations, self.node.now_ms
         match effect:
             case SendToPeer(word):
-                if wire is not None:
-                    wire.send(self, lambda to: to.step_named(job.name, migration.PeerMessage(word)))
+                if connection is not None:
+                    connection.send(self, lambda to: to.step_named(job.name, migration.PeerMessage(word)))
             case JobAction.SNAPSHOT:
                 self._send_snapshot(job)
             case JobAction.WATCH_BACKLOG:
@@ -254,43 +264,47 @@ class MigrationHost:
                 self.step(job, migration.KeysRemoved())
             case JobAction.DISCONNECT:
                 self._streaming.pop(job.name, None)
-                if wire is not None:
-                    wire.closed = True
+                if connection is not None:
+                    connection.closed = True
             case JobAction.END:
                 self._polled_ms.pop(job.name, None)
                 if isinstance(job, ImportJob):
                     self._apply_cluster_effects(orders.revoke_grant(job.name, now_ms))
 
     def _send_snapshot(self, job: ExportJob | ImportJob) -> None:
-        wire = self.connections[job.name]
-        self._streaming[job.name] = wire
+        connection = self.connections[job.name]
+        self._streaming[job.name] = connection
         for slot in job.slots:
             keys = self.read_slot(slot)
             if keys:
-                wire.send(self, lambda to, slot=slot, keys=keys: to.apply(job.name, slot, keys))  # type: ignore[misc]
+                connection.send(self, lambda to, slot=slot, keys=keys: to.apply(job.name, slot, keys))  # type: ignore[misc]
         self.step(job, migration.SnapshotSent())
 
     def _watch_backlog(self, job: ExportJob | ImportJob) -> None:
-        wire = self.connections.get(job.name)
-        if job not in self.jobs or wire is None:
+        connection = self.connections.get(job.name)
+        if job not in self.jobs or connection is None:
             return
-        if wire.backlog(self):
+        if connection.backlog(self):
             self.world.clock.call_later(5, lambda: self._watch_backlog(job))
         else:
             self.step(job, migration.BacklogDrained())
 
-    def _confirm(self, job: ExportJob | ImportJob, since_ms: int, life: int) -> None:
-        if not self.node.running or self.node.incarnation != life:
+    def _confirm(self, job: ExportJob | ImportJob, since_ms: int, incarnation: int) -> None:
+        """Send `Confirmed` to `job` once the replicas have the data or the wait for them has timed out."""
+        if not self.node.running or self.node.incarnation != incarnation:
             return
         if self.is_replicated() or self.node.now_ms - since_ms >= migration.REPLICA_SYNC_TIMEOUT_MS:
             self.step(job, migration.ReplicasSynced())
         else:
-            self.world.clock.call_later(10, lambda: self._confirm(job, since_ms, life))
+            self.world.clock.call_later(10, lambda: self._confirm(job, since_ms, incarnation))
 
-    # Questions ----------------------------------------------------------------------------------------------------
+    # Querying the target ----------------------------------------------------------------------------------------------
 
     def has_taken_over(self, job: ExportJob | ImportJob) -> bool | None:
-        """The answer to `Ask`, as `node/net/migration_link.py` reads it from a real node."""
+        """Return whether this target has taken over the slots of `job`, or None if that is still undecided.
+
+        This is what `node/net/migration_link.py` reads from a real target.
+        """
         if self.node.cluster.slot_owner(job.slots[0]) is self.node.cluster.myself:
             return True
         for one in self.jobs:
@@ -299,16 +313,17 @@ class MigrationHost:
         return False
 
     def _query_target(self, job: ExportJob | ImportJob) -> None:
-        world, life = self.world, self.node.incarnation
+        """Ask the target of `job` whether it has taken over the slots, and feed the answer to the job."""
+        world, incarnation = self.world, self.node.incarnation
 
         def answer() -> None:
             other = next((one for one in self.others.values() if one.node.id == job.target), None)
             if other is not None and other.is_up and world.network.can_connect(self.node.name, other.node.name):
-                said = other.has_taken_over(job)
-                world.clock.call_later(world.network.draw_delay_ms(), lambda: hear(said))
+                has_slots = other.has_taken_over(job)
+                world.clock.call_later(world.network.draw_delay_ms(), lambda: on_answer(has_slots))
 
-        def hear(said: bool | None) -> None:
-            if self.is_up and self.node.incarnation == life:
-                self.step(job, migration.TakeoverStatus(said))
+        def on_answer(has_slots: bool | None) -> None:
+            if self.is_up and self.node.incarnation == incarnation:
+                self.step(job, migration.TakeoverStatus(has_slots))
 
         world.clock.call_later(world.network.draw_delay_ms(), answer)

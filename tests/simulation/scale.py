@@ -1,10 +1,12 @@
-"""How the bus grows with the cluster: `python -m tests.simulation.scale [--nodes 6,100,300,1000] [--timeout-ms 2000]`.
+"""Measure how the bus scales: `python -m tests.simulation.scale [--nodes 6,100,300,1000] [--timeout-ms 2000]`.
 
-For each size: what every node sends in a second of health, in messages and in bytes as the codec writes them; what that
-costs a node's loop; and how long it takes until a primary is failed everywhere, one that was killed (its connections close)
-and one that falls silent (they stay). The machines are the real ones, from their first connection on; the network delivers
-everything, after up to 3 ms. One core does it all: 1,000 nodes take ten minutes and 6 GB with
-`--settles-ms 100 --watched-ms 500 --no-silent`, more without.
+For each size, this reports the messages and encoded bytes that a healthy node sends per second, their CPU cost, and the
+time until all nodes mark a primary as failed, both when it is killed (its connections close) and when it falls silent
+(they stay open).
+
+Every node runs the real state machine, and the network delivers every message within 3 ms. The simulation uses one
+core: 1,000 nodes take ten minutes and 6 GB with `--settles-ms 100 --watched-ms 500 --no-silent`, and more without those
+options.
 """
 
 from __future__ import annotations
@@ -28,14 +30,16 @@ from tests.simulation.world import CheckedWorld
 
 SECOND_MS = 1000
 SAMPLES = 10
-"""So many nodes are looked at closely: what their messages weigh, and what their loops do."""
+"""The number of nodes whose message sizes and CPU time are measured."""
 
 
 @dataclass(slots=True)
 class BusMeasurement:
-    """Of one cluster. messages, size, cpu_ms: sent, and spent, a node and second in health. tick_ms: of CPU, the longest.
+    """The results for one cluster size.
 
-    killed_ms, silent_ms: from then until all know. wall_s, run_cpu_s: of the whole.
+    `messages`, `size` and `cpu_ms` are per healthy node and second, and `tick_ms` is the CPU time of the longest tick.
+    `killed_ms` and `silent_ms` are the times until all nodes know of the failure. `wall_s` and `run_cpu_s` cover the
+    whole measurement.
     """
 
     nodes: int
@@ -52,7 +56,7 @@ class BusMeasurement:
 
 
 class BusMeter:
-    """One node's bus as `node/net/bus.py` has it, no sockets: frames are decoded, taken in and answered, on the clock."""
+    """Measures one node's CPU time for decoding, handling and encoding frames, like `node/net/bus.py` without sockets."""
 
     def __init__(self, node: SimNode) -> None:
         self.messages = self.size = self.entries = self.cpu_ns = self.tick_ns = 0
@@ -65,7 +69,7 @@ class BusMeter:
         self._node.step = self._step  # type: ignore[method-assign]
 
     def step(self, event: events.Event) -> None:
-        """Instead of the node's own."""
+        """Replace the node's own `step`, timing it together with the codec."""
         node = self._node
         if not node.running or node.paused_events is not None:
             return self._step(event)
@@ -93,10 +97,10 @@ class BusMeter:
 
 
 def build_connected_cluster(count: int, *, timeout_ms: int, seed: int) -> tuple[CheckedWorld, list[SimNode]]:
-    """A cluster of so many nodes, a third of them primaries, all connected, on a network without faults.
+    """Return a fully connected cluster of `count` nodes, about a third of them primaries, on a faultless network.
 
-    They connect one after the other, each to all at once: who is connected to by a node that it knows asks it nothing then,
-    which halves what a thousand nodes have to say to each other.
+    The nodes connect one after another, each to all peers at once. A node does not probe a known peer that connects to
+    it, which halves the startup traffic of a thousand nodes.
     """
     world = CheckedWorld(seed, timeout_ms=timeout_ms, checks_owners=False)
     world.network.faultless = True
@@ -124,9 +128,11 @@ def measure(
     silent: bool = True,
     on_progress: Callable[[str], None] = lambda text: None,
 ) -> BusMeasurement:
-    """Let so many nodes be well for a while, then lose a primary, then (silent) another. tell: hears how it goes.
+    """Run `count` healthy nodes, then kill a primary and, if `silent` is true, silence another. Return the measurements.
 
-    AssertionError when that is not known everywhere within twice the timeout.
+    `on_progress` receives status messages.
+
+    Raises: AssertionError if a failure is not known everywhere within two node timeouts.
     """
     began, began_cpu = time.monotonic(), time.process_time()
     result = BusMeasurement(count, timeout_ms)
@@ -166,7 +172,7 @@ def measure(
 
 
 def count_sent_messages(nodes: Sequence[SimNode]) -> int:
-    """How many messages these nodes have sent."""
+    """Return the total number of messages that `nodes` have sent."""
     return sum(sum(node.cluster.outbox.sent.values()) for node in nodes)
 
 
@@ -182,7 +188,7 @@ def _format_bytes(size: float) -> str:
 @click.option("--silent/--no-silent", default=True, show_default=True, help="Also let one fall silent.")
 @click.option("--seed", default=1, show_default=True)
 def main(nodes: str, timeout_ms: int, settles_ms: int | None, watched_ms: int | None, silent: bool, seed: int) -> None:
-    gc.disable()  # Millions of objects that stay: looking through them again and again takes longer than all the rest.
+    gc.disable()  # Millions of long-lived objects: collecting would take longer than the simulation.
     table = Table(title=f"The bus, node timeout {timeout_ms} ms")
     for head in (
         "nodes",

@@ -1,6 +1,6 @@
-"""A replica that has no time to read: its primary's stream lies in its socket when the primary dies.
+"""A replica that is too busy to read, so that its primary's stream is still in its socket when the primary dies.
 
-The socket is a real one, and so is who reads it (`node/net/replication_link.py`): only what the bytes mean is the storm's.
+The socket and its reader (`node/net/replication_link.py`) are real; only the meaning of the bytes is simulated.
 """
 
 from __future__ import annotations
@@ -17,13 +17,16 @@ if TYPE_CHECKING:
     from tests.simulation.fault_nodes import FaultRunNode
 
 ENTRY_BYTES = 8
-"""Bytes of an entry of the log."""
+"""The size of one log entry on the socket."""
 MAX_BUFFERED_ENTRIES = 8000
-"""So many entries at most lie in a socket."""
+"""The most log entries that can wait in the socket."""
 
 
 class SocketReplicationLink:
-    """The link between two hosts that are in sync. For the protocol it is the transport, the link and who follows."""
+    """The replication link between two hosts that are in sync.
+
+    Towards the real protocol object, it acts as the transport, the link and the replica side at once.
+    """
 
     retry_ms = 0
     is_paused = False
@@ -33,7 +36,7 @@ class SocketReplicationLink:
         self.reads = False
         self.over = False
         self.arrived = len(replica.writes)
-        """How much of the primary's log has reached the replica's host."""
+        """How many entries of the primary's log have reached the replica's host."""
         self._near, self._far = socket.socketpair()
         self._near.setblocking(False)
         self._far.setblocking(False)
@@ -48,21 +51,23 @@ class SocketReplicationLink:
         self._protocol.connection_made(self)  # type: ignore[arg-type]
 
     def advance(self) -> bool:
-        """What the primary has written since arrives, and is read if there is time. Whether the link is up."""
+        """Send the primary's new writes into the socket, and read them if reading is enabled. Return whether the link
+        is up.
+        """
         if not self.primary.running or self.primary.incarnation != self.life:
             self.end(ConnectionResetError("an acknowledgement could not be sent"))
             return False
         new = self.primary.writes[self.arrived :]
         if new and self.arrived - len(self.replica.writes) + len(new) < MAX_BUFFERED_ENTRIES:
             data = b"".join(value.to_bytes(ENTRY_BYTES, "little", signed=True) for value in new)
-            with suppress(BlockingIOError):  # It is full before, when they come one by one.
+            with suppress(BlockingIOError):  # Many small writes fill the socket earlier.
                 self.arrived += self._far.send(data) // ENTRY_BYTES
         if self.reads and self.arrived > len(self.replica.writes):
             self._protocol.data_received(self._near.recv(MAX_BUFFERED_ENTRIES * ENTRY_BYTES))
         return True
 
     def end(self, why: Exception | None) -> None:
-        """The event loop has closed the connection."""
+        """Close the connection as the event loop would, passing the error `why` to the protocol."""
         if not self.over:
             self._near.close()
             self._protocol.connection_lost(why)
@@ -73,7 +78,7 @@ class SocketReplicationLink:
     def _lost(self, reason: str = "") -> None:
         self.over = True
 
-    # Who follows --------------------------------------------------------------------------------------------------
+    # The replica side -------------------------------------------------------------------------------------------------
 
     def on_connected(self, *_: Callable[..., object]) -> None:
         pass

@@ -1,6 +1,6 @@
-"""docs/simulation.md: its examples play, and its plots are what the commands beside them make.
+"""The examples in docs/simulation.md run, and each plot equals the output of the command next to it.
 
-The quick ones are made anew each time, all with HASHSLOT_FIGURES=all.
+The fast plots are regenerated in every test run; HASHSLOT_FIGURES=all regenerates all of them.
 """
 
 from __future__ import annotations
@@ -25,14 +25,16 @@ ALL = os.environ.get("HASHSLOT_FIGURES") == "all"
 
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize("command", [one for one in COMMANDS if ALL or "--seeds" not in one])
-def test_a_plot_is_what_its_command_makes(command: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_plot_equals_the_output_of_its_command(command: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(ROOT)
-    *words, target = shlex.split(command)[2:]
-    made = tmp_path / Path(target).name
-    result = CliRunner().invoke(simulate, [*words, str(made)])
+    *arguments, target = shlex.split(command)[2:]
+    generated = tmp_path / Path(target).name
+    result = CliRunner().invoke(simulate, [*arguments, str(generated)])
     assert result.exit_code == 0, result.output
-    kept = ROOT / "docs" / "simulation" / made.name
-    assert made.read_bytes() == kept.read_bytes(), f"{kept} is not what this makes any more: run it again, and read the page"
+    kept = ROOT / "docs" / "simulation" / generated.name
+    assert generated.read_bytes() == kept.read_bytes(), (
+        f"{kept} is not what this makes any more: run it again, and read the page"
+    )
 
 
 def test_every_plot_has_its_command() -> None:
@@ -41,9 +43,9 @@ def test_every_plot_has_its_command() -> None:
 
 
 @pytest.mark.parametrize("language", ["toml", "python"])
-def test_the_examples_play(language: str, tmp_path: Path) -> None:
+def test_example_scenarios_run(language: str, tmp_path: Path) -> None:
     path = tmp_path / f"mine.{language.removesuffix('thon')}"
     path.write_text(next(blocks(PAGE, language)))
     scenario = load_scenario(path)
-    played = run_sweep(scenario, {"node_timeout": "500ms"}, range(1, 2), 1)
-    assert scenario.question.endswith("?") and played[0].figures["without_owner_ms"] > 500
+    results = run_sweep(scenario, {"node_timeout": "500ms"}, range(1, 2), 1)
+    assert scenario.question.endswith("?") and results[0].figures["without_owner_ms"] > 500

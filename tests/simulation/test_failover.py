@@ -1,4 +1,4 @@
-"""Failovers under simulation: who takes over, how soon, with which data, and that nobody votes or owns twice."""
+"""Simulated failovers: which replica is promoted, how soon and with which data, and that no vote or slot is given twice."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ WRITES = range(50)
 def start_synced_cluster(
     seed: int, count: int = 6, replicas: int = 1, **settings: object
 ) -> tuple[CheckedWorld, list[SimNode]]:
-    """A cluster whose replicas are in sync, with 50 writes on every shard. checks_votes: in every step, see World."""
+    """Start a cluster whose replicas are in sync, with 50 writes on every shard. `CheckedWorld` checks every vote."""
     world = CheckedWorld(seed, timeout_ms=T)
     world.settings = settings
     nodes = world.start_planned_cluster(count, replicas)
@@ -52,7 +52,7 @@ def replicas_of(nodes: list[SimNode], primary: SimNode) -> list[SimNode]:
 
 
 def wait_for_owner(world: CheckedWorld, slot: int, among: list[SimNode], limit_ms: int) -> tuple[SimNode, int]:
-    """Who of these serves the slot first, and after how long."""
+    """Run until one node of `among` serves `slot`. Return that node and the elapsed milliseconds."""
     took_ms = world.run_until(lambda: any(node.running and node.cluster.served_slots[slot] for node in among), limit_ms)
     (owner,) = [node for node in among if node.running and node.cluster.served_slots[slot]]
     return owner, took_ms
@@ -62,7 +62,7 @@ def wait_for_owner(world: CheckedWorld, slot: int, among: list[SimNode], limit_m
 
 
 @pytest.mark.parametrize("seed", range(6))
-def test_a_replica_takes_over_from_a_dead_primary_which_comes_back_as_its_replica(seed: int) -> None:
+def test_replica_replaces_a_dead_primary_which_rejoins_as_its_replica(seed: int) -> None:
     world, nodes = start_synced_cluster(2000 + seed)
     victim = nodes[seed % 3]
     slot = own_slot(victim)
@@ -81,7 +81,7 @@ def test_a_replica_takes_over_from_a_dead_primary_which_comes_back_as_its_replic
 
 
 @pytest.mark.parametrize("seed", range(4))
-def test_of_several_replicas_the_one_with_most_data_takes_over(seed: int) -> None:
+def test_replica_with_the_most_data_is_promoted(seed: int) -> None:
     world, nodes = start_synced_cluster(2100 + seed, count=12, replicas=3)
     victim = nodes[0]
     slot = own_slot(victim)
@@ -125,7 +125,7 @@ def test_two_primaries_that_die_together_are_both_replaced(seed: int) -> None:
     world.run_until(world.has_converged, 3000)
 
 
-def test_without_a_majority_nobody_takes_over() -> None:
+def test_no_failover_without_a_majority() -> None:
     world, nodes = start_synced_cluster(2400)
     replica = replicas_of(nodes, nodes[0])[0]
     world.network.partition([replica.name, nodes[1].name], [node.name for node in nodes if node not in (replica, nodes[1])])
@@ -135,8 +135,8 @@ def test_without_a_majority_nobody_takes_over() -> None:
     world.run_until(world.has_converged, 8 * T)
 
 
-def test_no_replica_with_old_data_and_none_that_may_not() -> None:
-    """Past the validity factor; with factor 0 however old; cluster-replica-no-failover; without any data."""
+def test_stale_or_no_failover_replica_is_not_promoted() -> None:
+    """Data older than the validity factor blocks promotion unless the factor is 0; so does `cluster-replica-no-failover`."""
     for settings, wins in [
         ({"replica_validity_factor": 2, "repl_ping_replica_period_s": 1}, False),
         ({"replica_validity_factor": 0}, True),
@@ -175,7 +175,7 @@ def test_a_replica_that_never_had_data_does_not_take_over(factor: int) -> None:
 def start_with_lagging_replica(
     seed: int, victim_lives: bool = False
 ) -> tuple[CheckedWorld, list[SimNode], SimNode, SimNode, SimNode, int]:
-    """A primary with two replicas, one of which has less; the other is not willing, and nobody knows."""
+    """Start a cluster in which a primary has two replicas, one of which has less data than the other."""
     world, nodes = start_synced_cluster(seed, count=9, replicas=2)
     victim = nodes[0]
     slot = own_slot(victim)
@@ -188,8 +188,8 @@ def start_with_lagging_replica(
     return world, nodes, victim, behind, ahead, slot
 
 
-def test_a_candidate_with_less_gets_no_vote_while_a_better_one_lives() -> None:
-    """For so long as the better one may still win; then a cluster with less is better than one without an owner."""
+def test_lagging_candidate_gets_no_vote_while_a_better_replica_is_alive() -> None:
+    """This holds only while the better replica may still win. After that, losing some data beats leaving slots unserved."""
     world, nodes, victim, behind, ahead, slot = start_with_lagging_replica(2600)
     ahead.reports_stale_data = True
     victim.kill()
@@ -202,7 +202,7 @@ def test_a_candidate_with_less_gets_no_vote_while_a_better_one_lives() -> None:
     world.run_until(world.has_converged, 4000)
 
 
-def test_a_candidate_with_less_is_voted_for_at_once_when_the_better_one_has_died_too() -> None:
+def test_lagging_candidate_is_elected_at_once_if_the_better_replica_is_dead() -> None:
     world, nodes, victim, behind, ahead, slot = start_with_lagging_replica(2610)
     ahead.kill()
     world.run(2 * T)
@@ -212,7 +212,7 @@ def test_a_candidate_with_less_is_voted_for_at_once_when_the_better_one_has_died
 
 
 def test_a_voter_that_crashes_remembers_its_vote() -> None:
-    """Each voter is killed in the moment after its vote, and comes back: World checks that it votes once in the epoch."""
+    """Each voter is killed right after voting and restarted. `CheckedWorld` checks that it votes once per epoch."""
     for seed in range(4):
         world, nodes = start_synced_cluster(2700 + seed, count=9, replicas=2)
         victim = nodes[0]
@@ -235,8 +235,8 @@ def test_a_voter_that_crashes_remembers_its_vote() -> None:
 
 
 @pytest.mark.parametrize("seed", range(10))
-def test_after_any_trouble_every_slot_has_one_owner_again(seed: int) -> None:
-    """Crashes, pauses, partitions and loss while replicas take over; World checks votes, epochs and owners in each step."""
+def test_every_slot_has_one_owner_after_random_faults(seed: int) -> None:
+    """Crashes, pauses, partitions and loss hit during failovers. Votes, epochs and owners are checked at each step."""
     world, nodes = start_synced_cluster(3000 + seed, count=9, replicas=2)
     random = world.random
     for _ in range(15):
@@ -265,7 +265,7 @@ def test_after_any_trouble_every_slot_has_one_owner_again(seed: int) -> None:
 # --- manual -----------------------------------------------------------------------------------------------------------
 
 
-def test_a_manual_failover_loses_no_write_and_pauses_little() -> None:
+def test_manual_failover_loses_no_write_and_pauses_writes_briefly() -> None:
     world, nodes = start_synced_cluster(2800)
     primary = nodes[0]
     slot = own_slot(primary)
@@ -289,8 +289,8 @@ def test_a_manual_failover_loses_no_write_and_pauses_little() -> None:
     assert primary.writes == written
 
 
-def test_a_slot_stays_open_through_a_failover_and_back() -> None:
-    """Who was the primary before goes on importing what its successor was."""
+def test_importing_state_survives_a_failover_and_a_failback() -> None:
+    """The original primary continues the import that its successor had."""
     world, nodes = start_synced_cluster(2805)
     target, source = [node for node in nodes if node.cluster.myself.is_primary][:2]
     replica, slot = replicas_of(nodes, target)[0], own_slot(source)
@@ -304,7 +304,7 @@ def test_a_slot_stays_open_through_a_failover_and_back() -> None:
         assert heir.cluster.slotmap.importing == {slot: source.id}
 
 
-def test_a_manual_failover_that_does_not_end_lets_writes_in_again() -> None:
+def test_writes_resume_when_a_manual_failover_times_out() -> None:
     world, nodes = start_synced_cluster(2810, manual_failover_timeout_ms=1500)
     primary = nodes[0]
     slot = own_slot(primary)
@@ -320,7 +320,7 @@ def test_a_manual_failover_that_does_not_end_lets_writes_in_again() -> None:
     assert any("Manual failover timed out" in line for line in replica.logs)
 
 
-def test_force_needs_no_living_primary_and_takeover_no_majority() -> None:
+def test_force_works_without_the_primary_and_takeover_without_a_majority() -> None:
     world, nodes = start_synced_cluster(2820, count=7, replicas=1)
     primaries = [node for node in nodes if node.cluster.myself.is_primary]
     dead = next(node for node in primaries if replicas_of(nodes, node))
@@ -347,10 +347,10 @@ def test_force_needs_no_living_primary_and_takeover_no_majority() -> None:
     assert all(node.cluster.slot_owner(slot) is node.cluster.members[heir.id] for node in nodes)
 
 
-# --- replicas where they are needed -----------------------------------------------------------------------------------
+# Replica migration ----------------------------------------------------------------------------------------------------
 
 
-def test_a_replica_goes_to_a_primary_that_has_none_left() -> None:
+def test_replica_migrates_to_an_orphaned_primary() -> None:
     world, nodes = start_synced_cluster(2900, count=9, replicas=2)
     poor, rich = nodes[0], [node for node in nodes[1:] if node.cluster.myself.is_primary]
     lost = replicas_of(nodes, poor)
@@ -366,7 +366,7 @@ def test_a_replica_goes_to_a_primary_that_has_none_left() -> None:
 
 
 @pytest.mark.parametrize("settings", [{"migration_barrier": 2}, {"allow_replica_migration": False}])
-def test_no_replica_goes_when_it_must_not(settings: dict[str, object]) -> None:
+def test_no_replica_migrates_if_the_settings_forbid_it(settings: dict[str, object]) -> None:
     world, nodes = start_synced_cluster(2910, count=9, replicas=2, **settings)
     for node in replicas_of(nodes, nodes[0]):
         node.kill()
@@ -374,13 +374,13 @@ def test_no_replica_goes_when_it_must_not(settings: dict[str, object]) -> None:
     assert not replicas_of(world.list_running_nodes(), nodes[0])
 
 
-# --- a primary that comes back empty ----------------------------------------------------------------------------------
+# A primary that restarts empty ----------------------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize("away_ms", [0, 150, 900, 1900])
 @pytest.mark.parametrize("plain", ["", "primary", "replica"])
-def test_a_primary_that_comes_back_empty_wipes_nothing(away_ms: int, plain: str) -> None:
-    """Also when one of the two is a Redis, which objects to nothing."""
+def test_primary_that_restarts_empty_does_not_wipe_its_replica(away_ms: int, plain: str) -> None:
+    """This also holds if one of the two behaves like Redis, which has no such protection."""
     world, nodes = start_synced_cluster(2950 + away_ms)
     primary = nodes[0]
     slot = own_slot(primary)
@@ -399,10 +399,10 @@ def test_a_primary_that_comes_back_empty_wipes_nothing(away_ms: int, plain: str)
     (0, 0, 0), (0, 300, 0), (300, 0, 0), (0, 1900, 0), (1900, 0, 0), (0, 0, 600), (0, 1000, 20_000), (0, 0, 60_000),
 ])  # fmt: skip
 @pytest.mark.parametrize("all_restart", [False, True])
-def test_an_empty_primary_that_restarts_with_its_replica_waits_for_the_replicas_file(
+def test_empty_primary_waits_for_a_restarting_replica_to_load_its_file(
     primary_ms: int, replica_ms: int, load_ms: int, all_restart: bool
 ) -> None:
-    """In whatever order they come, and while the replica loads: what it knows is in its file."""
+    """The start order does not matter, and the primary keeps waiting while the replica loads."""
     world, nodes = start_synced_cluster(2990 + primary_ms + replica_ms)
     pairs = [(node, replicas_of(nodes, node)[0]) for node in (nodes[:3] if all_restart else nodes[:1])]
     slots = [own_slot(primary) for primary, _ in pairs]
@@ -423,8 +423,8 @@ def test_an_empty_primary_that_restarts_with_its_replica_waits_for_the_replicas_
     assert all(primary.cluster.myself.is_replica for primary, _ in pairs)
 
 
-def test_a_replica_with_an_old_file_takes_nothing_from_a_primary_that_has_its_data() -> None:
-    """Its primary restarts beside it with all that it had, and is not asked for its place."""
+def test_replica_with_an_old_file_does_not_replace_a_primary_that_has_its_data() -> None:
+    """The primary restarts with all its data at the same time, so the replica requests no failover."""
     world, nodes = start_synced_cluster(2991)
     primary = nodes[0]
     slot, replica = own_slot(primary), replicas_of(nodes, primary)[0]
@@ -438,8 +438,8 @@ def test_a_replica_with_an_old_file_takes_nothing_from_a_primary_that_has_its_da
 
 
 @pytest.mark.parametrize("factor", [10, 0])
-def test_with_an_old_file_a_replica_takes_over_only_where_it_may(factor: int) -> None:
-    """cluster-replica-validity-factor counts from when the file was written, not from when it was read."""
+def test_replica_with_an_old_file_is_promoted_only_within_the_validity_factor(factor: int) -> None:
+    """`cluster-replica-validity-factor` counts from when the file was written, not from when it was loaded."""
     world, nodes = start_synced_cluster(2993, replica_validity_factor=factor, repl_ping_replica_period_s=1)
     primary = nodes[0]
     slot, replica = own_slot(primary), replicas_of(nodes, primary)[0]
@@ -454,7 +454,7 @@ def test_with_an_old_file_a_replica_takes_over_only_where_it_may(factor: int) ->
         assert any("Disconnected from master for longer than allowed" in line for line in replica.logs)
 
 
-def test_a_file_of_another_shard_is_no_reason_to_ask() -> None:
+def test_replica_with_a_file_of_another_shard_requests_no_failover() -> None:
     world, nodes = start_synced_cluster(2992)
     primary = nodes[0]
     slot, replica = own_slot(primary), replicas_of(nodes, primary)[0]
@@ -468,7 +468,7 @@ def test_a_file_of_another_shard_is_no_reason_to_ask() -> None:
     assert not primary.cluster.served_slots[slot] and replica.cluster.recovery.failover_requested_ms is None
 
 
-def test_of_several_replicas_the_best_takes_the_place_of_an_empty_primary() -> None:
+def test_best_replica_replaces_a_primary_that_restarts_empty() -> None:
     world, _nodes, primary, behind, ahead, slot = start_with_lagging_replica(2960)
     primary.kill()
     primary.start()
@@ -478,7 +478,7 @@ def test_of_several_replicas_the_best_takes_the_place_of_an_empty_primary() -> N
     world.run_until(lambda: primary.writes == behind.writes == ahead.writes and world.has_converged(), 3 * T)
 
 
-def test_where_no_replica_may_take_over_the_primary_goes_on_in_the_end() -> None:
+def test_empty_primary_eventually_serves_if_no_replica_can_take_over() -> None:
     world, nodes = start_synced_cluster(2970)
     primary = nodes[0]
     slot = own_slot(primary)
@@ -492,7 +492,7 @@ def test_where_no_replica_may_take_over_the_primary_goes_on_in_the_end() -> None
     world.run_until(lambda: replica.writes == [1] and world.has_converged(), max_wait_ms(T))
 
 
-def test_a_replica_that_may_not_fail_over_is_not_waited_for() -> None:
+def test_empty_primary_does_not_wait_for_a_no_failover_replica() -> None:
     world, nodes = start_synced_cluster(2975, replica_no_failover=True)
     primary = nodes[0]
     slot = own_slot(primary)
@@ -502,7 +502,7 @@ def test_a_replica_that_may_not_fail_over_is_not_waited_for() -> None:
     world.run_until(lambda: not replicas_of(nodes, primary)[0].writes, 500)
 
 
-def test_a_cluster_that_restarts_as_a_whole_waits_for_nobody() -> None:
+def test_full_cluster_restart_does_not_wait_for_failovers() -> None:
     world, nodes = start_synced_cluster(2980)
     for node in nodes:
         node.kill()
@@ -512,7 +512,7 @@ def test_a_cluster_that_restarts_as_a_whole_waits_for_nobody() -> None:
     world.run_until(lambda: all(any(node.cluster.served_slots) for node in nodes[:3]) and world.has_converged(), 3000)
 
 
-# --- the checks themselves --------------------------------------------------------------------------------------------
+# The invariant checks themselves --------------------------------------------------------------------------------------
 
 
 def test_a_voter_that_votes_twice_is_caught(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -1,4 +1,4 @@
-"""Failure is seen by everyone soon, believed by a majority only, and taken back when it is over."""
+"""Failure detection: FAIL spreads quickly, needs a majority, and is cleared when the node recovers."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from hashslot.simulation.nodes import SimNode
 from tests.simulation.world import CheckedWorld
 
 SLACK_MS = 1100
-"""Ticks, gossip's way and delays, on top of what is promised in node timeouts."""
+"""Allowance for ticks, gossip propagation and delays, on top of the bounds given in node timeouts."""
 
 
 def start_cluster(
@@ -35,7 +35,7 @@ def test_a_killed_node_is_failed_everywhere_within_two_timeouts(count: int, seed
 
 
 @pytest.mark.parametrize("seed", range(4))
-def test_a_paused_node_is_failed_and_well_again_when_it_goes_on(seed: int) -> None:
+def test_paused_node_is_marked_failed_and_cleared_when_it_resumes(seed: int) -> None:
     world, nodes = start_cluster(20 + seed)
     victim = nodes[-1]
     assert victim.cluster.myself.is_replica
@@ -59,7 +59,7 @@ def test_a_primary_with_slots_stays_failed_for_two_timeouts() -> None:
     world.run_until(lambda: world.is_seen_by_all_as(victim, "ok") and world.has_converged(), 2 * world.timeout_ms + SLACK_MS)
 
 
-def test_a_minority_stops_and_starts_again_after_a_while() -> None:
+def test_minority_partition_stops_serving_and_recovers_after_healing() -> None:
     world, nodes = start_cluster(40, count=5, replicas=0)
     few, many = nodes[:2], nodes[2:]
     world.network.partition([node.name for node in few], [node.name for node in many])
@@ -79,7 +79,7 @@ def test_a_minority_stops_and_starts_again_after_a_while() -> None:
     assert world.now_ms - healed_ms >= rejoin_delay_ms(world.timeout_ms) - 200, "not before it could have been told"
 
 
-def test_one_way_silence_is_no_failure_while_a_majority_hears() -> None:
+def test_broken_link_causes_no_fail_while_a_majority_reaches_both_nodes() -> None:
     world, nodes = start_cluster(50, count=5, replicas=0)
     world.network.partitioned_pairs.add(frozenset((nodes[0].name, nodes[1].name)))
     world.run_until(lambda: world.get_perceived_state(nodes[0], nodes[1]) == "pfail", 2 * world.timeout_ms)
@@ -92,8 +92,8 @@ def test_one_way_silence_is_no_failure_while_a_majority_hears() -> None:
     world.run_until(lambda: all(world.is_seen_by_all_as(node, "ok") for node in nodes), 3 * world.timeout_ms)
 
 
-def test_reports_age_out() -> None:
-    """Two of five call a third unreachable; cut off themselves later, their word has ended."""
+def test_failure_reports_expire() -> None:
+    """Two of five nodes report a third as unreachable. Once they are partitioned themselves, their reports expire."""
     world, nodes = start_cluster(60, count=5, replicas=0)
     accused, accusers, judge = nodes[0], nodes[1:3], nodes[3]
     for accuser in accusers:
@@ -108,7 +108,7 @@ def test_reports_age_out() -> None:
     assert reported() == 0
 
 
-def test_a_network_that_only_delays_fails_nobody() -> None:
+def test_slow_network_marks_no_node_as_failed() -> None:
     world, nodes = start_cluster(70, timeout_ms=2000)
     world.set_network_faults(NetworkFaults(loss=0.02, duplication=0.1, reorder=0.5, delay_ms=(20, 300)))
     for _ in range(100):
@@ -116,8 +116,8 @@ def test_a_network_that_only_delays_fails_nobody() -> None:
         assert all(world.get_perceived_state(node, other) != "fail" for node in nodes for other in nodes)
 
 
-def test_everyone_is_heard_often_enough_and_not_more() -> None:
-    """A small cluster pings each member eight times a timeout, a larger one less often, half the timeout at the least."""
+def test_ping_rate_stays_within_its_bounds() -> None:
+    """A small cluster pings each member eight times per node timeout. A larger one pings less, but at least twice."""
     world, nodes = start_cluster(75, count=10, replicas=0, timeout_ms=4000)
     carried = world.network.messages_sent
     for _ in range(100):
@@ -132,14 +132,14 @@ def test_everyone_is_heard_often_enough_and_not_more() -> None:
     assert ping_period_ms(nodes[0].cluster.gossip) == 50
 
 
-def test_a_single_primary_fails_its_replicas_alone() -> None:
+def test_single_primary_is_a_quorum_for_failing_its_replicas() -> None:
     world, nodes = start_cluster(80, count=3, replicas=2)
     nodes[2].kill()
     world.run_until(lambda: world.is_seen_by_all_as(nodes[2], "fail"), 2 * world.timeout_ms + SLACK_MS)
     assert nodes[0].cluster.ok
 
 
-def test_suspicion_is_gossiped_on_top_of_the_drawn_members() -> None:
+def test_pfail_nodes_are_gossiped_in_addition_to_the_random_sample() -> None:
     world, nodes = start_cluster(90, count=30, replicas=0)
     for node in nodes[:8]:
         node.kill()

@@ -1,6 +1,6 @@
-"""Storms of every kind of fault, a fixed number of seeds; and rules broken on purpose, which the storms must notice.
+"""Fault runs with fixed seeds for every kind of fault, and deliberately broken rules that the runs must detect.
 
-`python -m tests.simulation --seeds 1000` runs many more; what it has found is named below.
+`python -m tests.simulation --seeds 1000` runs many more. The seeds with which it has found bugs are listed below.
 """
 
 from __future__ import annotations
@@ -21,20 +21,20 @@ from tests.simulation.world import CheckedWorld
 
 SEEDS = range(8)
 MAX_RUNS_TO_DETECT = 25
-"""In so many storms at most a broken rule is noticed."""
+"""A broken rule must be detected within this many runs."""
 ORIGINAL_KINDS = tuple(kind for kind in DEFAULT_KINDS if kind not in ("busy", "join", "unread"))
-"""The kinds that there were when the seeds below were found."""
+"""The kinds of fault that existed when the regression seeds below were found."""
 
 
 @pytest.mark.parametrize("seed", SEEDS)
-def test_a_storm_of_everything(seed: int) -> None:
+def test_invariants_hold_under_all_kinds_of_fault(seed: int) -> None:
     outcome = run(seed)
     assert not outcome.error, f"{outcome.error}: {outcome.rerun_command}"
     assert not outcome.counts.lost_late and outcome.counts.acknowledged
 
 
 @pytest.mark.parametrize("kind", KINDS)
-def test_a_storm_of_one_kind(kind: str) -> None:
+def test_invariants_hold_under_one_kind_of_fault(kind: str) -> None:
     outcome = run(500, "3x2", [kind])
     assert not outcome.error, f"{outcome.error}: {outcome.rerun_command}"
     assert outcome.counts.faults.keys() == {kind}
@@ -100,33 +100,36 @@ def test_a_storm_of_one_kind(kind: str) -> None:
         pytest.param(810_289, "3x3", DEFAULT_KINDS, id="a-reply-that-waited-leaves-when-its-slot-has-moved-and-is-down"),
     ],
 )
-def test_what_storms_have_found(seed: int, shape: str, kinds: tuple[str, ...]) -> None:
+def test_seeds_that_found_bugs_pass(seed: int, shape: str, kinds: tuple[str, ...]) -> None:
     outcome = run(seed, shape, kinds)
     assert not outcome.error, f"{outcome.error}: {outcome.rerun_command}"
 
 
-def test_an_old_primary_believes_in_a_successor_that_has_just_come_from_another_shard() -> None:
-    """n1 migrates to n2's shard and is elected, cut off from n2: what voters tell n2 of it must be believed."""
+def test_old_primary_accepts_a_successor_that_has_just_migrated_from_another_shard() -> None:
+    """n1 migrates to n2's shard and is elected while partitioned from n2. n2 must accept what the voters report about n1."""
     outcome = run(7)
     assert not outcome.error, f"{outcome.error}: {outcome.rerun_command}"
 
 
 @pytest.mark.parametrize("heard", [True, False], ids=["heard", "unheard"])
-def test_an_epoch_of_a_lost_disk_counts_if_anybody_has_heard_of_it(heard: bool) -> None:
-    """The first takes an epoch and loses its disk; that another has its slots under the same is a find, if it could know."""
-    storm = FaultRun(1)
-    CheckedWorld.instances.remove(storm)
-    storm.start_planned_cluster(3, 0)
-    first, second, _ = storm.hosts
-    storm.run_until(storm.has_converged, 2000)
+def test_epoch_on_a_lost_disk_counts_only_if_another_node_knew_it(heard: bool) -> None:
+    """A node takes an epoch and loses its disk.
+
+    Another node owning its slots in that epoch is an error only if it could know.
+    """
+    fault_run = FaultRun(1)
+    CheckedWorld.instances.remove(fault_run)
+    fault_run.start_planned_cluster(3, 0)
+    first, second, _ = fault_run.hosts
+    fault_run.run_until(fault_run.has_converged, 2000)
     slots = bits_to_slots(first.cluster.slotmap.bits(first.id))
     value = next(value for value in range(len(SLOTS)) if slot_of(value) in slots)
     if not heard:
-        storm.network.partition(["n0"], ["n1", "n2"])
+        fault_run.network.partition(["n0"], ["n1", "n2"])
     _, epoch, effects = first.cluster.operations.bump_epoch(first.now_ms)
     first.apply_effects(effects)
-    storm.on_write_acknowledged(first, value)
-    storm.run(1000)
+    fault_run.on_write_acknowledged(first, value)
+    fault_run.run(1000)
     assert (second.cluster.current_epoch >= epoch) == heard
     first.kill()
     first.lose_disk()
@@ -135,19 +138,19 @@ def test_an_epoch_of_a_lost_disk_counts_if_anybody_has_heard_of_it(heard: bool) 
     second.apply_effects(second.cluster.operations.add_slots(slots, second.now_ms))
     second.cluster.myself.config_epoch = epoch - 1
     with pytest.raises(AssertionError, match="n1 acknowledges a write") if heard else nullcontext():
-        storm.on_write_acknowledged(second, value)
+        fault_run.on_write_acknowledged(second, value)
     second.cluster.myself.config_epoch = epoch
     with pytest.raises(AssertionError, match=r"n1 and n0 until [0-9]+ ms have owned") if heard else nullcontext():
-        storm.check(second)
+        fault_run.check(second)
 
 
-def test_a_storm_is_the_same_each_time() -> None:
+def test_fault_run_is_deterministic() -> None:
     one, other = run(8), run(8)
     assert one == other
 
 
 @pytest.mark.parametrize("name", RULES)
-def test_a_broken_rule_is_noticed(name: str) -> None:
+def test_broken_rule_is_detected(name: str) -> None:
     with break_rule(name) as rule:
         for seed in range(rule.first_seed, rule.first_seed + MAX_RUNS_TO_DETECT):
             outcome = run(seed, rule.shape, rule.faults)

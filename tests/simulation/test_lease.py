@@ -1,6 +1,7 @@
-"""A primary acknowledges nothing that will be lost: not when it is cut off, not when it has slept.
+"""The lease and write confirmation limit what a partitioned or paused primary acknowledges.
 
-The clients here stand behind the very guard that connections ask (`node/engine/gate.py`), with the world's clock.
+The clients in these tests go through the same guard as real connections (`node/engine/gate.py`), on the simulated
+clock.
 """
 
 from __future__ import annotations
@@ -22,9 +23,10 @@ BAR_MS = 100
 
 
 class GuardedWriter:
-    """Writes numbers to a slot of one node, which may be paused. acked: what was acknowledged, and when.
+    """A client that writes integers to one slot of a node, which may be paused.
 
-    waited_ms: the longest that a reply waited behind its write. unknown: writes that were done and never answered.
+    `acked` holds the (time, value) of acknowledged writes, `unknown` the writes that were executed but never answered,
+    and `waited_ms` the longest time that a reply was withheld.
     """
 
     def __init__(self, world: CheckedWorld, node: SimNode) -> None:
@@ -64,7 +66,7 @@ class GuardedWriter:
             self.refused.append(value)
 
     def _reply(self, value: int) -> None:
-        """As a connection at the end of its loop turn (`Server._end_turn`, `Connection.leave`)."""
+        """Send or withhold the reply, as a real connection does at the end of an event-loop iteration."""
         now_ns, guard = self.world.now_ms * 1_000_000, self.guard
         self.written[value] = self.world.now_ms
         if now_ns >= guard.report_writes_at_ns:
@@ -76,7 +78,7 @@ class GuardedWriter:
             self.answer(value, verdict is GuardVerdict.PROCEED)
 
     def answer(self, value: int, kept: bool) -> None:
-        """The reply leaves, or the connection ends."""
+        """Record the write as acknowledged or, if the connection was closed instead, as unknown."""
         if kept:
             self.waited_ms = max(self.waited_ms, self.world.now_ms - self.written[value])
             self.acked.append((self.world.now_ms, value))
@@ -89,12 +91,12 @@ class GuardedWriter:
             self.write(value)
 
     def write_continuously(self, duration_ms: int, first: int = 1000) -> None:
-        """A write every 5 ms."""
+        """Schedule a write every 5 ms for `duration_ms`."""
         for index in range(duration_ms // 5):
             self.world.clock.call_later(index * 5, lambda value=first + index: self.write(value))
 
     def wake(self, *, clients_first: bool) -> None:
-        """Let the node go on; what has waited in its sockets comes in some order."""
+        """Resume the node. `clients_first` says whether queued client writes are handled before queued bus events."""
         waiting, self.node.paused_events = self.node.paused_events or [], None
         queued, self.queued = self.queued, []
         if clients_first:
@@ -121,13 +123,13 @@ def start_cluster_with_writer(
 
 
 def find_lost_writes(client: GuardedWriter, nodes: list[SimNode]) -> list[int]:
-    """Acknowledged values that the owner of the slot has not."""
+    """Return the acknowledged values that the slot's current owner lacks."""
     (owner,) = [node for node in nodes if node.running and node.cluster.served_slots[client.slot]]
     return [value for _, value in client.acked if value not in owner.writes]
 
 
 @pytest.mark.parametrize("seed", range(8))
-def test_a_primary_that_is_cut_off_loses_what_it_acknowledged_in_a_tenth_of_a_second(seed: int) -> None:
+def test_partitioned_primary_loses_at_most_100_ms_of_acknowledged_writes(seed: int) -> None:
     world, nodes, client = start_cluster_with_writer(5000 + seed)
     primary, others = nodes[0], nodes[1:]
     client.write_continuously(6000 + 60 * seed)
@@ -155,8 +157,8 @@ def test_a_primary_that_is_cut_off_loses_what_it_acknowledged_in_a_tenth_of_a_se
     assert primary.cluster.myself.is_replica
 
 
-def test_nor_does_a_replica_that_is_cut_off_with_it_cover_anything() -> None:
-    """While the other one, on the voters' side, is about to take over."""
+def test_replica_on_the_minority_side_does_not_confirm_writes() -> None:
+    """The other replica, on the voters' side, is about to be promoted."""
     world, nodes, client = start_cluster_with_writer(5010, count=9, replicas=2)
     primary, (companion, _) = nodes[0], replicas_of(nodes, nodes[0])
     client.write_continuously(3000)
@@ -170,7 +172,7 @@ def test_nor_does_a_replica_that_is_cut_off_with_it_cover_anything() -> None:
     assert client.unknown and len(find_lost_writes(client, nodes)) <= write_confirmation.MIN_WINDOW_MS / 5
 
 
-def test_a_partition_that_ends_early_costs_nothing_but_time() -> None:
+def test_short_partition_delays_writes_but_loses_none() -> None:
     world, nodes, client = start_cluster_with_writer(5020)
     client.write_continuously(3000)
     world.run(500)
@@ -184,8 +186,8 @@ def test_a_partition_that_ends_early_costs_nothing_but_time() -> None:
 
 
 @pytest.mark.parametrize("what", ["nothing", "a stopped replica", "a dead replica", "a replica that lags", "a dead voter"])
-def test_nobody_waits_where_nobody_is_cut_off(what: str) -> None:
-    """As long as some of them answer, writers do not feel who asks whom."""
+def test_writes_do_not_wait_without_a_partition(what: str) -> None:
+    """As long as enough replicas or voters answer, write confirmation does not delay clients."""
     world, nodes, client = start_cluster_with_writer(5030)
     world.set_network_faults(NetworkFaults(delay_ms=(0, 5)))
     (replica,) = replicas_of(nodes, nodes[0])
@@ -205,7 +207,7 @@ def test_nobody_waits_where_nobody_is_cut_off(what: str) -> None:
     assert len(client.acked) == 1200 or what == "a dead voter", "whose slots nobody serves for a while"
 
 
-def test_in_health_voters_are_not_asked_more_for_writers_sake() -> None:
+def test_writes_cause_no_extra_pings_in_a_healthy_cluster() -> None:
     pings = []
     for writes in (False, True):
         world, nodes, client = start_cluster_with_writer(5040)
@@ -219,7 +221,7 @@ def test_in_health_voters_are_not_asked_more_for_writers_sake() -> None:
     assert abs(pings[1] - pings[0]) <= pings[0] * 0.15
 
 
-def test_a_long_way_to_everybody_makes_nobody_wait_for_it_again_and_again() -> None:
+def test_high_latency_does_not_delay_every_write() -> None:
     world, _, client = start_cluster_with_writer(5050)
     world.set_network_faults(NetworkFaults(delay_ms=(100, 120)))
     client.write_continuously(5000)
@@ -231,7 +233,7 @@ def test_a_long_way_to_everybody_makes_nobody_wait_for_it_again_and_again() -> N
 
 @pytest.mark.parametrize("clients_first", [True, False])
 @pytest.mark.parametrize("seed", range(4))
-def test_a_primary_that_slept_past_its_failover_acknowledges_nothing(seed: int, clients_first: bool) -> None:
+def test_primary_paused_past_its_failover_acknowledges_nothing(seed: int, clients_first: bool) -> None:
     world, nodes, client = start_cluster_with_writer(5100 + seed)
     primary, (heir,) = nodes[0], replicas_of(nodes, nodes[0])
     client.write(1)
@@ -251,8 +253,8 @@ def test_a_primary_that_slept_past_its_failover_acknowledges_nothing(seed: int, 
 
 @pytest.mark.parametrize("pause_ms", [300, 1500, 2500, 9000])
 @pytest.mark.parametrize("seed", range(2))
-def test_a_primary_that_slept_and_was_not_replaced_goes_on(seed: int, pause_ms: int) -> None:
-    """Its clients wait a few round trips, no more: nobody is told that the cluster is down."""
+def test_paused_primary_that_was_not_replaced_resumes_serving(seed: int, pause_ms: int) -> None:
+    """Its clients wait only a few round trips, and none gets CLUSTERDOWN."""
     world, nodes, client = start_cluster_with_writer(5200 + seed, replica_no_failover=True)
     primary = nodes[0]
     primary.pause()
@@ -270,7 +272,7 @@ def test_a_primary_that_slept_and_was_not_replaced_goes_on(seed: int, pause_ms: 
     assert primary.cluster.ok
 
 
-def test_who_slept_and_is_alone_afterwards_is_down_after_the_timeout() -> None:
+def test_primary_that_resumes_in_a_partition_is_down_after_the_timeout() -> None:
     world, nodes, client = start_cluster_with_writer(5300)
     primary = nodes[0]
     primary.pause()
@@ -285,8 +287,8 @@ def test_who_slept_and_is_alone_afterwards_is_down_after_the_timeout() -> None:
     assert client.refused == [7] and not client.held and not client.acked and not primary.cluster.ok
 
 
-def test_sleepers_confirm_each_other() -> None:
-    """Two of three primaries slept while the third is gone: they verify with each other, and go on."""
+def test_two_paused_primaries_renew_each_others_lease() -> None:
+    """Two of three primaries are paused while the third is dead. They confirm each other and resume serving."""
     world, nodes, client = start_cluster_with_writer(5400, count=3, replicas=0)
     first, second, third = nodes
     third.kill()
@@ -303,7 +305,7 @@ def test_sleepers_confirm_each_other() -> None:
 
 
 @pytest.mark.parametrize(("count", "replicas", "timeout_ms"), [(3, 0, 2000), (6, 1, 500), (6, 1, 15_000), (30, 1, 2000)])
-def test_a_lease_never_comes_near_its_end_in_health(count: int, replicas: int, timeout_ms: int) -> None:
+def test_lease_never_nears_expiry_in_a_healthy_cluster(count: int, replicas: int, timeout_ms: int) -> None:
     world = CheckedWorld(5500 + count, timeout_ms=timeout_ms)
     nodes = world.start_planned_cluster(count, replicas)
     world.run_until(world.has_converged, 1000)

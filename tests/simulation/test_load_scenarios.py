@@ -1,4 +1,4 @@
-"""Where keys and load are: placement schemes, hot keys, what a rebalance would change; and what gossip costs."""
+"""The scenarios about load: key placement, hot keys, rebalancing and gossip traffic."""
 
 from __future__ import annotations
 
@@ -28,52 +28,52 @@ WORDS = ["user:1", "cafe\u0301", "{a}b", "two words"]
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
 @pytest.mark.parametrize("end", ["\n", "\r\n", "\r", "\n\n"])
-def test_keys_come_from_any_file(tmp_path: Path, encoding: str, end: str) -> None:
+def test_key_files_load_in_every_encoding_and_line_ending(tmp_path: Path, encoding: str, end: str) -> None:
     path = tmp_path / "keys.txt"
     path.write_bytes((end.join(WORDS) + end + WORDS[0]).encode(encoding))
     assert load_key_weights(str(path), 0, 1) == {word.encode(): 2.0 if word == WORDS[0] else 1.0 for word in WORDS}
 
 
-def test_keys_need_not_be_text(tmp_path: Path) -> None:
+def test_keys_can_be_binary_or_come_from_a_function(tmp_path: Path) -> None:
     assert list(split_key_lines(b"\xff\x00a\n\x80")) == [b"\xff\x00a", b"\x80"]
     text = "def some():\n    return ['a', b'b', 'a']\ndef last(key, nodes):\n    return nodes[-1]\n"
     (tmp_path / "own.py").write_text(text)
     assert load_key_weights(f"{tmp_path}/own.py:some", 0, 1) == {b"a": 2.0, b"b": 1.0}
-    found = placement.scenario(1, keys=lambda: map(str, range(1000)), scheme=f"{tmp_path}/own.py:last", nodes=4)
-    assert found == {"largest_over_mean": 4, "moved_by_new_node_percent": 100, "moved_by_lost_node_percent": 0}
+    metrics = placement.scenario(1, keys=lambda: map(str, range(1000)), scheme=f"{tmp_path}/own.py:last", nodes=4)
+    assert metrics == {"largest_over_mean": 4, "moved_by_new_node_percent": 100, "moved_by_lost_node_percent": 0}
     (tmp_path / "empty.txt").write_text("\n \n")
     with pytest.raises(ScenarioError, match="has no keys"):
         load_key_weights(str(tmp_path / "empty.txt"), 0, 1)
 
 
 @pytest.mark.parametrize("name", SCHEMES)
-def test_a_scheme_moves_no_more_than_it_must(name: str) -> None:
-    some = HashedKeys([b"k%d" % at for at in range(5000)])
+def test_scheme_moves_only_the_necessary_keys(name: str) -> None:
+    hashed_keys = HashedKeys([b"k%d" % index for index in range(5000)])
     scheme = SCHEMES[name](["a", "b", "c", "d"])
-    before = scheme.place(some)
+    before = scheme.place(hashed_keys)
     scheme.add("e")
-    after = scheme.place(some)
+    after = scheme.place(hashed_keys)
     moved = [(one, other) for one, other in zip(before, after, strict=True) if one != other]
     assert {"a", "b", "c", "d"} == set(before) and "e" in after
     if name != "modulo":
         assert {to for _, to in moved} == {"e"} and 0.12 < len(moved) / 5000 < 0.28
     scheme.remove("e")
-    again = scheme.place(some)
+    again = scheme.place(hashed_keys)
     assert "e" not in again and (name == "slots" or again == before)
 
 
-def test_jump_hash_is_the_published_one() -> None:
+def test_jump_hash_matches_the_published_values() -> None:
     assert [jump_hash(key, count) for key, count in ((1, 1), (42, 57), (0xDEAD10CC, 666), (256, 1024))] == [0, 43, 361, 520]
 
 
 def test_slots_are_placed_as_real_nodes_place_them() -> None:
-    names = [b"k%d" % at for at in range(100)]
+    names = [b"k%d" % index for index in range(100)]
     owners = SCHEMES["slots"](["a", "b"]).place(HashedKeys(names))
     assert owners == ["a" if key_slot(name) < SLOT_COUNT // 2 else "b" for name in names]
 
 
-def test_client_caching_spares_as_much_as_clients_that_are_drawn() -> None:
-    """The closed formula of the scenario beside twenty clients who read and write one key."""
+def test_client_caching_formula_matches_a_random_simulation() -> None:
+    """Compare the scenario's closed formula with twenty simulated clients that read and write one key."""
     random, clients, written = Random(1), 20, 0.05
     caches: set[int] = set()
     reaching = requests = 200_000
@@ -85,11 +85,11 @@ def test_client_caching_spares_as_much_as_clients_that_are_drawn() -> None:
             reaching -= 1
         else:
             caches.add(who)
-    found = hot_key.scenario(1, skew=1.0, cure="client caching", written=written, clients=clients)
-    assert found["reaching_a_node_percent"] == pytest.approx(100 * reaching / requests, rel=0.02)
+    metrics = hot_key.scenario(1, skew=1.0, cure="client caching", written=written, clients=clients)
+    assert metrics["reaching_a_node_percent"] == pytest.approx(100 * reaching / requests, rel=0.02)
 
 
-def test_one_node_in_a_crowd_sends_what_a_whole_cluster_does() -> None:
+def test_node_among_scripted_peers_sends_as_much_as_in_a_full_cluster() -> None:
     crowd = ScriptedCluster(30, timeout_ms=2000)
     crowd.run(4000)
     crowd.reset()
@@ -106,21 +106,21 @@ def test_load_is_evened_by_whole_slots() -> None:
     assert what_if.plan_even_load({a: [0], b: [1, 2]}, costs) == []
 
 
-def test_the_commands_do_what_is_planned(tmp_path: Path) -> None:
-    """However many slots that are; a terminal shows where they begin."""
+def test_what_if_commands_cover_all_planned_slots(tmp_path: Path) -> None:
+    """The result lists every slot, however many there are; only the terminal output is truncated."""
     file = tmp_path / "slots.json"
     costs = {"key-count": {str(slot): 1 for slot in range(0, SLOT_COUNT, 2)}}
     file.write_text(json.dumps({"slots": {"127.0.0.1:7000": [[0, SLOT_COUNT - 1]]}, "costs": costs}))
-    found = what_if.scenario(of=str(file), plan="new node with even load")
-    added, moved = found["commands"].splitlines()
-    assert added == "hashslot cluster add-node NEW 127.0.0.1:7000" and found["busiest_percent"] == 50
-    assert len(moved.rpartition(" ")[2].split(",")) == found["slots_moved"] == SLOT_COUNT // 4
+    metrics = what_if.scenario(of=str(file), plan="new node with even load")
+    added, moved = metrics["commands"].splitlines()
+    assert added == "hashslot cluster add-node NEW 127.0.0.1:7000" and metrics["busiest_percent"] == 50
+    assert len(moved.rpartition(" ")[2].split(",")) == metrics["slots_moved"] == SLOT_COUNT // 4
     result = CliRunner().invoke(simulate, ["what-if", f"of={file}", "plan=new node with even load"])
     assert "letters more: -o FILE.jsonl has all" in result.output and len(result.output) < 3000
 
 
 @pytest.mark.real
-def test_a_running_cluster_is_only_asked(tmp_path: Path) -> None:
+def test_what_if_queries_a_running_cluster_without_changing_it(tmp_path: Path) -> None:
     saved = tmp_path / "slots.json"
     with UpProcess(nodes=3) as cluster:
         with cluster.connect() as client:
@@ -128,11 +128,11 @@ def test_a_running_cluster_is_only_asked(tmp_path: Path) -> None:
             port = cluster.port + slot * 3 // SLOT_COUNT
             before = client.execute_command("CLUSTER SLOTS")
         with cluster.connect(port) as owner:
-            for at in range(9):
-                owner.set(f"{{x}}{at}", at)
+            for index in range(9):
+                owner.set(f"{{x}}{index}", index)
         of = f"127.0.0.1:{cluster.port}"
-        found: dict[str, Any] = what_if.scenario(of=of, plan="as it is", save=str(saved))
-        assert found["busiest_percent"] == 100 and fetch_slot_loads(f"redis://{of}").costs["key-count"][slot] == 9
+        metrics: dict[str, Any] = what_if.scenario(of=of, plan="as it is", save=str(saved))
+        assert metrics["busiest_percent"] == 100 and fetch_slot_loads(f"redis://{of}").costs["key-count"][slot] == 9
         with cluster.connect() as client:
             assert client.execute_command("CLUSTER SLOTS") == before
     assert what_if.scenario(of=str(saved), plan="new node")["slots_moved"] == SLOT_COUNT // 4

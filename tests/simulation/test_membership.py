@@ -1,4 +1,4 @@
-"""Nodes get to know each other, agree on who owns what, forget, move and come back."""
+"""Cluster membership: nodes meet, converge, are forgotten, change address and rejoin."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from tests.simulation.world import CheckedWorld
 
 
 @pytest.mark.parametrize(("count", "seed"), [(3, 1), (3, 2), (6, 3), (20, 4), (50, 5)])
-def test_a_mesh_out_of_one_meet_each(count: int, seed: int) -> None:
+def test_one_meet_per_node_forms_a_full_mesh(count: int, seed: int) -> None:
     world = CheckedWorld(seed, on_the_wire=count <= 6)
     nodes = world.create_cluster_by_meet(count)
     world.run_until(lambda: world.are_fully_meshed(nodes), 8000, "everyone knows everyone")
@@ -28,7 +28,7 @@ def test_a_mesh_out_of_one_meet_each(count: int, seed: int) -> None:
         assert bytes(node.cluster.served_slots).count(1) == node.cluster.myself.slot_count
 
 
-def test_meeting_in_a_chain_and_both_ways_at_once() -> None:
+def test_chained_and_simultaneous_meets_form_a_full_mesh() -> None:
     world = CheckedWorld(11)
     nodes = world.start_new_nodes(5)
     for one, other in pairwise(nodes):
@@ -37,7 +37,7 @@ def test_meeting_in_a_chain_and_both_ways_at_once() -> None:
     world.run_until(lambda: world.are_fully_meshed(nodes), 10_000)
 
 
-def test_a_meet_that_nobody_answers_is_given_up() -> None:
+def test_unanswered_meet_times_out() -> None:
     world = CheckedWorld(12)
     (node,) = world.start_new_nodes(1)
     node.apply_effects(node.cluster.operations.meet("10.9.9.9", PORT, BUS_PORT, world.now_ms))
@@ -49,8 +49,11 @@ def test_a_meet_that_nobody_answers_is_given_up() -> None:
 
 
 @pytest.mark.parametrize("whose", ["both", "who was told to meet", "who was met"])
-def test_a_node_that_answers_meet_late_is_met_all_the_same(whose: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    """It is busy for longer than the node timeout. Either side mends that alone, for the other may be a real server."""
+def test_node_that_answers_meet_late_still_joins(whose: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The node is busy for longer than the node timeout.
+
+    Each side must recover alone, since the other may be Redis or Valkey.
+    """
     if whose == "who was told to meet":
         monkeypatch.setattr(cron, "_resend_meet_if_needed", lambda *_: None)
     if whose == "who was met":
@@ -75,7 +78,7 @@ def test_a_node_that_meets_itself_stays_alone() -> None:
     assert node.cluster.myself.address.ip == node.ip
 
 
-def test_two_clusters_become_one_by_one_meet() -> None:
+def test_one_meet_merges_two_clusters() -> None:
     world = CheckedWorld(14, checks_owners=False)
     left, right = world.create_cluster_by_meet(3), world.start_new_nodes(3)
     world.meet(right)
@@ -84,8 +87,8 @@ def test_two_clusters_become_one_by_one_meet() -> None:
     world.run_until(lambda: world.are_fully_meshed(left + right), 10_000)
 
 
-def test_a_stranger_is_answered_and_changes_nothing() -> None:
-    """A node that was forgotten still pings: it is no member by that."""
+def test_ping_from_a_non_member_is_answered_but_changes_nothing() -> None:
+    """A forgotten node keeps pinging, which does not make it a member again."""
     world = CheckedWorld(15)
     nodes = world.create_cluster_by_meet(3)
     world.run_until(lambda: world.are_fully_meshed(nodes) and world.has_converged(), 8000)
@@ -97,7 +100,7 @@ def test_a_stranger_is_answered_and_changes_nothing() -> None:
     assert outcast.cluster.members.keys() == {node.id for node in nodes}, "it has not been told"
 
 
-def test_names_shards_and_abilities_travel() -> None:
+def test_hostnames_shard_ids_and_capabilities_propagate() -> None:
     world = CheckedWorld(16, on_the_wire=True)
     nodes = [
         world.add_node(
@@ -112,7 +115,7 @@ def test_names_shards_and_abilities_travel() -> None:
         node.start()
     world.meet(nodes)
 
-    def told() -> bool:
+    def has_propagated() -> bool:
         return world.are_fully_meshed(nodes) and all(
             (seen.hostname, seen.human_nodename, seen.shard_id, seen.client_address)
             == (
@@ -129,15 +132,15 @@ def test_names_shards_and_abilities_travel() -> None:
             for seen in [node.cluster.members[other.id]]
         )
 
-    world.run_until(told, 10_000)
+    world.run_until(has_propagated, 10_000)
     one = nodes[0].cluster
     nodes[0].apply_effects(one.reconfigure(replace(one.settings, announce_client_port=9000), world.now_ms))
     world.run_until(
         lambda: all(node.cluster.members[nodes[0].id].client_address.port == 9000 for node in nodes), 100
-    )  # Others ask at once for what is new, and not at the next ping.
+    )  # Peers request the new state at once, not at the next ping.
 
 
-def test_forgetting_spreads_and_lasts() -> None:
+def test_forget_propagates_and_persists() -> None:
     world = CheckedWorld(17)
     nodes = world.create_cluster_by_meet(4)
     world.run_until(lambda: world.are_fully_meshed(nodes) and world.has_converged(), 8000)
@@ -158,7 +161,7 @@ def test_forgetting_spreads_and_lasts() -> None:
     assert all(world.get_perceived_state(node, gone) == "unknown" for node in rest), "the blacklist holds for a minute"
 
 
-def test_who_comes_back_elsewhere_is_found_again() -> None:
+def test_node_that_restarts_at_a_new_address_is_found() -> None:
     world = CheckedWorld(18)
     nodes = world.start_planned_cluster(6, 1)
     world.run_until(world.has_converged, 3000)
@@ -178,8 +181,8 @@ def test_who_comes_back_elsewhere_is_found_again() -> None:
     world.run_until(lambda: world.is_seen_by_all_as(primary, "ok") and world.has_converged(), 10_000)
 
 
-def test_all_addresses_change_at_once() -> None:
-    """Pods of a set that is rolled: each finds at least one that has not moved yet."""
+def test_cluster_survives_a_rolling_change_of_all_addresses() -> None:
+    """As in a rolling update of pods, each node finds at least one peer that has not moved yet."""
     world = CheckedWorld(19)
     nodes = world.start_planned_cluster(5, 0)
     world.run(3000)
@@ -194,7 +197,7 @@ def test_all_addresses_change_at_once() -> None:
     )
 
 
-def test_another_node_at_a_members_address_is_not_taken_for_it() -> None:
+def test_new_node_at_a_members_address_is_not_mistaken_for_it() -> None:
     world = CheckedWorld(20)
     nodes = world.create_cluster_by_meet(4)
     world.run_until(lambda: world.are_fully_meshed(nodes) and world.has_converged(), 8000)
@@ -217,7 +220,7 @@ def test_another_node_at_a_members_address_is_not_taken_for_it() -> None:
 
 
 @pytest.mark.parametrize("seed", range(6))
-def test_a_mesh_over_a_network_that_breaks_every_rule(seed: int) -> None:
+def test_mesh_forms_despite_loss_duplication_and_reordering(seed: int) -> None:
     world = CheckedWorld(300 + seed, timeout_ms=5000)
     world.set_network_faults(NetworkFaults(loss=0.1, duplication=0.1, reorder=0.3, delay_ms=(0, 80)))
     nodes = world.create_cluster_by_meet(8)
@@ -228,7 +231,7 @@ def test_a_mesh_over_a_network_that_breaks_every_rule(seed: int) -> None:
 
 
 def _meets_again(world: CheckedWorld) -> bool:
-    """Handshakes have a short life: those that were lost are asked for again, as redis-cli's user would."""
+    """Repeat CLUSTER MEET on isolated nodes, as an operator would after a handshake times out. Always return False."""
     alone = [node for node in world.nodes if len(node.cluster.members) == 1]
     for node in alone:
         node.apply_effects(node.cluster.operations.meet(world.nodes[0].ip, PORT, BUS_PORT, world.now_ms))

@@ -1,8 +1,8 @@
-"""Atomic slot migration under simulation: either side is killed, stopped or cut off at every step, while a client writes.
+"""Simulated atomic slot migration: either side is killed, paused or partitioned at every step while a client writes.
 
-Real cluster machines on the simulated bus, real migration jobs on a simulated connection of their own, and data that a
-node keeps across a crash (as with appendfsync always), but for what it was importing. Afterwards every slot has one owner,
-who has every write that was acknowledged, and every job is over.
+The real cluster state machines and migration jobs run on the simulated network. Data survives a crash, as with
+`appendfsync always`, except for slots that were being imported. Afterwards every slot must have one owner that holds
+every acknowledged write, and every job must have ended.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ SETTLED_MS = 90_000
 
 
 class DictMigrationHost(MigrationHost):
-    """One node's data: slot -> key -> value."""
+    """A migration host whose data is a dict: slot -> key -> value."""
 
     world: MigrationWorld
 
@@ -46,7 +46,7 @@ class DictMigrationHost(MigrationHost):
         self.drop([slot for slot in SLOTS if empty or not own >> slot & 1])
 
     def write(self, slot: int, key: str, value: int) -> bool:
-        """Whether the write was acknowledged."""
+        """Write `key` if this node serves `slot`, and return whether the write was acknowledged."""
         if not self.is_up or self.held[slot] or not self.node.cluster.served_slots[slot]:
             return False
         self.data[slot][key] = value
@@ -74,7 +74,7 @@ class DictMigrationHost(MigrationHost):
 
 
 class MigrationWorld(CheckedWorld):
-    """Three primaries; slots move from the one that has them to another, while a client writes to them."""
+    """Three primaries, between two of which slots migrate while a client writes to them."""
 
     def __init__(self, seed: int, kind: type[DictMigrationHost] = DictMigrationHost) -> None:
         super().__init__(seed)
@@ -116,7 +116,7 @@ class MigrationWorld(CheckedWorld):
         self.clock.call_later(100, self._ticking)
 
     def before(self, mover: DictMigrationHost, effect: migration.Effect) -> None:
-        """An effect is about to be carried out: maybe that is when something happens."""
+        """Count the job effect that is about to be applied, and inject the fault that is scheduled for it, if any."""
         if isinstance(effect, migration.JobLog):
             return
         self.steps += 1
@@ -127,11 +127,13 @@ class MigrationWorld(CheckedWorld):
             self.at_step[1](mover)
 
     def move(self, source: DictMigrationHost, target: DictMigrationHost) -> None:
-        """Order it."""
+        """Start migrating the test's slots from `source` to `target`."""
         source.start_export(target, RANGES, random_id(self.random))
 
     def settle(self) -> DictMigrationHost:
-        """Heal everything and wait; the one owner of the slots, who has all that was acknowledged."""
+        """Heal all faults, wait for convergence, and return the slots' single owner, checking that it has all
+        acknowledged writes.
+        """
         self.network.heal()
         for mover in self.movers.values():
             if not mover.node.running:
@@ -175,7 +177,7 @@ STEPS = undisturbed_steps()
 
 
 @pytest.mark.parametrize("seed", range(5))
-def test_slots_move_with_every_write(seed: int) -> None:
+def test_migration_preserves_every_acknowledged_write(seed: int) -> None:
     world = MigrationWorld(seed)
     world.run(300)
     world.move(world.source, world.target)
@@ -186,7 +188,7 @@ def test_slots_move_with_every_write(seed: int) -> None:
 
 
 def disturb(world: MigrationWorld, random: Random, what: str, victim: DictMigrationHost) -> None:
-    """Do something to one side, undone after a while that the seed says."""
+    """Inject the fault `what` on `victim`, and undo it after a random time."""
     while_ms = random.choice([50, 400, 900, 1500, 2500, 7000, 20_000])
     other = world.source if victim is world.target else world.target
     third = next(mover for mover in world.movers.values() if mover not in (victim, other))
@@ -206,7 +208,7 @@ def disturb(world: MigrationWorld, random: Random, what: str, victim: DictMigrat
 
 @pytest.mark.parametrize("what", ["kill", "stop", "cut", "isolate"])
 @pytest.mark.parametrize("side", ["source", "target"])
-def test_anything_may_happen_at_any_step(what: str, side: str) -> None:
+def test_migration_survives_a_fault_at_every_step(what: str, side: str) -> None:
     for step in range(1, STEPS + 1):
         seed = step * 7 + len(what)
         world = MigrationWorld(seed)
@@ -220,8 +222,8 @@ def test_anything_may_happen_at_any_step(what: str, side: str) -> None:
 
 
 @pytest.mark.parametrize("seed", range(12))
-def test_again_and_again_until_it_has_moved(seed: int) -> None:
-    """Kills, stops and cuts at any time, slow messages, and somebody who orders the same again and again, to and fro."""
+def test_repeated_migrations_succeed_under_random_faults(seed: int) -> None:
+    """Kills, pauses, partitions and delays hit at any time, while an operator keeps moving the slots back and forth."""
     world = MigrationWorld(seed)
     random = Random(seed)
     world.network.faults.delay_ms = (0, random.choice([3, 60, 400]))
@@ -238,7 +240,9 @@ def test_again_and_again_until_it_has_moved(seed: int) -> None:
 
 
 def kill_source_after_grant(seed: int) -> None:
-    """The source dies right behind its permission, the target is cut off as it takes over; the source comes back first."""
+    """Kill the source right after it grants the handover, partition the target as it takes over, and restart the source
+    first.
+    """
     world = MigrationWorld(seed)
 
     def strike(mover: DictMigrationHost) -> None:
@@ -255,8 +259,8 @@ def kill_source_after_grant(seed: int) -> None:
 
 
 @pytest.mark.parametrize("seed", range(6))
-def test_a_target_that_comes_back_empty_does_not_claim_what_nobody_has_noticed(seed: int) -> None:
-    """Found by a kill between its claim's way to the disk and to the others: a fast restart came before its failure."""
+def test_target_that_restarts_empty_drops_an_unannounced_claim(seed: int) -> None:
+    """The target is killed after saving its claim but before announcing it, and restarts before it is marked as failed."""
     world = MigrationWorld(seed)
 
     def strike(mover: DictMigrationHost) -> None:
@@ -274,22 +278,22 @@ def test_a_target_that_comes_back_empty_does_not_claim_what_nobody_has_noticed(s
 
 
 @pytest.mark.parametrize("seed", range(3))
-def test_a_source_remembers_what_it_has_granted(seed: int) -> None:
+def test_source_remembers_its_grant_after_a_restart(seed: int) -> None:
     kill_source_after_grant(seed)
 
 
-def test_the_simulation_sees_a_source_that_forgets_it(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_simulation_detects_a_source_that_forgets_its_grant(monkeypatch: pytest.MonkeyPatch) -> None:
     saved_state = ClusterMachine.saved_state
     monkeypatch.setattr(ClusterMachine, "saved_state", lambda cluster: replace(saved_state(cluster), grants=()))
     with pytest.raises(AssertionError, match="acknowledged writes are not at"):
         kill_source_after_grant(0)
 
 
-# A broken rule must be caught ----------------------------------------------------------------------------------------
+# The simulation must detect a broken rule -----------------------------------------------------------------------------
 
 
 class HastyExport(ExportJob):
-    """Lets writes in again when its time is over, as Valkey does, whatever may have become of the target."""
+    """An export that resumes writes at its timeout, as Valkey does, whatever has happened to the target."""
 
     def _tick(self, now_ms: int) -> None:
         if self.stage is Stage.FAILOVER_GRANTED and now_ms - self.updated_ms > 300:
@@ -299,7 +303,7 @@ class HastyExport(ExportJob):
 
 
 class SlowImport(ImportJob):
-    """Takes over however late the permission comes."""
+    """An import that takes over however late the grant arrives."""
 
     def _on_peer_message(self, word: migration.SyncSlotsMessage, now_ms: int) -> None:
         self._requested_ms = now_ms
@@ -315,7 +319,7 @@ class HastyMigrationHost(DictMigrationHost):
     import_kind = SlowImport
 
 
-def test_the_simulation_sees_a_source_that_does_not_wait() -> None:
+def test_simulation_detects_a_source_that_resumes_writes_too_early() -> None:
     caught = 0
     for step in range(1, STEPS + 1):
         world = MigrationWorld(step, HastyMigrationHost)

@@ -1,4 +1,4 @@
-"""Busy machines, on which a process runs for a moment and then stands still for longer: the dead are replaced there too."""
+"""Failover also works on overloaded machines, where processes run briefly and then freeze for longer."""
 
 from __future__ import annotations
 
@@ -12,7 +12,9 @@ RUNS_MS, STANDS_MS = 400, 1700
 
 
 def run_in_bursts(world: CheckedWorld, host: SimNode, *, runs_ms: int = RUNS_MS, stands_ms: int = STANDS_MS) -> None:
-    """From now on this host runs only now and then; what comes in between waits in its sockets."""
+    """Make `host` alternate between being frozen for `stands_ms` and running for `runs_ms`. Its input is
+    queued meanwhile.
+    """
     if host.running:
         host.pause()
         world.clock.call_later(stands_ms, lambda: resume_for_one_burst(world, host, runs_ms, stands_ms))
@@ -26,7 +28,7 @@ def resume_for_one_burst(world: CheckedWorld, host: SimNode, runs_ms: int, stand
 
 @pytest.mark.parametrize("who", ["voters", "replica", "everybody"])
 @pytest.mark.parametrize("seed", range(4))
-def test_a_dead_primary_is_replaced_by_processes_that_run_one_tick_in_five(who: str, seed: int) -> None:
+def test_dead_primary_is_replaced_when_processes_run_one_tick_in_five(who: str, seed: int) -> None:
     world = CheckedWorld(seed, timeout_ms=T)
     nodes = world.start_planned_cluster(6, 1)
     world.run_until(world.has_converged, 1000)

@@ -1,5 +1,8 @@
-"""Offsets of different streams are not compared: who has much of another shard's data, or of a past that did not last, does
-not win over who has the shard's."""
+"""Offsets of different replication histories are not compared.
+
+A replica with a high offset from another shard, or from a discarded history, must not beat one that has the shard's
+data.
+"""
 
 from __future__ import annotations
 
@@ -17,7 +20,7 @@ def slot_of(node: SimNode) -> int:
 
 
 def start_two_shards(seed: int) -> tuple[CheckedWorld, dict[str, SimNode]]:
-    """Primaries A and C with replicas a and c; C's stream is the longer one."""
+    """Start a cluster with primaries A and C and their replicas a and c. C has the higher offset."""
     world = CheckedWorld(seed, timeout_ms=T)
     nodes = world.start_planned_cluster(6, 1)
     world.run_until(world.has_converged, 1000)
@@ -33,8 +36,8 @@ def start_two_shards(seed: int) -> tuple[CheckedWorld, dict[str, SimNode]]:
 
 @pytest.mark.parametrize("kind", ["ours", "Redis 7"])
 @pytest.mark.parametrize("seed", range(3))
-def test_a_node_that_has_just_joined_a_shard_does_not_win_it(seed: int, kind: str) -> None:
-    """It is still being given the data when the primary dies. Redis's nodes go on telling how much they had before."""
+def test_replica_that_has_just_joined_a_shard_is_not_elected(seed: int, kind: str) -> None:
+    """Its full sync is still running when the primary dies. A Redis node keeps advertising its previous offset."""
     world, named = start_two_shards(seed)
     primary, replica, guest = named["A"], named["a"], named["c"]
     guest.full_sync_ms = 60_000
@@ -50,7 +53,7 @@ def test_a_node_that_has_just_joined_a_shard_does_not_win_it(seed: int, kind: st
     assert replica.cluster.myself.is_primary and replica.writes == list(range(11))
 
 
-def test_a_replica_that_its_primary_takes_along_to_another_shard_does_not_win_that() -> None:
+def test_replica_that_follows_its_primary_to_another_shard_is_not_elected_there() -> None:
     world, named = start_two_shards(7)
     primary, replica, mover, taken = named["A"], named["a"], named["C"], named["c"]
     slots = [slot for first, last in mover.cluster.slotmap.ranges_of(mover.id) for slot in range(first, last + 1)]
@@ -65,14 +68,14 @@ def test_a_replica_that_its_primary_takes_along_to_another_shard_does_not_win_th
     assert taken.cluster.has_foreign_data
 
 
-def test_such_a_node_does_not_stand_alone_either_and_a_restart_does_not_make_it_forget() -> None:
+def test_unsynced_replica_is_not_elected_even_alone_or_after_a_restart() -> None:
     world, named = start_two_shards(9)
     primary, replica, guest = named["A"], named["a"], named["c"]
     guest.full_sync_ms, guest.durable = 60_000, True
     guest.apply_effects(guest.cluster.operations.replicate(primary.id, True, world.now_ms))
     world.run(T // 2)
     guest.kill()
-    guest.file_shard = named["C"].cluster.shard_name  # The file is from before.
+    guest.file_shard = named["C"].cluster.shard_name  # The file is from its previous shard.
     guest.start()
     world.run(T // 2)
     replica.kill()
@@ -84,8 +87,11 @@ def test_such_a_node_does_not_stand_alone_either_and_a_restart_does_not_make_it_
     world.run_until(world.has_converged, 8 * T)
 
 
-def test_what_a_former_primary_wrote_alone_counts_for_nothing() -> None:
-    """It was cut off and went on; its successor dies before they are one again. The other replica has what lasted."""
+def test_unreplicated_writes_of_a_former_primary_do_not_count_in_elections() -> None:
+    """The old primary kept writing while partitioned, and its successor dies before the partition heals.
+
+    The other replica wins.
+    """
     world = CheckedWorld(4, timeout_ms=T)
     nodes = world.start_planned_cluster(9, 2)
     world.run_until(world.has_converged, 1000)

@@ -1,4 +1,4 @@
-"""`hashslot simulate`: scenarios from every source, the same bytes for the same seed, and errors that say what to do."""
+"""`hashslot simulate`: scenarios from every source, reproducible output, and helpful error messages."""
 
 from __future__ import annotations
 
@@ -48,12 +48,12 @@ def scenario(cluster, pause=0, nodes=9, node_timeout=500):
 
 
 def run_report(what: Any, *, seeds: int = 1, jobs: int = 1, **given: Any) -> Report:
-    found: Scenario = load_scenario(what)
-    return Report(found, run_sweep(found, given, range(1, 1 + seeds), jobs))
+    scenario: Scenario = load_scenario(what)
+    return Report(scenario, run_sweep(scenario, given, range(1, 1 + seeds), jobs))
 
 
-def invoke_cli(*words: str | Path) -> Result:
-    return CliRunner().invoke(simulate, [str(word) for word in words])
+def invoke_cli(*arguments: str | Path) -> Result:
+    return CliRunner().invoke(simulate, [str(argument) for argument in arguments])
 
 
 # Values ---------------------------------------------------------------------------------------------------------------
@@ -81,14 +81,14 @@ def test_values_have_units(text: Any, value: Any) -> None:
     assert parse_value(text) == value
 
 
-def test_a_time_is_a_time() -> None:
+def test_durations_are_parsed_and_invalid_ones_rejected() -> None:
     assert parse_duration_ms("2s") == 2000
     for wrong in ("soon", "-1s"):
         with pytest.raises(ScenarioError, match="write 500ms, 2s or 1min"):
             parse_duration_ms(wrong)
 
 
-# What comes out -------------------------------------------------------------------------------------------------------
+# Results --------------------------------------------------------------------------------------------------------------
 
 
 def test_a_dead_primary_is_replaced_soon_after_the_node_timeout() -> None:
@@ -99,7 +99,7 @@ def test_a_dead_primary_is_replaced_soon_after_the_node_timeout() -> None:
         assert run.figures["lost"] == 0 and run.figures["acknowledged"] > 100
 
 
-def test_wait_keeps_what_a_primary_that_is_cut_off_acknowledges() -> None:
+def test_wait_prevents_lost_writes_on_a_partitioned_primary() -> None:
     report = run_report("lost-writes", fault=["kill", "cut"], node_timeout="1s")
     lost = {(run.parameters["fault"], run.parameters["wait"]): run.figures["lost"] for run in report.runs}
     assert lost["cut", 0] > 0
@@ -111,17 +111,17 @@ def test_without_a_replica_everything_is_lost() -> None:
     assert run.figures["lost"] > 20
 
 
-def test_nodes_wait_for_their_disks() -> None:
+def test_disk_latency_lengthens_a_failover() -> None:
     gaps = [run.figures["without_owner_ms"] for run in run_report("failover", disk=[0, "50ms"], node_timeout="1s").runs]
     assert gaps[0] + 100 <= gaps[1] <= gaps[0] + 500, "what is suspected, decided and voted for is saved first"
 
 
-def test_functions_have_names_in_what_is_written() -> None:
+def test_function_parameters_are_reported_by_name() -> None:
     report = run_report("placement", keys=lambda: ["a", "b"], scheme="slots", nodes=2)
     assert "<lambda>" in report.csv() and "0x" not in report.json_lines()
 
 
-def test_lost_packets_delay_what_tcp_sends_again() -> None:
+def test_packet_loss_changes_the_traffic() -> None:
     def messages(loss: float) -> int:
         cluster = SimulatedCluster(3, nodes=3, replicas=0, loss=loss, writes=0)
         cluster.run("5s")
@@ -131,19 +131,19 @@ def test_lost_packets_delay_what_tcp_sends_again() -> None:
 
 
 def test_the_same_seed_gives_the_same_bytes(tmp_path: Path) -> None:
-    """In other processes, with other hashes of texts, one or several at a time."""
+    """The output does not depend on the process, its string hash seed, or the number of jobs."""
     written = []
     for jobs in ("1", "2"):
         files = [tmp_path / f"a{suffix}" for suffix in (".svg", ".csv", ".jsonl")]
         command = [sys.executable, "-m", "hashslot", "simulate", "failover", "node-timeout=300ms,400ms"]
-        command += ["--seeds", "2", "--jobs", jobs, *(word for path in files for word in ("-o", str(path)))]
+        command += ["--seeds", "2", "--jobs", jobs, *(argument for path in files for argument in ("-o", str(path)))]
         environment = {**os.environ, "PYTHONHASHSEED": jobs, "PYTHONPATH": str(ROOT)}
         done = subprocess.run(command, env=environment, capture_output=True, check=True)
         written.append([done.stdout, *(path.read_bytes() for path in files)])
     assert written[0] == written[1]
 
 
-def test_one_run_tells_its_story(tmp_path: Path) -> None:
+def test_single_run_prints_and_draws_its_timeline(tmp_path: Path) -> None:
     result = invoke_cli("failover", "node-timeout=500ms", "-o", tmp_path / "a.svg", "-o", tmp_path / "a.jsonl")
     assert result.exit_code == 0, result.output
     assert "p1   is killed" in result.output and "seed 1" in result.output and "won" in result.output
@@ -152,7 +152,7 @@ def test_one_run_tells_its_story(tmp_path: Path) -> None:
     assert '"event": "is killed"' in (tmp_path / "a.jsonl").read_text()
 
 
-def test_charts_hold_any_text() -> None:
+def test_charts_escape_any_text() -> None:
     for chart in (
         draw_line_chart("a <b> & \x1b[1m", "x", "y", [ChartLine("<&>", [(1, 1, 2, 3), (1000, 5, 5, 5)])]),
         draw_bar_chart("0", "", "y", ["<"], {"a": [0.0], "b": [0.0]}),
@@ -160,11 +160,11 @@ def test_charts_hold_any_text() -> None:
         assert ElementTree.fromstring(chart).tag.endswith("svg") and "\x1b" not in chart
 
 
-# Own scenarios --------------------------------------------------------------------------------------------------------
+# User scenarios -------------------------------------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize("change", [str, lambda text: "\ufeff" + text, lambda text: text.replace("\n", "\r\n")])
-def test_a_toml_file(tmp_path: Path, change: Callable[[str], str]) -> None:
+def test_toml_scenario_runs(tmp_path: Path, change: Callable[[str], str]) -> None:
     path = tmp_path / "mine.toml"
     path.write_text(change(TOML), encoding="utf-8", newline="")
     report = run_report(path)
@@ -172,7 +172,7 @@ def test_a_toml_file(tmp_path: Path, change: Callable[[str], str]) -> None:
     assert [500 < run.figures["without_owner_ms"] < 1500 for run in report.runs] == [True, True]
 
 
-def test_all_that_can_go_wrong_does_and_ends(tmp_path: Path) -> None:
+def test_every_toml_fault_starts_and_ends(tmp_path: Path) -> None:
     path = tmp_path / "all.toml"
     faults = [
         "slow = 'p1'\nby = '300ms'\nlasts = '1s'",
@@ -191,7 +191,7 @@ def test_all_that_can_go_wrong_does_and_ends(tmp_path: Path) -> None:
     tale = report.runs[0].timeline
     assert tale is not None and tale.lanes["p2"][-1][1] == "replica", "r2 has taken over"
     assert not {"down", "stands still", "serves nobody"} & {lane[-1][1] for lane in tale.lanes.values()}
-    says = {(one.host, one.text) for one in tale.events}
+    expected = {(one.host, one.text) for one in tale.events}
     assert {
         ("p1", "is slower by 300 ms"),
         ("p1", "is as fast as before"),
@@ -204,10 +204,10 @@ def test_all_that_can_go_wrong_does_and_ends(tmp_path: Path) -> None:
         ("r3", "goes on"),
         ("r1", "is killed"),
         ("r1", "is started"),
-    } <= says, sorted(says)
+    } <= expected, sorted(expected)
 
 
-def test_a_python_file_and_a_function(tmp_path: Path) -> None:
+def test_python_file_and_function_scenarios_run(tmp_path: Path) -> None:
     path = tmp_path / "mine.py"
     path.write_text(PYTHON)
     report = run_report(path, pause=["0", "100ms"], jobs=2, seeds=2)
@@ -244,7 +244,7 @@ def test_a_python_file_and_a_function(tmp_path: Path) -> None:
         (["what-if", "of=127.0.0.1:1"], "does a node run there?"),
     ],
 )
-def test_what_is_wrong_is_said(words: list[str], says: str) -> None:
+def test_invalid_arguments_give_a_helpful_error(words: list[str], says: str) -> None:
     result = invoke_cli(*words)
     assert result.exit_code == 2 and says in result.output, result.output
     assert result.output.splitlines()[-1].startswith("hashslot simulate: ")
@@ -266,15 +266,15 @@ def test_what_is_wrong_is_said(words: list[str], says: str) -> None:
         ("chart = 'lost'", "a chart is written so"),
     ],
 )
-def test_what_is_wrong_in_a_file_is_said(tmp_path: Path, text: str, says: str) -> None:
+def test_invalid_toml_gives_a_helpful_error(tmp_path: Path, text: str, says: str) -> None:
     path = tmp_path / "mine.toml"
     path.write_text(text)
     result = invoke_cli(path)
     assert result.exit_code == 2 and says in result.output, result.output
 
 
-def test_what_is_typed_in_parts_counts_as_a_whole(tmp_path: Path) -> None:
-    """A parameter twice, a single fault as a table, and a chart with names as they are typed."""
+def test_repeated_parameters_and_shorthand_toml_are_accepted(tmp_path: Path) -> None:
+    """Covers a repeated parameter, a single fault as a plain table, and hyphenated names in a chart."""
     path = tmp_path / "mine.toml"
     path.write_text("chart = { y = 'without-owner-ms', x = 'node-timeout' }\nlasts = '2s'\n[faults]\nkill = ['p1', 'p2']\n")
     result = invoke_cli(path, "node-timeout=300ms", "node-timeout=400ms", "-o", tmp_path / "a.svg")
@@ -282,7 +282,7 @@ def test_what_is_typed_in_parts_counts_as_a_whole(tmp_path: Path) -> None:
     assert "│ 300 " in result.output and "│ 400 " in result.output and "without owner" in (tmp_path / "a.svg").read_text()
 
 
-def test_the_ready_ones_are_listed_and_shown() -> None:
+def test_built_in_scenarios_are_listed_and_shown() -> None:
     result = invoke_cli()
     assert all(name in result.output for name in READY) and result.output.count("?") == len(READY)
     assert "def scenario(" in invoke_cli("failover", "--show").output
@@ -291,8 +291,8 @@ def test_the_ready_ones_are_listed_and_shown() -> None:
 # In a notebook --------------------------------------------------------------------------------------------------------
 
 
-def test_a_program_with_a_cluster_of_its_own_can_use_it(tmp_path: Path) -> None:
-    """Names like `cluster` are the program's, before and after, and its processes do not begin it again."""
+def test_program_with_its_own_cluster_module_can_use_the_simulator(tmp_path: Path) -> None:
+    """The program's module `cluster` is left alone, and worker processes do not run the program again."""
     (tmp_path / "cluster.py").write_text("MINE = True\n")
     (tmp_path / "program.py").write_text(
         "import sys, cluster\nfrom hashslot import simulate\n"

@@ -1,4 +1,4 @@
-"""Who owns a slot: claims spread, the greater epoch wins, losers follow winners, and a restart forgets nothing."""
+"""Slot ownership: claims spread, the higher epoch wins, losers replicate winners, and restarts preserve the state."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ def owner_names(world: CheckedWorld, node: SimNode, slot: int) -> str:
     return next((one.name for one in world.nodes if owner is not None and one.id == owner.id), "nobody")
 
 
-def test_slots_that_are_added_are_known_everywhere_and_the_cluster_is_ok() -> None:
+def test_added_slots_become_known_everywhere_and_the_cluster_is_ok() -> None:
     world = CheckedWorld(1)
     nodes = world.start_new_nodes(4)
     meet_and_wait(world, nodes)
@@ -41,7 +41,7 @@ def test_slots_that_are_added_are_known_everywhere_and_the_cluster_is_ok() -> No
     assert {owner_names(world, node, 4711) for node in nodes} == {"nobody", "n1"}, "others keep what nobody claims"
 
 
-def test_without_full_coverage_what_there_is_is_served() -> None:
+def test_assigned_slots_are_served_if_full_coverage_is_not_required() -> None:
     world = CheckedWorld(2)
     node = world.add_node(require_full_coverage=False)
     node.start()
@@ -52,7 +52,7 @@ def test_without_full_coverage_what_there_is_is_served() -> None:
 
 
 @pytest.mark.parametrize("seed", range(5))
-def test_equal_epochs_come_apart_and_the_greatest_id_keeps_its_own(seed: int) -> None:
+def test_epoch_collisions_are_resolved_and_the_highest_id_keeps_its_epoch(seed: int) -> None:
     world = CheckedWorld(100 + seed)
     nodes = world.start_new_nodes(5)
     for index, node in enumerate(nodes):
@@ -66,7 +66,7 @@ def test_equal_epochs_come_apart_and_the_greatest_id_keeps_its_own(seed: int) ->
     assert max(node.cluster.current_epoch for node in nodes) >= 4
 
 
-def test_the_greater_epoch_wins_and_the_loser_of_some_slots_drops_their_keys() -> None:
+def test_higher_epoch_wins_and_the_loser_drops_the_keys_of_lost_slots() -> None:
     world = CheckedWorld(3, checks_owners=False)
     nodes = world.create_cluster_by_meet(3)
     world.run_until(lambda: world.are_fully_meshed(nodes) and world.has_converged(), 8000)
@@ -79,8 +79,8 @@ def test_the_greater_epoch_wins_and_the_loser_of_some_slots_drops_their_keys() -
     world.run_until(world.has_converged, 3000)
 
 
-def test_the_smaller_epoch_is_told_so() -> None:
-    """It claims, is answered with UPDATE and gives in."""
+def test_claim_with_a_lower_epoch_is_corrected_by_update() -> None:
+    """The claimant receives an UPDATE message and gives the slot up."""
     world = CheckedWorld(4, checks_owners=False)
     nodes = world.create_cluster_by_meet(3)
     world.run_until(lambda: world.are_fully_meshed(nodes) and world.has_converged(), 8000)
@@ -93,7 +93,7 @@ def test_the_smaller_epoch_is_told_so() -> None:
     world.run_until(world.has_converged, 3000)
 
 
-def test_a_primary_that_loses_its_last_slot_follows_the_winner_with_its_replicas() -> None:
+def test_primary_that_loses_its_last_slot_replicates_the_winner_with_its_replicas() -> None:
     world = CheckedWorld(5, checks_owners=False)
     nodes = world.start_planned_cluster(6, 1)
     world.run_until(world.has_converged, 2000)
@@ -114,7 +114,7 @@ def test_a_primary_that_loses_its_last_slot_follows_the_winner_with_its_replicas
     assert len({node.cluster.members[one.id].shard_id for node in nodes for one in (loser, replica, winner)}) == 1
 
 
-def test_replicas_are_known_as_such_everywhere() -> None:
+def test_replica_roles_become_known_everywhere() -> None:
     world = CheckedWorld(6)
     nodes = world.create_cluster_by_meet(3)
     extra = world.start_new_nodes(3)
@@ -139,7 +139,7 @@ def test_replicas_are_known_as_such_everywhere() -> None:
     )
 
 
-def test_moving_a_slot_as_redis_cli_does() -> None:
+def test_slot_moves_with_the_setslot_sequence_of_redis_cli() -> None:
     world = CheckedWorld(7)
     nodes = world.create_cluster_by_meet(3)
     world.run_until(lambda: world.are_fully_meshed(nodes) and world.has_converged(), 8000)
@@ -160,7 +160,7 @@ def test_moving_a_slot_as_redis_cli_does() -> None:
     assert target.cluster.served_slots[1] and not source.cluster.slotmap.migrating and not target.cluster.slotmap.importing
 
 
-def test_a_slot_that_is_being_imported_is_changed_by_hand_only() -> None:
+def test_owner_of_an_importing_slot_changes_only_by_setslot() -> None:
     world = CheckedWorld(8)
     nodes = world.create_cluster_by_meet(3)
     world.run_until(lambda: world.are_fully_meshed(nodes) and world.has_converged(), 8000)
@@ -203,7 +203,7 @@ def test_all_nodes_restart_from_their_disks(seed: int) -> None:
         assert node.following[0] == (None if primary is None else primary.id), "replication begins again"
 
 
-def test_a_primary_that_comes_back_waits_until_it_could_have_been_told() -> None:
+def test_restarted_primary_waits_before_serving_until_peers_could_have_updated_it() -> None:
     world = CheckedWorld(9)
     nodes = world.start_planned_cluster(3, 0)
     world.run(4000)
@@ -218,14 +218,14 @@ def test_a_primary_that_comes_back_waits_until_it_could_have_been_told() -> None
     world.run_until(lambda: back.cluster.ok, 1000)
 
 
-def test_a_planned_cluster_needs_no_waiting() -> None:
+def test_cluster_started_from_a_plan_converges_at_once() -> None:
     world = CheckedWorld(10)
     nodes = world.start_planned_cluster(6, 1)
     assert world.run_until(world.has_converged, 1000) <= 200
     assert all(node.following[0] is not None for node in nodes[3:])
 
 
-def test_a_node_that_slept_through_a_change_of_owners_gives_in() -> None:
+def test_node_that_missed_an_ownership_change_steps_down() -> None:
     world = CheckedWorld(11, checks_owners=False)
     nodes = world.start_planned_cluster(4, 0)
     world.run(4000)
@@ -264,8 +264,8 @@ def test_reset_soft_keeps_the_id_and_hard_does_not() -> None:
 
 
 @pytest.mark.parametrize("seed", range(8))
-def test_after_any_trouble_everyone_agrees_again(seed: int) -> None:
-    # BUMPEPOCH asks nobody: it may take an epoch in which others elect just then.
+def test_cluster_converges_after_random_faults(seed: int) -> None:
+    # BUMPEPOCH needs no agreement, so it may take an epoch in which an election is running.
     world = CheckedWorld(1000 + seed, timeout_ms=1000, checks_owners=False)
     nodes = world.start_planned_cluster(9, 2)
     random = world.random
@@ -296,8 +296,8 @@ def test_after_any_trouble_everyone_agrees_again(seed: int) -> None:
     assert slots_to_bits(range(SLOT_COUNT)) == reduce(or_, owned)
 
 
-def test_a_stranger_with_a_forged_claim_changes_nothing() -> None:
-    """Its MEET makes it known, as Redis has it; before that, whatever it says, no slot and no epoch moves."""
+def test_forged_claim_from_a_non_member_changes_nothing() -> None:
+    """As in Redis, a MEET makes the sender a member. Before that, its messages change no slot and no epoch."""
     world = CheckedWorld(13, checks_owners=False)
     nodes = world.start_planned_cluster(3, 0)
     world.run(3000)

@@ -1,4 +1,4 @@
-"""A simulated cluster in which rules are checked: before each message leaves, and after each step of any node."""
+"""A simulated cluster that checks safety invariants before each message is sent and after each step of any node."""
 
 from __future__ import annotations
 
@@ -13,31 +13,35 @@ from hashslot.simulation.nodes import SimNode
 
 
 class CheckedWorld(world.World):
-    """checks_owners: that no two nodes ever own a slot under one epoch, which is dear in large clusters."""
+    """A world that checks invariants.
+
+    `checks_owners` enables the check that no two nodes own a slot in the same epoch, which is expensive in large
+    clusters.
+    """
 
     instances: ClassVar[list[CheckedWorld]] = []
-    """Worlds of the test that is running, for its report."""
+    """The worlds that the current test has created, for its failure report."""
 
     def __init__(self, seed: int, *, timeout_ms: int = 2000, on_the_wire: bool = False, checks_owners: bool = True) -> None:
         super().__init__(seed, timeout_ms=timeout_ms, on_the_wire=on_the_wire)
         self.checks_owners = checks_owners
         self.votes: dict[tuple[str, int], NodeId] = {}
-        """Voter and epoch -> for whom."""
+        """(voter, epoch) -> the candidate that got the vote."""
         self.highest: dict[str, tuple[int, int]] = {}
-        """By host: the greatest epochs that it has reached, the cluster's and its own."""
+        """By host, the highest current epoch and config epoch that it has reached."""
         self._saved_epochs: dict[str, tuple[SavedState, int]] = {}
-        """By host: its own config epoch in what it saved last, looked for once."""
+        """By host, its last saved state and its own config epoch in that state, as a cache."""
         self._claims: dict[str, tuple[int, int]] = {}
         self._owned: dict[int, dict[str, int]] = {}
-        """Epoch -> who has ever owned slots under it, and which."""
+        """Epoch -> host -> the bitmap of all slots that the host has ever owned in that epoch."""
         self._checked: dict[str, tuple[object, ...]] = {}
-        """By host: what was there to check at its last step."""
+        """By host, the state that was checked at its last step."""
         self.before_send = self.check_message
         self.after_step = self.check
         self.instances.append(self)
 
     def check_message(self, node: SimNode, link: int, message: Message) -> None:
-        """No message leaves that tells an epoch of this node which its disk does not hold, and no second vote."""
+        """Check that `message` advertises no epoch that the sender has not saved, and is not a second vote."""
         if isinstance(message, LightPublish):
             return
         saved, header = node.saved, message.header
@@ -54,15 +58,17 @@ class CheckedWorld(world.World):
             assert known[1] >= header.config_epoch, f"{node.name} tells its epoch before it is saved, {self}"
 
     def _check_vote(self, node: SimNode, link: int, epoch: int) -> None:
-        """One vote a voter and epoch, whatever has crashed meanwhile."""
+        """Check that `node` votes for only one candidate in `epoch`, even across crashes."""
         candidate = node.cluster.member_of_link(link)
         assert candidate is not None
-        before = self.votes.get((node.name, epoch), candidate.id)  # It may be told again of the vote that it has.
+        before = self.votes.get((node.name, epoch), candidate.id)  # A candidate may be sent its vote again.
         assert before == candidate.id, f"{node.name} votes twice in epoch {epoch}, {self}"
         self.votes[node.name, epoch] = candidate.id
 
     def check(self, node: SimNode) -> None:
-        """After a node's step: epochs have not gone back, its slot table is of one piece, no slot is owned twice."""
+        """Check after a step that the node's epochs have not decreased, its slot map is consistent, and no slot has two
+        owners.
+        """
         cluster, name = node.cluster, node.name
         myself = cluster.myself
         state = (cluster, cluster.current_epoch, myself.config_epoch, myself.flags, cluster.slotmap.version)
@@ -82,7 +88,7 @@ class CheckedWorld(world.World):
         self._checked[name] = state
 
     def forget(self, host: SimNode) -> None:
-        """This host has lost its disk: it may begin again with any epoch."""
+        """Forget what was recorded about `host`, which has lost its disk and may restart with any epoch."""
         self.highest.pop(host.name, None)
         self._claims.pop(host.name, None)
         self._checked.pop(host.name, None)

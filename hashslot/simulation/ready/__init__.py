@@ -1,1 +1,1 @@
-"""The ready scenarios: each a question that a plot can answer, and an example for scenarios of your own."""
+"""The built-in scenarios. Each answers one question with a chart, and serves as an example for your own."""

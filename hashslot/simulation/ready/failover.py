@@ -1,8 +1,8 @@
-"""How long is a slot without an owner when its primary dies?
+"""How long does a failover take when a primary dies?
 
-p1 is killed at some moment between two pings. Its slots have an owner again when a client's write to one of them is
-acknowledged. With fault=power-off nobody is told that its connections are gone. What has no owner after 20 node timeouts
-will have none: there is no replica, or no majority that could elect it.
+p1 is killed at a random moment between two pings. The outage ends when a write to one of its slots is acknowledged
+again. With fault=power-off, its peers do not see its connections close. The run ends after at most 20 node timeouts: a
+shard that is still down then has no replica, or no majority that could elect one.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""What does gossip cost a node, from 6 to 1,000 nodes?
+"""How much cluster bus traffic does a node send, from 6 to 1,000 nodes?
 
-All nodes are well and there are no clients: what they send are pings and their answers, counted as the codec writes them.
-Beyond 30 nodes one real node stands among scripted ones, which do as it does.
+All nodes are healthy and there are no clients, so the traffic consists of pings and pongs, counted in encoded bytes.
+Above 30 nodes, one real node runs among scripted peers that mirror its behavior.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ MEASURED_TIMEOUTS = 2
 
 
 class TrafficMeter:
-    """Counts what hosts send."""
+    """A `before_send` hook that counts the messages and encoded bytes that hosts send."""
 
     def __init__(self) -> None:
         self.messages = self.size = 0
@@ -41,17 +41,17 @@ def scenario(
     replicas: int = 1,  # type: ignore[assignment]
 ) -> dict[str, Any]:
     timeout_ms = parse_duration_ms(node_timeout)
-    watched_ms = MEASURED_TIMEOUTS * timeout_ms
+    measured_ms = MEASURED_TIMEOUTS * timeout_ms
     if nodes > MAX_FULLY_SIMULATED_NODES:
-        crowd = ScriptedCluster(nodes, replicas=replicas, timeout_ms=timeout_ms, seed=seed)
-        crowd.run(2 * timeout_ms)
-        crowd.reset()
-        crowd.run(watched_ms)
-        messages, size = float(crowd.messages), float(crowd.size)
+        scripted = ScriptedCluster(nodes, replicas=replicas, timeout_ms=timeout_ms, seed=seed)
+        scripted.run(2 * timeout_ms)
+        scripted.reset()
+        scripted.run(measured_ms)
+        messages, size = float(scripted.messages), float(scripted.size)
     else:
         cluster = SimulatedCluster(seed, nodes=nodes, replicas=replicas, node_timeout=timeout_ms, writes=0, tells=False)
         meter = cluster.before_send = TrafficMeter()
-        cluster.run(watched_ms)
+        cluster.run(measured_ms)
         messages, size = meter.messages / nodes, meter.size / nodes
-    seconds = watched_ms / 1000
+    seconds = measured_ms / 1000
     return {"sent_kb": round(size / seconds / 1000, 3), "messages": round(messages / seconds, 2)}

@@ -1,12 +1,12 @@
-"""What does a hot key do to the busiest node, and what do three cures bring?
+"""How much does a hot key load the busiest node, and what helps?
 
-Requests to 10,000 keys follow Zipf's law: the key in place n gets 1/n**skew of what the first gets. The figure is what the
-busiest node serves, in percent of all requests; with everything even it would be 100/nodes.
+Requests to 10,000 keys follow Zipf's law: the key of rank n gets 1/n**skew of the first key's requests. The metric is
+the busiest node's share of all requests in percent, which is 100/nodes under even load. `cure` selects a mitigation:
 
-- client caching: clients keep what they have read until somebody writes it (CLIENT TRACKING). Of a client's reads those
-  reach the node that come first after a write.
-- replica reads: reads go to a primary and its replica in turn. Both are nodes here, and the replica does all writes, too.
-- split key: the hottest key is divided into `parts`, as a hash by its fields, and each request needs one of them.
+- client caching: clients cache a key until it is written (CLIENT TRACKING). Only a client's first read after a write
+  reaches the node.
+- replica reads: reads alternate between a primary and its replica. The replica also applies all writes.
+- split key: the hottest key is split into `parts` keys, like a hash split by field, and each request uses one of them.
 """
 
 from __future__ import annotations
@@ -37,16 +37,17 @@ def scenario(
     if not 0 <= written <= 1 or min(nodes, keys, clients, parts) < 1:
         raise ScenarioError("written is a share from 0 to 1, and of nodes, keys, clients and parts there is at least one")
     reads = 1 - written
-    reaching = reads
+    uncached_reads = reads
     if cure == "client caching":
-        # Of one client's reads and all clients' writes of a key, a read reaches the node when a write came before it.
-        reaching = reads * written / (written + reads / clients) if reads else 0.0
+        # Among one client's reads and all clients' writes of a key, a read reaches the node if it directly follows a
+        # write.
+        uncached_reads = reads * written / (written + reads / clients) if reads else 0.0
     loads = [0.0] * nodes
-    for at, share in enumerate(zipf_weights(keys, skew)):
-        count = parts if cure == "split key" and at == 0 else 1
+    for rank, share in enumerate(zipf_weights(keys, skew)):
+        count = parts if cure == "split key" and rank == 0 else 1
         for part in range(count):
-            name = b"key:%d:%d" % (seed, at) + (b":%d" % part if count > 1 else b"")
+            name = b"key:%d:%d" % (seed, rank) + (b":%d" % part if count > 1 else b"")
             loads[key_slot(name) * nodes // SLOT_COUNT] += share / count
     busiest = max(loads)
-    served = busiest * (written + reads / 2) if cure == "replica reads" else busiest * (written + reaching)
-    return {"busiest_percent": round(100 * served, 2), "reaching_a_node_percent": round(100 * (written + reaching), 2)}
+    served = busiest * (written + reads / 2) if cure == "replica reads" else busiest * (written + uncached_reads)
+    return {"busiest_percent": round(100 * served, 2), "reaching_a_node_percent": round(100 * (written + uncached_reads), 2)}

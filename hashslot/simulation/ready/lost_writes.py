@@ -1,8 +1,8 @@
-"""Which acknowledged writes are lost in which fault, with and without WAIT?
+"""Which faults lose acknowledged writes, with and without WAIT?
 
-Clients write to p1 all the time while it fails; then everything heals, and whoever serves the slots is asked for every
-write that was acknowledged. `wait=1` counts a write as acknowledged when a replica has confirmed it. With fault="all killed"
-p1 dies together with its replica, and all that was in their memory.
+Clients write continuously while p1 fails. Then all faults are healed, and every acknowledged write is looked up on the
+current owner of its slot. With `wait=1`, a write counts as acknowledged only once a replica has confirmed it. With
+fault="all killed", p1 dies together with its replica, and all data in their memory is lost.
 """
 
 from __future__ import annotations

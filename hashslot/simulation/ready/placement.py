@@ -1,8 +1,9 @@
-"""How do slots compare with other ways to place keys: who has most, and how much moves when a node comes or goes?
+"""How do hash slots compare with other placement schemes in balance and keys moved?
 
-`scheme`: slots, ring (consistent hashing with 160 virtual nodes each), rendezvous, jump, modulo, or FILE.py:FUNCTION, which
-gets a key and the names of all nodes and returns one of them. `keys`: uniform, zipf, tagged, a file with a key a line, or
-FILE.py:FUNCTION, which returns keys.
+`scheme` is slots, ring (consistent hashing with 160 virtual nodes per node), rendezvous, jump, modulo, or
+FILE.py:FUNCTION, a function that receives a key and the names of all nodes and returns one of the names.
+
+`keys` is uniform, zipf, tagged, a file with one key per line, or FILE.py:FUNCTION, a function that returns keys.
 """
 
 from __future__ import annotations
@@ -23,9 +24,9 @@ def scenario(
     if nodes < 2:
         raise ScenarioError("one node has everything: give nodes=2 or more")
     weights = keys_of(keys, count, seed)
-    names = [f"node{at + 1}" for at in range(nodes)]
-    some = HashedKeys(list(weights))
-    before = _create_scheme(scheme, names).place(some)
+    names = [f"node{index + 1}" for index in range(nodes)]
+    hashed_keys = HashedKeys(list(weights))
+    before = _create_scheme(scheme, names).place(hashed_keys)
     loads = dict.fromkeys(names, 0.0)
     for key, node in zip(weights, before, strict=True):
         loads[node] += weights[key]
@@ -34,16 +35,18 @@ def scenario(
     shrunk.remove(names[nodes // 2])
     return {
         "largest_over_mean": round(max(loads.values()) * nodes / sum(loads.values()), 4),
-        "moved_by_new_node_percent": _percent_moved(before, grown.place(some)),
-        "moved_by_lost_node_percent": _percent_moved(before, shrunk.place(some)),
+        "moved_by_new_node_percent": _percent_moved(before, grown.place(hashed_keys)),
+        "moved_by_lost_node_percent": _percent_moved(before, shrunk.place(hashed_keys)),
     }
 
 
 def _create_scheme(scheme: Any, names: list[str]) -> PlacementScheme:
+    """Create the placement `scheme` (a built-in name, a function or `FILE.py:FUNCTION`) for the nodes in `names`."""
     if callable(scheme) or ".py:" in scheme:
         return CustomScheme(names, scheme if callable(scheme) else load_function(scheme))
     return SCHEMES[resolve_name(scheme, list(SCHEMES), "scheme")](names)
 
 
 def _percent_moved(before: list[str], after: list[str]) -> float:
-    return round(100 * sum(one != other for one, other in zip(before, after, strict=True)) / len(before), 2)
+    """Return the percentage of keys whose node differs between two placements."""
+    return round(100 * sum(old != new for old, new in zip(before, after, strict=True)) / len(before), 2)

@@ -1,14 +1,17 @@
 """What would a rebalance or a new node change in a running cluster?
 
-`of` is HOST:PORT of any node of it (redis://USER:PASSWORD@HOST:PORT, rediss:// for TLS), or a file that save=FILE has
-written. It is only asked: nothing is moved. `by` is what counts as load, one of the metrics of CLUSTER SLOT-STATS; CPU time
-where the cluster counts it (`cluster-slot-stats-enabled yes`), else keys.
+`of` is the address of any node (HOST:PORT, redis://USER:PASSWORD@HOST:PORT, or rediss:// for TLS), or a file written
+with save=FILE. The cluster is only queried; nothing is moved. `by` is the CLUSTER SLOT-STATS metric that counts as
+load. It defaults to CPU time if the cluster counts that (`cluster-slot-stats-enabled yes`), and otherwise to the number
+of keys.
 
-- rebalance: as many slots for each node, as `hashslot cluster rebalance` does it.
-- even load: slots move from busy nodes to others until all have the same load, as far as single slots allow.
-- new node: one more, with its part of the slots. new node with even load: with its part of the load.
+The plans are:
+- rebalance: every node gets the same number of slots, as with `hashslot cluster rebalance`.
+- even load: slots move from busy nodes to others until the load is as even as whole slots allow.
+- new node: one node is added and gets its share of the slots.
+- new node with even load: one node is added and gets its share of the load.
 
-The commands that would do it stand below the table.
+The commands that carry out each plan are printed below the table.
 """
 
 from __future__ import annotations
@@ -26,7 +29,7 @@ from hashslot.simulation.values import ScenarioError, resolve_name
 
 CHART = {"y": "busiest_percent", "x": "plan"}
 HERE = True
-"""In this process: the cluster is asked once."""
+"""Run in this process, so that the cluster is queried only once."""
 PLANS = ("as it is", "rebalance", "even load", "new node", "new node with even load")
 NEW = NodeId("new")
 
@@ -43,7 +46,7 @@ def scenario(of: str = "127.0.0.1:7000", by: str = "", plan: str = PLANS, save: 
         else loads.choose_default_metric()
     )
     costs = loads.costs[metric]
-    slots = {node: list(own) for node, own in loads.slots.items()}
+    slots = {node: list(owned) for node, owned in loads.slots.items()}
     if plan.startswith("new"):
         slots[NEW] = []
     planned: Sequence[Move] = ()
@@ -55,19 +58,19 @@ def scenario(of: str = "127.0.0.1:7000", by: str = "", plan: str = PLANS, save: 
         slots[move.source] = sorted(set(slots[move.source]) - set(move.slots))
         slots[move.target] = sorted([*slots[move.target], *move.slots])
     total = sum(costs) or 1
-    parts = {node: sum(costs[slot] for slot in own) / total for node, own in slots.items()}
+    shares = {node: sum(costs[slot] for slot in owned) / total for node, owned in slots.items()}
     moved = [slot for move in planned for slot in move.slots]
     return {
-        "busiest_percent": round(100 * max(parts.values()), 2),
+        "busiest_percent": round(100 * max(shares.values()), 2),
         "slots_moved": len(moved),
         "keys_moved": sum(loads.costs.get(KEY_COUNT_METRIC, costs)[slot] for slot in moved),
-        "shares": f"{plan}, {metric}: " + ", ".join(f"{node} {part:.1%}" for node, part in parts.items()),
+        "shares": f"{plan}, {metric}: " + ", ".join(f"{node} {share:.1%}" for node, share in shares.items()),
         "commands": "\n".join(_format_commands(plan, planned, next(iter(loads.slots)))),
     }
 
 
 def _format_commands(plan: str, planned: Sequence[Move], entry: str) -> list[str]:
-    """What does it."""
+    """Return the `hashslot cluster` commands that carry out the `planned` moves of `plan` on the cluster at `entry`."""
     added = [f"hashslot cluster add-node NEW {entry}"] if plan.startswith("new") else []
     if not plan.endswith("even load"):
         return [*added, f"hashslot cluster rebalance {entry} --use-empty-primaries"] if planned else []
@@ -79,15 +82,19 @@ def _format_commands(plan: str, planned: Sequence[Move], entry: str) -> list[str
 
 
 @lru_cache(maxsize=4)
-def _get_slot_loads(of: str) -> SlotLoads:
-    return read_slot_loads(Path(of)) if Path(of).is_file() else fetch_slot_loads(of)
+def _get_slot_loads(source: str) -> SlotLoads:
+    """Return the slot statistics from the file or the running cluster that `source` names, caching the result."""
+    return read_slot_loads(Path(source)) if Path(source).is_file() else fetch_slot_loads(source)
 
 
 def plan_even_load(slots: dict[NodeId, list[int]], costs: Sequence[int]) -> list[Move]:
-    """Moves after which all nodes have the same load, as nearly as whole slots allow: the dearest first."""
-    load = {node: sum(costs[slot] for slot in own) for node, own in slots.items()}
+    """Return moves that equalize the nodes' load as far as whole slots allow, moving the most expensive slots first.
+
+    `slots` maps each node to its slots, and `costs` has the load of each slot.
+    """
+    load = {node: sum(costs[slot] for slot in owned) for node, owned in slots.items()}
     mean = sum(load.values()) / len(load)
-    given: dict[tuple[NodeId, NodeId], list[int]] = {}
+    transfers: dict[tuple[NodeId, NodeId], list[int]] = {}
     for source in sorted(slots, key=lambda node: (-load[node], node)):
         for slot in sorted(slots[source], key=lambda slot: (-costs[slot], slot)):
             target = min(load, key=lambda node: (load[node], node))
@@ -96,5 +103,5 @@ def plan_even_load(slots: dict[NodeId, list[int]], costs: Sequence[int]) -> list
                 break
             if load[source] - cost >= mean - cost / 2 and load[target] + cost <= mean + cost / 2:
                 load[source], load[target] = load[source] - cost, load[target] + cost
-                given.setdefault((source, target), []).append(slot)
-    return [Move(source, target, tuple(sorted(some))) for (source, target), some in given.items()]
+                transfers.setdefault((source, target), []).append(slot)
+    return [Move(source, target, tuple(sorted(moved))) for (source, target), moved in transfers.items()]

@@ -1,7 +1,9 @@
-"""Commands: cluster (https://redis.io/docs/reference/cluster-spec/): who is in it, who we are, how clients see it.
+"""CLUSTER subcommands for topology and membership, and ASKING, READONLY and READWRITE.
 
-What a command decides is the cluster machine's (`cluster/`); this file reads arguments and writes replies. Whatever the
-machine wants done, nodes.conf on disk included, is done before the reply leaves. Slots are in `cluster_slots.py`.
+The state machine in `cluster/` makes the decisions; this module parses arguments and formats replies. All effects of an
+operation, including writing nodes.conf, are applied before the reply is sent. The slot subcommands are in `slots.py`.
+
+See https://redis.io/docs/reference/cluster-spec/.
 """
 
 from __future__ import annotations
@@ -36,16 +38,19 @@ _MODE_FLAGS = Flag.LOADING | Flag.STALE | Flag.FAST
 group.container("CLUSTER", since="3.0.0", summary="Commands about the cluster and this node's place in it.")
 
 
-# What all CLUSTER commands share --------------------------------------------------------------------------------------
+# Helpers shared by all CLUSTER subcommands ----------------------------------------------------------------------------
 
 
-def subcommand(syntax: str, **facts: Any) -> Callable[[Handler], Handler]:
-    """Declare `CLUSTER ...`; facts as for `Group.command`."""
-    return group.command(syntax, of="CLUSTER", **facts)
+def subcommand(syntax: str, **metadata: Any) -> Callable[[Handler], Handler]:
+    """Return a decorator that declares a CLUSTER subcommand. `metadata` is passed on to `Group.command`."""
+    return group.command(syntax, of="CLUSTER", **metadata)
 
 
 def require_cluster(ctx: Context) -> ClusterMachine:
-    """The cluster's machine. CommandError on a standalone server."""
+    """Return the node's cluster state machine.
+
+    Raises: CommandError if cluster mode is disabled.
+    """
     cluster = ctx.node.cluster
     if cluster is None:
         raise CommandError(NOT_CLUSTERED)
@@ -53,7 +58,10 @@ def require_cluster(ctx: Context) -> ClusterMachine:
 
 
 def run_cluster_operation(ctx: Context, operation: Callable[[], Sequence[Effect]]) -> Reply:
-    """Do an operation of the machine, and all that follows from it, then answer OK. CommandError when it can't be."""
+    """Call `operation` on the cluster state machine, apply the effects that it returns, and return OK.
+
+    Raises: CommandError if the state machine rejects the operation or nodes.conf cannot be written.
+    """
     try:
         apply_cluster_effects(ctx, operation())
     except ClusterError as error:
@@ -62,7 +70,10 @@ def run_cluster_operation(ctx: Context, operation: Callable[[], Sequence[Effect]
 
 
 def apply_cluster_effects(ctx: Context, effects: Sequence[Effect]) -> None:
-    """Carry out effects. CommandError when nodes.conf can't be written: then nobody was told what rests on it."""
+    """Apply the cluster state machine's `effects` in order, such as saving nodes.conf and sending bus messages.
+
+    Raises: CommandError if nodes.conf cannot be written. Messages that depend on the saved state are then not sent.
+    """
     try:
         ctx.node.io.apply_effects(effects)
     except OSError as error:
@@ -70,7 +81,10 @@ def apply_cluster_effects(ctx: Context, effects: Sequence[Effect]) -> None:
 
 
 def parse_integer(text: bytes) -> int:
-    """A 64-bit number. CommandError in Redis's words for anything else."""
+    """Parse a signed 64-bit integer.
+
+    Raises: CommandError if `text` is not one.
+    """
     number = parse_int(text)
     if number is None:
         raise CommandError(NOT_AN_INTEGER)
@@ -78,21 +92,22 @@ def parse_integer(text: bytes) -> int:
 
 
 def parse_node_id(text: bytes) -> NodeId:
-    """A node's id as a client wrote it; whether there is such a node is for the machine to say."""
+    """Decode a node ID argument without checking that the node exists."""
     return NodeId(text.decode("utf-8", "surrogateescape"))
 
 
 def has_keys(ctx: Context) -> bool:
-    """Whether this node holds any key."""
+    """Return whether any database of this node holds a key."""
     return any(len(database) for database in ctx.node.databases)
 
 
 def subcommand_arity_error(args: Args) -> CommandError:
+    """Return the error for a CLUSTER subcommand with the wrong number of arguments."""
     name = args[1][:128].decode("utf-8", "surrogateescape")
     return CommandError(f"ERR unknown subcommand or wrong number of arguments for '{name}'. Try CLUSTER HELP.")
 
 
-# What the cluster looks like ------------------------------------------------------------------------------------------
+# Topology -------------------------------------------------------------------------------------------------------------
 
 
 @subcommand(
@@ -196,14 +211,15 @@ def slaves(ctx: Context, args: Args) -> Reply:
 
 
 def _list_replicas(ctx: Context, args: Args) -> Reply:
+    """Return the CLUSTER NODES lines of the replicas of the primary named in `args[2]`."""
     cluster = require_cluster(ctx)
-    asked = parse_node_id(args[2])
-    member = cluster.members.get(asked)
+    primary_id = parse_node_id(args[2])
+    member = cluster.members.get(primary_id)
     if member is None:
-        raise CommandError(f"ERR Unknown node {asked}")
+        raise CommandError(f"ERR Unknown node {primary_id}")
     if member.is_replica:
         raise CommandError("ERR The specified node is not a master")
-    return views.build_replicas_reply(cluster.view(), redirection.get_viewer(ctx.node, ctx.client), asked)
+    return views.build_replicas_reply(cluster.view(), redirection.get_viewer(ctx.node, ctx.client), primary_id)
 
 
 @subcommand("CLUSTER MYID", arity=2, flags=STATUS_FLAGS, since="3.0.0", summary="Tells this node's ID.")
@@ -234,13 +250,13 @@ def myshardid(ctx: Context, args: Args) -> Reply:
 )
 def count_failure_reports(ctx: Context, args: Args) -> Reply:
     cluster = require_cluster(ctx)
-    asked = parse_node_id(args[2])
-    if asked not in cluster.members:
-        raise CommandError(f"ERR Unknown node {asked}")
-    return cluster.count_failure_reports(asked, ctx.node.io.monotonic_ms())
+    member_id = parse_node_id(args[2])
+    if member_id not in cluster.members:
+        raise CommandError(f"ERR Unknown node {member_id}")
+    return cluster.count_failure_reports(member_id, ctx.node.io.monotonic_ms())
 
 
-# Who is in it ---------------------------------------------------------------------------------------------------------
+# Membership -----------------------------------------------------------------------------------------------------------
 
 
 @subcommand(
@@ -262,9 +278,9 @@ def meet(ctx: Context, args: Args) -> Reply:
     if len(args) == 5 and (bus_port := parse_int(args[4])) is None:
         raise CommandError(f"ERR Invalid TCP bus port specified: {_decode_argument(args[4])}")
     assert bus_port is not None
-    at = bus_port
+    checked_bus_port = bus_port
     return run_cluster_operation(
-        ctx, lambda: cluster.operations.meet(_decode_argument(args[2]), port, at, ctx.node.io.monotonic_ms())
+        ctx, lambda: cluster.operations.meet(_decode_argument(args[2]), port, checked_bus_port, ctx.node.io.monotonic_ms())
     )
 
 
@@ -310,11 +326,11 @@ def reset(ctx: Context, args: Args) -> Reply:
     cluster = require_cluster(ctx)
     if len(args) > 3:
         raise subcommand_arity_error(args)
-    how = args[2].lower() if len(args) == 3 else b"soft"
-    if how not in (b"hard", b"soft"):
+    mode = args[2].lower() if len(args) == 3 else b"soft"
+    if mode not in (b"hard", b"soft"):
         raise CommandError(SYNTAX)
     return run_cluster_operation(
-        ctx, lambda: cluster.operations.reset(how == b"hard", has_keys(ctx), ctx.node.io.monotonic_ms())
+        ctx, lambda: cluster.operations.reset(mode == b"hard", has_keys(ctx), ctx.node.io.monotonic_ms())
     )
 
 
@@ -326,17 +342,17 @@ def reset(ctx: Context, args: Args) -> Reply:
     summary="Makes this replica take over from its primary.",
 )
 def failover(ctx: Context, args: Args) -> Reply:
-    """OK says that it has begun; ROLE or INFO says how it ends."""
+    """Start a manual failover. OK means only that it has started; ROLE or INFO shows the outcome."""
     cluster = require_cluster(ctx)
     if len(args) > 3:
         raise subcommand_arity_error(args)
     try:
-        manner = FailoverMode(args[2].decode("utf-8", "replace").lower()) if len(args) == 3 else FailoverMode.DEFAULT
+        mode = FailoverMode(args[2].decode("utf-8", "replace").lower()) if len(args) == 3 else FailoverMode.DEFAULT
     except ValueError:
         raise CommandError(SYNTAX) from None
-    if len(args) == 3 and manner is FailoverMode.DEFAULT:
+    if len(args) == 3 and mode is FailoverMode.DEFAULT:
         raise CommandError(SYNTAX)
-    return run_cluster_operation(ctx, lambda: cluster.operations.failover(manner, ctx.node.io.monotonic_ms()))
+    return run_cluster_operation(ctx, lambda: cluster.operations.failover(mode, ctx.node.io.monotonic_ms()))
 
 
 @subcommand(
@@ -380,7 +396,7 @@ def saveconfig(ctx: Context, args: Args) -> Reply:
     return run_cluster_operation(ctx, lambda: cluster.operations.save_config(ctx.node.io.monotonic_ms()))
 
 
-# How a connection is served -------------------------------------------------------------------------------------------
+# Per-connection routing -----------------------------------------------------------------------------------------------
 
 
 @group.command(
@@ -392,7 +408,7 @@ def saveconfig(ctx: Context, args: Args) -> Reply:
     acl=("connection",),
 )
 def asking(ctx: Context, args: Args) -> Reply:
-    """The next request of this client may use a slot that is just being imported."""
+    """Allow the client's next command to use a slot that is being imported."""
     require_cluster(ctx)
     ctx.client.set_slow_path_flag(SlowPathFlags.ASKING, True)
     return OK
@@ -407,7 +423,7 @@ def asking(ctx: Context, args: Args) -> Reply:
     acl=("connection",),
 )
 def readonly(ctx: Context, args: Args) -> Reply:
-    if not ctx.client.supports_redirect:  # Who has said that it knows replicas without a cluster, too.
+    if not ctx.client.supports_redirect:  # Also allowed in standalone mode after CLIENT CAPA REDIRECT.
         require_cluster(ctx)
     ctx.client.set_slow_path_flag(SlowPathFlags.READONLY, True)
     return OK
@@ -422,7 +438,7 @@ def readonly(ctx: Context, args: Args) -> Reply:
     acl=("connection",),
 )
 def readwrite(ctx: Context, args: Args) -> Reply:
-    if not ctx.client.supports_redirect:  # Who has said that it knows replicas without a cluster, too.
+    if not ctx.client.supports_redirect:  # Also allowed in standalone mode after CLIENT CAPA REDIRECT.
         require_cluster(ctx)
     ctx.client.set_slow_path_flag(SlowPathFlags.READONLY, False)
     return OK

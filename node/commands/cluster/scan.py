@@ -1,7 +1,8 @@
-"""CLUSTERSCAN: SCAN through all of a cluster, as Valkey has it: slot by slot, each at the node that owns it.
+"""CLUSTERSCAN: iterate over the keys of a whole cluster, as in Valkey, slot by slot on each slot's owner.
 
-A cursor is `layout-{tag}-place`. Clients find its node by the tag, as for a key. The place is good on the node with this
-layout only: another one, after a failover, begins the slot anew.
+A cursor has the form `layout-{tag}-position`. Clients route it by its hash tag, like a key. `layout` identifies the
+server process, because `position` is valid only there. Any other process, for example after a failover, restarts the
+slot from its beginning.
 """
 
 from __future__ import annotations
@@ -25,43 +26,48 @@ group = CommandGroup("cluster")
 
 _TAG_LENGTH = 6
 _FIRST_TAG_LETTER = 0x68
-"""The first of eight letters, h to o: with three bits each, six of them reach every slot."""
+"""The first of the eight tag letters, h to o. Each encodes three bits, so six letters can reach every slot."""
 _NO_LAYOUT = b"0"
 _SLOT_BITS = 14
 _MAX_SLOTS_PER_CALL = 2048
-"""Through so many slots, empty ones too, one call goes."""
+"""The most slots, including empty ones, that one call visits."""
 
 
 def _encode_tag(bits: int) -> bytes:
-    return bytes(_FIRST_TAG_LETTER | bits >> 3 * at & 7 for at in range(_TAG_LENGTH))
+    """Encode the low 18 of `bits` as a six-letter hash tag."""
+    return bytes(_FIRST_TAG_LETTER | bits >> 3 * index & 7 for index in range(_TAG_LENGTH))
 
 
 @cache
 def _compute_crc_basis() -> dict[int, tuple[int, int]]:
-    """A checksum is linear: to turn a bit of the text turns the same bits of the slot, whatever else is there. By the
-    highest bit that it turns in the slot: all of those, and what to turn in the text."""
-    begin, found = key_slot(_encode_tag(0)), dict[int, tuple[int, int]]()
-    for at in range(3 * _TAG_LENGTH):
-        slot, text = key_slot(_encode_tag(1 << at)) ^ begin, 1 << at
-        while slot and slot.bit_length() in found:
-            other = found[slot.bit_length()]
-            slot, text = slot ^ other[0], text ^ other[1]
+    """Compute the table that `find_tag_for_slot` uses to invert the slot hash.
+
+    CRC16 is linear: flipping a bit of the tag always flips the same bits of the slot. The table is a basis found by
+    Gaussian elimination. It maps the position of the highest flipped slot bit to (slot bits flipped, tag bits to flip).
+    """
+    base_slot, basis = key_slot(_encode_tag(0)), dict[int, tuple[int, int]]()
+    for bit in range(3 * _TAG_LENGTH):
+        slot, tag_bits = key_slot(_encode_tag(1 << bit)) ^ base_slot, 1 << bit
+        while slot and slot.bit_length() in basis:
+            other = basis[slot.bit_length()]
+            slot, tag_bits = slot ^ other[0], tag_bits ^ other[1]
         if slot:
-            found[slot.bit_length()] = slot, text
-    return found
+            basis[slot.bit_length()] = slot, tag_bits
+    return basis
 
 
 def find_tag_for_slot(slot: int) -> bytes:
-    """Six letters in this slot."""
-    missing, text = slot ^ key_slot(_encode_tag(0)), 0
+    """Return a six-letter hash tag that hashes to `slot`."""
+    missing, tag_bits = slot ^ key_slot(_encode_tag(0)), 0
     while missing:
-        turned = _compute_crc_basis()[missing.bit_length()]
-        missing, text = missing ^ turned[0], text ^ turned[1]
-    return _encode_tag(text)
+        flips = _compute_crc_basis()[missing.bit_length()]
+        missing, tag_bits = missing ^ flips[0], tag_bits ^ flips[1]
+    return _encode_tag(tag_bits)
 
 
-def _format_cursor(layout: bytes, slot: int, place: int) -> bytes:
-    return b"%b-{%b}-%d" % (layout, find_tag_for_slot(slot), place)
+def _format_cursor(layout: bytes, slot: int, position: int) -> bytes:
+    """Format the cursor that resumes the scan at `position` within `slot`."""
+    return b"%b-{%b}-%d" % (layout, find_tag_for_slot(slot), position)
 
 
 @group.command(
@@ -78,34 +84,37 @@ def _format_cursor(layout: bytes, slot: int, place: int) -> bytes:
 def clusterscan(ctx: Context, args: Args) -> Reply:
     require_cluster(ctx)
     options = parse_scan_options(ctx, args, allow_slot=True)
-    only = options.slot
+    only_slot = options.slot
     if args[1] == b"0":
-        return [_format_cursor(_NO_LAYOUT, only or 0, 0), []]
-    layout, slot, place = _parse_cursor(args[1])
-    if only is not None and slot != only:
+        return [_format_cursor(_NO_LAYOUT, only_slot or 0, 0), []]
+    layout, slot, position = _parse_cursor(args[1])
+    if only_slot is not None and slot != only_slot:
         raise CommandError("ERR Cursor slot mismatch with SLOT argument")
-    own = ctx.node.identity.run_id[:8].encode()
-    place, found = place if layout == own else 0, list[bytes]()
+    own_layout = ctx.node.identity.run_id[:8].encode()
+    position, keys = position if layout == own_layout else 0, list[bytes]()
     database, last = ctx.database, slot + _MAX_SLOTS_PER_CALL
-    while len(found) < options.count and slot < last:
+    while len(keys) < options.count and slot < last:
         if database.slots[slot]:
-            cursor, more = database.scan(place << _SLOT_BITS | slot, options.count - len(found), slot)
-            found += more
-            place = cursor >> _SLOT_BITS
-            if place:
+            cursor, batch = database.scan(position << _SLOT_BITS | slot, options.count - len(keys), slot)
+            keys += batch
+            position = cursor >> _SLOT_BITS
+            if position:
                 break
-        slot, place = slot + 1, 0
-        if slot == SLOT_COUNT or only is not None:
-            return [b"0", filter_scanned_keys(ctx, found, options)]
+        slot, position = slot + 1, 0
+        if slot == SLOT_COUNT or only_slot is not None:
+            return [b"0", filter_scanned_keys(ctx, keys, options)]
         if not ctx.node.executor.serves_slot(slot):
-            return [_format_cursor(_NO_LAYOUT, slot, 0), filter_scanned_keys(ctx, found, options)]
-    return [_format_cursor(own, slot, place), filter_scanned_keys(ctx, found, options)]
+            return [_format_cursor(_NO_LAYOUT, slot, 0), filter_scanned_keys(ctx, keys, options)]
+    return [_format_cursor(own_layout, slot, position), filter_scanned_keys(ctx, keys, options)]
 
 
 def _parse_cursor(cursor: bytes) -> tuple[bytes, int, int]:
-    """Layout, slot and place."""
+    """Split a cursor into its layout, slot and position.
+
+    Raises: CommandError if the cursor is malformed.
+    """
     parts = cursor.split(b"-")
-    place = parse_int(parts[-1])
-    if len(parts) != 3 or place is None or place < 0:
+    position = parse_int(parts[-1])
+    if len(parts) != 3 or position is None or position < 0:
         raise CommandError("ERR Invalid cursor")
-    return parts[0], key_slot(parts[1]), place
+    return parts[0], key_slot(parts[1]), position

@@ -1,7 +1,7 @@
-"""Commands: atomic slot migration, as Valkey 9 (MIGRATESLOTS and its kin) and as Redis 8.4 (CLUSTER MIGRATION) have it.
+"""Atomic slot migration: Valkey 9's CLUSTER MIGRATESLOTS and related subcommands, and Redis 8.4's CLUSTER MIGRATION.
 
-CLUSTER's own subcommands like those of `cluster.py`, in whose group they are declared. All of them drive the same jobs
-(`node/migration/`). SYNCSLOTS is what nodes say to each other.
+Both interfaces drive the same jobs (`node/migration/`). CLUSTER SYNCSLOTS is the protocol between the source and the
+target. The subcommands join the command group of `commands.py`.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from hashslot.node.engine.resp import NO_REPLY, OK, Reply
 from hashslot.node.text.numbers import parse_int
 
 group = cluster_commands.group
-"""CLUSTER and its companions, with what is declared here."""
+"""The CLUSTER command group, extended with the subcommands of this module."""
 
 _ID_LENGTH = 40
 _ADMIN_FLAGS = Flag.ADMIN | Flag.STALE | Flag.NO_ASYNC_LOADING
@@ -36,40 +36,46 @@ def _parse_slot_argument(text: bytes) -> int:
         raise CommandError(f"ERR {error}") from None
 
 
-def _parse_slot_ranges(cluster: ClusterMachine, args: Args, at: int) -> tuple[list[SlotRange], NodeId, int]:
-    """The ranges that begin at `at`, whose they all are, and where the arguments go on. CommandError in Valkey's words."""
+def _parse_slot_ranges(cluster: ClusterMachine, args: Args, index: int) -> tuple[list[SlotRange], NodeId, int]:
+    """Parse the slot ranges that start at `args[index]`. Return them, their common owner, and the next argument's index.
+
+    Raises: CommandError with Valkey's message if a range is invalid, ranges overlap, or the slots do not have one
+        owner.
+    """
     ranges: list[SlotRange] = []
     owner: NodeId | None = None
-    while at < len(args) and parse_int(args[at]) is not None:
-        first = _parse_slot_argument(args[at])
-        if at + 1 >= len(args):
+    while index < len(args) and parse_int(args[index]) is not None:
+        first = _parse_slot_argument(args[index])
+        if index + 1 >= len(args):
             raise CommandError("ERR No end slot for final slot range")
-        last = _parse_slot_argument(args[at + 1])
+        last = _parse_slot_argument(args[index + 1])
         if first > last:
             raise CommandError(f"ERR Start slot number {first} is greater than end slot number {last}.")
         for slot in range(first, last + 1):
-            whose = cluster.slotmap.owner_of(slot)
-            if whose is None:
+            slot_owner = cluster.slotmap.owner_of(slot)
+            if slot_owner is None:
                 raise CommandError(f"ERR Slot {slot} has no node served.")
-            if owner is not None and whose != owner:
+            if owner is not None and slot_owner != owner:
                 raise CommandError("ERR Requested slots span multiple shards")
-            owner = whose
-        for before in ranges:
-            if first <= before[1] and last >= before[0]:
-                text = f"{first}-{last} overlaps with previous range {before[0]}-{before[1]}"
+            owner = slot_owner
+        for previous in ranges:
+            if first <= previous[1] and last >= previous[0]:
+                text = f"{first}-{last} overlaps with previous range {previous[0]}-{previous[1]}"
                 raise CommandError(f"ERR Slot range {text}.")
         ranges.append((first, last))
-        at += 2
+        index += 2
     if owner is None:
         raise CommandError("ERR No slot ranges specified")
-    return ranges, owner, at
+    return ranges, owner, index
 
 
 def _expand_ranges(ranges: list[SlotRange]) -> list[int]:
+    """Return every slot in the inclusive `ranges`."""
     return [slot for first, last in ranges for slot in range(first, last + 1)]
 
 
 def _check_migration_allowed(cluster: ClusterMachine) -> None:
+    """Raise CommandError if this node is a replica or has a slot marked as importing or migrating by SETSLOT."""
     if cluster.myself.is_replica:
         raise CommandError("ERR Slot migration can only be used on primary nodes.")
     if cluster.slotmap.importing:
@@ -79,7 +85,7 @@ def _check_migration_allowed(cluster: ClusterMachine) -> None:
 
 
 def check_no_atomic_migration(ctx: Context, slot: int) -> None:
-    """CommandError when the slot is being migrated as a whole: SETSLOT would come in its way."""
+    """Raise CommandError if `slot` is part of an atomic migration, with which SETSLOT would interfere."""
     migrations = ctx.node.migrations
     if migrations.jobs:
         if migrations.find_migrating_slot(ExportJob, [slot]) is not None:
@@ -88,7 +94,7 @@ def check_no_atomic_migration(ctx: Context, slot: int) -> None:
             raise CommandError("ERR Slot import in progress.")
 
 
-# Valkey's ---------------------------------------------------------------------------------------------------------------
+# Valkey's interface ---------------------------------------------------------------------------------------------------
 
 
 @subcommand(
@@ -103,32 +109,36 @@ def migrateslots(ctx: Context, args: Args) -> Reply:
     cluster = require_cluster(ctx)
     _check_migration_allowed(cluster)
     migrations = ctx.node.migrations
-    wanted: list[tuple[NodeId, list[SlotRange]]] = []
+    exports: list[tuple[NodeId, list[SlotRange]]] = []
     seen: set[int] = set()
-    at = 2
-    while at < len(args):
-        if args[at].lower() != b"slotsrange":
+    index = 2
+    while index < len(args):
+        if args[index].lower() != b"slotsrange":
             raise CommandError(SYNTAX)
-        ranges, owner, at = _parse_slot_ranges(cluster, args, at + 1)
+        ranges, owner, index = _parse_slot_ranges(cluster, args, index + 1)
         if owner != cluster.myself.id:
             raise CommandError("ERR Slots are not served by this node.")
         slots = _expand_ranges(ranges)
-        busy = migrations.find_migrating_slot(ExportJob, slots)
-        if busy is not None:
-            raise CommandError(f"ERR I am already migrating slot {busy}.")
+        busy_slot = migrations.find_migrating_slot(ExportJob, slots)
+        if busy_slot is not None:
+            raise CommandError(f"ERR I am already migrating slot {busy_slot}.")
         if not seen.isdisjoint(slots):
             raise CommandError("ERR Slot ranges in migrations overlap")
         seen.update(slots)
-        if at + 1 >= len(args) or args[at].lower() != b"node":
+        if index + 1 >= len(args) or args[index].lower() != b"node":
             raise CommandError(SYNTAX)
-        wanted.append((_parse_target_node(cluster, args[at + 1]), ranges))
-        at += 2
-    for target, ranges in wanted:
+        exports.append((_parse_target_node(cluster, args[index + 1]), ranges))
+        index += 2
+    for target, ranges in exports:
         migrations.start_export(target, ranges)
     return OK
 
 
 def _parse_target_node(cluster: ClusterMachine, text: bytes) -> NodeId:
+    """Return the ID of the migration target that `text` names.
+
+    Raises: CommandError if it is malformed, unknown, or this node's own ID.
+    """
     name = text.decode("utf-8", "surrogateescape")
     if len(text) != _ID_LENGTH:
         raise CommandError(f"ERR Invalid node name: {name}")
@@ -154,14 +164,15 @@ def getslotmigrations(ctx: Context, args: Args) -> Reply:
 
 
 def _describe_job(ctx: Context, job: MigrationJob) -> dict[bytes, Reply]:
+    """Return the CLUSTER GETSLOTMIGRATIONS entry for `job`."""
     migrations = ctx.node.migrations
     sender = migrations.get_sender(job)
-    ends: dict[bytes, Reply] = {b"target_node": job.target.encode(), b"source_node": job.source.encode()}
+    endpoints: dict[bytes, Reply] = {b"target_node": job.target.encode(), b"source_node": job.source.encode()}
     return {
         b"name": job.name.encode(),
         b"operation": job.operation.encode(),
         b"slot_ranges": job.ranges_text.encode(),
-        **({} if isinstance(job, ImportJob) and not job.source else ends),
+        **({} if isinstance(job, ImportJob) and not job.source else endpoints),
         b"create_time": migrations.to_unix_ms(job.created_ms) // 1000,
         b"last_update_time": migrations.to_unix_ms(job.updated_ms) // 1000,
         b"last_ack_time": migrations.to_unix_ms(job.acked_ms) // 1000,
@@ -190,7 +201,7 @@ def cancelslotmigrations(ctx: Context, args: Args) -> Reply:
     return OK
 
 
-# Redis's ----------------------------------------------------------------------------------------------------------------
+# Redis's interface ----------------------------------------------------------------------------------------------------
 
 
 @subcommand(
@@ -204,42 +215,43 @@ def cancelslotmigrations(ctx: Context, args: Args) -> Reply:
 )
 def migration(ctx: Context, args: Args) -> Reply:
     cluster = require_cluster(ctx)
-    what = args[2].lower()
-    if what == b"import":
+    action = args[2].lower()
+    if action == b"import":
         return _start_import_task(ctx, cluster, args)
-    if what not in (b"status", b"cancel"):
+    if action not in (b"status", b"cancel"):
         raise CommandError("ERR unknown argument")
     if len(args) > 5:
         raise arity_error("cluster|migration")
-    which = args[3].lower()
-    if which not in (b"id", b"all"):
+    selector = args[3].lower()
+    if selector not in (b"id", b"all"):
         raise CommandError("ERR unknown argument")
-    if len(args) != (5 if which == b"id" else 4):
+    if len(args) != (5 if selector == b"id" else 4):
         raise arity_error("cluster|migration")
-    wanted = args[4].decode("utf-8", "surrogateescape") if which == b"id" else None
+    task_id = args[4].decode("utf-8", "surrogateescape") if selector == b"id" else None
     tasks = ctx.node.migrations.tasks
-    return tasks.status(wanted) if what == b"status" else tasks.cancel(wanted)
+    return tasks.status(task_id) if action == b"status" else tasks.cancel(task_id)
 
 
 def _start_import_task(ctx: Context, cluster: ClusterMachine, args: Args) -> Reply:
+    """Handle CLUSTER MIGRATION IMPORT: validate the slot ranges, create the import task and return its ID."""
     if len(args) % 2 == 0:
         raise arity_error("cluster|migration")
-    ranges = [(_parse_slot_argument(args[at]), _parse_slot_argument(args[at + 1])) for at in range(3, len(args), 2)]
+    ranges = [(_parse_slot_argument(args[index]), _parse_slot_argument(args[index + 1])) for index in range(3, len(args), 2)]
     for first, last in ranges:
         if first > last:
             raise CommandError(f"ERR start slot number {first} is greater than end slot number {last}")
     slots = _expand_ranges(ranges)
     if len(set(slots)) != len(slots):
-        twice = next(slot for slot in slots if slots.count(slot) > 1)
-        raise CommandError(f"ERR Slot {twice} specified multiple times")
+        duplicate = next(slot for slot in slots if slots.count(slot) > 1)
+        raise CommandError(f"ERR Slot {duplicate} specified multiple times")
     if cluster.myself.is_replica:
         raise CommandError("ERR slot migration not allowed on replica.")
     if cluster.slotmap.importing or cluster.slotmap.migrating:
         raise CommandError("ERR all slot states must be STABLE to start a slot migration task.")
     migrations = ctx.node.migrations
-    for one in ranges:
-        if migrations.find_migrating_slot(ImportJob, range(one[0], one[1] + 1)) is not None:
-            raise CommandError(f"ERR overlapping import exists for slot range: {one[0]}-{one[1]}")
+    for slot_range in ranges:
+        if migrations.find_migrating_slot(ImportJob, range(slot_range[0], slot_range[1] + 1)) is not None:
+            raise CommandError(f"ERR overlapping import exists for slot range: {slot_range[0]}-{slot_range[1]}")
     source: NodeId | None = None
     for slot in slots:
         owner = cluster.slotmap.owner_of(slot)
@@ -255,7 +267,7 @@ def _start_import_task(ctx: Context, cluster: ClusterMachine, args: Args) -> Rep
     return migrations.tasks.create(source, ranges).encode()
 
 
-# Between nodes ----------------------------------------------------------------------------------------------------------
+# The protocol between source and target -------------------------------------------------------------------------------
 
 
 @subcommand(
@@ -268,42 +280,50 @@ def _start_import_task(ctx: Context, cluster: ClusterMachine, args: Args) -> Rep
 )
 def syncslots(ctx: Context, args: Args) -> Reply:
     cluster = require_cluster(ctx)
-    what = args[2].lower()
-    if what == b"establish":
+    action = args[2].lower()
+    if action == b"establish":
         return _syncslots_establish(ctx, cluster, args)
-    if what == b"finish":
+    if action == b"finish":
         return _syncslots_finish(ctx, args)
     migrations = ctx.node.migrations
     job = migrations.get_import(ctx.client)
     if job is None and ctx.client.is_primary:
-        return NO_REPLY  # Our primary's affair.
-    if what == b"capa":
+        return NO_REPLY  # Replicated from our primary, which handles it.
+    if action == b"capa":
         return NO_REPLY
-    word = _SYNCSLOTS_VERBS.get(what.upper())
-    if word is None:
+    verb = _SYNCSLOTS_VERBS.get(action.upper())
+    if verb is None:
         raise CommandError(SYNTAX)
     if job is None:
-        raise CommandError(f"ERR CLUSTER SYNCSLOTS {word} should only be used by slot migration clients")
-    migrations.on_source_message(ctx.client, word)
+        raise CommandError(f"ERR CLUSTER SYNCSLOTS {verb} should only be used by slot migration clients")
+    migrations.on_source_message(ctx.client, verb)
     return NO_REPLY
 
 
 def _parse_named_fields(args: Args, names: tuple[bytes, ...]) -> dict[bytes, bytes]:
-    """Pairs of name and value. CommandError when there is anything else, or a name twice, or an id that is none."""
-    found: dict[bytes, bytes] = {}
-    for at in range(0, len(args), 2):
-        name = args[at].lower()
-        if name not in names or name in found or at + 1 >= len(args):
+    """Parse `args` as name-value pairs whose lower-case names are in `names`.
+
+    Raises: CommandError (syntax error) for an unknown or repeated name, a missing value, or an ID of the wrong length.
+    """
+    fields: dict[bytes, bytes] = {}
+    for index in range(0, len(args), 2):
+        name = args[index].lower()
+        if name not in names or name in fields or index + 1 >= len(args):
             raise CommandError(SYNTAX)
-        found[name] = args[at + 1]
-        if name in (b"source", b"name") and len(args[at + 1]) != _ID_LENGTH:
+        fields[name] = args[index + 1]
+        if name in (b"source", b"name") and len(args[index + 1]) != _ID_LENGTH:
             raise CommandError(SYNTAX)
-    return found
+    return fields
 
 
 def _syncslots_establish(ctx: Context, cluster: ClusterMachine, args: Args) -> Reply:
-    obeys = ctx.client.is_primary
-    if not obeys:
+    """Handle CLUSTER SYNCSLOTS ESTABLISH: create the import job for a migration that the source starts.
+
+    A replica receives the command through the replication stream and skips the checks that its primary has already
+    made.
+    """
+    from_primary = ctx.client.is_primary
+    if not from_primary:
         _check_migration_allowed(cluster)
     lowered = [arg.lower() for arg in args]
     begin = lowered.index(b"slotsrange") if b"slotsrange" in lowered else len(args)
@@ -313,21 +333,21 @@ def _syncslots_establish(ctx: Context, cluster: ClusterMachine, args: Args) -> R
     source = None
     if b"source" in fields:
         source = cluster.members.get(NodeId(fields[b"source"].decode("utf-8", "surrogateescape")))
-        if source is None and not obeys:
+        if source is None and not from_primary:
             raise CommandError("ERR Target node does not know the source node")
         if source is cluster.myself:
             raise CommandError("ERR Source node is target node itself")
     ranges, owner, end = _parse_slot_ranges(cluster, args, begin + 1)
     fields |= _parse_named_fields(args[end:], (b"source", b"name"))
     migrations = ctx.node.migrations
-    if not obeys and migrations.find_migrating_slot(ImportJob, _expand_ranges(ranges)) is not None:
+    if not from_primary and migrations.find_migrating_slot(ImportJob, _expand_ranges(ranges)) is not None:
         raise CommandError("ERR Slot is already being imported on the target by a different migration")
-    if b"name" not in fields or (source is None and not obeys):
+    if b"name" not in fields or (source is None and not from_primary):
         raise CommandError(SYNTAX)
-    if source is not None and source.id != owner and not obeys:
+    if source is not None and source.id != owner and not from_primary:
         raise CommandError("ERR Target node does not agree about current slot ownership")
     migrations.start_import(ctx.client, fields[b"name"].decode(), None if source is None else source.id, ranges)
-    if not obeys:
+    if not from_primary:
         ctx.client.send(b"+OK\r\n")
     ctx.propagate(*args)
     ctx.dirty += 1
@@ -335,13 +355,16 @@ def _syncslots_establish(ctx: Context, cluster: ClusterMachine, args: Args) -> R
 
 
 def _syncslots_finish(ctx: Context, args: Args) -> Reply:
+    """Handle CLUSTER SYNCSLOTS FINISH, by which a primary reports the outcome of an import to its replicas."""
     fields = _parse_named_fields(args[3:], (b"state", b"name", b"message"))
     state = fields.get(b"state", b"").lower()
     if b"name" not in fields or b"state" not in fields:
         raise CommandError(SYNTAX)
     migrations = ctx.node.migrations
     name = fields[b"name"].decode("utf-8", "surrogateescape")
-    job = next((one for one in migrations.jobs if one.name == name and isinstance(one, ImportJob)), None)
+    job = next(
+        (candidate for candidate in migrations.jobs if candidate.name == name and isinstance(candidate, ImportJob)), None
+    )
     if not isinstance(job, ImportJob):
         raise CommandError("ERR No such slot migration job")
     if state not in (b"success", b"failed"):

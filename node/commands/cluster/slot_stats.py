@@ -1,4 +1,7 @@
-"""Commands: CLUSTER SLOT-STATS (https://valkey.io/commands/cluster-slot-stats/), in the group of `cluster_slots.py`."""
+"""CLUSTER SLOT-STATS: per-slot usage metrics (https://valkey.io/commands/cluster-slot-stats/).
+
+The subcommand joins the command group of `slots.py`.
+"""
 
 from __future__ import annotations
 
@@ -16,7 +19,7 @@ from hashslot.node.engine.resp import ANY_INTEGER, Reply, TemplateArray
 from hashslot.node.text.numbers import parse_int
 
 group = cluster_slots.group
-"""CLUSTER and its companions, with what is declared here."""
+"""The CLUSTER command group, extended with the subcommand of this module."""
 
 _BAD_SLOT = "ERR Invalid or out of range slot"
 _BAD_LIMIT = f"ERR Limit has to lie in between 1 and {SLOT_COUNT} (maximum number of slots)."
@@ -33,32 +36,33 @@ _BAD_LIMIT = f"ERR Limit has to lie in between 1 and {SLOT_COUNT} (maximum numbe
 )
 def slot_stats(ctx: Context, args: Args) -> Reply:
     cluster = require_cluster(ctx)
-    how = args[2].lower()
-    if how == b"slotsrange" and len(args) == 5:
+    mode = args[2].lower()
+    if mode == b"slotsrange" and len(args) == 5:
         return _slot_stats_by_range(ctx, cluster, args)
-    if how == b"orderby":
+    if mode == b"orderby":
         return _slot_stats_by_metric(ctx, cluster, args)
     raise subcommand_arity_error(args)
 
 
 def _list_shard_slots(cluster: ClusterMachine, first: int = 0, last: int = SLOT_COUNT - 1) -> list[int]:
-    """The slots of this node's shard, from one to another."""
+    """Return the slots between `first` and `last`, inclusive, that this node's shard owns."""
     ranges = cluster.slotmap.ranges_of(cluster.shard_primary(cluster.myself).id)
     return [slot for begin, end in ranges for slot in range(max(begin, first), min(end, last) + 1)]
 
 
 def _build_stats_reply(metrics: Iterable[bytes], rows: Collection[tuple[int, ...]]) -> Reply:
-    """rows: of each slot its number, and the values of these metrics."""
+    """Build the SLOT-STATS reply. Each of `rows` is a slot number followed by one value for each of `metrics`."""
     return TemplateArray([ANY_INTEGER, dict.fromkeys(metrics, ANY_INTEGER)], rows)
 
 
 def _slot_stats_by_range(ctx: Context, cluster: ClusterMachine, args: Args) -> Reply:
+    """Handle CLUSTER SLOT-STATS SLOTSRANGE: report the shard's slots within the requested range."""
     first, last = _parse_slot_argument(args[3]), _parse_slot_argument(args[4])
     if first > last:
         raise CommandError(f"ERR Start slot number {first} is greater than end slot number {last}")
     slots = _list_shard_slots(cluster, first, last)
-    found = ctx.node.slot_stats.get_metrics(slots)
-    return _build_stats_reply(found, list(zip(slots, *found.values(), strict=True)))
+    stats = ctx.node.slot_stats.get_metrics(slots)
+    return _build_stats_reply(stats, list(zip(slots, *stats.values(), strict=True)))
 
 
 def _parse_slot_argument(text: bytes) -> int:
@@ -69,37 +73,38 @@ def _parse_slot_argument(text: bytes) -> int:
 
 
 def _slot_stats_by_metric(ctx: Context, cluster: ClusterMachine, args: Args) -> Reply:
+    """Handle CLUSTER SLOT-STATS ORDERBY: report the shard's slots sorted by one metric."""
     slots = _list_shard_slots(cluster)
-    found = ctx.node.slot_stats.get_metrics(slots)
+    stats = ctx.node.slot_stats.get_metrics(slots)
     metric = args[3].lower()
-    if metric not in found:
+    if metric not in stats:
         raise CommandError("ERR Unrecognized sort metric for ORDERBY.")
     limit, ascending = _parse_orderby_options(args)
-    rows = list(zip(slots, *found.values(), strict=True))
-    # Sorting keeps the order of equals, which is that of the slots, in both directions.
-    rows.sort(key=itemgetter(1 + list(found).index(metric)), reverse=not ascending)
-    return _build_stats_reply(found, rows[:limit])
+    rows = list(zip(slots, *stats.values(), strict=True))
+    # The sort is stable in both directions, so ties stay in slot order.
+    rows.sort(key=itemgetter(1 + list(stats).index(metric)), reverse=not ascending)
+    return _build_stats_reply(stats, rows[:limit])
 
 
 def _parse_orderby_options(args: Args) -> tuple[int, bool]:
-    """LIMIT, and whether the least comes first."""
+    """Parse the options after ORDERBY's metric. Return the limit and whether the order is ascending."""
     limit: int | None = None
     ascending: bool | None = None
-    at = 4
-    while at < len(args):
-        word = args[at].lower()
-        if word == b"limit" and at + 1 < len(args):
+    index = 4
+    while index < len(args):
+        option = args[index].lower()
+        if option == b"limit" and index + 1 < len(args):
             if limit is not None:
                 raise CommandError("ERR Multiple filters of the same type are disallowed.")
-            limit = parse_int(args[at + 1])
+            limit = parse_int(args[index + 1])
             if limit is None or not 1 <= limit <= SLOT_COUNT:
                 raise CommandError(_BAD_LIMIT)
-            at += 2
-        elif word in (b"asc", b"desc"):
+            index += 2
+        elif option in (b"asc", b"desc"):
             if ascending is not None:
                 raise CommandError("ERR Multiple filters of the same type are disallowed.")
-            ascending = word == b"asc"
-            at += 1
+            ascending = option == b"asc"
+            index += 1
         else:
             raise CommandError(SYNTAX)
     return limit or SLOT_COUNT, bool(ascending)

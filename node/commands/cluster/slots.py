@@ -1,6 +1,6 @@
-"""Commands: cluster slots (https://redis.io/commands/?group=cluster): who owns them, how they change hands, their keys.
+"""CLUSTER subcommands that assign slots, move them with SETSLOT, and inspect their keys.
 
-CLUSTER's own subcommands like those of `cluster.py`, in whose group they are declared.
+The subcommands join the command group of `commands.py`. See https://redis.io/commands/?group=cluster.
 """
 
 from __future__ import annotations
@@ -34,12 +34,12 @@ from hashslot.node.engine.resp import OK, Reply
 from hashslot.node.text.numbers import parse_int
 
 group = cluster_commands.group
-"""CLUSTER and its companions, with what is declared here."""
+"""The CLUSTER command group, extended with the subcommands of this module."""
 
 _REPLICAS_TIMEOUT_MS = 2000
-"""How long SETSLOT waits for replicas unless told otherwise, as in Valkey."""
+"""How long SETSLOT waits for replicas if it has no TIMEOUT option, as in Valkey."""
 _KEYS_PER_PROPAGATED_DEL = 1000
-"""So many keys are in one request to replicas."""
+"""The most keys in one DEL that FLUSHSLOT propagates."""
 _BAD_SETSLOT = "ERR Invalid CLUSTER SETSLOT action or number of arguments. Try CLUSTER HELP"
 
 
@@ -95,12 +95,13 @@ def delslotsrange(ctx: Context, args: Args) -> Reply:
 
 
 def _add_or_delete_slots(ctx: Context, args: Args, *, adding: bool, ranges: bool = False) -> Reply:
+    """Handle ADDSLOTS or DELSLOTS, depending on `adding`, or their RANGE variants if `ranges` is true."""
     cluster = require_cluster(ctx)
     if ranges and len(args) % 2:
         raise arity_error("cluster|" + args[1].lower().decode())
-    read = parse_range_assignment if ranges else parse_slot_assignment
+    parse_slots = parse_range_assignment if ranges else parse_slot_assignment
     try:
-        slots = read(args[2:], lambda slot: cluster.slotmap.owner_of(slot) is not None, adding=adding)
+        slots = parse_slots(args[2:], lambda slot: cluster.slotmap.owner_of(slot) is not None, adding=adding)
     except SlotError as error:
         raise CommandError(f"ERR {error}") from None
     operations = cluster.operations
@@ -132,39 +133,47 @@ def flushslots(ctx: Context, args: Args) -> Reply:
     history=(("8.0.0", "Takes `TIMEOUT`."),),
 )
 def setslot(ctx: Context, args: Args) -> Reply:
-    """Redis's order: the role is looked at first, then the slot, then the rest. As in Valkey 8, our replicas note it
-    before we do: whoever takes over in the middle of a move goes on with it."""
+    """Handle CLUSTER SETSLOT.
+
+    The checks run in Redis's order: the node's role, then the slot, then the other arguments. As in Valkey 8, replicas
+    apply the change before the primary does, so that a replica that is promoted during a migration can continue it.
+    """
     cluster = require_cluster(ctx)
-    obeying = ctx.client.is_primary
+    from_primary = ctx.client.is_primary
     operations = cluster.operations
     try:
-        operations.check_setslot_role(from_primary=obeying)
+        operations.check_setslot_role(from_primary=from_primary)
         slot = parse_slot(args[2])
         check_no_atomic_migration(ctx, slot)
-        order, at = _parse_setslot_action(slot, args)
-        operations.validate_setslot(order, _has_keys_in_slot(ctx, slot), from_primary=obeying)
+        order, options_index = _parse_setslot_action(slot, args)
+        operations.validate_setslot(order, _has_keys_in_slot(ctx, slot), from_primary=from_primary)
     except ClusterError as error:
         raise CommandError(str(error)) from None
     except SlotError as error:
         raise CommandError(f"ERR {error}") from None
-    timeout_ms = _parse_setslot_timeout(args, at)
-    if obeying:
+    timeout_ms = _parse_setslot_timeout(args, options_index)
+    if from_primary:
         return _apply_setslot_batched(ctx, order, obeying=True)
     replicas = ctx.node.replication.primary_side.online_replicas
-    told = bool(replicas) and all(peer.capabilities.setslot for peer in replicas)
-    if told:
-        ctx.node.propagate(ctx.database, args[:at])
+    replicas_support_it = bool(replicas) and all(peer.capabilities.setslot for peer in replicas)
+    if replicas_support_it:
+        ctx.node.propagate(ctx.database, args[:options_index])
     if not ctx.may_block:
         return run_cluster_operation(
             ctx, lambda: operations.set_slot(order, _has_keys_in_slot(ctx, slot), ctx.node.io.monotonic_ms())
         )
     return (
-        _apply_setslot_after_replicas(ctx, order, len(replicas), timeout_ms) if told else _apply_setslot_batched(ctx, order)
+        _apply_setslot_after_replicas(ctx, order, len(replicas), timeout_ms)
+        if replicas_support_it
+        else _apply_setslot_batched(ctx, order)
     )
 
 
 def _apply_setslot_batched(ctx: Context, order: SetSlotRequest, *, obeying: bool = False) -> Deferred:
-    """Carry it out. It is saved, and answered, with those that come behind it in a pipeline."""
+    """Apply a SETSLOT `order` and return its deferred reply.
+
+    The SETSLOT commands of one pipeline share one write of nodes.conf and are answered together after it.
+    """
     set_slot = require_cluster(ctx).operations.set_slot
     try:
         effects = set_slot(
@@ -178,29 +187,29 @@ def _apply_setslot_batched(ctx: Context, order: SetSlotRequest, *, obeying: bool
 
 
 def _parse_setslot_action(slot: int, args: Args) -> tuple[SetSlotRequest, int]:
-    """What is ordered, and where the options behind it begin."""
+    """Parse SETSLOT's action and node ID. Return them as an order, with the index of the first option after them."""
     try:
         action = SlotAction(args[3].lower().decode("ascii", "replace"))
     except ValueError:
         raise CommandError(_BAD_SETSLOT) from None
     if action is SlotAction.STABLE:
-        order, at = SetSlotRequest(slot, action), 4
+        order, index = SetSlotRequest(slot, action), 4
     elif len(args) >= 5:
-        order, at = SetSlotRequest(slot, action, parse_node_id(args[4])), 5
+        order, index = SetSlotRequest(slot, action, parse_node_id(args[4])), 5
     else:
         raise CommandError(_BAD_SETSLOT)
-    if (len(args) > at and args[at].lower() != b"timeout") or len(args) > at + 2:
+    if (len(args) > index and args[index].lower() != b"timeout") or len(args) > index + 2:
         raise CommandError(_BAD_SETSLOT)
-    return order, at
+    return order, index
 
 
-def _parse_setslot_timeout(args: Args, at: int) -> int:
-    """How long to wait for replicas, in ms; 0 for as long as it takes."""
-    if len(args) == at:
+def _parse_setslot_timeout(args: Args, index: int) -> int:
+    """Return SETSLOT's timeout for replicas in milliseconds, given the `index` of its options. 0 means no timeout."""
+    if len(args) == index:
         return _REPLICAS_TIMEOUT_MS
-    if len(args) == at + 1:
+    if len(args) == index + 1:
         raise CommandError("ERR Missing timeout value")
-    timeout_ms = parse_int(args[at + 1])
+    timeout_ms = parse_int(args[index + 1])
     if timeout_ms is None:
         raise CommandError("ERR timeout is not an integer or out of range")
     if timeout_ms < 0:
@@ -209,19 +218,23 @@ def _parse_setslot_timeout(args: Args, at: int) -> int:
 
 
 def _has_keys_in_slot(ctx: Context, slot: int) -> bool:
+    """Return whether this node holds any key in `slot`."""
     return bool(ctx.node.databases[0].slots[slot])
 
 
 def _apply_setslot_after_replicas(ctx: Context, order: SetSlotRequest, replicas: int, timeout_ms: int) -> Deferred:
-    """Carry it out when all replicas have noted it, or refuse when they do not in time."""
+    """Apply a SETSLOT `order` once `replicas` replicas have acknowledged it, and return its deferred reply.
+
+    The reply is a NOREPLICAS error if they do not acknowledge it within `timeout_ms` (0 means no timeout).
+    """
     node = ctx.node
     offset = node.replication.offset
     reply = Deferred(blocks_client=True)
 
-    def have_noted() -> Reply:
+    def have_replicas_acknowledged() -> Reply:
         return node.reply_gate.count_replicas_at(offset) >= min(replicas, len(node.replication.primary_side.online_replicas))
 
-    def go_on() -> None:
+    def finish() -> None:
         if not gated.value:
             reply.resolve(CommandError(NO_REPLICAS))
             return
@@ -233,11 +246,11 @@ def _apply_setslot_after_replicas(ctx: Context, order: SetSlotRequest, replicas:
             saved.when_ready(lambda: reply.resolve(saved.value))
 
     deadline_ms = node.io.monotonic_ms() + timeout_ms if timeout_ms else None
-    gated = node.reply_gate.wait(offset, have_noted, replicas=replicas, deadline_ms=deadline_ms)
+    gated = node.reply_gate.wait(offset, have_replicas_acknowledged, replicas=replicas, deadline_ms=deadline_ms)
     node.replication.request_acks()
-    # Carried out even when the client leaves meanwhile, since the replicas have noted it: so the gate must not know
-    # the client's own Deferred, which it would forget then.
-    gated.when_ready(go_on)
+    # The replicas have applied the change, so it must be applied here even if the client disconnects meanwhile. The
+    # gate drops a disconnected client's Deferred, so it gets a separate one.
+    gated.when_ready(finish)
     return reply
 
 
@@ -299,7 +312,11 @@ def getkeysinslot(ctx: Context, args: Args) -> Reply:
     complexity="O(N) for N keys in the slot.",
 )
 def flushslot(ctx: Context, args: Args) -> Reply:
-    """Big values are freed little by little either way. Replicas that do not know this command are told the keys."""
+    """Delete all keys in a slot.
+
+    Large values are freed incrementally with both ASYNC and SYNC. The command is propagated as DEL, because replicas
+    may not know it.
+    """
     require_cluster(ctx)
     if len(args) > 4:
         raise subcommand_arity_error(args)
@@ -314,6 +331,6 @@ def flushslot(ctx: Context, args: Args) -> Reply:
     for key in keys:
         ctx.discard(key)
         ctx.modified("del", key)
-    for at in range(0, len(keys), _KEYS_PER_PROPAGATED_DEL):
-        ctx.propagate(b"DEL", *keys[at : at + _KEYS_PER_PROPAGATED_DEL])
+    for index in range(0, len(keys), _KEYS_PER_PROPAGATED_DEL):
+        ctx.propagate(b"DEL", *keys[index : index + _KEYS_PER_PROPAGATED_DEL])
     return OK

@@ -1,4 +1,4 @@
-"""Commands: TRIMSLOTS of Redis 8.4, by which a primary tells its replicas that slots have left with all their keys."""
+"""TRIMSLOTS (Redis 8.4): delete the keys of slots that have migrated away. A Redis primary sends it to its replicas."""
 
 from __future__ import annotations
 
@@ -49,7 +49,7 @@ def trimslots(ctx: Context, args: Args) -> Reply:
 
 
 def _delete_slot_keys(ctx: Context, slots: list[int]) -> None:
-    """What our primary says is done at once: what comes behind it in the stream rests on it."""
+    """Delete all keys in `slots` synchronously, because later commands in the replication stream depend on it."""
     node, database = ctx.node, ctx.database
     for slot in slots:
         keys = list(database.slots[slot])

@@ -1,4 +1,4 @@
-"""CLIENT: clients as seen by themselves and by others."""
+"""The CLIENT command: inspect and manage client connections."""
 
 from __future__ import annotations
 
@@ -29,10 +29,10 @@ _UNBLOCKED = "UNBLOCKED client unblocked via CLIENT UNBLOCK"
 
 
 def format_client_line(client: Client, now_ms: int, table: CommandTable) -> str:
-    """One line of CLIENT LIST, with the fields and the order of Redis 7.2."""
+    """Format the CLIENT LIST line for `client`, with the fields and field order of Redis 7.2."""
     names = (client.subscriptions or _NO_SUBSCRIPTIONS).names
     transaction, (received, sent, served) = client.transaction, client.get_native_totals()
-    parts = {
+    fields = {
         "id": client.id,
         "addr": client.address,
         "laddr": client.local_address,
@@ -55,7 +55,7 @@ def format_client_line(client: Client, now_ms: int, table: CommandTable) -> str:
         "rbs": 0,
         "rbp": 0,
         "obl": 0,
-        "oll": -(-client.output_bytes // _OUTPUT_BLOCK),  # As many as a real server would have.
+        "oll": -(-client.output_bytes // _OUTPUT_BLOCK),  # The number of reply blocks that Redis would have allocated.
         "omem": client.output_bytes,
         "tot-mem": estimate_client_memory(client),
         "events": "r" if not client.output_bytes else "rw",
@@ -69,11 +69,11 @@ def format_client_line(client: Client, now_ms: int, table: CommandTable) -> str:
         "tot-net-out": sent or client.sent,
         "tot-cmds": client.commands + served,
     }
-    return " ".join(f"{name}={value}" for name, value in parts.items())
+    return " ".join(f"{name}={value}" for name, value in fields.items())
 
 
 def _last_command_name(client: Client, table: CommandTable) -> str:
-    """The name of the client's last command, "NULL" when there was none."""
+    """Return the name of the client's most recent command, or "NULL" if there was none or it was unknown."""
     try:
         return table.resolve(client.last_request).name if client.last_request else "NULL"
     except CommandError:
@@ -81,6 +81,10 @@ def _last_command_name(client: Client, table: CommandTable) -> str:
 
 
 def _parse_on_off(text: bytes, first: bytes = b"on", second: bytes = b"off") -> bool:
+    """Return True if `text` is `first` (ON) and False if it is `second` (OFF), ignoring case.
+
+    Raises: CommandError (syntax error) for any other value.
+    """
     if text.lower() not in (first, second):
         raise CommandError(errors.SYNTAX)
     return text.lower() == first
@@ -88,7 +92,7 @@ def _parse_on_off(text: bytes, first: bytes = b"on", second: bytes = b"off") -> 
 
 group.container("CLIENT", since="2.4.0", summary="Commands about the connections of clients.", acl=())
 
-# About the client itself ----------------------------------------------------------------------------------------------
+# The calling connection -----------------------------------------------------------------------------------------------
 
 
 @group.command(
@@ -147,8 +151,8 @@ def client_setname(ctx: Context, args: Args) -> Reply:
 def client_setinfo(ctx: Context, args: Args) -> Reply:
     option = args[2].lower()
     if option not in (b"lib-name", b"lib-ver"):
-        shown = args[2].decode("utf-8", "surrogateescape")
-        raise CommandError(f"ERR Unrecognized option '{shown}'")
+        option_name = args[2].decode("utf-8", "surrogateescape")
+        raise CommandError(f"ERR Unrecognized option '{option_name}'")
     name = args[2].decode()
     value = validate_client_name(args[3], f"ERR {name} cannot contain spaces, newlines or special characters.")
     if option == b"lib-name":
@@ -167,7 +171,7 @@ def client_setinfo(ctx: Context, args: Args) -> Reply:
     of="CLIENT",
 )
 def client_capa(ctx: Context, args: Args) -> Reply:
-    if any(word.lower() == b"redirect" for word in args[2:]):
+    if any(capability.lower() == b"redirect" for capability in args[2:]):
         ctx.client.supports_redirect = True
         update_redirect_flag(ctx.node, ctx.client)
     return OK
@@ -188,6 +192,7 @@ def client_info(ctx: Context, args: Args) -> Reply:
 
 
 def _format_client_list(clients: list[Client], ctx: Context) -> bytes:
+    """Format the CLIENT LIST lines for `clients`."""
     table = ctx.node.commands
     return "".join(format_client_line(client, ctx.now_ms, table) + "\n" for client in clients).encode(
         "utf-8", "surrogateescape"
@@ -219,7 +224,7 @@ def client_no_touch(ctx: Context, args: Args) -> Reply:
     ctx.client.no_touch = _parse_on_off(args[2])
     ctx.client.set_slow_path_flag(
         SlowPathFlags.RECORDING_ACCESS, ctx.client.no_touch
-    )  # Native handlers know of no such client.
+    )  # Native handlers do not support NO-TOUCH, so use the slow path.
     return OK
 
 
@@ -254,7 +259,7 @@ def client_reply(ctx: Context, args: Args) -> Reply:
     return OK if mode == "on" else NO_REPLY
 
 
-# About others ---------------------------------------------------------------------------------------------------------
+# Other connections ----------------------------------------------------------------------------------------------------
 
 
 @group.command(
@@ -277,14 +282,16 @@ def client_reply(ctx: Context, args: Args) -> Reply:
 )
 def client_list(ctx: Context, args: Args) -> Reply:
     ctx.client.last_request = args[:2]
-    clients, numbers = ctx.node.clients, [parse_int(text) for text in args[3:]]
-    if numbers and args[2].lower() == b"id" and numbers[0] is None:
+    clients, client_ids = ctx.node.clients, [parse_int(text) for text in args[3:]]
+    if client_ids and args[2].lower() == b"id" and client_ids[0] is None:
         raise CommandError("ERR Invalid client ID")
-    if numbers and args[2].lower() == b"id" and None not in numbers:
-        chosen = [clients[number] for number in numbers if number in clients]  # In the order asked for.
+    if client_ids and args[2].lower() == b"id" and None not in client_ids:
+        selected = [
+            clients[requested_id] for requested_id in client_ids if requested_id in clients
+        ]  # In the requested order.
     else:
-        chosen = select_clients(ctx, args, skip_me=False)
-    return Verbatim(_format_client_list(chosen, ctx))
+        selected = select_clients(ctx, args, skip_me=False)
+    return Verbatim(_format_client_list(selected, ctx))
 
 
 @group.command(
@@ -318,12 +325,12 @@ def client_kill(ctx: Context, args: Args) -> Reply:
 
 
 def _disconnect_clients(ctx: Context, victims: list[Client]) -> None:
-    """Close these connections; the caller's own only after its reply is out."""
+    """Close the connections of `victims`. The caller's own connection is closed only after its reply has been sent."""
     for client in victims:
         disconnect_client(ctx.node, client)
 
 
-# What stops and goes on -----------------------------------------------------------------------------------------------
+# Pausing and unblocking -----------------------------------------------------------------------------------------------
 
 
 @group.command(

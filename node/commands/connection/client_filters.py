@@ -1,4 +1,4 @@
-"""Which connections CLIENT LIST shows and CLIENT KILL closes: the filters of Redis 7.4 and Valkey 9, NOT- forms included."""
+"""The filters of CLIENT LIST and CLIENT KILL, as in Redis 7.4 and Valkey 9, including the NOT- forms."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ FILTER_SYNTAX = (
     "[NOT-TYPE type] [NOT-USER username] [NOT-ADDR ip:port] [NOT-LADDR ip:port] [NOT-NAME name] [NOT-FLAGS flags] "
     "[NOT-LIB-NAME lib-name] [NOT-LIB-VER lib-ver] [NOT-DB db] [NOT-CAPA capa] [NOT-IP ip]"
 )
-"""As the syntax of both commands has them."""
+"""The syntax of the filters, shared by the declarations of both commands."""
 
 _CLIENT_TYPES = ("normal", "master", "replica", "pubsub")
 _FLAG_LETTERS = "OSMPxbtRBcrUeTudAIiEN"
@@ -31,8 +31,8 @@ _AGE_FILTERS = frozenset((b"maxage", b"idle"))
 
 
 def format_client_flags(client: Client) -> str:
-    """As CLIENT LIST shows them: a letter each."""
-    chosen = (
+    """Return the `flags` field of CLIENT LIST for `client`: one letter per flag, or "N" if none is set."""
+    flags = (
         ("O", client.is_monitor),
         ("S", client.is_replica and not client.is_monitor),
         ("M", client.is_primary),
@@ -49,11 +49,11 @@ def format_client_flags(client: Client) -> str:
         ("T", client.no_touch),
         ("I", client.is_import_source),
     )
-    return "".join(letter for letter, holds in chosen if holds) or "N"
+    return "".join(letter for letter, is_set in flags if is_set) or "N"
 
 
 def get_client_type(client: Client) -> str:
-    """The client's type, as TYPE filters have it."""
+    """Return the client's type as the TYPE filter names it: master, replica, pubsub or normal."""
     if client.is_primary:
         return "master"
     if client.is_replica and not client.is_monitor:
@@ -62,6 +62,7 @@ def get_client_type(client: Client) -> str:
 
 
 def _parse_client_type(text: bytes) -> str:
+    """Parse the value of a TYPE filter, mapping the aliases `slave` and `primary` to `replica` and `master`."""
     kind = text.lower().decode("utf-8", "surrogateescape")
     kind = {"slave": "replica", "primary": "master"}.get(kind, kind)
     if kind not in _CLIENT_TYPES:
@@ -70,28 +71,33 @@ def _parse_client_type(text: bytes) -> str:
 
 
 def select_clients(ctx: Context, args: Args, *, skip_me: bool) -> list[Client]:
-    """The clients that pass all filters from the third word of a request on. spares_me: unless SKIPME says otherwise."""
+    """Return the clients that match all filters in `args[2:]`.
+
+    `skip_me` says whether to exclude the calling client when the request has no SKIPME option.
+
+    Raises: CommandError for an unknown filter or an invalid value.
+    """
     filters: list[ClientFilter] = []
-    at = 2
-    while at < len(args):
-        name, at = args[at].lower(), at + 1
-        if at == len(args):
+    index = 2
+    while index < len(args):
+        name, index = args[index].lower(), index + 1
+        if index == len(args):
             raise CommandError(errors.SYNTAX)
         if name in (b"id", b"not-id"):
-            ids = {_parse_client_id(args[at])}
-            at += 1
-            while at < len(args) and parse_int(args[at]) is not None:
-                ids.add(_parse_client_id(args[at]))
-                at += 1
+            ids = {_parse_client_id(args[index])}
+            index += 1
+            while index < len(args) and parse_int(args[index]) is not None:
+                ids.add(_parse_client_id(args[index]))
+                index += 1
             filters.append(_build_id_filter(ids, wanted=name == b"id"))
             continue
         if name == b"skipme":
-            skip_me = _parse_yes_no(args[at])
+            skip_me = _parse_yes_no(args[index])
         else:
-            filters.append(_build_filter(ctx, name, args[at]))
-        at += 1
-    found = [client for client in ctx.node.clients.values() if all(holds(client) for holds in filters)]
-    return [client for client in found if client is not ctx.client] if skip_me else found
+            filters.append(_build_filter(ctx, name, args[index]))
+        index += 1
+    matching = [client for client in ctx.node.clients.values() if all(matches(client) for matches in filters)]
+    return [client for client in matching if client is not ctx.client] if skip_me else matching
 
 
 def _parse_client_id(text: bytes) -> int:
@@ -99,6 +105,7 @@ def _parse_client_id(text: bytes) -> int:
 
 
 def _build_id_filter(ids: set[int], *, wanted: bool) -> ClientFilter:
+    """Return a filter that matches clients whose ID is in `ids` (or, if `wanted` is False, is not in `ids`)."""
     return lambda client: (client.id in ids) is wanted
 
 
@@ -108,27 +115,38 @@ def _parse_yes_no(text: bytes) -> bool:
     return text.lower() == b"yes"
 
 
-def _parse_positive(text: bytes, no_number: str, too_small: str) -> int:
+def _parse_positive(text: bytes, not_a_number: str, too_small: str) -> int:
+    """Parse a positive integer.
+
+    Raises: CommandError with the message `not_a_number` or `too_small`.
+    """
     number = parse_int(text)
     if number is None or number <= 0:
-        raise CommandError(no_number if number is None else too_small)
+        raise CommandError(not_a_number if number is None else too_small)
     return number
 
 
 def _build_filter(ctx: Context, name: bytes, value: bytes) -> ClientFilter:
-    """One condition, by its name in lower case. CommandError where there is none such, or not with this value."""
-    plain = name.removeprefix(b"not-")
-    if plain != name:
-        if plain in _AGE_FILTERS:
+    """Return the predicate for one filter, given its lower-case `name` and its `value`.
+
+    Raises: CommandError for an unknown filter or an invalid value.
+    """
+    base_name = name.removeprefix(b"not-")
+    if base_name != name:
+        if base_name in _AGE_FILTERS:
             raise CommandError(errors.SYNTAX)
-        holds = _build_filter(ctx, plain, value)
-        return lambda client: not holds(client)
+        matches = _build_filter(ctx, base_name, value)
+        return lambda client: not matches(client)
     text, now_ms = value.decode("utf-8", "surrogateescape"), ctx.now_ms
     if name in _AGE_FILTERS:
-        word = name.decode()
-        problems = f"ERR {word} is not an integer or out of range", f"ERR {word} should be greater than 0"
-        then_ms = now_ms - _parse_positive(value, *problems) * 1000
-        return (lambda one: one.created_ms <= then_ms) if word == "maxage" else (lambda one: one.last_seen_ms <= then_ms)
+        label = name.decode()
+        error_texts = f"ERR {label} is not an integer or out of range", f"ERR {label} should be greater than 0"
+        cutoff_ms = now_ms - _parse_positive(value, *error_texts) * 1000
+        return (
+            (lambda client: client.created_ms <= cutoff_ms)
+            if label == "maxage"
+            else (lambda client: client.last_seen_ms <= cutoff_ms)
+        )
     if name == b"type":
         kind = _parse_client_type(value)
         return lambda client: get_client_type(client) == kind
@@ -145,11 +163,12 @@ def _build_filter(ctx: Context, name: bytes, value: bytes) -> ClientFilter:
         return lambda client: set(text) <= set(format_client_flags(client))
     if name not in _TEXT_FILTERS:
         raise CommandError(errors.SYNTAX)
-    fact = _TEXT_FILTERS[name]
-    return lambda client: fact(client) == value
+    get_field = _TEXT_FILTERS[name]
+    return lambda client: get_field(client) == value
 
 
 def _build_database_filter(ctx: Context, value: bytes) -> ClientFilter:
+    """Return a filter that matches clients that have selected the database numbered `value`."""
     number, last = parse_int(value), len(ctx.node.databases) - 1
     if number is None:
         raise CommandError("ERR DB is not an integer or out of range")
@@ -167,4 +186,4 @@ _TEXT_FILTERS: dict[bytes, Callable[[Client], bytes]] = {
     b"lib-name": lambda client: client.lib_name,
     b"lib-ver": lambda client: client.lib_version,
 }
-"""Filters that compare a text."""
+"""Filters that compare one text field of the client, mapped to the function that returns that field."""

@@ -1,5 +1,7 @@
-"""CLIENT TRACKING and its kin, in the group of `client.py`: a client that caches says which changes it wants to hear of
-(`clients/tracking.py`)."""
+"""CLIENT TRACKING and related subcommands, which control invalidation messages for client-side caching.
+
+The subcommands join the command group of `client.py`. `node/clients/tracking.py` sends the invalidations.
+"""
 
 from __future__ import annotations
 
@@ -57,7 +59,7 @@ def client_trackinginfo(ctx: Context, args: Args) -> Reply:
         b"broken_redirect": caching.redirect_broken,
     }
     return {
-        b"flags": OrderedSet(flag for flag, holds in flags.items() if holds),
+        b"flags": OrderedSet(flag for flag, is_set in flags.items() if is_set),
         b"redirect": caching.redirect,
         b"prefixes": sorted(caching.prefixes or ()),
     }
@@ -77,13 +79,13 @@ def client_caching(ctx: Context, args: Args) -> Reply:
         raise CommandError(
             "ERR CLIENT CACHING can be called only when the client is in tracking mode with OPTIN or OPTOUT mode enabled"
         )
-    word = args[2].lower()
-    if word not in (b"yes", b"no"):
+    answer = args[2].lower()
+    if answer not in (b"yes", b"no"):
         raise CommandError(errors.SYNTAX)
-    choice = "optin" if word == b"yes" else "optout"
+    choice = "optin" if answer == b"yes" else "optout"
     if caching.opt_mode != choice:
         raise CommandError(
-            f"ERR CLIENT CACHING {word.decode().upper()} is only valid when tracking is enabled in {choice.upper()} mode."
+            f"ERR CLIENT CACHING {answer.decode().upper()} is only valid when tracking is enabled in {choice.upper()} mode."
         )
     caching.caching_requested = True
     return OK
@@ -103,75 +105,80 @@ def client_caching(ctx: Context, args: Args) -> Reply:
 )
 def client_tracking(ctx: Context, args: Args) -> Reply:
     node, client = ctx.node, ctx.client
-    redirect, prefixes, words = _parse_tracking_options(ctx, args)
+    redirect, prefixes, flags = _parse_tracking_options(ctx, args)
     switch = args[2].lower()
     if switch == b"off":
         node.tracking.disable(client)
         return OK
     if switch != b"on":
         raise CommandError(errors.SYNTAX)
-    before = client.tracking
-    _check_tracking_options(before, prefixes, words)
+    current = client.tracking
+    _check_tracking_options(current, prefixes, flags)
     node.tracking.enable(
         client,
         TrackingOptions(
             redirect,
-            frozenset(prefixes or (b"",)) if b"bcast" in words else None,
-            "optin" if b"optin" in words else "optout" if b"optout" in words else "",
-            noloop=b"noloop" in words,
-            caching_requested=before is not None and before.caching_requested,
+            frozenset(prefixes or (b"",)) if b"bcast" in flags else None,
+            "optin" if b"optin" in flags else "optout" if b"optout" in flags else "",
+            noloop=b"noloop" in flags,
+            caching_requested=current is not None and current.caching_requested,
         ),
     )
     return OK
 
 
 def _parse_tracking_options(ctx: Context, args: Args) -> tuple[int, list[bytes], set[bytes]]:
-    """The client to redirect to, prefixes, and the words that stand alone."""
-    redirect, prefixes, words = 0, [], set()
-    at = 3
-    while at < len(args):
-        word = args[at].lower()
-        more = at + 1 < len(args)
-        if word == b"redirect" and more:
+    """Parse the options of CLIENT TRACKING into the REDIRECT client ID (0 for none), the prefixes and
+    the lower-case flags.
+    """
+    redirect, prefixes, flags = 0, [], set()
+    index = 3
+    while index < len(args):
+        option = args[index].lower()
+        has_value = index + 1 < len(args)
+        if option == b"redirect" and has_value:
             if redirect:
                 raise CommandError("ERR A client can only redirect to a single other client")
-            redirect = parse_integer(args[at + 1])
+            redirect = parse_integer(args[index + 1])
             if redirect not in ctx.node.clients:
                 raise CommandError("ERR The client ID you want redirect to does not exist")
-            at += 1
-        elif word == b"prefix" and more:
-            prefixes.append(args[at + 1])
-            at += 1
-        elif word in (b"bcast", b"optin", b"optout", b"noloop"):
-            words.add(word)
+            index += 1
+        elif option == b"prefix" and has_value:
+            prefixes.append(args[index + 1])
+            index += 1
+        elif option in (b"bcast", b"optin", b"optout", b"noloop"):
+            flags.add(option)
         else:
             raise CommandError(errors.SYNTAX)
-        at += 1
-    return redirect, prefixes, words
+        index += 1
+    return redirect, prefixes, flags
 
 
-def _check_tracking_options(before: TrackingOptions | None, prefixes: list[bytes], words: set[bytes]) -> None:
-    """Whether these options go together, and with how the client is told now. CommandError when not."""
-    broadcast, choices = b"bcast" in words, words & {b"optin", b"optout"}
+def _check_tracking_options(current: TrackingOptions | None, prefixes: list[bytes], flags: set[bytes]) -> None:
+    """Check that the requested `prefixes` and `flags` agree with each other and with the client's `current` tracking state.
+
+    Raises: CommandError with Redis's message for the first conflict.
+    """
+    broadcast, choices = b"bcast" in flags, flags & {b"optin", b"optout"}
     if prefixes and not broadcast:
         raise CommandError("ERR PREFIX option requires BCAST mode to be enabled")
-    if before is not None and (before.prefixes is not None) is not broadcast:
+    if current is not None and (current.prefixes is not None) is not broadcast:
         raise CommandError(f"ERR You can't switch BCAST mode on/off {_OTHER_MODE}")
     if broadcast and choices:
         raise CommandError("ERR OPTIN and OPTOUT are not compatible with BCAST")
     if len(choices) > 1:
         raise CommandError("ERR You can't specify both OPTIN mode and OPTOUT mode")
-    if before is not None and before.opt_mode and choices and before.opt_mode.encode() not in choices:
+    if current is not None and current.opt_mode and choices and current.opt_mode.encode() not in choices:
         raise CommandError(f"ERR You can't switch OPTIN/OPTOUT mode {_OTHER_MODE}")
     rule = "Prefixes for a single client must not overlap."
-    if before is not None and (found := find_overlap(prefixes, sorted(before.prefixes or ()))):
+    if current is not None and (conflict := find_overlap(prefixes, sorted(current.prefixes or ()))):
         raise CommandError(
-            f"ERR Prefix '{_decode_prefix(found[0])}' overlaps with an existing prefix '{_decode_prefix(found[1])}'. {rule}"
+            f"ERR Prefix '{_decode_prefix(conflict[0])}' overlaps with an existing prefix '{_decode_prefix(conflict[1])}'. {rule}"
         )
-    for at, prefix in enumerate(prefixes):
-        if found := find_overlap([prefix], prefixes[at + 1 :]):
+    for index, prefix in enumerate(prefixes):
+        if conflict := find_overlap([prefix], prefixes[index + 1 :]):
             raise CommandError(
-                f"ERR Prefix '{_decode_prefix(found[0])}' overlaps with another provided prefix '{_decode_prefix(found[1])}'. {rule}"
+                f"ERR Prefix '{_decode_prefix(conflict[0])}' overlaps with another provided prefix '{_decode_prefix(conflict[1])}'. {rule}"
             )
 
 

@@ -1,4 +1,4 @@
-"""Connection commands: who the client is, which protocol it speaks, which database it uses; CLIENT: `client.py`."""
+"""Connection commands: authentication, protocol version and database selection. CLIENT is in `client.py`."""
 
 from __future__ import annotations
 
@@ -33,7 +33,10 @@ _DEFAULT_USER = b"default"
 
 
 def validate_client_name(name: bytes, error: str = BAD_NAME) -> bytes:
-    """A name without spaces and unprintable bytes, so that CLIENT LIST can be read. CommandError otherwise."""
+    """Return `name` if it has no spaces or unprintable bytes, which would make CLIENT LIST unparsable.
+
+    Raises: CommandError with the message `error` otherwise.
+    """
     if not all(33 <= byte <= 126 for byte in name):
         raise CommandError(error)
     return name
@@ -90,7 +93,7 @@ def hello(ctx: Context, args: Args) -> Reply:
 
 
 def _parse_protocol_version(args: Args) -> int:
-    """The protocol asked for, 0 for none."""
+    """Return the protocol version that a HELLO request asks for, or 0 if it names none."""
     if len(args) < 2:
         return 0
     version = parse_int(args[1])
@@ -102,20 +105,20 @@ def _parse_protocol_version(args: Args) -> int:
 
 
 def _parse_hello_options(args: Args) -> tuple[tuple[bytes, bytes] | None, bytes | None]:
-    """User and password, and the name to set."""
+    """Parse HELLO's options into the AUTH (username, password) pair and the SETNAME name, each None if absent."""
     login, name = None, None
-    at = 2
-    while at < len(args):
-        option, more = args[at].lower(), len(args) - 1 - at
-        if option == b"auth" and more >= 2:
-            login = (args[at + 1], args[at + 2])
-            at += 3
-        elif option == b"setname" and more:
-            name = validate_client_name(args[at + 1])
-            at += 2
+    index = 2
+    while index < len(args):
+        option, remaining = args[index].lower(), len(args) - 1 - index
+        if option == b"auth" and remaining >= 2:
+            login = (args[index + 1], args[index + 2])
+            index += 3
+        elif option == b"setname" and remaining:
+            name = validate_client_name(args[index + 1])
+            index += 2
         else:
-            shown = args[at].decode("utf-8", "surrogateescape")
-            raise CommandError(f"ERR Syntax error in HELLO option '{shown}'")
+            option_name = args[index].decode("utf-8", "surrogateescape")
+            raise CommandError(f"ERR Syntax error in HELLO option '{option_name}'")
     return login, name
 
 

@@ -1,5 +1,7 @@
-"""CLIENT MAINT_NOTIFICATIONS, in the group of `client.py`: a client wants to hear what is about to move
-(`clients/notices.py`)."""
+"""CLIENT MAINT_NOTIFICATIONS: subscribe a client to push messages about upcoming slot migrations and failovers.
+
+The subcommand joins the command group of `client.py`. `node/clients/maint_notifications.py` sends the notifications.
+"""
 
 from __future__ import annotations
 
@@ -21,7 +23,7 @@ group = client_group
 @group.command(
     "CLIENT MAINT_NOTIFICATIONS <ON | OFF> [MOVING-ENDPOINT-TYPE type]",
     arity=-3,
-    flags=Flag.NOSCRIPT | Flag.LOADING | Flag.STALE | Flag.ALLOW_BUSY | Flag.NO_AUTH,  # Libraries ask unbidden.
+    flags=Flag.NOSCRIPT | Flag.LOADING | Flag.STALE | Flag.ALLOW_BUSY | Flag.NO_AUTH,  # Client libraries send it by default.
     since="0.1.0",
     summary="Lets the server tell this client what is about to move, or ends that.",
     of="CLIENT",
@@ -29,19 +31,19 @@ group = client_group
 def client_maint_notifications(ctx: Context, args: Args) -> Reply:
     if not ctx.client.authenticated:
         raise CommandError(errors.NO_AUTH)
-    switch, kind = args[2].lower(), NO_ADDRESS
+    switch, endpoint_type = args[2].lower(), NO_ADDRESS
     if switch not in (b"on", b"off") or len(args) not in (3, 5):
         raise CommandError(errors.SYNTAX)
     if len(args) == 5:
-        kind = args[4].lower().decode("utf-8", "surrogateescape")
+        endpoint_type = args[4].lower().decode("utf-8", "surrogateescape")
         if args[3].lower() != b"moving-endpoint-type":
             raise CommandError(errors.SYNTAX)
-        if kind not in ENDPOINT_TYPES:
+        if endpoint_type not in ENDPOINT_TYPES:
             raise CommandError(f"ERR moving-endpoint-type must be one of {', '.join(ENDPOINT_TYPES)}")
     if switch == b"off":
         ctx.node.maint_notifications.disable(ctx.client)
         return OK
     if ctx.client.protocol != 3:
         raise CommandError("ERR Maintenance notifications are push messages, which need RESP3: send HELLO 3 first")
-    ctx.node.maint_notifications.enable(ctx.client, kind)
+    ctx.node.maint_notifications.enable(ctx.client, endpoint_type)
     return OK

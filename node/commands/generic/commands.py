@@ -1,6 +1,6 @@
-"""Key commands that work on any type: deleting, looking, listing, renaming.
+"""Commands that work on keys of any type: delete, check, list and rename.
 
-Beside it: `expiry.py` (EXPIRE, TTL ...), `transfer.py` (COPY, MOVE, DUMP, RESTORE), `objects.py` (OBJECT).
+See also `expiry.py` (EXPIRE, TTL), `transfer.py` (COPY, MOVE, DUMP, RESTORE) and `objects.py` (OBJECT).
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ _SCAN_COUNT = 10
 _RANDOM_TRIES = 100
 
 
-# Removing -------------------------------------------------------------------------------------------------------------
+# Deleting -------------------------------------------------------------------------------------------------------------
 
 
 @group.command(
@@ -71,7 +71,7 @@ def unlink(ctx: Context, args: Args) -> Reply:
     return delete(ctx, args)
 
 
-# Looking --------------------------------------------------------------------------------------------------------------
+# Inspecting and listing -----------------------------------------------------------------------------------------------
 
 
 @group.command(
@@ -140,9 +140,9 @@ def type_command(ctx: Context, args: Args) -> Reply:
 )
 def keys(ctx: Context, args: Args) -> Reply:
     matches = compile_glob(args[1])
-    all_of_them = args[1] == b"*"  # the empty key too, which no other pattern with a star matches
-    deadlines, all_keys, seen_ms = ctx.expires, ctx.database.keys(), -1 if ctx.sees_expired_keys else ctx.now_ms
-    return [key for key in all_keys if (all_of_them or matches(key)) and deadlines.get(key, seen_ms + 1) > seen_ms]
+    match_all = args[1] == b"*"  # Includes the empty key, which no other pattern with a star matches.
+    expiry_times, all_keys, cutoff_ms = ctx.expires, ctx.database.keys(), -1 if ctx.sees_expired_keys else ctx.now_ms
+    return [key for key in all_keys if (match_all or matches(key)) and expiry_times.get(key, cutoff_ms + 1) > cutoff_ms]
 
 
 @group.command(
@@ -162,12 +162,12 @@ def keys(ctx: Context, args: Args) -> Reply:
 def scan(ctx: Context, args: Args) -> Reply:
     cursor = parse_scan_cursor(args[1])
     options = parse_scan_options(ctx, args)
-    cursor, found = ctx.database.scan(cursor, options.count)
-    return [b"%d" % cursor, filter_scanned_keys(ctx, found, options)]
+    cursor, scanned = ctx.database.scan(cursor, options.count)
+    return [b"%d" % cursor, filter_scanned_keys(ctx, scanned, options)]
 
 
 class ScanOptions(Struct):
-    """What a scan of keys returns. kind: the name of a type."""
+    """The MATCH, COUNT, TYPE and SLOT options of SCAN and CLUSTERSCAN."""
 
     matches: Matcher | None = None
     count: int = _SCAN_COUNT
@@ -176,30 +176,33 @@ class ScanOptions(Struct):
 
 
 def parse_scan_options(ctx: Context, args: Args, *, allow_slot: bool = False) -> ScanOptions:
-    """The options behind the cursor. CommandError for bad ones."""
-    found = ScanOptions()
-    for at in range(2, len(args), 2):
-        option = args[at].lower()
-        if at + 1 == len(args):
+    """Parse the options after a scan's cursor. `allow_slot` also accepts CLUSTERSCAN's SLOT option.
+
+    Raises: CommandError for an unknown option or an invalid value.
+    """
+    options = ScanOptions()
+    for index in range(2, len(args), 2):
+        option = args[index].lower()
+        if index + 1 == len(args):
             raise CommandError(errors.SYNTAX)
-        value = args[at + 1]
+        value = args[index + 1]
         if option == b"count":
-            found.count = parse_scan_count(value)
+            options.count = parse_scan_count(value)
         elif option == b"match":
-            found.matches = parse_scan_pattern(value)
+            options.matches = parse_scan_pattern(value)
         elif option == b"type":
-            found.type_filter = value.lower().decode("latin-1")
+            options.type_filter = value.lower().decode("latin-1")
         elif option == b"slot" and allow_slot:
-            found.slot = parse_int(value)
-            if found.slot is None or not 0 <= found.slot < SLOT_COUNT:
+            options.slot = parse_int(value)
+            if options.slot is None or not 0 <= options.slot < SLOT_COUNT:
                 raise CommandError("ERR Invalid or out of range slot")
         else:
             raise CommandError(errors.SYNTAX)
-    return found
+    return options
 
 
 def filter_scanned_keys(ctx: Context, keys: list[bytes], options: ScanOptions) -> list[bytes]:
-    """Those of these keys that are wanted, and have not expired."""
+    """Return those of `keys` that pass the MATCH and TYPE options and have not expired."""
     database = ctx.database
     if options.matches is not None:
         keys = list(filter(options.matches, keys))
@@ -209,7 +212,7 @@ def filter_scanned_keys(ctx: Context, keys: list[bytes], options: ScanOptions) -
 
 
 def _is_live_key(ctx: Context, key: bytes) -> bool:
-    """Whether a key that may be of any slot has not expired; it is removed when it has."""
+    """Return whether `key` exists and has not expired, deleting it if it has. Points `ctx` at the key's slot."""
     ctx.select_slot(ctx.database, ctx.database.get_slot(key))
     return ctx.peek(key) is not None
 
@@ -235,7 +238,7 @@ def randomkey(ctx: Context, args: Args) -> Reply:
     return key
 
 
-# Moving and copying ---------------------------------------------------------------------------------------------------
+# Renaming -------------------------------------------------------------------------------------------------------------
 
 
 @group.command(
@@ -271,19 +274,24 @@ def renamenx(ctx: Context, args: Args) -> Reply:
 
 
 def _rename_key(ctx: Context, source: bytes, target: bytes, replace: bool) -> bool:
-    """False when the target is there and must not be replaced, or is the source itself."""
+    """Rename `source` to `target`, keeping its TTL.
+
+    Return False if they are equal, or `target` exists and `replace` is false.
+
+    Raises: CommandError if `source` does not exist.
+    """
     value = ctx.write(source)
     if value is None:
         raise CommandError(errors.NO_SUCH_KEY)
     if source == target or (not replace and ctx.peek(target) is not None):
         return False
-    deadline_ms = ctx.get_expiry_ms(source)
+    expiry_ms = ctx.get_expiry_ms(source)
     ctx.discard(source)
-    before = ctx.peek(target)
+    overwritten = ctx.peek(target)
     ctx.delete(target)
-    store_value(ctx, target, value, deadline_ms)
+    store_value(ctx, target, value, expiry_ms)
     ctx.modified("rename_from", source)
     ctx.modified("rename_to", target)
-    ctx.notify_overwritten(target, before, value)
+    ctx.notify_overwritten(target, overwritten, value)
     ctx.dirty -= 1
     return True

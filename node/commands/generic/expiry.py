@@ -1,4 +1,4 @@
-"""EXPIRE, TTL and their relatives. Deadlines are kept and propagated as absolute unix times in ms."""
+"""EXPIRE, TTL and related commands. Expiry times are stored and propagated as absolute Unix times in milliseconds."""
 
 from __future__ import annotations
 
@@ -72,51 +72,62 @@ def pexpireat(ctx: Context, args: Args) -> Reply:
 
 
 def _set_key_expiry(ctx: Context, args: Args, name: str, unit_ms: int, relative: bool) -> int:
+    """Implement EXPIRE, PEXPIRE, EXPIREAT and PEXPIREAT. Return 1 if the expiry was set or the key deleted, else 0.
+
+    `name` is the lower-case command name, `unit_ms` the unit of the time argument, and `relative` says whether that
+    argument is a TTL. A time that has already passed deletes the key.
+    """
     conditions = _parse_conditions(args)
     amount = parse_integer(args[2])
-    deadline_ms = amount * unit_ms
-    invalid = not LLONG_MIN <= deadline_ms <= LLONG_MAX
+    expiry_ms = amount * unit_ms
+    invalid = not LLONG_MIN <= expiry_ms <= LLONG_MAX
     if relative:
-        deadline_ms += ctx.now_ms
-    if invalid or deadline_ms > LLONG_MAX:
+        expiry_ms += ctx.now_ms
+    if invalid or expiry_ms > LLONG_MAX:
         raise CommandError(f"ERR invalid expire time in '{name}' command")
     key = args[1]
-    if ctx.write(key) is None or not _meets_conditions(conditions, ctx.get_expiry_ms(key), deadline_ms):
+    if ctx.write(key) is None or not _meets_conditions(conditions, ctx.get_expiry_ms(key), expiry_ms):
         return 0
-    if deadline_ms <= ctx.now_ms and ctx.node.can_expire_keys():
+    if expiry_ms <= ctx.now_ms and ctx.node.can_expire_keys():
         ctx.discard(key)
         ctx.modified("del", key)
         ctx.propagate(get_expiry_delete_command(ctx), key)
         return 1
-    ctx.set_expiry(key, deadline_ms)
+    ctx.set_expiry(key, expiry_ms)
     ctx.modified("expire", key)
     if name != "pexpireat":
-        ctx.propagate(b"PEXPIREAT", key, b"%d" % deadline_ms, *args[3:])
+        ctx.propagate(b"PEXPIREAT", key, b"%d" % expiry_ms, *args[3:])
     return 1
 
 
 def _parse_conditions(args: Args) -> frozenset[bytes]:
-    """The options of a request. CommandError for an unknown one and for those that exclude each other."""
+    """Return the NX, XX, GT and LT options of an EXPIRE request, in upper case.
+
+    Raises: CommandError for an unknown option or for options that exclude each other.
+    """
     for option in args[3:]:
         if option.upper() not in _CONDITIONS:
             raise CommandError(f"ERR Unsupported option {option.decode('utf-8', 'surrogateescape')}")
-    found = frozenset(option.upper() for option in args[3:])
-    if b"NX" in found and len(found) > 1:
+    conditions = frozenset(option.upper() for option in args[3:])
+    if b"NX" in conditions and len(conditions) > 1:
         raise CommandError("ERR NX and XX, GT or LT options at the same time are not compatible")
-    if b"GT" in found and b"LT" in found:
+    if b"GT" in conditions and b"LT" in conditions:
         raise CommandError("ERR GT and LT options at the same time are not compatible")
-    return found
+    return conditions
 
 
-def _meets_conditions(conditions: frozenset[bytes], current_ms: int | None, wanted_ms: int) -> bool:
-    """Whether the options let this deadline replace the current one. A key without one counts as living for ever."""
+def _meets_conditions(conditions: frozenset[bytes], current_ms: int | None, new_ms: int) -> bool:
+    """Return whether the NX, XX, GT and LT `conditions` allow `new_ms` to replace the expiry time `current_ms`.
+
+    A key without an expiry time (None) counts as having an infinite TTL.
+    """
     if not conditions:
         return True
     if current_ms is None:
         return not conditions & {b"XX", b"GT"}
-    if b"NX" in conditions or (b"GT" in conditions and wanted_ms <= current_ms):
+    if b"NX" in conditions or (b"GT" in conditions and new_ms <= current_ms):
         return False
-    return b"LT" not in conditions or wanted_ms < current_ms
+    return b"LT" not in conditions or new_ms < current_ms
 
 
 @group.command(
@@ -189,17 +200,19 @@ def pexpiretime(ctx: Context, args: Args) -> Reply:
 
 
 def _get_expiry_ms(ctx: Context, key: bytes) -> int:
-    """Unix time in ms; -1 for a key without a deadline, -2 for no key."""
+    """Return the Unix time in milliseconds at which `key` expires, -1 if it has no TTL, or -2 if it does not exist."""
     if ctx.read(key) is None:
         return -2
-    deadline_ms = ctx.get_expiry_ms(key)
-    return -1 if deadline_ms is None else deadline_ms
+    expiry_ms = ctx.get_expiry_ms(key)
+    return -1 if expiry_ms is None else expiry_ms
 
 
 def _get_ttl_ms(ctx: Context, key: bytes) -> int:
-    deadline_ms = _get_expiry_ms(ctx, key)
-    return deadline_ms if deadline_ms < 0 else max(0, deadline_ms - ctx.now_ms)
+    """Return the TTL of `key` in milliseconds, -1 if it has none, or -2 if the key does not exist."""
+    expiry_ms = _get_expiry_ms(ctx, key)
+    return expiry_ms if expiry_ms < 0 else max(0, expiry_ms - ctx.now_ms)
 
 
 def _round_to_seconds(ms: int) -> int:
+    """Round milliseconds to the nearest second, passing the negative status codes through unchanged."""
     return ms if ms < 0 else (ms + 500) // 1000

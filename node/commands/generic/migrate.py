@@ -1,7 +1,7 @@
-"""Commands: MIGRATE (https://redis.io/commands/migrate/).
+"""The MIGRATE command (https://redis.io/commands/migrate/).
 
-Unlike in Redis other clients are served while the keys travel; `node/migration/transit.py` tells who has to wait. So
-MIGRATE can not be part of a transaction, all of which is one moment.
+Unlike Redis, the node serves other clients while the keys are transferred; `node/migration/key_migration.py` decides which of
+them must wait. MIGRATE is therefore not allowed in a transaction, which must be atomic.
 """
 
 from __future__ import annotations
@@ -30,23 +30,25 @@ _LEADING_NUMBER = re.compile(rb"\s*([+-]?\d+)")
 
 
 def find_keys(args: Args) -> list[int]:
-    """Where the keys stand: after KEYS, which is no option's argument, or the third argument. With both: nowhere, and
-    MIGRATE will say so."""
-    for at, word in _iter_options(args):
-        if word == b"keys":
-            return [] if args[3] else list(range(at + 1, len(args)))
+    """Return the indexes of MIGRATE's keys: the arguments after the KEYS option, or else the single key argument.
+
+    If the request has both, return an empty list; the handler then reports the error.
+    """
+    for index, option in _iter_options(args):
+        if option == b"keys":
+            return [] if args[3] else list(range(index + 1, len(args)))
     return [3]
 
 
 def _iter_options(args: Args) -> Iterator[tuple[int, bytes]]:
-    """The options behind the timeout: place and word, in lower case. KEYS is the last."""
-    at = _FIRST_OPTION
-    while at < len(args):
-        word = args[at].lower()
-        yield at, word
-        if word == b"keys":
+    """Yield the index and lower-case name of each option after MIGRATE's timeout. KEYS is always the last."""
+    index = _FIRST_OPTION
+    while index < len(args):
+        option = args[index].lower()
+        yield index, option
+        if option == b"keys":
             return
-        at += 1 + _OPTION_ARITY.get(word, 0)
+        index += 1 + _OPTION_ARITY.get(option, 0)
 
 
 @group.command(
@@ -74,23 +76,23 @@ def _iter_options(args: Args) -> Iterator[tuple[int, bytes]]:
 def migrate(ctx: Context, args: Args) -> Reply:
     copy = replace = False
     credentials: tuple[bytes, ...] = ()
-    for at, word in _iter_options(args):
-        if word == b"copy":
+    for index, option in _iter_options(args):
+        if option == b"copy":
             copy = True
-        elif word == b"replace":
+        elif option == b"replace":
             replace = True
-        elif word in _OPTION_ARITY:
-            credentials = tuple(args[at + 1 : at + 1 + _OPTION_ARITY[word]])
-            if len(credentials) < _OPTION_ARITY[word]:
+        elif option in _OPTION_ARITY:
+            credentials = tuple(args[index + 1 : index + 1 + _OPTION_ARITY[option]])
+            if len(credentials) < _OPTION_ARITY[option]:
                 raise CommandError(SYNTAX)
-        elif word != b"keys":
+        elif option != b"keys":
             raise CommandError(SYNTAX)
         elif args[3]:
             raise CommandError(KEY_AND_KEYS)
     timeout_ms, database = parse_integer(args[5]), parse_integer(args[4])
     if not ctx.may_block:
         raise CommandError(IN_TRANSACTION)
-    keys = [key for key in (args[at] for at in find_keys(args)) if ctx.read(key) is not None]
+    keys = [key for key in (args[index] for index in find_keys(args)) if ctx.read(key) is not None]
     if not keys:
         return NO_KEY
     order = MigrateRequest(
@@ -107,15 +109,15 @@ def migrate(ctx: Context, args: Args) -> Reply:
 
 
 def redact_passwords(args: Args) -> Args:
-    """The request as others may see it."""
-    shown = list(args)
-    for at, word in _iter_options(args):
-        for secret in range(at + 1, min(at + 1 + _OPTION_ARITY.get(word, 0), len(args))):
-            shown[secret] = b"(redacted)"
-    return shown
+    """Return a copy of a MIGRATE request with the AUTH and AUTH2 credentials redacted, for MONITOR and the logs."""
+    redacted = list(args)
+    for index, option in _iter_options(args):
+        for secret in range(index + 1, min(index + 1 + _OPTION_ARITY.get(option, 0), len(args))):
+            redacted[secret] = b"(redacted)"
+    return redacted
 
 
 def _parse_port(text: bytes) -> int:
-    """As C's `atoi` and a 16-bit port read it: nonsense is port 0, where nobody answers."""
-    found = _LEADING_NUMBER.match(text)
-    return int(found[1]) & 0xFFFF if found else 0
+    """Parse a port as C's `atoi` does, truncated to 16 bits. A non-number gives port 0, to which connecting fails."""
+    number = _LEADING_NUMBER.match(text)
+    return int(number[1]) & 0xFFFF if number else 0

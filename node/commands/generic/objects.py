@@ -1,4 +1,4 @@
-"""OBJECT: how a value is kept, and when it was used."""
+"""The OBJECT command: a value's encoding, reference count, idle time and access frequency."""
 
 from __future__ import annotations
 
@@ -100,7 +100,10 @@ def object_refcount(ctx: Context, args: Args) -> Reply:
 
 
 def emulate_refcount(ctx: Context, value: Value) -> int:
-    """Redis shares small integers, unless it has to keep an access time for each key."""
+    """Return the reference count that Redis would report for `value`.
+
+    Redis shares small integers, unless the eviction policy needs an access time or frequency for each key.
+    """
     config = ctx.node.config
     shares = not config.maxmemory or not config.maxmemory_policy.endswith(("lru", "lrm", "lfu"))
     return SHARED_REFCOUNT if shares and type(value) is int and 0 <= value < _SHARED_BELOW else 1

@@ -1,7 +1,7 @@
-"""Commands: SORT and SORT_RO (https://redis.io/commands/sort/).
+"""SORT and SORT_RO (https://redis.io/commands/sort/).
 
-In a cluster a BY or GET pattern is taken only when its keys are in the slot of the key that is sorted: when the pattern
-has a hash tag before the first "*", as from Redis 7.4 on.
+As in Redis 7.4 and later, cluster mode accepts a BY or GET pattern only if it has a hash tag before its first `*` that
+puts all its keys in the slot of the sorted key.
 """
 
 from __future__ import annotations
@@ -30,47 +30,51 @@ _NOT_NUMBERS = "ERR One or more scores can't be converted into double"
 _OPTION_ARITY = {b"LIMIT": 2, b"GET": 1, b"BY": 1}
 
 
-# What is asked for ----------------------------------------------------------------------------------------------------
+# Options --------------------------------------------------------------------------------------------------------------
 
 
 class _SortOptions:
-    """What stands behind SORT's key. by: the pattern behind BY. plain: BY has no "*", so nothing is to be sorted."""
+    """The parsed options of SORT or SORT_RO. `skip_sort` is true if the BY pattern has no `*`, which disables sorting."""
 
     __slots__ = ("alpha", "by", "count", "descending", "gets", "skip_sort", "start", "store")
 
     def __init__(self, ctx: Context, args: Args, *, allow_store: bool) -> None:
-        """CommandError for the first argument that is wrong. stores: STORE is an option (not of SORT_RO)."""
+        """Parse the options in `args`. `allow_store` is false for SORT_RO.
+
+        Raises: CommandError for the first invalid argument.
+        """
         self.by: bytes | None = None
         self.store: bytes | None = None
         self.gets: list[bytes] = []
         self.alpha = self.descending = self.skip_sort = False
         self.start, self.count = 0, -1
-        at, size = 2, len(args)
-        while at < size:
-            word = args[at].upper()
-            left = size - at - 1
-            if word == b"ASC" or word == b"DESC":
-                self.descending = word == b"DESC"
-            elif word == b"ALPHA":
+        index, size = 2, len(args)
+        while index < size:
+            option = args[index].upper()
+            remaining = size - index - 1
+            if option == b"ASC" or option == b"DESC":
+                self.descending = option == b"DESC"
+            elif option == b"ALPHA":
                 self.alpha = True
-            elif word == b"LIMIT" and left >= 2:
-                self.start, self.count = parse_integer(args[at + 1]), parse_integer(args[at + 2])
-                at += 2
-            elif word == b"STORE" and allow_store and left:
-                at += 1
-                self.store = args[at]
-            elif word == b"BY" and left:
-                at += 1
-                self._set_by_pattern(ctx, args[at], args)
-            elif word == b"GET" and left:
-                at += 1
-                _check_pattern(ctx, args[at], args, "GET")
-                self.gets.append(args[at])
+            elif option == b"LIMIT" and remaining >= 2:
+                self.start, self.count = parse_integer(args[index + 1]), parse_integer(args[index + 2])
+                index += 2
+            elif option == b"STORE" and allow_store and remaining:
+                index += 1
+                self.store = args[index]
+            elif option == b"BY" and remaining:
+                index += 1
+                self._set_by_pattern(ctx, args[index], args)
+            elif option == b"GET" and remaining:
+                index += 1
+                _check_pattern(ctx, args[index], args, "GET")
+                self.gets.append(args[index])
             else:
                 raise CommandError(SYNTAX)
-            at += 1
+            index += 1
 
     def _set_by_pattern(self, ctx: Context, pattern: bytes, args: Args) -> None:
+        """Record the BY `pattern`, and validate it unless it has no `*` and therefore disables sorting."""
         self.by = pattern
         if b"*" not in pattern.partition(b"\0")[0]:
             self.skip_sort = True
@@ -78,14 +82,17 @@ class _SortOptions:
             _check_pattern(ctx, pattern, args, "BY")
 
     def get_limit_slice(self, size: int) -> slice:
-        """The part of `size` sorted elements that LIMIT leaves."""
+        """Return the slice of `size` sorted elements that LIMIT selects."""
         start = min(max(self.start, 0), size)
         return slice(start, size if self.count < 0 else min(start + self.count, size))
 
 
 def _check_pattern(ctx: Context, pattern: bytes, args: Args, option: str) -> None:
-    """CommandError in a cluster when keys formed by the pattern may be in another slot than the key, and for a user who may
-    not read every key."""
+    """Check that the client may use `pattern` with the BY or GET `option`.
+
+    Raises: CommandError if, in cluster mode, the pattern's keys may be in another slot than the sorted key, or if the
+        ACL user cannot read all keys.
+    """
     if ctx.node.clustered and pattern != b"#":
         slot = _find_pattern_slot(pattern)
         if slot is None or slot != key_slot(args[1]):
@@ -98,23 +105,27 @@ def _check_pattern(ctx: Context, pattern: bytes, args: Args, option: str) -> Non
 
 
 def _find_pattern_slot(pattern: bytes) -> int | None:
-    """The slot of every key that a pattern can form; None when there may be several."""
-    tag_at = None
-    for at, byte in enumerate(pattern):
+    """Return the slot of all keys that `pattern` can produce, or None if they may be in different slots."""
+    tag_start = None
+    for index, byte in enumerate(pattern):
         if byte in b"*?[\\":
             return None
-        if byte == 123 and tag_at is None:
-            tag_at = at
-        elif byte == 125 and tag_at is not None and at != tag_at + 1:
+        if byte == 123 and tag_start is None:
+            tag_start = index
+        elif byte == 125 and tag_start is not None and index != tag_start + 1:
             break
     return key_slot(pattern)
 
 
-# Looking up -----------------------------------------------------------------------------------------------------------
+# Lookups --------------------------------------------------------------------------------------------------------------
 
 
 def _build_pattern_lookup(ctx: Context, pattern: bytes) -> Callable[[bytes], bytes | None]:
-    """What finds the value that a pattern names for an element: of a string, or with "->field" of a hash."""
+    """Return a function that substitutes an element into a BY or GET `pattern` and fetches the value.
+
+    The value is that of a string key, or of a hash field if the pattern ends in `->field`. It is None if there is no
+    such value.
+    """
     text = pattern.partition(b"\0")[0]
     if text == b"#":
         return lambda element: element
@@ -127,10 +138,10 @@ def _build_pattern_lookup(ctx: Context, pattern: bytes) -> Callable[[bytes], byt
     if arrow >= 0 and arrow + 2 < len(text):
         field = pattern[arrow + 2 :]
         end = arrow
-    before, behind = pattern[:star], pattern[star + 1 : end]
+    prefix, suffix = pattern[:star], pattern[star + 1 : end]
 
     def find(element: bytes) -> bytes | None:
-        value = ctx.read(before + element + behind)
+        value = ctx.read(prefix + element + suffix)
         if field is not None:
             return value.get(field) if type(value) is Hash else None
         return to_bytes(value) if value is not None and type(value) in STRING_TYPES else None
@@ -139,7 +150,10 @@ def _build_pattern_lookup(ctx: Context, pattern: bytes) -> Callable[[bytes], byt
 
 
 def _list_elements(ctx: Context, value: object) -> list[bytes]:
-    """The elements of a collection in their own order. CommandError for a value that is none."""
+    """Return the elements of a list, set or sorted set in their stored order, or an empty list for None.
+
+    Raises: CommandError (WRONGTYPE) for any other value.
+    """
     if value is None:
         return []
     if isinstance(value, List):
@@ -147,7 +161,7 @@ def _list_elements(ctx: Context, value: object) -> list[bytes]:
     if isinstance(value, Set):
         return value.members()
     if isinstance(value, ZSet):
-        value.convert_to_skiplist()  # as Redis does: OBJECT ENCODING tells
+        value.convert_to_skiplist()  # Redis converts it too, which OBJECT ENCODING shows.
         return list(value.list_ascending()[0])
     raise CommandError(WRONG_TYPE)
 
@@ -156,7 +170,10 @@ def _list_elements(ctx: Context, value: object) -> list[bytes]:
 
 
 def _parse_weight(text: bytes) -> float:
-    """A weight, as C's `strtod` reads it up to the first zero byte. CommandError when it is none."""
+    """Parse a sort weight as C's `strtod` does, up to the first NUL byte.
+
+    Raises: CommandError if it is not a valid number.
+    """
     text = text.partition(b"\0")[0].lstrip(_SPACES)
     if not text:
         return 0.0
@@ -169,7 +186,7 @@ def _parse_weight(text: bytes) -> float:
 def _sort_elements(
     ctx: Context, elements: list[bytes], options: _SortOptions, by: bytes | None, *, alpha: bool
 ) -> list[bytes]:
-    """The elements in the order asked for."""
+    """Return `elements` sorted by their own values or by the weights of the `by` pattern, as bytes if `alpha` is true."""
     if not alpha:
         weights = elements if by is None else list(map(_build_pattern_lookup(ctx, by), elements))
         numbers = [0.0 if weight is None else _parse_weight(weight) for weight in weights]
@@ -178,10 +195,10 @@ def _sort_elements(
     if by is None:
         return sorted(elements, reverse=options.descending)
     find = _build_pattern_lookup(ctx, by)
-    # An element without a weight comes before all that have one; the empty text is one.
-    found = [find(element) for element in elements]
+    # Elements without a weight sort first. An empty string counts as a weight.
+    alpha_weights = [find(element) for element in elements]
     keyed = sorted(
-        zip(found, elements, strict=True),
+        zip(alpha_weights, elements, strict=True),
         key=lambda pair: (pair[0] is not None, pair[0] or b""),
         reverse=options.descending,
     )
@@ -189,14 +206,14 @@ def _sort_elements(
 
 
 def _run_sort(ctx: Context, args: Args, options: _SortOptions) -> Sequence[bytes | None]:
-    """The elements, or what GET asks for each, of the part that LIMIT leaves."""
+    """Sort the key's elements, apply LIMIT, and return the elements or the values of their GET patterns."""
     value = ctx.read(args[1])
     elements = _list_elements(ctx, value)
     if options.skip_sort and not (isinstance(value, Set) and options.store is not None):
         if options.descending and not isinstance(value, Set):
             elements.reverse()
     elif options.skip_sort:
-        # What is stored must not depend on the order that a set happens to have.
+        # The stored result must not depend on the set's internal order.
         elements = _sort_elements(ctx, elements, options, None, alpha=True)
     else:
         elements = _sort_elements(ctx, elements, options, options.by, alpha=options.alpha)
@@ -208,14 +225,14 @@ def _run_sort(ctx: Context, args: Args, options: _SortOptions) -> Sequence[bytes
 
 
 def _find_sort_keys(args: Args) -> list[int]:
-    """The key, and the last key behind STORE."""
+    """Return the argument indexes of SORT's keys: the sorted key and the destination of the last STORE option."""
     stored: list[int] = []
-    at = 2
-    while at < len(args):
-        word = args[at].upper()
-        if word == b"STORE" and at + 1 < len(args):
-            stored = [at + 1]
-        at += 1 + _OPTION_ARITY.get(word, 0)
+    index = 2
+    while index < len(args):
+        option = args[index].upper()
+        if option == b"STORE" and index + 1 < len(args):
+            stored = [index + 1]
+        index += 1 + _OPTION_ARITY.get(option, 0)
     return [1, *stored]
 
 
@@ -246,19 +263,19 @@ _KEY_STORED = KeySpec(
 )
 def sort(ctx: Context, args: Args) -> Reply:
     options = _SortOptions(ctx, args, allow_store=True)
-    found = _run_sort(ctx, args, options)
+    results = _run_sort(ctx, args, options)
     target = options.store
     if target is None:
-        return list(found)
-    if found:
+        return list(results)
+    if results:
         stored = List()
-        stored.push([text or b"" for text in found], False, ctx.node.config)
+        stored.push([text or b"" for text in results], False, ctx.node.config)
         ctx.set(target, stored)
         ctx.modified("sortstore", target)
-        ctx.dirty += len(found) - 1
+        ctx.dirty += len(results) - 1
     elif ctx.delete(target):
         ctx.modified("del", target)
-    return len(found)
+    return len(results)
 
 
 @group.command(

@@ -1,4 +1,4 @@
-"""Keys that go elsewhere: COPY and MOVE to another name or database, DUMP and RESTORE to another server."""
+"""COPY and MOVE, which transfer a key within a server, and DUMP and RESTORE, which transfer it between servers."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 
 group = CommandGroup("generic")
 server_group = CommandGroup("server")
-"""Where Redis has RESTORE-ASKING."""
+"""Redis puts RESTORE-ASKING in the server group."""
 
 BUSY_KEY = "BUSYKEY Target key name already exists."
 SAME_OBJECT = "ERR source and destination objects are the same"
@@ -51,12 +51,12 @@ def move(ctx: Context, args: Args) -> Reply:
     value = ctx.write(key)
     if value is None:
         return 0
-    deadline_ms = ctx.get_expiry_ms(key)
+    expiry_ms = ctx.get_expiry_ms(key)
     ctx.select_slot(target, 0)
     if ctx.peek(key) is not None:
         ctx.select_slot(source, 0)
         return 0
-    store_value(ctx, key, value, deadline_ms)
+    store_value(ctx, key, value, expiry_ms)
     ctx.select_slot(source, 0)
     ctx.discard(key)
     ctx.modified("move_from", key)
@@ -79,44 +79,44 @@ def move(ctx: Context, args: Args) -> Reply:
 def copy(ctx: Context, args: Args) -> Reply:
     node, source = ctx.node, ctx.database
     target, replace = source, False
-    wanted = 0
-    at = 3
-    while at < len(args):
-        option = args[at].lower()
+    target_index = 0
+    index = 3
+    while index < len(args):
+        option = args[index].lower()
         if option == b"replace":
             replace = True
-        elif option == b"db" and at + 1 < len(args):
-            at += 1
-            wanted = parse_int32(args[at])
+        elif option == b"db" and index + 1 < len(args):
+            index += 1
+            target_index = parse_int32(args[index])
             if not node.clustered:
-                target = get_database(node, wanted)
-            elif not 0 <= wanted < node.config.databases:
+                target = get_database(node, target_index)
+            elif not 0 <= target_index < node.config.databases:
                 raise CommandError(errors.INVALID_DB)
         else:
             raise CommandError(errors.SYNTAX)
-        at += 1
-    if node.clustered and wanted:
+        index += 1
+    if node.clustered and target_index:
         raise CommandError("ERR Copying to another database is not allowed in cluster mode")
     if target is source and args[1] == args[2]:
         raise CommandError(SAME_OBJECT)
     value = ctx.read(args[1])
     if value is None:
         return 0
-    deadline_ms = ctx.get_expiry_ms(args[1])
+    expiry_ms = ctx.get_expiry_ms(args[1])
     slot = ctx.slot
     ctx.select_slot(target, slot)
-    before = ctx.peek(args[2])
-    done = replace or before is None
-    if done:
+    overwritten = ctx.peek(args[2])
+    is_copied = replace or overwritten is None
+    if is_copied:
         ctx.delete(args[2])
-        store_value(ctx, args[2], copy_value(value), deadline_ms)
+        store_value(ctx, args[2], copy_value(value), expiry_ms)
         ctx.modified("copy_to", args[2])
-        ctx.notify_overwritten(args[2], before, value)
+        ctx.notify_overwritten(args[2], overwritten, value)
     ctx.select_slot(source, slot)
-    return int(done)
+    return int(is_copied)
 
 
-# Payloads -------------------------------------------------------------------------------------------------------------
+# DUMP payloads --------------------------------------------------------------------------------------------------------
 
 
 @group.command(
@@ -158,8 +158,8 @@ def dump(ctx: Context, args: Args) -> Reply:
 def restore(ctx: Context, args: Args) -> Reply:
     key = args[1]
     options = _parse_restore_options(args)
-    before = ctx.peek(key)
-    if not options["replace"] and before is not None:
+    overwritten = ctx.peek(key)
+    if not options["replace"] and overwritten is not None:
         raise CommandError(BUSY_KEY)
     ttl_ms = parse_integer(args[2])
     if ttl_ms < 0:
@@ -170,56 +170,61 @@ def restore(ctx: Context, args: Args) -> Reply:
     except PayloadError as error:
         raise CommandError(f"ERR {error}") from None
     replaced = options["replace"] and ctx.delete(key)
-    deadline_ms = ttl_ms if options["absttl"] or not ttl_ms else ttl_ms + ctx.now_ms
-    if deadline_ms and deadline_ms <= ctx.now_ms and ctx.node.can_expire_keys():
+    expiry_ms = ttl_ms if options["absttl"] or not ttl_ms else ttl_ms + ctx.now_ms
+    if expiry_ms and expiry_ms <= ctx.now_ms and ctx.node.can_expire_keys():
         if replaced:
             ctx.modified("del", key)
             ctx.propagate(get_expiry_delete_command(ctx), key)
         return OK
-    store_value(ctx, key, value, deadline_ms or None)
+    store_value(ctx, key, value, expiry_ms or None)
     idle, frequency = options["idletime"], options["freq"]
     if idle is not None or frequency is not None:
         ctx.node.key_access.restore_access(ctx.database, key, None if idle is None else idle * 1000, frequency)
     ctx.modified("restore", key)
-    ctx.notify_overwritten(key, before, value)
+    ctx.notify_overwritten(key, overwritten, value)
     if ctx.node.is_propagating:
-        _propagate_restore(ctx, args, value, deadline_ms, absolute=options["absttl"] or not deadline_ms)
+        _propagate_restore(ctx, args, value, expiry_ms, absolute=options["absttl"] or not expiry_ms)
     return OK
 
 
-def _propagate_restore(ctx: Context, args: Args, value: Value, deadline_ms: int, *, absolute: bool) -> None:
-    """Tell replicas of a restored value in a payload that each of them reads: it may have come from a newer server."""
+def _propagate_restore(ctx: Context, args: Args, value: Value, expiry_ms: int, *, absolute: bool) -> None:
+    """Propagate a RESTORE with an absolute expiry time, followed by the expiry times of any hash fields.
+
+    The payload may come from a newer server, so it is converted to a format that every replica can read. `absolute` is
+    true if the request's TTL argument needs no conversion.
+    """
     payload = downgrade_payload(args[3], value, build_save_options(ctx.node))
     if absolute:
         ctx.propagate(b"RESTORE", *args[1:3], payload, *args[4:])
     else:
-        ctx.propagate(b"RESTORE", args[1], b"%d" % deadline_ms, payload, *args[4:], b"ABSTTL")
+        ctx.propagate(b"RESTORE", args[1], b"%d" % expiry_ms, payload, *args[4:], b"ABSTTL")
     if type(value) is Hash and value.expiries is not None:
         for at_ms, fields in value.expiries.group_by_time(_FIELDS_PER_HPEXPIREAT):
             ctx.propagate(b"HPEXPIREAT", args[1], b"%d" % at_ms, b"FIELDS", b"%d" % len(fields), *fields)
 
 
 def _parse_restore_options(args: Args) -> dict[str, Any]:
-    found: dict[str, Any] = {"replace": False, "absttl": False, "idletime": None, "freq": None}
-    at = 4
-    while at < len(args):
-        option = args[at].lower().decode("latin-1")
+    """Parse RESTORE's options into a dict with the keys `replace`, `absttl`, `idletime` and `freq`."""
+    options: dict[str, Any] = {"replace": False, "absttl": False, "idletime": None, "freq": None}
+    index = 4
+    while index < len(args):
+        option = args[index].lower().decode("latin-1")
         if option in ("replace", "absttl"):
-            found[option] = True
-        elif option == "idletime" and at + 1 < len(args) and found["freq"] is None:
-            at += 1
-            found[option] = parse_integer(args[at])
-            if found[option] < 0:
+            options[option] = True
+        elif option == "idletime" and index + 1 < len(args) and options["freq"] is None:
+            index += 1
+            options[option] = parse_integer(args[index])
+            if options[option] < 0:
                 raise CommandError("ERR Invalid IDLETIME value, must be >= 0")
-        elif option == "freq" and at + 1 < len(args) and found["idletime"] is None:
-            at += 1
-            found[option] = parse_integer(args[at])
-            if not 0 <= found[option] <= 255:
+        elif option == "freq" and index + 1 < len(args) and options["idletime"] is None:
+            index += 1
+            options[option] = parse_integer(args[index])
+            if not 0 <= options[option] <= 255:
                 raise CommandError("ERR Invalid FREQ value, must be >= 0 and <= 255")
         else:
             raise CommandError(errors.SYNTAX)
-        at += 1
-    return found
+        index += 1
+    return options
 
 
 @server_group.command(

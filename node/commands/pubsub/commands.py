@@ -1,4 +1,4 @@
-"""Commands: pub/sub (https://redis.io/docs/interact/pubsub/)."""
+"""Pub/sub commands (https://redis.io/docs/interact/pubsub/)."""
 
 from __future__ import annotations
 
@@ -18,10 +18,10 @@ _PUBLISH_FLAGS = Flag.PUBSUB | Flag.LOADING | Flag.STALE | Flag.FAST | Flag.MAY_
 _QUERY_FLAGS = Flag.PUBSUB | Flag.LOADING | Flag.STALE
 
 _SHARD_CHANNELS = (KeySpec("not_key", last=-1),)
-"""Shard channels belong to slots and are routed as keys are."""
+"""Shard channels hash to slots and are routed like keys."""
 
 
-# Listening ------------------------------------------------------------------------------------------------------------
+# Subscribing ----------------------------------------------------------------------------------------------------------
 
 
 @group.command(
@@ -98,11 +98,14 @@ def sunsubscribe(ctx: Context, args: Args) -> Reply:
     return ctx.node.pubsub.unsubscribe(ctx.client, SubscriptionKind.SHARD, args[1:])
 
 
-# Telling --------------------------------------------------------------------------------------------------------------
+# Publishing -----------------------------------------------------------------------------------------------------------
 
 
 def _publish_message(ctx: Context, args: Args, sharded: bool) -> int:
-    """Hand the message out here, and to whoever else has listeners: the bus's nodes in a cluster, else the replicas."""
+    """Deliver a message to local subscribers and return their number.
+
+    The message is also forwarded: over the cluster bus in cluster mode, otherwise to the replicas.
+    """
     node = ctx.node
     receivers = node.pubsub.publish(args[1], args[2], sharded)
     if node.cluster is not None:
@@ -137,27 +140,27 @@ def spublish(ctx: Context, args: Args) -> Reply:
     return _publish_message(ctx, args, sharded=True)
 
 
-# Looking --------------------------------------------------------------------------------------------------------------
+# Introspection --------------------------------------------------------------------------------------------------------
 
 group.container("PUBSUB", since="2.8.0", summary="Commands that show subscriptions.")
 
 
-def _list_matching_channels(known: dict[bytes, Subscribers], args: Args) -> list[bytes]:
-    """The names, of those that somebody listens to, that match the pattern of a request, or all."""
+def _list_matching_channels(channels: dict[bytes, Subscribers], args: Args) -> list[bytes]:
+    """Return the names in `channels` that match the request's optional pattern."""
     if len(args) == 2:
-        return list(known)
+        return list(channels)
     if len(args) > 3:
         raise CommandError(
             f"ERR unknown subcommand or wrong number of arguments for '{args[1].decode('utf-8', 'surrogateescape')}'."
             " Try PUBSUB HELP."
         )
     matches = compile_glob(args[2])
-    return [name for name in known if matches(name)]
+    return [name for name in channels if matches(name)]
 
 
-def _count_subscribers(known: dict[bytes, Subscribers], names: list[bytes]) -> list[bytes | int]:
-    """Each name with the number of its subscribers behind it."""
-    return [item for name in names for item in (name, len(known.get(name, ())))]
+def _count_subscribers(channels: dict[bytes, Subscribers], names: list[bytes]) -> list[bytes | int]:
+    """Return a flat list of each name in `names` followed by its number of subscribers."""
+    return [item for name in names for item in (name, len(channels.get(name, ())))]
 
 
 @group.command(

@@ -1,6 +1,6 @@
-"""Commands: libraries of functions (https://redis.io/docs/interact/programmability/functions-intro/).
+"""FCALL and FUNCTION: Lua function libraries (https://redis.io/docs/interact/programmability/functions-intro/).
 
-`node/scripts/libraries.py` keeps and runs them. What changes them is told to replicas as it was sent.
+`node/scripts/libraries.py` stores and runs the libraries. Commands that change them are propagated verbatim.
 """
 
 from __future__ import annotations
@@ -68,11 +68,11 @@ group.container("FUNCTION", since="7.0.0", summary="Commands for libraries of fu
     complexity="O(1), not counting that it is compiled.",
 )
 def function_load(ctx: Context, args: Args) -> Reply:
-    words = args[2:-1] if args[-1].lower() != b"replace" or len(args) > 3 else args[2:]
-    unknown = next((word for word in words if word.lower() != b"replace"), None)
+    options = args[2:-1] if args[-1].lower() != b"replace" or len(args) > 3 else args[2:]
+    unknown = next((option for option in options if option.lower() != b"replace"), None)
     if unknown is not None:
         raise CommandError(f"ERR Unknown option given: {unknown.decode('utf-8', 'surrogateescape')}")
-    name = ctx.node.libraries.load(args[-1], replace=bool(words))
+    name = ctx.node.libraries.load(args[-1], replace=bool(options))
     ctx.dirty += 1
     return name.encode()
 
@@ -115,16 +115,18 @@ def function_flush(ctx: Context, args: Args) -> Reply:
 
 
 def _describe_function(function: LibraryFunction) -> Reply:
+    """Return the FUNCTION LIST entry for one function."""
     return {b"name": function.name, b"description": function.description, b"flags": OrderedSet(function.flag_names)}
 
 
 def _describe_library(library: Library, with_code: bool) -> Reply:
-    told: dict[bytes, Reply] = {
+    """Return the FUNCTION LIST entry for `library`, including its source if `with_code` is true."""
+    entry: dict[bytes, Reply] = {
         b"library_name": library.name.encode(),
         b"engine": b"LUA",
         b"functions": [_describe_function(function) for function in library.functions],
     }
-    return told | {b"library_code": library.code} if with_code else told
+    return entry | {b"library_code": library.code} if with_code else entry
 
 
 @group.command(
@@ -140,16 +142,16 @@ def _describe_library(library: Library, with_code: bool) -> Reply:
 )
 def function_list(ctx: Context, args: Args) -> Reply:
     pattern, with_code = None, False
-    words = iter(args[2:])
-    for word in words:
-        if word.lower() == b"withcode" and not with_code:
+    options = iter(args[2:])
+    for option in options:
+        if option.lower() == b"withcode" and not with_code:
             with_code = True
-        elif word.lower() == b"libraryname" and pattern is None:
-            pattern = next(words, None)
+        elif option.lower() == b"libraryname" and pattern is None:
+            pattern = next(options, None)
             if pattern is None:
                 raise CommandError("ERR library name argument was not given")
         else:
-            raise CommandError(f"ERR Unknown argument {word.decode('utf-8', 'surrogateescape')}")
+            raise CommandError(f"ERR Unknown argument {option.decode('utf-8', 'surrogateescape')}")
     matches = compile_glob(b"*" if pattern is None else pattern, nocase=True)
     libraries = ctx.node.libraries.by_name.values()
     return [_describe_library(library, with_code) for library in libraries if matches(library.name.encode())]

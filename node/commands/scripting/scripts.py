@@ -1,4 +1,4 @@
-"""Commands: scripts in Lua (https://redis.io/docs/interact/programmability/eval-intro/). `node/scripts` runs them."""
+"""EVAL and SCRIPT: Lua scripts (https://redis.io/docs/interact/programmability/eval-intro/). `node/scripts/` runs them."""
 
 from __future__ import annotations
 
@@ -17,6 +17,7 @@ _COMPLEXITY = "Depends on the script."
 
 
 def build_script_key_specs(flags: str, notes: str = "") -> tuple[KeySpec, ...]:
+    """Return the key specs of a command of the form `NAME script numkeys [key ...]`."""
     return (KeySpec(flags, begin=2, count_at=0, first_at=1, notes=notes),)
 
 
@@ -129,8 +130,8 @@ def script_load(ctx: Context, args: Args) -> Reply:
     complexity="O(N) for N scripts, so O(1) for one.",
 )
 def script_exists(ctx: Context, args: Args) -> Reply:
-    known = ctx.node.scripts.by_name
-    return [int(name.lower() in known) for name in args[2:]]
+    cached = ctx.node.scripts.by_name
+    return [int(name.lower() in cached) for name in args[2:]]
 
 
 @group.command(

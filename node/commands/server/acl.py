@@ -1,4 +1,7 @@
-"""ACL: users and what they may do (https://redis.io/docs/latest/operate/oss_and_stack/management/security/acl/)."""
+"""The ACL command: manage users and their permissions.
+
+See https://redis.io/docs/latest/operate/oss_and_stack/management/security/acl/.
+"""
 
 from __future__ import annotations
 
@@ -97,12 +100,13 @@ def acl_getuser(ctx: Context, args: Args) -> Reply:
         b"flags": OrderedSet(user.flags),
         b"passwords": list(user.passwords),
         **_describe_selector(first),
-        b"selectors": [_describe_selector(one) for one in others],
+        b"selectors": [_describe_selector(selector) for selector in others],
     }
 
 
 def _describe_selector(selector: Selector) -> dict[bytes, object]:
-    limits = {} if selector.databases is None else {b"databases": selector.database_rules}  # Only Valkey has these.
+    """Return the commands, key patterns and channel patterns of `selector` as fields of an ACL GETUSER reply."""
+    limits = {} if selector.databases is None else {b"databases": selector.database_rules}  # Only Valkey has this field.
     return {
         b"commands": selector.command_rules,
         b"keys": selector.key_rules,
@@ -149,7 +153,7 @@ def acl_whoami(ctx: Context, args: Args) -> Reply:
     return ctx.client.user.encode("utf-8", "surrogateescape")
 
 
-# What may be done -----------------------------------------------------------------------------------------------------
+# Permissions ----------------------------------------------------------------------------------------------------------
 
 
 @group.command(
@@ -167,10 +171,10 @@ def acl_cat(ctx: Context, args: Args) -> Reply:
     categories = ctx.node.users.catalog.categories
     if len(args) == 2:
         return list(categories)
-    found = categories.get(args[2].lower())
-    if found is None:
+    commands = categories.get(args[2].lower())
+    if commands is None:
         raise CommandError(f"ERR Unknown category '{to_text(args[2][:128])}'")
-    return [command.name.encode() for command in found]
+    return [command.name.encode() for command in commands]
 
 
 @group.command(
@@ -191,9 +195,9 @@ def acl_dryrun(ctx: Context, args: Args) -> Reply:
     except CommandError:
         raise CommandError(f"ERR Command '{to_text(request[0])}' not found") from None
     command.check_arity(request)
-    place = DatabaseScope(ctx.client.database.index, len(node.databases))
-    found = find_denial(node.users.get_permissions(user), command, request, place)
-    return OK if found is None else format_denial(found, user.name, command, request).encode("utf-8", "surrogateescape")
+    location = DatabaseScope(ctx.client.database.index, len(node.databases))
+    denied = find_denial(node.users.get_permissions(user), command, request, location)
+    return OK if denied is None else format_denial(denied, user.name, command, request).encode("utf-8", "surrogateescape")
 
 
 @group.command(
@@ -239,10 +243,11 @@ def acl_log(ctx: Context, args: Args) -> Reply:
 
 
 def _subcommand_arity_error(args: Args) -> CommandError:
+    """Return the error for an ACL subcommand that got too many arguments."""
     return CommandError(f"ERR unknown subcommand or wrong number of arguments for '{to_text(args[1])}'. Try ACL HELP.")
 
 
-# Files ----------------------------------------------------------------------------------------------------------------
+# The ACL file ---------------------------------------------------------------------------------------------------------
 
 
 @group.command(

@@ -1,4 +1,4 @@
-"""Commands about the server as a whole: its data, its time, its end. INFO's sections are in `node.info`."""
+"""Commands for the server as a whole, such as FLUSHALL, INFO, MONITOR and SHUTDOWN. INFO's sections are in `node/stats/`."""
 
 from __future__ import annotations
 
@@ -95,13 +95,19 @@ def flushdb(ctx: Context, args: Args) -> Reply:
 
 
 def _check_flush_options(args: Args) -> None:
-    """ASYNC and SYNC are the same here: memory is always freed little by little, and counts as free at once."""
+    """Raise a syntax error unless a flush command has at most one option, ASYNC or SYNC.
+
+    Both behave the same: memory is always freed incrementally, and is accounted as free at once.
+    """
     if len(args) > 2 or (len(args) == 2 and args[1].lower() not in (b"async", b"sync")):
         raise CommandError(errors.SYNTAX)
 
 
 def _finish_flush(ctx: Context, args: Args, removed: int) -> Reply:
-    """Told to replicas even when there was nothing here: they may have more than we know."""
+    """Count the `removed` keys as changes, propagate the flush and return OK.
+
+    The flush is propagated even if nothing was removed, because replicas may hold keys that this node does not.
+    """
     ctx.dirty += removed
     ctx.propagate(*args)
     return OK
@@ -124,25 +130,26 @@ def swapdb(ctx: Context, args: Args) -> Reply:
     if node.clustered:
         raise CommandError("ERR SWAPDB is not allowed in cluster mode")
     first, second = _parse_db_index(args[1], "first"), _parse_db_index(args[2], "second")
-    one, other = get_database(node, first), get_database(node, second)
-    if one is not other:
+    first_db, second_db = get_database(node, first), get_database(node, second)
+    if first_db is not second_db:
         for observer in ctx.node.observers:
-            observer.on_database_replaced(one, other)
-            observer.on_database_replaced(other, one)
-        one.swap(other)
-        node.key_access.swap(one, other)
+            observer.on_database_replaced(first_db, second_db)
+            observer.on_database_replaced(second_db, first_db)
+        first_db.swap(second_db)
+        node.key_access.swap(first_db, second_db)
     ctx.dirty += 1
     return OK
 
 
 def _parse_db_index(text: bytes, which: str) -> int:
+    """Parse a database index of SWAPDB. `which` ("first" or "second") goes into the error message."""
     index = parse_int(text)
     if index is None or not INT_MIN <= index <= INT_MAX:
         raise CommandError(f"ERR invalid {which} DB index")
     return index
 
 
-# Telling --------------------------------------------------------------------------------------------------------------
+# Information ----------------------------------------------------------------------------------------------------------
 
 
 @group.command(
@@ -160,8 +167,8 @@ def _parse_db_index(text: bytes, which: str) -> int:
     history=(("7.0.0", "Takes more than one section."),),
 )
 def info_command(ctx: Context, args: Args) -> Reply:
-    asked = [section.lower().decode("latin-1") for section in args[1:]]
-    return Verbatim(format_info(ctx.node, asked).encode("utf-8", "surrogateescape"))
+    sections = [section.lower().decode("latin-1") for section in args[1:]]
+    return Verbatim(format_info(ctx.node, sections).encode("utf-8", "surrogateescape"))
 
 
 @group.command(
@@ -218,11 +225,12 @@ def lolwut(ctx: Context, args: Args) -> Reply:
     return Verbatim(f"{picture}\n16384 slots, {_clamp_size(shards, 200)} shards. {signature}".encode())
 
 
-def _clamp_size(number: int, most: int) -> int:
-    return min(max(1, number), most)
+def _clamp_size(number: int, maximum: int) -> int:
+    """Clamp `number` to the range from 1 to `maximum`."""
+    return min(max(1, number), maximum)
 
 
-# The end --------------------------------------------------------------------------------------------------------------
+# Shutdown -------------------------------------------------------------------------------------------------------------
 
 
 @group.command(
@@ -235,12 +243,12 @@ def _clamp_size(number: int, most: int) -> int:
     history=(("7.0.0", "Takes `NOW`, `FORCE` and `ABORT`."), ("9.0.0", "Takes `SAFE` and `FAILOVER`.")),
 )
 def shutdown(ctx: Context, args: Args) -> Reply:
-    words = {word.lower().decode("latin-1") for word in args[1:]}
-    if words - _SHUTDOWN_OPTIONS or {"save", "nosave"} <= words or ("abort" in words and len(args) > 2):
+    options = {option.lower().decode("latin-1") for option in args[1:]}
+    if options - _SHUTDOWN_OPTIONS or {"save", "nosave"} <= options or ("abort" in options and len(args) > 2):
         raise CommandError(errors.SYNTAX)
-    if "abort" in words:
+    if "abort" in options:
         ctx.node.shutdown.abort()
         return OK
-    if "failover" in words and not ctx.node.clustered:
+    if "failover" in options and not ctx.node.clustered:
         raise CommandError("ERR SHUTDOWN FAILOVER is only supported in cluster mode.")
-    return ctx.node.shutdown.request(words)
+    return ctx.node.shutdown.request(options)

@@ -1,4 +1,4 @@
-"""CONFIG: settings as `node.config` knows them, and the counters that RESETSTAT clears."""
+"""The CONFIG command: read, change and rewrite settings, and reset statistics."""
 
 from __future__ import annotations
 
@@ -99,8 +99,8 @@ def config_resetstat(ctx: Context, args: Args) -> Reply:
     node.stats.reset()
     node.slot_stats.reset()
     node.commands.reset_stats()
-    for counting in (node.command_log.slow, node.memory, node.rdb_saver, node.aof):
-        counting.reset_stats()
+    for component in (node.command_log.slow, node.memory, node.rdb_saver, node.aof):
+        component.reset_stats()
     return OK
 
 

@@ -1,7 +1,8 @@
-"""DEBUG: what tests need and nobody else, so it must be allowed by `enable-debug-command`.
+"""The DEBUG command, which is meant for tests and must be enabled with `enable-debug-command`.
 
-What names something that does not exist here (quicklists, heap maps) answers as a server that has nothing to do.
-DEBUG SLEEP and PANIC are I/O.
+Subcommands for structures that hashslot does not have (quicklists, heap maps) succeed and do nothing.
+
+Performs I/O: DEBUG SLEEP blocks the process and DEBUG PANIC aborts it.
 """
 
 from __future__ import annotations
@@ -56,7 +57,7 @@ _WRONG_TYPE_NAME = (
 )
 _LEADING_FLOAT = re.compile(rb"\s*[+-]?(\d+\.?\d*|\.\d+)([eE][+-]?\d+)?")
 _PAYLOAD_OVERHEAD_BYTES = 11
-"""Of a payload: the type before the body, version and checksum behind it."""
+"""The bytes of a DUMP payload outside its body: the type before it, the version and checksum after it."""
 _PACKED_MAX = 4 << 30
 
 
@@ -68,21 +69,24 @@ _MODULE_TYPE_NUMBER = 5
 
 
 def _mix_ordered(digest: bytes, data: bytes) -> bytes:
-    """Mix in data so that order counts."""
+    """Mix `data` into `digest` so that the result depends on the order of mixing (Redis's `mixDigest`)."""
     return hashlib.sha1(_mix_unordered(digest, data)).digest()
 
 
 def _mix_unordered(digest: bytes, data: bytes) -> bytes:
-    """Mix in data so that order does not count."""
+    """Mix `data` into `digest` so that the result does not depend on the order of mixing (Redis's `xorDigest`)."""
     return _xor_digests(digest, hashlib.sha1(data).digest())
 
 
-def _xor_digests(one: bytes, other: bytes) -> bytes:
-    return (int.from_bytes(one, "big") ^ int.from_bytes(other, "big")).to_bytes(20, "big")
+def _xor_digests(left: bytes, right: bytes) -> bytes:
+    return (int.from_bytes(left, "big") ^ int.from_bytes(right, "big")).to_bytes(20, "big")
 
 
 def compute_value_digest(value: Value, expires: bool, digest: bytes = _EMPTY_DIGEST) -> bytes:
-    """The digest of a value (DEBUG DIGEST-VALUE), going on from `digest`: equal on servers that hold equal data."""
+    """Return the DEBUG DIGEST-VALUE digest of `value`, mixed into `digest`. `expires` says whether the key has a TTL.
+
+    Servers that hold equal data compute equal digests.
+    """
     digest = _mix_ordered(digest, _TYPE_NUMBERS.get(get_type_name(value), _MODULE_TYPE_NUMBER).to_bytes(4, "big"))
     if isinstance(value, Hash):
         for field, text in value.as_mapping().items():
@@ -98,7 +102,7 @@ def compute_value_digest(value: Value, expires: bool, digest: bytes = _EMPTY_DIG
     elif isinstance(value, ZSet):
         for member, score in value.as_mapping().items():
             digest = _mix_unordered(digest, _mix_ordered(_mix_ordered(_EMPTY_DIGEST, member), format_double(score)))
-    elif isinstance(value, VectorSet):  # Links differ from node to node.
+    elif isinstance(value, VectorSet):  # The graph's links differ between servers, so skip them.
         for node in value.by_id.values():
             digest = _mix_unordered(
                 digest,
@@ -106,7 +110,7 @@ def compute_value_digest(value: Value, expires: bool, digest: bytes = _EMPTY_DIG
                     _mix_ordered(_mix_ordered(_EMPTY_DIGEST, node.name), value.graph.vector(node.id)), node.attributes
                 ),
             )
-    elif get_type_name(value) not in _TYPE_NUMBERS:  # another module's: what is saved of it
+    elif get_type_name(value) not in _TYPE_NUMBERS:  # Another module type: digest its serialized form.
         digest = _mix_ordered(digest, SAVERS[type(value)](value, SaveOptions(compress=False))[1])
     elif isinstance(value, Set):
         for member in value.members():
@@ -117,7 +121,7 @@ def compute_value_digest(value: Value, expires: bool, digest: bytes = _EMPTY_DIG
 
 
 def compute_dataset_digest(databases: list[Database]) -> bytes:
-    """The digest of all data (DEBUG DIGEST), zeros when there is none."""
+    """Return the DEBUG DIGEST digest of all `databases`, which is all zeros if they are empty."""
     total = _EMPTY_DIGEST
     for database in databases:
         if not len(database):
@@ -147,12 +151,17 @@ def _debug_digest_value(ctx: Context, args: Args) -> Reply:
 
 
 def _debug_sleep(ctx: Context, args: Args) -> Reply:
-    found = _LEADING_FLOAT.match(args[2])
-    time.sleep(max(0.0, float(found.group())) if found else 0)
+    """Handle DEBUG SLEEP: block the whole server for the given number of seconds."""
+    number = _LEADING_FLOAT.match(args[2])
+    time.sleep(max(0.0, float(number.group())) if number else 0)
     return OK
 
 
 def _require_value(ctx: Context, key: bytes) -> Value:
+    """Return the value at `key` without expiring or touching it.
+
+    Raises: CommandError if the key does not exist.
+    """
     value = ctx.database.get_mapping(key).get(key)
     if value is None:
         raise CommandError(errors.NO_SUCH_KEY)
@@ -160,6 +169,7 @@ def _require_value(ctx: Context, key: bytes) -> Value:
 
 
 def _debug_object(ctx: Context, args: Args) -> Reply:
+    """Handle DEBUG OBJECT: report a value's encoding, serialized length and idle time."""
     value = _require_value(ctx, args[2])
     access = ctx.node.key_access
     idle_s = 0 if access.is_lfu else access.get_idle_ms(ctx.database, args[2]) // 1000
@@ -172,6 +182,7 @@ def _debug_object(ctx: Context, args: Args) -> Reply:
 
 
 def _debug_listpack(ctx: Context, args: Args) -> Reply:
+    """Handle DEBUG LISTPACK: print the DUMP payload of a listpack-encoded value to standard output."""
     value = _require_value(ctx, args[2])
     if get_encoding(value, ctx.node.config) != "listpack":
         raise CommandError("ERR Not a listpack encoded object.")
@@ -188,6 +199,7 @@ def _parse_non_negative(text: bytes) -> int:
 
 
 def _debug_populate(ctx: Context, args: Args) -> Reply:
+    """Handle DEBUG POPULATE: create numbered string keys, skipping those that exist. The keys are not propagated."""
     count = _parse_non_negative(args[2])
     prefix = args[3] if len(args) > 3 else b"key"
     size = _parse_non_negative(args[4]) if len(args) > 4 else 0
@@ -217,6 +229,7 @@ _SAMPLE_REPLIES: dict[bytes, Callable[[], Reply]] = {
 
 
 def _debug_protocol(ctx: Context, args: Args) -> Reply:
+    """Handle DEBUG PROTOCOL: return a sample reply of the requested RESP type."""
     kind = args[2].lower()
     if kind == b"push":
         if ctx.client.resp < 3:
@@ -235,17 +248,20 @@ def _debug_set_active_expire(ctx: Context, args: Args) -> Reply:
 
 
 def _debug_reload(ctx: Context, args: Args) -> Reply:
-    """Save, drop all data and load it again. Replicas are told nothing: they have what is loaded."""
-    words = {word.upper() for word in args[2:]}
-    if words - {b"MERGE", b"NOFLUSH", b"NOSAVE"}:
+    """Handle DEBUG RELOAD: save the RDB file, flush all data and load the file again.
+
+    Nothing is propagated, because replicas already have the data that is loaded.
+    """
+    options = {word.upper() for word in args[2:]}
+    if options - {b"MERGE", b"NOFLUSH", b"NOSAVE"}:
         raise CommandError("ERR DEBUG RELOAD only supports the MERGE, NOFLUSH and NOSAVE options.")
     node = ctx.node
     try:
-        if b"NOSAVE" not in words:
+        if b"NOSAVE" not in options:
             node.rdb_saver.save_blocking()
-        if b"NOFLUSH" not in words:
+        if b"NOFLUSH" not in options:
             node.flush_databases(node.databases)
-        load_rdb_blocking(node, node.rdb_saver.path, merge=b"MERGE" in words)
+        load_rdb_blocking(node, node.rdb_saver.path, merge=b"MERGE" in options)
     except (OSError, LoadError) as error:
         log.warning("DEBUG RELOAD: %s", error)
         raise CommandError("ERR Error trying to load the RDB dump, check server logs.") from None
@@ -270,6 +286,7 @@ def _debug_set_disable_deny_scripts(ctx: Context, args: Args) -> Reply:
 
 
 def _debug_replybuffer(ctx: Context, args: Args) -> Reply:
+    """Handle DEBUG REPLYBUFFER: validate the arguments and do nothing, since reply buffers have no fixed size here."""
     if args[2].upper() == b"PEAK-RESET-TIME":
         if args[3].lower() not in (b"never", b"reset"):
             parse_integer(args[3])
@@ -291,6 +308,7 @@ def _debug_quicklist_packed_threshold(ctx: Context, args: Args) -> Reply:
 
 
 def _debug_no_op(ctx: Context, args: Args) -> Reply:
+    """Reply OK to a subcommand that has no effect in hashslot."""
     return OK
 
 
@@ -300,6 +318,7 @@ def _debug_change_repl_id(ctx: Context, args: Args) -> Reply:
 
 
 def _debug_replicate(ctx: Context, args: Args) -> Reply:
+    """Handle DEBUG REPLICATE: propagate the given command without executing it."""
     ctx.propagate(*args[2:])
     return OK
 
@@ -315,12 +334,13 @@ def _debug_close_link_on_packet_drop(ctx: Context, args: Args) -> Reply:
 
 
 def _atoi(text: bytes) -> int:
-    """What C's `atoi` makes of it: the digits that it begins with."""
-    found = re.match(rb"\s*[+-]?\d+", text)
-    return int(found.group()) if found else 0
+    """Parse the leading digits of `text` as C's `atoi` does. Return 0 if there are none."""
+    digits = re.match(rb"\s*[+-]?\d+", text)
+    return int(digits.group()) if digits else 0
 
 
 def _debug_restart(ctx: Context, args: Args) -> Reply:
+    """Handle DEBUG RESTART: rewrite the configuration file, if there is one, and restart after an optional delay."""
     delay_ms = parse_integer(args[2]) if len(args) > 2 else 0
     node = ctx.node
     path = node.identity.config_file or node.config.file
@@ -342,6 +362,7 @@ def _debug_panic(ctx: Context, args: Args) -> Reply:
 
 
 def _debug_error(ctx: Context, args: Args) -> Reply:
+    """Handle DEBUG ERROR: reply with the given text as an error."""
     raise CommandError(args[2].decode("utf-8", "surrogateescape").replace("\r", " ").replace("\n", " "))
 
 
@@ -403,10 +424,11 @@ _SUBCOMMANDS: dict[bytes, tuple[int, int, SubcommandHandler, str, str]] = {
     b"SLEEP": (3, 3, _debug_sleep, "<seconds>", "Hold the whole server. Decimals allowed."),
     b"STRINGMATCH-LEN": (4, 4, _debug_stringmatch_len, "<pattern> <string>", "Whether a glob pattern matches a string."),
 }
-"""By name: fewest and most arguments (counted from the command's name), what to do, syntax, and the line in HELP."""
+"""Subcommand name -> minimum and maximum of `len(args)`, handler, syntax and HELP text."""
 
 
 def _format_help() -> list[str]:
+    """Return the lines of DEBUG HELP."""
     lines = ["DEBUG <subcommand> [<arg> [value] [opt] ...]. Subcommands are:"]
     for name, (_, _, _, syntax, summary) in _SUBCOMMANDS.items():
         lines += [f"{name.decode()} {syntax}".rstrip(), f"    {summary}"]
@@ -414,11 +436,12 @@ def _format_help() -> list[str]:
 
 
 def _unknown_subcommand_error(args: Args) -> CommandError:
-    shown = args[1][:128].decode("utf-8", "surrogateescape")
-    return CommandError(f"ERR unknown subcommand or wrong number of arguments for '{shown}'. Try DEBUG HELP.")
+    name = args[1][:128].decode("utf-8", "surrogateescape")
+    return CommandError(f"ERR unknown subcommand or wrong number of arguments for '{name}'. Try DEBUG HELP.")
 
 
 def _is_debug_allowed(ctx: Context) -> bool:
+    """Return whether `enable-debug-command` lets this client use DEBUG."""
     setting = ctx.node.config.enable_debug_command
     return setting == "yes" or (setting == "local" and ctx.client.is_local)
 
@@ -437,7 +460,7 @@ def debug(ctx: Context, args: Args) -> Reply:
     name = args[1].upper()
     if name == b"HELP" and len(args) == 2:
         return _format_help()
-    known = _SUBCOMMANDS.get(name)
-    if known is None or not known[0] <= len(args) <= known[1]:
+    entry = _SUBCOMMANDS.get(name)
+    if entry is None or not entry[0] <= len(args) <= entry[1]:
         raise _unknown_subcommand_error(args)
-    return known[2](ctx, args)
+    return entry[2](ctx, args)

@@ -1,4 +1,4 @@
-"""HOTKEYS: asking for the keys that cost most."""
+"""The HOTKEYS command: find the keys that use the most CPU time or network traffic."""
 
 from __future__ import annotations
 
@@ -42,15 +42,15 @@ def hotkeys_start(ctx: Context, args: Args) -> Reply:
         raise CommandError("ERR hotkey tracking session already in progress")
     if len(args) < 4 or args[2].lower() != b"metrics":
         raise CommandError("ERR METRICS parameter is required")
-    wanted = _parse_bounded(args[3], 1, len(_METRICS), _BAD_METRICS)
-    metrics, options = _parse_metrics(args[4 : 4 + wanted], wanted), OptionReader(args, 4 + wanted)
+    metric_count = _parse_bounded(args[3], 1, len(_METRICS), _BAD_METRICS)
+    metrics, options = _parse_metrics(args[4 : 4 + metric_count], metric_count), OptionReader(args, 4 + metric_count)
     count, duration_s, sample, slots = 10, 0, 1, frozenset[int]()
     for option in options:
         if option == b"COUNT":
             count = _parse_bounded(options.next_value(), 1, _COUNT_MAX, f"ERR COUNT must be between 1 and {_COUNT_MAX}")
         elif option == b"DURATION":
-            problem = f"ERR DURATION must be between 1 and {_SECONDS_MAX}"
-            duration_s = _parse_bounded(options.next_value(), 1, _SECONDS_MAX, problem)
+            error_text = f"ERR DURATION must be between 1 and {_SECONDS_MAX}"
+            duration_s = _parse_bounded(options.next_value(), 1, _SECONDS_MAX, error_text)
         elif option == b"SAMPLE":
             sample = _parse_bounded(options.next_value(), 1, INT_MAX, "ERR SAMPLE ratio must be positive")
         elif option == b"SLOTS":
@@ -61,22 +61,26 @@ def hotkeys_start(ctx: Context, args: Args) -> Reply:
     return OK
 
 
-def _parse_metrics(words: Args, wanted: int) -> list[str]:
-    """The metrics that these words name."""
-    found: list[str] = []
-    for name in (word.lower().decode("latin-1") for word in words):
-        if name in found:
+def _parse_metrics(names: Args, expected_count: int) -> list[str]:
+    """Return the valid metric names among `names`, in lower case.
+
+    Raises: CommandError if a metric repeats, none is valid, or there are not `expected_count` names.
+    """
+    metrics: list[str] = []
+    for name in (raw_name.lower().decode("latin-1") for raw_name in names):
+        if name in metrics:
             raise CommandError(f"ERR METRICS {name.upper()} defined more than once!")
         if name in _METRICS:
-            found.append(name)
-    if words and not found:
+            metrics.append(name)
+    if names and not metrics:
         raise CommandError("ERR METRICS no valid metrics passed. Supported: CPU|NET")
-    if len(words) != wanted:
+    if len(names) != expected_count:
         raise CommandError("ERR METRICS count does not match number of metric types provided")
-    return found
+    return metrics
 
 
 def _parse_slots(ctx: Context, options: OptionReader) -> frozenset[int]:
+    """Consume the count and the slot numbers of HOTKEYS START's SLOTS option, and return the slots."""
     if not ctx.node.clustered:
         raise CommandError("ERR SLOTS parameter cannot be used in non-cluster mode")
     count = _parse_bounded(options.next_value(), 1, SLOT_COUNT, _BAD_SLOTS)
@@ -91,11 +95,14 @@ def _parse_slots(ctx: Context, options: OptionReader) -> frozenset[int]:
     return frozenset(slots)
 
 
-def _parse_bounded(text: bytes, least: int, most: int, problem: str) -> int:
-    """A number in these bounds. CommandError with this text for another."""
+def _parse_bounded(text: bytes, low: int, high: int, error_text: str) -> int:
+    """Parse an integer between `low` and `high`, inclusive.
+
+    Raises: CommandError with the message `error_text` otherwise.
+    """
     number = parse_int(text)
-    if number is None or not least <= number <= most:
-        raise CommandError(problem)
+    if number is None or not low <= number <= high:
+        raise CommandError(error_text)
     return number
 
 
@@ -110,8 +117,8 @@ def _parse_bounded(text: bytes, least: int, most: int, problem: str) -> int:
     of="HOTKEYS",
 )
 def hotkeys_get(ctx: Context, args: Args) -> Reply:
-    told = ctx.node.hotkeys.build_reply()
-    return None if told is None else [told]
+    result = ctx.node.hotkeys.build_reply()
+    return None if result is None else [result]
 
 
 @group.command(

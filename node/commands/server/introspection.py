@@ -1,4 +1,4 @@
-"""COMMAND: what there is, told from the declarations that stand beside the handlers."""
+"""The COMMAND command, which reports the metadata declared beside each handler."""
 
 from __future__ import annotations
 
@@ -26,12 +26,15 @@ _FLAG_NAMES = [(flag, (flag.name or "").lower()) for flag in Flag if flag and fl
 
 
 def list_flag_names(command: Command) -> list[str]:
-    """The flags as COMMAND INFO prints them."""
+    """Return the command's flags as COMMAND INFO names them."""
     return [name for flag, name in _FLAG_NAMES if command.flags & flag]
 
 
 def compute_legacy_key_range(command: Command) -> tuple[int, int, int]:
-    """First key, last key and step, as COMMAND told them before there were key specs; zeros where they can't say."""
+    """Return the first key, last key and step that COMMAND reported before key specs existed.
+
+    Key specs that this form cannot express are skipped; the result is all zeros if none is left.
+    """
     first, last, step, previous = 0, 0, 0, 0
     for spec in command.keys:
         if spec.unknown or spec.keyword or spec.count_at is not None or (previous and previous != spec.begin - 1):
@@ -43,35 +46,35 @@ def compute_legacy_key_range(command: Command) -> tuple[int, int, int]:
 
 
 def describe_key_spec(spec: KeySpec) -> dict[bytes, object]:
-    """One key spec as COMMAND INFO prints it."""
+    """Return the COMMAND INFO representation of one key spec."""
     names = spec.flags.split()
     if spec.incomplete and "incomplete" not in names:
         names.append("incomplete")
-    told: dict[bytes, object] = {b"notes": spec.notes.encode()} if spec.notes else {}
-    told[b"flags"] = OrderedSet(names)
+    reply: dict[bytes, object] = {b"notes": spec.notes.encode()} if spec.notes else {}
+    reply[b"flags"] = OrderedSet(names)
     if spec.unknown:
-        told[b"begin_search"] = told[b"find_keys"] = {b"type": b"unknown", b"spec": {}}
-        return told
+        reply[b"begin_search"] = reply[b"find_keys"] = {b"type": b"unknown", b"spec": {}}
+        return reply
     if spec.keyword:
-        where: dict[bytes, object] = {b"keyword": spec.keyword.encode(), b"startfrom": spec.begin}
-        told[b"begin_search"] = {b"type": b"keyword", b"spec": where}
+        search: dict[bytes, object] = {b"keyword": spec.keyword.encode(), b"startfrom": spec.begin}
+        reply[b"begin_search"] = {b"type": b"keyword", b"spec": search}
     else:
-        told[b"begin_search"] = {b"type": b"index", b"spec": {b"index": spec.begin}}
+        reply[b"begin_search"] = {b"type": b"index", b"spec": {b"index": spec.begin}}
     if spec.count_at is None:
-        told[b"find_keys"] = {
+        reply[b"find_keys"] = {
             b"type": b"range",
             b"spec": {b"lastkey": spec.last, b"keystep": spec.step, b"limit": spec.limit},
         }
     else:
-        told[b"find_keys"] = {
+        reply[b"find_keys"] = {
             b"type": b"keynum",
             b"spec": {b"keynumidx": spec.count_at, b"firstkey": spec.first_at, b"keystep": spec.step},
         }
-    return told
+    return reply
 
 
 def describe_command(command: Command) -> list[object]:
-    """A command as COMMAND INFO prints it."""
+    """Return the COMMAND INFO entry for `command`, including its subcommands."""
     return [
         command.name.encode(),
         command.arity,
@@ -95,7 +98,7 @@ def describe_command(command: Command) -> list[object]:
     hints=("nondeterministic_output_order",),
 )
 def command(ctx: Context, args: Args) -> Reply:
-    return [describe_command(one) for one in ctx.node.commands]
+    return [describe_command(entry) for entry in ctx.node.commands]
 
 
 @group.command(
@@ -125,62 +128,64 @@ def command_count(ctx: Context, args: Args) -> Reply:
 )
 def command_info(ctx: Context, args: Args) -> Reply:
     if len(args) == 2:
-        return [describe_command(one) for one in ctx.node.commands]
-    found = [ctx.node.commands.find_by_full_name(name) for name in args[2:]]
-    return [None if one is None else describe_command(one) for one in found]
+        return [describe_command(entry) for entry in ctx.node.commands]
+    commands = [ctx.node.commands.find_by_full_name(name) for name in args[2:]]
+    return [None if entry is None else describe_command(entry) for entry in commands]
 
 
 # COMMAND DOCS ---------------------------------------------------------------------------------------------------------
 
 
 def build_command_docs(command: Command) -> dict[bytes, object]:
-    """A command as COMMAND DOCS prints it."""
-    told: dict[bytes, object] = {
+    """Return the COMMAND DOCS entry for `command`, including its subcommands."""
+    docs: dict[bytes, object] = {
         b"summary": command.summary.encode(),
         b"since": command.since.encode(),
         b"group": command.group.encode(),
         b"complexity": command.complexity.encode(),
     }
     if command.deprecated_since:
-        told[b"doc_flags"] = OrderedSet(["deprecated"])
-        told[b"deprecated_since"] = command.deprecated_since.encode()
-        told[b"replaced_by"] = command.replaced_by.encode()
+        docs[b"doc_flags"] = OrderedSet(["deprecated"])
+        docs[b"deprecated_since"] = command.deprecated_since.encode()
+        docs[b"replaced_by"] = command.replaced_by.encode()
     if command.history:
-        told[b"history"] = OrderedSet([version.encode(), change.encode()] for version, change in command.history)
+        docs[b"history"] = OrderedSet([version.encode(), change.encode()] for version, change in command.history)
     arguments = parse_syntax(command.syntax, 2 if "|" in command.name else 1)
     if arguments:
-        told[b"arguments"] = _build_argument_docs(arguments, _iter_key_spec_indexes(command))
+        docs[b"arguments"] = _build_argument_docs(arguments, _iter_key_spec_indexes(command))
     if command.subcommands:
-        told[b"subcommands"] = {one.name.encode(): build_command_docs(one) for one in command.subcommands.values()}
-    return told
+        docs[b"subcommands"] = {
+            subcommand.name.encode(): build_command_docs(subcommand) for subcommand in command.subcommands.values()
+        }
+    return docs
 
 
 def _iter_key_spec_indexes(command: Command) -> Iterator[int]:
-    """Which key spec finds each argument that is a key: one each, and the last one all that are left."""
+    """Yield the key spec index for each key argument in turn. The last index repeats for all remaining keys."""
     yield from range(len(command.keys))
     while command.keys:
         yield len(command.keys) - 1
 
 
 def _build_argument_docs(arguments: Iterable[Argument], specs: Iterator[int]) -> list[dict[bytes, object]]:
-    """`specs`: the numbers of the command's key specs, of which each argument that is a key takes the next."""
-    told = []
+    """Return the `arguments` field of COMMAND DOCS. Each key argument takes its key spec index from `specs`."""
+    docs = []
     for argument in arguments:
         index = next(specs, None) if argument.type == "key" else None
         kind = "string" if argument.type == "key" and index is None else argument.type
-        one: dict[bytes, object] = {b"name": argument.name.encode(), b"type": kind.encode()}
+        entry: dict[bytes, object] = {b"name": argument.name.encode(), b"type": kind.encode()}
         if not argument.arguments:
-            one[b"display_text"] = argument.name.encode()
+            entry[b"display_text"] = argument.name.encode()
         if index is not None:
-            one[b"key_spec_index"] = index
+            entry[b"key_spec_index"] = index
         if argument.token:
-            one[b"token"] = argument.token.encode()
+            entry[b"token"] = argument.token.encode()
         if argument.flags:
-            one[b"flags"] = OrderedSet(argument.flags)
+            entry[b"flags"] = OrderedSet(argument.flags)
         if argument.arguments:
-            one[b"arguments"] = _build_argument_docs(argument.arguments, specs)
-        told.append(one)
-    return told
+            entry[b"arguments"] = _build_argument_docs(argument.arguments, specs)
+        docs.append(entry)
+    return docs
 
 
 @group.command(
@@ -196,10 +201,12 @@ def _build_argument_docs(arguments: Iterable[Argument], specs: Iterator[int]) ->
 )
 def command_docs(ctx: Context, args: Args) -> Reply:
     table = ctx.node.commands
-    chosen = (
-        list(table) if len(args) == 2 else [one for name in args[2:] if (one := table.find_by_full_name(name)) is not None]
+    selected = (
+        list(table)
+        if len(args) == 2
+        else [entry for name in args[2:] if (entry := table.find_by_full_name(name)) is not None]
     )
-    return {one.name.encode(): build_command_docs(one) for one in chosen}
+    return {entry.name.encode(): build_command_docs(entry) for entry in selected}
 
 
 # COMMAND LIST ---------------------------------------------------------------------------------------------------------
@@ -217,27 +224,29 @@ def command_docs(ctx: Context, args: Args) -> Reply:
     of="COMMAND",
 )
 def command_list(ctx: Context, args: Args) -> Reply:
-    chosen: Callable[[Command], bool] = _match_all
+    matches: Callable[[Command], bool] = _match_all
     if len(args) == 5 and args[2].lower() == b"filterby":
-        chosen = _build_command_filter(args[3].lower(), args[4])
+        matches = _build_command_filter(args[3].lower(), args[4])
     elif len(args) != 2:
         raise CommandError(errors.SYNTAX)
-    everything = [one for parent in ctx.node.commands for one in (parent, *parent.subcommands.values())]
-    return [one.name.encode() for one in everything if chosen(one)]
+    everything = [entry for parent in ctx.node.commands for entry in (parent, *parent.subcommands.values())]
+    return [entry.name.encode() for entry in everything if matches(entry)]
 
 
 def _match_all(command: Command) -> bool:
+    """Accept every command; the filter of COMMAND LIST without FILTERBY."""
     return True
 
 
-def _build_command_filter(kind: bytes, wanted: bytes) -> Callable[[Command], bool]:
+def _build_command_filter(kind: bytes, value: bytes) -> Callable[[Command], bool]:
+    """Return the predicate for `COMMAND LIST FILTERBY kind value`."""
     if kind == b"module":
         return lambda command: False
     if kind == b"aclcat":
-        category = "@" + wanted.lower().decode("latin-1")
+        category = "@" + value.lower().decode("latin-1")
         return lambda command: category in command.get_categories()
     if kind == b"pattern":
-        matches = compile_glob(wanted, True)
+        matches = compile_glob(value, True)
         return lambda command: matches(command.name.encode())
     raise CommandError(errors.SYNTAX)
 
@@ -257,7 +266,7 @@ def _build_command_filter(kind: bytes, wanted: bytes) -> Callable[[Command], boo
 )
 def command_getkeys(ctx: Context, args: Args) -> Reply:
     request = args[2:]
-    return [request[at] for at, _ in _find_request_keys(ctx, request)]
+    return [request[index] for index, _ in _find_request_keys(ctx, request)]
 
 
 @group.command(
@@ -272,25 +281,28 @@ def command_getkeys(ctx: Context, args: Args) -> Reply:
 )
 def command_getkeysandflags(ctx: Context, args: Args) -> Reply:
     request = args[2:]
-    return [[request[at], OrderedSet(flags.split())] for at, flags in _find_request_keys(ctx, request)]
+    return [[request[index], OrderedSet(flags.split())] for index, flags in _find_request_keys(ctx, request)]
 
 
 def _find_request_keys(ctx: Context, request: Args) -> list[tuple[int, str]]:
-    """Where the keys of a request stand, each with the flags of its key spec. CommandError with Redis's reasons."""
+    """Return the index of each key in `request`, with the flags of its key spec.
+
+    Raises: CommandError with Redis's message if the command is unknown, has no keys or has invalid arguments.
+    """
     try:
-        found = ctx.node.commands.resolve(request)
+        resolved = ctx.node.commands.resolve(request)
     except CommandError:
         raise CommandError("ERR Invalid command specified") from None
-    if found.find_keys is None and all(spec.flags == "not_key" for spec in found.keys):
+    if resolved.find_keys is None and all(spec.flags == "not_key" for spec in resolved.keys):
         raise CommandError("ERR The command has no key arguments")
     try:
-        found.check_arity(request)
+        resolved.check_arity(request)
     except CommandError:
         raise CommandError("ERR Invalid number of arguments specified for command") from None
-    places = find_keys_and_flags(found, request)
-    if not places and not found.flags & Flag.NO_MANDATORY_KEYS:
+    positions = find_keys_and_flags(resolved, request)
+    if not positions and not resolved.flags & Flag.NO_MANDATORY_KEYS:
         raise CommandError("ERR Invalid arguments specified for command")
-    return places
+    return positions
 
 
 add_help(group, "COMMAND", since="5.0.0", acl=("connection",))

@@ -1,4 +1,4 @@
-"""LATENCY: what has held the node up, and how long each command takes."""
+"""The LATENCY command: latency spikes by event, and per-command latency histograms."""
 
 from __future__ import annotations
 
@@ -109,16 +109,19 @@ def latency_reset(ctx: Context, args: Args) -> Reply:
 )
 def latency_histogram(ctx: Context, args: Args) -> Reply:
     table = ctx.node.commands
-    asked = [one for name in args[2:] if (one := table.find_by_full_name(name)) is not None]
-    chosen = (
-        [one for parent in asked for one in (parent, *parent.subcommands.values())]
+    requested = [command for name in args[2:] if (command := table.find_by_full_name(name)) is not None]
+    selected = (
+        [command for parent in requested for command in (parent, *parent.subcommands.values())]
         if len(args) > 2
         else table.iter_with_subcommands()
     )
     return {
-        one.name.encode(): {b"calls": one.histogram.total, b"histogram_usec": one.histogram.compute_cumulative_counts()}
-        for one in chosen
-        if one.histogram is not None and one.histogram.total
+        command.name.encode(): {
+            b"calls": command.histogram.total,
+            b"histogram_usec": command.histogram.compute_cumulative_counts(),
+        }
+        for command in selected
+        if command.histogram is not None and command.histogram.total
     }
 
 

@@ -1,7 +1,7 @@
-"""LOLWUT: computer art in a terminal, drawn with braille dots (two by four to a character).
+"""The pictures of LOLWUT, drawn with braille characters (two by four dots each).
 
-Version 5 is Georg Nees' "Schotter" (1968): squares that fall out of order row by row. Any other version draws the hash
-slots as a ring whose arcs are the shards.
+Version 5 is Georg Nees's "Schotter" (1968): a grid of squares that grows more disordered row by row. Any other version
+draws the hash slots as a ring with one arc per shard.
 """
 
 from __future__ import annotations
@@ -11,11 +11,11 @@ import math
 from hashslot.gossip.ids import RandomSource
 
 _DOTS = ((0x01, 0x08), (0x02, 0x10), (0x04, 0x20), (0x40, 0x80))
-"""The braille bit of each dot: by row, by column."""
+"""The braille bit of each dot, indexed by row and column."""
 
 
 class Canvas:
-    """Dots on a grid; (0, 0) is the upper left one."""
+    """A grid of dots, with (0, 0) at the top left."""
 
     def __init__(self, width: int, height: int) -> None:
         self.width = width
@@ -23,18 +23,18 @@ class Canvas:
         self._cells = [bytearray((width + 1) // 2) for _ in range((height + 3) // 4)]
 
     def draw_dot(self, x: int, y: int) -> None:
-        """Set a dot; one outside of the grid is nothing."""
+        """Set the dot at (`x`, `y`). Coordinates outside the grid are ignored."""
         if 0 <= x < self.width and 0 <= y < self.height:
             self._cells[y // 4][x // 2] |= _DOTS[y % 4][x % 2]
 
     def draw_line(self, x0: int, y0: int, x1: int, y1: int) -> None:
-        """A straight line, both ends included."""
+        """Draw a straight line, including both end points."""
         steps = max(abs(x1 - x0), abs(y1 - y0), 1)
         for step in range(steps + 1):
             self.draw_dot(round(x0 + (x1 - x0) * step / steps), round(y0 + (y1 - y0) * step / steps))
 
     def draw_square(self, x: float, y: float, side: float, angle: float) -> None:
-        """A square around (x, y), turned by `angle` radians."""
+        """Draw a square centered on (`x`, `y`) and rotated by `angle` radians."""
         reach = side / math.sqrt(2)
         corners = [
             (round(x + reach * math.sin(angle + turn)), round(y + reach * math.cos(angle + turn)))
@@ -44,12 +44,14 @@ class Canvas:
             self.draw_line(x0, y0, x1, y1)
 
     def render(self) -> str:
-        """The picture, one line a row of characters."""
+        """Return the picture as lines of braille characters."""
         return "".join("".join(chr(0x2800 + cell) for cell in row) + "\n" for row in self._cells)
 
 
 def draw_schotter(columns: int, per_row: int, rows: int, random: RandomSource) -> str:
-    """`rows` rows of `per_row` squares on `columns` characters; disorder begins below the second row."""
+    """Draw "Schotter" with `rows` rows of `per_row` squares, `columns` characters wide. The first two
+    rows are undisturbed.
+    """
     width = columns * 2
     padding = 2 if width > 4 else 0
     side = (width - padding * 2) / per_row
@@ -68,15 +70,15 @@ def draw_schotter(columns: int, per_row: int, rows: int, random: RandomSource) -
 
 
 def draw_slot_ring(shards: int, radius: int, random: RandomSource) -> str:
-    """The slots as a ring: `shards` arcs with gaps between them, and keys as dots that fall onto their slots."""
+    """Draw the hash slots as a ring of `shards` arcs, with random dots inside that represent keys."""
     size = 2 * radius + 4
     canvas = Canvas(size, size)
     middle = size / 2
     for degree in range(720):
-        place = degree / 720
-        if place * shards % 1 < 0.04:
+        fraction = degree / 720
+        if fraction * shards % 1 < 0.04:
             continue
-        angle = place * math.tau
+        angle = fraction * math.tau
         for depth in (radius, radius * 0.8):
             canvas.draw_dot(round(middle + depth * math.sin(angle)), round(middle - depth * math.cos(angle)))
     for _ in range(shards * 12):

@@ -1,4 +1,4 @@
-"""MEMORY: what it is used for, how much a key takes, and whether anything about it looks wrong."""
+"""The MEMORY command: memory statistics, per-key usage and diagnostics."""
 
 from __future__ import annotations
 
@@ -39,32 +39,32 @@ group.container("MEMORY", since="4.0.0", summary="Commands about the memory that
     of="MEMORY",
 )
 def memory_doctor(ctx: Context, args: Args) -> Reply:
-    found = build_memory_report(ctx.node)
-    troubles = list(_diagnose_memory(ctx.node, found))
-    if not troubles and found.used - found.startup < _IDLE_GROWTH_BYTES:
+    usage = build_memory_report(ctx.node)
+    problems = list(_diagnose_memory(ctx.node, usage))
+    if not problems and usage.used - usage.startup < _IDLE_GROWTH_BYTES:
         return Verbatim(b"This node has hardly grown since it started: there is nothing to look for.\n")
-    if not troubles:
+    if not problems:
         return Verbatim(b"No memory problem found.\n")
-    return Verbatim("".join(f" * {trouble}\n" for trouble in troubles).encode())
+    return Verbatim("".join(f" * {problem}\n" for problem in problems).encode())
 
 
-def _diagnose_memory(node: Node, found: MemoryReport) -> Iterator[str]:
-    """What looks wrong, and what to do about it."""
+def _diagnose_memory(node: Node, usage: MemoryReport) -> Iterator[str]:
+    """Yield one MEMORY DOCTOR message, with advice, for each problem that `usage` shows."""
     config = node.config
-    if config.maxmemory and found.used - found.uncounted > config.maxmemory:
+    if config.maxmemory and usage.used - usage.uncounted > config.maxmemory:
         yield (
             "Full: more is used than maxmemory allows. Raise it, or choose a maxmemory-policy that finds keys to evict "
             f"({config.maxmemory_policy} is set)."
         )
-    if config.maxmemory and found.startup > config.maxmemory // 2:
-        yield f"Little room: the program itself takes {found.startup} bytes, which maxmemory includes. Raise maxmemory."
-    if found.peak > 1.5 * found.used and found.peak - found.used > _SIGNIFICANT_BYTES:
+    if config.maxmemory and usage.startup > config.maxmemory // 2:
+        yield f"Little room: the program itself takes {usage.startup} bytes, which maxmemory includes. Raise maxmemory."
+    if usage.peak > 1.5 * usage.used and usage.peak - usage.used > _SIGNIFICANT_BYTES:
         yield "Peak: half as much again as now was once in use. That may come again, so leave room for it."
-    if found.idle > max(_SIGNIFICANT_BYTES, found.used // 4):
+    if usage.idle > max(_SIGNIFICANT_BYTES, usage.used // 4):
         yield "Free memory: much of what the process holds waits for new data. MEMORY PURGE returns what it can."
-    if found.replicas > _SIGNIFICANT_BYTES:
+    if usage.replicas > _SIGNIFICANT_BYTES:
         yield "Replicas: one of them does not read the stream as fast as it is written. Look at its machine and its network."
-    if found.clients > max(_SIGNIFICANT_BYTES, get_client_memory_limit(node) // 2):
+    if usage.clients > max(_SIGNIFICANT_BYTES, get_client_memory_limit(node) // 2):
         yield "Clients: much that was asked for is not read. CLIENT LIST tells by whom (omem); maxmemory-clients bounds it."
 
 
@@ -112,41 +112,41 @@ def memory_purge(ctx: Context, args: Args) -> Reply:
 )
 def memory_stats(ctx: Context, args: Args) -> Reply:
     node = ctx.node
-    found, keys = build_memory_report(node), sum(map(len, node.databases))
-    active = found.used + found.idle
+    usage, keys = build_memory_report(node), sum(map(len, node.databases))
+    active = usage.used + usage.idle
     databases: dict[bytes, object] = {
         b"db.%d" % index: {b"overhead.hashtable.main": size, b"overhead.hashtable.expires": 0}
-        for index, size in found.tables.items()
+        for index, size in usage.tables.items()
     }
     return {
-        b"peak.allocated": found.peak,
-        b"total.allocated": found.used,
-        b"startup.allocated": found.startup,
-        b"replication.backlog": found.backlog,
-        b"clients.slaves": found.replicas,
-        b"clients.normal": found.clients,
+        b"peak.allocated": usage.peak,
+        b"total.allocated": usage.used,
+        b"startup.allocated": usage.startup,
+        b"replication.backlog": usage.backlog,
+        b"clients.slaves": usage.replicas,
+        b"clients.normal": usage.clients,
         b"cluster.links": sum(link.send_buffer_allocated for link in node.io.list_bus_links()),
         b"aof.buffer": node.aof.writer.queued,
         b"lua.caches": sum(len(script.text) for script in node.scripts.by_name.values()),
         b"functions.caches": sum(map(len, node.libraries.list_sources())),
         **databases,
-        b"overhead.total": found.overhead,
+        b"overhead.total": usage.overhead,
         b"keys.count": keys,
-        b"keys.bytes-per-key": (found.used - found.startup) // keys if keys else 0,
-        b"dataset.bytes": found.dataset,
-        b"dataset.percentage": found.dataset_percent,
-        b"peak.percentage": found.peak_percent,
-        b"allocator.allocated": found.used,
+        b"keys.bytes-per-key": (usage.used - usage.startup) // keys if keys else 0,
+        b"dataset.bytes": usage.dataset,
+        b"dataset.percentage": usage.dataset_percent,
+        b"peak.percentage": usage.peak_percent,
+        b"allocator.allocated": usage.used,
         b"allocator.active": active,
-        b"allocator.resident": found.resident,
-        b"allocator-fragmentation.ratio": active / max(1, found.used),
-        b"allocator-fragmentation.bytes": found.idle,
-        b"allocator-rss.ratio": found.resident / max(1, active),
-        b"allocator-rss.bytes": found.resident - active,
+        b"allocator.resident": usage.resident,
+        b"allocator-fragmentation.ratio": active / max(1, usage.used),
+        b"allocator-fragmentation.bytes": usage.idle,
+        b"allocator-rss.ratio": usage.resident / max(1, active),
+        b"allocator-rss.bytes": usage.resident - active,
         b"rss-overhead.ratio": 1.0,
         b"rss-overhead.bytes": 0,
-        b"fragmentation": found.resident / max(1, found.used),
-        b"fragmentation.bytes": found.resident - found.used,
+        b"fragmentation": usage.resident / max(1, usage.used),
+        b"fragmentation.bytes": usage.resident - usage.used,
     }
 
 
@@ -162,15 +162,15 @@ def memory_stats(ctx: Context, args: Args) -> Reply:
 )
 def memory_usage(ctx: Context, args: Args) -> Reply:
     samples = SAMPLES
-    at = 3
-    while at < len(args):
-        if args[at].lower() != b"samples" or at + 1 == len(args):
+    index = 3
+    while index < len(args):
+        if args[index].lower() != b"samples" or index + 1 == len(args):
             raise CommandError(errors.SYNTAX)
-        samples = parse_integer(args[at + 1])
+        samples = parse_integer(args[index + 1])
         if samples < 0:
             raise CommandError(errors.SYNTAX)
-        at += 2
-    size = estimate_key_size(ctx.database, args[2], samples)  # First: to look at a small collection makes an object of it.
+        index += 2
+    size = estimate_key_size(ctx.database, args[2], samples)  # Measure first: reading a packed collection unpacks it.
     return None if ctx.peek(args[2]) is None else size
 
 

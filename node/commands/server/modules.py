@@ -1,4 +1,4 @@
-"""MODULE: which modules there are. Their commands are built in, so none is loaded or unloaded."""
+"""The MODULE command. Module types such as JSON are built in, so modules can be listed but not loaded or unloaded."""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""Commands: saving the data (https://redis.io/docs/management/persistence/). `persistence/saving.py` saves."""
+"""SAVE, BGSAVE, BGREWRITEAOF and LASTSAVE (https://redis.io/docs/management/persistence/).
+
+`node/persistence/rdb_saver.py` writes the RDB file.
+"""
 
 from __future__ import annotations
 
@@ -45,7 +48,10 @@ def save(ctx: Context, args: Args) -> Reply:
     history=(("3.2.2", "Takes `SCHEDULE`."), ("8.1.0", "Takes `CANCEL`, as in Valkey.")),
 )
 def bgsave(ctx: Context, args: Args) -> Reply:
-    """SCHEDULE asks to wait for the end of another child process. There is none: nothing stands in the way of a save."""
+    """Start or cancel a background save.
+
+    In Redis, SCHEDULE waits for another child process to exit. hashslot does not fork, so the save starts at once.
+    """
     option = args[1].lower() if len(args) == 2 else b""
     if len(args) > 1 and option not in (b"schedule", b"cancel"):
         raise CommandError(SYNTAX)

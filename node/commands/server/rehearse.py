@@ -1,5 +1,7 @@
-"""REHEARSE: what tests of applications ask of a node, so that these meet a failure on request. Our own, and there only with
-`enable-rehearse-command yes`, which the `Cluster` of the package `hashslot` sets. Nothing else should.
+"""REHEARSE: fault injection and state reset for tests of applications.
+
+The command is specific to hashslot and exists only with `enable-rehearse-command yes`. `hashslot.Cluster` sets that;
+production nodes must not.
 """
 
 from __future__ import annotations
@@ -27,24 +29,27 @@ if TYPE_CHECKING:
 group = CommandGroup("server")
 
 _FLUSH_THRESHOLD = 1000
-"""So many keys go faster all at once than one by one."""
+"""With more surplus keys than this, RESET flushes the database instead of deleting them one by one."""
 _REPLICA_TIMEOUT_MS = 5000
-"""For so long replicas may take to do what their primary has done."""
+"""How long RESET waits for replicas to reset too."""
 
 
 def _rehearse_answer(ctx: Context, args: Args) -> Reply:
-    """ANSWER key times ERROR text | DELAY ms | CLOSE | LOSE"""
+    """Handle `REHEARSE ANSWER key times ERROR text | DELAY ms | CLOSE | LOSE`.
+
+    Inject the given fault into the next `times` requests for `key`.
+    """
     times = parse_integer(args[3])
-    what, text = args[4].upper(), args[5] if len(args) > 5 else b""
-    if times < 1 or (what in (b"ERROR", b"DELAY")) != bool(text):
+    action, text = args[4].upper(), args[5] if len(args) > 5 else b""
+    if times < 1 or (action in (b"ERROR", b"DELAY")) != bool(text):
         raise CommandError(SYNTAX)
-    if what == b"ERROR":
+    if action == b"ERROR":
         answer = InjectedFault(times, error=text.decode("utf-8", "surrogateescape"))
-    elif what == b"DELAY":
+    elif action == b"DELAY":
         answer = InjectedFault(times, delay_ms=parse_integer(text))
-    elif what == b"CLOSE":
+    elif action == b"CLOSE":
         answer = InjectedFault(times, error="ERR the connection is closed", closes=True)
-    elif what == b"LOSE":
+    elif action == b"LOSE":
         answer = InjectedFault(times, closes=True)
     else:
         raise CommandError(SYNTAX)
@@ -53,20 +58,25 @@ def _rehearse_answer(ctx: Context, args: Args) -> Reply:
 
 
 def _rehearse_cut(ctx: Context, args: Args) -> Reply:
-    """CUT CLIENTS | BUS [node-id ...]: these members are out of reach, and with CLIENTS everybody else but this client."""
-    where = args[2].upper()
-    if where not in (b"CLIENTS", b"BUS"):
+    """Handle `REHEARSE CUT CLIENTS | BUS [node-id ...]`: partition this node from the listed nodes.
+
+    CLIENTS also makes the node unreachable for all clients except the caller.
+    """
+    scope = args[2].upper()
+    if scope not in (b"CLIENTS", b"BUS"):
         raise CommandError(SYNTAX)
-    members = frozenset(NodeId(one.decode("latin-1")) for one in args[3:])
-    ctx.node.fault_injection.set_partition(members, ctx.client if where == b"CLIENTS" else None)
+    members = frozenset(NodeId(node_id.decode("latin-1")) for node_id in args[3:])
+    ctx.node.fault_injection.set_partition(members, ctx.client if scope == b"CLIENTS" else None)
     return OK
 
 
 def _rehearse_failed(ctx: Context, args: Args) -> Reply:
-    """FAILED [node-id ...]: these members have failed, and no others."""
+    """Handle `REHEARSE FAILED [node-id ...]`: mark exactly the listed nodes as failed, without waiting for the node
+    timeout.
+    """
     node = ctx.node
     try:
-        failed = {one.decode("latin-1") for one in args[2:]}
+        failed = {node_id.decode("latin-1") for node_id in args[2:]}
         node.io.apply_effects(require_cluster(ctx).operations.inject_failures(failed, node.io.monotonic_ms()))
     except ClusterError as error:
         raise CommandError(str(error)) from None
@@ -74,14 +84,14 @@ def _rehearse_failed(ctx: Context, args: Args) -> Reply:
 
 
 def _rehearse_agreed(ctx: Context, args: Args) -> Reply:
-    """AGREED: whoever comes back knows already whether somebody has taken its place."""
+    """Handle `REHEARSE AGREED`: skip the waits in which a returning node learns whether it has been replaced."""
     node = ctx.node
     node.io.apply_effects(require_cluster(ctx).operations.skip_rejoin_delay(node.io.monotonic_ms()))
     return OK
 
 
 def _rehearse_tell(ctx: Context, args: Args) -> Reply:
-    """TELL: let all members know now what this node's next pings would say."""
+    """Handle `REHEARSE TELL`: broadcast this node's state over the cluster bus now, instead of with the next pings."""
     node, cluster = ctx.node, require_cluster(ctx)
     cluster.gossip.broadcast_pong(node.io.monotonic_ms())
     node.io.apply_effects(cluster.outbox.finish())
@@ -89,126 +99,134 @@ def _rehearse_tell(ctx: Context, args: Args) -> Reply:
 
 
 def _rehearse_keep(ctx: Context, args: Args) -> Reply:
-    """KEEP: the data as it is now is what RESET goes back to, here and on replicas."""
+    """Handle `REHEARSE KEEP`: save the current data as the baseline that RESET restores, here and on the replicas."""
     node = ctx.node
-    kept: dict[int, dict[bytes, BaselineKey]] = {}
+    baseline: dict[int, dict[bytes, BaselineKey]] = {}
     for database in node.databases:
         if len(database):
-            kept[database.index] = found = {}
+            baseline[database.index] = saved_keys = {}
             for slot, keys in enumerate(database.slots):
                 for key, value in keys.items() if len(keys) else ():
-                    deadline_ms = database.expires.get(key)
-                    found[key] = slot, copy_value(value), None if deadline_ms is None else deadline_ms - ctx.now_ms
-    node.fault_injection.baseline = BaselineData(kept, tuple(node.libraries.list_sources()))
+                    expiry_ms = database.expires.get(key)
+                    saved_keys[key] = slot, copy_value(value), None if expiry_ms is None else expiry_ms - ctx.now_ms
+    node.fault_injection.baseline = BaselineData(baseline, tuple(node.libraries.list_sources()))
     node.fault_injection.clean_counters = ()
     ctx.propagate(b"REHEARSE", b"KEEP")
     return OK
 
 
 def _rehearse_reset(ctx: Context, args: Args) -> Reply:
-    """RESET: no answers, and the data and settings from before the test, here and on replicas.
+    """Handle `REHEARSE RESET`: clear injected faults and restore the baseline data, settings and users.
 
-    Replies, when these have done it too, with what tells whether the cluster is what it was: the epoch, the version of the
-    slots' owners, and how many members and replicas there are.
+    The reply is sent once the replicas have reset too. It lets the caller detect topology changes: it has the number of
+    replicas and, in cluster mode, the current epoch, the slot map's version and the number of nodes.
     """
     node, rehearsal = ctx.node, ctx.node.fault_injection
     rehearsal.clear_faults()
     _restore_settings(node)
     _restore_users(node)
     cluster, replicas = node.cluster, len(node.replication.primary_side.online_replicas)
-    told = [replicas]
+    reply = [replicas]
     if cluster is not None:
-        told += [cluster.current_epoch, cluster.slotmap.version, len(cluster.members)]
-    kept = rehearsal.baseline
+        reply += [cluster.current_epoch, cluster.slotmap.version, len(cluster.members)]
+    baseline = rehearsal.baseline
     if (
         rehearsal.clean_counters == _get_change_marker(ctx)
-        and tuple(node.libraries.list_sources()) == kept.functions
-        and not kept.has_expiring_keys
+        and tuple(node.libraries.list_sources()) == baseline.functions
+        and not baseline.has_expiring_keys
     ):
-        return told
+        return reply
     stream = node.replication
-    if stream.is_feeding:  # Replicas work on it at the same time.
+    if stream.is_feeding:  # Propagate first, so that replicas reset in parallel.
         stream.feed(0, [b"REHEARSE", b"RESET"])
         stream.request_acks()
     offset = stream.offset
     stream.flush()
-    _restore_data(ctx, kept)
+    _restore_data(ctx, baseline)
     rehearsal.clean_counters = _get_change_marker(ctx)
     if not replicas:
-        return told
+        return reply
     return node.reply_gate.wait(
-        offset, lambda: told, replicas=replicas, deadline_ms=node.io.monotonic_ms() + _REPLICA_TIMEOUT_MS
+        offset, lambda: reply, replicas=replicas, deadline_ms=node.io.monotonic_ms() + _REPLICA_TIMEOUT_MS
     )
 
 
 def _get_change_marker(ctx: Context) -> tuple[int, ...]:
-    """Something that is another after every change of keys."""
+    """Return a value that differs after every change to the keyspace."""
     return ctx.node.dirty + ctx.dirty, ctx.node.last_save_ms
 
 
-def _restore_data(ctx: Context, kept: BaselineData) -> None:
-    """Touch only what is not as it was: most tests change little."""
-    node, before = ctx.node, (ctx.database, ctx.slot)
+def _restore_data(ctx: Context, baseline: BaselineData) -> None:
+    """Restore the keys and function libraries in `baseline`, rewriting only what differs, since most tests change little."""
+    node, previous_position = ctx.node, (ctx.database, ctx.slot)
     for database in node.databases:
-        wanted = kept.keys.get(database.index, {})
-        if len(database) > len(wanted) + _FLUSH_THRESHOLD:
+        baseline_keys = baseline.keys.get(database.index, {})
+        if len(database) > len(baseline_keys) + _FLUSH_THRESHOLD:
             node.flush_databases([database])
-        every = database.keys()
-        for key in [key for key in every if key not in wanted]:
+        current_keys = database.keys()
+        for key in [key for key in current_keys if key not in baseline_keys]:
             ctx.select_slot(database, database.get_slot(key))
             ctx.discard(key)
             node.notify_observers(database, "del", key)
         slots, expires, store = database.slots, database.expires, database.data.store
         if (
             not expires
-            and not kept.has_expiring_keys
+            and not baseline.has_expiring_keys
             and _are_values_equal(
-                [slots[slot].get(key) for key, (slot, _, _) in wanted.items()], [value for _, value, _ in wanted.values()]
+                [slots[slot].get(key) for key, (slot, _, _) in baseline_keys.items()],
+                [value for _, value, _ in baseline_keys.values()],
             )
         ):
             continue
-        for key, (slot, value, left_ms) in wanted.items():
-            if left_ms is None and type(value) in (bytes, int) and key not in expires:
-                text = slots[slot].get(key)
-                if type(text) is type(value) and text == value:
+        for key, (slot, value, ttl_ms) in baseline_keys.items():
+            if ttl_ms is None and type(value) in (bytes, int) and key not in expires:
+                current = slots[slot].get(key)
+                if type(current) is type(value) and current == value:
                     continue
             for walker in database.walkers:
                 walker.before_change(database, slot, key)
             copy = copy_value(value)
-            store(key, slot, copy, None if left_ms is None else ctx.now_ms + left_ms)
+            store(key, slot, copy, None if ttl_ms is None else ctx.now_ms + ttl_ms)
             if type(copy) is Hash:
                 database.schedule_field_expiry(key, copy)
     node.update_next_field_expiry()
-    ctx.select_slot(*before)
-    if tuple(node.libraries.list_sources()) != kept.functions:
-        node.libraries.replace_all(node.libraries.compile_all(kept.functions))
+    ctx.select_slot(*previous_position)
+    if tuple(node.libraries.list_sources()) != baseline.functions:
+        node.libraries.replace_all(node.libraries.compile_all(baseline.functions))
 
 
-def _are_values_equal(now: list[Value | None], before: list[Value]) -> bool:
-    """Whether all values are what they were. False also where that would take longer to find out than to put them back."""
-    return list(map(type, now)) == list(map(type, before)) and _to_comparable(now) == _to_comparable(before)
+def _are_values_equal(current: list[Value | None], baseline: list[Value]) -> bool:
+    """Return whether the `current` values equal the `baseline` values.
+
+    May return False for equal values that would take longer to compare than to restore.
+    """
+    return list(map(type, current)) == list(map(type, baseline)) and _to_comparable(current) == _to_comparable(baseline)
 
 
 def _to_comparable(values: Iterable[Value | None]) -> list[object]:
-    return [one.store if type(one) is Hash and one.expiries is None else one for one in values]
+    """Return `values` with each hash that has no field TTLs replaced by its underlying store, which compares by content."""
+    return [value.store if type(value) is Hash and value.expiries is None else value for value in values]
 
 
 def _restore_settings(node: Node) -> None:
-    """What CONFIG SET has changed since the first RESET."""
-    now, settings = vars(node.config), node.fault_injection.settings
+    """Undo all CONFIG SET changes since the first RESET, which records the baseline."""
+    current, settings = vars(node.config), node.fault_injection.settings
     if not settings:
-        settings.update(now)
-    if now == settings:
+        settings.update(current)
+    if current == settings:
         return
-    changed = [one for one in BY_NAME.values() if now[one.attribute] != settings[one.attribute]]
+    changed = [setting for setting in BY_NAME.values() if current[setting.attribute] != settings[setting.attribute]]
     try:
-        node.config.set_many({one.name: one.format(settings[one.attribute]) for one in changed})
+        node.config.set_many({setting.name: setting.format(settings[setting.attribute]) for setting in changed})
     except ConfigError as error:
         raise CommandError(str(error)) from None
 
 
 def _restore_users(node: Node) -> None:
-    """What ACL has changed since the first RESET. Users are replaced, never changed: the same dict has the same ones."""
+    """Undo all ACL changes since the first RESET, and clear the ACL log.
+
+    ACL commands replace the dict of users instead of mutating it, so an identity check detects changes.
+    """
     users, rehearsal = node.users, node.fault_injection
     if rehearsal.users and users.by_name is not rehearsal.users:
         users.replace_all(rehearsal.users)
@@ -225,7 +243,7 @@ _SUBCOMMANDS: dict[bytes, tuple[int, int, Callable[[Context, Args], Reply]]] = {
     b"RESET": (2, 2, _rehearse_reset),
     b"TELL": (2, 2, _rehearse_tell),
 }
-"""By name: fewest and most arguments, counted from the command's name, and what to do."""
+"""Subcommand name -> minimum and maximum of `len(args)`, and handler."""
 
 
 @group.command(
@@ -237,7 +255,7 @@ _SUBCOMMANDS: dict[bytes, tuple[int, int, Callable[[Context, Args], Reply]]] = {
     complexity="Depends on the subcommand.",
 )
 def rehearse(ctx: Context, args: Args) -> Reply:
-    known = _SUBCOMMANDS.get(args[1].upper())
-    if known is None or not known[0] <= len(args) <= known[1]:
+    entry = _SUBCOMMANDS.get(args[1].upper())
+    if entry is None or not entry[0] <= len(args) <= entry[1]:
         raise CommandError("ERR unknown subcommand or wrong number of arguments for REHEARSE")
-    return known[2](ctx, args)
+    return entry[2](ctx, args)

@@ -1,4 +1,4 @@
-"""Commands: replication (https://redis.io/docs/management/replication/)."""
+"""Replication commands, FAILOVER, WAIT and WAITAOF (https://redis.io/docs/management/replication/)."""
 
 from __future__ import annotations
 
@@ -59,6 +59,7 @@ def slaveof(ctx: Context, args: Args) -> Reply:
 
 
 def _change_primary(ctx: Context, args: Args) -> Reply:
+    """Implement REPLICAOF and SLAVEOF: start replicating the given primary, or become a primary for NO ONE."""
     node = ctx.node
     replication = node.replication
     if node.clustered:
@@ -74,8 +75,8 @@ def _change_primary(ctx: Context, args: Args) -> Reply:
     if port is None or not 0 <= port <= _PORT_MAX:
         raise CommandError("ERR Invalid master port")
     host = args[1].decode("utf-8", "surrogateescape")
-    following = replication.replica_side
-    if following is not None and (following.host.lower(), following.port) == (host.lower(), port):
+    replica_side = replication.replica_side
+    if replica_side is not None and (replica_side.host.lower(), replica_side.port) == (host.lower(), port):
         return "OK Already connected to specified master"
     replication.follow(host, port)
     return OK
@@ -93,7 +94,7 @@ def role(ctx: Context, args: Args) -> Reply:
     return ctx.node.replication.role()
 
 
-# A replica asks -------------------------------------------------------------------------------------------------------
+# Commands that replicas send ------------------------------------------------------------------------------------------
 
 
 @group.command(
@@ -129,7 +130,10 @@ def sync(ctx: Context, args: Args) -> Reply:
 
 
 def _accept_psync_failover(ctx: Context, replid: bytes) -> None:
-    """Our primary wants us in its place, and has stopped its writes: be one, if we follow the same history."""
+    """Handle PSYNC FAILOVER, which our primary sends after pausing its writes: promote this replica.
+
+    Raises: CommandError if this node is not a standalone replica whose replication ID is `replid`.
+    """
     replication = ctx.node.replication
     log.warning("Failover request received for replid %s.", replid.decode("latin-1"))
     if not replication.is_replica:
@@ -143,11 +147,11 @@ def _accept_psync_failover(ctx: Context, replid: bytes) -> None:
 
 
 def _check_sync_allowed(ctx: Context) -> None:
-    """A replica that does not follow its own primary yet has nothing to give; a primary that hands over gives no more."""
+    """Raise NOMASTERLINK if this node is failing over, or is a replica whose own primary link is down."""
     if ctx.node.replication.failover.state != failover.NONE and not ctx.client.is_replica:
         raise CommandError("NOMASTERLINK Can't SYNC while failing over")
-    following = ctx.node.replication.replica_side
-    if following is not None and not following.is_connected:
+    replica_side = ctx.node.replication.replica_side
+    if replica_side is not None and not replica_side.is_connected:
         raise CommandError("NOMASTERLINK Can't SYNC while not connected with my master")
 
 
@@ -159,14 +163,16 @@ def _check_sync_allowed(ctx: Context) -> None:
     summary="Primary and replica tell each other with it what they can do and how far they are.",
 )
 def replconf(ctx: Context, args: Args) -> Reply:
-    """Facts about a replica before PSYNC; offsets after it, which get no reply."""
+    """Handle REPLCONF: a replica's handshake options before PSYNC, and ACK and GETACK after it, which get no reply."""
     if len(args) % 2 == 0:
         raise CommandError(SYNTAX)
-    for at in range(1, len(args), 2):
-        option, value = args[at].lower(), args[at + 1]
+    for index in range(1, len(args), 2):
+        option, value = args[index].lower(), args[index + 1]
         if option == b"ack":
             if ctx.client.is_replica and (offset := parse_int(value)) is not None:
-                on_disk = parse_int(args[at + 3]) if len(args) > at + 3 and args[at + 2].lower() == b"fack" else None
+                on_disk = (
+                    parse_int(args[index + 3]) if len(args) > index + 3 and args[index + 2].lower() == b"fack" else None
+                )
                 ctx.node.replication.primary_side.on_ack(ctx.client, offset, on_disk)
             return NO_REPLY
         if option == b"getack":
@@ -178,7 +184,10 @@ def replconf(ctx: Context, args: Args) -> Reply:
 
 
 def _apply_replconf_option(ctx: Context, option: bytes, value: bytes) -> None:
-    """One fact. CommandError for an unknown one; an unknown capability is none of ours."""
+    """Record one REPLCONF handshake option for the calling replica. Unknown capabilities are ignored.
+
+    Raises: CommandError for an unknown option or an invalid value.
+    """
     announced = ctx.node.replication.primary_side.get_capabilities(ctx.client)
     if option == b"listening-port":
         announced.port = _parse_integer(value)
@@ -198,8 +207,8 @@ def _apply_replconf_option(ctx: Context, option: bytes, value: bytes) -> None:
     elif option == b"rdb-only":
         announced.rdb_only = bool(_parse_integer(value))
     elif option == b"rdb-filter-only":
-        wanted = value.split()
-        if unknown := [word for word in wanted if word.lower() != b"functions"]:
+        filters = value.split()
+        if unknown := [item for item in filters if item.lower() != b"functions"]:
             raise CommandError(f"ERR Unsupported rdb-filter-only option: {unknown[0].decode('utf-8', 'replace')}")
         announced.without_keys = True
     elif option == b"set-cluster-node-id":
@@ -209,7 +218,7 @@ def _apply_replconf_option(ctx: Context, option: bytes, value: bytes) -> None:
         raise CommandError(f"ERR Unrecognized REPLCONF option: {name}")
 
 
-# Handing over ---------------------------------------------------------------------------------------------------------
+# Coordinated failover -------------------------------------------------------------------------------------------------
 
 
 @group.command(
@@ -248,22 +257,22 @@ def failover_command(ctx: Context, args: Args) -> Reply:
 
 
 def _parse_failover_options(args: Args) -> tuple[tuple[str, int] | None, int, bool]:
-    """Target, time (ms, 0 for as long as it takes), FORCE."""
+    """Parse FAILOVER's options into the target address, the timeout in milliseconds (0 for none) and the FORCE flag."""
     target: tuple[str, int] | None = None
-    timeout_ms, force, at = 0, False, 1
-    while at < len(args):
-        word = args[at].lower()
-        if word == b"timeout" and at + 1 < len(args) and not timeout_ms:
-            timeout_ms = _parse_integer(args[at + 1])
+    timeout_ms, force, index = 0, False, 1
+    while index < len(args):
+        option = args[index].lower()
+        if option == b"timeout" and index + 1 < len(args) and not timeout_ms:
+            timeout_ms = _parse_integer(args[index + 1])
             if timeout_ms <= 0:
                 raise CommandError("ERR FAILOVER timeout must be greater than 0")
-            at += 2
-        elif word == b"to" and at + 2 < len(args) and target is None:
-            target = args[at + 1].decode("utf-8", "surrogateescape"), _parse_integer(args[at + 2])
-            at += 3
-        elif word == b"force" and not force:
+            index += 2
+        elif option == b"to" and index + 2 < len(args) and target is None:
+            target = args[index + 1].decode("utf-8", "surrogateescape"), _parse_integer(args[index + 2])
+            index += 3
+        elif option == b"force" and not force:
             force = True
-            at += 1
+            index += 1
         else:
             raise CommandError(SYNTAX)
     return target, timeout_ms, force
@@ -284,7 +293,7 @@ wait_group = CommandGroup("generic")
     hints=("request_policy:all_shards", "response_policy:agg_min"),
 )
 def wait(ctx: Context, args: Args) -> Reply:
-    """How many replicas have what this client has written, once that many have it or the time (ms, 0: any) is over."""
+    """Block until enough replicas have acknowledged this client's writes or the timeout ends, and return how many have."""
     node = ctx.node
     replication = node.replication
     if replication.is_replica:
@@ -293,22 +302,22 @@ def wait(ctx: Context, args: Args) -> Reply:
             "configured to be writable (which is not the default) writes to replicas are just local and are not "
             "propagated."
         )
-    wanted = _parse_integer(args[1])
+    required = _parse_integer(args[1])
     timeout_ms = _parse_wait_timeout(args[2])
     offset = ctx.client.write_offset
     replication.flush()
     reached = node.reply_gate.count_replicas_at(offset)
-    if reached >= wanted:
+    if reached >= required:
         return reached
     replication.request_acks()
     deadline_ms = node.io.monotonic_ms() + timeout_ms if timeout_ms else None
     return node.reply_gate.wait(
-        offset, lambda: node.reply_gate.count_replicas_at(offset), replicas=wanted, deadline_ms=deadline_ms
+        offset, lambda: node.reply_gate.count_replicas_at(offset), replicas=required, deadline_ms=deadline_ms
     )
 
 
 def _parse_wait_timeout(text: bytes) -> int:
-    """For how many ms to wait; 0 for as long as it takes."""
+    """Parse the timeout of WAIT or WAITAOF, in milliseconds. 0 means no timeout."""
     timeout_ms = parse_int(text)
     if timeout_ms is None:
         raise CommandError("ERR timeout is not an integer or out of range")
@@ -327,13 +336,16 @@ def _parse_wait_timeout(text: bytes) -> int:
     hints=("request_policy:all_shards", "response_policy:agg_min"),
 )
 def waitaof(ctx: Context, args: Args) -> Reply:
-    """Whoever waits need not wait for the next second: the file is synced at once."""
+    """Block until this client's writes are fsynced to the local AOF and to those of enough replicas.
+
+    The local AOF is fsynced at once, so the client does not wait for the next `everysec` sync.
+    """
     node = ctx.node
     replication, gate, tail = node.replication, node.reply_gate, node.aof.writer
-    local, wanted = _parse_integer(args[1]), parse_int(args[2])
+    local, required = _parse_integer(args[1]), parse_int(args[2])
     if not 0 <= local <= 1:
         raise CommandError("ERR value is out of range, value must between 0 and 1")
-    if wanted is None or wanted < 0:
+    if required is None or required < 0:
         raise CommandError("ERR value is out of range, must be positive")
     timeout_ms = _parse_wait_timeout(args[3])
     if replication.is_replica:
@@ -349,10 +361,10 @@ def waitaof(ctx: Context, args: Args) -> Reply:
     def reply() -> Reply:
         return [int(node.aof.is_enabled and gate.fsynced_offset >= offset), gate.count_replicas_at(offset, on_disk=True)]
 
-    if gate.count_replicas_at(offset, on_disk=True) >= wanted and (not local or gate.fsynced_offset >= offset):
+    if gate.count_replicas_at(offset, on_disk=True) >= required and (not local or gate.fsynced_offset >= offset):
         return reply()
     if local:
         tail.request_sync()
     replication.request_acks()
     deadline_ms = node.io.monotonic_ms() + timeout_ms if timeout_ms else None
-    return gate.wait(offset, reply, replicas=wanted, fsynced=bool(local), on_disk=True, deadline_ms=deadline_ms)
+    return gate.wait(offset, reply, replicas=required, fsynced=bool(local), on_disk=True, deadline_ms=deadline_ms)

@@ -1,4 +1,4 @@
-"""SLOWLOG and COMMANDLOG: the requests that were out of the ordinary."""
+"""SLOWLOG and COMMANDLOG: the logs of slow commands, large requests and large replies."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ _LOG_TYPE_SYNTAX = "<SLOW | LARGE-REQUEST | LARGE-REPLY>"
 
 
 def _format_entries(log: ThresholdLog, count: int) -> Reply:
-    """The newest entries as replies tell them. count: -1 for all."""
+    """Return the newest `count` entries of `log` as a reply, or all of them if `count` is -1."""
     return [
         [entry.entry_id, entry.time_s, entry.value, entry.args, entry.address.encode("utf-8", "surrogateescape"), entry.name]
         for entry in islice(log.entries, None if count == -1 else count)
@@ -31,6 +31,7 @@ def _format_entries(log: ThresholdLog, count: int) -> Reply:
 
 
 def _parse_count(text: bytes) -> int:
+    """Parse the number of log entries to return: 0 or more, or -1 for all."""
     count = parse_int(text)
     if count is None or count < -1:
         raise CommandError("ERR count should be greater than or equal to -1")
@@ -38,6 +39,7 @@ def _parse_count(text: bytes) -> int:
 
 
 def _select_log(ctx: Context, kind: bytes) -> ThresholdLog:
+    """Return the command log that `kind` names: slow, large-request or large-reply."""
     log = ctx.node.command_log
     logs = {b"slow": log.slow, b"large-request": log.requests, b"large-reply": log.replies}
     if kind.lower() not in logs:

@@ -1,4 +1,4 @@
-"""Commands: transactions (https://redis.io/docs/interact/transactions/)."""
+"""Transaction commands (https://redis.io/docs/interact/transactions/)."""
 
 from __future__ import annotations
 
@@ -51,6 +51,7 @@ def exec_(ctx: Context, args: Args) -> Reply:
         return NULL_ARRAY
 
     def run() -> Reply:
+        """Execute the queued commands. Pub/sub messages for this client are delivered after EXEC's reply."""
         with node.pubsub.buffer_own_messages(client) as messages:
             replies = node.executor.execute_transaction(client, queued)
         return append_messages(replies, messages)
