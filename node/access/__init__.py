@@ -1,1 +1,1 @@
-"""Who may do what: users, their rules, and the log of what was refused."""
+"""Access control lists (ACL): users, their rules, permission checks and ACL LOG."""

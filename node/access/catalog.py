@@ -1,4 +1,4 @@
-"""The commands as rules name them: one by one, or by category. Pure."""
+"""Look up commands the way ACL rules name them: individually or by category. No I/O."""
 
 from __future__ import annotations
 
@@ -30,11 +30,14 @@ CATEGORIES = (
     "transaction",
     "scripting",
 )
-"""Those of every server, in the order of ACL CAT; behind them stand those of commands that only some have."""
+"""The categories common to all supported servers, in ACL CAT order. Other categories are listed after these."""
 
 
 class CommandCatalog:
-    """What a table declares, whatever clients call it (`rename-command`). Nothing is looked up before a rule asks for it."""
+    """The commands of a `CommandTable` under their original names, ignoring `rename-command`.
+
+    Indexes are built on first use.
+    """
 
     def __init__(self, table: CommandTable) -> None:
         self._declared = table.declared
@@ -42,30 +45,32 @@ class CommandCatalog:
 
     @cached_property
     def all_commands(self) -> frozenset[Command]:
-        """All commands, and all their subcommands."""
-        return frozenset(one for parent in self._declared.values() for one in (parent, *parent.subcommands.values()))
+        """All commands and all their subcommands."""
+        return frozenset(command for parent in self._declared.values() for command in (parent, *parent.subcommands.values()))
 
     @cached_property
     def categories(self) -> dict[bytes, list[Command]]:
-        """What is in each category."""
-        found: dict[bytes, list[Command]] = {name.encode(): [] for name in CATEGORIES}
+        """The commands in each ACL category, by category name without the "@"."""
+        by_category: dict[bytes, list[Command]] = {name.encode(): [] for name in CATEGORIES}
         for parent in self._declared.values():
             for command in (parent, *parent.subcommands.values()):
                 for name in command.get_categories():
-                    found.setdefault(name[1:].encode(), []).append(command)
-        return found
+                    by_category.setdefault(name[1:].encode(), []).append(command)
+        return by_category
 
     def intern_commands(self, commands: frozenset[Command]) -> frozenset[Command]:
-        """An equal set that is there already, if there is one: many users who may do the same take the memory of one."""
-        number = hash(commands)
-        found = self._interned_sets.get(number)
-        if found == commands:
-            return found
-        self._interned_sets[number] = commands
+        """Return an existing set equal to `commands` if there is one, so that users with the same
+        permissions share memory.
+        """
+        set_hash = hash(commands)
+        existing = self._interned_sets.get(set_hash)
+        if existing == commands:
+            return existing
+        self._interned_sets[set_hash] = commands
         return commands
 
     def find_command(self, name: bytes) -> Command | None:
-        """The command of this name, "config|get" for a subcommand, in any case."""
+        """Return the command called `name` (case-insensitive, "config|get" for a subcommand), or None."""
         parent, bar, child = name.lower().partition(b"|")
         command = self._declared.get(parent)
         return command.subcommands.get(child) if command is not None and bar else command

@@ -1,4 +1,7 @@
-"""The file that `aclfile` names: a user a line, and nothing else, since ACL SAVE writes it anew. I/O."""
+"""Read and write the ACL file (`aclfile`). Performs I/O: files.
+
+The file holds one user per line and nothing else, because ACL SAVE rewrites it completely.
+"""
 
 from __future__ import annotations
 
@@ -12,11 +15,16 @@ from hashslot.node.text.encodings import normalize_text
 
 
 class AclFileError(Exception):
-    """Users that can not be had from `aclfile`; the text names each line that is wrong, and why."""
+    """The ACL file cannot be loaded. The message names each invalid line and the reason."""
 
 
 def load_users(path: str, catalogue: CommandCatalog, *, all_channels: bool) -> dict[str, User]:
-    """The users of a file. FileError when a line is wrong, or there is no such file."""
+    """Return the users defined in the ACL file at `path`, by name.
+
+    `all_channels` says whether new users start with access to all channels (`acl-pubsub-default`).
+
+    Raises: AclFileError if the file cannot be read or a line is invalid.
+    """
     try:
         text = normalize_text(Path(path).read_bytes())
     except OSError as error:
@@ -24,42 +32,48 @@ def load_users(path: str, catalogue: CommandCatalog, *, all_channels: bool) -> d
     users: dict[str, User] = {}
     errors: list[str] = []
     for number, line in enumerate(text.split(b"\n"), 1):
-        words = line.strip(b" \t\r\n").split(b" ")
-        if words != [b""]:
-            errors += _parse_user_line(words, f"{path}:{number}", users, catalogue, all_channels=all_channels)
+        tokens = line.strip(b" \t\r\n").split(b" ")
+        if tokens != [b""]:
+            errors += _parse_user_line(tokens, f"{path}:{number}", users, catalogue, all_channels=all_channels)
     if errors:
         raise AclFileError("".join(errors))
     return users
 
 
 def _parse_user_line(
-    words: list[bytes], place: str, users: dict[str, User], catalogue: CommandCatalog, *, all_channels: bool
+    tokens: list[bytes], location: str, users: dict[str, User], catalogue: CommandCatalog, *, all_channels: bool
 ) -> list[str]:
-    """Add the user of a line. Returns what is wrong with it."""
-    if words[0] != b"user" or len(words) < 2:
-        return [f"{place} should start with user keyword followed by the username. "]
-    name = words[1].decode("utf-8", "surrogateescape")
-    if has_spaces(words[1]):
-        return [f"'{place}: username '{name}' contains invalid characters. "]
+    """Add the user defined by one line of the ACL file to `users`, and return the line's error messages.
+
+    `location` is "path:line", for use in those messages.
+    """
+    if tokens[0] != b"user" or len(tokens) < 2:
+        return [f"{location} should start with user keyword followed by the username. "]
+    name = tokens[1].decode("utf-8", "surrogateescape")
+    if has_spaces(tokens[1]):
+        return [f"'{location}: username '{name}' contains invalid characters. "]
     if name in users:
-        return [f"WARNING: Duplicate user '{name}' found on line {place.rpartition(':')[2]}. "]
+        return [f"WARNING: Duplicate user '{name}' found on line {location.rpartition(':')[2]}. "]
     user = users[name] = User(name, all_channels=all_channels)
     try:
-        rules = merge_selector_args(words[2:])
+        rules = merge_selector_args(tokens[2:])
     except AclRuleError:
-        return [f"{place}: Unmatched parenthesis in selector definition."]
+        return [f"{location}: Unmatched parenthesis in selector definition."]
     errors: list[str] = []
     for rule in rules:
         try:
             user.apply(rule.strip(b"\t\r\n"), catalogue, all_channels=all_channels)
         except AclRuleError as error:
-            shown = rule.decode("utf-8", "surrogateescape")
-            # A rule about a password is not shown.
-            known = f"Error in applying operation '{shown}': {error}. " if str(error) == UNKNOWN else f"{error}. "
-            errors.append(f"{place}: {known}")
+            rule_text = rule.decode("utf-8", "surrogateescape")
+            # Only unknown commands are quoted, so that a password rule never appears in an error.
+            message = f"Error in applying operation '{rule_text}': {error}. " if str(error) == UNKNOWN else f"{error}. "
+            errors.append(f"{location}: {message}")
     return errors
 
 
 def save_users(path: str, lines: list[bytes]) -> None:
-    """Replace the file by these lines. OSError, with the old file intact."""
+    """Replace the ACL file atomically with `lines`.
+
+    Raises: OSError if writing fails. The old file is then intact.
+    """
     write_atomically(Path(path).absolute(), b"".join(line + b"\n" for line in lines))

@@ -1,4 +1,4 @@
-"""What lies above the users' room, as far as it is used here. For type checkers only: see `node/engine/above.py`."""
+"""What the `access` subpackage needs from the layers above it. For type checking only; see `node/engine/interfaces.py`."""
 
 from __future__ import annotations
 
@@ -9,6 +9,6 @@ from hashslot.node.engine.client import Client
 
 
 class Node(interfaces.Node, Protocol):
-    """The node that users log in to."""
+    """The node as seen by the ACL code."""
 
     def describe_client(self, client: Client) -> str: ...

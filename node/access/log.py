@@ -1,4 +1,4 @@
-"""ACL LOG: what was refused to whom. Pure."""
+"""ACL LOG: recent permission denials and authentication failures. No I/O."""
 
 from __future__ import annotations
 
@@ -10,12 +10,18 @@ from hashslot.node.engine.resp import Reply
 
 _GROUPING_WINDOW_MS = 60_000
 _GROUPING_DEPTH = 10
-"""Among so many of the newest entries one is looked for that says the same."""
+"""How many of the newest entries are searched for a duplicate of a new one."""
 
 
 class AclLogEntry(Struct):
-    """reason: what was missing, in one word. context: "toplevel", "multi" or "lua". what: the command, key or channel.
-    client: as CLIENT LIST describes the one that asked last."""
+    """One ACL LOG entry.
+
+    Attributes:
+        reason: The kind of denial, such as "command", "key" or "auth".
+        context: "toplevel", "multi" or "lua".
+        object_name: The command, key or channel that was denied.
+        client: The CLIENT LIST line of the client that was denied most recently.
+    """
 
     reason: str
     context: str
@@ -28,13 +34,13 @@ class AclLogEntry(Struct):
     count: int = 1
 
     def is_duplicate_of(self, other: AclLogEntry) -> bool:
-        """Whether the other is this again."""
+        """Return whether `other` records the same denial within the grouping window."""
         mine = (self.reason, self.context, self.object_name, self.user)
         theirs = (other.reason, other.context, other.object_name, other.user)
         return mine == theirs and abs(self.updated_ms - other.updated_ms) <= _GROUPING_WINDOW_MS
 
     def to_reply(self, now_ms: int) -> Reply:
-        """As ACL LOG tells it."""
+        """Return the entry as the map that ACL LOG replies with."""
         return {
             b"count": self.count,
             b"reason": self.reason.encode(),
@@ -50,24 +56,24 @@ class AclLogEntry(Struct):
 
 
 class AclLog:
-    """The newest entries, the newest first."""
+    """The most recent ACL LOG entries, newest first."""
 
     def __init__(self) -> None:
         self.entries: deque[AclLogEntry] = deque()
         self._next_id = 0
 
-    def add(self, new: AclLogEntry, length_max: int) -> None:
-        """Note what was refused; again what was refused just before."""
-        for at in range(min(_GROUPING_DEPTH, len(self.entries))):
-            known = self.entries[at]
-            if known.is_duplicate_of(new):
-                known.count += 1
-                known.client, known.updated_ms = new.client, new.updated_ms
-                del self.entries[at]
-                self.entries.appendleft(known)
+    def add(self, entry: AclLogEntry, length_max: int) -> None:
+        """Add an entry, or merge it into a recent duplicate. Keep at most `length_max` entries."""
+        for index in range(min(_GROUPING_DEPTH, len(self.entries))):
+            existing = self.entries[index]
+            if existing.is_duplicate_of(entry):
+                existing.count += 1
+                existing.client, existing.updated_ms = entry.client, entry.updated_ms
+                del self.entries[index]
+                self.entries.appendleft(existing)
                 return
-        new.entry_id, new.created_ms = self._next_id, new.updated_ms
+        entry.entry_id, entry.created_ms = self._next_id, entry.updated_ms
         self._next_id += 1
-        self.entries.appendleft(new)
+        self.entries.appendleft(entry)
         while len(self.entries) > length_max:
             self.entries.pop()

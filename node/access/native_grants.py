@@ -1,5 +1,8 @@
-"""What of a user's rights the native engine can look after itself: the usual commands on keys that begin with some text,
-which is what most users are for. About everything else it asks Python. Pure."""
+"""Reduce a user's permissions to the subset that the native engine can check by itself. No I/O.
+
+The subset covers common commands on keys that match a literal name or prefix, which is how most users are defined.
+Every other request is checked in Python.
+"""
 
 from __future__ import annotations
 
@@ -15,36 +18,46 @@ _GLOB_CHARACTERS = frozenset(b"*?[\\")
 
 
 class GrantSpec(NamedTuple):
-    """needs: the commands that may be run, each with what it does with its keys. patterns: of keys, each as what may be done
-    with them, a text, and whether more may follow it; None: all keys."""
+    """Permissions in the form that the native engine checks.
+
+    Attributes:
+        required_access: The allowed commands, each with the READ and WRITE bits that it needs on its keys, or `NO_KEYS`.
+        patterns: The allowed keys as (access bits, text, whether the text is a prefix). None allows all keys.
+    """
 
     required_access: dict[Command, int]
     patterns: list[tuple[int, bytes, bool]] | None
 
 
 def build_grant_spec(selector: Selector, commands: Iterable[Command]) -> GrantSpec | None:
-    """What is sure about a selector; None for nothing. commands: all there are."""
+    """Return the requests that `selector` certainly allows, or None if it restricts databases.
+
+    `commands` is the set of all commands; it is used if the selector allows every command.
+    """
     if selector.databases is not None:
         return None
-    needs: dict[Command, int] = {}
+    required_access: dict[Command, int] = {}
     for command in commands if selector.commands is None else selector.commands:
         if command.name in CHANNEL_ARGS and selector.channels is not None:
             continue
         if (access := _get_required_access(command)) is not None:
-            needs[command] = access
+            required_access[command] = access
     if selector.keys is None:
-        return GrantSpec(needs, None)
+        return GrantSpec(required_access, None)
     patterns = [(access, *_split_trailing_star(pattern)) for pattern, access in selector.keys.items()]
-    return GrantSpec(needs, [one for one in patterns if _GLOB_CHARACTERS.isdisjoint(one[1])])
+    return GrantSpec(required_access, [entry for entry in patterns if _GLOB_CHARACTERS.isdisjoint(entry[1])])
 
 
 def _split_trailing_star(pattern: bytes) -> tuple[bytes, bool]:
-    """A pattern as a text, and whether it ends in a star."""
+    """Return `pattern` without a trailing "*", and whether it had one."""
     return pattern.removesuffix(b"*"), pattern.endswith(b"*")
 
 
 def _get_required_access(command: Command) -> int | None:
-    """What a command does with all of its keys; None where they are not simply its first arguments."""
+    """Return the READ and WRITE bits that `command` needs on all its keys, or `NO_KEYS` if it has none.
+
+    Returns None if the keys are not a simple range that starts at the first argument.
+    """
     if not command.key_index or command.name == "spublish":
         return NO_KEYS
     if command.find_keys is not None or len(command.keys) != 1 or command.keys[0].begin != 1:

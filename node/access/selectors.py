@@ -1,8 +1,9 @@
-"""A selector: which commands may be run, on which keys, channels and databases. Every user has one, and may have more, each
-of which is enough for a request. Pure.
+"""ACL selectors: which commands may run on which keys, channels and databases. No I/O.
 
-The rules are defined at https://redis.io/docs/latest/operate/oss_and_stack/management/security/acl/, those for databases at
-https://valkey.io/topics/acl/.
+Every user has a root selector and may have more. A request is allowed if any one selector allows all of it.
+
+The rules are defined at https://redis.io/docs/latest/operate/oss_and_stack/management/security/acl/, and the database
+rules at https://valkey.io/topics/acl/.
 """
 
 from __future__ import annotations
@@ -33,36 +34,41 @@ _NO_DATABASE = "The provided database ID is out of range"
 
 
 class AclRuleError(Exception):
-    """A rule that can not be taken; the text is Redis's reason."""
+    """An invalid ACL rule. The message is the reason that Redis gives."""
 
 
 def has_spaces(text: bytes) -> bool:
-    """Whether a name or pattern could not be read back from a line of rules."""
+    """Return whether `text` contains whitespace or a NUL byte, which would make it unreadable in a line of rules."""
     return not _SPACES.isdisjoint(text)
 
 
 class Selector:
-    """commands, keys, channels, databases: None for all of them. keys: each pattern with the access that it gives. rules:
-    how the commands are written down, behind `+@all` or `-@all`."""
+    """One set of permissions.
+
+    Attributes:
+        commands, channels, databases: What is allowed. None allows everything.
+        keys: The allowed key patterns, each with its READ and WRITE bits. None allows everything.
+        rules: The command rules as ACL LIST prints them after `+@all` or `-@all`.
+    """
 
     __slots__ = ("allowed_first_args", "channels", "commands", "databases", "keys", "rules", "starts_with_all")
 
     def __init__(self, *, all_channels: bool = False) -> None:
         self.commands: frozenset[Command] | None = frozenset()
         self.allowed_first_args: dict[Command, set[bytes]] = {}
-        """Of commands that may not be run otherwise: with these words behind their name they may (`+select|0`)."""
+        """First arguments with which an otherwise forbidden command may run (`+select|0`)."""
         self.starts_with_all = False
-        """The rules begin with `+@all`."""
+        """Whether the command rules begin with `+@all`."""
         self.rules: list[bytes] = []
         self.keys: dict[bytes, int] | None = {}
         self.channels: dict[bytes, None] | None = None if all_channels else {}
         self.databases: set[int] | None = None
 
     def copy(self) -> Selector:
-        """One that can be changed without this one."""
+        """Return a copy that can be modified independently."""
         other = Selector()
         other.commands = self.commands
-        other.allowed_first_args = {command: set(words) for command, words in self.allowed_first_args.items()}
+        other.allowed_first_args = {command: set(first_args) for command, first_args in self.allowed_first_args.items()}
         other.starts_with_all, other.rules = self.starts_with_all, list(self.rules)
         other.keys = None if self.keys is None else dict(self.keys)
         other.channels = None if self.channels is None else dict(self.channels)
@@ -71,60 +77,66 @@ class Selector:
 
     @property
     def allows_everything(self) -> bool:
-        """Whether there is nothing to ask."""
+        """Whether the selector has no restrictions, so that requests need no checks."""
         limits = (self.commands, self.keys, self.channels, self.databases)
         return all(limit is None for limit in limits)
 
     # Rules --------------------------------------------------------------------------------------------------------
 
-    def apply(self, rule: bytes, catalogue: CommandCatalog) -> None:
-        """Change what is allowed. RuleError for what is no rule."""
-        word = rule.lower()
-        if word in (b"allkeys", b"~*"):
+    def apply(self, rule: bytes, catalog: CommandCatalog) -> None:
+        """Apply one ACL rule, such as `+get` or `~cache:*`.
+
+        Raises: AclRuleError if the rule is invalid.
+        """
+        lowered = rule.lower()
+        if lowered in (b"allkeys", b"~*"):
             self.keys = None
-        elif word == b"resetkeys":
+        elif lowered == b"resetkeys":
             self.keys = {}
-        elif word in (b"allchannels", b"&*"):
+        elif lowered in (b"allchannels", b"&*"):
             self.channels = None
-        elif word == b"resetchannels":
+        elif lowered == b"resetchannels":
             self.channels = {}
-        elif word == b"alldbs":
+        elif lowered == b"alldbs":
             self.databases = None
-        elif word == b"resetdbs":
+        elif lowered == b"resetdbs":
             self.databases = set()
-        elif word in (b"allcommands", b"+@all", b"nocommands", b"-@all"):
-            self._reset_commands(word in (b"allcommands", b"+@all"))
-        elif word.startswith(b"db="):
+        elif lowered in (b"allcommands", b"+@all", b"nocommands", b"-@all"):
+            self._reset_commands(lowered in (b"allcommands", b"+@all"))
+        elif lowered.startswith(b"db="):
             self.databases = _parse_database_list(rule[3:])
         else:
-            self._apply_prefixed_rule(rule, catalogue)
+            self._apply_prefixed_rule(rule, catalog)
 
-    def _apply_prefixed_rule(self, rule: bytes, catalogue: CommandCatalog) -> None:
+    def _apply_prefixed_rule(self, rule: bytes, catalog: CommandCatalog) -> None:
+        """Apply a rule whose first character gives its kind: key (`~`, `%`), channel (`&`) or command (`+`, `-`)."""
         sign = rule[:1]
         if sign in (b"~", b"%"):
             self._add_key_pattern(rule)
         elif sign == b"&":
             self._add_channel_pattern(rule[1:])
         elif sign in (b"+", b"-"):
-            self._apply_command_rule(rule[1:], sign == b"+", catalogue)
+            self._apply_command_rule(rule[1:], sign == b"+", catalog)
         else:
             raise AclRuleError(SYNTAX)
 
-    def _reset_commands(self, everything: bool) -> None:
-        self.commands = None if everything else frozenset()
-        self.starts_with_all = everything
+    def _reset_commands(self, allow_all: bool) -> None:
+        """Discard all command rules, and allow either all commands or none."""
+        self.commands = None if allow_all else frozenset()
+        self.starts_with_all = allow_all
         self.allowed_first_args.clear()
         self.rules.clear()
 
     def _add_key_pattern(self, rule: bytes) -> None:
+        """Apply a key rule: `~pattern`, or `%R~pattern` and its variants for read or write access only."""
         if self.keys is None:
             raise AclRuleError(_ALL_KEYS)
         access, pattern = READ | WRITE, rule[1:]
         if rule[:1] == b"%":
             letters, _, pattern = pattern.partition(b"~")
-            given = [_ACCESS_BY_LETTER.get(letter, 0) for letter in letters.upper()]
-            access = sum(given)
-            if not given or 0 in given or len(set(given)) < len(given):
+            access_bits = [_ACCESS_BY_LETTER.get(letter, 0) for letter in letters.upper()]
+            access = sum(access_bits)
+            if not access_bits or 0 in access_bits or len(set(access_bits)) < len(access_bits):
                 raise AclRuleError(SYNTAX)
         if has_spaces(pattern):
             raise AclRuleError(SYNTAX)
@@ -139,80 +151,81 @@ class Selector:
 
     # Commands -----------------------------------------------------------------------------------------------------
 
-    def _apply_command_rule(self, name: bytes, allow: bool, catalogue: CommandCatalog) -> None:
-        written = name.lower()
+    def _apply_command_rule(self, name: bytes, allow: bool, catalog: CommandCatalog) -> None:
+        """Allow or forbid the command, subcommand or `@category` called `name`."""
+        lowered = name.lower()
         if name[:1] == b"@":
-            if (found := catalogue.categories.get(written[1:])) is None:
+            if (members := catalog.categories.get(lowered[1:])) is None:
                 raise AclRuleError(UNKNOWN)
-            self._set_allowed(found, allow, catalogue)
+            self._set_allowed(members, allow, catalog)
         elif allow and b"|" in name:
-            self._allow_subcommand_or_first_arg(written, catalogue)
+            self._allow_subcommand_or_first_arg(lowered, catalog)
         else:
-            if (one := catalogue.find_command(name)) is None:
+            if (command := catalog.find_command(name)) is None:
                 raise AclRuleError(UNKNOWN)
-            self._set_allowed([one], allow, catalogue)
-        self._record_command_rule(written, allow)
+            self._set_allowed([command], allow, catalog)
+        self._record_command_rule(lowered, allow)
 
-    def _allow_subcommand_or_first_arg(self, name: bytes, catalogue: CommandCatalog) -> None:
-        """`+config|get`: a subcommand; `+select|0`: a command with this word behind it."""
-        parent, _, word = name.rpartition(b"|")
-        command = catalogue.find_command(parent)
+    def _allow_subcommand_or_first_arg(self, name: bytes, catalog: CommandCatalog) -> None:
+        """Allow a subcommand (`+config|get`), or a command only with a given first argument (`+select|0`)."""
+        parent, _, child = name.rpartition(b"|")
+        command = catalog.find_command(parent)
         if command is None:
             raise AclRuleError(UNKNOWN)
         if "|" in command.name:
             raise AclRuleError(_FIRST_ARG_OF_SUBCOMMAND)
-        if not word:
+        if not child:
             raise AclRuleError(SYNTAX)
         if not command.subcommands:
-            self.allowed_first_args.setdefault(command, set()).add(word)
-        elif (subcommand := command.subcommands.get(word)) is not None:
-            self._set_allowed([subcommand], True, catalogue)
+            self.allowed_first_args.setdefault(command, set()).add(child)
+        elif (subcommand := command.subcommands.get(child)) is not None:
+            self._set_allowed([subcommand], True, catalog)
         else:
             raise AclRuleError(UNKNOWN)
 
-    def _set_allowed(self, named: Sequence[Command], allow: bool, catalogue: CommandCatalog) -> None:
-        """Allow or forbid commands with all their subcommands."""
-        for command in named:
+    def _set_allowed(self, commands: Sequence[Command], allow: bool, catalog: CommandCatalog) -> None:
+        """Allow or forbid `commands`, including all their subcommands."""
+        for command in commands:
             self.allowed_first_args.pop(command, None)
         if self.commands is None and allow:
             return
-        changed = {one for command in named for one in (command, *command.subcommands.values())}
-        known = catalogue.all_commands if self.commands is None else self.commands
-        self.commands = catalogue.intern_commands(known | changed if allow else known - changed)
+        changed = {member for command in commands for member in (command, *command.subcommands.values())}
+        current = catalog.all_commands if self.commands is None else self.commands
+        self.commands = catalog.intern_commands(current | changed if allow else current - changed)
 
     def _record_command_rule(self, name: bytes, allow: bool) -> None:
-        """Write a rule down behind the others, without those that it makes pointless: of the same, and of its parts."""
+        """Append a rule to `rules`, dropping earlier rules for the same name or its subcommands, which it overrides."""
         self.rules = [rule for rule in self.rules if rule[1:] != name and not rule[1:].startswith(name + b"|")]
         self.rules.append((b"+" if allow else b"-") + name)
 
-    # As text ------------------------------------------------------------------------------------------------------
+    # Formatting -------------------------------------------------------------------------------------------------------
 
     @property
     def command_rules(self) -> bytes:
-        """The rules that lead to these commands."""
+        """The command rules that reproduce this selector, such as `-@all +get`."""
         return b" ".join([b"+@all" if self.starts_with_all else b"-@all", *self.rules])
 
     @property
     def key_rules(self) -> bytes:
-        """The patterns of keys."""
+        """The key patterns in rule syntax."""
         if self.keys is None:
             return b"~*"
         return b" ".join(_PREFIX_BY_ACCESS[access] + pattern for pattern, access in self.keys.items())
 
     @property
     def channel_rules(self) -> bytes:
-        """The patterns of channels."""
+        """The channel patterns in rule syntax."""
         return b"&*" if self.channels is None else b" ".join(b"&" + pattern for pattern in self.channels)
 
     @property
     def database_rules(self) -> bytes:
-        """The databases."""
+        """The allowed databases in rule syntax; empty if none is allowed."""
         if self.databases is None:
             return b"alldbs"
-        return b"db=" + b",".join(b"%d" % one for one in sorted(self.databases)) if self.databases else b""
+        return b"db=" + b",".join(b"%d" % number for number in sorted(self.databases)) if self.databases else b""
 
     def __bytes__(self) -> bytes:
-        """All rules in one line. All databases go without saying, so that servers without such rules can read it."""
+        """Return all rules as one line. `alldbs` is omitted, so that servers without database rules can read the line."""
         parts = [self.key_rules] if self.keys is None or self.keys else []
         if self.channels is not None:
             parts.append(b"resetchannels")
@@ -224,10 +237,13 @@ class Selector:
 
 
 def _parse_database_list(numbers: bytes) -> set[int]:
-    """`db=0,1`. RuleError when one is no number, or none of a database."""
-    found = numbers.split(b",")
-    if not all(one.removeprefix(b"-").isdigit() for one in found):
+    """Parse the comma-separated list of a `db=0,1` rule.
+
+    Raises: AclRuleError if an item is not an integer or is out of range.
+    """
+    items = numbers.split(b",")
+    if not all(item.removeprefix(b"-").isdigit() for item in items):
         raise AclRuleError(SYNTAX)
-    if not all(0 <= int(one) <= INT_MAX for one in found):
+    if not all(0 <= int(item) <= INT_MAX for item in items):
         raise AclRuleError(_NO_DATABASE)
-    return set(map(int, found))
+    return set(map(int, items))

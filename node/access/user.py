@@ -1,4 +1,4 @@
-"""A user: how to log in as one, and the rules that make one. Pure."""
+"""An ACL user: its passwords, its selectors and the rules that change them. No I/O."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from hashslot.node.access.selectors import AclRuleError, Selector
 from hashslot.node.text.quoting import split_arguments
 
 DEFAULT_USER = "default"
-"""Whose rights clients have that have not logged in, as long as this user needs no password."""
+"""Unauthenticated clients act as this user, provided that it needs no password."""
 
 _HASH_SIZE = 64
 _HASH_LETTERS = frozenset(b"0123456789abcdef")
@@ -19,14 +19,14 @@ _UNMATCHED = "Unmatched parenthesis in acl selector starting at '{}'."
 
 
 def hash_password(password: bytes) -> bytes:
-    """What is kept of a password."""
+    """Return the SHA-256 hex digest of `password`, which is the only form that is stored."""
     from hashlib import sha256
 
     return sha256(password).hexdigest().encode()
 
 
 class User:
-    """selectors: the user's own, and those in parentheses behind it."""
+    """An ACL user. `selectors` holds the root selector, followed by those given in parentheses."""
 
     __slots__ = ("enabled", "name", "needs_no_password", "passwords", "sanitize_rule", "selectors")
 
@@ -35,99 +35,108 @@ class User:
         self.enabled = False
         self.needs_no_password = False
         self.passwords: dict[bytes, None] = {}
-        """Their hashes."""
+        """SHA-256 digests, in insertion order."""
         self.sanitize_rule = b"sanitize-payload"
-        """The rule on what RESTORE takes. It is kept for other servers: here payloads are always checked in full."""
+        """`sanitize-payload` or `skip-sanitize-payload`. Stored only for compatibility: RESTORE always validates fully."""
         self.selectors = [Selector(all_channels=all_channels)]
 
     def copy(self) -> User:
-        """One that can be changed without this one."""
+        """Return a copy that can be modified independently."""
         other = User(self.name)
         other.enabled, other.needs_no_password = self.enabled, self.needs_no_password
         other.passwords, other.sanitize_rule = dict(self.passwords), self.sanitize_rule
-        other.selectors = [one.copy() for one in self.selectors]
+        other.selectors = [selector.copy() for selector in self.selectors]
         return other
 
     @property
     def is_open(self) -> bool:
-        """Whether everybody has this user's rights without a word."""
+        """Whether the user is enabled and needs no password."""
         return self.enabled and self.needs_no_password
 
     @property
     def allows_everything(self) -> bool:
-        """Whether there is nothing to ask about a request."""
-        return any(one.allows_everything for one in self.selectors)
+        """Whether the user has no restrictions, so that its requests need no checks."""
+        return any(selector.allows_everything for selector in self.selectors)
 
     def accepts_password(self, password: bytes) -> bool:
-        """Whether this password is one of the user's. It takes as long for each that is wrong."""
+        """Return whether the user is enabled and `password` is valid for it. The comparison takes constant time."""
         if not self.enabled:
             return False
         if self.needs_no_password:
             return True
         from hmac import compare_digest
 
-        given, found = hash_password(password), False
-        for known in self.passwords:
-            found |= compare_digest(given, known)
-        return found
+        digest, matches = hash_password(password), False
+        for stored in self.passwords:
+            matches |= compare_digest(digest, stored)
+        return matches
 
     # Rules --------------------------------------------------------------------------------------------------------
 
-    def apply(self, rule: bytes, catalogue: CommandCatalog, *, all_channels: bool = False) -> None:
-        """Change what the rule says. RuleError when it is none. all_channels: `acl-pubsub-default`, for what begins anew."""
-        word = rule.lower()
+    def apply(self, rule: bytes, catalog: CommandCatalog, *, all_channels: bool = False) -> None:
+        """Apply one ACL SETUSER rule to the user.
+
+        `all_channels` says whether new and reset selectors start with all channels (`acl-pubsub-default`).
+
+        Raises: AclRuleError if the rule is invalid.
+        """
+        lowered = rule.lower()
         if not rule:
             return
-        if word in (b"on", b"off"):
-            self.enabled = word == b"on"
-        elif word in (b"sanitize-payload", b"skip-sanitize-payload"):
-            self.sanitize_rule = word
-        elif word in (b"nopass", b"resetpass"):
-            self.needs_no_password = word == b"nopass"
+        if lowered in (b"on", b"off"):
+            self.enabled = lowered == b"on"
+        elif lowered in (b"sanitize-payload", b"skip-sanitize-payload"):
+            self.sanitize_rule = lowered
+        elif lowered in (b"nopass", b"resetpass"):
+            self.needs_no_password = lowered == b"nopass"
             self.passwords.clear()
         elif rule[:1] in (b">", b"#"):
             self.passwords[_parse_password_rule(rule)] = None
             self.needs_no_password = False
         elif rule[:1] in (b"<", b"!"):
-            if (known := _parse_password_rule(rule)) not in self.passwords:
+            if (digest := _parse_password_rule(rule)) not in self.passwords:
                 raise AclRuleError(_NO_SUCH_PASSWORD)
-            del self.passwords[known]
+            del self.passwords[digest]
         elif rule[:1] == b"(" and rule[-1:] == b")":
             selector = Selector(all_channels=all_channels)
             for part in split_arguments(rule[1:-1]) or ():
-                selector.apply(part, catalogue)
+                selector.apply(part, catalog)
             self.selectors.append(selector)
-        elif word == b"clearselectors":
+        elif lowered == b"clearselectors":
             del self.selectors[1:]
-        elif word == b"reset":
+        elif lowered == b"reset":
             self._reset(all_channels)
         else:
-            self.selectors[0].apply(rule, catalogue)
+            self.selectors[0].apply(rule, catalog)
 
     def _reset(self, all_channels: bool) -> None:
+        """Return the user to the state of a newly created one (the `reset` rule)."""
         fresh = User(self.name, all_channels=all_channels)
         for attribute in self.__slots__:
             setattr(self, attribute, getattr(fresh, attribute))
 
-    # As text ------------------------------------------------------------------------------------------------------
+    # Formatting -------------------------------------------------------------------------------------------------------
 
     @property
     def flags(self) -> list[bytes]:
-        """What is told of a user in one word each."""
-        words = [b"on" if self.enabled else b"off"]
+        """The flags that ACL GETUSER reports, such as `on` and `nopass`."""
+        names = [b"on" if self.enabled else b"off"]
         if self.needs_no_password:
-            words.append(b"nopass")
-        return [*words, self.sanitize_rule]
+            names.append(b"nopass")
+        return [*names, self.sanitize_rule]
 
     def __bytes__(self) -> bytes:
-        """All rules in one line, as a file has them."""
+        """Return all rules as one line, in the format of the ACL file."""
         first, *others = map(bytes, self.selectors)
-        passwords = [b"#" + known for known in self.passwords]
-        return b" ".join([*self.flags, *passwords, first, *(b"(" + one + b")" for one in others)])
+        passwords = [b"#" + digest for digest in self.passwords]
+        return b" ".join([*self.flags, *passwords, first, *(b"(" + selector + b")" for selector in others)])
 
 
 def _parse_password_rule(rule: bytes) -> bytes:
-    """The hash that a rule about a password means."""
+    """Return the password hash that a `>password`, `<password`, `#hash` or `!hash` rule refers to.
+
+    Raises: AclRuleError if a hash is malformed.
+    """
     if rule[:1] in (b">", b"<"):
         return hash_password(rule[1:])
     if len(rule) != _HASH_SIZE + 1 or not _HASH_LETTERS.issuperset(rule[1:]):
@@ -136,17 +145,20 @@ def _parse_password_rule(rule: bytes) -> bytes:
 
 
 def merge_selector_args(rules: Sequence[bytes]) -> list[bytes]:
-    """The rules with each selector as one, also where its words came apart. RuleError when one has no end."""
-    found: list[bytes] = []
+    """Return `rules` with each parenthesized selector that spans several arguments joined into one rule.
+
+    Raises: AclRuleError if a parenthesis is not closed.
+    """
+    merged: list[bytes] = []
     opened: list[bytes] = []
     for rule in rules:
         if opened or (rule[:1] == b"(" and rule[-1:] != b")"):
             opened.append(rule)
             if rule[-1:] == b")":
-                found.append(b" ".join(opened))
+                merged.append(b" ".join(opened))
                 opened = []
         else:
-            found.append(rule)
+            merged.append(rule)
     if opened:
         raise AclRuleError(_UNMATCHED.format(opened[0].decode("utf-8", "surrogateescape")))
-    return found
+    return merged

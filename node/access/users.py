@@ -1,4 +1,4 @@
-"""All users of a node, the rights that their clients have by them, and what happens to clients when those change."""
+"""A node's ACL users: authentication, permission checks, and the effect of ACL changes on connected clients."""
 
 from __future__ import annotations
 
@@ -31,27 +31,30 @@ _RULES_CHANGED = (
 )
 
 
-def create_default_user(catalogue: CommandCatalog, password: str = "") -> User:
-    """The default user as long as nobody has said anything else: `requirepass` is its password."""
+def create_default_user(catalog: CommandCatalog, password: str = "") -> User:
+    """Return the initial `default` user, which may do everything. `password` is `requirepass`; empty means `nopass`."""
     user = User(DEFAULT_USER)
     for rule in (b"on", b"allkeys", b"allchannels", b"allcommands", b">" + to_bytes(password) if password else b"nopass"):
-        user.apply(rule, catalogue)
+        user.apply(rule, catalog)
     return user
 
 
-def parse_user_directive(name: str, rules: Sequence[str], config: Config, catalogue: CommandCatalog) -> User:
-    """The user of a `user` line. RuleError when there can be none."""
+def parse_user_directive(name: str, rules: Sequence[str], config: Config, catalog: CommandCatalog) -> User:
+    """Build a user from a `user` directive of the configuration.
+
+    Raises: AclRuleError if the name or a rule is invalid.
+    """
     if has_spaces(to_bytes(name)):
         raise AclRuleError("its name has a space")
     all_channels = config.acl_pubsub_default == "allchannels"
     user = User(name, all_channels=all_channels)
     for rule in merge_selector_args([to_bytes(rule) for rule in rules]):
-        user.apply(rule, catalogue, all_channels=all_channels)
+        user.apply(rule, catalog, all_channels=all_channels)
     return user
 
 
 def validate_user_directive(commands: CommandTable, config: Config, name: str, rules: Sequence[str]) -> str | None:
-    """Why a node can not start with this `user` line; None when it can."""
+    """Return why the node cannot start with this `user` directive, or None if it is valid."""
     if config.aclfile:
         return f"Users are defined here and in an aclfile ({config.aclfile}): define all of them in one place"
     try:
@@ -62,7 +65,7 @@ def validate_user_directive(commands: CommandTable, config: Config, name: str, r
 
 
 class Users:
-    """Clients know their user by name."""
+    """The node's ACL users. Clients refer to their user by name."""
 
     def __init__(self, node: Node) -> None:
         self._node = node
@@ -75,27 +78,27 @@ class Users:
                 name: parse_user_directive(name, rules, node.config, self.catalog) for name, *rules in node.config.user_lines
             },
         }
-        """A change makes another dict, with others in place of the users that it is about."""
+        """Copy-on-write: a change replaces the dict and the affected `User` objects."""
         self._permissions: dict[str, list[SelectorPermissions]] = {}
-        """Of users that were asked about since they were changed."""
+        """Compiled selectors by user name, built on first use and dropped when the user changes."""
         self._grants: dict[str, object] = {}
-        """The same as the native engine has it."""
+        """The same cache in the native engine's form."""
         self._create_grant: Callable[..., object] | None = None
         node.config.on_change("requirepass", self.set_password)
 
     # Users --------------------------------------------------------------------------------------------------------
 
     def __iter__(self) -> Iterator[User]:
-        """In the order of their names."""
+        """Iterate over the users, sorted by name."""
         return iter(sorted(self.by_name.values(), key=lambda user: to_bytes(user.name)))
 
     def get(self, name: str) -> User | None:
-        """The user of this name."""
+        """Return the user called `name`, or None."""
         return self.by_name.get(name)
 
     @property
     def default(self) -> User:
-        """The one whose rights clients have that have not logged in."""
+        """The `default` user, whose permissions apply to clients that have not authenticated."""
         return self.by_name[DEFAULT_USER]
 
     @property
@@ -103,25 +106,28 @@ class Users:
         return self._config.acl_pubsub_default == "allchannels"
 
     def format_acl_lines(self) -> list[bytes]:
-        """Each user as a file has it."""
+        """Return one line per user, in the format of ACL LIST and the ACL file."""
         return [b"user %b %b" % (to_bytes(user.name), bytes(user)) for user in self]
 
     def format_config_lines(self) -> list[str]:
-        """What CONFIG REWRITE writes behind `user`: nothing where they have a file of their own."""
+        """Return the arguments of each `user` directive for CONFIG REWRITE; none if users are stored in an `aclfile`."""
         return [] if self._config.aclfile else [to_text(line.partition(b" ")[2]) for line in self.format_acl_lines()]
 
     def set_user(self, name: bytes, rules: Sequence[bytes]) -> None:
-        """ACL SETUSER: all of the rules or none. CommandError with the first that is wrong."""
+        """Create or modify a user (ACL SETUSER). Either all `rules` are applied or none.
+
+        Raises: CommandError if the name or a rule is invalid.
+        """
         if has_spaces(name):
             raise CommandError("ERR Usernames can't contain spaces or null characters")
         text = to_text(name)
         old = self.by_name.get(text)
         user = User(text, all_channels=self._allows_all_channels_by_default) if old is None else old.copy()
         try:
-            whole = merge_selector_args(rules)
+            merged_rules = merge_selector_args(rules)
         except AclRuleError as error:
             raise CommandError(f"ERR {error}") from None
-        for rule in whole:
+        for rule in merged_rules:
             try:
                 user.apply(rule, self.catalog, all_channels=self._allows_all_channels_by_default)
             except AclRuleError as error:
@@ -129,18 +135,21 @@ class Users:
         self._replace_users({**self.by_name, text: user}, {text})
 
     def delete(self, names: Iterable[str]) -> int:
-        """ACL DELUSER. Their clients are disconnected. Returns how many there were."""
-        gone = {name for name in names if name in self.by_name}
-        self._replace_users({name: user for name, user in self.by_name.items() if name not in gone}, gone)
-        return len(gone)
+        """Delete users (ACL DELUSER) and disconnect their clients. Return how many of `names` existed."""
+        deleted = {name for name in names if name in self.by_name}
+        self._replace_users({name: user for name, user in self.by_name.items() if name not in deleted}, deleted)
+        return len(deleted)
 
     def replace_all(self, users: Mapping[str, User]) -> None:
-        """ACL LOAD: there are these, and the default one in any case."""
+        """Replace all users (ACL LOAD). A `default` user is created if `users` has none."""
         default = create_default_user(self.catalog, self._config.requirepass)
         self._replace_users({DEFAULT_USER: default, **users}, {*self.by_name, *users})
 
     def load(self) -> None:
-        """Have the users that are in the file. FileError when it is wrong, and nothing has changed."""
+        """Replace all users with those in the ACL file.
+
+        Raises: AclFileError if the file is missing or invalid. Nothing changes in that case.
+        """
         from hashslot.node.access import file
 
         self.replace_all(
@@ -148,20 +157,26 @@ class Users:
         )
 
     def save(self) -> None:
-        """Write the users into the file. OSError."""
+        """Write all users to the ACL file.
+
+        Raises: OSError if the file cannot be written.
+        """
         from hashslot.node.access import file
 
         file.save_users(self._config.aclfile, self.format_acl_lines())
 
     def set_password(self, password: str) -> None:
-        """`requirepass` is the default user's password; empty: it needs none."""
+        """Set the default user's password (`requirepass`). An empty password means `nopass`."""
         user = self.default.copy()
         user.apply(b"resetpass", self.catalog)
         user.apply(b">" + to_bytes(password) if password else b"nopass", self.catalog)
         self._replace_users({**self.by_name, DEFAULT_USER: user}, {DEFAULT_USER})
 
     def _replace_users(self, users: dict[str, User], changed: set[str]) -> None:
-        """Some users are others from now on, or gone, and so are their clients' rights."""
+        """Install `users`, and update the clients of the users named in `changed`.
+
+        Clients are disconnected if their user was deleted or they hold a subscription that is no longer allowed.
+        """
         before, self.by_name = self.by_name, users
         for name in changed:
             self._permissions.pop(name, None)
@@ -177,19 +192,20 @@ class Users:
             elif _has_forbidden_subscription(client, before[client.user], user):
                 disconnect_client(self._node, client)
             elif client.user == DEFAULT_USER and user.is_open:
-                client.authenticated = True  # Without a password nobody has to log in any more.
+                client.authenticated = True  # The default user needs no password, so AUTH is not required.
             self._refresh_client_flags(client)
             client.recheck_fast_path()
 
     # Clients ------------------------------------------------------------------------------------------------------
 
     def assign_default_user(self, client: Client) -> None:
-        """A client has come, or begins anew (RESET): it has the default user's rights, if that needs no password."""
+        """Give a new or RESET client the default user. It counts as authenticated if that user needs no password."""
         user = self.by_name[DEFAULT_USER]
         client.user, client.authenticated = DEFAULT_USER, user.is_open
         self._refresh_client_flags(client)
 
     def _refresh_client_flags(self, client: Client) -> None:
+        """Recompute the client's ACL slow-path flags and native grant from its user."""
         user = self.by_name[client.user]
         client.set_slow_path_flag(SlowPathFlags.UNAUTHENTICATED, not client.authenticated)
         client.set_slow_path_flag(SlowPathFlags.RESTRICTED, not user.allows_everything)
@@ -198,21 +214,27 @@ class Users:
             SlowPathFlags.READONLY if client.grant is None else SlowPathFlags.READONLY | SlowPathFlags.RESTRICTED
         )
 
-    def enable_native_grants(self, make: Callable[..., object]) -> None:
-        """The native engine looks after what it can of users' rights: `make` takes the fields of a `Quick`."""
-        self._create_grant = make
+    def enable_native_grants(self, create_grant: Callable[..., object]) -> None:
+        """Let the native engine check simple permissions itself.
+
+        `create_grant` builds its object from the fields of a `GrantSpec`.
+        """
+        self._create_grant = create_grant
 
     def _get_native_grant(self, user: User) -> object:
-        """What the native engine may do for a user without asking; None for nothing."""
+        """Return the cached object that lists what the native engine may run for `user` without calling Python, or None."""
         if self._create_grant is None:
             return None
         if user.name not in self._grants:
-            found = build_grant_spec(user.selectors[0], self.catalog.all_commands)
-            self._grants[user.name] = None if found is None else self._create_grant(*found)
+            spec = build_grant_spec(user.selectors[0], self.catalog.all_commands)
+            self._grants[user.name] = None if spec is None else self._create_grant(*spec)
         return self._grants[user.name]
 
     def authenticate(self, client: Client, name: bytes, password: bytes, args: Args) -> None:
-        """AUTH, and HELLO with AUTH: args says which. CommandError WRONGPASS."""
+        """Authenticate `client` as the user `name`. `args` is the AUTH or HELLO request, for ACL LOG.
+
+        Raises: CommandError (WRONGPASS) if the user is unknown or disabled, or the password is wrong.
+        """
         user = self.by_name.get(to_text(name))
         if user is None or not user.accepts_password(password):
             self._log_denial(client, DenialReason.AUTH, args, args[0], to_text(name))
@@ -220,7 +242,10 @@ class Users:
         self._set_client_user(client, user)
 
     def authenticate_by_certificate(self, client: Client, name: str) -> bool:
-        """Log in a client whose certificate has this name. False when there is no such user, or it is off."""
+        """Authenticate `client` as the user `name` from its TLS certificate.
+
+        Return False if the user is unknown or disabled.
+        """
         user = self.by_name.get(name)
         if user is None or not user.enabled:
             return False
@@ -228,97 +253,126 @@ class Users:
         return True
 
     def log_certificate_failure(self, client: Client, name: str) -> None:
-        """ACL LOG has the name in a certificate that is no user's."""
+        """Record in ACL LOG that the certificate name `name` matches no enabled user."""
         self._log_denial(client, DenialReason.TLS_CERT, [], b"", name)
 
     def _set_client_user(self, client: Client, user: User) -> None:
+        """Mark `client` as authenticated as `user`."""
         client.user, client.authenticated = user.name, True
         self._refresh_client_flags(client)
 
     # Requests -----------------------------------------------------------------------------------------------------
 
     def get_permissions(self, user: User) -> list[SelectorPermissions]:
-        """What each of the user's selectors allows."""
-        found = self._permissions.get(user.name)
-        if found is None:
-            found = self._permissions[user.name] = [SelectorPermissions(selector) for selector in user.selectors]
-        return found
+        """Return the compiled form of each of the user's selectors, from the cache if possible."""
+        compiled = self._permissions.get(user.name)
+        if compiled is None:
+            compiled = self._permissions[user.name] = [SelectorPermissions(selector) for selector in user.selectors]
+        return compiled
 
     def find_denial(self, client: Client, command: Command, args: Args) -> Denial | None:
-        """What keeps a client's user from this request; None when nothing does."""
+        """Return why the client's user may not run this request, or None if it may."""
         return permissions.find_denial(
             self.get_permissions(self.by_name[client.user]), command, args, self._get_database_scope(client)
         )
 
     def _get_database_scope(self, client: Client) -> DatabaseScope:
-        """Where the next request of a client runs, or would behind what it has queued."""
+        """Return the database that the client's next request runs in, taking a SELECT queued in MULTI into account."""
         transaction = client.transaction
         selected = None if transaction is None else transaction.selected
         return DatabaseScope(client.database.index if selected is None else selected, len(self._node.databases))
 
     def check_permissions(self, client: Client, command: Command, args: Args) -> None:
-        """CommandError when a client's user may not make this request."""
-        if found := self.find_denial(client, command, args):
-            raise CommandError("NOPERM " + self.record_denial(client, command, args, found))
+        """Check a request against the client's ACL, and remember a SELECT inside MULTI for later checks.
+
+        Raises: CommandError (NOPERM) if the request is denied. The denial is logged.
+        """
+        if request_denial := self.find_denial(client, command, args):
+            raise CommandError("NOPERM " + self.record_denial(client, command, args, request_denial))
         transaction = client.transaction
         if command.name == "select" and transaction is not None and transaction.queued is not None:
             transaction.selected = parse_int(args[1])
 
     def can_read_all_keys(self, client: Client, args: Args) -> bool:
-        """Whether a client's user may make this request if it reads keys that nobody can tell before (SORT's BY and GET)."""
-        command, place = self._node.commands.resolve(args), self._get_database_scope(client)
-        given = self.get_permissions(self.by_name[client.user])
-        return any(one.can_read_all_keys and one.find_denial(command, args, place) is None for one in given)
+        """Return whether one selector both allows the request and grants read access to all keys.
+
+        SORT needs this for BY and GET, whose keys are not known in advance.
+        """
+        command, scope = self._node.commands.resolve(args), self._get_database_scope(client)
+        selectors = self.get_permissions(self.by_name[client.user])
+        return any(
+            selector.can_read_all_keys and selector.find_denial(command, args, scope) is None for selector in selectors
+        )
 
     def recheck_queued(self, client: Client, command: Command, args: Args) -> CommandError | None:
-        """The error when a client's user may no longer make a request that was queued; None when it may."""
-        found = self.find_denial(client, command, args)
-        if found is None:
+        """Check a queued request again at EXEC. Return the NOPERM error if the ACL has changed to deny
+        it, otherwise None.
+        """
+        request_denial = self.find_denial(client, command, args)
+        if request_denial is None:
             return None
-        error = CommandError(f"NOPERM {_RULES_CHANGED}{self.record_denial(client, command, args, found, 'multi')}")
+        error = CommandError(f"NOPERM {_RULES_CHANGED}{self.record_denial(client, command, args, request_denial, 'multi')}")
         self._node.stats.record_error(error.code)
         return error
 
-    def record_denial(self, client: Client, command: Command, args: Args, found: Denial, context: str = "") -> str:
-        """Note that this was refused. Returns the error without its code."""
-        named = found.arg_index and found.reason is not DenialReason.COMMAND
+    def record_denial(self, client: Client, command: Command, args: Args, denial: Denial, context: str = "") -> str:
+        """Record a denial in ACL LOG and the statistics, and return the error message without the NOPERM prefix.
+
+        `context` overrides the ACL LOG context, which is otherwise "toplevel" or "multi".
+        """
+        names_argument = denial.arg_index and denial.reason is not DenialReason.COMMAND
         self._log_denial(
-            client, found.reason, args, args[found.arg_index] if named else command.name.encode(), client.user, context
+            client,
+            denial.reason,
+            args,
+            args[denial.arg_index] if names_argument else command.name.encode(),
+            client.user,
+            context,
         )
-        return format_denial(found, client.user, command)
+        return format_denial(denial, client.user, command)
 
     def _log_denial(
-        self, client: Client, reason: DenialReason, args: Args, what: bytes, user: str, context: str = ""
+        self, client: Client, reason: DenialReason, args: Args, object_name: bytes, user: str, context: str = ""
     ) -> None:
+        """Count a denial or authentication failure, and add it to ACL LOG."""
         node = self._node
         client.last_request = args[:2]
-        word = reason.name.lower().replace("_", "-")
-        node.stats.denied[word] = node.stats.denied.get(word, 0) + 1
+        reason_name = reason.name.lower().replace("_", "-")
+        node.stats.denied[reason_name] = node.stats.denied.get(reason_name, 0) + 1
         queueing = client.transaction is not None and client.transaction.queued is not None
         entry = AclLogEntry(
-            word, context or ("multi" if queueing else "toplevel"), what, user, node.describe_client(client), node.now_ms
+            reason_name,
+            context or ("multi" if queueing else "toplevel"),
+            object_name,
+            user,
+            node.describe_client(client),
+            node.now_ms,
         )
         self.log.add(entry, self._config.acllog_max_len)
 
 
-def format_denial(found: Denial, user: str, command: Command, args: Args | None = None) -> str:
-    """What a denial says to people. args: to name the key or channel, too, which who is refused is not told."""
-    if found.reason is DenialReason.COMMAND:
+def format_denial(denial: Denial, user: str, command: Command, args: Args | None = None) -> str:
+    """Return the message for a denial.
+
+    The key, channel or database is named only if `args` is given, as for ACL DRYRUN. A denied client does not see the
+    name.
+    """
+    if denial.reason is DenialReason.COMMAND:
         return f"User {user} has no permissions to run the '{command.name}' command"
-    thing = _OBJECT_NAMES[found.reason]
+    object_kind = _OBJECT_NAMES[denial.reason]
     if args is None:
-        return f"No permissions to access {'' if thing == 'database' else 'a '}{thing}"
-    what = to_text(args[found.arg_index])
-    named = f"database {what}" if thing == "database" else f"the '{what}' {thing}"
-    return f"User {user} has no permissions to access {named}"
+        return f"No permissions to access {'' if object_kind == 'database' else 'a '}{object_kind}"
+    object_name = to_text(args[denial.arg_index])
+    description = f"database {object_name}" if object_kind == "database" else f"the '{object_name}' {object_kind}"
+    return f"User {user} has no permissions to access {description}"
 
 
-def _has_forbidden_subscription(client: Client, before: User, now: User) -> bool:
-    """Whether a client is subscribed to what its user may not listen to any more."""
-    if client.subscriptions is None or any(one.channels is None for one in now.selectors):
+def _has_forbidden_subscription(client: Client, old_user: User, new_user: User) -> bool:
+    """Return whether `client` has a subscription that is forbidden after its user changed from `old_user` to `new_user`."""
+    if client.subscriptions is None or any(selector.channels is None for selector in new_user.selectors):
         return False
-    allowed = {pattern: None for one in now.selectors for pattern in one.channels or ()}
-    if all(one.channels is not None and one.channels.keys() <= allowed.keys() for one in before.selectors):
+    allowed = {pattern: None for selector in new_user.selectors for pattern in selector.channels or ()}
+    if all(selector.channels is not None and selector.channels.keys() <= allowed.keys() for selector in old_user.selectors):
         return False
     return any(
         not allows_channel(allowed, name, is_pattern=kind is SubscriptionKind.PATTERN)

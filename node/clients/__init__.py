@@ -1,1 +1,1 @@
-"""What is known of each client."""
+"""Features that involve several clients: pub/sub, WATCH, blocking commands, client-side caching and notifications."""

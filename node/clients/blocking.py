@@ -1,12 +1,12 @@
-"""Commands that wait for a key: BLPOP and its kin. Who waits, in which order, and when they are tried again. No I/O.
+"""Blocking commands (BLPOP and related commands): which clients wait for which keys, and when they are retried. No I/O.
 
-A blocking command is written as if it did not block: it looks, and when there is nothing it says so with
+A blocking command is written as if it did not block. If it finds no data, it ends with:
 
     return ctx.block(args, keys, kind, timeout_ms, reply_at_timeout)
 
-Its client then waits. When one of the keys has become a value of that kind, the command is simply run again, in the order
-in which the clients came; it either finds something now or says the same again, and its client goes on waiting. Inside
-MULTI nobody may wait: there `ctx.block` is the timeout at once. (Redis 7.2 works in the same way: `blocked.c`.)
+The client is then blocked. When one of the keys holds a value of type `kind`, the command runs again, in the order in
+which the clients blocked. It either finds data or calls `ctx.block` again, and the client keeps waiting. Inside MULTI a
+client cannot block, so `ctx.block` returns the timeout reply at once. Redis 7.2 works the same way (`blocked.c`).
 """
 
 from __future__ import annotations
@@ -33,15 +33,20 @@ if TYPE_CHECKING:
 
 UNBLOCKED_BY_ROLE_CHANGE = "UNBLOCKED force unblock from blocking operation, instance state changed (master -> replica?)"
 UNBLOCKED_BY_DELETED_STREAM = "UNBLOCKED the stream key no longer exists"
-"""For a consumer whose stream went with its database, in the words of Redis 7.0."""
+"""Redis 7.0's error for a consumer whose stream disappeared because its database was flushed or swapped."""
 
 BlockingKey = tuple[int, bytes]
-"""Number of the database, key."""
+"""(database number, key)"""
 
 
 class BlockedRequest(Struct, eq=False):
-    """One client that waits. args: the request to run again. kind: what one of the keys has to be for that; None when it
-    takes any change, for XREADGROUP, which fails when its stream is gone."""
+    """The request of one blocked client.
+
+    Attributes:
+        args: The request to run again.
+        kind: The value type that one of the keys must have to trigger a retry. None retries on any change, which XREADGROUP
+            needs because it fails when its stream is deleted.
+    """
 
     client: Client
     command: Command
@@ -52,33 +57,33 @@ class BlockedRequest(Struct, eq=False):
     deadline_ms: int | None
     timeout_reply: Reply
     retry_ms: int | None = None
-    """When to try again even if nothing has changed."""
+    """When to retry even if no key has changed."""
 
 
 class BlockedClients:
-    """Clients that wait for keys. An `Observer` of the node only while somebody does."""
+    """The clients that are blocked on keys. Registered as a `KeyspaceObserver` only while there are any."""
 
     def __init__(self, node: Node) -> None:
         self._node = node
         self.observed_keys: dict[BlockingKey, dict[Client, BlockedRequest]] = {}
-        """The clients that wait for each key."""
+        """The clients blocked on each key, in the order in which they blocked."""
         self._by_client: dict[Client, BlockedRequest] = {}
         self.ready_keys: deque[BlockingKey] = deque()
-        """Keys that somebody waits for and that have changed since `serve`."""
+        """Keys with blocked clients that have changed since the last `serve_ready_keys`."""
         self._replaced_keys: set[BlockingKey] = set()
-        """Those of them whose database was flushed or swapped."""
+        """The ready keys whose database was flushed or swapped."""
 
     @property
     def key_count(self) -> int:
-        """How many keys are waited for (INFO total_blocking_keys)."""
+        """The number of keys with blocked clients (INFO total_blocking_keys)."""
         return len(self.observed_keys)
 
     @property
     def timeout_count(self) -> int:
-        """How many clients wait with a timeout (INFO clients_in_timeout_table)."""
+        """The number of clients blocked with a timeout (INFO clients_in_timeout_table)."""
         return sum(waiter.deadline_ms is not None for waiter in self._by_client.values())
 
-    # Waiting ------------------------------------------------------------------------------------------------------
+    # Blocking and unblocking ------------------------------------------------------------------------------------------
 
     def block(
         self,
@@ -89,7 +94,10 @@ class BlockedClients:
         timeout_ms: int,
         at_timeout: Reply,
     ) -> Deferred:
-        """Let a client wait until one of the keys gives it something. timeout_ms: 0 for as long as it takes."""
+        """Block `client` until `request` succeeds on one of `keys`, and return its deferred reply.
+
+        After `timeout_ms` (0 waits forever) the reply is `at_timeout`. See `BlockedRequest` for `kind`.
+        """
         command, args = request
         now_ms = self._node.now_ms
         waiter = BlockedRequest(
@@ -109,11 +117,12 @@ class BlockedClients:
         if self not in self._node.observers:
             self._node.observers.append(self)
         if timeout_ms:
-            self._node.io.call_later(timeout_ms + 1, self._node.time_out_blocked_clients)  # Clocks count whole ms.
+            # One extra ms, because clocks count whole ms.
+            self._node.io.call_later(timeout_ms + 1, self._node.time_out_blocked_clients)
         return waiter.deferred
 
     def schedule_retry(self, client: Client, time_ms: int) -> None:
-        """There may be something for this client at this time although nothing changes until then, if it still waits."""
+        """Retry the client's blocked request at `time_ms` even if no key changes. Does nothing if it is not blocked."""
         waiter = self._by_client.get(client)
         if waiter is None or (waiter.retry_ms is not None and waiter.retry_ms <= time_ms):
             return
@@ -121,7 +130,7 @@ class BlockedClients:
         self._node.io.call_later(max(0, time_ms - self._node.now_ms) + 1, self._node.time_out_blocked_clients)
 
     def unblock(self, client: Client, reply: Reply) -> bool:
-        """Answer a client that waits here. False when it does not."""
+        """Unblock `client` with `reply`. Return False if it is not blocked on keys."""
         waiter = self._by_client.get(client)
         if waiter is None:
             return False
@@ -129,29 +138,30 @@ class BlockedClients:
         return True
 
     def is_blocked(self, client: Client) -> bool:
-        """Whether this client waits for a key."""
+        """Return whether `client` is blocked on keys."""
         return client in self._by_client
 
     def _finish_without_retry(self, waiter: BlockedRequest, reply: Reply) -> None:
-        """Answer without running the request again: it ends here, as one call."""
+        """Answer a blocked request with `reply` instead of running it again, and count it as one call."""
         if isinstance(reply, CommandError):
             waiter.command.failed += 1
         self._node.executor.record_call(waiter.client, waiter.command, waiter.args, 0)
         self._send_reply(waiter, reply)
 
     def _send_reply(self, waiter: BlockedRequest, reply: Reply) -> None:
+        """Unblock the request's client and resolve its deferred reply."""
         if isinstance(reply, CommandError):
             self._node.stats.record_error(reply.code)
         self.remove_client(waiter.client)
         waiter.deferred.resolve(reply)
 
     def time_out(self, client: Client) -> bool:
-        """Answer as at the timeout (CLIENT UNBLOCK). False when the client does not wait here."""
+        """Unblock `client` with its timeout reply (CLIENT UNBLOCK). Return False if it is not blocked on keys."""
         waiter = self._by_client.get(client)
         return waiter is not None and self.unblock(client, waiter.timeout_reply)
 
     def remove_client(self, client: Client) -> None:
-        """The client waits no longer."""
+        """Stop tracking a blocked client, without replying to it."""
         waiter = self._by_client.pop(client, None)
         if waiter is None:
             return
@@ -165,7 +175,7 @@ class BlockedClients:
             self._node.observers.remove(self)
 
     def tick(self, now_ms: int) -> None:
-        """Answer those whose time is up, and try those again that asked for it, or whose key has expired."""
+        """Serve ready keys, time out expired requests, and run the retries that are due."""
         self.serve_ready_keys()
         for waiter in list(self._by_client.values()):
             if waiter.deadline_ms is not None and waiter.deadline_ms <= now_ms:
@@ -175,51 +185,60 @@ class BlockedClients:
                 self._retry(waiter)
 
     def recheck_routing(self) -> None:
-        """The node's role, the slots it serves or the cluster's state have changed: nobody goes on waiting for what comes
-        elsewhere, or not at all."""
+        """Unblock clients with an error if this node can no longer serve their request.
+
+        Call this when the node's role, its slots or the cluster state have changed.
+        """
         cluster = self._node.cluster
         for waiter in list(self._by_client.values()):
             if waiter.command.flags & Flag.WRITE and self._node.slow_path_flags & SlowPathFlags.REPLICA:
                 self.unblock(waiter.client, CommandError(UNBLOCKED_BY_ROLE_CHANGE))
-            elif cluster is not None and not cluster.ok:  # Those who may read meanwhile wait for a write all the same.
+            elif cluster is not None and not cluster.ok:  # Even if reads are allowed, no write will wake the client.
                 self.unblock(waiter.client, CommandError(DOWN.text))
             else:
                 self._redirect_if_moved(waiter)
 
     def on_slots_changed(self) -> None:
-        """Slots have other owners, or are on the move: whose keys are elsewhere is sent there (MOVED, ASK). What comes to
-        this node is waited for by those who were ASKING, and goes on to be."""
+        """Redirect blocked clients (MOVED or ASK) whose slot has a new owner or is migrating away.
+
+        Clients blocked on an importing slot were admitted with ASKING and keep waiting.
+        """
         cluster = self._node.cluster
         for waiter in list(self._by_client.values()):
             if cluster is not None and key_slot(waiter.keys[0][1]) not in cluster.slotmap.importing:
                 self._redirect_if_moved(waiter, ("MOVED", "ASK"))
 
     def _redirect_if_moved(self, waiter: BlockedRequest, codes: Container[str] | None = None) -> None:
-        """Send a client on whose request another node serves by now. codes: with these errors only."""
+        """Route a blocked request again, and answer it with the routing error if there is one.
+
+        If `codes` is given, errors with other codes are ignored.
+        """
         try:
             self._node.executor.bind_context(waiter.client, waiter.command, waiter.args, waiter.client.slow_path_flags)
         except CommandError as error:
             if codes is None or error.code in codes:
                 self._finish_without_retry(waiter, error)
 
-    # Observer -----------------------------------------------------------------------------------------------------
+    # KeyspaceObserver -------------------------------------------------------------------------------------------------
 
     def on_key_changed(self, database: Database, event: str, key: bytes) -> None:
-        """A key was changed: whoever waits for it is tried when the command that did it is done."""
+        """Mark `key` as ready if clients are blocked on it. They are retried after the current command."""
         changed = (database.index, key)
         if changed in self.observed_keys:
             self.ready_keys.append(changed)
-            if event == "expired":  # No command need have done that, or none that writes.
+            if event == "expired":  # Expiry can happen without a write command, which would serve the key.
                 self._node.io.call_later(0, self._node.time_out_blocked_clients)
 
     def on_database_replaced(self, database: Database, by: Database | None) -> None:
-        """FLUSHALL, SWAPDB: what is waited for may be in the database that comes, and what has to be there in the one that
-        goes."""
+        """Mark as ready the keys with blocked clients that exist in the old or the new contents (FLUSHALL, SWAPDB).
+
+        The new contents may hold awaited data, and the old contents may hold a stream that a consumer depends on.
+        """
         databases = [database] if by is None else [database, by]
         changed = [
             (index, key)
             for index, key in self.observed_keys
-            if index == database.index and any(key in one.get_mapping(key) for one in databases)
+            if index == database.index and any(key in candidate.get_mapping(key) for candidate in databases)
         ]
         self.ready_keys.extend(changed)
         self._replaced_keys.update(changed)
@@ -227,30 +246,31 @@ class BlockedClients:
     # Serving ------------------------------------------------------------------------------------------------------
 
     def serve_ready_keys(self) -> None:
-        """Run again what waits for the keys that have changed, first come first served."""
+        """Retry the requests blocked on ready keys, first come, first served."""
         while self.ready_keys:
-            index, key = waited = self.ready_keys.popleft()
-            for waiter in list(self.observed_keys.get(waited, {}).values()):
+            index, key = ready_key = self.ready_keys.popleft()
+            for waiter in list(self.observed_keys.get(ready_key, {}).values()):
                 if self._by_client.get(waiter.client) is not waiter:
                     continue
-                if waiter.kind is None and waited in self._replaced_keys and not self._has_type(Stream, index, key):
+                if waiter.kind is None and ready_key in self._replaced_keys and not self._has_type(Stream, index, key):
                     self._finish_without_retry(waiter, CommandError(UNBLOCKED_BY_DELETED_STREAM))
                 elif waiter.kind is None or self._has_type(waiter.kind, index, key):
                     self._retry(waiter)
-            self._replaced_keys.discard(waited)
+            self._replaced_keys.discard(ready_key)
 
     def _has_type(self, kind: type, index: int, key: bytes) -> bool:
-        """Whether the key is of this kind now, and has not expired meanwhile."""
+        """Return whether `key` in database `index` holds an unexpired value of type `kind`."""
         database, now_ms = self._node.databases[index], self._node.now_ms
-        found = type(database.get_mapping(key).get(key)) is kind
-        return found and database.expires.get(key, now_ms + 1) > now_ms
+        matches = type(database.get_mapping(key).get(key)) is kind
+        return matches and database.expires.get(key, now_ms + 1) > now_ms
 
     def retry_all(self) -> None:
-        """Run again whatever waits: something may have been held up that was not for want of a key."""
+        """Retry every blocked request. Needed when retries were held up by something other than missing data."""
         self.ready_keys.extend(self.observed_keys)
         self.serve_ready_keys()
 
     def _retry(self, waiter: BlockedRequest) -> None:
+        """Run a blocked request again, and send its reply unless it is still blocked."""
         try:
             reply = self._node.executor.retry_blocked(waiter.client, waiter.command, waiter.args)
         except CommandError as error:

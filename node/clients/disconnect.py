@@ -1,4 +1,4 @@
-"""Ending a client's connection because somebody has asked for it."""
+"""Close a client's connection on request, for example for CLIENT KILL or ACL DELUSER."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ if TYPE_CHECKING:
 
 
 def disconnect_client(node: Node, client: Client) -> None:
-    """Close this connection. The one whose request is being served is closed once its reply is out."""
+    """Close the client's connection. The client whose request is running is closed after its reply is sent."""
     if client is node.context.client:
         client.closing = True
     else:

@@ -1,6 +1,6 @@
-"""What a test has asked a node for (REHEARSE): answers that certain requests get, and members that it can not reach.
+"""Fault injection for users' tests (the REHEARSE command): faults for requests on given keys, and simulated partitions.
 
-Nothing of it costs anything while nobody has asked: answers are looked for while `Unusual.REHEARSED` is set.
+This costs nothing when unused: requests are matched against faults only while `SlowPathFlags.FAULT_INJECTION` is set.
 """
 
 from __future__ import annotations
@@ -22,10 +22,13 @@ if TYPE_CHECKING:
 
 
 class InjectedFault(Struct):
-    """What the next requests for a key get. left: how many of them.
+    """A fault for the next requests on a key.
 
-    error: the reply, "" for none. delay_ms: they are run later. closes: the client's connection ends; without an error the
-    request is run all the same, and only its reply is lost.
+    Attributes:
+        remaining: How many more requests are affected.
+        error: The error reply, or "" for none.
+        delay_ms: How long to delay each request.
+        closes: Whether to close the client's connection. Without `error` the request still runs, and only its reply is lost.
     """
 
     remaining: int
@@ -35,54 +38,63 @@ class InjectedFault(Struct):
 
 
 BaselineKey = tuple[int, Value, int | None]
-"""Slot, value, and the ms that are left to it; None for ever."""
+"""(slot, value, TTL in ms or None)"""
 
 
 class BaselineData(Struct, frozen=True):
-    """Data to go back to. keys: by number of the database and name. functions: the code of the libraries."""
+    """The data that a reset restores between tests.
+
+    Attributes:
+        keys: The keys, by database number and name.
+        functions: The source code of the function libraries.
+    """
 
     keys: dict[int, dict[bytes, BaselineKey]] = field(default_factory=dict)
     functions: tuple[bytes, ...] = ()
 
     @property
     def has_expiring_keys(self) -> bool:
-        """Whether any of it goes by itself."""
+        """Whether any key has a TTL."""
         return any(left_ms is not None for keys in self.keys.values() for _, _, left_ms in keys.values())
 
 
 class FaultInjector:
-    """The answers by key, in the order in which they were asked for, the cut, and what the next test begins with."""
+    """The state of REHEARSE: pending faults by key, the simulated partition, and the baseline that each test starts from."""
 
     def __init__(self, node: Node) -> None:
         self._node = node
         self._faults: dict[bytes, list[InjectedFault]] = {}
         self._delayed: dict[int, bool] = {}
-        """Clients whose request waits, by id, and whether it has waited long enough."""
+        """For each client ID with a delayed request, whether the delay has elapsed."""
         self.unreachable: frozenset[NodeId] = frozenset()
-        """Members that are out of reach."""
+        """The members on the other side of the simulated partition."""
         self.baseline = BaselineData()
         self.clean_counters: tuple[int, ...] = ()
-        """How far the data had changed when it was last brought back: as long as that is so, it need not be."""
+        """The change counters at the last restore. While they are unchanged, the data need not be restored again."""
         self.settings: dict[str, Any] = {}
-        """All settings as they were before the first test, by attribute."""
+        """All settings before the first test, by attribute name."""
         self.users: Mapping[str, Any] = {}
-        """All users as they were then."""
+        """All ACL users before the first test."""
 
-    def add_fault(self, key: bytes, answer: InjectedFault) -> None:
-        """Give this answer to requests for a key, behind those that were ordered before."""
-        self._faults.setdefault(key, []).append(answer)
+    def add_fault(self, key: bytes, fault: InjectedFault) -> None:
+        """Queue a fault for requests on `key`, after the faults already queued for it."""
+        self._faults.setdefault(key, []).append(fault)
         self._update_slow_path_flag()
 
     def clear_faults(self) -> None:
-        """No request gets an answer of ours any more. One that waits still waits."""
+        """Remove all queued faults. Requests that are already delayed stay delayed."""
         self._faults.clear()
         self._update_slow_path_flag()
 
     def _update_slow_path_flag(self) -> None:
+        """Keep requests on the slow path while any fault is queued or any request is delayed."""
         self._node.set_slow_path_flag(SlowPathFlags.FAULT_INJECTION, bool(self._faults or self._delayed))
 
     def inject_fault(self, client: Client, command: Command, args: Args) -> None:
-        """Return when the request is to be run; CommandError or Postponed otherwise."""
+        """Apply the next fault queued for one of the request's keys, if any. Return normally if the request should run.
+
+        Raises: CommandError for an injected error, or Postponed for an injected delay.
+        """
         if client.is_primary or client.is_replica:
             return
         if client.id in self._delayed:
@@ -92,33 +104,36 @@ class FaultInjector:
             self._update_slow_path_flag()
             return
         keys = command.get_keys(args) if command.key_index else ()
-        found = next((key for key in keys if key in self._faults), None)
-        if found is not None:
-            self._apply_fault(self._consume_fault(found), client, args)
+        faulty_key = next((key for key in keys if key in self._faults), None)
+        if faulty_key is not None:
+            self._apply_fault(self._consume_fault(faulty_key), client, args)
 
     def _consume_fault(self, key: bytes) -> InjectedFault:
-        answers = self._faults[key]
-        first = answers[0]
+        """Return the next fault for `key`, and count one use of it."""
+        faults = self._faults[key]
+        first = faults[0]
         first.remaining -= 1
         if not first.remaining:
-            del answers[0]
-        if not answers:
+            del faults[0]
+        if not faults:
             del self._faults[key]
             self._update_slow_path_flag()
         return first
 
-    def _apply_fault(self, answer: InjectedFault, client: Client, args: Args) -> None:
-        if answer.closes:
+    def _apply_fault(self, fault: InjectedFault, client: Client, args: Args) -> None:
+        """Close the connection, raise the error or postpone the request, as `fault` specifies."""
+        if fault.closes:
             client.close()
-        if answer.error:
-            raise CommandError(answer.error)
-        if answer.delay_ms:
+        if fault.error:
+            raise CommandError(fault.error)
+        if fault.delay_ms:
             self._delayed[client.id] = False
             self._update_slow_path_flag()
-            self._node.io.call_later(answer.delay_ms, lambda: self._on_delay_elapsed(client))
+            self._node.io.call_later(fault.delay_ms, lambda: self._on_delay_elapsed(client))
             raise Postponed(args)
 
     def _on_delay_elapsed(self, client: Client) -> None:
+        """Let the client's delayed request run, or discard the delay if the client has disconnected."""
         if client.id in self._node.clients:
             self._delayed[client.id] = True
         else:
@@ -126,18 +141,21 @@ class FaultInjector:
             self._update_slow_path_flag()
         self._node.io.resume_clients()
 
-    # The cut ------------------------------------------------------------------------------------------------------
+    # Simulated partitions ---------------------------------------------------------------------------------------------
 
     def set_partition(self, members: frozenset[NodeId], admitted: Client | None) -> None:
-        """Be out of reach for these members from now on. admitted: the only client that is served; None: everybody is."""
+        """Simulate a partition between this node and `members`.
+
+        If `admitted` is given, it is the only client that is served; None serves all clients.
+        """
         self.unreachable = members
         self._node.pause_all_except(admitted)
         self._node.io.apply_partition()
 
     def is_partitioned_from(self, ip: str, port: int) -> bool:
-        """Whether a member with this address, of clients or of the bus, is out of reach."""
+        """Return whether the member at this client or bus address is on the other side of the simulated partition."""
         cluster = self._node.cluster
         if cluster is None or not self.unreachable:
             return False
-        addresses = [cluster.members[one].address for one in self.unreachable if one in cluster.members]
-        return any(one.ip == ip and port in (one.port, one.bus_port) for one in addresses)
+        addresses = [cluster.members[item].address for item in self.unreachable if item in cluster.members]
+        return any(item.ip == ip and port in (item.port, item.bus_port) for item in addresses)

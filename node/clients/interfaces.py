@@ -1,4 +1,4 @@
-"""What lies above the clients' room, as far as it is used here. For type checkers only: see `node/engine/above.py`."""
+"""What the `clients` subpackage needs from the layers above it. For type checking only; see `node/engine/interfaces.py`."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from hashslot.node.engine.executor import Executor
 
 
 class Node(interfaces.Node, Protocol):
-    """The node that clients are connected to."""
+    """The node as seen by the `clients` subpackage."""
 
     executor: Executor
     pubsub: PubSub

@@ -1,16 +1,19 @@
-"""Clients that want to know what is about to move, so that they are not surprised (CLIENT MAINT_NOTIFICATIONS). No I/O.
+"""CLIENT MAINT_NOTIFICATIONS: warn clients before data moves. No I/O.
 
-Client libraries call it smart client handoffs. They wait longer for replies while something is going on, and then go where
-the data is. There are two families of messages, of which a connection gets one:
+Client libraries call this feature smart client handoffs. They relax their timeouts during maintenance, and afterwards
+connect to wherever the data is. A connection gets one of two families of push messages.
 
-    in a cluster    SMIGRATING seq slots           these slots are about to have another owner, whatever the reason
-                    SMIGRATED seq [[from, to, slots] ...]    that is over; nothing in the list: they stay
-    without one     FAILING_OVER seq seconds shards, FAILED_OVER seq shards     another server is to have this one's place
-                    MOVING seq seconds address     it has: connect to that address within that time
-                    MIGRATING seq seconds shards, MIGRATED seq shards    all data is about to give way to a primary's
+In a cluster:
+    SMIGRATING seq slots                    these slots are about to get a new owner, for any reason
+    SMIGRATED seq [[from, to, slots] ...]   the move is over; an empty list means that the slots stayed
 
-Their forms are those that redis-py, node-redis, Lettuce, Jedis and go-redis read: numbers are numbers, all else is text.
-`seq` tells messages apart, also those of different nodes, and grows.
+On a standalone server:
+    FAILING_OVER seq seconds shards         another server is about to replace this one; ends with FAILED_OVER seq shards
+    MOVING seq seconds address              it has been replaced: connect to `address` within `seconds`
+    MIGRATING seq seconds shards            a primary's data is about to replace all data; ends with MIGRATED seq shards
+
+The formats are those that redis-py, node-redis, Lettuce, Jedis and go-redis parse: numbers are integers, and everything
+else is a string. `seq` increases, and distinguishes messages even across nodes.
 """
 
 from __future__ import annotations
@@ -33,22 +36,28 @@ if TYPE_CHECKING:
 
 NO_ADDRESS: Final = "none"
 ENDPOINT_TYPES: Final = ("internal-ip", "internal-fqdn", "external-ip", "external-fqdn", NO_ADDRESS)
-"""How a client wants to be told where to go. A node knows one address of another, and names that; `none`: the client
-connects to the address that it has, when half of the time is over."""
+"""The kinds of address that a client can ask for in MOVING.
+
+A node knows only one address of another node and always sends that. With `none`, the client reconnects to its
+configured address after half the time.
+"""
 
 _START_DELAY_S: Final = 1
-"""Within so many seconds what is announced begins."""
+"""The announced event starts within this many seconds."""
 _MOVING_TTL_S: Final = 30
-"""For so long a client that has moved prefers the new address to the one that it was configured with."""
+"""How long a client that has moved prefers the new address to its configured one."""
 _SEQUENCE_STRIDE: Final = 1024
-"""So many nodes' numbers are told apart."""
+"""Each node uses its own remainder modulo this number, which keeps sequence numbers of different nodes apart."""
 
 
 class MaintenanceState(NamedTuple):
-    """What is about to happen to this node. leaving: in a cluster, slots that are about to go elsewhere, as bits.
+    """The maintenance that is about to affect this node.
 
-    Without a cluster: hands_over, whether somebody else is to have its place; primary, who has it, once it is a replica;
-    loads, whether its data is about to give way to that one's.
+    Attributes:
+        leaving_slots: In a cluster, the bitmap of slots that are about to move elsewhere.
+        is_failing_over: On a standalone server, whether another server is about to replace it.
+        primary: On a standalone server that has become a replica, the address of its primary.
+        is_loading: On a standalone server, whether that primary's data is about to replace its own.
     """
 
     leaving_slots: int = 0
@@ -58,23 +67,23 @@ class MaintenanceState(NamedTuple):
 
 
 class MaintenanceNotifier:
-    """Who wants to hear, and what was told."""
+    """Sends maintenance notifications to the clients that have enabled them."""
 
     def __init__(self, node: Node) -> None:
         self._node = node
         self.clients: dict[Client, str] = {}
-        """With the type of address that each wants."""
+        """The subscribed clients, each with its requested endpoint type."""
         self._slot_moves = SlotMoveTracker({})
         self._shard_primary: NodeId | None = None
-        """Whose slots this node's shard had at the last look."""
+        """The primary of this node's shard at the last poll."""
         self._is_failing_over = self._is_loading = False
         self._sequence = 0
 
     def enable(self, client: Client, endpoint_type: str) -> None:
-        """CLIENT MAINT_NOTIFICATIONS ON. Of what is going on already it hears behind the reply."""
-        cluster, plans = self._node.cluster, self._node.planned_maintenance
-        if not self.clients:  # Nobody has looked until now.
-            self._is_failing_over, self._is_loading = plans.is_failing_over, plans.is_loading
+        """Enable notifications for `client`. Maintenance already in progress is announced after the reply."""
+        cluster, maintenance = self._node.cluster, self._node.planned_maintenance
+        if not self.clients:  # No state was tracked while there were no subscribers.
+            self._is_failing_over, self._is_loading = maintenance.is_failing_over, maintenance.is_loading
             if cluster is not None:
                 self._slot_moves, self._shard_primary = (
                     SlotMoveTracker(_get_slots_by_owner(cluster)),
@@ -82,45 +91,47 @@ class MaintenanceNotifier:
                 )
         is_new = client not in self.clients
         self.clients[client] = endpoint_type
-        if is_new and (begun := self._build_in_progress_message()):
-            self._node.io.call_soon(lambda: self._send([client], begun))
+        if is_new and (in_progress := self._build_in_progress_message()):
+            self._node.io.call_soon(lambda: self._send([client], in_progress))
 
     def disable(self, client: Client) -> None:
-        """It wants to hear no more, or is gone."""
+        """Disable notifications for `client`. Also called when it disconnects."""
         self.clients.pop(client, None)
 
     def poll(self) -> None:
-        """Something may have changed. To be called ten times a second at least."""
+        """Check for maintenance that has started or ended, and notify clients. Call this at least ten times per second."""
         if not self.clients:
             return
-        plans, cluster = self._node.planned_maintenance, self._node.cluster
+        maintenance, cluster = self._node.planned_maintenance, self._node.cluster
         if cluster is not None:
-            head = cluster.shard_primary(cluster.myself).id
+            primary_id = cluster.shard_primary(cluster.myself).id
             failed = [member.id for member in cluster.members.values() if member.is_failed]
-            concerned = {*failed, head, self._shard_primary or head}
-            self._shard_primary = head
-            for news in self._slot_moves.poll(
-                _get_slots_by_owner(cluster), plans.leaving_slots, concerned, self._node.io.monotonic_ms()
+            concerned = {*failed, primary_id, self._shard_primary or primary_id}
+            self._shard_primary = primary_id
+            for notification in self._slot_moves.poll(
+                _get_slots_by_owner(cluster), maintenance.leaving_slots, concerned, self._node.io.monotonic_ms()
             ):
-                self._send_slot_notification(cluster, news)
+                self._send_slot_notification(cluster, notification)
             return
-        if plans.is_loading is not self._is_loading:
-            self._is_loading = plans.is_loading
+        if maintenance.is_loading is not self._is_loading:
+            self._is_loading = maintenance.is_loading
             self._broadcast(
-                [b"MIGRATING", _START_DELAY_S, self._shard_list] if plans.is_loading else [b"MIGRATED", self._shard_list]
+                [b"MIGRATING", _START_DELAY_S, self._shard_list]
+                if maintenance.is_loading
+                else [b"MIGRATED", self._shard_list]
             )
-        if plans.is_failing_over is not self._is_failing_over:
-            self._is_failing_over = plans.is_failing_over
+        if maintenance.is_failing_over is not self._is_failing_over:
+            self._is_failing_over = maintenance.is_failing_over
             self._broadcast(
                 [b"FAILING_OVER", _START_DELAY_S, self._shard_list]
-                if plans.is_failing_over
+                if maintenance.is_failing_over
                 else [b"FAILED_OVER", self._shard_list]
             )
-            if not plans.is_failing_over and plans.primary is not None:
-                self._send_moving(*plans.primary)
+            if not maintenance.is_failing_over and maintenance.primary is not None:
+                self._send_moving(*maintenance.primary)
 
     def _build_in_progress_message(self) -> list[Reply]:
-        """What was told last and has not ended, without its number."""
+        """Return the announcement of the maintenance in progress, without a sequence number; empty if there is none."""
         if self._slot_moves.announced is not None:
             return [b"SMIGRATING", _format_slot_ranges(self._slot_moves.announced.slots)]
         if self._is_failing_over:
@@ -129,61 +140,74 @@ class MaintenanceNotifier:
 
     @property
     def _shard_list(self) -> bytes:
-        """For logs of clients, as a list in JSON: the history that the data is a part of."""
+        """A JSON list that holds the replication ID. Clients only log it."""
         return b'["%b"]' % self._node.replication.id.encode()
 
-    # Telling ------------------------------------------------------------------------------------------------------
+    # Sending ----------------------------------------------------------------------------------------------------------
 
-    def _broadcast(self, words: list[Reply]) -> None:
-        self._send(self.clients, words)
+    def _broadcast(self, message: list[Reply]) -> None:
+        """Send `message` to all subscribed clients."""
+        self._send(self.clients, message)
 
-    def _send(self, clients: Iterable[Client], words: list[Reply]) -> None:
-        """words: without the number, which comes second. Who has gone back to RESP2 could not tell them from replies."""
+    def _send(self, clients: Iterable[Client], message: list[Reply]) -> None:
+        """Push `message` to `clients`, inserting the next sequence number as its second element.
+
+        Clients that have switched back to RESP2 are skipped, because they could not tell the message from a reply.
+        """
         node, cluster = self._node, self._node.cluster
-        number = 0 if cluster is None else int(cluster.myself.id[:8], 16) % _SEQUENCE_STRIDE
-        self._sequence = max(node.io.monotonic_ms() * _SEQUENCE_STRIDE + number, self._sequence + _SEQUENCE_STRIDE)
-        node.pubsub.send([one for one in clients if one.protocol == 3], Push([words[0], self._sequence, *words[1:]]))
+        node_number = 0 if cluster is None else int(cluster.myself.id[:8], 16) % _SEQUENCE_STRIDE
+        self._sequence = max(node.io.monotonic_ms() * _SEQUENCE_STRIDE + node_number, self._sequence + _SEQUENCE_STRIDE)
+        node.pubsub.send(
+            [client for client in clients if client.protocol == 3], Push([message[0], self._sequence, *message[1:]])
+        )
 
     def _send_moving(self, host: str, port: int) -> None:
+        """Send MOVING to all subscribed clients, with the new primary's address unless a client asked for none."""
         address = f"{host}:{port}".encode()
-        named = [client for client, kind in self.clients.items() if kind != NO_ADDRESS]
-        self._send(named, [b"MOVING", _MOVING_TTL_S, address])
-        self._send(self.clients.keys() - named, [b"MOVING", _MOVING_TTL_S, None])
+        with_address = [client for client, kind in self.clients.items() if kind != NO_ADDRESS]
+        self._send(with_address, [b"MOVING", _MOVING_TTL_S, address])
+        self._send(self.clients.keys() - with_address, [b"MOVING", _MOVING_TTL_S, None])
 
-    def _send_slot_notification(self, cluster: ClusterMachine, news: SlotNotification) -> None:
-        if isinstance(news, SlotsMigrating):
-            self._broadcast([b"SMIGRATING", _format_slot_ranges(news.slots)])
+    def _send_slot_notification(self, cluster: ClusterMachine, notification: SlotNotification) -> None:
+        """Send SMIGRATING or SMIGRATED to all subscribed clients, with node addresses as each client sees them."""
+        if isinstance(notification, SlotsMigrating):
+            self._broadcast([b"SMIGRATING", _format_slot_ranges(notification.slots)])
             return
-        by_view = sorted(((self._get_address_view(client), client) for client in self.clients), key=lambda one: repr(one[0]))
-        for (viewer, own_ip), found in groupby(by_view, key=lambda one: one[0]):
+        by_view = sorted(
+            ((self._get_address_view(client), client) for client in self.clients), key=lambda entry: repr(entry[0])
+        )
+        for (viewer, own_ip), group in groupby(by_view, key=lambda entry: entry[0]):
             moves: list[Reply] = [
                 [
                     _format_node_address(cluster, source, viewer, own_ip),
                     _format_node_address(cluster, target, viewer, own_ip),
                     _format_slot_ranges(slots),
                 ]
-                for source, target, slots in news.moves
+                for source, target, slots in notification.moves
                 if source in cluster.members
             ]
-            self._send([client for _, client in found], [b"SMIGRATED", moves])
+            self._send([client for _, client in group], [b"SMIGRATED", moves])
 
     def _get_address_view(self, client: Client) -> tuple[ClientProfile, str]:
-        """By which addresses this client knows the cluster's nodes. Without any, all are where it has found this one."""
+        """Return how `client` sees node addresses, and the local IP that it connected to, which stands in for an
+        unknown address.
+        """
         return get_viewer(self._node, client), client.local_address.rpartition(":")[0]
 
 
 def _get_slots_by_owner(cluster: ClusterMachine) -> dict[NodeId, int]:
+    """Return the slot bitmap of every node that owns slots."""
     return {node: cluster.slotmap.bits(node) for node in cluster.slotmap.owners()}
 
 
 def _format_slot_ranges(slots: int) -> bytes:
-    """Slots as clients read them: 1,5-7."""
+    """Format a slot bitmap as a list of ranges, such as `1,5-7`."""
     ranges = bits_to_ranges(slots)
     return ",".join([f"{first}-{last}" if last > first else str(first) for first, last in ranges]).encode()
 
 
 def _format_node_address(cluster: ClusterMachine, node: NodeId, viewer: ClientProfile, own_ip: str) -> bytes:
-    """A node as CLUSTER SLOTS names it to the same client."""
+    """Return a node's `host:port` as CLUSTER SLOTS would report it to the same client."""
     view = cluster.node_view(cluster.members[node])
     port = client_port(ClusterView((), tls_cluster=cluster.settings.tls_cluster), view, viewer)
     return b"%b:%d" % (client_endpoint(view, viewer) or own_ip.encode(), port)

@@ -1,8 +1,9 @@
-"""Which slots change hands, and when clients of a node are to hear of it. Pure.
+"""Track slot ownership changes, and decide when to notify clients of them. No I/O.
 
-A client that hears of a move asks any node for the whole topology. So it is told when all nodes know of the move, and many
-moves in a row are told together, at most once a second.
-`Leaving` and `Moved` take turns: who counts them is back where it was.
+A notified client asks an arbitrary node for the whole topology. The notification is therefore delayed until all nodes
+know of the move, and consecutive moves are batched into at most one notification per second.
+
+`SlotsMigrating` and `SlotsMigrated` strictly alternate, so a client that counts them ends at zero.
 """
 
 from __future__ import annotations
@@ -14,17 +15,20 @@ from hashslot.gossip.ids import NodeId
 
 BATCH_INTERVAL_MS: Final = 1000
 SETTLE_MS: Final = 200
-"""So long after a move it is told: the bus takes some milliseconds, on a busy machine more."""
+"""Delay between a move and its notification. The bus needs a few milliseconds, more on a busy machine."""
 
 
 class SlotsMigrating(NamedTuple):
-    """These slots (bits of an integer) are about to have another owner."""
+    """Notification that `slots` (a bitmap in an int) are about to get a new owner."""
 
     slots: int
 
 
 class SlotsMigrated(NamedTuple):
-    """What was told to be about to move has moved, or stays: from which node to which, and which slots."""
+    """Notification that the announced migration is over.
+
+    `moves` holds (source, target, slot bitmap); it is empty if nothing moved.
+    """
 
     moves: tuple[tuple[NodeId, NodeId, int], ...]
 
@@ -33,21 +37,24 @@ SlotNotification = SlotsMigrating | SlotsMigrated
 
 
 class SlotMoveTracker:
-    """owners: the slots of each node when clients began to listen."""
+    """Compares successive slot maps and produces notifications. `owners` is each node's slot bitmap when tracking starts."""
 
     def __init__(self, owners: Mapping[NodeId, int]) -> None:
         self.announced: SlotsMigrating | None = None
-        """What clients wait to hear the end of."""
+        """The announcement that has not yet been followed by `SlotsMigrated`."""
         self._owners = owners
         self._pending_moves: list[tuple[int, NodeId, NodeId, int]] = []
-        """What was not told yet: when, from which node to which, and which slots."""
+        """Moves not yet reported, as (time, source, target, slot bitmap)."""
         self._next_batch_ms = 0
 
     def poll(
         self, owners: Mapping[NodeId, int], leaving: int, concerned: Collection[NodeId], now_ms: int
     ) -> list[SlotNotification]:
-        """What to tell now. leaving: slots that are about to leave this node. concerned: those whose slots clients of this
-        node may still look for there."""
+        """Compare `owners` with the previous slot map, and return the notifications that are due.
+
+        `leaving` is the bitmap of slots about to leave this node. Only slots lost by the nodes in `concerned` are
+        reported: those are the nodes where this node's clients may still look for them.
+        """
         if owners != self._owners:
             for source in concerned:
                 lost = self._owners.get(source, 0) & ~owners.get(source, 0)
@@ -55,27 +62,29 @@ class SlotMoveTracker:
                     if lost & bits:
                         self._pending_moves.append((now_ms, source, target, lost & bits))
             self._owners = owners
-        news: list[SlotNotification] = []
+        notifications: list[SlotNotification] = []
         settled = (
             self._pending_moves[0][0] <= now_ms - SETTLE_MS
             if self._pending_moves
             else self.announced is not None and not leaving
         )
         if settled and now_ms >= self._next_batch_ms:
-            news.append(SlotsMigrated(self._pop_settled_moves(now_ms)))
+            notifications.append(SlotsMigrated(self._pop_settled_moves(now_ms)))
             self.announced, self._next_batch_ms = None, now_ms + BATCH_INTERVAL_MS
         for _, _, _, bits in self._pending_moves:
-            leaving |= bits  # Who hears the end of it is to have heard its beginning.
+            leaving |= bits  # Every SlotsMigrated must be preceded by a SlotsMigrating.
         if leaving and self.announced is None:
             self.announced = SlotsMigrating(leaving)
-            news.append(self.announced)
-        return news
+            notifications.append(self.announced)
+        return notifications
 
     def _pop_settled_moves(self, now_ms: int) -> tuple[tuple[NodeId, NodeId, int], ...]:
-        """What has moved and is still there."""
-        found: dict[tuple[NodeId, NodeId], int] = {}
+        """Remove the moves older than `SETTLE_MS`, and return those whose target still owns the slots,
+        merged by node pair.
+        """
+        merged: dict[tuple[NodeId, NodeId], int] = {}
         while self._pending_moves and self._pending_moves[0][0] <= now_ms - SETTLE_MS:
             _, source, target, bits = self._pending_moves.pop(0)
             if bits & self._owners.get(target, 0):
-                found[source, target] = found.get((source, target), 0) | bits & self._owners[target]
-        return tuple([(source, target, bits) for (source, target), bits in found.items()])
+                merged[source, target] = merged.get((source, target), 0) | bits & self._owners[target]
+        return tuple([(source, target, bits) for (source, target), bits in merged.items()])

@@ -1,9 +1,10 @@
-"""Keyspace notifications: what happens to keys, published as messages. No I/O.
+"""Keyspace notifications: publish key events as pub/sub messages. No I/O.
 
-An `Observer` (`node/engine/context.py`) of the node, only while `notify-keyspace-events` asks for something. Every event
-has a class, and the setting says which classes are told and whether by key (`__keyspace@0__:key`, the event as message) or
-by event (`__keyevent@0__:event`, the key as message). Events of hashes can be told with the fields concerned as well, in
-four forms of their own (`fields_changed`). The messages are for this node's subscribers alone.
+The notifier is a `KeyspaceObserver` (`node/engine/context.py`) only while `notify-keyspace-events` enables something.
+Every event belongs to a class. The setting selects the classes, and whether events are published by key
+(`__keyspace@0__:key`, with the event as the message) or by event (`__keyevent@0__:event`, with the key as the message).
+Hash events can also be published with the affected fields, in four further formats (`notify_fields_changed`). Messages
+go only to this node's subscribers.
 
 Defined at https://redis.io/docs/manual/keyspace-notifications/.
 """
@@ -41,15 +42,17 @@ _EVENTS_BY_CLASS: Final = {
     "m": "keymiss",
 }
 EVENT_CLASSES: Final = {event: letter for letter, events in _EVENTS_BY_CLASS.items() for event in events.split()}
-"""The letter of the setting by which each event is asked for, "" for those that Redis tells nobody. All others are of
-modules' types ("json.set")."""
+"""The class letter of each event, or "" for events that Redis never publishes.
+
+Events not listed here come from module types, such as "json.set".
+"""
 
 _MODULE_CLASS: Final = "d"
 _FIELD_FORMS: Final = frozenset("STIV")
 
 
 class KeyspaceNotifier:
-    """Tells this node's subscribers what happens to its keys."""
+    """Publishes key events to this node's subscribers."""
 
     def __init__(self, node: Node) -> None:
         self._node = node
@@ -60,6 +63,7 @@ class KeyspaceNotifier:
         self._configure(node.config.notify_keyspace_events)
 
     def _configure(self, value: str) -> None:
+        """Apply a `notify-keyspace-events` value, and register as an observer only if it enables something."""
         node = self._node
         self._publishes_keyspace, self._publishes_keyevent = "K" in value, "E" in value
         self._field_forms = _FIELD_FORMS & set(value)
@@ -75,15 +79,15 @@ class KeyspaceNotifier:
         if self._classes:
             node.observers.append(self)
 
-    # Observer -----------------------------------------------------------------------------------------------------
+    # KeyspaceObserver -------------------------------------------------------------------------------------------------
 
     @property
     def observed_keys(self) -> dict[tuple[int, bytes], None] | None:
-        """No key while nobody listens to any channel; else it may be any."""
+        """The keys whose changes must be reported: None (all) if there are subscribers, otherwise an empty dict."""
         return None if self._node.pubsub.channels or self._node.pubsub.patterns else {}
 
     def on_key_changed(self, database: Database, event: str, key: bytes) -> None:
-        """Something happened to a key."""
+        """Publish `event` for `key` if its class is enabled."""
         pubsub = self._node.pubsub
         if EVENT_CLASSES.get(event, _MODULE_CLASS) not in self._classes or not (pubsub.channels or pubsub.patterns):
             return
@@ -94,7 +98,10 @@ class KeyspaceNotifier:
             pubsub.publish(b"__keyevent@%d__:%b" % (database.index, name), key)
 
     def notify_store(self, database: Database, key: bytes, value: Value, replaces: bool) -> None:
-        """A value is about to be put at a key. replaces: whether as a whole, not as what became of the one there."""
+        """Publish "new" or "overwritten" for a value that is about to be stored at `key`.
+
+        `replaces` is True if the value replaces the old one, and False if it is a modified form of it.
+        """
         before = database.slots[database.get_slot(key)].get(key)
         if before is None:
             self.on_key_changed(database, "new", key)
@@ -102,28 +109,28 @@ class KeyspaceNotifier:
             self.notify_overwrite(database, key, before, value)
 
     def notify_overwrite(self, database: Database, key: bytes, before: Value, value: Value) -> None:
-        """A value takes the place of another."""
+        """Publish "overwritten" for `key`, and "type_changed" if `value` has a different type than `before`."""
         self.on_key_changed(database, "overwritten", key)
         if get_type_name(before) != get_type_name(value):
             self.on_key_changed(database, "type_changed", key)
 
     def notify_fields_changed(self, database: Database, event: str, key: bytes, fields: Sequence[bytes]) -> None:
-        """What `changed` was told concerns these fields of a hash."""
+        """Publish the hash `fields` affected by `event`, in each enabled subkey format."""
         pubsub = self._node.pubsub
         if not (pubsub.channels or pubsub.patterns):
             return
         number, name = database.index, event.encode()
-        sized = b",".join([b"%d:%b" % (len(field), field) for field in fields])
+        encoded_fields = b",".join([b"%d:%b" % (len(field), field) for field in fields])
         if "S" in self._field_forms:
-            pubsub.publish(b"__subkeyspace@%d__:%b" % (number, key), b"%b|%b" % (name, sized))
+            pubsub.publish(b"__subkeyspace@%d__:%b" % (number, key), b"%b|%b" % (name, encoded_fields))
         if "T" in self._field_forms:
-            pubsub.publish(b"__subkeyevent@%d__:%b" % (number, name), b"%d:%b|%b" % (len(key), key, sized))
-        if "I" in self._field_forms and b"\n" not in key:  # else nobody could tell where the field begins
+            pubsub.publish(b"__subkeyevent@%d__:%b" % (number, name), b"%d:%b|%b" % (len(key), key, encoded_fields))
+        if "I" in self._field_forms and b"\n" not in key:  # A newline in the key would hide where the field begins.
             for field in fields:
                 pubsub.publish(b"__subkeyspaceitem@%d__:%b\n%b" % (number, key, field), name)
         if "V" in self._field_forms:
-            pubsub.publish(b"__subkeyspaceevent@%d__:%b|%b" % (number, name, key), sized)
+            pubsub.publish(b"__subkeyspaceevent@%d__:%b|%b" % (number, name, key), encoded_fields)
 
     def on_database_replaced(self, database: Database, by: Database | None) -> None:
-        """FLUSHDB and SWAPDB are no events of keys. (What became of the keys is told nobody, as in Redis.)"""
+        """Do nothing: as in Redis, FLUSHDB and SWAPDB produce no key events."""
         return

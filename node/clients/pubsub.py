@@ -1,7 +1,7 @@
-"""Pub/sub: who listens to what on this node, and handing out messages. No I/O.
+"""Pub/sub: this node's subscriptions and the delivery of messages. No I/O.
 
-Three kinds of names are listened to: channels, patterns of channels, and shard channels, which belong to a slot as keys
-do. A message is encoded once for each protocol, however many clients it goes to.
+Clients subscribe to channels, channel patterns or shard channels; a shard channel belongs to a slot, like a key. A
+message is encoded once per protocol version, however many clients receive it.
 
 Defined at https://redis.io/docs/interact/pubsub/ and in Redis's `pubsub.c`.
 """
@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from hashslot.node.clients.interfaces import Node
 
 Subscribers = dict[Client, None]
-"""Clients in the order in which they came."""
+"""An ordered set of clients, in order of subscription."""
 
 
 class PubSub:
@@ -38,51 +38,52 @@ class PubSub:
             SubscriptionKind.SHARD: self.shard_channels,
         }
         self._matchers: dict[bytes, Matcher] = {}
-        """For each pattern of `patterns`, whether a channel matches it."""
+        """The compiled matcher of each pattern in `patterns`."""
         self._shard_channels_by_slot: dict[int, dict[bytes, None]] = {}
-        """Shard channels that somebody listens to, by slot; only in a cluster."""
+        """Shard channels with subscribers, by slot. Used only in a cluster."""
         self.buffering_client: Client | None = None
-        """The client whose request runs, if it gets messages."""
+        """The client whose request is running, if it can receive push messages."""
         self._buffered: list[EncodedReply] = []
 
-    # What clients do ----------------------------------------------------------------------------------------------
+    # Subscriptions ----------------------------------------------------------------------------------------------------
 
     def subscribe(self, client: Client, kind: SubscriptionKind, names: Iterable[bytes]) -> MultiReply:
-        """Let a client listen. One push message for each name."""
+        """Subscribe `client` to the channels or patterns in `names`. Return one confirmation message per name."""
         if client.subscriptions is None:
             client.subscriptions = Subscriptions()
         subscriptions = client.subscriptions
-        word = kind.value + b"subscribe"
+        message_type = kind.value + b"subscribe"
         replies = MultiReply()
         for name in names:
             if name not in subscriptions.names[kind]:
                 subscriptions.names[kind][name] = None
                 self._get_or_create_subscribers(kind, name)[client] = None
-            replies.append(Push([word, name, subscriptions.count(kind)]))
+            replies.append(Push([message_type, name, subscriptions.count(kind)]))
         client.set_slow_path_flag(SlowPathFlags.SUBSCRIBED, True)
         return replies
 
     def unsubscribe(self, client: Client, kind: SubscriptionKind, names: Iterable[bytes] = ()) -> MultiReply:
-        """Let a client listen no more to these names, or to none of this kind at all. One push message for each.
+        """Unsubscribe `client` from `names`, or from everything of this `kind` if `names` is empty.
 
-        Names that it does not listen to are answered too; with nothing to name, there is one message without a name.
+        Returns one confirmation message per name, even for names that the client was not subscribed to. If there is no
+        name to confirm, there is one message with a null name.
         """
         subscriptions = client.subscriptions or Subscriptions()
-        word = kind.value + b"unsubscribe"
+        message_type = kind.value + b"unsubscribe"
         replies = MultiReply()
         for name in list(names or subscriptions.names[kind]):
             if name in subscriptions.names[kind]:
                 del subscriptions.names[kind][name]
                 self._remove_subscriber(kind, name, client)
-            replies.append(Push([word, name, subscriptions.count(kind)]))
+            replies.append(Push([message_type, name, subscriptions.count(kind)]))
         if not replies:
-            replies.append(Push([word, None, subscriptions.count(kind)]))
+            replies.append(Push([message_type, None, subscriptions.count(kind)]))
         if not subscriptions:
             self._exit_subscribed_mode(client)
         return replies
 
     def remove_client(self, client: Client) -> None:
-        """End all subscriptions of a client without a word (RESET, or it is gone)."""
+        """Remove all subscriptions of `client` without confirmation messages (RESET or disconnect)."""
         if client.subscriptions is None:
             return
         for kind, names in client.subscriptions.names.items():
@@ -95,11 +96,11 @@ class PubSub:
         client.set_slow_path_flag(SlowPathFlags.SUBSCRIBED, False)
 
     def _get_or_create_subscribers(self, kind: SubscriptionKind, name: bytes) -> Subscribers:
-        """The subscribers of a name, of which there may be none yet."""
-        known = self._by_kind[kind]
-        subscribers = known.get(name)
+        """Return the subscribers of a channel or pattern, creating an empty entry if it has none."""
+        table = self._by_kind[kind]
+        subscribers = table.get(name)
         if subscribers is None:
-            subscribers = known[name] = {}
+            subscribers = table[name] = {}
             if kind is SubscriptionKind.PATTERN:
                 self._matchers[name] = compile_glob(name)
             elif kind is SubscriptionKind.SHARD and self._node.clustered:
@@ -107,12 +108,13 @@ class PubSub:
         return subscribers
 
     def _remove_subscriber(self, kind: SubscriptionKind, name: bytes, client: Client) -> None:
-        known = self._by_kind[kind]
-        subscribers = known[name]
+        """Remove `client` from the subscribers of `name`, and drop the entry if it was the last one."""
+        table = self._by_kind[kind]
+        subscribers = table[name]
         del subscribers[client]
         if subscribers:
             return
-        del known[name]
+        del table[name]
         if kind is SubscriptionKind.PATTERN:
             del self._matchers[name]
         elif kind is SubscriptionKind.SHARD and self._node.clustered:
@@ -124,7 +126,7 @@ class PubSub:
     # Slots --------------------------------------------------------------------------------------------------------
 
     def on_slots_lost(self, is_ours: Callable[[int], bool]) -> None:
-        """End the subscriptions to shard channels of all slots that are not this shard's any more, and say so."""
+        """Unsubscribe clients from the shard channels of slots for which `is_ours` is false, and notify them."""
         for slot in [slot for slot in self._shard_channels_by_slot if not is_ours(slot)]:
             for name in list(self._shard_channels_by_slot[slot]):
                 for client in list(self.shard_channels[name]):
@@ -134,7 +136,7 @@ class PubSub:
     # Messages -----------------------------------------------------------------------------------------------------
 
     def publish(self, channel: bytes, message: bytes, sharded: bool = False) -> int:
-        """Hand a message to all clients of this node that listen. Returns how many times it was handed to one."""
+        """Deliver `message` to this node's subscribers of `channel`. Return the number of deliveries."""
         if sharded:
             subscribers = self.shard_channels.get(channel)
             push = Push([b"smessage", channel, message])
@@ -151,17 +153,20 @@ class PubSub:
         return count
 
     def send(self, clients: Iterable[Client], message: Push) -> int:
-        """Send a message to each in its protocol, behind the reply where its own request runs. Returns to how many."""
-        in2 = in3 = b""
+        """Send `message` to each client in its protocol version, and return the number of clients.
+
+        For the client whose request is running, the message is buffered until after the reply.
+        """
+        resp2 = resp3 = b""
         count = 0
         for client in tuple(clients):
             count += 1
             if client.closing:
                 continue
             if client.protocol == 3:
-                data = in3 = in3 or encode3(message)
+                data = resp3 = resp3 or encode3(message)
             else:
-                data = in2 = in2 or encode2(message)
+                data = resp2 = resp2 or encode2(message)
             if client is self.buffering_client:
                 self._buffered.append(EncodedReply(data))
             else:
@@ -170,8 +175,11 @@ class PubSub:
 
     @contextmanager
     def buffer_own_messages(self, client: Client) -> Iterator[list[EncodedReply]]:
-        """While a client's own request runs, collect its messages: they stand behind the reply, and not before the
-        replies to what it asked earlier. Within another such block of the same client the outer one collects."""
+        """Collect the messages for `client` in the yielded list while its own request runs.
+
+        They must be sent after that request's reply, and therefore after the replies to earlier requests. In nested
+        blocks for the same client, the outermost one collects.
+        """
         if self.buffering_client is client:
             yield []
             return

@@ -1,4 +1,4 @@
-"""Clients that a replica sends to its primary: those that have said CLIENT CAPA REDIRECT, where there is no cluster."""
+"""On a standalone replica, redirect clients that sent CLIENT CAPA REDIRECT to the primary."""
 
 from __future__ import annotations
 
@@ -11,7 +11,9 @@ if TYPE_CHECKING:
 
 
 def update_redirect_flag(node: Node, client: Client) -> None:
-    """Look at this client as the node's role and its own words ask for."""
+    """Set the client's REDIRECTED flag if it supports redirects and this node is a standalone replica;
+    clear it otherwise.
+    """
     client.set_slow_path_flag(
         SlowPathFlags.REDIRECTED,
         client.supports_redirect and not node.clustered and bool(node.slow_path_flags & SlowPathFlags.REPLICA),
@@ -20,7 +22,7 @@ def update_redirect_flag(node: Node, client: Client) -> None:
 
 
 def update_all_redirect_flags(node: Node) -> None:
-    """The node's role has changed."""
+    """Recompute the REDIRECTED flag of all clients after the node's role has changed."""
     for client in list(node.clients.values()):
         if client.supports_redirect:
             update_redirect_flag(node, client)

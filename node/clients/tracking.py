@@ -1,10 +1,10 @@
-"""Clients that cache what they have read, and are told when it is out of date (CLIENT TRACKING). No I/O.
+"""Client-side caching (CLIENT TRACKING): send invalidation messages when keys that clients have cached change. No I/O.
 
-An `Observer` of the node only while somebody caches. The native engine goes on serving all others, and says afterwards which
-keys it has changed that may be cached (`Native`).
+`ClientTracking` is a `KeyspaceObserver` only while some client has tracking enabled. The native engine keeps serving
+all other clients, and afterwards reports the keys that it changed and that may be cached (`NativeTracking`).
 
-What a client hears of its own changes stands behind the reply. Whoever gave prefixes hears once a loop turn, of all keys
-together. Defined at https://redis.io/docs/latest/develop/reference/client-side-caching/ and in Redis's `tracking.c`.
+Invalidations caused by a client's own request follow its reply. BCAST clients get one message per prefix and event-loop
+iteration. Defined at https://redis.io/docs/latest/develop/reference/client-side-caching/ and in Redis's `tracking.c`.
 """
 
 from __future__ import annotations
@@ -23,28 +23,31 @@ if TYPE_CHECKING:
     from hashslot.node.clients.interfaces import Node
 
 INVALIDATION_CHANNEL: Final = b"__redis__:invalidate"
-"""Where a client that speaks RESP2 hears in place of another one."""
+"""The channel on which a RESP2 client receives invalidations redirected from another client."""
 
 _READS = int(Flag.READONLY)
 _READ_ONLY_SCRIPT_COMMANDS = frozenset(("eval_ro", "evalsha_ro", "fcall_ro"))
-"""They read nothing themselves: what they call does."""
+"""These commands read nothing themselves; the commands that the script calls are tracked instead."""
 _SERVER_EVENTS = frozenset(("expired", "evicted"))
-"""Changes that are no client's, whose request ever brought them about."""
+"""Changes attributed to no client, whichever request triggered them."""
 
 
 class NativeTracking(Protocol):
-    """`Service` of the native engine: it calls `changed_natively` before any other Python code runs."""
+    """The native engine's `NativeService`, which calls `on_native_changes` before any other Python code runs."""
 
-    def adjust_tracked_count(self, key: bytes, by: int) -> None: ...
+    def adjust_tracked_count(self, key: bytes, by: int) -> None:
+        """Record that `key` has become tracked (`by` is 1) or is no longer tracked (`by` is -1)."""
+
     def clear_tracked_keys(self) -> None: ...
-    def set_tracked_prefixes(self, prefixes: list[bytes]) -> None: ...
+    def set_tracked_prefixes(self, prefixes: list[bytes]) -> None:
+        """Set the BCAST prefixes under which changes must be reported."""
 
 
 class ClientTracking:
-    """Who caches what, and tells them."""
+    """Records which clients cache which keys, and sends them invalidation messages."""
 
     observed_keys: Final[dict[tuple[int, bytes], None]] = {}
-    """As an `Observer`: there is no key that the native engine must leave to Python."""
+    """Always empty: the native engine may change any key itself, because it reports changes afterwards."""
 
     def __init__(self, node: Node) -> None:
         self._node = node
@@ -52,37 +55,43 @@ class ClientTracking:
         self.keys = TrackingTable(node.clustered)
         self.prefixes = PrefixTable()
         self.clients: dict[int, Client] = {}
-        """All clients that are told something, by id."""
+        """The clients that have tracking enabled, by ID."""
         self._own_invalidations: list[list[bytes] | None] = []
-        """What the client whose request runs has to hear: it is told at the end, as it wants to be by then."""
+        """Invalidations for the client whose request is running.
+
+        They are sent when it ends, with the options in effect then.
+        """
         node.config.on_change("tracking-table-max-keys", self._enforce_key_limit)
 
-    # What clients do ----------------------------------------------------------------------------------------------
+    # Client requests --------------------------------------------------------------------------------------------------
 
-    def enable(self, client: Client, caching: TrackingOptions) -> None:
-        """CLIENT TRACKING ON. Prefixes are added to those that the client gave before."""
-        before = client.tracking
-        if caching.prefixes is not None:
-            self.prefixes.add(client.id, caching.prefixes)
+    def enable(self, client: Client, options: TrackingOptions) -> None:
+        """Enable tracking for `client` (CLIENT TRACKING ON). New prefixes are added to those that it gave before."""
+        previous = client.tracking
+        if options.prefixes is not None:
+            self.prefixes.add(client.id, options.prefixes)
             self._sync_native_prefixes()
-            if before is not None and before.prefixes is not None:
-                caching.prefixes |= before.prefixes
-        client.tracking = caching
+            if previous is not None and previous.prefixes is not None:
+                options.prefixes |= previous.prefixes
+        client.tracking = options
         client.set_slow_path_flag(SlowPathFlags.TRACKED, True)
         self.clients[client.id] = client
         if self not in self._node.observers:
             self._node.observers.append(self)
 
     def disable(self, client: Client) -> None:
-        """CLIENT TRACKING OFF, RESET, or the client is gone. What it has read is forgotten when it changes, as in Redis, or
-        with the last client that caches."""
+        """Disable tracking for `client` (CLIENT TRACKING OFF, RESET or disconnect).
+
+        As in Redis, the keys that it read stay in the table until they change. The table is cleared when the last
+        tracking client leaves.
+        """
         if client is self._node.pubsub.buffering_client:
             self._flush_own_invalidations(client)
-        caching, client.tracking = client.tracking, None
-        if caching is None:
+        options, client.tracking = client.tracking, None
+        if options is None:
             return
-        if caching.prefixes is not None:
-            self.prefixes.remove(client.id, caching.prefixes)
+        if options.prefixes is not None:
+            self.prefixes.remove(client.id, options.prefixes)
             self._sync_native_prefixes()
         client.set_slow_path_flag(SlowPathFlags.TRACKED, False)
         del self.clients[client.id]
@@ -91,16 +100,16 @@ class ClientTracking:
             self._node.observers.remove(self)
 
     def record_read(self, client: Client, command: Command, args: Args) -> None:
-        """A command was run for a client that is told of changes: it may cache what it read."""
-        caching = client.tracking
+        """Track the keys of a read-only command that `client` has just run, if its tracking mode asks for that."""
+        options = client.tracking
         if (
-            caching is None
-            or caching.prefixes is not None
+            options is None
+            or options.prefixes is not None
             or not command.flags & _READS
             or command.name in _READ_ONLY_SCRIPT_COMMANDS
         ):
             return
-        if caching.opt_mode and caching.caching_requested is not (caching.opt_mode == "optin"):
+        if options.opt_mode and options.caching_requested is not (options.opt_mode == "optin"):
             return
         slot = self._node.context.slot
         for key in command.get_keys(args):
@@ -109,20 +118,25 @@ class ClientTracking:
         self._enforce_key_limit(self._node.config.tracking_table_max_keys)
 
     def end_request(self, client: Client, command: Command | None) -> None:
-        """What the client's own request has changed is told behind the reply. CLIENT CACHING was for this request, or this
-        transaction."""
+        """Finish a request: send the invalidations that the client caused itself, and reset CLIENT CACHING.
+
+        CLIENT CACHING applies only to the next request or transaction.
+        """
         self._flush_own_invalidations(client)
         queueing = client.slow_path_flags & SlowPathFlags.QUEUEING
         if client.tracking is not None and not queueing and (command is None or not command.name.startswith("client|")):
             client.tracking.caching_requested = False
 
     def _flush_own_invalidations(self, client: Client) -> None:
+        """Send the invalidations that were deferred while the client's own request ran."""
         own, self._own_invalidations = self._own_invalidations, []
         for keys in own:
             self._send_invalidation(client, keys)
 
     def _enforce_key_limit(self, keys_max: int) -> None:
-        """tracking-table-max-keys: the clients are told that what was read first is out of date, so that they forget it."""
+        """Invalidate the oldest tracked keys until at most `keys_max` remain (`tracking-table-max-keys`;
+        0 means no limit).
+        """
         readers = self.keys.readers
         while keys_max and len(readers) > keys_max:
             self._invalidate_key(next(iter(readers)))
@@ -133,88 +147,94 @@ class ClientTracking:
             self.native.clear_tracked_keys()
 
     def _sync_native_prefixes(self) -> None:
+        """Pass the current BCAST prefixes to the native engine."""
         if self.native is not None:
             self.native.set_tracked_prefixes(list(self.prefixes.listeners))
 
-    # What becomes of the data -------------------------------------------------------------------------------------
+    # Changes to the data ----------------------------------------------------------------------------------------------
 
     def on_key_changed(self, database: Database, event: str, key: bytes) -> None:
-        """A key was changed."""
+        """Invalidate `key`, attributing the change to the running client unless the key expired or was evicted."""
         self._handle_change(key, None if event in _SERVER_EVENTS else self._node.pubsub.buffering_client)
 
     def on_native_changes(self, keys: Iterable[bytes]) -> None:
-        """The native engine has changed these keys, for clients that do not cache."""
+        """Invalidate `keys`, which the native engine changed on behalf of clients without tracking."""
         for key in keys:
             self._handle_change(key, None)
 
     def _handle_change(self, key: bytes, writer: Client | None) -> None:
+        """Queue `key` for BCAST listeners, and invalidate it for its readers.
+
+        `writer` is the client that changed it, for NOLOOP.
+        """
         if self.prefixes.listeners and self.prefixes.record_change(key, 0 if writer is None else writer.id):
             self._node.io.call_soon(self.flush_broadcasts)
         if key in self.keys.readers:
             self._invalidate_key(key, writer)
 
     def on_database_replaced(self, database: Database, by: Database | None) -> None:
-        """Whoever replaces databases says once that all is out of date (`forget_all`)."""
+        """Do nothing: code that replaces databases calls `invalidate_all` once instead."""
         return
 
     def invalidate_all(self) -> None:
-        """All data, or all of a database, is another from now on."""
+        """Tell all tracking clients to drop their whole cache, because a database was flushed or replaced."""
         self._clear_tracking_table()
         for client in list(self.clients.values()):
             self._send_or_defer(client, None)
 
     def on_slots_lost(self, is_ours: Callable[[int], bool]) -> None:
-        """Slots may have other owners: nobody here hears of changes to their keys any more."""
+        """Invalidate the tracked keys of slots for which `is_ours` is false, since this node will not see them change."""
         for slot in [slot for slot in self.keys.slots if not is_ours(slot)]:
             for key in list(self.keys.slots[slot]):
                 self._invalidate_key(key)
 
     def invalidate_migrated_keys(self, keys: Iterable[bytes]) -> None:
-        """These keys have left this node."""
+        """Invalidate `keys`, which have been migrated to another node."""
         if self.clients:
             self.on_native_changes(keys)
 
-    # Telling ------------------------------------------------------------------------------------------------------
+    # Sending invalidations --------------------------------------------------------------------------------------------
 
     def _invalidate_key(self, key: bytes, writer: Client | None = None) -> None:
+        """Stop tracking `key` and notify its readers, except `writer` if it uses NOLOOP."""
         if self.native is not None:
             self.native.adjust_tracked_count(key, -1)
-        for number in self.keys.pop_readers(key, self._node.databases[0].get_slot(key)):
-            client = self.clients.get(number)
+        for client_id in self.keys.pop_readers(key, self._node.databases[0].get_slot(key)):
+            client = self.clients.get(client_id)
             if client is None or client.tracking is None or client.tracking.prefixes is not None:
                 continue
             if not (client.tracking.noloop and client is writer):
                 self._send_or_defer(client, [key])
 
     def flush_broadcasts(self) -> None:
-        """Tell of all keys together that have changed since the last time; on the native engine before replies leave."""
+        """Send the changed keys queued for BCAST clients. The native engine calls this before it sends replies."""
         for listeners, changed in self.prefixes.pop_pending():
-            every = list(changed)
-            for number in listeners:
-                client = self.clients[number]
+            all_keys = list(changed)
+            for client_id in listeners:
+                client = self.clients[client_id]
                 noloop = client.tracking is not None and client.tracking.noloop
-                keys = [key for key in every if changed[key] != number] if noloop else every
+                keys = [key for key in all_keys if changed[key] != client_id] if noloop else all_keys
                 if keys:
                     self._send_or_defer(client, keys)
 
     def _send_or_defer(self, client: Client, keys: list[bytes] | None) -> None:
-        """Say that these keys are out of date, None for all."""
+        """Send an invalidation for `keys` (None for all keys), or defer it if the client's own request is running."""
         if client is self._node.pubsub.buffering_client:
             self._own_invalidations.append(keys)
         else:
             self._send_invalidation(client, keys)
 
     def _send_invalidation(self, client: Client, keys: list[bytes] | None) -> None:
-        """To the client, or to the one that hears in its place."""
-        caching, pubsub, receiver = client.tracking, self._node.pubsub, client
-        if caching is not None and caching.redirect:
-            found = self._node.clients.get(caching.redirect)
-            if found is None:
-                caching.redirect_broken = True
+        """Send an invalidation for `keys` (None for all keys) to `client`, or to its REDIRECT target."""
+        options, pubsub, receiver = client.tracking, self._node.pubsub, client
+        if options is not None and options.redirect:
+            target = self._node.clients.get(options.redirect)
+            if target is None:
+                options.redirect_broken = True
                 if client.protocol == 3:
-                    pubsub.send([client], Push([b"tracking-redir-broken", caching.redirect]))
+                    pubsub.send([client], Push([b"tracking-redir-broken", options.redirect]))
                 return
-            receiver = found
+            receiver = target
         if receiver.protocol == 3:
             message = Push([b"invalidate", keys])
         elif receiver is not client and receiver.subscriptions:
@@ -222,7 +242,7 @@ class ClientTracking:
         else:
             return
         if client is not receiver is self._node.context.client and receiver is not pubsub.buffering_client:
-            # It may be its own request that runs, whose reply goes first.
+            # The receiver's own request may be running, and its reply must go first.
             self._node.io.call_soon(partial(receiver.push, message))
         else:
             pubsub.send([receiver], message)

@@ -1,7 +1,7 @@
-"""Which clients have to hear that a key has changed, since they may have cached it. Pure: clients are numbers here.
+"""The tables behind client-side caching: which clients must be notified when a key changes. No I/O.
 
-`ReadKeys` knows what each client has read. `Prefixes` is for those who want to hear of all keys that begin in some way, and
-collects what changes until it is told.
+`TrackingTable` records the keys that each client has read. `PrefixTable` serves broadcast mode (BCAST): it records
+which clients follow which prefixes, and collects changes until they are sent. Clients are identified by ID.
 """
 
 from __future__ import annotations
@@ -11,22 +11,23 @@ from collections.abc import Collection, Iterable
 
 
 class TrackingTable:
-    """The keys that clients have read and not heard of since. As in Redis a key is its name, whatever the database.
+    """The keys that clients have read and that have not been invalidated since. As in Redis, the database is ignored.
 
-    readers: by key in the order in which they were first read; the client's id, or a set where there are several. A key that
-    is cached mostly has one reader, and a number takes a tenth of a set's memory. slots: the keys of each slot; empty on a
-    node without a cluster.
+    Attributes:
+        readers: For each key, in order of first read, a client ID or a set of IDs. Most keys have one reader, and an int
+            takes a tenth of the memory of a set.
+        slots: The tracked keys of each slot. Empty on a standalone node.
     """
 
     def __init__(self, clustered: bool) -> None:
         self.readers: OrderedDict[bytes, int | set[int]] = OrderedDict()
         self.slots: dict[int, set[bytes]] = {}
         self.pair_count = 0
-        """How many pairs of a client and a key there are."""
+        """The number of (client, key) pairs."""
         self._clustered = clustered
 
     def add(self, key: bytes, client: int, slot: int) -> bool:
-        """This client has read a key. Returns whether nobody had before."""
+        """Record that the client with ID `client` has read `key`. Return whether the key was untracked before."""
         readers = self.readers.get(key)
         self.pair_count += 1
         if readers is None:
@@ -44,41 +45,40 @@ class TrackingTable:
         return False
 
     def pop_readers(self, key: bytes, slot: int) -> Collection[int]:
-        """Forget a key that somebody has read. Returns who."""
+        """Stop tracking `key`, which must be tracked, and return the IDs of its readers."""
         readers = self.readers.pop(key)
         if self._clustered:
             keys = self.slots[slot]
             keys.discard(key)
             if not keys:
                 del self.slots[slot]
-        found = readers if isinstance(readers, set) else (readers,)
-        self.pair_count -= len(found)
-        return found
+        client_ids = readers if isinstance(readers, set) else (readers,)
+        self.pair_count -= len(client_ids)
+        return client_ids
 
     def clear(self) -> None:
-        """Forget all."""
         self.readers.clear()
         self.slots.clear()
         self.pair_count = 0
 
 
 class PrefixTable:
-    """Beginnings of keys, who wants to hear of them, and what has changed since that was last told."""
+    """The key prefixes of BCAST clients, their listeners, and the changes not yet sent."""
 
     def __init__(self) -> None:
         self.listeners: dict[bytes, dict[int, None]] = {}
         self.pending: dict[bytes, dict[bytes, int]] = {}
-        """By prefix: the keys, and which client changed each last; 0 for none."""
+        """For each prefix, the changed keys and the ID of the client that last changed each (0 for none)."""
         self._lengths: tuple[int, ...] = ()
 
     def add(self, client: int, prefixes: Iterable[bytes]) -> None:
-        """This client wants to hear of all keys that begin so."""
+        """Subscribe the client with ID `client` to all keys that start with one of `prefixes`."""
         for prefix in prefixes:
             self.listeners.setdefault(prefix, {})[client] = None
         self._update_prefix_lengths()
 
     def remove(self, client: int, prefixes: Iterable[bytes]) -> None:
-        """It does not any more."""
+        """Unsubscribe the client with ID `client` from `prefixes`."""
         for prefix in prefixes:
             listeners = self.listeners[prefix]
             del listeners[client]
@@ -88,28 +88,29 @@ class PrefixTable:
         self._update_prefix_lengths()
 
     def _update_prefix_lengths(self) -> None:
+        """Recompute the distinct prefix lengths, which `record_change` uses to look up a key's prefixes."""
         self._lengths = tuple({len(prefix) for prefix in self.listeners})
 
     def record_change(self, key: bytes, client: int) -> bool:
-        """A key was changed by this client. Returns whether there was nothing to tell before, and is now."""
-        had = bool(self.pending)
+        """Queue `key`, changed by `client`, under every matching prefix. Return whether this made the queue non-empty."""
+        had_pending = bool(self.pending)
         for length in self._lengths:
             prefix = key[:length]
             if prefix in self.listeners:
                 self.pending.setdefault(prefix, {})[key] = client
-        return not had and bool(self.pending)
+        return not had_pending and bool(self.pending)
 
     def pop_pending(self) -> list[tuple[list[int], dict[bytes, int]]]:
-        """What is to be told: for each prefix its listeners and, in order, the keys with those who changed them."""
+        """Remove and return the queued changes: for each prefix, its listeners and the sorted keys with their writers."""
         changed, self.pending = self.pending, {}
         return [(list(self.listeners[prefix]), dict(sorted(keys.items()))) for prefix, keys in sorted(changed.items())]
 
 
 def find_overlap(prefixes: Iterable[bytes], others: Iterable[bytes]) -> tuple[bytes, bytes] | None:
-    """The first of `prefixes` that begins as one of `others` does, or the other way round, and that one."""
+    """Return the first pair from `prefixes` and `others` in which one is a prefix of the other, or None."""
     others = tuple(others)
-    for one in prefixes:
+    for prefix in prefixes:
         for other in others:
-            if one.startswith(other) or other.startswith(one):
-                return one, other
+            if prefix.startswith(other) or other.startswith(prefix):
+                return prefix, other
     return None

@@ -1,4 +1,4 @@
-"""MULTI and WATCH: what a client has queued, and whether what it watches has changed. No I/O.
+"""MULTI and WATCH: start and end transactions, and detect changes to watched keys. No I/O.
 
 Defined at https://redis.io/docs/interact/transactions/ and in Redis's `multi.c`.
 """
@@ -16,17 +16,20 @@ if TYPE_CHECKING:
 
 
 class TransactionManager:
-    """Clients that watch keys. An `Observer` of the node only while somebody does, so that nobody else pays for it."""
+    """Manages MULTI and WATCH state.
+
+    Registered as a `KeyspaceObserver` only while a key is watched, so it costs nothing otherwise.
+    """
 
     def __init__(self, node: Node) -> None:
         self._node = node
         self.observed_keys: dict[WatchedKey, set[Client]] = {}
         """The clients that watch each key."""
 
-    # What clients do ----------------------------------------------------------------------------------------------
+    # Client requests --------------------------------------------------------------------------------------------------
 
     def watch(self, client: Client, keys: Iterable[bytes]) -> None:
-        """WATCH: from now on a change of one of these keys fails the client's next EXEC."""
+        """Watch `keys` (WATCH): if one of them changes, the client's next EXEC fails."""
         transaction = client.transaction = client.transaction or Transaction()
         for key in keys:
             watched = (client.database.index, key)
@@ -38,7 +41,7 @@ class TransactionManager:
             self._node.observers.append(self)
 
     def unwatch(self, client: Client) -> None:
-        """Forget everything that the client watches (UNWATCH, EXEC, DISCARD, the client is gone)."""
+        """Unwatch all keys of `client` (UNWATCH, EXEC, DISCARD or disconnect)."""
         transaction = client.transaction
         if transaction is None:
             return
@@ -53,19 +56,19 @@ class TransactionManager:
             self._node.observers.remove(self)
 
     def begin(self, client: Client) -> None:
-        """MULTI."""
+        """Start queueing the client's commands (MULTI)."""
         transaction = client.transaction = client.transaction or Transaction()
         transaction.queued = []
         client.set_slow_path_flag(SlowPathFlags.QUEUEING, True)
 
     def end(self, client: Client) -> None:
-        """The transaction is over, in whatever way: the client is as it was before MULTI and WATCH."""
+        """End the client's transaction, however it finished, and unwatch its keys."""
         self.unwatch(client)
         client.transaction = None
         client.set_slow_path_flag(SlowPathFlags.QUEUEING, False)
 
     def has_watched_key_changed(self, client: Client) -> bool:
-        """Whether a key that the client watches is not what it was: changed, or expired since."""
+        """Return whether a key watched by `client` has been modified or has expired since WATCH."""
         transaction = client.transaction
         if transaction is None:
             return False
@@ -78,17 +81,23 @@ class TransactionManager:
         return database.expires.get(key, self._node.now_ms + 1) <= self._node.now_ms
 
     def touch_migrated_keys(self, keys: Iterable[bytes]) -> None:
-        """These keys of database 0 have left this node: who watches one of them may have missed what came of it."""
+        """Fail the transactions that watch `keys` in database 0.
+
+        The keys have left this node, so changes to them would go unnoticed.
+        """
         if self.observed_keys:
             for key in keys:
                 for client in self.observed_keys.get((0, key), ()):
                     if client.transaction is not None:
                         client.transaction.touched = True
 
-    # Observer -----------------------------------------------------------------------------------------------------
+    # KeyspaceObserver -------------------------------------------------------------------------------------------------
 
     def on_key_changed(self, database: Database, event: str, key: bytes) -> None:
-        """A key was changed. One that had expired when it was watched and is now removed did not change."""
+        """Fail the transactions that watch `key`.
+
+        Deleting a key that had already expired at WATCH does not count as a change.
+        """
         for client in self.observed_keys.get((database.index, key), ()):
             transaction = client.transaction
             if transaction is None:
@@ -99,21 +108,23 @@ class TransactionManager:
                 transaction.touched = True
 
     def on_database_replaced(self, database: Database, by: Database | None) -> None:
-        """All keys of a database give way to those of another, or to none."""
+        """Fail the transactions whose watched keys change when `database` is flushed, or replaced with the contents of
+        `by`.
+        """
         for watched, clients in self.observed_keys.items():
             index, key = watched
             if index != database.index:
                 continue
-            was_there = key in database.get_mapping(key)
-            comes = by is not None and key in by.get_mapping(key)
-            comes_expired = comes and by is not None and self._is_expired(by, key)
+            existed = key in database.get_mapping(key)
+            will_exist = by is not None and key in by.get_mapping(key)
+            new_is_expired = will_exist and by is not None and self._is_expired(by, key)
             for client in clients:
                 transaction = client.transaction
-                if transaction is None or not (was_there or comes):
+                if transaction is None or not (existed or will_exist):
                     continue
-                if transaction.watched[watched] or not was_there:
-                    # It was as good as missing before, and stays so if what comes has expired.
-                    transaction.watched[watched] = comes_expired
-                    transaction.touched |= comes and not comes_expired
+                if transaction.watched[watched] or not existed:
+                    # The key was missing or expired before, and is unchanged if the new one has expired too.
+                    transaction.watched[watched] = new_is_expired
+                    transaction.touched |= will_exist and not new_is_expired
                 else:
                     transaction.touched = True

@@ -1,1 +1,1 @@
-"""A request's way, from bytes to its reply."""
+"""The path of a request from bytes to reply: parser, executor, keyspace and reply encoding."""

@@ -1,5 +1,8 @@
-"""Whether a request may run while something about its client or the node is out of the ordinary, in the order of Redis's
-`processCommand`: whether this client may make it at all, then, if its keys are here, whether the node can serve it now."""
+"""Admission checks for requests on the slow path, in the order of Redis's `processCommand`.
+
+`check_client` decides whether the client may make the request at all. `find_rejection` then decides whether the node
+can serve it in its current state.
+"""
 
 from __future__ import annotations
 
@@ -13,7 +16,7 @@ from hashslot.node.engine.registry import Args, Command, Flag
 if TYPE_CHECKING:
     from hashslot.node.engine.interfaces import Node
 
-# As plain numbers: what is done with an IntFlag takes its time.
+# Plain ints, because IntFlag arithmetic is slow.
 _UNAUTHENTICATED = int(SlowPathFlags.UNAUTHENTICATED)
 _RESTRICTED = int(SlowPathFlags.RESTRICTED)
 _SAVE_FAILED = int(SlowPathFlags.SAVE_FAILED)
@@ -32,43 +35,52 @@ _READONLY = int(SlowPathFlags.READONLY)
 _ALLOWED_WHILE_SUBSCRIBED = frozenset(
     ("subscribe", "unsubscribe", "psubscribe", "punsubscribe", "ssubscribe", "sunsubscribe", "ping", "quit", "reset")
 )
-"""What a client that speaks RESP2, where a message looks like a reply, may ask for while it listens to channels."""
+"""The commands allowed to a subscribed RESP2 client, for which messages look like replies."""
 
 
-def check_client(node: Node, client: Client, command: Command, args: Args, flags: int, unusual: int) -> None:
-    """CommandError when this client may not make a request, whatever state the node is in. flags: as in `refusal`."""
-    if unusual & _UNAUTHENTICATED and not flags & Flag.NO_AUTH:
+def check_client(node: Node, client: Client, command: Command, args: Args, flags: int, slow_path_flags: int) -> None:
+    """Check authentication, the restrictions of MULTI and the ACL. These do not depend on the node's state.
+
+    `flags` and `slow_path_flags` are as for `find_rejection`.
+
+    Raises: CommandError if the client may not make this request.
+    """
+    if slow_path_flags & _UNAUTHENTICATED and not flags & Flag.NO_AUTH:
         raise CommandError(errors.NO_AUTH)
-    if unusual & _QUEUEING and flags & Flag.NO_MULTI and not client.is_primary:
+    if slow_path_flags & _QUEUEING and flags & Flag.NO_MULTI and not client.is_primary:
         raise CommandError("ERR Command not allowed inside a transaction")
-    if unusual & _RESTRICTED and not client.is_primary:
+    if slow_path_flags & _RESTRICTED and not client.is_primary:
         node.users.check_permissions(client, command, args)
 
 
-def find_rejection(node: Node, client: Client, command: Command, flags: int, unusual: int) -> str:
-    """The error for a request that may not run now, "" when it may. flags: the command's, EXEC's by what is queued."""
+def find_rejection(node: Node, client: Client, command: Command, flags: int, slow_path_flags: int) -> str:
+    """Return the error for a request that the node's or the client's state forbids (OOM, LOADING, READONLY ...), or "".
+
+    `flags` are the command's flags; for EXEC, those of the queued commands. `slow_path_flags` combines the client's and
+    the node's. May evict keys to free memory.
+    """
     writes = bool(flags & Flag.WRITE)
-    primary = node.replication.replica_side if unusual & _REDIRECTED else None
-    if primary is not None and (writes or (flags & Flag.READONLY and not unusual & _READONLY)):
+    primary = node.replication.replica_side if slow_path_flags & _REDIRECTED else None
+    if primary is not None and (writes or (flags & Flag.READONLY and not slow_path_flags & _READONLY)):
         return f"REDIRECT {primary.host}:{primary.port}"
-    if unusual & _OUT_OF_MEMORY and not node.memory.evict_if_needed() and flags & Flag.DENYOOM:
+    if slow_path_flags & _OUT_OF_MEMORY and not node.memory.evict_if_needed() and flags & Flag.DENYOOM:
         return errors.OUT_OF_MEMORY
-    if unusual & _SAVE_FAILED and not unusual & _REPLICA and (writes or command.name == "ping"):
+    if slow_path_flags & _SAVE_FAILED and not slow_path_flags & _REPLICA and (writes or command.name == "ping"):
         return errors.SAVE_FAILED
-    if unusual & _AOF_FAILED and not unusual & _REPLICA and (writes or command.name == "ping"):
+    if slow_path_flags & _AOF_FAILED and not slow_path_flags & _REPLICA and (writes or command.name == "ping"):
         return node.aof.write_error
-    if writes and unusual & _TOO_FEW_REPLICAS:
+    if writes and slow_path_flags & _TOO_FEW_REPLICAS:
         return errors.NO_REPLICAS
-    # On a cluster's replica a write with keys is answered with MOVED, which comes from routing it.
+    # On a cluster replica, routing answers a write with keys with MOVED instead.
     redirects = node.clustered and command.key_index != 0
-    if writes and unusual & _REPLICA and node.config.replica_read_only and not redirects:
+    if writes and slow_path_flags & _REPLICA and node.config.replica_read_only and not redirects:
         return errors.READ_ONLY
-    if unusual & _SUBSCRIBED and client.resp == 2 and command.name not in _ALLOWED_WHILE_SUBSCRIBED:
+    if slow_path_flags & _SUBSCRIBED and client.resp == 2 and command.name not in _ALLOWED_WHILE_SUBSCRIBED:
         return errors.ONLY_SUBSCRIBING.format(command.name)
-    if unusual & _STALE and not flags & Flag.STALE:
+    if slow_path_flags & _STALE and not flags & Flag.STALE:
         return errors.MASTER_DOWN
-    if unusual & _LOADING and not flags & Flag.LOADING:
+    if slow_path_flags & _LOADING and not flags & Flag.LOADING:
         return errors.LOADING
-    if unusual & _BUSY and not flags & Flag.ALLOW_BUSY:
+    if slow_path_flags & _BUSY and not flags & Flag.ALLOW_BUSY:
         return node.script_runner.busy_error
     return ""

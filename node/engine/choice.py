@@ -1,7 +1,7 @@
-"""Which engine this process runs: the native one, or plain Python where there is none. I/O.
+"""Select the engine for this process: the native engine if it was built, otherwise the Python engine. Performs I/O: files.
 
-Both give the same replies, and every command is defined in Python. `HASHSLOT_NATIVE=0` asks for plain Python,
-`HASHSLOT_NATIVE=1` for the native engine or nothing; without it the native engine runs where it was built.
+Both give the same replies, and every command is defined in Python. `HASHSLOT_NATIVE=0` forces the Python engine.
+`HASHSLOT_NATIVE=1` requires the native engine and fails without it.
 """
 
 from __future__ import annotations
@@ -15,23 +15,25 @@ from pathlib import Path
 _MODULE = "hashslot.node.engine.native.core"
 _NATIVE_DIRECTORY = Path(__file__).with_name("native")
 NOT_BUILT = "not_built.txt"
-"""The file in the native engine's folder in which an installation without it says why."""
+"""The file in the native engine's directory in which the build records why it produced no extension."""
 
 
 def find_fallback_reason(environ: Mapping[str, str], directory: Path = _NATIVE_DIRECTORY, module: str = _MODULE) -> str:
-    """The reason why plain Python runs; "" when the native engine does. ImportError when it was asked for and is not there.
+    """Try to import the native engine. Return why the Python engine must be used instead, or "" on success.
 
-    environ: where HASHSLOT_NATIVE may be. folder: where the engine would lie. module: its name.
+    `environ` may hold HASHSLOT_NATIVE. `directory` and `module` locate the native extension.
+
+    Raises: ImportError if HASHSLOT_NATIVE=1 and the native engine is unavailable.
     """
-    asked = environ.get("HASHSLOT_NATIVE", "")
-    if asked == "0":
+    requested = environ.get("HASHSLOT_NATIVE", "")
+    if requested == "0":
         return "HASHSLOT_NATIVE=0 is set"
     try:
         import_module(module)
         return ""
     except ImportError as error:
         reason = _explain_import_failure(directory, error)
-    if asked == "1":
+    if requested == "1":
         raise ImportError(
             f"HASHSLOT_NATIVE=1 is set, but there is no native engine: {reason}. Install again with HASHSLOT_NATIVE=1, "
             "which tells what fails, or unset it to run in plain Python",
@@ -40,21 +42,22 @@ def find_fallback_reason(environ: Mapping[str, str], directory: Path = _NATIVE_D
     return reason
 
 
-def _explain_import_failure(folder: Path, error: ImportError) -> str:
+def _explain_import_failure(directory: Path, error: ImportError) -> str:
+    """Return a message that says why the native extension in `directory` failed to import."""
     if not isinstance(error, ModuleNotFoundError):
         return f"it can not be loaded: {error}"
-    if (told := folder / NOT_BUILT).exists():
-        return told.read_text(encoding="utf-8").strip()
-    if others := sorted(one.name for one in folder.glob("core.*") if one.suffix in (".so", ".pyd")):
+    if (reason_file := directory / NOT_BUILT).exists():
+        return reason_file.read_text(encoding="utf-8").strip()
+    if others := sorted(path.name for path in directory.glob("core.*") if path.suffix in (".so", ".pyd")):
         return f"it was built for another Python than {sys.implementation.cache_tag}: {', '.join(others)}"
     return "it has not been built: CONTRIBUTING.md has the command"
 
 
 FALLBACK_REASON = find_fallback_reason(os.environ)
-"""Why plain Python runs; "" when the native engine does."""
+"""Why the Python engine is in use; "" if the native engine is."""
 
 NATIVE = not FALLBACK_REASON
-"""Whether the native engine runs."""
+"""Whether the native engine is in use."""
 
 ENGINE = "native" if NATIVE else f"python ({FALLBACK_REASON})"
-"""What runs, for people: `native`, or `python` with the reason."""
+"""The engine's name for display: `native`, or `python` with the reason."""

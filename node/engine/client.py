@@ -1,6 +1,7 @@
-"""What the node knows of one client, without its socket.
+"""The state of one client, independent of its socket.
 
-The connection (or a test) owns a Client and gives it a way to send; commands see and change only this.
+A connection (or a test) owns a `Client` and supplies the callbacks that send and close. Commands see and change only
+this object.
 """
 
 from __future__ import annotations
@@ -19,9 +20,10 @@ if TYPE_CHECKING:
 
 
 class SlowPathFlags(IntFlag):
-    """Why a request of this client, or of any client of this node, must take the slow way through the executor.
+    """Reasons why the requests of one client, or of all clients of a node, must take the executor's slow path.
 
-    The sum over client and node is recomputed when a state changes, not per request; zero is the usual case.
+    The client and the node each hold a mask, which is updated when their state changes and not per request. Zero
+    selects the fast path.
     """
 
     NONE = 0
@@ -58,18 +60,21 @@ _WRITES = int(Flag.WRITE | Flag.MAY_REPLICATE | Flag.DENYOOM)
 _NEEDS_NO_DATA = int(Flag.STALE | Flag.LOADING)
 
 NOT_QUEUED_IN_MULTI = frozenset(("exec", "discard", "multi", "watch", "quit", "reset"))
-"""What a client in MULTI does not queue. (MULTI and WATCH answer with an error then.)"""
+"""The commands that run immediately inside MULTI. (MULTI and WATCH then reply with an error.)"""
 
 WatchedKey = tuple[int, bytes]
-"""Number of the database, key."""
+"""(database number, key)"""
 
 
 class Transaction:
-    """One client's MULTI and WATCH.
+    """One client's MULTI and WATCH state.
 
-    queued: None outside of MULTI. aborted: a request could not be queued, so EXEC will refuse. touched: a watched key was
-    changed. watched: the keys, and whether each had expired already when it was watched. selected: the database that
-    a queued SELECT chooses, noted for users who may not use all of them.
+    Attributes:
+        queued: The queued requests; None outside MULTI.
+        aborted: A request could not be queued, so EXEC will fail with EXECABORT.
+        touched: A watched key has changed.
+        watched: The watched keys, each with whether it had already expired at WATCH.
+        selected: The database chosen by a queued SELECT. Recorded only for ACL checks of restricted users.
     """
 
     __slots__ = ("aborted", "queued", "queued_bytes", "selected", "touched", "watched")
@@ -83,7 +88,7 @@ class Transaction:
         self.selected: int | None = None
 
     def queue(self, command: Command, args: Args) -> str:
-        """Keep a request for EXEC. Returns the reply to it."""
+        """Queue a request for EXEC, and return the QUEUED reply."""
         assert self.queued is not None
         self.queued.append((command, args))
         self.queued_bytes += sum(map(len, args))
@@ -91,8 +96,10 @@ class Transaction:
 
     @property
     def flags(self) -> int:
-        """What EXEC is by what is queued: it writes if anything does, and may run without a primary's or all data only if
-        everything may."""
+        """The command flags that apply to EXEC.
+
+        It counts as a write if any queued command does. It may run on a stale or loading node only if all of them may.
+        """
         some, every = 0, _NEEDS_NO_DATA
         for command, _ in self.queued or ():
             some |= command.flags
@@ -101,7 +108,7 @@ class Transaction:
 
 
 class SubscriptionKind(Enum):
-    """What is subscribed to. The value begins the words of the protocol: psubscribe, punsubscribe, pmessage."""
+    """The kind of a subscription. The value is its prefix in the protocol, as in psubscribe, punsubscribe and pmessage."""
 
     CHANNEL = b""
     PATTERN = b"p"
@@ -109,7 +116,7 @@ class SubscriptionKind(Enum):
 
 
 class Subscriptions:
-    """What one client listens to: names by kind, in the order in which they were subscribed to."""
+    """One client's subscriptions: the names of each kind, in order of subscription."""
 
     __slots__ = ("names",)
 
@@ -117,7 +124,7 @@ class Subscriptions:
         self.names: dict[SubscriptionKind, dict[bytes, None]] = {kind: {} for kind in SubscriptionKind}
 
     def count(self, kind: SubscriptionKind) -> int:
-        """The number that replies tell: channels and patterns are counted together, shard channels apart."""
+        """Return the subscription count used in replies. Channels and patterns count together, shard channels separately."""
         names = self.names
         if kind is SubscriptionKind.SHARD:
             return len(names[SubscriptionKind.SHARD])
@@ -129,11 +136,15 @@ class Subscriptions:
 
 @dataclass(slots=True, eq=False)
 class TrackingOptions:
-    """How a client that caches values wants to hear that they are out of date (CLIENT TRACKING).
+    """The CLIENT TRACKING options and state of one client.
 
-    redirect: the id of the client that is told in its place, 0 for none. prefixes: it hears of all keys that begin so; None
-    when it hears of those that it has read. choice: "optin" or "optout" when CLIENT CACHING says which reads count, `chosen`
-    when that was said before this request. noloop: it does not hear of its own changes. broken: who was to be told is gone.
+    Attributes:
+        redirect: The ID of the client that receives the invalidations instead; 0 for none.
+        prefixes: The key prefixes in BCAST mode; None in the default mode, which tracks the keys that were read.
+        opt_mode: "optin" or "optout" if CLIENT CACHING selects which reads are tracked; otherwise "".
+        noloop: The client is not notified of its own changes.
+        caching_requested: CLIENT CACHING was sent just before the current request.
+        redirect_broken: The REDIRECT target has disconnected.
     """
 
     redirect: int = 0
@@ -145,8 +156,11 @@ class TrackingOptions:
 
 
 class Client:
-    """One connected client. Times are unix ms; sizes are bytes. awaits: how many keys it waits for, by a request of
-    `arg_bytes`."""
+    """One connected client. Times are Unix time in ms, and sizes are in bytes.
+
+    While the client is blocked, `blocked_key_count` is the number of keys it waits for, and `arg_bytes` is the size of
+    its request.
+    """
 
     __slots__ = (
         "address",
@@ -211,7 +225,7 @@ class Client:
         self.address = ""
         self.local_address = ""
         self.ip = ""
-        """The peer's bare IP, "" for a unix socket: which address of a node it is told may depend on it."""
+        """The peer's IP, or "" for a Unix socket. It can determine which node addresses the client is given."""
         self.fd = -1
         self.unix = self.tls = False
         self.name = b""
@@ -220,72 +234,74 @@ class Client:
         self.user = "default"
         self.authenticated = True
         self.protocol = 2
-        """Of replies and messages: 2 or 3."""
+        """The RESP version of replies and messages: 2 or 3."""
         self.resp = 2
-        """What commands see of that: a script may have turned it."""
+        """The RESP version that command handlers see. A script can change it temporarily."""
         self.encode = resp.encode2
         self.slow_path_flags: int = 0
-        """Sum of `Unusual`: an int, since IntFlag arithmetic is slow and this is tested per request."""
+        """A mask of `SlowPathFlags`. A plain int, because it is tested per request and IntFlag arithmetic is slow."""
         self.native_safe_flags: int = _READONLY
-        """What of it the native engine can deal with."""
+        """The slow-path flags that the native engine can handle itself."""
         self.grant: object = None
-        """What the native engine may do for its user, if that is not everything."""
+        """What the native engine may run for a restricted user without calling Python."""
         self.reply_skip = 0
-        """CLIENT REPLY SKIP: how many replies are still to be left out, the one to SKIP itself included."""
+        """CLIENT REPLY SKIP: the number of replies still to skip, including the reply to SKIP itself."""
         self.no_evict = self.no_touch = self.is_import_source = False
         self.supports_redirect = False
-        """It follows -REDIRECT to the primary (CLIENT CAPA)."""
+        """Whether the client follows -REDIRECT to the primary (CLIENT CAPA REDIRECT)."""
         self.is_primary = False
-        """The link from our primary, whose commands are obeyed without question."""
+        """Whether this is the link from our primary, whose commands bypass all checks."""
         self.is_replica = False
         self.is_monitor = False
         self.blocked_on: Deferred | None = None
-        """The reply without which no further request of this client is run (blocking commands)."""
+        """The deferred reply of a blocking command. No further request of this client runs until it is resolved."""
         self.postponed = False
-        """Its next request waits until a pause is over (CLIENT PAUSE)."""
+        """Whether the next request is waiting, for example for CLIENT PAUSE to end."""
         self.transaction: Transaction | None = None
-        """Since MULTI or WATCH."""
+        """Set from MULTI or WATCH until the transaction ends."""
         self.subscriptions: Subscriptions | None = None
-        """While it listens to channels: `Unusual.SUBSCRIBED` then."""
+        """Set while the client has subscriptions, together with `SlowPathFlags.SUBSCRIBED`."""
         self.tracking: TrackingOptions | None = None
-        """While it is told which keys have changed: `Unusual.TRACKED` then."""
+        """Set while CLIENT TRACKING is on, together with `SlowPathFlags.TRACKED`."""
         self.debugs_synchronously = False
-        """While it debugs a script (`Unusual.DEBUGGED`) everybody waits, and what the script writes stays."""
+        """SCRIPT DEBUG SYNC: a debugged script (`SlowPathFlags.DEBUGGED`) blocks the node, and its writes persist."""
         self.closing = False
-        """Close once what has been written is out."""
+        """Close the connection once pending output is sent."""
         self.last_request: list[bytes] = []
-        """The first two words of the last request: which command it was."""
+        """The first two arguments of the last request, which identify the command."""
         self.spent_ns = 0
-        """What the request for which this client waits has taken so far."""
+        """The execution time that the client's blocked request has used so far."""
         self.commands = self.received = self.sent = 0
-        """Requests that were run, bytes received and sent: beside `totals`."""
+        """Requests run, bytes received and bytes sent in Python. `get_native_totals` has the rest."""
         self.blocked_key_count = self.query_bytes = self.arg_bytes = self.output_bytes = 0
         self.output_limit_since_ms = 0
         self.write_offset = 0
-        """Where the replication stream stood after this client's last write: what WAIT waits for."""
+        """The replication offset after this client's last write, which WAIT waits for."""
         self.send: Callable[[bytes], None] = _discard_output
-        """Hand encoded bytes to whoever owns the connection, outside of a reply (push messages, streams)."""
+        """Send encoded bytes outside the normal reply sequence (push messages, the replication stream)."""
         self.disable_write_buffering: Callable[[], object] = _do_nothing
-        """Let nothing that is handed to `send` from now on wait for the end of the turn (streams). Returns its transport."""
+        """Make `send` write immediately instead of at the end of the event-loop iteration. Returns the transport."""
         self.get_native_totals: Callable[[], tuple[int, int, int]] = _get_zero_totals
-        """Bytes received and sent, and requests served, as far as the native engine knows of them."""
+        """Return the bytes received, bytes sent and requests served that the native engine has counted."""
         self.close: Callable[[], None] = _do_nothing
-        """End the connection at once."""
+        """Close the connection immediately."""
         self.recheck_fast_path: Callable[[], None] = _do_nothing
-        """To be called when it has become unusual by what others did: its connection may rely on what it was."""
+        """Call this after changing the client's slow-path flags from outside its own request: the connection may cache
+        them.
+        """
 
     @property
     def is_local(self) -> bool:
-        """Whether the client is on this machine: a unix socket or a loopback address."""
+        """Whether the client is on this machine: it uses a Unix socket or a loopback address."""
         return self.unix or self.ip == "::1" or self.ip.startswith("127.") or self.ip.startswith("::ffff:127.")
 
     def set_protocol(self, version: int) -> None:
-        """2 or 3 (HELLO)."""
+        """Switch the client to RESP `version`, 2 or 3 (HELLO)."""
         self.protocol = self.resp = version
         self._choose_encoder()
 
     def set_reply_mode(self, mode: str) -> None:
-        """CLIENT REPLY: "on", "off", or "skip" for leaving out the next reply (and the one to SKIP itself)."""
+        """Apply CLIENT REPLY: "on", "off", or "skip", which omits the next reply and the reply to SKIP itself."""
         self.set_slow_path_flag(
             SlowPathFlags.REPLY_OFF,
             mode == "off" or (mode == "skip" and bool(self.slow_path_flags & SlowPathFlags.REPLY_OFF)),
@@ -294,21 +310,25 @@ class Client:
         self._choose_encoder()
 
     def _choose_encoder(self) -> None:
-        plain = resp.encode3 if self.resp == 3 else resp.encode2
-        self.encode = self._encode_skipped if self.reply_skip else plain
+        """Set `encode` according to the RESP version and CLIENT REPLY SKIP."""
+        encoder = resp.encode3 if self.resp == 3 else resp.encode2
+        self.encode = self._encode_skipped if self.reply_skip else encoder
 
     def encode_reply(self, value: resp.Reply) -> resp.EncodedReply:
-        """A reply as the bytes that this client gets."""
+        """Encode `value` in this client's RESP version, ignoring CLIENT REPLY."""
         return resp.EncodedReply((resp.encode3 if self.resp == 3 else resp.encode2)(value))
 
     def encode_deferred(self, value: resp.Reply) -> bytes:
-        """The reply to a request that had to wait, perhaps after CLIENT REPLY OFF."""
+        """Encode a deferred reply. Under CLIENT REPLY OFF, only its pub/sub messages are kept."""
         return self.encode(resp.keep_only_messages(value) if self.slow_path_flags & SlowPathFlags.REPLY_OFF else value)
 
     def _encode_skipped(self, value: resp.Reply) -> bytes:
-        """Stands in for the encoder while replies are left out: that costs nothing when none are."""
+        """Encode a reply under CLIENT REPLY SKIP, which keeps only its pub/sub messages.
+
+        This replaces `encode` while replies are skipped, so that the normal case pays nothing for the feature.
+        """
         if not self.reply_skip:
-            return self.encode(value)  # Whoever runs several requests in a row may still have this one.
+            return self.encode(value)  # A caller that runs a pipeline may still hold this encoder.
         self.reply_skip -= 1
         if not self.reply_skip:
             self._choose_encoder()
@@ -316,27 +336,30 @@ class Client:
         return resp.encode3(messages) if self.resp == 3 else resp.encode2(messages)
 
     def mark_as_primary(self) -> None:
-        """From now on it speaks for our primary, or for another whose word is done whatever a user may do."""
+        """Treat this client as our primary, or another trusted source whose commands bypass authentication and ACLs."""
         self.is_primary = self.authenticated = True
         self.set_slow_path_flag(SlowPathFlags.UNAUTHENTICATED | SlowPathFlags.RESTRICTED, False)
         self.set_slow_path_flag(SlowPathFlags.FROM_PRIMARY, True)
 
-    def set_slow_path_flag(self, why: SlowPathFlags, holds: bool) -> None:
-        """Set or clear one reason for the slow way."""
-        self.slow_path_flags = self.slow_path_flags | int(why) if holds else self.slow_path_flags & ~int(why)
+    def set_slow_path_flag(self, flag: SlowPathFlags, holds: bool) -> None:
+        """Set the slow-path `flag` if `holds` is true, otherwise clear it."""
+        self.slow_path_flags = self.slow_path_flags | int(flag) if holds else self.slow_path_flags & ~int(flag)
 
     def push(self, message: resp.Push) -> None:
-        """Send an out-of-band message."""
+        """Send an out-of-band push message in the client's RESP version."""
         self.send(resp.encode3(message) if self.protocol == 3 else resp.encode2(message))
 
 
 def _discard_output(data: bytes) -> None:
+    """Discard `data`. The default for `Client.send` until a connection replaces it."""
     return None
 
 
 def _get_zero_totals() -> tuple[int, int, int]:
+    """Return zero counters. The default for `Client.get_native_totals`."""
     return 0, 0, 0
 
 
 def _do_nothing() -> None:
+    """Do nothing. The default for the client's callbacks until a connection replaces them."""
     return None

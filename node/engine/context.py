@@ -1,12 +1,12 @@
-"""What a handler gets: the keyspace as its request sees it, and the ways to say what it changed.
+"""The context passed to every command handler: access to the keyspace, and ways to report changes.
 
-One Context serves all requests, one after the other: the executor points it at the client, the database and the slot
-before each call. A handler that changes data does so in this order:
+One `Context` serves all requests in turn. The executor binds it to the client, database and slot before each call. A
+handler that changes data follows this order:
 
-    value = ctx.write(key)          # the value to change in place, or None (or ctx.set/ctx.put/ctx.delete)
-    ...                             # change it
-    ctx.modified("append", key)     # count it, tell observers; the request is then propagated as it was sent
-    ctx.propagate(b"SET", ...)      # only where the effect must be told in other words
+    value = ctx.write(key)          # the value to modify in place, or None (or use ctx.set, ctx.put, ctx.delete)
+    ...                             # modify it
+    ctx.modified("append", key)     # count the change and notify observers; the request is propagated as sent
+    ctx.propagate(b"SET", ...)      # only if the change must be propagated as a different command
 """
 
 from __future__ import annotations
@@ -27,25 +27,27 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 
 STILL_BLOCKED: Final = object()
-"""What `ctx.block` gives to a command that was run again and still found nothing."""
+"""Returned by `ctx.block` when a blocked command is retried and still finds no data."""
 
 
 class KeyspaceObserver(Protocol):
-    """Hears of changes, for WATCH and keyspace notifications.
+    """Receives keyspace changes. Used for WATCH, blocking commands, tracking and keyspace notifications.
 
-    One that has an attribute `awaited`, a dict of (number of a database, key), wants to hear of those keys alone: all others
-    may be changed by the native engine, which tells nobody.
+    An observer with an `observed_keys` attribute, a dict keyed by (database number, key), needs only the changes to
+    those keys. The native engine may change all other keys without notifying it.
     """
 
     def on_key_changed(self, database: Database, event: str, key: bytes) -> None:
-        """A key was changed; `event` is the name of its keyspace notification."""
+        """Handle a change to `key`. `event` is the name of its keyspace notification."""
 
     def on_database_replaced(self, database: Database, by: Database | None) -> None:
-        """All keys of a database are about to give way to those of another, or to none."""
+        """Handle `database` being about to be flushed (`by` is None) or replaced with the contents of `by`."""
 
 
 class Context:
-    """The request being served. `now_ms` is unix time, the same for all requests of one loop turn."""
+    """The state of the running request. `now_ms` is Unix time, and is the same for all requests of one event-loop
+    iteration.
+    """
 
     __slots__ = (
         "client",
@@ -72,33 +74,33 @@ class Context:
         self.database = database
         self.slot = 0
         self.keys: Keys = database.slots[0]
-        """All keys of the request's slot: in a cluster every key that the request may name is in here."""
+        """All keys of the request's slot. In a cluster, every key that the request may name is in this mapping."""
         self.expires = database.expires
         self.now_ms = 0
         self.dirty = 0
-        """How many changes this request made so far."""
+        """The number of changes that this request has made so far."""
         self.effects: list[list[bytes]] | None = None
-        """What to propagate in place of the request, None for the request as sent."""
+        """The commands to propagate instead of the request; None propagates the request as sent."""
         self.observers = node.observers
         self.stats = node.stats
         self.may_block = True
-        """Whether the client may wait: not inside MULTI."""
+        """Whether the client may block. False inside MULTI."""
         self.is_retry = False
-        """Whether the request is that of a client that waits, run again."""
+        """Whether this is the retry of a blocked client's request."""
         self.notifies_stores = self.notifies_misses = self.notifies_fields = False
-        """Whether keyspace notifications ask for new keys or replaced values, for keys that were not found, for fields."""
+        """Whether keyspace notifications are enabled for new or overwritten keys, for key misses, and for hash fields."""
 
     def select_slot(self, database: Database, slot: int) -> None:
-        """Serve from this database and slot from here on."""
+        """Direct all further key access to `slot` of `database`."""
         self.database = database
         self.expires = database.expires
         self.slot = slot
         self.keys = database.slots[slot]
 
-    # Looking up ---------------------------------------------------------------------------------------------------
+    # Lookups ----------------------------------------------------------------------------------------------------------
 
     def read(self, key: bytes) -> Value | None:
-        """The value at `key` for a command that reads, counted as a hit or miss; None when there is none."""
+        """Return the value at `key` for reading, or None if it is missing or expired. Counts a keyspace hit or miss."""
         value = self.keys.get(key)
         if value is not None and not (key in self.expires and self._expire_if_needed(key)):
             self.stats.keyspace_hits += 1
@@ -109,21 +111,24 @@ class Context:
         return None
 
     def inspect(self, key: bytes) -> Value | None:
-        """`read` for who wants to know about the value (OBJECT): a miss is counted, but is no event."""
-        tells, self.notifies_misses = self.notifies_misses, False
+        """Like `read`, but a miss publishes no "keymiss" event. For introspection commands such as OBJECT."""
+        notifies, self.notifies_misses = self.notifies_misses, False
         value = self.read(key)
-        self.notifies_misses = tells
+        self.notifies_misses = notifies
         return value
 
     def peek(self, key: bytes) -> Value | None:
-        """The value at `key` without counting a hit or miss: for writes that need to know what is there."""
+        """Return the value at `key`, or None, without counting a hit or miss. For writes that must see the current value."""
         value = self.keys.get(key)
         if value is not None and key in self.expires and self._expire_if_needed(key):
             return None
         return value
 
     def write(self, key: bytes) -> Value | None:
-        """The value at `key`, about to be changed in place; None when there is none."""
+        """Return the value at `key` for modification in place, or None if it is missing or expired.
+
+        Running snapshots save the key first.
+        """
         if self.database.walkers:
             self._notify_snapshots(key)
         value = self.keys.get(key)
@@ -132,9 +137,12 @@ class Context:
         return value
 
     def read_as(self, key: bytes, kind: type[T]) -> T | None:
-        """`read`, or WRONGTYPE when the value is not of this class."""
+        """Like `read`, but require a value of type `kind`.
+
+        Raises: CommandError (WRONGTYPE) if the value has another type.
+        """
         value = self.keys.get(key)
-        if type(value) is kind and key not in self.expires:  # what `read` does, for the usual value
+        if type(value) is kind and key not in self.expires:  # `read`, inlined for the common case
             self.stats.keyspace_hits += 1
             return value
         value = self.read(key)
@@ -143,9 +151,12 @@ class Context:
         raise CommandError(WRONG_TYPE)
 
     def write_as(self, key: bytes, kind: type[T]) -> T | None:
-        """`write`, or WRONGTYPE when the value is not of this class."""
+        """Like `write`, but require a value of type `kind`.
+
+        Raises: CommandError (WRONGTYPE) if the value has another type.
+        """
         value = self.keys.get(key)
-        if type(value) is kind and key not in self.expires and not self.database.walkers:  # likewise
+        if type(value) is kind and key not in self.expires and not self.database.walkers:  # `write`, inlined
             return value
         value = self.write(key)
         if value is None or type(value) is kind:
@@ -153,15 +164,15 @@ class Context:
         raise CommandError(WRONG_TYPE)
 
     def get_expiry_ms(self, key: bytes) -> int | None:
-        """Unix time in ms at which `key` expires; None when it does not."""
+        """Return the expiry time of `key` as Unix time in ms, or None if it has none."""
         return self.expires.get(key)
 
     def _expire_if_needed(self, key: bytes, *, writes: bool = False) -> bool:
-        """Whether the deadline of `key` has passed. It is removed then, where that is ours to decide.
+        """Return whether `key`, which must have an expiry time, has expired. Delete it if this node may expire keys.
 
-        On a replica expiry is the primary's: the key is hidden from readers, but stays until the primary says DEL, and
-        what the primary sends is applied as if there were no clock. So it is while keys are imported, but that other
-        clients who write begin anew.
+        On a replica, expiry is up to the primary: the key is hidden from readers but stays until the primary sends DEL,
+        and the primary's commands see it as if it had not expired. `import-mode` works the same way, except that a
+        write (`writes`) by another client deletes the expired key first.
         """
         if self.expires[key] > self.now_ms:
             return False
@@ -173,13 +184,16 @@ class Context:
 
     @property
     def sees_expired_keys(self) -> bool:
-        """Whether the client tells itself what has expired: it is our primary, or copies another server's data."""
+        """Whether the client manages expiry itself and so sees expired keys: it is our primary or an import source."""
         return self.client.is_primary or (self.client.is_import_source and self.node.config.import_mode)
 
-    # Changing -----------------------------------------------------------------------------------------------------
+    # Modifications ----------------------------------------------------------------------------------------------------
 
     def set(self, key: bytes, value: Value) -> None:
-        """Store a value; an expiry that the key had is gone. If it had passed, that is told first, as Redis does."""
+        """Store `value` at `key` and remove any expiry time.
+
+        As in Redis, an already expired key is first reported as expired.
+        """
         if self.database.walkers:
             self._notify_snapshots(key)
         if key in self.expires:
@@ -190,7 +204,10 @@ class Context:
         self.keys[key] = value
 
     def put(self, key: bytes, value: Value, *, replaces: bool = False) -> None:
-        """Store a value; the key keeps its expiry. replaces: it is no changed form of the value that was there."""
+        """Store `value` at `key`, keeping the expiry time.
+
+        Pass `replaces` if the value is new and not a modified form of the old one; it triggers the "overwritten" event.
+        """
         if self.database.walkers:
             self._notify_snapshots(key)
         if self.notifies_stores:
@@ -198,14 +215,14 @@ class Context:
         self.keys[key] = value
 
     def delete(self, key: bytes) -> bool:
-        """Remove a key and its expiry. False when it was not there (or had expired)."""
+        """Delete `key` and its expiry time. Return False if it did not exist or had expired."""
         if self.peek(key) is None:
             return False
         self.discard(key)
         return True
 
     def discard(self, key: bytes) -> None:
-        """Remove a key that is there, expired or not, without telling anybody. A big value is freed in pieces."""
+        """Delete an existing key, expired or not, without propagating or notifying. A large value is freed incrementally."""
         if self.database.walkers:
             self._notify_snapshots(key)
         value = self.keys.pop(key)
@@ -215,7 +232,7 @@ class Context:
         self.expires.pop(key, None)
 
     def set_expiry(self, key: bytes, deadline_ms: int | None) -> None:
-        """Let an existing key expire at this unix time in ms, or with None never."""
+        """Set the expiry time of an existing key, as Unix time in ms. None removes it."""
         if self.database.walkers:
             self._notify_snapshots(key)
         if deadline_ms is None:
@@ -224,7 +241,7 @@ class Context:
             self.expires[key] = deadline_ms
 
     def expire(self, key: bytes) -> None:
-        """Remove a key whose time has come, and tell replicas and observers."""
+        """Delete an expired key, propagate the deletion, and notify observers."""
         node = self.node
         self.discard(key)
         node.stats.expired_keys += 1
@@ -233,16 +250,17 @@ class Context:
         node.notify_observers(self.database, "expired", key)
 
     def _notify_snapshots(self, key: bytes) -> None:
+        """Let running snapshots save `key` before it changes."""
         for walker in self.database.walkers:
             walker.before_change(self.database, self.slot, key)
 
-    # Waiting ------------------------------------------------------------------------------------------------------
+    # Blocking ---------------------------------------------------------------------------------------------------------
 
     def block(self, args: Args, keys: Sequence[bytes], kind: type | None, timeout_ms: int, at_timeout: Reply) -> Reply:
-        """There is nothing for this request yet: let its client wait until one of `keys` is changed, and is a value of this
-        class then; None for any change. `blocking.py` says how.
+        """Block the client until one of `keys` changes and holds a value of type `kind` (None for any change).
 
-        args: the request to run again then. timeout_ms: 0 for as long as it takes. Return what this returns.
+        The handler must return this method's result. `args` is the request to retry. After `timeout_ms` (0 waits
+        forever) the reply is `at_timeout`. See `node/clients/blocking.py`.
         """
         if self.is_retry:
             return STILL_BLOCKED
@@ -251,35 +269,39 @@ class Context:
         command = self.node.commands.resolve(args)
         return self.node.blocking.block(self.client, (command, args), keys, kind, timeout_ms, at_timeout)
 
-    # Telling ------------------------------------------------------------------------------------------------------
+    # Reporting changes ------------------------------------------------------------------------------------------------
 
     def modified(self, event: str, key: bytes) -> None:
-        """Say that `key` was changed. `event` is the name of its keyspace notification."""
+        """Count a change to `key` and notify observers. `event` is the name of its keyspace notification."""
         self.dirty += 1
         if self.observers:
             self.node.notify_observers(self.database, event, key)
 
     def notify_overwritten(self, key: bytes, before: Value | None, value: Value) -> None:
-        """Say that a value took the place of another, if there was one, where that is told after the request's event."""
+        """Publish the "overwritten" event if `value` replaced `before`. For commands that publish it
+        after their own event.
+        """
         if self.notifies_stores and before is not None:
             self.node.notifications.notify_overwrite(self.database, key, before, value)
 
     def notify_fields(self, event: str, key: bytes, fields: Sequence[bytes]) -> None:
-        """Say which fields of a hash `modified` was about."""
+        """Publish which hash `fields` were affected by the `event` passed to `modified`."""
         if self.notifies_fields:
             self.node.notifications.notify_fields_changed(self.database, event, key, fields)
 
     def propagate(self, *args: bytes) -> None:
-        """Tell replicas and files this in place of the request as it was sent. Several calls add up, in order."""
+        """Propagate `args` to replicas and the AOF instead of the request as sent. Repeated calls append
+        commands in order.
+        """
         if self.effects is None:
             self.effects = []
         self.effects.append(list(args))
 
     def discard_effects(self) -> None:
-        """The request broke off: what it noted so far concerns nobody."""
+        """Discard the changes and effects recorded by a request that failed with an internal error."""
         self.dirty = 0
         self.effects = None
 
     def propagate_nothing(self) -> None:
-        """The request changed something that concerns only this node."""
+        """Suppress propagation of this request, because its change concerns only this node."""
         self.effects = []

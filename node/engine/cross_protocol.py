@@ -1,4 +1,6 @@
-"""Web pages that try to reach this node through the browser of somebody who reads them."""
+"""Reject HTTP requests, which a malicious web page can make a visitor's browser send to this node (cross-protocol
+scripting).
+"""
 
 from __future__ import annotations
 
@@ -10,19 +12,19 @@ from hashslot.node.engine.resp import NO_REPLY, Reply
 log = logging.getLogger("hashslot")
 
 HTTP_COMMANDS = frozenset((b"post", b"host:"))
-"""With what the first lines of an HTTP request begin, if they are read as commands."""
+"""The command names that the first lines of an HTTP request are parsed as."""
 _WARNING_INTERVAL_MS = 60_000
 
 
 class CrossProtocolGuard:
-    """Ends their connections, and says so now and then."""
+    """Closes connections that send HTTP, and logs a warning at most once a minute."""
 
     def __init__(self) -> None:
         self._next_warning_ms = 0
-        """When the next one may be logged."""
+        """The earliest time for the next warning."""
 
     def reject(self, client: Client, now_ms: int) -> Reply:
-        """Close this connection before what a web page has posted is run."""
+        """Close the client's connection without a reply, before the HTTP body can run as commands."""
         if now_ms >= self._next_warning_ms:
             self._next_warning_ms = now_ms + _WARNING_INTERVAL_MS
             log.warning(

@@ -1,6 +1,6 @@
-"""The keys of a database in plain Python: one dict a slot, and one of the deadlines.
+"""The Python engine's keyspace: one dict per slot, and one dict of expiry times.
 
-The native engine's `Keyspace` (native/keyspace.pxi) does the same over tables of its own; `keyspace.py` chooses.
+The native `Keyspace` has the same interface over its own hash tables. `node/engine/keyspace.py` selects between them.
 """
 
 from __future__ import annotations
@@ -18,9 +18,13 @@ _LINEAR_LOOKUP_MAX = 1024
 
 
 class DictKeyspace:
-    """All keys of a database.
+    """All keys of one database.
 
-    by_slot: values by key, one dict a slot. deadlines: unix times in ms, for the keys that expire. limits, before: unused.
+    The constructor takes the number of slots. It ignores `limits` and `before`, which only the native keyspace uses.
+
+    Attributes:
+        by_slot: For each slot, the values by key.
+        expiry_times: Unix time in ms for each key that expires.
     """
 
     __slots__ = ("_key_lists", "_listings", "_unvisited_volatile_keys", "by_slot", "expiry_times", "snapshot_count")
@@ -29,22 +33,22 @@ class DictKeyspace:
         self.by_slot: list[dict[bytes, Any]] = [{} for _ in range(count)]
         self.expiry_times: dict[bytes, int] = {}
         self.snapshot_count = 0
-        """How many walks read it, even after it was dropped."""
+        """The number of snapshots that are reading this keyspace, even after it was dropped."""
         self._listings = DictScanner()
         self._key_lists: dict[int, list[bytes]] = {}
-        """By slot: the keys of a big one, as they were when one was last picked."""
+        """For each large slot, a cached list of its keys, for access by position."""
         self._unvisited_volatile_keys: list[bytes] = []
-        """Keys with a deadline that active expiry has still to look at in this round."""
+        """Keys with an expiry time that active expiry has not yet visited in this round."""
 
     def __len__(self) -> int:
         return sum(map(len, self.by_slot))
 
     def __sizeof__(self) -> int:
-        """The dicts alone, without what is in them."""
+        """Return the size of the dicts themselves, without their keys and values."""
         return sum(map(getsizeof, self.by_slot)) + getsizeof(self.expiry_times)
 
     def store(self, key: bytes, slot: int, value: Any, deadline_ms: int | None) -> None:
-        """Put a key with its value and its deadline."""
+        """Store a key with its value and expiry time (None for no expiry)."""
         self.by_slot[slot][key] = value
         if deadline_ms is None:
             self.expiry_times.pop(key, None)
@@ -52,39 +56,47 @@ class DictKeyspace:
             self.expiry_times[key] = deadline_ms
 
     def keys(self, hidden: Collection[int] = ()) -> Iterator[bytes]:
-        """All keys, but for those of hidden slots. Nothing must change meanwhile."""
+        """Iterate over all keys except those in `hidden` slots. The keyspace must not change during iteration."""
         for slot, keys in enumerate(self.by_slot):
             if slot not in hidden:
                 yield from keys
 
-    def get_key_at(self, place: int, hidden: Collection[int] = ()) -> bytes:
-        """One of the keys, each at a place of its own from 0 on. O(number of slots); in a big slot, too: its places are
-        only counted anew when one is asked for that has changed."""
+    def get_key_at(self, index: int, hidden: Collection[int] = ()) -> bytes:
+        """Return the key at position `index`, counting from 0 across all slots that are not `hidden`.
+
+        Takes O(number of slots), even with a large slot, whose key list is cached.
+        """
         for slot, keys in enumerate(self.by_slot):
             if slot in hidden:
                 continue
-            if place < len(keys):
+            if index < len(keys):
                 return (
-                    next(islice(keys, place, None))
+                    next(islice(keys, index, None))
                     if len(keys) <= _LINEAR_LOOKUP_MAX
-                    else self._get_key_in_large_slot(slot, keys, place)
+                    else self._get_key_in_large_slot(slot, keys, index)
                 )
-            place -= len(keys)
-        raise IndexError(place)
+            index -= len(keys)
+        raise IndexError(index)
 
-    def _get_key_in_large_slot(self, slot: int, keys: dict[bytes, Any], place: int) -> bytes:
-        """The key at this place of a big slot. The more keys have come or gone, the likelier it is one of them."""
-        places = self._key_lists.get(slot, [])
-        if place >= len(places) or places[place] not in keys:
-            places = self._key_lists[slot] = list(keys)
-        return places[place]
+    def _get_key_in_large_slot(self, slot: int, keys: dict[bytes, Any], index: int) -> bytes:
+        """Return the key at position `index` of a large slot, from a cached list of its keys.
+
+        The list is rebuilt when the position is out of range or holds a deleted key, which gets more likely the more
+        keys have changed.
+        """
+        key_list = self._key_lists.get(slot, [])
+        if index >= len(key_list) or key_list[index] not in keys:
+            key_list = self._key_lists[slot] = list(keys)
+        return key_list[index]
 
     def scan(
         self, cursor: int, count: int, only_slot: int | None = None, hidden: Collection[int] = ()
     ) -> tuple[int, list[bytes]]:
-        """About `count` keys from `cursor` on and the next cursor, 0 at the end; `scan.py` tells what is guaranteed.
+        """Return the next cursor (0 at the end) and about `count` keys from `cursor` on. `scan.py` describes the
+        guarantees.
 
-        A cursor is position * 16384 + slot: slots upwards, within a slot positions downwards, 0 for all of it.
+        A cursor is `position * 16384 + slot`. Slots are visited in ascending order, and positions within a slot in
+        descending order; position 0 starts a slot.
         """
         slot = cursor & (SLOT_COUNT - 1)
         position = cursor >> _SLOT_BITS
@@ -105,13 +117,13 @@ class DictKeyspace:
         return 0, found
 
     def find_expired(self, now_ms: int, visits_max: int) -> list[bytes]:
-        """Keys that are past their deadline among the next `visits_max` that have one: each call goes on behind the last.
+        """Visit the next `visits_max` keys that have an expiry time, and return those that have expired.
 
-        A listing of the keys with a deadline is taken once a round.
+        Each call continues where the previous one stopped. The keys are listed once per round.
         """
         if not self._unvisited_volatile_keys:
             self._unvisited_volatile_keys = list(self.expiry_times)
         batch = self._unvisited_volatile_keys[-visits_max:]
         del self._unvisited_volatile_keys[-visits_max:]
-        deadlines = self.expiry_times
-        return [key for key in batch if deadlines.get(key, now_ms + 1) <= now_ms]
+        expiry_times = self.expiry_times
+        return [key for key in batch if expiry_times.get(key, now_ms + 1) <= now_ms]

@@ -1,4 +1,6 @@
-"""The errors a client can see, each text in one place, in Redis's words (`server.c` shared objects, command pages)."""
+"""Error replies shared by several commands, with Redis's exact texts (the shared objects in `server.c`, the command
+reference).
+"""
 
 from __future__ import annotations
 
@@ -33,10 +35,10 @@ CLIENT_GONE = "ERR No such client"
 
 
 class CommandError(Exception):
-    """What a handler raises to answer with an error.
+    """Raised by a handler to send an error reply.
 
-    The text is the reply without the leading "-": an upper-case code, a space, a sentence. Line breaks are turned into
-    spaces when it is encoded, since an error reply is one line.
+    The text is the reply without the leading "-": an upper-case code, a space and a message. Line breaks become spaces
+    when it is encoded, because an error reply is a single line.
     """
 
     def __init__(self, text: str) -> None:
@@ -45,12 +47,14 @@ class CommandError(Exception):
 
     @property
     def code(self) -> str:
-        """The first word, which INFO errorstats counts by."""
+        """The error code (the first word), by which INFO errorstats counts."""
         return self.text.partition(" ")[0]
 
 
 class ProtocolError(Exception):
-    """Bytes that are no request. The text is Redis's ("Protocol error: ..."); the connection is closed after it."""
+    """The client sent bytes that are not a valid request. It gets Redis's "Protocol error: ..." reply
+    and is disconnected.
+    """
 
     def __init__(self, text: str) -> None:
         super().__init__(text)
@@ -58,12 +62,12 @@ class ProtocolError(Exception):
 
 
 class UnexpectedTlsError(ProtocolError):
-    """The beginning of a TLS handshake."""
+    """The client started a TLS handshake on a plain-text port."""
 
     def __init__(self) -> None:
         super().__init__("it talks TLS to a port that does not: tls-port does, if it is set")
 
 
 def arity_error(name: str) -> CommandError:
-    """`name` is the full name in lower case, subcommands with a bar: "client|kill"."""
+    """Return the "wrong number of arguments" error. `name` is the full lower-case command name, such as "client|kill"."""
     return CommandError(f"ERR wrong number of arguments for '{name}' command")

@@ -1,8 +1,8 @@
-"""From a request to its reply: lookup, checks, routing, call, propagation. Hot: every request passes through.
+"""Execute requests: command lookup, admission checks, routing, the handler call and propagation. Hot path.
 
-The usual request pays for one dict lookup, an arity check, one mask test and one look into the table of served slots.
-Whatever is unusual about a client or the node shows in the mask, and only then the checks of `_admit` run, in the
-order of Redis's `processCommand`.
+A request on the fast path costs one dict lookup, an arity check, one mask test and one lookup in the table of served
+slots. Any special state of the client or the node sets a bit in the mask (`SlowPathFlags`). Only then does `_admit` run
+its checks, in the order of Redis's `processCommand`.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ if TYPE_CHECKING:
 log = logging.getLogger("hashslot")
 
 _SLOT_MASK = SLOT_COUNT - 1
-_BRACE = ord("{")  # To look for a byte is five times faster than to look for a string.
+_BRACE = ord("{")  # Searching for an int is five times faster than searching for a one-byte string.
 
 _RESTRICTED = int(SlowPathFlags.RESTRICTED)
 _ASKING = int(SlowPathFlags.ASKING)
@@ -46,7 +46,7 @@ _PAUSED = int(SlowPathFlags.PAUSED)
 _COMMAND_DEPENDENT = (
     _NODE_UNAVAILABLE | _REPLICA | _PAUSED | int(SlowPathFlags.BUSY | SlowPathFlags.UNAUTHENTICATED) | _RESTRICTED
 )
-"""What some commands may run under, and others not."""
+"""The states in which some commands may run and others may not."""
 _MONITORED = int(SlowPathFlags.MONITORED)
 _QUEUEING = int(SlowPathFlags.QUEUEING)
 _RECORDING_ACCESS = int(SlowPathFlags.RECORDING_ACCESS)
@@ -62,7 +62,10 @@ _NO_REPLIES = _FROM_PRIMARY | _REPLY_OFF
 
 
 class Postponed(Exception):
-    """The request `args` can not run now (CLIENT PAUSE): keep it, and everything behind it, until the node resumes."""
+    """Raised when `request` cannot run yet, as during CLIENT PAUSE.
+
+    The caller keeps it and all later requests until the node resumes.
+    """
 
     def __init__(self, args: Args) -> None:
         super().__init__()
@@ -70,7 +73,7 @@ class Postponed(Exception):
 
 
 class Executor:
-    """Runs requests on a node, one after the other."""
+    """Runs requests on a node, one at a time."""
 
     def __init__(self, node: Node) -> None:
         self._node = node
@@ -82,31 +85,36 @@ class Executor:
         self._replication = node.replication
         self._ready_keys = node.blocking.ready_keys
         self._served = node.cluster.served_slots if node.cluster is not None else bytearray(b"\x01")
-        """One byte a slot, 1 where this node serves it with nothing more to ask: kept up to date by the cluster. A node
-        without a cluster has one slot."""
+        """One byte per slot: 1 if this node serves the slot with no further routing checks.
+
+        The cluster state machine keeps it up to date. A standalone node has one slot.
+        """
         self._command_log = node.command_log
         self._ticks_ns = node.io.ticks_ns
         self._metering = RequestMetering(node, self.call)
         self._cross_protocol = CrossProtocolGuard()
 
     def run(self, client: Client, requests: Iterator[Args], out: list[bytes]) -> Deferred | None:
-        """Run requests, one after the other, and append their encoded replies to `out`.
+        """Run `requests` in order, and append their encoded replies to `out`.
 
-        Returns when all are done, when the client is to be closed, or with a reply that is not there yet; Postponed when
-        a request has to wait, which it names. Whatever is left in `requests` then has not been run.
+        Stops early if the client must be closed, or if a request returns a `Deferred`, which is then returned. Anything
+        left in `requests` has not been run.
 
-        The usual request, on one key that is served here, is dealt with right here; everything else goes through `execute`.
+        The common case, a request with one key in a slot served here, is handled inline. Everything else goes through
+        `execute`.
+
+        Raises: Postponed if a request has to wait. The exception carries that request.
         """
         node, context, lookup = self._node, self._context, self._spellings.get
         served, mask, replication, ready = self._served, self._slot_mask, self._replication, self._ready_keys
         append, encode, ticks_ns = out.append, client.encode, self._ticks_ns
-        row: list[Args] = []
+        batch: list[Args] = []
         last = cast(Command, None)
-        began_ns, together = ticks_ns(), self._command_log.timing_batch_size
+        began_ns, batch_size = ticks_ns(), self._command_log.timing_batch_size
         for args in requests:
             command = lookup(args[0])
-            if row and (command is not last or len(row) >= together or not last.is_constant_time):
-                began_ns = self._record_batch(client, last, row, began_ns)
+            if batch and (command is not last or len(batch) >= batch_size or not last.is_constant_time):
+                began_ns = self._record_batch(client, last, batch, began_ns)
             if (
                 command is not None
                 and not client.slow_path_flags
@@ -133,10 +141,10 @@ class Executor:
                     except Exception:
                         append(self._encode_internal_error(client, args))
                     last = command
-                    row.append(args)
+                    batch.append(args)
                     continue
-            if row:
-                self._record_batch(client, last, row, began_ns)
+            if batch:
+                self._record_batch(client, last, batch, began_ns)
             try:
                 node.dirty += context.dirty
                 context.dirty = 0
@@ -154,87 +162,89 @@ class Executor:
             if client.closing:
                 return None
             began_ns = ticks_ns()
-        if row:
-            self._record_batch(client, last, row, began_ns)
-        node.dirty += context.dirty  # Changes of which nobody is told are counted once for all of them.
+        if batch:
+            self._record_batch(client, last, batch, began_ns)
+        node.dirty += context.dirty  # Changes that are not propagated are added up once for the whole pipeline.
         context.dirty = 0
         return None
 
     def _encode_error(self, client: Client, error: CommandError) -> bytes:
-        """The encoded error reply, counted; nothing for a client that wants no replies."""
+        """Count `error` and return it encoded, or b"" under CLIENT REPLY OFF."""
         self._node.stats.record_error(error.code)
         return b"" if client.slow_path_flags & _REPLY_OFF else client.encode(error)
 
     def _encode_internal_error(self, client: Client, args: Args) -> bytes:
-        """The reply after an exception that is a mistake of ours: the node goes on."""
+        """Log an unexpected exception from a handler and return a generic error reply. The node keeps running."""
         log.exception("Internal error in %r", args[0][:64])
         self._context.discard_effects()
         return client.encode(CommandError("ERR internal error, see the log of this node"))
 
     def execute(self, client: Client, args: Args) -> Reply:
-        """The reply to one request. CommandError for an error reply; Postponed when it has to wait.
+        """Run one request and return its reply. `args` must hold at least the command name.
 
-        args: at least one element, the command's name first.
+        Raises: CommandError for an error reply, or Postponed if the request has to wait.
         """
         command = self._spellings.get(args[0])
-        unusual = client.slow_path_flags or self._node.slow_path_flags
-        if command is None or unusual or not command.min_args <= len(args) <= command.max_args:
+        slow_path_flags = client.slow_path_flags or self._node.slow_path_flags
+        if command is None or slow_path_flags or not command.min_args <= len(args) <= command.max_args:
             return self._execute_slow_path(client, args)
         self.bind_context(client, command, args, 0)
         return self.call(command, args)
 
     def _execute_slow_path(self, client: Client, args: Args) -> Reply:
-        """`execute` with everything that may stand in a request's way, in the order of Redis's `processCommand`."""
-        unusual = client.slow_path_flags | self._node.slow_path_flags
+        """Run one request with all checks, in the order of Redis's `processCommand`. Returns and raises like `execute`."""
+        slow_path_flags = client.slow_path_flags | self._node.slow_path_flags
         command = None
         try:
-            if self._table.has_renames and not unusual & _FROM_PRIMARY:
+            if self._table.has_renames and not slow_path_flags & _FROM_PRIMARY:
                 args = self._table.restore_original_name(args)
             command = self._table.resolve(args)
             if not command.min_args <= len(args) <= command.max_args:
                 command.rejected += 1
                 command.check_arity(args)
-            if unusual:
-                self._admit(client, command, args, unusual)
-            self.bind_context(client, command, args, unusual)
-            if unusual & _DEBUGGED and command.name.startswith("eval"):
+            if slow_path_flags:
+                self._admit(client, command, args, slow_path_flags)
+            self.bind_context(client, command, args, slow_path_flags)
+            if slow_path_flags & _DEBUGGED and command.name.startswith("eval"):
                 return self._node.script_debugging.run(client, command, args)
         except CommandError:
             if args[0].lower() in HTTP_COMMANDS:
                 return self._cross_protocol.reject(client, self._node.now_ms)
-            if unusual & _QUEUEING and client.transaction is not None:
+            if slow_path_flags & _QUEUEING and client.transaction is not None:
                 client.transaction.aborted = True
             if client.tracking is not None:
                 self._node.tracking.end_request(client, command)
             raise
-        if unusual & _QUEUEING and client.transaction is not None and command.name not in NOT_QUEUED_IN_MULTI:
+        if slow_path_flags & _QUEUEING and client.transaction is not None and command.name not in NOT_QUEUED_IN_MULTI:
             return client.transaction.queue(command, args)
-        if unusual & _RECEIVES_PUSHES:
-            return self._call_buffering_pushes(client, command, args, unusual)
-        reply = self._metering.call(client, command, args) if unusual & _MEASURED else self.call(command, args)
-        if unusual & _NO_REPLIES and self._should_suppress_reply(client, command):
+        if slow_path_flags & _RECEIVES_PUSHES:
+            return self._call_buffering_pushes(client, command, args, slow_path_flags)
+        reply = self._metering.call(client, command, args) if slow_path_flags & _MEASURED else self.call(command, args)
+        if slow_path_flags & _NO_REPLIES and self._should_suppress_reply(client, command):
             return _suppress_reply(reply)
         return reply
 
-    def bind_context(self, client: Client, command: Command, args: Args, unusual: int) -> None:
-        """Point the context at the client, the database and the slot of a request. CommandError when another node
-        serves that slot, or its keys are in several."""
+    def bind_context(self, client: Client, command: Command, args: Args, slow_path_flags: int) -> None:
+        """Bind the context to the client, its database and the slot of the request's keys.
+
+        Raises: CommandError if this node does not serve the slot, or the keys are in different slots.
+        """
         context = self._context
         context.client = client
         database = context.database = client.database
         context.expires = database.expires
         if self._clustered:
-            at = command.key_index
-            if at > 0:
-                key = args[at]
+            key_index = command.key_index
+            if key_index > 0:
+                key = args[key_index]
                 slot = key_slot(key) if _BRACE in key else crc_hqx(key, 0) & _SLOT_MASK
-            elif at:
+            elif key_index:
                 slot = self._find_common_slot(command, args)
             else:
                 return
             if slot >= 0:
                 if not self._served[slot]:
-                    self._route(client, command, args, slot, unusual)
+                    self._route(client, command, args, slot, slow_path_flags)
                 context.slot = slot
                 context.keys = database.slots[slot]
         else:
@@ -242,43 +252,43 @@ class Executor:
             context.keys = database.slots[0]
 
     def serves_slot(self, slot: int) -> bool:
-        """Whether there is nothing to ask about the keys of this slot."""
+        """Return whether this node serves `slot` with no further routing checks."""
         return bool(self._served[slot])
 
     def execute_transaction(self, client: Client, queued: Sequence[tuple[Command, Args]]) -> list[Reply]:
-        """EXEC: run what was queued, each with its reply or error. CommandError when another node serves its slot by now.
+        """Run the requests queued by MULTI (EXEC), and return the reply or error of each.
 
-        `_admit` has looked at EXEC as at all of it; only what its user may do is asked again for each.
+        `_admit` has already checked them as a whole; only ACL permissions are checked again for each request.
+
+        Raises: CommandError if their slot is no longer served here, or their keys are in different slots.
         """
         node = self._node
-        unusual = client.slow_path_flags | node.slow_path_flags
+        slow_path_flags = client.slow_path_flags | node.slow_path_flags
         if self._clustered:
-            self._route_transaction(client, queued, unusual)
+            self._route_transaction(client, queued, slow_path_flags)
         replies: list[Reply] = []
         context = self._context
         context.may_block = False
-        began_at = self._replication.offset
+        start_offset = self._replication.offset
         try:
             with node.propagate_atomically():
                 for command, args in queued:
-                    self.bind_context(client, command, args, unusual)
-                    if client.slow_path_flags & _RESTRICTED and (
-                        refused := node.users.recheck_queued(client, command, args)
-                    ):
-                        replies.append(refused)
+                    self.bind_context(client, command, args, slow_path_flags)
+                    if client.slow_path_flags & _RESTRICTED and (error := node.users.recheck_queued(client, command, args)):
+                        replies.append(error)
                     else:
-                        replies.append(self._call_returning_error(client, command, args, unusual))
+                        replies.append(self._call_returning_error(client, command, args, slow_path_flags))
         finally:
             context.may_block = True
-        if unusual & _MEASURED and any(command.key_index for command, _ in queued):
-            self._metering.record_transaction(len(queued), self._replication.offset - began_at)
+        if slow_path_flags & _MEASURED and any(command.key_index for command, _ in queued):
+            self._metering.record_transaction(len(queued), self._replication.offset - start_offset)
         if node.blocking.ready_keys:
-            node.io.clock_ms()  # All of it ran at one moment, after which something may have expired.
+            node.io.clock_ms()  # The clock was frozen during the transaction, and keys may have expired since.
             node.blocking.serve_ready_keys()
         return replies
 
     def call(self, command: Command, args: Args) -> Reply:
-        """Run a command on the context as it stands, and tell replicas what it changed."""
+        """Call the command's handler on the already bound context, record its statistics, and propagate its changes."""
         context, client, ticks_ns = self._context, self._context.client, self._ticks_ns
         began_ns = ticks_ns()
         try:
@@ -292,22 +302,25 @@ class Executor:
                 self._node.tracking.record_read(client, command, args)
         ns = ticks_ns() - began_ns
         if reply is STILL_BLOCKED or (reply.__class__ is Deferred and self._node.blocking.is_blocked(client)):
-            client.spent_ns += ns  # It is counted as one call when it has its answer.
+            client.spent_ns += ns  # A blocked request counts as one call, when it completes.
         else:
             self.record_call(client, command, args, ns)
         if context.dirty or context.effects is not None:
             self.finish_write(args)
         return reply
 
-    def _record_batch(self, client: Client, command: Command, row: list[Args], began_ns: int) -> int:
-        """These requests were run since then: count them, with one look at the clock. Returns what it says."""
+    def _record_batch(self, client: Client, command: Command, batch: list[Args], began_ns: int) -> int:
+        """Record `batch`, consecutive calls of `command` since `began_ns`, with one clock reading.
+
+        Clear it and return the time.
+        """
         now_ns = self._ticks_ns()
-        self.record_call(client, command, row[-1], now_ns - began_ns, len(row))
-        row.clear()
+        self.record_call(client, command, batch[-1], now_ns - began_ns, len(batch))
+        batch.clear()
         return now_ns
 
     def record_call(self, client: Client, command: Command, args: Args, ns: int, calls: int = 1) -> None:
-        """A client's request was run, for so long: count it. calls: so many like it were, together."""
+        """Record that `calls` calls of `command` took `ns` in total: command statistics, latency histogram and slow log."""
         if client.spent_ns:
             ns, client.spent_ns = ns + client.spent_ns, 0
         command.calls += calls
@@ -318,18 +331,21 @@ class Executor:
         if ns >= log.slow_ns:
             log.record(client, command, args, ns)
 
-    def _call_returning_error(self, client: Client, command: Command, args: Args, unusual: int) -> Reply:
-        """`call` where an error is one of several replies: in EXEC, or with messages behind it."""
+    def _call_returning_error(self, client: Client, command: Command, args: Args, slow_path_flags: int) -> Reply:
+        """Like `call`, but return a CommandError instead of raising it.
+
+        Used in EXEC, and when push messages follow the reply.
+        """
         try:
-            return self._metering.call(client, command, args) if unusual & _MEASURED else self.call(command, args)
+            return self._metering.call(client, command, args) if slow_path_flags & _MEASURED else self.call(command, args)
         except CommandError as error:
             self._node.stats.record_error(error.code)
             return error
 
-    def _call_buffering_pushes(self, client: Client, command: Command, args: Args, unusual: int) -> Reply:
-        """Run the request of a client that gets messages: those that it causes itself stand behind the reply."""
+    def _call_buffering_pushes(self, client: Client, command: Command, args: Args, slow_path_flags: int) -> Reply:
+        """Run the request of a subscribed or tracking client. Push messages that it causes for itself follow the reply."""
         with self._node.pubsub.buffer_own_messages(client) as messages:
-            reply = self._call_returning_error(client, command, args, unusual)
+            reply = self._call_returning_error(client, command, args, slow_path_flags)
             self._node.tracking.end_request(client, command)
         if client.slow_path_flags & _REPLY_OFF:
             reply = _suppress_reply(reply)
@@ -339,7 +355,7 @@ class Executor:
         return append_messages(reply, messages)
 
     def retry_blocked(self, client: Client, command: Command, args: Args) -> Reply:
-        """Try the request of a client that waits. `NOT_YET` when there is still nothing for it."""
+        """Run a blocked client's request again. Return its reply, or `STILL_BLOCKED` if it must keep waiting."""
         context = self._context
         if self._node.slow_path_flags & _MIGRATING_KEYS and self._node.key_transit.must_postpone(client, command, args):
             return STILL_BLOCKED
@@ -347,7 +363,7 @@ class Executor:
             return STILL_BLOCKED
         if client.slow_path_flags & _RESTRICTED:
             self._node.users.check_permissions(client, command, args)
-        # Who waits in a slot that comes here was let in by its ASKING.
+        # A client blocked on an importing slot was admitted with ASKING.
         self.bind_context(client, command, args, client.slow_path_flags | self._node.slow_path_flags | _ASKING)
         context.is_retry, measured = True, self._node.slow_path_flags & _MEASURED
         try:
@@ -356,10 +372,13 @@ class Executor:
         finally:
             context.is_retry = False
 
-    def _route_transaction(self, client: Client, queued: Sequence[tuple[Command, Args]], unusual: int) -> None:
-        """All keys of a transaction together are routed like those of one command."""
+    def _route_transaction(self, client: Client, queued: Sequence[tuple[Command, Args]], slow_path_flags: int) -> None:
+        """Route all keys of a transaction together, like the keys of one command.
+
+        Raises: CommandError if they are in different slots, or this node cannot serve their slot.
+        """
         keyed = [(command, args, command.get_keys(args)) for command, args in queued if command.key_index]
-        keys = [key for _, _, found in keyed for key in found]
+        keys = [key for _, _, command_keys in keyed for key in command_keys]
         if not keys:
             return
         slot = key_slot(keys[0])
@@ -367,15 +386,15 @@ class Executor:
             self._raise_if_unassigned(slot)
             raise CommandError(errors.CROSS_SLOT)
         if not self._served[slot] and not client.is_primary:
-            writing = next((one for one, _, _ in keyed if one.flags & Flag.WRITE), keyed[0][0])
-            self._node.check_redirect(client, writing, keys, slot, asking=bool(unusual & _ASKING))
+            writing = next((candidate for candidate, _, _ in keyed if candidate.flags & Flag.WRITE), keyed[0][0])
+            self._node.check_redirect(client, writing, keys, slot, asking=bool(slow_path_flags & _ASKING))
 
     def _should_suppress_reply(self, client: Client, command: Command) -> bool:
-        """Whether this client gets no reply: the primary's stream (but to REPLCONF GETACK), or after CLIENT REPLY OFF."""
+        """Return whether to send no reply: to the primary (except for REPLCONF GETACK), or under CLIENT REPLY OFF."""
         return command.name != "replconf" if client.is_primary else bool(client.slow_path_flags & _REPLY_OFF)
 
     def finish_write(self, args: Args) -> None:
-        """Tell replicas and files what happened: the request as sent, or the effects that its handler named."""
+        """Count and propagate the changes of the request `args`, then serve the clients that it has unblocked."""
         context = self._context
         node = self._node
         effects, context.effects = context.effects, None
@@ -387,6 +406,7 @@ class Executor:
             node.blocking.serve_ready_keys()
 
     def _propagate(self, args: Args, effects: list[Args] | None) -> None:
+        """Propagate the handler's `effects`, or `args` if there are none. Several effects are wrapped in MULTI and EXEC."""
         context, node = self._context, self._node
         if effects is None:
             node.propagate(context.database, args)
@@ -398,7 +418,7 @@ class Executor:
                     node.propagate(context.database, effect)
 
     def record_failure(self, command: Command) -> None:
-        """A handler failed. What it changed before it did is told all the same: data and stream must not part."""
+        """Count a failed call, and propagate the effects recorded before the failure, so that replicas do not diverge."""
         command.failed += 1
         context = self._context
         effects, context.effects = context.effects, None
@@ -408,44 +428,52 @@ class Executor:
             for effect in effects:
                 self._node.propagate(context.database, effect)
 
-    # The slow way -------------------------------------------------------------------------------------------------
+    # The slow path ----------------------------------------------------------------------------------------------------
 
-    def _admit(self, client: Client, command: Command, args: Args, unusual: int) -> None:
-        """The checks that usual requests need not pay for. CommandError or Postponed when the request may not run."""
+    def _admit(self, client: Client, command: Command, args: Args, slow_path_flags: int) -> None:
+        """Run the checks and hooks that the fast path skips: ACL, node state, pauses, migration, MONITOR and access
+        tracking.
+
+        Raises: CommandError if the request is rejected, or Postponed if it has to wait.
+        """
         flags: int = command.flags
         try:
-            if unusual & _COMMAND_DEPENDENT and command.name == "exec" and not client.is_primary:
-                flags = self._admit_exec(client, command, args, unusual)
+            if slow_path_flags & _COMMAND_DEPENDENT and command.name == "exec" and not client.is_primary:
+                flags = self._admit_exec(client, command, args, slow_path_flags)
             else:
-                self._check_admission(client, command, args, flags, unusual)
+                self._check_admission(client, command, args, flags, slow_path_flags)
         except CommandError:
             command.rejected += 1
             raise
-        if unusual & _MIGRATING_KEYS and self._node.key_transit.must_postpone(client, command, args):
+        if slow_path_flags & _MIGRATING_KEYS and self._node.key_transit.must_postpone(client, command, args):
             raise Postponed(args)
-        if unusual & _EXPORTING and self._node.migrations.must_postpone(client, command, args):
+        if slow_path_flags & _EXPORTING and self._node.migrations.must_postpone(client, command, args):
             raise Postponed(args)
-        if unusual & _PAUSED and self._node.pause.should_postpone(client, command, flags):
+        if slow_path_flags & _PAUSED and self._node.pause.should_postpone(client, command, flags):
             raise Postponed(args)
-        if unusual & _FAULT_INJECTION:
+        if slow_path_flags & _FAULT_INJECTION:
             self._node.fault_injection.inject_fault(client, command, args)
-        if unusual & _ASKING:
+        if slow_path_flags & _ASKING:
             client.set_slow_path_flag(SlowPathFlags.ASKING, False)
-        if unusual & _MONITORED and not command.flags & (Flag.SKIP_MONITOR | Flag.ADMIN):
+        if slow_path_flags & _MONITORED and not command.flags & (Flag.SKIP_MONITOR | Flag.ADMIN):
             self._node.feed_monitors(client, args)
-        if unusual & _RECORDING_ACCESS and command.key_index:
+        if slow_path_flags & _RECORDING_ACCESS and command.key_index:
             self._node.key_access.record_access(client, command, args)
 
-    def _admit_exec(self, client: Client, command: Command, args: Args, unusual: int) -> int:
-        """Much may have changed since the requests of a transaction were admitted: EXEC is checked as all of them, whose
-        flags are returned."""
+    def _admit_exec(self, client: Client, command: Command, args: Args, slow_path_flags: int) -> int:
+        """Check EXEC against the combined flags of its queued commands, and return those flags.
+
+        The node's state may have changed since the commands were queued.
+
+        Raises: CommandError (EXECABORT or a routing error), after discarding the transaction.
+        """
         queued = None if client.transaction is None else client.transaction.queued
         flags = command.flags if client.transaction is None or queued is None else client.transaction.flags
         try:
             if self._clustered and queued:
-                self._route_transaction(client, queued, unusual)
+                self._route_transaction(client, queued, slow_path_flags)
             try:
-                self._check_admission(client, command, args, flags, unusual)
+                self._check_admission(client, command, args, flags, slow_path_flags)
             except CommandError as error:
                 raise CommandError(f"EXECABORT Transaction discarded because of: {error.text}") from None
         except CommandError:
@@ -453,24 +481,28 @@ class Executor:
             raise
         return flags
 
-    def _check_admission(self, client: Client, command: Command, args: Args, flags: int, unusual: int) -> None:
-        check_client(self._node, client, command, args, flags, unusual)
+    def _check_admission(self, client: Client, command: Command, args: Args, flags: int, slow_path_flags: int) -> None:
+        """Raise CommandError if the client may not make this request, or the node cannot serve it in its current state."""
+        check_client(self._node, client, command, args, flags, slow_path_flags)
         if client.is_primary:
             return
-        if unusual & _NODE_UNAVAILABLE and self._clustered and command.key_index:
-            # Who asks for another node's slot is told so whatever is wrong with this one: it may just have been replaced.
-            self.bind_context(client, command, args, unusual)
-        if reason := find_rejection(self._node, client, command, flags, unusual):
+        if slow_path_flags & _NODE_UNAVAILABLE and self._clustered and command.key_index:
+            # Redirect before reporting this node's own problems: it may just have been replaced.
+            self.bind_context(client, command, args, slow_path_flags)
+        if reason := find_rejection(self._node, client, command, flags, slow_path_flags):
             raise CommandError(reason)
 
     def _find_common_slot(self, command: Command, args: Args) -> int:
-        """The slot of all keys of a request; -1 when it has none. CommandError CROSSSLOT when they differ."""
+        """Return the slot shared by all keys of a request, or -1 if it has no keys.
+
+        Raises: CommandError (CROSSSLOT) if the keys are in different slots.
+        """
         keys = command.get_keys(args)
         if not keys:
             return -1
         first = keys[0]
-        # Keys that are meant to be together mostly begin with the same tag: then there is little to compute. They all
-        # do if the least and the greatest of them do.
+        # Related keys usually start with the same hash tag, which saves hashing each one. All keys start with the tag
+        # if the smallest and the largest do.
         if first.startswith(b"{") and (end := first.find(b"}")) > 1:
             tag = first[: end + 1]
             if min(keys).startswith(tag) and max(keys).startswith(tag):
@@ -484,16 +516,19 @@ class Executor:
         return slot
 
     def _raise_if_unassigned(self, slot: int) -> None:
-        """Redis looks for the owner of the first key's slot before it looks at the second key."""
+        """Raise CLUSTERDOWN if `slot` has no owner. Redis checks this for the first key before it reports CROSSSLOT."""
         cluster = self._node.cluster
         if cluster is not None and cluster.slot_owner(slot) is None:
             raise CommandError(UNBOUND.text)
 
-    def _route(self, client: Client, command: Command, args: Args, slot: int, unusual: int) -> None:
-        """A slot that is not simply served here. Returns when it may be served all the same; CommandError otherwise."""
+    def _route(self, client: Client, command: Command, args: Args, slot: int, slow_path_flags: int) -> None:
+        """Apply the full routing rules to a request whose slot is not marked as served. Return normally if it may run here.
+
+        Raises: CommandError (MOVED, ASK, TRYAGAIN or CLUSTERDOWN) otherwise.
+        """
         if client.is_primary:
             return
-        asking = bool(unusual & _ASKING) or bool(command.flags & Flag.ASKING)
+        asking = bool(slow_path_flags & _ASKING) or bool(command.flags & Flag.ASKING)
         try:
             self._node.check_redirect(client, command, command.get_keys(args), slot, asking=asking)
         except CommandError:
@@ -502,5 +537,8 @@ class Executor:
 
 
 def _suppress_reply(reply: Reply) -> Reply:
-    """What of it goes to a client that wants no replies: messages. For one that comes later its next requests wait."""
+    """Strip `reply` down to its pub/sub messages.
+
+    A `Deferred` is returned unchanged, so that later requests still wait for it.
+    """
     return reply if reply.__class__ is Deferred else keep_only_messages(reply)

@@ -1,12 +1,12 @@
-"""The reply gate: replies that wait for something, in order with those that do not.
+"""Deferred replies, and the lease guard that holds back requests and replies.
 
-A reply may have to wait until N replicas have acknowledged an offset, or until an event (a blocking command's). Whoever
-waits gets a Deferred in place of its reply; the connection keeps everything behind it. WAIT is this mechanism asked for by
-name.
+A reply may have to wait until enough replicas have acknowledged an offset (WAIT, `ReplyGate`) or until an event occurs
+(a blocking command). The handler then returns a `Deferred`, and the connection keeps all later replies in order after
+it.
 
-The `Guard` stands before and behind the requests of a cluster's node: outside of its lease (`cluster/lease.py`) nothing
-is run, and nothing that was run is acknowledged, until it is known whether this node has been replaced. Replies of writes
-wait also while nobody is heard who could replace it (`cluster/contact.py`).
+`LeaseGuard` is consulted before and after a cluster node runs requests. Once the node's lease (`cluster/lease.py`) has
+expired, no request runs and no reply is sent until the node knows whether it has been replaced. Replies to writes also
+wait while write confirmation (`cluster/write_confirmation.py`) is overdue.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 
 
 class Deferred:
-    """A reply that comes later. `pauses`: the client's further requests wait for it too (blocking commands)."""
+    """A reply that becomes available later. With `blocks_client`, the client's further requests wait for it too."""
 
     __slots__ = ("_listener", "blocks_client", "ready", "value")
 
@@ -34,7 +34,7 @@ class Deferred:
         self._listener: Callable[[], None] | None = None
 
     def resolve(self, value: Reply) -> None:
-        """Give the reply. A second call changes nothing: a timeout may race with the event."""
+        """Set the reply. Later calls are ignored, because a timeout may race with the event."""
         if self.ready:
             return
         self.ready = True
@@ -43,7 +43,7 @@ class Deferred:
             self._listener()
 
     def when_ready(self, listener: Callable[[], None]) -> None:
-        """Call `listener` once, as soon as the reply is there."""
+        """Call `listener` once, as soon as the reply is available."""
         self._listener = listener
         if self.ready:
             listener()
@@ -51,6 +51,8 @@ class Deferred:
 
 @dataclass(slots=True, eq=False)
 class _OffsetWaiter:
+    """One pending `ReplyGate.wait` call."""
+
     deferred: Deferred
     offset: int
     replicas: int
@@ -61,21 +63,21 @@ class _OffsetWaiter:
 
 
 class ReplyGate:
-    """Replies that wait until replicas have reached an offset. Offsets are bytes of the replication stream, times are
-    `NodeIO.steady_ms`.
+    """Holds replies until replicas or the disk have reached a replication offset (WAIT, WAITAOF).
 
-    `acknowledged` holds the last offset that each replica has confirmed, under the replica's client id.
+    Offsets count bytes of the replication stream, and times come from `NodeIO.monotonic_ms`. `acknowledged` holds the
+    last offset acknowledged by each replica, by its client ID.
     """
 
     def __init__(self) -> None:
         self.acknowledged: dict[int, int] = {}
         self.on_disk: dict[int, int] = {}
-        """The same of what the replica has on its disk (WAITAOF)."""
+        """The last offset that each replica has fsynced to its AOF (WAITAOF)."""
         self.fsynced_offset = 0
         self._waiting: list[_OffsetWaiter] = []
 
     def count_replicas_at(self, offset: int, *, on_disk: bool = False) -> int:
-        """How many replicas have confirmed `offset`, or that their disk has it."""
+        """Return how many replicas have acknowledged `offset`, or with `on_disk`, have fsynced it."""
         return sum(reached >= offset for reached in (self.on_disk if on_disk else self.acknowledged).values())
 
     def wait(
@@ -88,62 +90,69 @@ class ReplyGate:
         on_disk: bool = False,
         deadline_ms: int | None = None,
     ) -> Deferred:
-        """A Deferred that becomes `reply()` once `replicas` have `offset` (on_disk: their disks) and it is fsynced here, or
-        at the deadline."""
-        waiting = _OffsetWaiter(Deferred(blocks_client=True), offset, replicas, fsynced, on_disk, deadline_ms, reply)
-        if self._is_satisfied(waiting):
-            waiting.deferred.resolve(reply())
+        """Return a `Deferred` that resolves to `reply()` once `replicas` replicas have acknowledged `offset`.
+
+        With `on_disk`, the replicas must have fsynced it. With `fsynced`, this node must have fsynced it too. At
+        `deadline_ms` the reply is sent regardless.
+        """
+        waiter = _OffsetWaiter(Deferred(blocks_client=True), offset, replicas, fsynced, on_disk, deadline_ms, reply)
+        if self._is_satisfied(waiter):
+            waiter.deferred.resolve(reply())
         else:
-            self._waiting.append(waiting)
-        return waiting.deferred
+            self._waiting.append(waiter)
+        return waiter.deferred
 
     def acknowledge(self, replica: int, offset: int, on_disk: int | None = None) -> None:
-        """A replica has confirmed everything up to `offset`, and up to `on_disk` that its disk has it."""
+        """Record that a replica has received the stream up to `offset` and fsynced it up to `on_disk`, and release
+        satisfied waits.
+        """
         self.acknowledged[replica] = offset
         if on_disk is not None:
             self.on_disk[replica] = on_disk
         self._resolve_satisfied()
 
     def remove_replica(self, replica: int) -> None:
-        """The link to this replica is down: what it confirmed does not count any more."""
+        """Stop counting the acknowledgements of a disconnected replica."""
         self.acknowledged.pop(replica, None)
         self.on_disk.pop(replica, None)
 
     def on_fsync(self, offset: int) -> None:
-        """Everything up to `offset` is on disk."""
+        """Record that the local AOF is fsynced up to `offset`, and release satisfied waits."""
         self.fsynced_offset = offset
         self._resolve_satisfied()
 
     def time_out(self, deferred: Deferred) -> bool:
-        """Answer as if the deadline had passed now (CLIENT UNBLOCK). False when nobody waits for it here."""
-        found = [waiting for waiting in self._waiting if waiting.deferred is deferred]
-        self._resolve(found)
-        return bool(found)
+        """Resolve `deferred` as if its deadline had passed (CLIENT UNBLOCK). Return False if it is not waiting here."""
+        matches = [waiter for waiter in self._waiting if waiter.deferred is deferred]
+        self._resolve(matches)
+        return bool(matches)
 
     def cancel(self, deferred: Deferred) -> None:
-        """The client is gone."""
-        self._waiting = [waiting for waiting in self._waiting if waiting.deferred is not deferred]
+        """Drop the wait for `deferred` without resolving it, because its client has disconnected."""
+        self._waiting = [waiter for waiter in self._waiting if waiter.deferred is not deferred]
 
     def tick(self, now_ms: int) -> None:
-        """Answer those whose deadline has passed."""
-        late = [one for one in self._waiting if one.deadline_ms is not None and one.deadline_ms <= now_ms]
+        """Resolve the waits whose deadline has passed."""
+        late = [waiter for waiter in self._waiting if waiter.deadline_ms is not None and waiter.deadline_ms <= now_ms]
         self._resolve(late)
 
-    def _is_satisfied(self, waiting: _OffsetWaiter) -> bool:
-        on_disk = not waiting.fsynced or self.fsynced_offset >= waiting.offset
-        return on_disk and self.count_replicas_at(waiting.offset, on_disk=waiting.on_disk) >= waiting.replicas
+    def _is_satisfied(self, waiter: _OffsetWaiter) -> bool:
+        """Return whether the waiter's offset has been reached by enough replicas and, if required, by the local disk."""
+        on_disk = not waiter.fsynced or self.fsynced_offset >= waiter.offset
+        return on_disk and self.count_replicas_at(waiter.offset, on_disk=waiter.on_disk) >= waiter.replicas
 
     def _resolve_satisfied(self) -> None:
         if self._waiting:
-            self._resolve([waiting for waiting in self._waiting if self._is_satisfied(waiting)])
+            self._resolve([waiter for waiter in self._waiting if self._is_satisfied(waiter)])
 
-    def _resolve(self, answered: list[_OffsetWaiter]) -> None:
-        if not answered:
+    def _resolve(self, waiters: list[_OffsetWaiter]) -> None:
+        """Remove `waiters` from the gate and resolve their replies."""
+        if not waiters:
             return
-        gone = set(map(id, answered))
-        self._waiting = [waiting for waiting in self._waiting if id(waiting) not in gone]
-        for waiting in answered:
-            waiting.deferred.resolve(waiting.reply())
+        resolved_ids = set(map(id, waiters))
+        self._waiting = [waiter for waiter in self._waiting if id(waiter) not in resolved_ids]
+        for waiter in waiters:
+            waiter.deferred.resolve(waiter.reply())
 
 
 # The lease ------------------------------------------------------------------------------------------------------------
@@ -151,11 +160,11 @@ class ReplyGate:
 FOREVER_NS = 1 << 63
 RECHECK_INTERVAL_S = 0.005
 UNSENT_STREAM_WAIT_MAX_NS = 500_000_000
-"""For so long replies wait at most for a replica that does not read its stream."""
+"""The longest time that replies wait for a replica that is not reading the replication stream."""
 
 
 class GuardVerdict(Enum):
-    """What to do with what comes outside of the guard's window."""
+    """What a connection must do with requests or replies once the guard's time limit has passed."""
 
     PROCEED = "go on"
     WAIT = "wait"
@@ -163,23 +172,33 @@ class GuardVerdict(Enum):
 
 
 class HeldConnection(Protocol):
-    """A client's connection that waits."""
+    """A client connection that is waiting on the guard."""
 
     def on_released(self, kept: bool) -> None:
-        """Go on. kept: this node owns all that it owned when the wait began; else replies that wait must not leave."""
+        """Resume the connection.
+
+        `kept` says whether this node still owns everything that it owned when the wait began. If not, withheld replies
+        must not be sent.
+        """
 
 
 class LeaseGuard:
-    """Whether this node may serve now: until the end of the lease, in ns of a clock that only goes forwards.
+    """Decides whether a cluster node may run requests and send replies, based on its lease and on write confirmation.
 
-    A request compares the time of its loop turn with `until_ns`, and the time when it is done before the replies leave.
-    Only past it the rest of this class is asked. clock_ns: that clock; epoch_ns: what it lacks to be the machine's, which
-    reads as unix time. check: lets the cluster's machine look at its lease, which ends in a `refresh`. later: calls back
-    after so many seconds.
+    A connection compares the time with `lease_end_ns` before it runs requests and again before it sends the replies. It
+    calls `decide` only once a limit has passed. All times are monotonic nanoseconds.
 
-    answers_ns: until when the replies of writes may leave, at most the end of the lease; 0 while the stream that tells
-    replicas of these writes has not left this host. asks_ns: writes after that have to be told to the cluster's machine
-    before their replies leave.
+    Args:
+        clock_ns: The monotonic clock.
+        check: Makes the cluster state machine check its lease, which ends in a call of `refresh`.
+        later: Schedules a callback after a delay in seconds.
+        epoch_ns: The offset from `clock_ns` to the state machine's clock, which resembles Unix time.
+
+    Attributes:
+        lease_end_ns: Until when the node may serve.
+        reply_until_ns: Until when replies to writes may be sent. Never later than `lease_end_ns`, and 0 while the
+            replication stream for those writes has not left this host.
+        report_writes_at_ns: Writes after this time must be reported to the state machine before their replies are sent.
     """
 
     __slots__ = (
@@ -215,21 +234,24 @@ class LeaseGuard:
         self._call_later = later
         self._epoch_ns = epoch_ns
         self._waiting_for_lease: dict[HeldConnection, None] = {}
-        """Connections that wait for the lease."""
+        """Connections waiting for the lease to be renewed."""
         self._waiting_for_confirmation: dict[HeldConnection, None] = {}
-        """Connections that wait until their writes are covered."""
+        """Connections waiting for their writes to be confirmed."""
         self._slots_at_wait_start = 0
         self._recheck_scheduled = False
         self._unsent_since_ns = 0
-        """Since when the stream has not left, 0 when it has."""
+        """Since when part of the replication stream has been unsent; 0 if all of it is sent."""
 
     @property
     def has_waiters(self) -> bool:
-        """Whether anybody waits for `released`."""
+        """Whether any connection is waiting for `on_released`."""
         return bool(self._waiting_for_lease or self._waiting_for_confirmation)
 
     def refresh(self) -> None:
-        """After every step of the cluster's machine."""
+        """Reload the time limits from the cluster state machine, and release connections that may continue.
+
+        Call after every step.
+        """
         self.lease_end_ns = self._to_clock_ns(self._cluster.serves_until_ms)
         self.reply_until_ns = min(self.lease_end_ns, self._to_clock_ns(self._cluster.reply_deadline_ms))
         if self._unsent_since_ns and self._clock_ns() - self._unsent_since_ns < UNSENT_STREAM_WAIT_MAX_NS:
@@ -243,8 +265,11 @@ class LeaseGuard:
             self._release(held, self._is_serving_primary())
 
     def set_stream_sent(self, *, sent: bool) -> None:
-        """Whether replicas' sockets have taken all of the stream. If not, replies wait for that, though not for long: what a
-        killed process has not sent is lost, but a replica that stands still must not stop its primary."""
+        """Record whether the replicas' sockets have sent the whole replication stream.
+
+        While they have not, replies to writes wait, because unsent data is lost if the process is killed. The wait is
+        bounded, so that a stalled replica cannot stop its primary.
+        """
         if sent and self._unsent_since_ns:
             self._unsent_since_ns = 0
             self.refresh()
@@ -253,46 +278,50 @@ class LeaseGuard:
             self.refresh()
 
     def _to_clock_ns(self, time_ms: int | None) -> int:
+        """Convert a time of the cluster state machine to the guard's clock. None means never."""
         return FOREVER_NS if time_ms is None else time_ms * 1_000_000 - self._epoch_ns
 
-    def decide(self, held: HeldConnection, *, executed: bool) -> GuardVerdict:
-        """The time is past `until_ns`, or `answers_ns`. done: the requests have been run already, replies are to leave.
+    def decide(self, connection: HeldConnection, *, executed: bool) -> GuardVerdict:
+        """Decide what a connection must do after `lease_end_ns` or `reply_until_ns` has passed.
 
-        WAIT is followed by `released`, some time.
+        `executed` is True if its requests have already run and their replies are ready to send. A WAIT verdict is
+        followed later by a call of `connection.on_released`.
         """
         if executed and self._clock_ns() < self.lease_end_ns:
-            return self._decide_unconfirmed_write(held)
+            return self._decide_unconfirmed_write(connection)
         if not self._waiting_for_lease:
             self._slots_at_wait_start = self._get_own_slots()
             self._check_lease()
             if self._clock_ns() < self.lease_end_ns:
-                # Down for want of a majority: what comes is told so, but what was run past the lease may be lost.
+                # Down without a majority: new requests get an error, but writes run after the lease ended may be lost.
                 return GuardVerdict.DROP if executed and not self._has_kept_slots() else GuardVerdict.PROCEED
-        self._waiting_for_lease[held] = None
+        self._waiting_for_lease[connection] = None
         self._schedule_recheck()
         return GuardVerdict.WAIT
 
-    def _decide_unconfirmed_write(self, held: HeldConnection) -> GuardVerdict:
-        """The lease lasts, but replies of writes may not leave."""
+    def _decide_unconfirmed_write(self, connection: HeldConnection) -> GuardVerdict:
+        """Decide what to do with replies to writes that are unconfirmed while the lease is still valid."""
         if not self._waiting_for_confirmation:
             self._check_lease()
             if self._clock_ns() < self.reply_until_ns:
                 return GuardVerdict.PROCEED if self._is_serving_primary() else GuardVerdict.DROP
-        self._waiting_for_confirmation[held] = None
+        self._waiting_for_confirmation[connection] = None
         self._schedule_recheck()
         return GuardVerdict.WAIT
 
-    def remove_waiter(self, held: HeldConnection) -> None:
-        """The connection is gone."""
-        self._waiting_for_lease.pop(held, None)
-        self._waiting_for_confirmation.pop(held, None)
+    def remove_waiter(self, connection: HeldConnection) -> None:
+        """Remove `connection` from both wait lists."""
+        self._waiting_for_lease.pop(connection, None)
+        self._waiting_for_confirmation.pop(connection, None)
 
     def _schedule_recheck(self) -> None:
+        """Schedule `_recheck`, unless it is already scheduled."""
         if not self._recheck_scheduled:
             self._recheck_scheduled = True
             self._call_later(RECHECK_INTERVAL_S, self._recheck)
 
     def _recheck(self) -> None:
+        """Make the state machine check its lease again, and repeat for as long as connections are waiting."""
         self._recheck_scheduled = False
         if self._waiting_for_lease or self._waiting_for_confirmation:
             self._check_lease()
@@ -300,15 +329,19 @@ class LeaseGuard:
             self._schedule_recheck()
 
     def _get_own_slots(self) -> int:
+        """Return the bitmap of the slots that this node owns."""
         return self._cluster.slotmap.bits(self._cluster.myself.id)
 
     def _is_serving_primary(self) -> bool:
+        """Return whether this node is a primary and the cluster state is ok."""
         return self._cluster.ok and self._cluster.myself.is_primary
 
     def _has_kept_slots(self) -> bool:
+        """Return whether this node is a serving primary that still owns every slot it owned when the wait began."""
         return self._is_serving_primary() and not self._slots_at_wait_start & ~self._get_own_slots()
 
-    def _release(self, held: dict[HeldConnection, None], kept: bool) -> None:
-        for one in held:
-            self.remove_waiter(one)
-            one.on_released(kept)
+    def _release(self, connections: dict[HeldConnection, None], kept: bool) -> None:
+        """Remove `connections` from the wait lists and call `on_released(kept)` on each."""
+        for connection in connections:
+            self.remove_waiter(connection)
+            connection.on_released(kept)

@@ -1,6 +1,7 @@
-"""How long calls took, as counts of times that are nearly alike. Both engines count here, the native one in the same memory.
+"""Per-command latency histograms. The Python and native engines update the same counters in memory.
 
-Times below 64 ns have a count each; above it every doubling has 32 steps, so that a time is known to within 3 %.
+Durations below 64 ns have one bucket each. Above that, every power of two has 32 buckets, which gives a precision of
+3%.
 """
 
 from __future__ import annotations
@@ -13,7 +14,7 @@ from itertools import accumulate
 _STEP_BITS = 5
 _FINE_BITS = _STEP_BITS + 1
 _LONGEST_BITS = 36
-"""What takes longer than a minute counts as a minute. These three numbers are in `count_span` of native/requests.c too."""
+"""Longer durations (over a minute) share the last bucket. The native engine repeats these three constants."""
 _BUCKET_COUNT = (_LONGEST_BITS - _FINE_BITS + 2) << _STEP_BITS
 
 _FIRST_LEVEL_NS = 1024
@@ -21,19 +22,22 @@ _NS_PER_USEC = 1000
 
 
 def _get_bucket_index(ns: int) -> int:
-    """Which count is that of this time."""
+    """Return the index of the bucket that counts a duration of `ns`."""
     shift = ns.bit_length() - _FINE_BITS
     return ns if shift <= 0 else (shift << _STEP_BITS) + (ns >> shift)
 
 
-def _get_bucket_max_ns(place: int) -> int:
-    """The longest time that is counted there."""
-    shift = (place >> _STEP_BITS) - 1
-    return place if shift <= 0 else ((place - (shift << _STEP_BITS) + 1) << shift) - 1
+def _get_bucket_max_ns(index: int) -> int:
+    """Return the longest duration that falls into bucket `index`."""
+    shift = (index >> _STEP_BITS) - 1
+    return index if shift <= 0 else ((index - (shift << _STEP_BITS) + 1) << shift) - 1
 
 
 class LatencyHistogram:
-    """The times of one command. `counts` keeps its place in memory: it is emptied, never replaced."""
+    """The latency histogram of one command.
+
+    The native engine points into `counts`, so it is cleared in place, never replaced.
+    """
 
     __slots__ = ("counts",)
 
@@ -41,35 +45,38 @@ class LatencyHistogram:
         self.counts = array("Q", bytes(8 * _BUCKET_COUNT))
 
     def add(self, ns: int, calls: int = 1) -> None:
-        """So many calls took so long, each."""
+        """Record `calls` calls that took `ns` each."""
         shift = ns.bit_length() - _FINE_BITS
         if ns >> _LONGEST_BITS:
             self.counts[-1] += calls
-        else:  # As `_place` says it, without a call.
+        else:  # `_get_bucket_index`, inlined.
             self.counts[ns if shift <= 0 else (shift << _STEP_BITS) + (ns >> shift)] += calls
 
     def clear(self) -> None:
-        """Forget all of it."""
+        """Reset all buckets to zero."""
         self.counts[:] = array("Q", bytes(8 * _BUCKET_COUNT))
 
     @property
     def total(self) -> int:
+        """The number of recorded calls."""
         return sum(self.counts)
 
     def compute_percentiles(self, wanted: Sequence[float]) -> list[int]:
-        """For each percentage, in ns, the time within which so many of the calls were done. Empty when there were none."""
+        """Return the duration in ns at each percentile in `wanted`, or an empty list if no calls were recorded."""
         sums = list(accumulate(self.counts))
         ranks = [max(1, int(percent / 100 * sums[-1] + 0.5)) for percent in wanted]
         return [_get_bucket_max_ns(bisect_left(sums, rank)) for rank in ranks] if sums[-1] else []
 
     def compute_cumulative_counts(self) -> dict[int, int]:
-        """How many calls were done within 1, 2, 4 ... microseconds: those levels at which there are more than before."""
+        """Return how many calls finished within 1, 2, 4 ... microseconds (LATENCY HISTOGRAM), omitting limits that add
+        none.
+        """
         sums = list(accumulate(self.counts))
-        found: dict[int, int] = {}
+        counts: dict[int, int] = {}
         level, before = _FIRST_LEVEL_NS, 0
         while before < sums[-1]:
             done = sums[_get_bucket_index(level) - 1] if level < 1 << _LONGEST_BITS else sums[-1]
             if done > before:
-                found[(level + (level >> 7) - 1) // _NS_PER_USEC] = before = done  # Named as real servers name them.
+                counts[(level + (level >> 7) - 1) // _NS_PER_USEC] = before = done  # Same labels as in Redis.
             level <<= 1
-        return found
+        return counts

@@ -1,7 +1,8 @@
-"""What lies above the engine, as far as a request's way uses it. For type checkers only: nothing of it exists at run time.
+"""What the engine needs from the layers above it. These protocols are used for type checking only.
 
-`Node` is here what the engine sees of it. Each room above has an `above.py` too, whose `Node` is that of the room below with
-what it needs beside. The real one, `node/program/node.py`, is made of all rooms and inherits from none of these.
+`Node` is the engine's view of the node. Each higher subpackage has its own `interfaces.py`, whose `Node` extends the
+one below it with what that subpackage needs. The real class, in `node/runtime/node.py`, is composed of all subpackages
+and inherits from none of these protocols.
 """
 
 from __future__ import annotations
@@ -27,7 +28,7 @@ from hashslot.node.settings.config import Config
 
 
 class Node(Protocol):
-    """The node that requests run on."""
+    """The node as seen by the engine."""
 
     clients: dict[int, Client]
     cluster: ClusterMachine | None
@@ -66,7 +67,7 @@ class Node(Protocol):
         self, client: Client, command: Command, keys: Sequence[bytes], slot: int, *, asking: bool
     ) -> None: ...
 
-    # Services of the rooms above: each is asked one or two things.
+    # Services of the higher layers. The engine uses only a few members of each.
     @property
     def key_access(self) -> KeyAccessHooks: ...
     @property
@@ -106,7 +107,7 @@ class Node(Protocol):
 
 
 class AclHooks(Protocol):
-    """`access/users.py`: what a client may do by its user, if that is not everything."""
+    """ACL checks for clients whose user is restricted. Implemented in `node/access/users.py`."""
 
     def check_permissions(self, client: Client, command: Command, args: Args) -> None: ...
     def can_read_all_keys(self, client: Client, args: Args) -> bool: ...
@@ -114,13 +115,13 @@ class AclHooks(Protocol):
 
 
 class AofHooks(Protocol):
-    """`aof/appending.py`: why writes are refused while it takes none."""
+    """The error for write commands while the AOF cannot be written. Implemented in `node/aof/append_only_file.py`."""
 
     write_error: str
 
 
 class BlockingHooks(Protocol):
-    """`clients/blocking.py`: who waits for a key."""
+    """Clients blocked on keys. Implemented in `node/clients/blocking.py`."""
 
     ready_keys: deque[tuple[int, bytes]]
 
@@ -138,13 +139,16 @@ class BlockingHooks(Protocol):
 
 
 class TransactionHooks(Protocol):
-    """`clients/transactions.py`: what a client has queued and watches."""
+    """MULTI and WATCH state. Implemented in `node/clients/transactions.py`."""
 
     def end(self, client: Client) -> None: ...
 
 
 class NotificationHooks(Protocol):
-    """Keyspace notifications, and what they tell beyond an observer's events."""
+    """Keyspace notifications, including the events that observers do not get.
+
+    Implemented in `node/clients/notifications.py`.
+    """
 
     def on_key_changed(self, database: Database, event: str, key: bytes) -> None: ...
     def notify_store(self, database: Database, key: bytes, value: Value, replaces: bool) -> None: ...
@@ -153,20 +157,20 @@ class NotificationHooks(Protocol):
 
 
 class PubSubHooks(Protocol):
-    """`clients/pubsub.py`: what a client tells itself stands behind the reply."""
+    """Ordering of a client's own push messages after its reply. Implemented in `node/clients/pubsub.py`."""
 
     def buffer_own_messages(self, client: Client) -> AbstractContextManager[list[EncodedReply]]: ...
 
 
 class TrackingHooks(Protocol):
-    """`clients/tracking.py`: which clients cache what."""
+    """Client-side caching. Implemented in `node/clients/tracking.py`."""
 
     def record_read(self, client: Client, command: Command, args: Args) -> None: ...
     def end_request(self, client: Client, command: Command | None) -> None: ...
 
 
 class ReplicationHooks(Protocol):
-    """`replication/state.py`: the stream to replicas."""
+    """The replication stream. Implemented in `node/replication/state.py`."""
 
     is_feeding: bool
     id: str
@@ -179,39 +183,39 @@ class ReplicationHooks(Protocol):
 
 
 class FollowedPrimary(Protocol):
-    """`replication/following.py`: the primary of this node."""
+    """The address of this node's primary. Implemented in `node/replication/replica_side.py`."""
 
     host: str
     port: int
 
 
 class ScriptRunnerHooks(Protocol):
-    """`scripts/running.py`: what others are told while a script takes long."""
+    """The BUSY error for other clients during a long script. Implemented in `node/scripts/runner.py`."""
 
     @property
     def busy_error(self) -> str: ...
 
 
 class ScriptDebuggerHooks(Protocol):
-    """`scripts/debugging.py`: runs the scripts of clients that debug them."""
+    """Runs scripts under the Lua debugger. Implemented in `node/scripts/debug_mode.py`."""
 
     def run(self, client: Client, command: Command, args: Args) -> Deferred: ...
 
 
 class MigrationHooks(Protocol):
-    """`migration/`: whether a request has to wait for keys that are on their way elsewhere."""
+    """Whether a request must wait for keys that are being migrated. Implemented in `node/migration/`."""
 
     def must_postpone(self, client: Client, command: Command, args: Args) -> bool: ...
 
 
 class FaultInjectionHooks(Protocol):
-    """`clients/rehearsal.py`: what a test has ordered for requests like this one."""
+    """Faults that a test has injected for certain requests. Implemented in `node/clients/fault_injection.py`."""
 
     def inject_fault(self, client: Client, command: Command, args: Args) -> None: ...
 
 
 class CommandLogHooks(Protocol):
-    """`stats/command_log.py`: which requests are out of the ordinary."""
+    """Thresholds and logs for slow and large requests. Implemented in `node/stats/command_log.py`."""
 
     slow_ns: int
     request_bytes: int
@@ -225,13 +229,13 @@ class CommandLogHooks(Protocol):
 
 
 class LatencyHooks(Protocol):
-    """`stats/latency.py`: what has held this node up."""
+    """The latency monitor. Implemented in `node/stats/latency.py`."""
 
     def record(self, event: str, ms: int) -> None: ...
 
 
 class MemoryHooks(Protocol):
-    """`memory/limit.py`: whether there is memory for more, and what is dropped as a whole."""
+    """The `maxmemory` limit, eviction and dropping whole databases. Implemented in `node/memory/limit.py`."""
 
     is_full: bool
 
@@ -242,7 +246,7 @@ class MemoryHooks(Protocol):
 
 
 class KeyAccessHooks(Protocol):
-    """`memory/access.py`: when keys were last used."""
+    """LRU and LFU data of keys. Implemented in `node/memory/key_access.py`."""
 
     @property
     def rdb_access_encoder(self) -> Callable[[int, Any, bytes], bytes] | None: ...
@@ -251,73 +255,77 @@ class KeyAccessHooks(Protocol):
 
 
 class SlotStatsHooks(Protocol):
-    """`stats/slot_stats.py`: what each slot costs."""
+    """Per-slot traffic counters. Implemented in `node/stats/slot_stats.py`."""
 
     def add_traffic(self, slot: int, bytes_out: int, bytes_in: int = 0) -> None: ...
 
 
 class RequestMeter(Protocol):
-    """Wants to know what each request on keys costs (`measuring.py`)."""
+    """Receives the cost of every request that has keys; see `node/engine/metering.py`."""
 
-    def record_request(self, command: Command, args: Args, slot: int, ns: int, bytes_out: int) -> None: ...
+    def record_request(self, command: Command, args: Args, slot: int, ns: int, bytes_out: int) -> None:
+        """Record one request on `slot` that took `ns` nanoseconds and got a reply of `bytes_out` bytes."""
 
 
 class NodeIO(Protocol):
-    """What a node asks of the process around it."""
+    """The services that a node needs from the process around it: network, timers, clocks and threads."""
 
     def apply_effects(self, effects: Sequence[Any]) -> None:
-        """Carry out, in order, what the cluster's machine decided (`cluster.events`)."""
+        """Apply the effects returned by the cluster state machine (`cluster/events.py`), in order."""
 
     def connect_to_primary(self, host: str, port: int) -> None:
-        """Be a replica of the server at this address from now on: connect, sync, follow."""
+        """Start replicating from the server at this address: connect, sync and follow its stream."""
 
     def disconnect_from_primary(self) -> None:
-        """End the link to the primary, if there is one."""
+        """Close the link to the primary, if there is one."""
 
     def free_later(self, dropped: list[Any]) -> None:
-        """Free these dicts of keys, or values, little by little, without holding the loop."""
+        """Free the keyspaces or values in `dropped` incrementally, without stalling the event loop."""
 
     def is_freeing(self) -> bool:
-        """Whether something of that is left."""
+        """Return whether anything passed to `free_later` is still waiting to be freed."""
 
     def release_unused_memory(self) -> None:
-        """All data is new: give back what was needed for that alone."""
+        """Collect garbage and return free memory to the OS. Called after the whole dataset has been replaced."""
 
     def enforce_client_limits(self) -> None:
-        """See how much memory all clients take now, and close the largest when that is too much."""
+        """Measure all clients' memory now, and close the largest clients if it exceeds the limit."""
 
     def shut_down(self, restart: bool = False, exit_status: int = 0) -> None:
-        """End the process in order, once the replies of this loop turn are out."""
+        """Shut down gracefully once the replies of this event-loop iteration are sent."""
 
     def resume_clients(self) -> None:
-        """Postponed requests may run now."""
+        """Retry all postponed requests."""
 
-    def send_migrate_batch(self, shipment: Any) -> None:
-        """Take the keys of a MIGRATE (a `Shipment` of `node/migration/transit.py`) to another server."""
+    def send_migrate_batch(self, batch: Any) -> None:
+        """Send the keys of one MIGRATE command (a `MigrateBatch`, see `node/migration/key_migration.py`) to the target server."""
 
     def apply_partition(self) -> None:
-        """Other members are out of reach from now on, or back (`clients/rehearsal.py`)."""
+        """Close or reopen links after the simulated partition has changed (`node/clients/fault_injection.py`)."""
 
     def list_bus_links(self) -> list[LinkView]:
-        """The bus links to known nodes, for CLUSTER LINKS."""
+        """Return the bus links to known nodes, for CLUSTER LINKS."""
 
     def clock_ms(self) -> int:
-        """Unix time in ms, now."""
+        """Read the wall clock, update the node's cached time, and return it as Unix time in ms."""
 
     def monotonic_ms(self) -> int:
-        """As unix time in ms, of a clock that only goes forwards: by it the cluster and replication count."""
+        """Return monotonic time in ms, offset to resemble Unix time. Cluster and replication timeouts use this clock."""
 
     def generate_secret(self, size: int) -> bytes:
-        """So many bytes that nobody can guess."""
+        """Return `size` cryptographically secure random bytes."""
 
     def ticks_ns(self) -> int:
-        """Nanoseconds of a clock that only goes on, to measure how long something takes."""
+        """Return monotonic time in nanoseconds, for measuring durations."""
 
     def call_later(self, delay_ms: int, action: Callable[[], None]) -> None:
-        """Run `action` after a while, on the loop; behind a script that stands aside (`scripts/busy.py`)."""
+        """Run `action` on the event loop after `delay_ms`.
+
+        If a long script is running, wait until it ends (`node/scripts/busy.py`).
+        """
 
     def run_in_thread(self, work: Callable[[], None], then: Callable[[], None]) -> None:
-        """Let a thread do `work`, which waits for the disk and raises nothing; then run `then` on the loop."""
+        """Run `work` in a thread, then `then` on the event loop. `work` may block on the disk and must not raise."""
 
     def call_soon(self, action: Callable[[], None]) -> None:
-        """Run `action` in the next turn of the loop, whatever else goes on."""
+        """Run `action` in the next event-loop iteration, even if a long script is running."""

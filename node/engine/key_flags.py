@@ -1,50 +1,53 @@
-"""What a request does with each of its keys. COMMAND GETKEYSANDFLAGS tells it, and a user's rights are about it."""
+"""How a request accesses each of its keys, for COMMAND GETKEYSANDFLAGS and ACL checks."""
 
 from __future__ import annotations
 
 from hashslot.node.engine.registry import Args, Command, KeySpec
 
 KeyUse = tuple[int, str]
-"""Where a key stands in a request, and the flags of its key spec: "RW access update"."""
+"""A key's position in the request and its access flags, such as "RW access update"."""
 
 
 def find_keys_and_flags(command: Command, request: Args) -> list[KeyUse]:
-    """All keys of a request; none when it is one that can only fail."""
+    """Return the position and access flags of every key in `request`; none if its key count is invalid."""
     if command.find_keys is not None and any(spec.incomplete or spec.unknown for spec in command.keys):
-        # The first spec tells of the first key, the last one of all others: SORT ... STORE writes to its second.
+        # The first spec describes the first key, and the last spec all others: SORT ... STORE writes its second key.
         flags = [spec.flags for spec in command.keys] or [""]
-        return [(at, flags[-1 if number else 0]) for number, at in enumerate(command.find_keys(request))]
+        return [(index, flags[-1 if number else 0]) for number, index in enumerate(command.find_keys(request))]
     uses: list[KeyUse] = []
     for spec in command.keys:
-        places = spec.find_positions(request) if spec.flags != "not_key" else []  # Shard channels stand where keys do.
-        if spec.count_at is not None and not places:
+        positions = spec.find_positions(request) if spec.flags != "not_key" else []  # "not_key" marks shard channels.
+        if spec.count_at is not None and not positions:
             return []
-        uses += [(at, _resolve_variable_flags(spec, request)) for at in places]
+        uses += [(index, _resolve_variable_flags(spec, request)) for index in positions]
     return uses
 
 
 def _resolve_variable_flags(spec: KeySpec, request: Args) -> str:
-    """What a request does with its keys, where that depends on its options: SET reads them only with GET."""
+    """Return the spec's access flags, resolved for commands where they depend on options.
+
+    SET, for example, reads only with GET.
+    """
     if "variable_flags" not in spec.flags:
         return spec.flags
     if request[0].upper() == b"BITFIELD":
         return "RO access" if _is_read_only_bitfield(request) else "RW access update"
     if request[0].upper() == b"DELEX":
         return "RW delete" if len(request) > 2 else "RM delete"
-    words = {arg.upper() for arg in request[3:]}
-    if b"GET" in words:
+    options = {arg.upper() for arg in request[3:]}
+    if b"GET" in options:
         return "RW access update"
-    return "RW update" if words & _COMPARISONS else "OW update"
+    return "RW update" if options & _COMPARISONS else "OW update"
 
 
 _COMPARISONS = frozenset((b"IFEQ", b"IFNE", b"IFDEQ", b"IFDNE"))
 _READ_ONLY_OPERATION_LENGTHS = {b"GET": 3, b"OVERFLOW": 2}
-"""How long the operations of BITFIELD are that change nothing."""
+"""The number of arguments in each BITFIELD operation that modifies nothing."""
 
 
 def _is_read_only_bitfield(request: Args) -> bool:
-    """Whether a BITFIELD changes nothing; what is no operation counts as one that does."""
-    at = 2
-    while at < len(request):
-        at += _READ_ONLY_OPERATION_LENGTHS.get(request[at].upper(), len(request))
-    return at == len(request)
+    """Return whether a BITFIELD request modifies nothing. An unknown operation counts as a write."""
+    index = 2
+    while index < len(request):
+        index += _READ_ONLY_OPERATION_LENGTHS.get(request[index].upper(), len(request))
+    return index == len(request)

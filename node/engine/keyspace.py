@@ -1,10 +1,10 @@
-"""The data of one database: the keys of each slot, and what expires when.
+"""One database: the keys of each slot and their expiry times.
 
-A standalone node has one slot, so that every handler works on the same shape: the dict of the request's slot holds all
-keys that the request may name. Counting, listing, migrating and flushing a slot need no second index.
+A standalone node has a single slot, so every handler sees the same structure: the mapping of the request's slot holds
+all keys that the request may name. Counting, listing, migrating and flushing a slot need no second index.
 
-Values are what `types/` defines: a string is `bytes`, `int` (when that is its canonical decimal form) or `bytearray`
-(changed in place); everything else is an instance of its own class.
+Value types are defined in `node/types/`. A string is `bytes`, `int` (if that is its canonical decimal form) or
+`bytearray` (once modified in place). Every other type has its own class.
 """
 
 from __future__ import annotations
@@ -27,32 +27,36 @@ if NATIVE and not TYPE_CHECKING:
     from hashslot.node.engine.native.core import Keyspace
 else:
     Keyspace = DictKeyspace
-"""What holds the keys. Its mappings behave as dicts."""
+"""The key store of the engine in use. Its mappings behave like dicts."""
 
 Value = Any
-"""`bytes | int | bytearray` or an instance of a class of `types/`."""
+"""`bytes | int | bytearray`, or an instance of a class in `node/types/`."""
 
 Keys = dict[bytes, Value]
 
 
 class Walker(Protocol):
-    """A walk over the whole database (a snapshot) that must see each key as it was when the walk began."""
+    """An incremental snapshot of a database, which must see every key as it was when the snapshot began."""
 
     def before_change(self, database: Database, slot: int, key: bytes) -> None:
-        """Called before `key` is changed, created or removed: write it out now unless the walk has passed it."""
+        """Save `key` now unless the snapshot has already passed it. Called before the key is modified,
+        created or deleted.
+        """
 
     def before_flush(self, database: Database) -> None:
-        """Called before all keys go: write out everything that the walk has not reached."""
+        """Preserve all keys that the snapshot has not reached yet. Called before the database is flushed."""
 
     def before_swap(self, one: Database, other: Database) -> None:
-        """Called once before two databases exchange their contents, one of which is walked."""
+        """Prepare for two databases exchanging their contents. Called once, if the snapshot covers either of them."""
 
 
 class Database:
     """One numbered database.
 
-    data: what holds the keys. slots: its mapping of each slot. expires: unix time in ms for the keys that have one. limits:
-    the settings that say which collections are small.
+    Attributes:
+        data: The key store.
+        slots: The store's mapping for each slot.
+        expires: The expiry time, as Unix time in ms, of each key that has one.
     """
 
     __slots__ = (
@@ -72,54 +76,57 @@ class Database:
     def __init__(
         self, index: int, clustered: bool, limits: EncodingSettings | None = None, before: Database | None = None
     ) -> None:
-        """before: one whose place this may take."""
+        """Create an empty database.
+
+        `limits` holds the settings for compact encodings. `before` is a database that this one may later replace.
+        """
         self.index = index
         self.clustered = clustered
         self._limits = limits
         self._reset_keyspace(None if before is None else before.data)
         self.walkers: list[Walker] = []
         self.hidden: set[int] = set()
-        """Slots whose keys nobody may see or count: they are just arriving from another node, or have left for one."""
+        """Slots whose keys must not be seen or counted, because they are still being imported or have been exported."""
         self._listings = DictScanner()
         self._field_expiry_heap: list[tuple[int, bytes]] = []
-        """A heap of (unix time in ms, key): when to look for expired fields in which hash."""
+        """A heap of (Unix time in ms, key): when to check which hash for expired fields."""
         self._due_hidden_hashes: list[bytes] = []
-        """Hashes of hidden slots that were due: nobody expires anything there."""
+        """Hashes that came due while their slot was hidden. Nothing expires in hidden slots."""
 
     def _reset_keyspace(self, before: Keyspace | None) -> None:
-        """Begin without a key, where there were others."""
+        """Create an empty key store as the successor of `before`, and bind `slots` and `expires` to it."""
         self.data = Keyspace(SLOT_COUNT if self.clustered else 1, self._limits, before)
         self.slots: Sequence[Keys] = self.data.by_slot
         self.expires = self.data.expiry_times
 
     def __len__(self) -> int:
-        """Number of keys, those that have expired and were not looked at since included."""
+        """Return the number of visible keys, including expired keys that have not been deleted yet."""
         return len(self.data) - sum([len(self.slots[slot]) for slot in self.hidden])
 
     def get_visible_keys(self, slot: int) -> Keys:
-        """The keys of a slot, as far as they may be seen."""
+        """Return the mapping of `slot`, or an empty one if the slot is hidden."""
         return {} if slot in self.hidden else self.slots[slot]
 
     def get_slot(self, key: bytes) -> int:
-        """The index into `slots` where `key` lives."""
+        """Return the index into `slots` for `key`: its hash slot in a cluster, otherwise 0."""
         return key_slot(key) if self.clustered else 0
 
     def get_mapping(self, key: bytes) -> Keys:
-        """The dict in which `key` lives."""
+        """Return the slot mapping that holds `key`, or would hold it."""
         return self.slots[self.get_slot(key)]
 
     def keys(self) -> Iterator[bytes]:
-        """All keys. The database must not change meanwhile."""
+        """Iterate over all visible keys. The database must not change during iteration."""
         return self.data.keys(self.hidden)
 
     def store(self, key: bytes, value: Value, expire_at_ms: int | None) -> None:
-        """Put a key as it is: for loading, where nobody watches and nothing is propagated."""
+        """Store a key directly, without notifications or propagation. Used for loading data."""
         self.data.store(key, self.get_slot(key), value, expire_at_ms)
         if type(value) is Hash and value.expiries is not None:
             self.schedule_field_expiry(key, value)
 
     def unhide_slots(self, slots: Iterable[int]) -> None:
-        """The keys of these slots may be seen from now on."""
+        """Make the keys of `slots` visible, and reschedule the field expiry that came due while they were hidden."""
         self.hidden.difference_update(slots)
         due, self._due_hidden_hashes = self._due_hidden_hashes, []
         for key in due:
@@ -127,26 +134,29 @@ class Database:
             if type(value) is Hash:
                 self.schedule_field_expiry(key, value)
 
-    # Fields of hashes that expire -----------------------------------------------------------------------------------
+    # Hash field expiry ------------------------------------------------------------------------------------------------
 
     def schedule_field_expiry(self, key: bytes, value: Hash) -> int | None:
-        """Remember when the next field of the hash at `key` expires. Returns that time (unix ms), None for never."""
-        deadlines = value.expiries
-        next_ms = None if deadlines is None else deadlines.find_next_expiry_ms()
-        if deadlines is None or next_ms is None:
+        """Schedule a check for when the next field of the hash at `key` expires. Return that time (Unix ms), or None."""
+        expiries = value.expiries
+        next_ms = None if expiries is None else expiries.find_next_expiry_ms()
+        if expiries is None or next_ms is None:
             return None
-        if deadlines.scheduled_ms is None or next_ms < deadlines.scheduled_ms:
-            deadlines.scheduled_ms = next_ms
+        if expiries.scheduled_ms is None or next_ms < expiries.scheduled_ms:
+            expiries.scheduled_ms = next_ms
             heappush(self._field_expiry_heap, (next_ms, key))
         return next_ms
 
     @property
     def next_field_expiry_ms(self) -> int | None:
-        """When there may next be an expired field, in unix ms; None for never."""
+        """The earliest time at which a hash field may expire, as Unix time in ms; None if nothing is scheduled."""
         return self._field_expiry_heap[0][0] if self._field_expiry_heap else None
 
     def pop_due_hash(self, now_ms: int) -> tuple[bytes, Hash] | None:
-        """A hash that is said to have an expired field by now; each is said once, until it is tracked again."""
+        """Return the next (key, hash) whose field expiry is due by `now_ms`, or None.
+
+        A hash is returned only once, until `schedule_field_expiry` is called for it again.
+        """
         queue = self._field_expiry_heap
         while queue and queue[0][0] <= now_ms:
             when_ms, key = heappop(queue)
@@ -160,7 +170,7 @@ class Database:
         return None
 
     def clear(self) -> list[Any]:
-        """Drop everything. Returns what held it, so that the caller decides when to pay for freeing it."""
+        """Remove all keys, and return the old containers so that the caller can decide when to free them."""
         for walker in self.walkers:
             walker.before_flush(self)
         dropped = [self.data, *self._listings.clear()]
@@ -170,8 +180,8 @@ class Database:
         return dropped
 
     def swap(self, other: Database) -> None:
-        """Exchange the contents of two databases (SWAPDB); clients keep their numbers."""
-        for walker in self.walkers + [one for one in other.walkers if one not in self.walkers]:
+        """Exchange contents with `other` (SWAPDB). Clients keep their database numbers."""
+        for walker in self.walkers + [candidate for candidate in other.walkers if candidate not in self.walkers]:
             walker.before_swap(self, other)
         self.data, other.data = other.data, self.data
         self.slots, other.slots = other.slots, self.slots
@@ -182,21 +192,24 @@ class Database:
         other._listings.clear()
 
     def random_key(self, random: RandomSource) -> bytes | None:
-        """A key, each equally likely; None when there is none."""
+        """Return a uniformly random key, or None if the database is empty."""
         total = len(self)
         if not total:
             return None
         return self.data.get_key_at(random.randrange(total), self.hidden)
 
     def scan(self, cursor: int, count: int, only_slot: int | None = None) -> tuple[int, list[bytes]]:
-        """About `count` keys from `cursor` on and the next cursor, 0 at the end.
+        """Return the next cursor (0 at the end) and about `count` keys from `cursor` on.
 
-        What is there from the first call to the last is returned at least once.
+        A key that exists from the first call to the last is returned at least once.
         """
         return self.data.scan(cursor, count, only_slot, self.hidden)
 
     def scan_value(self, key: bytes, entries: AnyFieldTable, position: int, count: int) -> tuple[int, list[bytes]]:
-        """The next `count` names in the value at `key` and the next position, 0 at the end (HSCAN and its kin)."""
+        """Return the next position (0 at the end) and up to `count` names from `entries`, the table of the value at `key`.
+
+        Used by HSCAN and related commands.
+        """
         if not isinstance(entries, dict):
             return entries.scan(position, count)
         return self._listings.get_page(key, entries, position, count)

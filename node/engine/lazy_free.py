@@ -1,8 +1,8 @@
-"""Freeing what nobody needs any more, piece by piece: a million elements freed at once would stall the loop.
+"""Lazy freeing: free large values incrementally, because freeing a million elements at once would stall the event loop.
 
-What is taken apart is whatever hangs on a dropped value, container by container, as long as nobody else holds it (a
-snapshot that is being written, a reply that waits): that is what its reference count says, and such a container is simply
-let go. So this knows nothing about types, and a new one needs nothing.
+A dropped value is taken apart container by container. If the reference count shows that something else still holds a
+container (a running snapshot, a deferred reply), it is simply released. The algorithm therefore needs no knowledge of
+the value types, and a new type needs no support here.
 """
 
 from __future__ import annotations
@@ -22,21 +22,21 @@ if NATIVE:
     from hashslot.node.engine.native.core import FieldTable, Keyspace, KeyspaceSnapshot, NativeVectorGraph
 
 LAZY_FREE_THRESHOLD = 1000
-"""Values of more elements than these are worth freeing piece by piece."""
+"""Values with more elements than this are freed incrementally."""
 
 _LEAF_TYPES = frozenset((bytes, int, float, str, bool, type(None), bytearray, array, type))
 _SOLE_OWNER_REFCOUNT = 2
-"""The count of references to what only the one variable here refers to: that, and the argument of `getrefcount`."""
+"""The reference count of an object held only by the local variable: that variable plus the argument of `getrefcount`."""
 
 
 def is_slow_to_free(value: Any) -> bool:
-    """Whether freeing the value of a key takes long enough to do it piece by piece. O(1)."""
+    """Return whether a key's value is large enough to be freed incrementally. O(1)."""
     kind = type(value)
     return kind not in _LEAF_TYPES and (kind is Json or count_elements(value) > LAZY_FREE_THRESHOLD)
 
 
 class LazyFreeQueue:
-    """What was dropped and is not freed yet. Nobody may use any more what is added."""
+    """Dropped objects that have not been freed yet. An object must not be used after it is added."""
 
     __slots__ = ("_pending",)
 
@@ -47,38 +47,40 @@ class LazyFreeQueue:
         return bool(self._pending)
 
     def add(self, dropped: Iterable[Any]) -> None:
-        """Take these over."""
+        """Take ownership of the objects in `dropped`."""
         self._pending.extend(dropped)
 
-    def free(self, pieces: int) -> None:
-        """Free about so many elements."""
-        left = self._pending
-        while left and pieces > 0:
-            value = left.pop()
-            pieces -= 1
+    def free(self, budget: int) -> None:
+        """Free about `budget` elements."""
+        pending = self._pending
+        while pending and budget > 0:
+            value = pending.pop()
+            budget -= 1
             if NATIVE and isinstance(value, (Keyspace, KeyspaceSnapshot)):
-                found = value.free(pieces)
-                if found is not None:
-                    left.append(value)
-                    left += found
+                remaining = value.free(budget)
+                if remaining is not None:
+                    pending.append(value)
+                    pending += remaining
                     break
             elif getrefcount(value) > _SOLE_OWNER_REFCOUNT:
                 continue
             elif NATIVE and isinstance(value, (FieldTable, NativeVectorGraph)):
-                if value.free(pieces) is not None:
-                    left.append(value)
+                if value.free(budget) is not None:
+                    pending.append(value)
                     break
             elif isinstance(value, (dict, list, deque)):
                 if value:
-                    left.append(value)  # once more, when what comes behind it here is done
-                    pieces -= _pop_elements(value, left, pieces)
+                    pending.append(value)  # Revisit it after the elements pushed next are freed.
+                    budget -= _pop_elements(value, pending, budget)
             else:
-                left += [held for held in gc.get_referents(value) if type(held) not in _LEAF_TYPES]
+                pending += [held for held in gc.get_referents(value) if type(held) not in _LEAF_TYPES]
 
 
-def _pop_elements(value: dict[Any, Any] | list[Any] | deque[Any], left: list[Any], pieces: int) -> int:
-    """Take about so many elements out of a container, those that hold others to `left`. Returns how many."""
-    count = min(len(value), max(pieces, 1))
+def _pop_elements(value: dict[Any, Any] | list[Any] | deque[Any], pending: list[Any], budget: int) -> int:
+    """Remove up to `budget` elements from a container, append those that are containers to `pending`,
+    and return the count.
+    """
+    count = min(len(value), max(budget, 1))
     if isinstance(value, list):
         taken = value[-count:]
         del value[-count:]
@@ -86,5 +88,5 @@ def _pop_elements(value: dict[Any, Any] | list[Any] | deque[Any], left: list[Any
         taken = [value.popitem()[1] for _ in range(count)]
     else:
         taken = [value.pop() for _ in range(count)]
-    left += [held for held in taken if type(held) not in _LEAF_TYPES]
+    pending += [held for held in taken if type(held) not in _LEAF_TYPES]
     return count

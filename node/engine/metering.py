@@ -1,6 +1,7 @@
-"""Requests whose cost somebody wants to know by slot or key: CLUSTER SLOT-STATS and HOTKEYS are the node's meters.
+"""Measure the cost of each request for CLUSTER SLOT-STATS and HOTKEYS, which register as the node's meters.
 
-While there is one, `Unusual.MEASURED` sends every request through here; otherwise nobody pays.
+While a meter is registered, `SlowPathFlags.MEASURED` sends every request through this module. Otherwise it costs
+nothing.
 """
 
 from __future__ import annotations
@@ -24,17 +25,21 @@ _QUEUED_BYTES = len(b"+QUEUED\r\n")
 
 
 class RequestMetering:
-    """run: runs a command on the context as it stands."""
+    """Wraps command calls and reports their cost to the node's meters. `run` calls a command on the
+    already bound context.
+    """
 
     def __init__(self, node: Node, run: Callable[[Command, Args], Reply]) -> None:
         self._node, self._run = node, run
 
     def call(self, client: Client, command: Command, args: Args) -> Reply:
-        """Run a request, and tell the meters what it took when it has its answer."""
+        """Run a request and return its reply. If it has keys and does not block, report its time and
+        traffic to the meters.
+        """
         if not command.key_index:
             return self._run(command, args)
         node, slot, stream = self._node, self._node.context.slot, self._node.replication
-        began_ns, began_at, sent = command.nsec, stream.offset, 0
+        began_ns, start_offset, sent = command.nsec, stream.offset, 0
         try:
             reply = self._run(command, args)
             if reply is STILL_BLOCKED or (isinstance(reply, Deferred) and node.blocking.is_blocked(client)):
@@ -45,18 +50,24 @@ class RequestMetering:
         except CommandError as error:
             self._report_to_meters(command, args, slot, began_ns, len(client.encode_reply(error)))
             raise
-        node.slot_stats.add_traffic(slot, (stream.offset - began_at) * stream.replica_count)
+        node.slot_stats.add_traffic(slot, (stream.offset - start_offset) * stream.replica_count)
         self._report_to_meters(command, args, slot, began_ns, sent)
         return reply
 
     def _report_to_meters(self, command: Command, args: Args, slot: int, began_ns: int, sent: int) -> None:
+        """Report a request to all meters. `began_ns` is the command's total time before the call, and `sent` the reply
+        size.
+        """
         for meter in self._node.meters:
             meter.record_request(command, args, slot, command.nsec - began_ns, sent)
 
-    def record_transaction(self, count: int, copied: int) -> None:
-        """An EXEC of so many requests is done. What stands around them, and what replicas got, counts for their slot."""
+    def record_transaction(self, count: int, replicated_bytes: int) -> None:
+        """Add the overhead of a finished EXEC of `count` requests to its slot's traffic.
+
+        The overhead is MULTI, EXEC, the QUEUED replies, and `replicated_bytes` for each replica.
+        """
         received, answered = _TRANSACTION_OVERHEAD_BYTES
         sent = answered + count * _QUEUED_BYTES + len(b"*%d\r\n" % count)
         self._node.slot_stats.add_traffic(
-            self._node.context.slot, sent + copied * self._node.replication.replica_count, received
+            self._node.context.slot, sent + replicated_bytes * self._node.replication.replica_count, received
         )

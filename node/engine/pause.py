@@ -1,5 +1,4 @@
-"""Requests that wait since somebody asked for it: CLIENT PAUSE, a manual failover, writes that are not covered, a test that
-cuts this node off."""
+"""The reasons for postponing requests: CLIENT PAUSE, a manual failover, unconfirmed writes and simulated partitions."""
 
 from __future__ import annotations
 
@@ -10,11 +9,14 @@ from hashslot.node.engine.registry import Command, Flag
 
 
 class PauseState(Struct):
-    """CLIENT PAUSE: until when, and whether only writes wait; a manual failover's own pause of writes; and whether they wait
-    since those before are not covered (`cluster/contact.py`). admitted: the id of the only client that is served while a
-    test has cut this node off.
+    """The node's pauses. They are independent: ending one does not end another. A time of 0 means that the pause is off.
 
-    Times are unix ms, the failover's those of `NodeIO.steady_ms`; 0 while there is no such pause. None ends another.
+    Attributes:
+        until_ms: The end of CLIENT PAUSE, as Unix time in ms.
+        only_writes: Whether CLIENT PAUSE applies only to writes.
+        failover_until_ms: The end of a manual failover's write pause, by `NodeIO.monotonic_ms`.
+        writes_unconfirmed: Whether writes wait because earlier writes are unconfirmed (`cluster/write_confirmation.py`).
+        admitted_client_id: The only client that is served while a test has partitioned this node.
     """
 
     until_ms: int = 0
@@ -25,26 +27,28 @@ class PauseState(Struct):
 
     @property
     def is_active(self) -> bool:
-        """Whether anything waits."""
+        """Whether any pause is in effect."""
         return self.until_ms > 0 or self.failover_until_ms > 0 or self.writes_unconfirmed or self.admitted_client_id > 0
 
     @property
     def pauses_replication(self) -> bool:
-        """Whether a replica must not apply what its primary sends: CLIENT PAUSE, of either kind, holds writes of anybody."""
+        """Whether a replica must stop applying its primary's stream. CLIENT PAUSE in either mode stops all writes."""
         return self.until_ms > 0
 
-    def drop_expired(self, now_ms: int, steady_ms: int) -> bool:
-        """Forget what is over; whether anything was."""
-        over = False
+    def drop_expired(self, now_ms: int, monotonic_ms: int) -> bool:
+        """End the pauses whose time is up, and return whether there were any."""
+        ended = False
         if self.until_ms and now_ms >= self.until_ms:
-            self.until_ms, over = 0, True
-        if self.failover_until_ms and steady_ms >= self.failover_until_ms:
-            self.failover_until_ms, over = 0, True
-        return over
+            self.until_ms, ended = 0, True
+        if self.failover_until_ms and monotonic_ms >= self.failover_until_ms:
+            self.failover_until_ms, ended = 0, True
+        return ended
 
     def should_postpone(self, client: Client, command: Command, flags: int) -> bool:
-        """Whether this request has to wait. flags: the command's, EXEC's by what it runs. Replicas are never held up; the
-        primary's stream waits by `holds_stream`."""
+        """Return whether this request must wait. `flags` are the command's flags; for EXEC, those of the queued commands.
+
+        Replicas are never paused. The primary's stream is paused through `pauses_replication` instead.
+        """
         if client.is_primary or client.is_replica:
             return False
         if self.admitted_client_id:

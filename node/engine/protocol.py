@@ -1,12 +1,13 @@
-"""Bytes to requests. Hot: every chunk of every client passes through.
+"""Parse a client's bytes into requests. Hot path.
 
-hiredis parses *replies*, which requests of the form `*N $len ...` happen to be, and does it in C. So a chunk that
-begins at a request's start goes to hiredis as a whole. But it knows neither our limits nor inline requests, takes what
-is no request for one, and never recovers from an error. So whatever it finds odd or unfinished goes to `_Scanner`,
-which has Redis's rules (`networking.c`, processMultibulkBuffer and processInlineBuffer) and keeps incomplete requests:
+hiredis is a C parser for replies, and a request of the form `*N $len ...` is also a valid reply. A chunk that begins at
+the start of a request therefore goes to hiredis whole. But hiredis knows neither our limits nor inline requests,
+accepts input that is not a request, and never recovers from an error. Anything irregular or incomplete goes to
+`_RequestScanner`, which follows Redis's rules (`processMultibulkBuffer` and `processInlineBuffer` in `networking.c`)
+and buffers partial requests:
 
-- hiredis raises, or an element is not a bulk string: the scanner reads the chunk from its start;
-- the chunk ends within a request: the scanner gets that last part, and then the next chunk first.
+- If hiredis raises, or an element is not a bulk string, the scanner parses the chunk from its start.
+- If the chunk ends inside a request, the scanner takes that last part, and sees the next chunk first.
 """
 
 from __future__ import annotations
@@ -29,37 +30,38 @@ UNAUTHENTICATED_BULK_MAX = 16 * 1024
 BULK_MAX = 512 * 1024 * 1024
 
 _TLS_HANDSHAKE_PREFIX = b"\x16\x03"
-"""With these a client begins that talks TLS. It waits for an answer that no plain port has."""
+"""The first bytes of a TLS handshake. Such a client would wait forever for an answer from a plain-text port."""
 _STAR = ord("*")
 _DOLLAR = ord("$")
 _PLUS, _EQUALS, _BRACKET, _TILDE, _GREATER, _BAR = b"+=(~>|"
 
 _join = b"".join
 
-# hiredis makes room for as many elements as it is told of: a line of a few bytes would cost gigabytes and seconds. No
-# chunk holds 100,000 arguments, so a request that names more is not whole anyway.
+# hiredis preallocates as many elements as a header announces, so a few bytes could cost gigabytes and seconds. No chunk
+# holds 100,000 arguments, so a request that announces more is incomplete anyway.
 _find_huge_array = re.compile(rb"\*\d{6}").search
 _find_huge_set = re.compile(rb"~\d{6}").search
 _find_huge_push = re.compile(rb">\d{6}").search
 _find_huge_attributes = re.compile(rb"\|\d{6}").search
 
-# "=", "~" and "+" alone are arguments of every other request on streams. "=" and "~" without a length are an error to
-# hiredis, so what may be something else than an argument goes on behind them.
+# A lone "=", "~" or "+" is a common argument of stream commands. hiredis rejects "=" and "~" without a length, so they
+# can be mistaken for a type marker only when more characters follow.
 _find_verbatim = re.compile(rb"\r\n=[^\r]").search
 _find_set = re.compile(rb"\r\n~[^\r]").search
 _PLUS_ALONE = b"$1\r\n+\r\n"
 
 
 def _new_reader() -> tuple[Callable[[bytes], None], Callable[[], Any]]:
+    """Create a hiredis reader, and return its `feed` and `gets` methods."""
     reader = hiredis.Reader()
     return reader.feed, reader.gets
 
 
 _feed, _gets = _new_reader()
-"""One reader for all connections: it never keeps anything from one chunk to the next."""
+"""All connections share one reader, which never retains data from one chunk to the next."""
 
 _END_MARKER = b"+\r\n"
-"""Fed behind a chunk: only when the chunk ended where a request ended it comes back as an empty simple string."""
+"""Fed after each chunk. It is parsed as an empty simple string only if the chunk ended on a request boundary."""
 
 
 _SHORT = 256
@@ -68,10 +70,10 @@ _LENGTHS = [b"$%d" % length for length in range(_SHORT)]
 
 
 def _parse_short_request(data: bytes) -> Args | None:
-    """The one request that `data` is; None when it is anything else.
+    """Return the arguments if `data` is exactly one short request, otherwise None.
 
-    A chunk that is a single short request (a client that does not pipeline) is taken apart faster by its line breaks
-    than by hiredis: it is right if every second part is the length of the part behind it.
+    For clients that do not pipeline, splitting at CRLF is faster than hiredis. The split is correct if every second
+    part gives the length of the part after it.
     """
     parts = data.split(b"\r\n")
     last = parts.pop()
@@ -82,16 +84,16 @@ def _parse_short_request(data: bytes) -> Args | None:
 
 
 def _parse_with_hiredis(data: bytes) -> list[Args] | None:
-    """The requests in `data`; None unless it consists of whole, well-formed requests and nothing else.
+    """Return the requests in `data`, or None unless it consists solely of complete, well-formed requests.
 
-    A value may be followed by any two bytes in place of a line break, as in Redis. (Behind such a value, and only
-    there, "+x" passes for an argument. Behind one that ends with "$1" an empty simple string does.)
+    As in Redis, any two bytes may follow a value in place of CRLF. Only after such a value can "+x" pass for an
+    argument. After a value that ends with "$1", an empty simple string can.
     """
     global _feed, _gets
     if (
         _find_huge_array(data)
-        # Simple and verbatim strings and big numbers would come back as bytes, like the arguments that they are not,
-        # and a set as a list, like a request. (A number is looked for much faster than a string of one byte.)
+        # hiredis would return simple strings, verbatim strings and big numbers as bytes, like arguments, and a set as a
+        # list, like a request. (Searching for an int is much faster than searching for a one-byte string.)
         or (_PLUS in data and data.count(b"\r\n+") != data.count(_PLUS_ALONE))
         or (_EQUALS in data and _find_verbatim(data))
         or (_BRACKET in data and b"\r\n(" in data)
@@ -109,10 +111,10 @@ def _parse_with_hiredis(data: bytes) -> list[Args] | None:
         while (request := gets()).__class__ is list:
             if not request:
                 break
-            _join(request)  # TypeError when an argument is not a bulk string.
+            _join(request)  # Raises TypeError if an argument is not a bulk string.
             append(request)
         if request == b"" and gets() is False:
-            # An empty bulk string looks the same, and half a request may be behind it: that takes another end for its own.
+            # An empty bulk string looks like the marker, and a partial request after it would consume a second one.
             feed(_END_MARKER)
             if gets() == b"":
                 return requests
@@ -123,11 +125,14 @@ def _parse_with_hiredis(data: bytes) -> list[Args] | None:
 
 
 class RequestParser:
-    """The requests in one client's bytes.
+    """Incremental request parser for one client.
 
-    error: set when the bytes are no request; nothing after it is read. limited: the client has not authenticated, so
-    only small requests are taken, and one at a time, since the first may be AUTH. more: `feed(b"")` may give more.
-    bulk_max: `proto-max-bulk-len`, in bytes.
+    Attributes:
+        bulk_max: `proto-max-bulk-len`, in bytes.
+        limited: The client has not authenticated. Only small requests are accepted, and only one per call, because the
+            first may be AUTH.
+        has_more: `feed(b"")` may return more requests.
+        error: Set when the input is invalid. Nothing after that point is parsed.
     """
 
     __slots__ = ("_scanner", "bulk_max", "error", "has_more", "limited")
@@ -141,11 +146,11 @@ class RequestParser:
 
     @property
     def pending_bytes(self) -> int:
-        """How many bytes of an unfinished request are kept."""
+        """The number of buffered bytes of an incomplete request."""
         return 0 if self._scanner is None else self._scanner.pending_bytes
 
     def feed(self, data: bytes) -> list[Args]:
-        """All requests that `data` completes, none of them empty. Sets `error` when what follows them is no request."""
+        """Parse `data` and return all non-empty requests that it completes. Sets `error` if invalid input follows them."""
         if self._scanner is not None or self.limited or data[0] != _STAR:
             return self._feed_scanner(data)
         if len(data) <= _SHORT and (request := _parse_short_request(data)) is not None:
@@ -154,8 +159,11 @@ class RequestParser:
         return self._parse_partial_chunk(data) if requests is None else requests
 
     def _parse_partial_chunk(self, data: bytes) -> list[Args]:
-        """A chunk that hiredis can not take as a whole. Mostly it just ends within a request, which then begins at the
-        last "*" after a line break: that is so if everything before it is whole. Otherwise the scanner reads it all."""
+        """Parse a chunk that hiredis cannot handle whole, and return its complete requests.
+
+        Usually the chunk just ends inside a request. That request starts at the last "*" after a CRLF, provided that
+        everything before it parses. Otherwise the scanner parses the whole chunk.
+        """
         start = data.rfind(b"\r\n*") + 2
         requests = _parse_with_hiredis(data[:start]) if start > 1 else None
         if requests is None:
@@ -163,7 +171,10 @@ class RequestParser:
         return requests + self._scan_all(_RequestScanner(data[start:]))
 
     def _feed_scanner(self, data: bytes) -> list[Args]:
-        """Finish what an earlier chunk began; the rest of this one can take the fast way again."""
+        """Parse `data` with the scanner, continuing any partial request.
+
+        The data after that request returns to the fast path.
+        """
         self.has_more = False
         if self.error is not None:
             return []
@@ -182,6 +193,7 @@ class RequestParser:
         return requests + self.feed(rest) if rest else requests
 
     def _scan_all(self, scanner: _RequestScanner) -> list[Args]:
+        """Return all complete requests in `scanner` (at most one while `limited`), and keep the remainder."""
         requests: list[Args] = []
         self.has_more = False
         while (request := self._scan_one(scanner)) is not None:
@@ -194,6 +206,9 @@ class RequestParser:
         return requests
 
     def _scan_one(self, scanner: _RequestScanner) -> Args | None:
+        """Return the scanner's next request, or None if it is incomplete or invalid. A protocol error is
+        stored in `error`.
+        """
         if self.error is not None:
             return None
         try:
@@ -203,22 +218,21 @@ class RequestParser:
             return None
 
     def _retain_scanner(self, scanner: _RequestScanner) -> None:
+        """Keep `scanner` for the next chunk if it holds unparsed bytes."""
         if self.error is not None:
-            self._scanner = _RequestScanner(
-                b""
-            )  # Something is there, so that `feed` comes to `_continue` and reads no more.
+            self._scanner = _RequestScanner(b"")  # Any scanner makes `feed` call `_feed_scanner`, which stops at the error.
         else:
             self._scanner = scanner if scanner.pending_bytes else None
 
 
 class InlineRequest(Args):
-    """A request that came as a line of words."""
+    """A request in the inline format: one line of space-separated arguments."""
 
     __slots__ = ()
 
 
 class _RequestScanner:
-    """Redis's own reading of requests, any number of bytes at a time, one request after the other."""
+    """A port of Redis's request parser. It accepts input in chunks of any size and yields one request at a time."""
 
     __slots__ = ("_args", "_args_bytes", "_buffer", "_bulk_length", "_missing_args", "_position")
 
@@ -228,28 +242,33 @@ class _RequestScanner:
         self._args: Args = []
         self._args_bytes = 0
         self._missing_args = 0
-        """How many arguments of the request at hand are still to come."""
+        """The number of arguments of the current request that have not been read yet."""
         self._bulk_length = -1
-        """The length of the argument at hand, once it is known."""
+        """The length of the current argument, or -1 until its header has been read."""
 
     @property
     def pending_bytes(self) -> int:
-        """Bytes not consumed yet and those of the arguments of an unfinished request; 0 only between requests."""
+        """The size of the unparsed input plus the arguments of a partial request. It is 0 only between requests."""
         return len(self._buffer) - self._position + self._args_bytes + self._missing_args
 
     def feed(self, data: bytes) -> None:
-        """More bytes have arrived."""
+        """Append `data` to the input buffer."""
         if self._position > INLINE_MAX:
             del self._buffer[: self._position]
             self._position = 0
         self._buffer += data
 
     def get_remainder(self) -> bytes:
-        """What follows the request that `next` returned last."""
+        """Return the input after the last request that was read."""
         return bytes(self._buffer[self._position :])
 
     def read_request(self, limited: bool, bulk_max: int) -> Args | None:
-        """The next request, [] for an empty one, None when more bytes are needed. ProtocolError in Redis's words."""
+        """Return the next request, [] for an empty request, or None if more input is needed.
+
+        `limited` applies the size limits for unauthenticated clients.
+
+        Raises: ProtocolError, with Redis's text, if the input is invalid.
+        """
         if not self._missing_args:
             if self._position == len(self._buffer):
                 self._buffer.clear()
@@ -268,7 +287,10 @@ class _RequestScanner:
         return args
 
     def _read_line(self, too_long: str) -> bytes | None:
-        """The line at hand without its first byte, consumed; None when its end has not arrived yet."""
+        """Consume a header line and return it without its type byte, or return None if it is incomplete.
+
+        Raises: ProtocolError with the message `too_long` if the line exceeds `INLINE_MAX`.
+        """
         end = self._buffer.find(b"\r", self._position)
         if end < 0 or end + 1 >= len(self._buffer):
             if len(self._buffer) - self._position > INLINE_MAX:
@@ -279,6 +301,7 @@ class _RequestScanner:
         return line
 
     def _read_argument_count(self, limited: bool) -> int | None:
+        """Read and validate a `*N` header. Return N, or None if more input is needed."""
         line = self._read_line("too big mbulk count string")
         if line is None:
             return None
@@ -290,7 +313,7 @@ class _RequestScanner:
         return count
 
     def _read_argument(self, limited: bool, bulk_max: int) -> bool:
-        """Read one argument; False when more bytes are needed."""
+        """Read one bulk string into the current request. Return False if more input is needed."""
         if self._bulk_length < 0:
             if self._position >= len(self._buffer):
                 return False
@@ -317,6 +340,10 @@ class _RequestScanner:
         return True
 
     def _read_inline_request(self) -> Args | None:
+        """Read one inline request, or return None if its line is incomplete.
+
+        Raises: ProtocolError if the line is too long, has unbalanced quotes, or starts a TLS handshake.
+        """
         if self._buffer.startswith(_TLS_HANDSHAKE_PREFIX, self._position):
             raise UnexpectedTlsError
         end = self._buffer.find(b"\n", self._position)

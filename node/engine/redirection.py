@@ -1,4 +1,4 @@
-"""Where a request is served: asks the cluster's rules with what only the node knows: its keys, and who asks."""
+"""Apply the cluster's routing rules to a request, supplying what only the node knows: its keys and the client."""
 
 from __future__ import annotations
 
@@ -21,14 +21,14 @@ _parse_networks_cached = lru_cache(maxsize=8)(parse_networks)
 
 
 def get_viewer(node: Node, client: Client) -> ClientProfile:
-    """Which ports and addresses this client is to be given when it looks at the cluster."""
+    """Return the `Viewer` that determines which node addresses and ports `client` is given."""
     config = node.config
     return _build_viewer(config.cluster_preferred_endpoint_type, config.cluster_internal_networks, client.tls, client.ip)
 
 
 @lru_cache(maxsize=256)
 def _build_viewer(endpoint: str, internal_networks: str, tls: bool, ip: str) -> ClientProfile:
-    """Cached: while slots are on the move this is asked for every request for their keys."""
+    """Build a `Viewer` for a client at `ip`. Cached, because every request for a migrating slot needs one."""
     return ClientProfile(
         endpoint=EndpointType(endpoint),
         tls=tls,
@@ -38,15 +38,18 @@ def _build_viewer(endpoint: str, internal_networks: str, tls: bool, ip: str) -> 
 
 
 def count_present_keys(node: Node, slot: int, keys: Sequence[bytes]) -> KeyPresence:
-    """Which of these keys are here; one whose time has come is not, whoever removes it."""
+    """Count how many of `keys` exist in `slot` and how many are missing. Expired keys count as missing."""
     database = node.databases[0]
-    held, deadlines, now_ms = database.slots[slot], database.expires, node.now_ms
-    existing = sum(1 for key in keys if key in held and deadlines.get(key, now_ms + 1) > now_ms)
+    slot_keys, expiry_times, now_ms = database.slots[slot], database.expires, node.now_ms
+    existing = sum(1 for key in keys if key in slot_keys and expiry_times.get(key, now_ms + 1) > now_ms)
     return KeyPresence(existing, len(keys) - existing, any(key != keys[0] for key in keys))
 
 
 def check_routing(node: Node, client: Client, command: Command, keys: Sequence[bytes], slot: int, *, asking: bool) -> None:
-    """Return when this request may be served here; otherwise CommandError with MOVED, ASK, TRYAGAIN or CLUSTERDOWN."""
+    """Return normally if this node may serve a request for `keys` in `slot`.
+
+    Raises: CommandError (MOVED, ASK, TRYAGAIN or CLUSTERDOWN) otherwise.
+    """
     assert node.cluster is not None
     redirect = route(
         node.cluster,

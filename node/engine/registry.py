@@ -1,13 +1,13 @@
-"""A command's facts stand beside its handler: everything COMMAND tells, the executor checks and routing needs.
+"""Command metadata, declared beside each handler: everything that COMMAND reports, the executor checks and routing needs.
 
-    group = Group("string")
+    group = CommandGroup("string")
 
     @group.command("GET key", arity=2, flags=Flag.READONLY | Flag.FAST, keys=KEY_READ, since="1.0.0",
                    complexity="O(1)", summary="Returns the string value of a key.")
     def get(ctx: Context, args: Args) -> Reply: ...
 
-The syntax line names the command and is what `COMMAND DOCS` describes its arguments from. What each fact means is
-defined at https://redis.io/docs/reference/command-tips/ and /key-specs/ and in Redis's `src/commands/README.md`.
+The syntax line names the command, and COMMAND DOCS derives the argument descriptions from it. The fields are defined at
+https://redis.io/docs/reference/command-tips/ and /key-specs/, and in Redis's `src/commands/README.md`.
 """
 
 from __future__ import annotations
@@ -29,12 +29,12 @@ _CALLS = attrgetter("calls")
 _NSEC = attrgetter("nsec")
 
 Args = list[bytes]
-"""A request as sent: the command's name first. A subcommand's name is args[1]."""
+"""A request as sent. args[0] is the command name, and args[1] the subcommand name, if any."""
 
 Handler = Callable[[Any, Args], Reply]
-"""Takes the `Context` and the request. How much of the node it sees there is its own affair, hence Any."""
+"""Takes the `Context` and the request. The context is Any because handlers differ in how much of the node they see."""
 KeyFinder = Callable[[Args], list[int]]
-"""Positions of the keys in a request, for the commands whose specs cannot say where they are."""
+"""Returns the positions of the keys in a request, for commands whose key specs cannot express them."""
 
 
 class Flag(IntFlag):
@@ -65,11 +65,14 @@ class Flag(IntFlag):
 
 
 class KeySpec(Struct, frozen=True):
-    """Where keys stand in a request, and what is done with them.
+    """A Redis key specification: where a request's keys are, and how they are accessed.
 
-    flags: as COMMAND INFO prints them, "RW access update". begin: an index, or with `keyword` the word to search for,
-    from index `begin` on. Then either a range (last: relative to the first key, negative from the end; step; limit)
-    or, with `count_at` given, a number of keys: it stands `count_at` behind begin, the first key `first_at` behind.
+    Attributes:
+        flags: The access flags as COMMAND INFO prints them, such as "RW access update".
+        begin: The start position. With `keyword`, the position from which to search for it; the start is just after it.
+        last, step, limit: The range of keys. `last` is relative to the start, or to the end of the request if negative.
+        count_at: If set, the number of keys is given by the argument at this offset from the start, instead of a range.
+        first_at: With `count_at`, the offset of the first key from the start.
     """
 
     flags: str
@@ -83,10 +86,10 @@ class KeySpec(Struct, frozen=True):
     notes: str = ""
     incomplete: bool = False
     unknown: bool = False
-    """Where the keys are can not be told from the request's shape; the command's `find_keys` may know."""
+    """The key positions cannot be described by a spec. The command's `find_keys` may be able to find them."""
 
     def find_positions(self, args: Args) -> list[int]:
-        """Indices of the keys in `args`; [] where this spec finds none. CommandError when a key count is nonsense."""
+        """Return the positions of the keys in `args`; empty if this spec finds none or the key count is invalid."""
         begin = self._find_start(args)
         if self.unknown or begin is None or begin >= len(args):
             return []
@@ -98,29 +101,31 @@ class KeySpec(Struct, frozen=True):
             last = begin + (len(args) - begin) // self.limit + self.last
         else:
             last = len(args) + self.last
-        return [at for at in range(begin, last + 1, self.step) if at < len(args)]
+        return [index for index in range(begin, last + 1, self.step) if index < len(args)]
 
     def _find_start(self, args: Args) -> int | None:
+        """Return the position where this spec starts in `args`, or None if its keyword is absent."""
         if not self.keyword:
             return self.begin
-        word = self.keyword.encode()
-        places = range(self.begin, len(args)) if self.begin > 0 else range(len(args) + self.begin, 0, -1)
-        return next((at + 1 for at in places if args[at].upper() == word), None)
+        keyword = self.keyword.encode()
+        positions = range(self.begin, len(args)) if self.begin > 0 else range(len(args) + self.begin, 0, -1)
+        return next((index + 1 for index in positions if args[index].upper() == keyword), None)
 
     def _find_counted_positions(self, args: Args, begin: int) -> list[int]:
+        """Return the key positions for a spec with a `numkeys` argument; empty if that number is invalid or too large."""
         assert self.count_at is not None
-        at = begin + self.count_at
-        if at >= len(args) or not args[at].isdigit():
+        count_index = begin + self.count_at
+        if count_index >= len(args) or not args[count_index].isdigit():
             return []
         first = begin + self.first_at
-        last = first + (int(args[at]) - 1) * self.step
+        last = first + (int(args[count_index]) - 1) * self.step
         return list(range(first, last + 1, self.step)) if last < len(args) else []
 
 
 KEY_READ = (KeySpec("RO access"),)
-"""One key, first argument, whose value is returned or looked into."""
+"""One key, the first argument, whose value is read."""
 KEY_METADATA = (KeySpec("RO"),)
-"""One key, first argument, of which only metadata is told."""
+"""One key, the first argument, of which only metadata is read."""
 KEY_UPDATE = (KeySpec("RW update"),)
 KEY_ACCESS_UPDATE = (KeySpec("RW access update"),)
 KEY_ACCESS_DELETE = (KeySpec("RW access delete"),)
@@ -131,10 +136,13 @@ KEY_OVERWRITE = (KeySpec("OW update"),)
 
 @dataclass(slots=True, eq=False)
 class Command:
-    """One command or subcommand. Built by `Group.command`; counters at the end are filled while running.
+    """One command or subcommand: its handler, metadata and call statistics. Created by `CommandGroup.command`.
 
-    name: lower case, "client|kill" for a subcommand. arity: as in Redis, counting the name; negative: at least.
-    history: (version, change) pairs. hints: command tips, as COMMAND INFO prints them.
+    Attributes:
+        name: Lower case; "client|kill" for a subcommand.
+        arity: As in Redis: includes the command name, and a negative value is a minimum.
+        history: (version, change) pairs.
+        hints: Command tips, as COMMAND INFO prints them.
     """
 
     name: str
@@ -158,21 +166,22 @@ class Command:
     min_args: int = 0
     max_args: int = 0
     key_index: int = 0
-    """Where the only key stands; 0 for no key at all; -1 when `key_positions` must be asked."""
+    """The position of the only key; 0 if the command has no keys; -1 if `get_keys` must be called."""
     key_slice: slice | None = None
-    """The keys as a slice of the request, when one plain range says it all."""
+    """The keys as a slice of the request, if they form one simple range."""
 
     is_constant_time: bool = False
-    """It does little, however much there is: several in a row may be timed together."""
+    """The command is fast for any data size, so consecutive calls may be timed together."""
 
     calls: int = 0
     nsec: int = 0
     rejected: int = 0
     failed: int = 0
     histogram: LatencyHistogram | None = None
-    """How long the calls took, once there was one."""
+    """The latency histogram, created on the first call."""
 
     def __post_init__(self) -> None:
+        """Derive the argument limits and the key lookup shortcuts from the declaration."""
         self.is_constant_time = bool(self.flags & Flag.FAST) or self.name == "set"
         self.min_args = abs(self.arity)
         self.max_args = self.arity if self.arity > 0 else 1 << 62
@@ -191,36 +200,38 @@ class Command:
 
     @property
     def full_name(self) -> str:
-        """The name as people write it: "CLIENT KILL"."""
+        """The display name, such as "CLIENT KILL"."""
         return self.name.replace("|", " ").upper()
 
     def get_or_create_histogram(self) -> LatencyHistogram:
-        """`spans`, made if there are none yet."""
+        """Return the latency histogram, creating it if necessary."""
         if self.histogram is None:
             self.histogram = LatencyHistogram()
         return self.histogram
 
     def check_arity(self, args: Args) -> None:
-        """CommandError when `args` are too few or too many."""
+        """Raise CommandError if the request has too few or too many arguments."""
         if not self.min_args <= len(args) <= self.max_args:
             raise arity_error(self.name)
 
     def find_key_positions(self, args: Args) -> list[int]:
-        """Indices of all keys in a request, in order of the specs."""
+        """Return the positions of all keys in a request, in key spec order."""
         if self.find_keys is not None:
             return self.find_keys(args)
-        return [at for spec in self.keys for at in spec.find_positions(args)]
+        return [index for spec in self.keys for index in spec.find_positions(args)]
 
     def get_keys(self, args: Args) -> list[bytes]:
-        """All keys of a request."""
+        """Return all keys of a request."""
         if self.key_index > 0:
             return [args[self.key_index]]
         if self.key_slice is not None:
             return args[self.key_slice]
-        return [args[at] for at in self.find_key_positions(args)]
+        return [args[index] for index in self.find_key_positions(args)]
 
     def get_categories(self) -> list[str]:
-        """ACL categories with their "@", as COMMAND INFO prints them: the declared ones and those the flags imply."""
+        """Return the ACL categories as COMMAND INFO prints them, with "@": the declared ones and those implied by the
+        flags.
+        """
         names = list(self.acl)
         implied = (
             (Flag.WRITE, "write"),
@@ -233,7 +244,7 @@ class Command:
         )
         names += [name for flag, name in implied if self.flags & flag and name not in names]
         if "scripting" in names and "read" in names:
-            names.remove("read")  # As in Redis, where who may read may not yet run scripts.
+            names.remove("read")  # As in Redis, @read does not permit running scripts.
         if not self.flags & Flag.FAST:
             names.append("slow")
         return ["@" + name for name in names]
@@ -247,7 +258,7 @@ _GROUP_CATEGORIES = (
 
 
 class CommandGroup:
-    """The commands of one file. `name` is Redis's group: string, hash, generic, connection, server, cluster ..."""
+    """The commands declared in one module. `name` is the Redis command group: string, hash, generic, server and so on."""
 
     def __init__(self, name: str) -> None:
         self.name = name
@@ -271,21 +282,22 @@ class CommandGroup:
         find_keys: KeyFinder | None = None,
         of: str = "",
     ) -> Callable[[Handler], Handler]:
-        """Declare a command. `of` names the container of a subcommand (of="CLIENT": syntax is "CLIENT KILL ...").
+        """Return a decorator that registers a handler as a command.
 
-        acl: categories beyond those that flags imply; None for the group's usual ones.
+        For a subcommand, `of` names the container: of="CLIENT" with the syntax "CLIENT KILL ...". `acl` lists the
+        categories beyond those implied by `flags`; None uses the group's defaults.
         """
-        words = syntax.split()
-        name = f"{words[0]}|{words[1]}".lower() if of else words[0].lower()
+        tokens = syntax.split()
+        name = f"{tokens[0]}|{tokens[1]}".lower() if of else tokens[0].lower()
 
-        moves = find_keys is not None or any(one.count_at is not None for one in keys)
+        has_movable_keys = find_keys is not None or any(item.count_at is not None for item in keys)
 
         def declare(handler: Handler) -> Handler:
             declared = Command(
                 name=name,
                 handler=handler,
                 arity=arity,
-                flags=flags | (Flag.MOVABLEKEYS if moves else Flag.NONE),
+                flags=flags | (Flag.MOVABLEKEYS if has_movable_keys else Flag.NONE),
                 group=self.name,
                 since=since,
                 summary=summary,
@@ -300,8 +312,8 @@ class CommandGroup:
                 find_keys=find_keys,
             )
             if of:
-                parent = next(one for one in self.commands if one.name == of.lower())
-                parent.subcommands[words[1].lower().encode()] = declared
+                parent = next(item for item in self.commands if item.name == of.lower())
+                parent.subcommands[tokens[1].lower().encode()] = declared
             else:
                 self.commands.append(declared)
             return handler
@@ -309,7 +321,9 @@ class CommandGroup:
         return declare
 
     def container(self, name: str, *, since: str, summary: str, acl: tuple[str, ...] | None = None) -> None:
-        """Declare a command that only has subcommands (CLIENT, CONFIG, ...): called bare it is an arity error."""
+        """Declare a command that has only subcommands, such as CLIENT or CONFIG. Calling it without one
+        is an arity error.
+        """
 
         def unreachable(ctx: object, args: Args) -> Reply:
             raise arity_error(name.lower())
@@ -321,7 +335,7 @@ class CommandGroup:
 
 
 class CommandTable:
-    """Every command by name. A name is found as sent: other spellings are added when first met, within a bound."""
+    """All commands by name. Lookup uses the name as sent; mixed-case spellings are cached on first use, up to a limit."""
 
     _SPELLINGS_MAX = 4096
 
@@ -334,14 +348,15 @@ class CommandTable:
                     raise ValueError(f"command {command.name} is declared twice")
                 self.by_name[name] = command
         self.declared = self.by_name
-        """By the names that they are declared with."""
+        """The commands by their original names, ignoring `rename-command`."""
         self.original_names: dict[bytes, bytes] = {}
-        """What `rename-command` has made of names: the new one, and the one that the command is declared with."""
+        """For each name introduced by `rename-command`, the command's original name."""
         self._all = tuple(self.iter_with_subcommands())
         self.spellings = self._build_spellings()
-        """What the executor looks into first. Containers are not in here: their subcommand has to be resolved."""
+        """The executor's first lookup table. It omits container commands, whose subcommand must be resolved."""
 
     def _build_spellings(self) -> dict[bytes, Command]:
+        """Return the lower-case and upper-case names of all commands that have no subcommands and were not renamed."""
         return {
             name: command
             for key, command in self.by_name.items()
@@ -350,7 +365,10 @@ class CommandTable:
         }
 
     def with_renames(self, names: Sequence[tuple[str, str]]) -> CommandTable:
-        """This table as clients see it when these commands have other names, one after the other; "" for none."""
+        """Return the table as clients see it after applying the (old, new) renames in order.
+
+        An empty new name disables a command.
+        """
         if not names:
             return self
         table = copy(self)
@@ -359,19 +377,23 @@ class CommandTable:
             command = table.by_name.pop(old.lower().encode("utf-8", "surrogateescape"))
             if new:
                 table.by_name[new.lower().encode("utf-8", "surrogateescape")] = command
-        table.original_names = {name: one.name.encode() for name, one in table.by_name.items() if name != one.name.encode()}
+        table.original_names = {
+            name: entry.name.encode() for name, entry in table.by_name.items() if name != entry.name.encode()
+        }
         table._all = tuple(table.iter_with_subcommands())
         table.spellings = table._build_spellings()
         return table
 
     @property
     def has_renames(self) -> bool:
-        """Whether clients have to be understood by `as_declared` first."""
+        """Whether `rename-command` is in effect, so that requests must go through `restore_original_name` first."""
         return self.by_name is not self.declared
 
     def restore_original_name(self, args: Args) -> Args:
-        """A client's request with the name that its command is declared with, by which replicas know it. CommandError when
-        clients know none of the name that it says."""
+        """Return the request with its command's original name, which is the name that replicas know.
+
+        Raises: CommandError if the name is unknown to clients, including one that was renamed away.
+        """
         name = args[0].lower()
         if name not in self.by_name:
             raise unknown_command_error(args)
@@ -381,37 +403,40 @@ class CommandTable:
         return iter(self.by_name.values())
 
     def iter_with_subcommands(self) -> Iterator[Command]:
-        """All commands, each with its subcommands behind it."""
+        """Iterate over all commands, each followed by its subcommands."""
         for command in self:
             yield command
             yield from command.subcommands.values()
 
     def count_calls(self) -> int:
-        """How many commands were called since the start or the last CONFIG RESETSTAT."""
+        """Return the total number of command calls since startup or CONFIG RESETSTAT."""
         return sum(map(_CALLS, self._all))
 
     def sum_duration_ns(self) -> int:
-        """What those calls took together."""
+        """Return the total time spent in commands since startup or CONFIG RESETSTAT."""
         return sum(map(_NSEC, self._all))
 
     def reset_stats(self) -> None:
-        """Set all counters of all commands back to 0."""
+        """Reset the call statistics of all commands."""
         for command in self.iter_with_subcommands():
             command.calls = command.nsec = command.rejected = command.failed = 0
             if command.histogram is not None:
                 command.histogram.clear()
 
     def find(self, name: bytes) -> Command | None:
-        """The command of that name in any case, without looking at subcommands."""
+        """Return the top-level command whose original name is `name` (case-insensitive), or None. Caches the spelling."""
         key = name.lower()
         command = self.declared.get(key)
-        usual = command is not None and not command.subcommands and self.by_name.get(key) is command
-        if command is not None and usual and len(self.spellings) < self._SPELLINGS_MAX:
+        is_cacheable = command is not None and not command.subcommands and self.by_name.get(key) is command
+        if command is not None and is_cacheable and len(self.spellings) < self._SPELLINGS_MAX:
             self.spellings[name] = command
         return command
 
     def resolve(self, args: Args) -> Command:
-        """The command or subcommand that a request names. CommandError with Redis's words when there is none."""
+        """Return the command or subcommand that a request names.
+
+        Raises: CommandError, with Redis's text, if there is none.
+        """
         command = self.find(args[0])
         if command is None:
             raise unknown_command_error(args)
@@ -423,28 +448,28 @@ class CommandTable:
         return subcommand
 
     def find_by_full_name(self, name: bytes) -> Command | None:
-        """By full name, "config|get" as COMMAND INFO takes it."""
+        """Return the command with a full name as COMMAND INFO takes it, such as "config|get", or None."""
         parent, _, child = name.lower().partition(b"|")
         command = self.by_name.get(parent)
         return command.subcommands.get(child) if command is not None and child else command
 
 
 def _format_c_string(text: bytes, limit: int) -> str:
-    """As C prints a string: up to its first zero byte."""
+    """Decode at most `limit` bytes of `text`, stopping at the first NUL byte as C's printf does."""
     return text[:limit].partition(b"\0")[0].decode("utf-8", "surrogateescape")
 
 
 def unknown_command_error(args: Args) -> CommandError:
-    """Redis's words, with the name cut at 128 bytes and as many arguments as fit into 128 more."""
-    shown = ""
+    """Return Redis's "unknown command" error, with up to 128 bytes of the name and 128 bytes of arguments."""
+    quoted_args = ""
     for arg in args[1:]:
-        if len(shown) >= 128:
+        if len(quoted_args) >= 128:
             break
-        shown += f"'{_format_c_string(arg, 128 - len(shown))}' "
-    return CommandError(f"ERR unknown command '{_format_c_string(args[0], 128)}', with args beginning with: {shown}")
+        quoted_args += f"'{_format_c_string(arg, 128 - len(quoted_args))}' "
+    return CommandError(f"ERR unknown command '{_format_c_string(args[0], 128)}', with args beginning with: {quoted_args}")
 
 
 def unknown_subcommand_error(args: Args) -> CommandError:
-    """Redis's words for a container's unknown subcommand."""
+    """Return Redis's "unknown subcommand" error."""
     name = args[0].upper().decode("utf-8", "surrogateescape")
     return CommandError(f"ERR unknown subcommand '{_format_c_string(args[1], 128)}'. Try {name} HELP.")

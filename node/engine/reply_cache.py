@@ -1,7 +1,7 @@
-"""Replies of small collections that are read again and again (HGETALL, ZRANGE).
+"""Cache the replies for small collections that are read repeatedly (HGETALL, ZRANGE).
 
-A packed collection is one `bytes` object, and another one as soon as it changes. So a reply that was made of it stays
-right for as long as it is that very object: nobody has to be told of changes, and nothing has to be taken back.
+A packed collection is one immutable `bytes` object, which is replaced on every change. A reply built from it is valid
+for as long as the collection is that same object, so the cache needs no invalidation.
 """
 
 from __future__ import annotations
@@ -10,26 +10,31 @@ from hashslot.node.engine.resp import CachedReply, Reply
 
 _CACHE_SIZE = 256
 _BYTES_MAX = 8192
-"""What a collection may take whose reply is kept: so all of them stay below some megabytes."""
+"""The largest packed collection whose reply is cached. This bounds the cache to a few megabytes."""
 
 
 class ReplyCache:
-    """Replies by the object that they were made of, and by what of it was asked for. Each has one place, by its address:
-    where two have the same, the later one stays."""
+    """A direct-mapped cache of replies, keyed by the packed object's identity and a query.
+
+    On a collision the newer entry wins.
+    """
 
     __slots__ = ("_entries",)
 
     def __init__(self) -> None:
         self._entries: list[tuple[bytes, object, CachedReply] | None] = [None] * _CACHE_SIZE
 
-    def find(self, packed: bytes, asked: object) -> CachedReply | None:
-        """The reply, if it is kept."""
-        kept = self._entries[(id(packed) >> 4) % _CACHE_SIZE]
-        return kept[2] if kept is not None and kept[0] is packed and kept[1] == asked else None
+    def find(self, packed: bytes, query: object) -> CachedReply | None:
+        """Return the cached reply to `query` on the collection `packed`, or None."""
+        entry = self._entries[(id(packed) >> 4) % _CACHE_SIZE]
+        return entry[2] if entry is not None and entry[0] is packed and entry[1] == query else None
 
-    def store(self, packed: bytes, asked: object, reply: Reply) -> CachedReply:
-        """Keep this reply, and return what to answer. The object is kept too, so that none can come to be at its address."""
-        kept = CachedReply(reply)
+    def store(self, packed: bytes, query: object, reply: Reply) -> CachedReply:
+        """Cache `reply` to `query` on `packed` if the collection is small enough, and return it as a `CachedReply`.
+
+        The entry references `packed`, so that no other object can reuse its address.
+        """
+        cached = CachedReply(reply)
         if len(packed) <= _BYTES_MAX:
-            self._entries[(id(packed) >> 4) % _CACHE_SIZE] = (packed, asked, kept)
-        return kept
+            self._entries[(id(packed) >> 4) % _CACHE_SIZE] = (packed, query, cached)
+        return cached

@@ -1,33 +1,32 @@
-"""Python values to RESP2 or RESP3: the only place that knows either (https://redis.io/docs/reference/protocol-spec/).
+"""Encode Python values as RESP2 or RESP3 (https://redis.io/docs/reference/protocol-spec/).
 
-Handlers return plain Python values and this module decides how each looks on the wire:
+Handlers return plain Python values, and only this module knows their wire format:
 
-| value               | RESP3                 | RESP2                           |
-|---------------------|-----------------------|---------------------------------|
-| bytes, bytearray    | bulk string           | bulk string                     |
-| str                 | simple string         | simple string                   |
-| int                 | integer               | integer                         |
-| float               | double                | bulk string                     |
-| HumanDouble         | double, not shortened | bulk string                     |
-| bool                | boolean               | integer 1 or 0                  |
-| None                | null                  | null bulk string                |
-| NULL_ARRAY          | null                  | null array                      |
-| list, tuple         | array                 | array                           |
-| Texts               | array                 | array                           |
-| Pairs, Scored       | array of pairs        | flat array                      |
-| dict, FlatMap       | map                   | flat array                      |
-| Kept                | its value                                               |
-| set, OrderedSet     | set                   | array                           |
-| Verbatim            | verbatim string       | bulk string                     |
-| BigNumber           | big number            | bulk string                     |
-| Attributed          | attribute, then value | value                           |
-| ByName              | map                   | array of arrays of two          |
-| EncodedArray        | array                 | array                           |
-| Alike               | array                 | array                           |
-| Push                | push                  | array                           |
-| Several             | its values, one behind the other, in both               |
-| Encoded             | what it is: bytes of the protocol                       |
-| CommandError        | error                 | error                           |
+    value                  RESP3                   RESP2
+    bytes, bytearray       bulk string             bulk string
+    str                    simple string           simple string
+    int                    integer                 integer
+    float                  double                  bulk string
+    HumanDouble            double, all digits      bulk string
+    bool                   boolean                 integer 1 or 0
+    None                   null                    null bulk string
+    NULL_ARRAY             null                    null array
+    list, tuple            array                   array
+    BulkStrings            array                   array
+    Pairs, ScoredMembers   array of pairs          flat array
+    dict, FlatMap          map                     flat array
+    set, OrderedSet        set                     array
+    Verbatim               verbatim string         bulk string
+    BigNumber              big number              bulk string
+    Attributed             attributes, then value  value
+    NamedPairs             map                     array of pairs
+    EncodedArray           array                   array
+    TemplateArray          array                   array
+    Push                   push                    array
+    CommandError           error                   error
+    CachedReply            its value               its value
+    MultiReply             its values in sequence  its values in sequence
+    EncodedReply           unchanged               unchanged
 """
 
 from __future__ import annotations
@@ -39,13 +38,13 @@ from hashslot.node.engine.errors import CommandError
 from hashslot.node.text.numbers import LongDouble, format_double, format_double_human, format_long_double
 
 Reply = Any
-"""A value of the table above; nesting makes a precise type useless to callers."""
+"""Any value in the table above. A precise recursive type would not help callers."""
 
 OK: Final = "OK"
 
 
 class _NullArray:
-    """The reply of a command that found nothing where it would have returned an array."""
+    """The type of `NULL_ARRAY`, the reply of a command that normally returns an array but found nothing."""
 
     __slots__ = ()
 
@@ -54,78 +53,79 @@ NULL_ARRAY: Final = _NullArray()
 
 
 class Pairs(list[Any]):
-    """A flat list a, b, a, b whose neighbours belong together: RESP3 nests each pair, RESP2 leaves it flat."""
+    """A flat list of pairs (a, b, a, b ...). RESP3 nests each pair; RESP2 leaves the list flat."""
 
     __slots__ = ()
 
 
 class BulkStrings(list[bytes]):
-    """Nothing but `bytes`, so that nobody has to look."""
+    """A list that holds only `bytes`, so the encoder can skip type checks."""
 
     __slots__ = ()
 
 
 class ScoredMembers(Pairs):
-    """Texts (`bytes`) and scores (`float`) in turn."""
+    """Alternating members (`bytes`) and scores (`float`)."""
 
     __slots__ = ()
 
 
 class FlatMap(list[bytes]):
-    """Fields and values in turn, nothing but `bytes`: a map."""
+    """A map as a flat list of alternating fields and values, all `bytes`."""
 
     __slots__ = ()
 
 
 class OrderedSet(list[Any]):
-    """Distinct values that leave in this order, and that need not be hashable."""
+    """A set reply whose distinct values keep their order and need not be hashable."""
 
     __slots__ = ()
 
 
 class Push(list[Any]):
-    """An out-of-band message: its first element names its kind."""
+    """An out-of-band message. Its first element names the message type."""
 
     __slots__ = ()
 
 
 class MultiReply(list[Any]):
-    """Replies that leave one behind the other: SUBSCRIBE answers with a message for each channel."""
+    """Several top-level replies sent in sequence. SUBSCRIBE, for example, sends one per channel."""
 
     __slots__ = ()
 
 
 class EncodedReply(bytes):
-    """What is already in the protocol of whom it is for."""
+    """Bytes that are already encoded in the recipient's RESP version."""
 
     __slots__ = ()
 
 
 ANY_INTEGER: Final = EncodedReply(b":?\r\n")
-"""Stands in the example of an `Alike` for what differs."""
+"""The placeholder for each varying integer in the template of a `TemplateArray`."""
 
 
 class EncodedArray(bytes):
-    """An array whose elements are encoded already, the same in both protocols: see `encoded_array`."""
+    """An array that is already encoded and is the same in RESP2 and RESP3; see `join_encoded_array`."""
 
     __slots__ = ()
 
 
 class TemplateArray:
-    """An array of hundreds of values that differ in their integers only: one by one they would take ten times as long.
+    """An array of many values that differ only in their integers. It encodes ten times faster than a plain list.
 
-    example: one of them, with ANY_INTEGER in place of each; its texts are names. rows: the integers of each, as they leave.
+    `template` is one element with `ANY_INTEGER` in place of each integer; its strings must be fixed names. `rows` holds
+    the integers of each element, in wire order.
     """
 
     __slots__ = ("rows", "template")
 
-    def __init__(self, example: Reply, rows: Collection[tuple[int, ...]]) -> None:
-        self.template = example
+    def __init__(self, template: Reply, rows: Collection[tuple[int, ...]]) -> None:
+        self.template = template
         self.rows = rows
 
 
 class CachedReply:
-    """A value that is replied again and again (`repeats.py`): it does not change, and is encoded once a protocol."""
+    """An immutable reply that is sent repeatedly and encoded once per RESP version; see `node/engine/reply_cache.py`."""
 
     __slots__ = ("resp2", "resp3", "value")
 
@@ -136,13 +136,13 @@ class CachedReply:
 
 
 class NamedPairs(list[Any]):
-    """Pairs of a name and a value, where a name may come again: RESP3 has a map, RESP2 an array of pairs."""
+    """(name, value) pairs in which names may repeat. A map in RESP3, an array of pairs in RESP2."""
 
     __slots__ = ()
 
 
 class Verbatim:
-    """Text for people. `format` is three letters, txt or mkd."""
+    """Human-readable text. `format` has three letters: txt or mkd."""
 
     __slots__ = ("format", "text")
 
@@ -152,7 +152,7 @@ class Verbatim:
 
 
 class HumanDouble:
-    """A double that is written with all its digits (coordinates), or a long one."""
+    """A double or long double that is written with all its digits, as for coordinates."""
 
     __slots__ = ("text",)
 
@@ -161,7 +161,7 @@ class HumanDouble:
 
 
 class BigNumber:
-    """An integer beyond 64 bits."""
+    """An integer that may exceed 64 bits."""
 
     __slots__ = ("value",)
 
@@ -170,7 +170,7 @@ class BigNumber:
 
 
 class Attributed:
-    """A value with attributes (a map) that RESP3 clients may look at and RESP2 clients never see."""
+    """A value with a map of attributes, which only RESP3 clients receive."""
 
     __slots__ = ("attributes", "value")
 
@@ -180,7 +180,7 @@ class Attributed:
 
 
 class NoReply:
-    """No reply at all (CLIENT REPLY OFF, REPLCONF ACK). Encodes to nothing."""
+    """The absence of a reply (CLIENT REPLY OFF, REPLCONF ACK). Encodes to no bytes."""
 
     __slots__ = ()
 
@@ -191,40 +191,41 @@ Encoder = Callable[[Any], bytes]
 
 
 def encode_bulk(value: bytes) -> bytes:
-    """A bulk string, the same in both protocols."""
+    """Encode `value` as a bulk string, which is the same in RESP2 and RESP3."""
     return b"$%d\r\n%b\r\n" % (len(value), value)
 
 
 def encode_request(args: Iterable[bytes]) -> bytes:
-    """A command as clients and replication streams send it: an array of bulk strings."""
+    """Encode a command as clients and replication streams send it: an array of bulk strings."""
     parts = [b"$%d\r\n%b\r\n" % (len(arg), arg) for arg in args]
     return b"*%d\r\n%b" % (len(parts), b"".join(parts))
 
 
 def join_encoded_array(parts: Sequence[bytes]) -> EncodedArray:
-    """An array of values that are encoded already: of bulk strings, requests and such arrays."""
+    """Build an array from elements that are already encoded, such as bulk strings, requests or other arrays."""
     return EncodedArray(b"*%d\r\n%b" % (len(parts), b"".join(parts)))
 
 
 _BULK_HEADERS: Final = [b"$%d\r\n" % size for size in range(1024)]
-"""Formatting a reply costs more than sticking three strings together."""
+"""Precomputed headers: concatenating three strings is faster than formatting one."""
 
 
 _CRLF_BULK_HEADERS: Final = [b"\r\n$%d\r\n" % size for size in range(1024)]
 _PAIR_HEADERS: Final = [b"\r\n*2\r\n$%d\r\n" % size for size in range(1024)]
 _JOIN_THRESHOLD: Final = 8
-"""From so many on, looking whether all are bulk strings pays."""
+"""From this many elements on, it pays to check whether all of them are bulk strings."""
 
 
 def _join_if_all_bulks(values: Collection[Any]) -> bytes | None:
-    """Bulk strings with a line break before each and none behind the last; None when not all values are short bytes."""
+    """Return `_join_bulks(values)` if all values are `bytes`, otherwise None."""
     return _join_bulks(values) if set(map(type, values)) == {bytes} else None
 
 
 def _join_bulks(texts: Collection[bytes]) -> bytes | None:
-    """The same of what is known to be bytes, and not empty; None when one is not short.
+    """Encode a non-empty collection as bulk strings, with a CRLF before each and none after the last.
 
-    Half the time of a call for each: LRANGE and its kin reply with hundreds.
+    Returns None if a string is 1024 bytes or longer. This takes half the time of encoding each one, which matters for
+    LRANGE and similar replies.
     """
     sizes = list(map(len, texts))
     try:
@@ -243,24 +244,25 @@ _SCORE_CACHE_MAX: Final = 8192
 
 
 class _ScoreCache(dict[float, bytes]):
-    """What stands behind a member for its score: made when asked for, and kept while they are few.
+    """Maps a score to the encoded bytes that follow its member. Filled on demand, and cleared when it gets large.
 
-    Formatting a double takes longer than all else about it.
+    Formatting a double is the most expensive part of a sorted-set reply.
     """
 
     def __init__(self, kind: bytes) -> None:
-        """kind: `$` for a bulk string, `,` for a double."""
+        """`kind` is the RESP type of the scores: `$` for a bulk string, `,` for a double."""
         super().__init__()
         self._kind = kind
 
     def __missing__(self, score: float) -> bytes:
+        """Encode `score`, and cache the result unless it is zero."""
         text = format_double(score)
-        made = b"\r\n,%b" % text if self._kind == b"," else b"\r\n$%d\r\n%b" % (len(text), text)
-        if score != 0:  # 0 and -0 are the same key
+        encoded = b"\r\n,%b" % text if self._kind == b"," else b"\r\n$%d\r\n%b" % (len(text), text)
+        if score != 0:  # 0 and -0 would share a dict key.
             if len(self) >= _SCORE_CACHE_MAX:
                 self.clear()
-            self[score] = made
-        return made
+            self[score] = encoded
+        return encoded
 
 
 _encode_score2: Final = _ScoreCache(b"$").__getitem__
@@ -268,14 +270,17 @@ _encode_score3: Final = _ScoreCache(b",").__getitem__
 
 
 class _IntegerCache(dict[int, bytes]):
-    """Encoded integers: the small ones are there, others are made when asked for. Faster to ask than a function."""
+    """Encoded integers: small ones are precomputed, others are encoded on demand.
+
+    A dict lookup is faster than a function call.
+    """
 
     def __missing__(self, value: int) -> bytes:
         return b":%d\r\n" % value
 
 
 class _SimpleStringCache(dict[str, bytes]):
-    """Encoded simple strings, likewise."""
+    """Encoded simple strings: common ones are precomputed, others are encoded on demand."""
 
     def __missing__(self, value: str) -> bytes:
         return b"+%b\r\n" % value.encode("utf-8", "surrogateescape")
@@ -288,13 +293,14 @@ _encode_simple_string: Final = _SimpleStringCache(
 
 
 def keep_only_messages(value: Reply) -> Reply:
-    """What of a reply goes also to a client that wants no replies (CLIENT REPLY OFF): messages of pub/sub."""
+    """Return only the pub/sub messages in a reply, which are sent even under CLIENT REPLY OFF."""
     if type(value) is not MultiReply:
         return NO_REPLY
     return MultiReply([item for item in value if type(item) in (Push, EncodedReply)])
 
 
 def _encode_error(value: CommandError) -> bytes:
+    """Encode an error reply, replacing line breaks with spaces."""
     line = value.text.replace("\r", " ").replace("\n", " ")
     return b"-%b\r\n" % line.encode("utf-8", "surrogateescape")
 
@@ -304,7 +310,10 @@ def _encode_no_reply(value: NoReply) -> bytes:
 
 
 def encode2(value: Reply) -> bytes:
-    """`value` in RESP2. KeyError for a value that is not in this module's table."""
+    """Encode `value` in RESP2.
+
+    Raises: KeyError if its type is not in this module's table.
+    """
     if type(value) is bytes:
         size = len(value)
         return _BULK_HEADERS[size] + value + b"\r\n" if size < 1024 else b"$%d\r\n%b\r\n" % (size, value)
@@ -312,10 +321,12 @@ def encode2(value: Reply) -> bytes:
 
 
 def _encode_multi2(value: MultiReply) -> bytes:
+    """Encode several replies in sequence, in RESP2."""
     return b"".join([encode2(item) for item in value])
 
 
 def _encode_array2(value: Collection[Any]) -> bytes:
+    """Encode a collection as a RESP2 array."""
     if len(value) >= _JOIN_THRESHOLD and (body := _join_if_all_bulks(value)) is not None:
         return b"*%d%b\r\n" % (len(value), body)
     parts = [encode2(item) for item in value]
@@ -323,6 +334,7 @@ def _encode_array2(value: Collection[Any]) -> bytes:
 
 
 def _encode_bulk_strings(value: Sequence[bytes]) -> bytes:
+    """Encode a sequence of `bytes` as an array of bulk strings, which is the same in RESP2 and RESP3."""
     body = _join_bulks(value) if value else b""
     if body is None:
         body = b"".join([b"\r\n$%d\r\n%b" % (len(text), text) for text in value])
@@ -330,11 +342,13 @@ def _encode_bulk_strings(value: Sequence[bytes]) -> bytes:
 
 
 def _encode_flat_map3(value: FlatMap) -> bytes:
+    """Encode alternating fields and values as a RESP3 map."""
     flat = _encode_bulk_strings(value)
     return b"%%%d%b" % (len(value) // 2, flat[flat.index(b"\r") :])
 
 
 def _encode_cached2(value: CachedReply) -> bytes:
+    """Return the RESP2 encoding of a cached reply, computing it on first use."""
     encoded = value.resp2
     if encoded is None:
         encoded = value.resp2 = encode2(value.value)
@@ -342,42 +356,54 @@ def _encode_cached2(value: CachedReply) -> bytes:
 
 
 def _encode_cached3(value: CachedReply) -> bytes:
+    """Return the RESP3 encoding of a cached reply, computing it on first use."""
     encoded = value.resp3
     if encoded is None:
         encoded = value.resp3 = encode3(value.value)
     return encoded
 
 
-def _join_scored_members(value: ScoredMembers, heads: Sequence[bytes], score_text: Callable[[float], bytes]) -> bytes | None:
-    """The elements, a line break before each; None when one is not short. heads: what stands before a member, by size."""
+def _join_scored_members(
+    value: ScoredMembers, headers: Sequence[bytes], encode_score: Callable[[float], bytes]
+) -> bytes | None:
+    """Encode members and scores with a CRLF before each, or return None if a member is 1024 bytes or longer.
+
+    `headers` holds the bytes that precede a member, indexed by its length.
+    """
     members = value[::2]
     parts = [b""] * (3 * len(members))
     try:
-        parts[::3] = [heads[size] for size in map(len, members)]
+        parts[::3] = [headers[size] for size in map(len, members)]
     except IndexError:
         return None
     parts[1::3] = members
-    parts[2::3] = map(score_text, value[1::2])
+    parts[2::3] = map(encode_score, value[1::2])
     return b"".join(parts)
 
 
 def _encode_scored2(value: ScoredMembers) -> bytes:
+    """Encode members and scores as a flat RESP2 array."""
     body = _join_scored_members(value, _CRLF_BULK_HEADERS, _encode_score2)
     return _encode_array2(value) if body is None else b"*%d%b\r\n" % (len(value), body)
 
 
 def _encode_scored3(value: ScoredMembers) -> bytes:
+    """Encode members and scores as a RESP3 array of pairs."""
     body = _join_scored_members(value, _PAIR_HEADERS, _encode_score3)
     return _encode_pairs3(value) if body is None else b"*%d%b\r\n" % (len(value) // 2, body)
 
 
 def _encode_map2(value: dict[Any, Any]) -> bytes:
+    """Encode a dict as a flat RESP2 array of keys and values."""
     parts = [encode2(item) for pair in value.items() for item in pair]
     return b"*%d\r\n%b" % (len(parts), b"".join(parts))
 
 
 def encode3(value: Reply) -> bytes:
-    """`value` in RESP3. KeyError for a value that is not in this module's table."""
+    """Encode `value` in RESP3.
+
+    Raises: KeyError if its type is not in this module's table.
+    """
     if type(value) is bytes:
         size = len(value)
         return _BULK_HEADERS[size] + value + b"\r\n" if size < 1024 else b"$%d\r\n%b\r\n" % (size, value)
@@ -385,15 +411,18 @@ def encode3(value: Reply) -> bytes:
 
 
 def _encode_template_array(value: TemplateArray, encode: Encoder) -> bytes:
+    """Encode the template once with `encode`, then substitute each row's integers into it."""
     row = encode(value.template).replace(b"%", b"%%").replace(ANY_INTEGER, b":%d\r\n")
     return b"*%d\r\n%b" % (len(value.rows), b"".join([row % integers for integers in value.rows]))
 
 
 def _encode_multi3(value: MultiReply) -> bytes:
+    """Encode several replies in sequence, in RESP3."""
     return b"".join([encode3(item) for item in value])
 
 
 def _encode_array3(value: Collection[Any]) -> bytes:
+    """Encode a collection as a RESP3 array."""
     if len(value) >= _JOIN_THRESHOLD and (body := _join_if_all_bulks(value)) is not None:
         return b"*%d%b\r\n" % (len(value), body)
     parts = [encode3(item) for item in value]
@@ -401,16 +430,19 @@ def _encode_array3(value: Collection[Any]) -> bytes:
 
 
 def _encode_pairs3(value: Pairs) -> bytes:
-    pairs = [b"*2\r\n%b%b" % (encode3(value[at]), encode3(value[at + 1])) for at in range(0, len(value), 2)]
+    """Encode a flat list as a RESP3 array of two-element arrays."""
+    pairs = [b"*2\r\n%b%b" % (encode3(value[index]), encode3(value[index + 1])) for index in range(0, len(value), 2)]
     return b"*%d\r\n%b" % (len(pairs), b"".join(pairs))
 
 
 def _encode_named_pairs3(value: NamedPairs) -> bytes:
+    """Encode (name, value) pairs as a RESP3 map."""
     parts = [encode3(item) for pair in value for item in pair]
     return b"%%%d\r\n%b" % (len(value), b"".join(parts))
 
 
 def _encode_set3(value: Collection[Any]) -> bytes:
+    """Encode a collection as a RESP3 set."""
     if len(value) >= _JOIN_THRESHOLD and (body := _join_if_all_bulks(value)) is not None:
         return b"~%d%b\r\n" % (len(value), body)
     parts = [encode3(item) for item in value]
@@ -418,16 +450,19 @@ def _encode_set3(value: Collection[Any]) -> bytes:
 
 
 def _encode_push3(value: Push) -> bytes:
+    """Encode a RESP3 push message."""
     parts = [encode3(item) for item in value]
     return b">%d\r\n%b" % (len(parts), b"".join(parts))
 
 
 def _encode_map3(value: dict[Any, Any]) -> bytes:
+    """Encode a dict as a RESP3 map."""
     parts = [encode3(item) for pair in value.items() for item in pair]
     return b"%%%d\r\n%b" % (len(value), b"".join(parts))
 
 
 def _encode_attributed3(value: Attributed) -> bytes:
+    """Encode a value preceded by its attributes, in RESP3."""
     return b"|" + _encode_map3(value.attributes)[1:] + encode3(value.value)
 
 
@@ -493,5 +528,5 @@ _ENCODERS3: Final[dict[type, Encoder]] = {
 
 
 def append_messages(reply: Reply, messages: list[EncodedReply]) -> Reply:
-    """A reply with messages behind it."""
+    """Return `reply` followed by the push `messages`, or just `reply` if there are none."""
     return MultiReply([reply, *messages]) if messages else reply

@@ -1,13 +1,13 @@
-"""Cursors over dicts: the guarantee of SCAN without state.
+"""Stateless SCAN cursors over Python dicts.
 
-What is there from the first call to the last is returned at least once. A dict keeps insertion order and a deletion
-moves later entries down, so positions are walked *downwards*: a cursor is the number of entries still to come, and what
-has not been returned is never jumped over; at worst an entry comes twice.
+An entry that exists from the first call to the last is returned at least once. A dict keeps insertion order, and a
+deletion shifts later entries to lower positions. Positions are therefore visited in descending order: the cursor is the
+number of entries still to come. No entry is ever skipped; at worst one is returned twice.
 
-Reaching a position in a dict costs a walk from its end, which would make a scan of a big dict quadratic. So when a scan
-has come far into one, the order is listed, and kept while somebody scans. A cursor stays good with any *later* order (what
-is still to come can only have moved down), never with an earlier one: hence a page that was taken without the listing drops
-it, and one that was dropped is simply made again.
+Reaching a position in a dict means iterating from its end, which would make scanning a large dict quadratic. Once a
+scan is deep into a dict, its keys are therefore copied to a list (a listing) that is cached during the scan. A cursor
+stays valid for any later ordering, because remaining entries only move down, but not for an earlier one. So a page
+served without the listing drops it, and a dropped listing is simply rebuilt.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ _LISTINGS_MAX = 4
 
 
 class DictScanner:
-    """The listings of the dicts that are being scanned, each under a name of the owner's choice."""
+    """Pages through dicts, caching the key lists of large ones. The caller identifies each dict by a name of its choice."""
 
     __slots__ = ("_listings",)
 
@@ -28,14 +28,14 @@ class DictScanner:
         self._listings: dict[object, list[bytes]] = {}
 
     def clear(self) -> list[list[bytes]]:
-        """Forget all listings: the dicts were replaced. Returns them, since freeing long ones takes its time."""
+        """Drop all listings because the dicts were replaced. Return them, so that the caller can free long ones lazily."""
         listings, self._listings = self._listings, {}
         return list(listings.values())
 
     def get_page(self, name: object, entries: dict[bytes, Any], position: int, count: int) -> tuple[int, list[bytes]]:
-        """The next `count` keys of `entries`, and the position to go on from: 0 when all were returned.
+        """Return the next position (0 at the end) and up to `count` keys of `entries`.
 
-        position: what the last call returned, 0 to begin. Fewer keys may come, since some may be gone by now.
+        `position` is the result of the previous call, or 0 to start. A page may be short if keys have been deleted.
         """
         size = len(entries)
         end = min(position or size, size)
@@ -53,6 +53,7 @@ class DictScanner:
         return first, [key for key in reversed(listing[first:end]) if key in entries]
 
     def _create_listing(self, name: object, entries: dict[bytes, Any]) -> list[bytes]:
+        """Cache and return the list of keys in `entries`, evicting the oldest listing if the cache is full."""
         self._listings.pop(name, None)
         if len(self._listings) >= _LISTINGS_MAX:
             self._listings.pop(next(iter(self._listings)))

@@ -1,4 +1,4 @@
-"""What a node counts while it runs; INFO and CONFIG RESETSTAT are the readers."""
+"""The node's runtime counters, which INFO reports and CONFIG RESETSTAT clears."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ _SAMPLES = 16
 
 
 class RateSampler:
-    """An instantaneous per-second rate: the mean over the last 16 samples, as in Redis."""
+    """The instantaneous per-second rate of a counter: the mean of the last 16 samples, as in Redis."""
 
     def __init__(self) -> None:
         self._samples: deque[float] = deque([0.0] * _SAMPLES, maxlen=_SAMPLES)
@@ -17,7 +17,7 @@ class RateSampler:
         self._last_ms = 0
 
     def sample(self, value: int, now_ms: int) -> None:
-        """Note that the counter stands at `value` now."""
+        """Record the counter's current `value`."""
         elapsed_ms = now_ms - self._last_ms
         if self._last_ms and elapsed_ms > 0:
             self._samples.append(max(0, value - self._last_value) * 1000 / elapsed_ms)
@@ -31,7 +31,7 @@ class RateSampler:
 
 @dataclass(slots=True)
 class Stats:
-    """Counters since the start or the last CONFIG RESETSTAT."""
+    """Counters since startup or the last CONFIG RESETSTAT."""
 
     connections_received: int = 0
     net_input_bytes: int = 0
@@ -44,16 +44,16 @@ class Stats:
     sync_partial_err: int = 0
     expired_keys: int = 0
     expired_keys_active: int = 0
-    """Those of them that nobody had asked for."""
+    """The expired keys that active expiry found, as opposed to a client's access."""
     expired_subkeys: int = 0
-    """Fields of hashes."""
+    """Expired hash fields."""
     expired_subkeys_active: int = 0
     expired_time_cap_reached: int = 0
     evicted_keys: int = 0
     evicted_clients: int = 0
     evicted_scripts: int = 0
     lazyfreed_objects: int = 0
-    """Values that were dropped, and freed little by little."""
+    """Values that were freed incrementally."""
     keyspace_hits: int = 0
     keyspace_misses: int = 0
     query_buffer_limit_disconnections: int = 0
@@ -67,11 +67,11 @@ class Stats:
     latest_fork_usec: int = 0
     event_loop_cycles: int = 0
     event_loop_ns: int = 0
-    """Loop turns in which clients were served natively, and how long they were."""
+    """The number and total duration of the event-loop iterations in which the native engine served clients."""
     errors: dict[str, int] = field(default_factory=dict)
-    """Error replies by their code."""
+    """Error replies by error code."""
     denied: dict[str, int] = field(default_factory=dict)
-    """What users may not do, by what was missing: "auth", "command", "key", "channel", "database"."""
+    """ACL denials by reason: "auth", "command", "key", "channel", "database" or "tls-cert"."""
     ops: RateSampler = field(default_factory=RateSampler)
     input_rate: RateSampler = field(default_factory=RateSampler)
     output_rate: RateSampler = field(default_factory=RateSampler)
@@ -81,19 +81,19 @@ class Stats:
     event_loop_ns_rate: RateSampler = field(default_factory=RateSampler)
 
     def record_error(self, code: str) -> None:
-        """Count an error reply. Codes are few, but a client could invent them: the dict is bounded."""
+        """Count an error reply. At most 128 distinct codes are tracked, because scripts can invent codes."""
         self.total_error_replies += 1
         if code in self.errors or len(self.errors) < 128:
             self.errors[code] = self.errors.get(code, 0) + 1
 
     def undo_error(self, code: str) -> None:
-        """One that was counted will be counted again."""
+        """Undo `record_error` for an error that is about to be counted again."""
         self.total_error_replies -= 1
         if (count := self.errors.pop(code, 0)) > 1:
             self.errors[code] = count - 1
 
     def sample(self, commands_processed: int, now_ms: int) -> None:
-        """Feed the per-second rates: every 100 ms."""
+        """Update the per-second rates. Called every 100 ms."""
         self.ops.sample(commands_processed, now_ms)
         self.input_rate.sample(self.net_input_bytes, now_ms)
         self.output_rate.sample(self.net_output_bytes, now_ms)
@@ -103,7 +103,7 @@ class Stats:
         self.event_loop_ns_rate.sample(self.event_loop_ns, now_ms)
 
     def reset(self) -> None:
-        """CONFIG RESETSTAT."""
+        """Reset all counters (CONFIG RESETSTAT)."""
         fresh = Stats()
-        for one in fields(self):
-            setattr(self, one.name, getattr(fresh, one.name))
+        for counter in fields(self):
+            setattr(self, counter.name, getattr(fresh, counter.name))

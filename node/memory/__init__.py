@@ -1,1 +1,1 @@
-"""What data and clients may take in memory, and who goes when that is full."""
+"""Memory accounting and limits: `maxmemory`, key eviction, client eviction, and LRU and LFU data."""

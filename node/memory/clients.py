@@ -1,7 +1,7 @@
-"""What clients take in memory, and who is closed when all of them together take more than `maxmemory-clients`.
+"""Estimate the memory used by clients, and evict clients when the total exceeds `maxmemory-clients`.
 
-The largest go first, as in Redis: by sizes that double, from the greatest down. Replicas, the primary and those that have
-said CLIENT NO-EVICT stay.
+As in Redis, clients are grouped into power-of-two size classes and the largest are closed first. Replicas, the primary
+and clients that set CLIENT NO-EVICT are never evicted.
 """
 
 from __future__ import annotations
@@ -18,16 +18,17 @@ if TYPE_CHECKING:
 log = logging.getLogger("hashslot")
 
 CLIENT_BYTES = 4096
-"""Of a client that has sent nothing: its connection, and what is known of it."""
+"""The cost of an idle client: its connection and its state."""
 _NAME_BYTES = 450
-"""Of a key that it waits for or watches, or a channel or pattern that it listens to: its places in the tables of these."""
+"""The cost of the table entries for one blocked or watched key, or one subscribed channel or pattern."""
 _LIMIT_MIN = 128 * 1024
-"""With less nobody could talk to this node, not even to set another limit."""
+"""With a lower limit no client could talk to this node, not even to raise the limit."""
 
 
 def estimate_client_memory(client: Client) -> int:
-    """Bytes that a client takes: what it has sent and what waits for it, the requests of its transaction included, and the
-    names under which it is to hear of something."""
+    """Return the bytes used by `client`: input and output buffers, queued requests, and its watched keys, blocked keys
+    and subscriptions.
+    """
     names = client.blocked_key_count
     if client.transaction is not None:
         names += len(client.transaction.watched)
@@ -38,20 +39,20 @@ def estimate_client_memory(client: Client) -> int:
 
 
 def get_queued_bytes(client: Client) -> int:
-    """Bytes of the requests that wait for EXEC."""
+    """Return the size of the requests that `client` has queued for EXEC."""
     return 0 if client.transaction is None else client.transaction.queued_bytes
 
 
 def get_client_memory_limit(node: Node) -> int:
-    """What clients may take together; 0 for no limit. A share of `maxmemory` is one only while that is set."""
+    """Return `maxmemory-clients` in bytes, or 0 for no limit. A percentage applies only while `maxmemory` is set."""
     config = node.config
-    asked = config.maxmemory_clients
-    limit = config.maxmemory * -asked // 100 if asked < 0 else asked
+    setting = config.maxmemory_clients
+    limit = config.maxmemory * -setting // 100 if setting < 0 else setting
     return max(limit, _LIMIT_MIN) if limit else 0
 
 
 def evict_clients(node: Node) -> None:
-    """Close the largest clients until the others take less than they may."""
+    """Close the largest clients until the total client memory is below the limit."""
     limit = get_client_memory_limit(node)
     if not limit:
         return
@@ -63,7 +64,7 @@ def evict_clients(node: Node) -> None:
     total = sum(sizes.values())
     if total < limit:
         return
-    for client in sorted(sizes, key=lambda one: sizes[one].bit_length(), reverse=True):
+    for client in sorted(sizes, key=lambda candidate: sizes[candidate].bit_length(), reverse=True):
         if client.no_evict or client.closing:
             continue
         log.log(NOTICE, "Evicting client %d (%s) for maxmemory-clients: %d bytes", client.id, client.address, sizes[client])

@@ -1,7 +1,8 @@
-"""Which key goes when memory is full: of `maxmemory-samples` keys, and the worst that were met before, the one that was used
-longest ago, is used least, or expires first.
+"""Choose the key to evict when memory is full.
 
-The native engine chooses in C, by the same rules (`native/eviction.h`); here they are for plain Python.
+The candidates are `maxmemory-samples` random keys plus a pool of the best candidates from earlier samples. The one that
+is least recently used, least frequently used or first to expire is chosen. The native engine applies the same rules in
+C (`eviction.h`); this module implements them for the Python engine.
 """
 
 from __future__ import annotations
@@ -18,13 +19,18 @@ if TYPE_CHECKING:
 
 _POOL_SIZE = 16
 _ORDERS = {"lru": 1, "lrm": 1, "lfu": 2, "ttl": 3, "random": 4}
-"""Under lru and lrm keys are noted for different reasons, and chosen alike."""
+"""LRU and LRM differ in what counts as a use, but choose keys the same way."""
 _VOLATILE_FLAG = 8
 
 
 class EvictionPolicy(NamedTuple):
-    """A `maxmemory-policy`. number: as the native engine has it; 0 where nothing is evicted. only_due: keys without a
-    deadline stay."""
+    """A parsed `maxmemory-policy`.
+
+    Attributes:
+        native_code: The policy's number in the native engine; 0 for `noeviction`.
+        order: "lru", "lrm", "lfu", "ttl" or "random".
+        volatile_only: Only keys with an expiry time may be evicted.
+    """
 
     native_code: int
     order: str
@@ -33,10 +39,10 @@ class EvictionPolicy(NamedTuple):
     @staticmethod
     @cache
     def from_name(name: str) -> EvictionPolicy:
-        """By its name."""
-        which, _, order = name.partition("-")
-        only_due = which == "volatile"
-        return EvictionPolicy(_ORDERS[order] + _VOLATILE_FLAG * only_due if order else 0, order, only_due)
+        """Parse a policy name such as "allkeys-lru"."""
+        scope, _, order = name.partition("-")
+        volatile_only = scope == "volatile"
+        return EvictionPolicy(_ORDERS[order] + _VOLATILE_FLAG * volatile_only if order else 0, order, volatile_only)
 
     @property
     def is_random(self) -> bool:
@@ -44,17 +50,20 @@ class EvictionPolicy(NamedTuple):
 
 
 class EvictionSampler:
-    """Remembers what it has met, by database."""
+    """Samples keys for eviction, keeping a pool of good candidates for each database."""
 
     def __init__(self, node: Node) -> None:
         self._node = node
         self._pools: dict[int, dict[bytes, int]] = {}
         self._unsampled: dict[int, list[bytes]] = {}
-        """Keys that were not drawn yet in this round."""
+        """For each database, the keys not yet sampled in this round."""
         self._policy = 0
 
     def choose_victim(self, database: Database, policy: EvictionPolicy) -> tuple[int, bytes] | None:
-        """How much a key is worth removing, and the key; None where none may go."""
+        """Return (score, key) for the best key to evict from `database`, or None if no key is evictable.
+
+        Higher scores go first.
+        """
         samples = self._node.config.maxmemory_samples
         if NATIVE:
             served = _build_visible_slot_map(database) if database.hidden else None
@@ -63,43 +72,48 @@ class EvictionSampler:
             self._pools.clear()
             self._unsampled.clear()
             self._policy = policy.native_code
-        found = self._sample_keys(database, policy, 1 if policy.is_random else samples)
+        sample = self._sample_keys(database, policy, 1 if policy.is_random else samples)
         if policy.is_random:
-            return (0, found[0]) if found else None
-        met = self._pools.setdefault(database.index, {})
-        met |= {key: self._compute_score(database, key, policy) for key in found}
-        while met:
-            key = max(met, key=met.__getitem__)
-            worth = met.pop(key)
-            if self._is_evictable(database, key, policy) and self._compute_score(database, key, policy) >= worth:
-                for least in sorted(met, key=met.__getitem__)[: max(0, len(met) - _POOL_SIZE)]:
-                    del met[least]
-                return worth, key
+            return (0, sample[0]) if sample else None
+        pool = self._pools.setdefault(database.index, {})
+        pool |= {key: self._compute_score(database, key, policy) for key in sample}
+        while pool:
+            key = max(pool, key=pool.__getitem__)
+            score = pool.pop(key)
+            if self._is_evictable(database, key, policy) and self._compute_score(database, key, policy) >= score:
+                for least in sorted(pool, key=pool.__getitem__)[: max(0, len(pool) - _POOL_SIZE)]:
+                    del pool[least]
+                return score, key
         return None
 
     def _sample_keys(self, database: Database, policy: EvictionPolicy, count: int) -> list[bytes]:
-        """So many keys that may go, or all there are: each once a round, which lists them."""
-        found: list[bytes] = []
-        left, random = self._unsampled.setdefault(database.index, []), self._node.random
+        """Return up to `count` random evictable keys.
+
+        The keys are listed once per round, and each is sampled once per round.
+        """
+        sample: list[bytes] = []
+        unsampled, random = self._unsampled.setdefault(database.index, []), self._node.random
         rounds = 0
-        while len(found) < count:
-            if not left:
+        while len(sample) < count:
+            if not unsampled:
                 rounds += 1
-                left += () if rounds > 1 else database.expires if policy.volatile_only else database.keys()
-                if not left:
+                unsampled += () if rounds > 1 else database.expires if policy.volatile_only else database.keys()
+                if not unsampled:
                     break
-            at = random.randrange(len(left))
-            left[at], left[-1] = left[-1], left[at]
-            key = left.pop()
+            index = random.randrange(len(unsampled))
+            unsampled[index], unsampled[-1] = unsampled[-1], unsampled[index]
+            key = unsampled.pop()
             if self._is_evictable(database, key, policy):
-                found.append(key)
-        return found
+                sample.append(key)
+        return sample
 
     def _is_evictable(self, database: Database, key: bytes, policy: EvictionPolicy) -> bool:
+        """Return whether `key` exists, is visible, and has an expiry time if the policy requires one."""
         slot = database.get_slot(key)
         return key in database.get_visible_keys(slot) and (not policy.volatile_only or key in database.expires)
 
     def _compute_score(self, database: Database, key: bytes, policy: EvictionPolicy) -> int:
+        """Return the eviction score of `key` under `policy`. Keys with higher scores are evicted first."""
         if policy.order == "ttl":
             return -database.expires[key]
         access = self._node.key_access
@@ -107,7 +121,7 @@ class EvictionSampler:
 
 
 def _build_visible_slot_map(database: Database) -> bytes:
-    """One byte a slot, 0 for those whose keys nobody may see."""
+    """Return one byte per slot: 1 if its keys are visible, 0 if it is hidden."""
     slots = bytearray(b"\x01" * len(database.slots))
     for slot in database.hidden:
         slots[slot] = 0

@@ -1,4 +1,4 @@
-"""What lies above memory, as far as it is used here. For type checkers only: see `node/engine/above.py`."""
+"""What the `memory` subpackage needs from the layers above it. For type checking only; see `node/engine/interfaces.py`."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from hashslot.node.scripts.script_cache import ScriptCache
 
 
 class Node(interfaces.Node, Protocol):
-    """The node whose memory has an end."""
+    """The node as seen by the `memory` subpackage."""
 
     key_access: KeyAccessTracker
     aof: AppendOnlyFile
@@ -31,7 +31,7 @@ class Node(interfaces.Node, Protocol):
 
 
 class MemoryAccounting(MemoryHooks, Protocol):
-    """`limit.py`, as its reports see it."""
+    """`MemoryLimiter` as seen by the memory report."""
 
     reusable_bytes: int
     uncounted_bytes: int

@@ -1,17 +1,18 @@
-"""When keys were last used and how often: what OBJECT IDLETIME and FREQ tell.
+"""Record when and how often keys are used, for eviction, OBJECT IDLETIME and OBJECT FREQ.
 
-Noting every access would cost each request a dict store and each key some 100 bytes, so nothing is noted until
-somebody wants to know: an LRU, LRM or LFU `maxmemory-policy`, the first OBJECT IDLETIME, or RESTORE with IDLETIME or FREQ.
-From then on the reason `Unusual.NOTED` sends requests through the executor's slow way, which calls `note`. Keys that
-were not used since then count as used when the noting began: an idle time may be told too short, never too long.
+In the Python engine, recording costs a dict store per request and about 100 bytes per key. It therefore starts only
+when needed: with an LRU, LRM or LFU `maxmemory-policy`, the first OBJECT IDLETIME, or RESTORE with IDLETIME or FREQ.
+From then on, `SlowPathFlags.RECORDING_ACCESS` sends requests through the executor's slow path, which calls
+`record_access`. A key that has not been used since counts as used when recording started, so an idle time can be too
+short but never too long.
 
-In the native engine each key has room for its note, in seconds or minutes as in Redis, and native handlers note the keys
-that they use.
+In the native engine, every entry has a field for this data, in seconds or minutes as in Redis, and native handlers
+update it themselves.
 
-Under an LRM policy (Redis 8.8) a key counts as used when it changes, and never else.
+Under an LRM policy (Redis 8.8), a key counts as used only when it is modified.
 
-The frequency is Redis's logarithmic counter (`evict.c`: 0 to 255, starting at 5, growing with a probability that
-shrinks, losing one each `lfu-decay-time` minutes).
+The frequency is Redis's logarithmic counter (`evict.c`). It ranges from 0 to 255, starts at 5, grows with decreasing
+probability, and drops by one every `lfu-decay-time` minutes.
 """
 
 from __future__ import annotations
@@ -38,38 +39,42 @@ _PRUNE_THRESHOLD = 1024
 
 
 def _counts_as_access(command: Command) -> bool:
-    """Whether the command uses the values of its keys, and not only looks at what is told about them."""
+    """Return whether `command` updates its keys' LRU and LFU data. Commands such as TTL, TYPE and OBJECT do not."""
     if command.name in _NO_TOUCH_COMMANDS or command.name.startswith("object|"):
         return False
     return any(spec.flags != "not_key" for spec in command.keys)
 
 
 class _DictAccessStore:
-    """Last use (unix ms) and frequency by key, one dict a database."""
+    """The Python engine's access data: (last use as Unix ms, frequency) by key, in one dict per database."""
 
     def __init__(self) -> None:
         self._by_database: dict[int, dict[bytes, tuple[int, int]]] = {}
 
     def get(self, number: int, data: Any, key: bytes) -> tuple[int, int] | None:
-        """What was noted of a key of this database. data: what holds its keys."""
+        """Return the last use and frequency of `key` in database `number`, or None. `data` is used only by the native
+        store.
+        """
         return self._by_database.get(number, {}).get(key)
 
     def put(self, database: Database, key: bytes, last_ms: int, frequency: int) -> None:
-        """Note it, also of a key that is about to be made."""
-        notes = self._by_database.setdefault(database.index, {})
-        if len(notes) > _PRUNE_THRESHOLD and len(notes) > 2 * len(database):
-            notes = {name: note for name, note in notes.items() if name in database.get_mapping(name)}
-            self._by_database[database.index] = notes
-        notes[key] = (last_ms, frequency)
+        """Record the last use and frequency of `key`, which need not exist yet. Occasionally prunes records of deleted
+        keys.
+        """
+        records = self._by_database.setdefault(database.index, {})
+        if len(records) > _PRUNE_THRESHOLD and len(records) > 2 * len(database):
+            records = {name: record for name, record in records.items() if name in database.get_mapping(name)}
+            self._by_database[database.index] = records
+        records[key] = (last_ms, frequency)
 
     def swap(self, one: Database, other: Database) -> None:
-        """SWAPDB: the notes go with the keys."""
-        notes, first, second = self._by_database, one.index, other.index
-        notes[first], notes[second] = notes.get(second, {}), notes.get(first, {})
+        """Exchange the records of two databases (SWAPDB)."""
+        records, first, second = self._by_database, one.index, other.index
+        records[first], records[second] = records.get(second, {}), records.get(first, {})
 
 
 class _NativeAccessStore:
-    """The same in the entries of the native engine, 24 bits each: `native/table.h` says what they mean."""
+    """The native engine's access data: a 24-bit clock in each table entry, whose format is defined in `table.h`."""
 
     def __init__(self, node: Node) -> None:
         self._node = node
@@ -79,7 +84,7 @@ class _NativeAccessStore:
         return self._node.config.maxmemory_policy.endswith("lfu")
 
     def get(self, number: int, data: Any, key: bytes) -> tuple[int, int] | None:
-        """What was noted of a key of this database. data: what holds its keys."""
+        """Return the last use and frequency of `key` in the native keyspace `data`, or None if nothing was recorded."""
         clock = data.get_access_clock(key)
         if not clock:
             return None
@@ -89,17 +94,18 @@ class _NativeAccessStore:
         return (now - ago) * unit_ms, clock & 255 if self._is_lfu else _INITIAL_FREQUENCY
 
     def put(self, database: Database, key: bytes, last_ms: int, frequency: int) -> None:
-        """Note it, also of a key that is about to be made."""
+        """Record the last use and frequency of `key`, which need not exist yet."""
         get_native_keyspace(database).set_access_clock(key, self._encode_clock(last_ms, frequency))
         self.tick([database])
 
     def _encode_clock(self, last_ms: int, frequency: int) -> int:
+        """Pack the last use into a 24-bit clock: minutes plus the frequency under LFU, otherwise seconds."""
         if self._is_lfu:
             return (last_ms // _MS_PER_MINUTE & 0xFFFF) << 8 | frequency
         return last_ms // 1000 & 0xFFFFFF or 1
 
     def tick(self, databases: Sequence[Database]) -> None:
-        """Time goes on: tell the tables, for keys that are made or used without `put`."""
+        """Pass the current clock and LFU settings to the native keyspaces, for keys that native handlers create or use."""
         config = self._node.config
         growth = config.lfu_log_factor + 1 if self._is_lfu else 0
         for database in databases:
@@ -110,98 +116,103 @@ class _NativeAccessStore:
 
 
 def is_lrm_policy(policy: str) -> bool:
-    """Whether keys count as used when they change."""
+    """Return whether `policy` evicts the least recently modified keys."""
     return policy.endswith("lrm")
 
 
 class KeyAccessTracker:
-    """One per node. Times are unix ms."""
+    """Records the last use and access frequency of the node's keys. Times are Unix time in ms."""
 
     observed_keys: ClassVar[dict[tuple[int, bytes], object]] = {}
-    """As an `Observer` it need not hear of what the native engine changes, which notes that itself."""
+    """Always empty: the native engine records its own changes, so this observer needs none of them."""
 
     def __init__(self, node: Node) -> None:
         self._node = node
         self.started_ms = 0
-        """Since when accesses are noted; 0: they are not."""
+        """When recording started; 0 while it is off."""
         self._store = _NativeAccessStore(node) if NATIVE else _DictAccessStore()
         node.config.on_change("maxmemory-policy", self._on_policy_changed)
         self._on_policy_changed(node.config.maxmemory_policy)
 
     @property
     def is_lfu(self) -> bool:
-        """Whether the policy is an LFU one, under which frequencies are counted and idle times are not told."""
+        """Whether an LFU policy is active, under which frequencies are counted and idle times are not reported."""
         return self._node.config.maxmemory_policy.endswith("lfu")
 
     def start_recording(self) -> None:
-        """Note accesses from now on."""
+        """Start recording key accesses, unless recording is already on."""
         if not self.started_ms:
             self.started_ms = self._node.now_ms
             self._node.set_slow_path_flag(SlowPathFlags.RECORDING_ACCESS, True)
             self.tick()
 
     def record_access(self, client: Client, command: Command, args: Args) -> None:
-        """A request is about to run: its keys count as used, where Redis has it so."""
+        """Mark the keys of a request that is about to run as used, in the cases where Redis does."""
         if not self.started_ms or is_lrm_policy(self._node.config.maxmemory_policy):
             return
         if command.name != "touch" and (client.no_touch or not _counts_as_access(command)):
             return
         database, now_ms = client.database, self._node.now_ms
         for key in command.get_keys(args):
-            there = key in database.get_mapping(key)
-            frequency = self._increment_frequency(self.get_frequency(database, key)) if there else _INITIAL_FREQUENCY
+            exists = key in database.get_mapping(key)
+            frequency = self._increment_frequency(self.get_frequency(database, key)) if exists else _INITIAL_FREQUENCY
             self._store.put(database, key, now_ms, frequency)
 
     def on_key_changed(self, database: Database, event: str, key: bytes) -> None:
-        """Under an LRM policy: a key was changed."""
+        """Mark a modified key as used. Called only under an LRM policy."""
         self._store.put(database, key, self._node.now_ms, _INITIAL_FREQUENCY)
 
     def on_database_replaced(self, database: Database, by: Database | None) -> None:
-        """Tell the tables that come the time, too."""
+        """Refresh the native keyspaces' clocks when a database is replaced."""
         self.tick()
 
     def tick(self) -> None:
-        """Time goes on: for keys that are used without `note`."""
+        """Advance the native keyspaces' clocks, for keys that are used without `record_access`."""
         if self.started_ms and isinstance(self._store, _NativeAccessStore):
             self._store.tick(self._node.databases)
 
     def get_idle_ms(self, database: Database, key: bytes) -> int:
-        """For how long `key` was not used. Begins noting."""
+        """Return how long `key` has been unused. Starts recording if it is off."""
         self.start_recording()
         return self._compute_idle_ms(self._store.get(database.index, database.data, key))
 
-    def _compute_idle_ms(self, found: tuple[int, int] | None) -> int:
-        last_ms, _ = found or (self.started_ms, 0)
+    def _compute_idle_ms(self, record: tuple[int, int] | None) -> int:
+        """Return the time since the last use in `record`, or since recording started if there is no record."""
+        last_ms, _ = record or (self.started_ms, 0)
         return max(0, self._node.now_ms - last_ms)
 
     def get_frequency(self, database: Database, key: bytes) -> int:
-        """The logarithmic frequency of `key` after its decay, 0 to 255."""
+        """Return the LFU counter of `key` after decay, from 0 to 255."""
         return self._compute_decayed_frequency(self._store.get(database.index, database.data, key))
 
-    def _compute_decayed_frequency(self, found: tuple[int, int] | None) -> int:
+    def _compute_decayed_frequency(self, record: tuple[int, int] | None) -> int:
+        """Return the LFU counter in `record` (the initial value if None), reduced according to `lfu-decay-time`."""
         node = self._node
-        last_ms, frequency = found or (self.started_ms, _INITIAL_FREQUENCY)
+        last_ms, frequency = record or (self.started_ms, _INITIAL_FREQUENCY)
         decay_minutes = node.config.lfu_decay_time
         if decay_minutes:
             frequency -= (node.now_ms - last_ms) // _MS_PER_MINUTE // decay_minutes
         return max(0, frequency)
 
-    # In RDB files, as far as the policy goes by it --------------------------------------------------------------
+    # Access data in RDB files, if the eviction policy uses it ---------------------------------------------------------
 
     @property
     def rdb_access_encoder(self) -> Callable[[int, Any, bytes], bytes] | None:
-        """What gives the bytes that stand before a key in a file: of the number of its database, what holds the keys, and
-        its name. None where nothing does."""
+        """The function that encodes a key's LRU or LFU opcode for an RDB file, or None if the policy uses neither.
+
+        It takes the database number, the keyspace and the key.
+        """
         return self._encode_rdb_access if self._node.config.maxmemory_policy.endswith(("lru", "lfu")) else None
 
     def _encode_rdb_access(self, number: int, data: Any, key: bytes) -> bytes:
-        found = self._store.get(number, data, key)
+        """Return the RDB opcode with the frequency (under LFU) or idle time of `key` in database `number`."""
+        record = self._store.get(number, data, key)
         if self.is_lfu:
-            return encode_eviction_info(None, self._compute_decayed_frequency(found))
-        return encode_eviction_info(self._compute_idle_ms(found) // 1000, None)
+            return encode_eviction_info(None, self._compute_decayed_frequency(record))
+        return encode_eviction_info(self._compute_idle_ms(record) // 1000, None)
 
     def store_loaded_key(self, database: Database, record: KeyRecord) -> None:
-        """Put a key as it was in a file."""
+        """Store a key loaded from an RDB file, with its idle time or frequency if that is being recorded."""
         database.store(record.key, record.value, record.expire_ms)
         now_ms = self._node.now_ms
         if self.is_lfu and record.freq is not None:
@@ -210,7 +221,7 @@ class KeyAccessTracker:
             self._store.put(database, record.key, now_ms - record.idle_s * 1000, _INITIAL_FREQUENCY)
 
     def restore_access(self, database: Database, key: bytes, idle_ms: int | None, frequency: int | None) -> None:
-        """RESTORE with IDLETIME or FREQ: whichever of the two the policy uses is noted."""
+        """Apply the IDLETIME or FREQ option of RESTORE, whichever the eviction policy uses."""
         self.start_recording()
         if self.is_lfu and frequency is not None:
             self._store.put(database, key, self._node.now_ms, frequency)
@@ -218,11 +229,12 @@ class KeyAccessTracker:
             self._store.put(database, key, self._node.now_ms - idle_ms, _INITIAL_FREQUENCY)
 
     def swap(self, one: Database, other: Database) -> None:
-        """SWAPDB: the notes go with the keys."""
+        """Exchange the access data of two databases (SWAPDB)."""
         if isinstance(self._store, _DictAccessStore):
             self._store.swap(one, other)
 
     def _increment_frequency(self, frequency: int) -> int:
+        """Return the LFU counter after one access. It grows with a probability that falls as it rises (`lfu-log-factor`)."""
         if frequency >= _FREQUENCY_MAX:
             return frequency
         base = max(0, frequency - _INITIAL_FREQUENCY)
@@ -230,6 +242,7 @@ class KeyAccessTracker:
         return frequency + (self._node.random.randrange(odds) == 0)
 
     def _on_policy_changed(self, policy: str) -> None:
+        """Start recording if `policy` needs access data, and observe key changes if it is an LRM policy."""
         observers = self._node.observers
         if self in observers:
             observers.remove(self)

@@ -1,12 +1,13 @@
-"""How much memory this node takes, and what happens when that is more than `maxmemory`.
+"""Measure the node's memory use, and enforce `maxmemory`.
 
-What is counted is the process, as the system sees it. Most of it is known at any moment: the tables of the native engine
-and their entries, with every byte that is taken or given back (`native/heap.h`). The rest, which is Python's (the program,
-big lists and sorted sets, buffers), is what the system says beyond that, read ten times a second. Python keeps much of what
-is freed there for what comes next: so what was evicted counts as gone at once, until the process grows again.
+The limit applies to the whole process as the operating system sees it. Most of that is known exactly at all times: the
+native engine counts every byte of its tables and entries (`heap.h`). The rest belongs to Python (the program, large
+lists and sorted sets, buffers), and is derived from the resident set size ten times per second. Python retains much of
+the memory that it frees, so evicted bytes count as free immediately, until the process grows again.
 
-The native engine compares its tables with their share before each write, and evicts by itself. When it can not, or where
-there is none, the reason `Unusual.OUT_OF_MEMORY` sends requests the careful way, which asks `make_room`.
+Before each write, the native engine compares its tables with their share of the limit and evicts keys itself. If it
+cannot, or with the Python engine, `SlowPathFlags.OUT_OF_MEMORY` sends requests through the slow path, which calls
+`evict_if_needed`.
 """
 
 from __future__ import annotations
@@ -34,7 +35,7 @@ log = logging.getLogger("hashslot")
 
 NO_LIMIT = (1 << 63) - 1
 _FRAGMENTATION_FACTOR = 8
-"""When the process grows by a byte, so many of those that were thought to be free in it are not: they lie in pieces."""
+"""For each byte that the process grows, this many bytes that were assumed reusable are written off as fragmentation."""
 _CHECK_INTERVAL_BYTES = 1 << 20
 _KEYS_PER_CLOCK_CHECK = 16
 _DEFRAG_STEP_WORDS = 1000
@@ -42,47 +43,52 @@ _BACKGROUND_NS = 500_000
 
 
 class NativeEviction(Protocol):
-    """`Service` of the native engine. unseen: how much clients may send and be sent before it calls `look`."""
+    """The native engine's `NativeService`. It calls `check_limits` after `check_after_bytes` bytes of client traffic."""
 
     check_after_bytes: int
 
-    def set_memory_limit(self, heap_max: int, policy: int, samples: int, ns: int, lazily: bool, alone: int) -> None: ...
-    def evict(self, database: Database, ns: int, all: bool) -> bool: ...
+    def set_memory_limit(self, heap_max: int, policy: int, samples: int, ns: int, lazily: bool, alone: int) -> None:
+        """Set the heap limit and the eviction settings. `alone` is the database that may be evicted from natively, or -1."""
+
+    def evict(self, database: Database, ns: int, all: bool) -> bool:
+        """Evict keys from `database` for at most `ns`. Return False if nothing can be evicted natively."""
 
 
 def compute_eviction_budget_ns(tenacity: int) -> int:
-    """How long one request may be busy evicting, by `maxmemory-eviction-tenacity`: 0.5 ms at 10, no bound at 100."""
+    """Convert `maxmemory-eviction-tenacity` to the time one request may spend evicting: 0.5 ms at 10, unlimited at 100."""
     if tenacity <= 10:
         return 50_000 * tenacity
     return NO_LIMIT if tenacity >= 100 else int(500_000 * 1.15 ** (tenacity - 10))
 
 
 class MemoryLimiter:
-    """One per node."""
+    """Tracks the node's memory use, and evicts keys to keep it below `maxmemory`."""
 
     def __init__(self, node: Node) -> None:
         self._node = node
         self.read_resident_bytes: Callable[[], int] = read_resident_bytes
-        """Bytes that the system says the process has; a test may say something else."""
+        """Returns the process's resident set size. Tests can replace it."""
         self.native: NativeEviction | None = None
-        """Who evicts where that is quick."""
+        """The native engine, which evicts faster where it can."""
         self.is_full = False
-        """The last request that asked for room got none."""
+        """Whether the last attempt to free memory found nothing to evict."""
         self.next_check_at_bytes = NO_LIMIT
-        """At how many bytes received (`Stats.net_input_bytes`) the process is to be looked at again."""
+        """The value of `Stats.net_input_bytes` at which `check_limits` is due."""
         self.reusable_bytes = 0
-        """Bytes that were evicted and lie free in Python's heap."""
+        """Bytes that were evicted and are now free within Python's heap."""
         self.uncounted_bytes = 0
-        """What `maxmemory` does not limit: the stream that waits for the disk, and for replicas beyond the backlog. To evict
-        more keys for it would make it longer still."""
+        """Bytes exempt from `maxmemory`: the AOF buffer, and replica output beyond the backlog size.
+
+        Evicting keys for them would only make them grow.
+        """
         self._python_bytes = self._pending_free_bytes = self._peak = self.peak_ms = 0
         self._sampler = EvictionSampler(node)
         self._first_database = 0
         self._eviction_scheduled = self._is_defragmenting = False
         self._sole_database: Database | None = None
-        """The only one with keys, where the native engine may evict."""
+        """The database that the native engine may evict from: set only if it is the only one with keys."""
         self._tolerated_excess = 0
-        """How much more than may be was still used when the last one had made room."""
+        """The bytes still over the limit after the last eviction. Later requests evict only down to this level."""
         self._exceeded_since_ns = self._exceeded_ns = 0
         for name in (
             "maxmemory-policy", "maxmemory-samples", "maxmemory-eviction-tenacity", "lazyfree-lazy-eviction",
@@ -94,21 +100,21 @@ class MemoryLimiter:
         self.measure()
         self.schedule_next_check()
 
-    # Counting -----------------------------------------------------------------------------------------------------
+    # Accounting -------------------------------------------------------------------------------------------------------
 
     @property
     def used(self) -> int:
-        """Bytes that this process takes, without what lies free in it for what comes next."""
+        """The bytes that the process uses, excluding memory that is free for reuse or about to be freed."""
         live = heap_usage()[0] if NATIVE else 0
         return max(0, live + self._python_bytes - self.reusable_bytes - self._pending_free_bytes)
 
     @property
     def peak(self) -> int:
-        """The most that was used."""
+        """The highest value of `used` measured so far."""
         return self._peak
 
     def measure(self) -> None:
-        """Ask the system what the process takes."""
+        """Read the resident set size, and update the estimates of used, peak and exempt memory."""
         if NATIVE:
             reset_external_usage()
         held = heap_usage()[1] if NATIVE else 0
@@ -123,7 +129,7 @@ class MemoryLimiter:
         self.uncounted_bytes = max(0, waiting - self._node.config.repl_backlog_size) + self._node.aof.writer.queued
 
     def drop_database(self, database: Database) -> None:
-        """Drop all keys of a database. They are freed little by little, and count as gone at once."""
+        """Remove all keys of `database`. They are freed incrementally, but count as freed immediately."""
         count = len(database)
         others = sum([len(other) for other in self._node.databases if other is not database])
         dropped = database.clear()
@@ -132,33 +138,31 @@ class MemoryLimiter:
             self._node.io.free_later(dropped)
             self._node.stats.lazyfreed_objects += count
 
-    def free_pending(self, remains: LazyFreeQueue, pieces: int) -> None:
-        """Free about so many elements of what was dropped."""
+    def free_pending(self, queue: LazyFreeQueue, budget: int) -> None:
+        """Free about `budget` elements from the lazy-free `queue`, and update the accounting."""
         before = heap_usage()[0] if NATIVE else 0
-        remains.free(pieces)
+        queue.free(budget)
         if self._pending_free_bytes:
-            self._pending_free_bytes = (
-                max(0, self._pending_free_bytes - before + heap_usage()[0]) if NATIVE and remains else 0
-            )
+            self._pending_free_bytes = max(0, self._pending_free_bytes - before + heap_usage()[0]) if NATIVE and queue else 0
             self._sync_native_limit()
 
     # The limit ----------------------------------------------------------------------------------------------------
 
     @property
     def limit(self) -> int:
-        """Bytes that may be used; `NO_LIMIT` without one, or where it is the primary's to keep."""
+        """`maxmemory` in bytes, or `NO_LIMIT` if it is unset or this is a replica that ignores it."""
         config = self._node.config
-        follows = self._node.slow_path_flags & SlowPathFlags.REPLICA and config.replica_ignore_maxmemory
-        return config.maxmemory if config.maxmemory and not follows else NO_LIMIT
+        is_ignored = self._node.slow_path_flags & SlowPathFlags.REPLICA and config.replica_ignore_maxmemory
+        return config.maxmemory if config.maxmemory and not is_ignored else NO_LIMIT
 
     @property
     def _policy(self) -> EvictionPolicy:
-        """While keys come from another server none is evicted."""
+        """The eviction policy in effect. In `import-mode` nothing is evicted."""
         config = self._node.config
         return EvictionPolicy.from_name("noeviction" if config.import_mode else config.maxmemory_policy)
 
     def tick(self) -> None:
-        """Ten times a second."""
+        """Defragment, measure memory, and start or stop eviction. Called ten times per second."""
         if not self._is_defragmenting:
             self._defragment()
         self.measure()
@@ -171,13 +175,15 @@ class MemoryLimiter:
             self._clear_out_of_memory()
 
     def _defragment(self) -> None:
-        """Where many keys have gone, move the others together, little by little: so their memory returns to the system."""
+        """Run one step of native defragmentation and schedule the next if needed, so that sparse memory
+        returns to the OS.
+        """
         self._is_defragmenting = NATIVE and defrag_step(_DEFRAG_STEP_WORDS)
         if self._is_defragmenting:
             self._node.io.call_later(1, self._defragment)
 
     def schedule_next_check(self) -> None:
-        """`look` comes before the next tick if much is received till then."""
+        """Set how much client traffic triggers `check_limits` before the next tick."""
         limits_clients, limited = get_client_memory_limit(self._node) > 0, self.limit != NO_LIMIT
         self.next_check_at_bytes = (
             self._node.stats.net_input_bytes + _CHECK_INTERVAL_BYTES if limited or limits_clients else NO_LIMIT
@@ -186,7 +192,7 @@ class MemoryLimiter:
             self.native.check_after_bytes = _CHECK_INTERVAL_BYTES if limits_clients else NO_LIMIT
 
     def check_limits(self) -> None:
-        """Much was received since the last tick."""
+        """Check `maxmemory` and `maxmemory-clients` between ticks, after a large amount of client traffic."""
         self.schedule_next_check()
         if get_client_memory_limit(self._node):
             self._node.io.enforce_client_limits()
@@ -195,22 +201,24 @@ class MemoryLimiter:
             self.on_limit_exceeded()
 
     def on_limit_exceeded(self) -> None:
-        """More is used than may be: whoever writes has to ask for room first, unless the native engine sees to that."""
+        """Handle memory use above the limit: set OUT_OF_MEMORY, unless the native engine can evict keys itself."""
         natively = self.native is not None and self._sole_database is not None and not self.is_full
         if self.limit != NO_LIMIT and not (natively and self.evict_if_needed()):
             self._node.set_slow_path_flag(SlowPathFlags.OUT_OF_MEMORY, True)
 
     def _compute_excess(self) -> int:
+        """Return how many bytes are used beyond the limit; zero or negative if it is not exceeded."""
         limit = self.limit
         return 0 if limit == NO_LIMIT else self.used - self.uncounted_bytes - limit
 
     def _sync_native_limit(self) -> None:
+        """Pass the native heap's share of the limit and the eviction settings to the native engine."""
         if self.native is None:
             return
         node, limit = self._node, self.limit
         config = node.config
-        held = [database for database in node.databases if len(database.data)]
-        self._sole_database = held[0] if len(held) == 1 and self._can_evict() else None
+        non_empty = [database for database in node.databases if len(database.data)]
+        self._sole_database = non_empty[0] if len(non_empty) == 1 and self._can_evict() else None
         self.native.set_memory_limit(
             NO_LIMIT
             if limit == NO_LIMIT
@@ -223,10 +231,12 @@ class MemoryLimiter:
         )
 
     def _on_setting_changed(self, _: object) -> None:
+        """Apply a changed eviction setting."""
         self._tolerated_excess = 0
         self._sync_native_limit()
 
     def _on_maxmemory_changed(self, limit: int) -> None:
+        """Apply a new `maxmemory`. If it is already exceeded, log a warning and start evicting."""
         self.measure()
         self._sync_native_limit()
         if self._compute_excess() > 0:
@@ -238,29 +248,41 @@ class MemoryLimiter:
             self.on_limit_exceeded()
             self._schedule_eviction()
 
-    # Making room --------------------------------------------------------------------------------------------------
+    # Eviction ---------------------------------------------------------------------------------------------------------
 
     def evict_if_needed(self) -> bool:
-        """Evict until no more is used than may be, or than the one before has left: of many who ask in one turn only the
-        first takes its time. False when there is nothing to evict: then only those may run who take no more memory."""
+        """Evict keys before a request runs, within the time budget.
+
+        Return False if memory is full and nothing can be evicted.
+
+        Eviction stops at the limit, or at the excess left by the previous call, so that only the first of many requests
+        in one iteration pays for it. After False, only commands that use no more memory may run.
+        """
         node = self._node
         began_ns = node.io.ticks_ns()
         has_room = self._evict(compute_eviction_budget_ns(node.config.maxmemory_eviction_tenacity), self._tolerated_excess)
         node.latency.record("eviction-cycle", (node.io.ticks_ns() - began_ns) // 1_000_000)
         return has_room
 
-    def _evict(self, ns_max: int, enough: int) -> bool:
-        """enough: so many bytes beyond the limit may stay, for now."""
+    def _evict(self, ns_max: int, allowed_excess: int) -> bool:
+        """Evict keys for at most `ns_max`, until at most `allowed_excess` bytes are over the limit.
+
+        Any remaining excess is evicted in the background. Returns False if there is nothing left to evict.
+        """
         node, count = self._node, 0
         if self._compute_excess() <= 0 or not self._can_evict():
             self._clear_out_of_memory()
             return True
         policy, began_ns = self._policy, node.io.ticks_ns()
-        if self._compute_excess() > enough:
+        if self._compute_excess() > allowed_excess:
             self._sync_native_limit()
-        while self._compute_excess() > enough:
-            alone = self._sole_database
-            natively = self.native is not None and alone is not None and self.native.evict(alone, ns_max, not enough)
+        while self._compute_excess() > allowed_excess:
+            sole_database = self._sole_database
+            natively = (
+                self.native is not None
+                and sole_database is not None
+                and self.native.evict(sole_database, ns_max, not allowed_excess)
+            )
             if not natively and not (policy.native_code and self._evict_one(policy)):
                 self.is_full, self._tolerated_excess = True, 0
                 self._start_exceeded_timer()
@@ -278,7 +300,7 @@ class MemoryLimiter:
         return True
 
     def _can_evict(self) -> bool:
-        """Not while writes stand still, a script runs, or keys are held for another node."""
+        """Return False while writes are paused, a long script runs, data is loading, or a slot migration holds keys."""
         node = self._node
         return (
             not node.slow_path_flags & (SlowPathFlags.PAUSED | SlowPathFlags.BUSY | SlowPathFlags.LOADING)
@@ -286,14 +308,14 @@ class MemoryLimiter:
         )
 
     def _evict_one(self, policy: EvictionPolicy) -> bool:
-        """Remove the key that goes first; of several databases with any, that of the one where it is most due."""
+        """Evict the best candidate across all databases. Return False if there is none."""
         best: tuple[int, bytes, Database] | None = None
         databases = self._node.databases
         self._first_database = (self._first_database + 1) % len(databases)
         for database in databases[self._first_database :] + databases[: self._first_database]:
-            found = self._sampler.choose_victim(database, policy) if len(database.data) else None
-            if found is not None and (best is None or found[0] > best[0]):
-                best = *found, database
+            candidate = self._sampler.choose_victim(database, policy) if len(database.data) else None
+            if candidate is not None and (best is None or candidate[0] > best[0]):
+                best = *candidate, database
                 if policy.is_random:
                     break
         if best is None:
@@ -302,6 +324,7 @@ class MemoryLimiter:
         return True
 
     def _evict_key(self, database: Database, key: bytes) -> None:
+        """Delete `key` as evicted: update the accounting, propagate the deletion and notify observers."""
         node = self._node
         context, client = node.context, node.context.client
         context.client = node.internal_client
@@ -320,19 +343,21 @@ class MemoryLimiter:
         context.client = client
 
     def _schedule_eviction(self) -> None:
-        """Go on evicting when others have had their turn."""
+        """Schedule background eviction to continue after pending clients have been served."""
         if not self._eviction_scheduled and self._policy.native_code:
             self._eviction_scheduled = True
             self._node.io.call_later(0, self._continue_eviction)
 
     def _continue_eviction(self) -> None:
+        """Run one time slice of background eviction if the limit is still exceeded."""
         self._eviction_scheduled = False
         if self._compute_excess() > 0:
             self._evict(_BACKGROUND_NS, 0)
 
-    # For how long -------------------------------------------------------------------------------------------------
+    # Time spent over the limit ----------------------------------------------------------------------------------------
 
     def _clear_out_of_memory(self) -> None:
+        """Clear the OUT_OF_MEMORY state, and stop the timer for time spent over the limit."""
         self.is_full, self._tolerated_excess = False, 0
         if self._node.slow_path_flags & SlowPathFlags.OUT_OF_MEMORY:
             self._node.set_slow_path_flag(SlowPathFlags.OUT_OF_MEMORY, False)
@@ -342,14 +367,15 @@ class MemoryLimiter:
             self._exceeded_since_ns = 0
 
     def _start_exceeded_timer(self) -> None:
+        """Start timing the period over the limit, unless it is already being timed."""
         if not self._exceeded_since_ns:
             self._exceeded_since_ns = self._node.io.ticks_ns()
 
     def get_exceeded_times_ms(self) -> tuple[int, int]:
-        """For how long more was used than may be, in all and since it last began (INFO)."""
+        """Return the total time spent over the limit and the length of the current period, for INFO."""
         current = self._node.io.ticks_ns() - self._exceeded_since_ns if self._exceeded_since_ns else 0
         return (self._exceeded_ns + current) // 1_000_000, current // 1_000_000
 
     def reset_stats(self) -> None:
-        """CONFIG RESETSTAT."""
+        """Reset the time spent over the limit (CONFIG RESETSTAT)."""
         self._exceeded_since_ns = self._exceeded_ns = 0

@@ -1,4 +1,4 @@
-"""What the system says of this process's memory. I/O."""
+"""Query the operating system for this process's memory use. Performs I/O: /proc and system calls."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ _library = ctypes.CDLL(None) if os.name == "posix" else None
 
 
 def read_resident_bytes() -> int:
-    """Memory that this process has in RAM; its peak where the system does not tell."""
+    """Return the resident set size, or its peak on systems that do not report the current value."""
     if sys.platform == "darwin":
         return _read_resident_bytes_on_macos() or read_peak_resident_bytes()
     try:
@@ -28,17 +28,17 @@ def read_resident_bytes() -> int:
 
 
 def _read_resident_bytes_on_macos() -> int:
-    """The second number of `struct proc_taskinfo` in sys/proc_info.h; 0 when it can not be had."""
-    facts = (ctypes.c_uint64 * 12)()
+    """Return the resident set size from `struct proc_taskinfo` (sys/proc_info.h), or 0 if it is unavailable."""
+    task_info = (ctypes.c_uint64 * 12)()
     try:
-        size = _library.proc_pidinfo(os.getpid(), 4, ctypes.c_uint64(0), facts, ctypes.sizeof(facts))  # type: ignore[union-attr]
+        size = _library.proc_pidinfo(os.getpid(), 4, ctypes.c_uint64(0), task_info, ctypes.sizeof(task_info))  # type: ignore[union-attr]
     except AttributeError:
         return 0
-    return int(facts[1]) if size == ctypes.sizeof(facts) else 0
+    return int(task_info[1]) if size == ctypes.sizeof(task_info) else 0
 
 
 def read_peak_resident_bytes() -> int:
-    """The most memory this process ever had in RAM; 0 where the system does not tell."""
+    """Return the peak resident set size, or 0 if it is unavailable."""
     if resource is None:
         return 0
     peak = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss
@@ -46,7 +46,7 @@ def read_peak_resident_bytes() -> int:
 
 
 def read_total_memory_bytes() -> int:
-    """The machine's memory; 0 where the system does not tell."""
+    """Return the machine's physical memory, or 0 if it is unavailable."""
     try:
         return os.sysconf("SC_PAGE_SIZE") * os.sysconf("SC_PHYS_PAGES")
     except (ValueError, OSError, AttributeError):
@@ -54,10 +54,10 @@ def read_total_memory_bytes() -> int:
 
 
 def trim_heap() -> None:
-    """Let the C library return to the system what lies free in its heap. Only glibc can be asked to."""
+    """Ask the C library to return free heap memory to the OS. Has an effect only with glibc."""
     with suppress(OSError, AttributeError, TypeError):
         _library.malloc_trim(0)  # type: ignore[union-attr]
 
 
 STARTUP_BYTES = read_resident_bytes()
-"""What the process had in RAM before it held any data."""
+"""The resident set size before the process held any data."""

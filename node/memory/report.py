@@ -1,4 +1,4 @@
-"""What memory is used for: INFO memory and MEMORY tell it, each in its own names."""
+"""A breakdown of memory use, shared by INFO memory and the MEMORY command."""
 
 from __future__ import annotations
 
@@ -19,8 +19,13 @@ if TYPE_CHECKING:
 
 
 class MemoryReport(Struct, frozen=True):
-    """All in bytes. tables: of each database with keys, what finds them. idle: what lies free in the process for what comes
-    next. uncounted: what `maxmemory` does not limit."""
+    """A snapshot of the node's memory use, in bytes.
+
+    Attributes:
+        idle: Memory that is free within the process, available for reuse.
+        tables: The size of the hash tables of each non-empty database.
+        uncounted: Memory exempt from `maxmemory`.
+    """
 
     used: int
     peak: int
@@ -37,7 +42,7 @@ class MemoryReport(Struct, frozen=True):
 
     @property
     def overhead(self) -> int:
-        """What is no data."""
+        """The memory used for everything except the dataset."""
         buffers = self.backlog + self.replicas + self.clients
         return min(self.used, self.startup + buffers + self.scripts + sum(self.tables.values()))
 
@@ -47,7 +52,7 @@ class MemoryReport(Struct, frozen=True):
 
     @property
     def dataset_percent(self) -> float:
-        """Of what has come since the start."""
+        """The dataset's share of the memory allocated since startup."""
         return min(100.0, 100 * self.dataset / max(1, self.used - self.startup))
 
     @property
@@ -56,7 +61,7 @@ class MemoryReport(Struct, frozen=True):
 
 
 def build_memory_report(node: Node) -> MemoryReport:
-    """As it is now."""
+    """Measure the node's memory now, and return the breakdown."""
     memory, clients = node.memory, list(node.clients.values())
     memory.measure()
     live, held = heap_usage() if NATIVE else (0, 0)

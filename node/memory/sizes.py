@@ -1,4 +1,4 @@
-"""How many bytes a key takes with its value, from a few elements of it: what MEMORY USAGE tells, and eviction goes by."""
+"""Estimate the size of a key and its value by sampling elements, for MEMORY USAGE and eviction."""
 
 from __future__ import annotations
 
@@ -17,17 +17,19 @@ if TYPE_CHECKING:
 
 SAMPLES = 5
 _DICT_ENTRY_BYTES = 104
-"""What a key costs in a dict of many: its share of the table, and the objects that hold hash and index."""
+"""The cost of one key in a large dict: its share of the table, and the objects that hold its hash and index."""
 
 
 def get_native_keyspace(database: Database) -> Keyspace:
-    """The keys as the native engine has them, where that runs."""
+    """Return the database's key store, typed as the native `Keyspace`. Valid only with the native engine."""
     return cast("Keyspace", database.data)
 
 
 def estimate_key_size(database: Database, key: bytes, samples: int = SAMPLES) -> int:
-    """Bytes of a key that is there, of its place and its value; 0 of another. samples: how many elements of each collection
-    are looked at, 0 for all."""
+    """Return the estimated bytes of `key`, its table entry and its value, or 0 if it does not exist.
+
+    `samples` is the number of elements to inspect in each collection; 0 inspects all.
+    """
     if NATIVE:
         size, value = get_native_keyspace(database).measure_key(key)
         return int(size + _estimate_object_size(value, samples or sys.maxsize, set()))
@@ -40,17 +42,18 @@ def estimate_key_size(database: Database, key: bytes, samples: int = SAMPLES) ->
 
 
 def is_stored_natively(value: object) -> bool:
-    """Whether the elements of this value lie in tables of the native engine, which counts them itself."""
+    """Return whether the value's elements are in a native table, whose memory the native engine accounts for itself."""
     return NATIVE and isinstance(getattr(value, "store", None), FieldTable)
 
 
-def _estimate_object_size(value: object, samples: int, met: set[int]) -> int:
-    """Bytes of an object and of what it holds, from the first `samples` elements of each of its collections.
+def _estimate_object_size(value: object, samples: int, visited: set[int]) -> int:
+    """Return the size of `value` and everything it references, extrapolated from `samples` elements of each collection.
 
-    met: ids of objects already counted; a delivery of a stream and its consumer, for one, hold each other.
+    `visited` holds the IDs of objects already counted. Cycles occur, for example between a stream's pending entry and
+    its consumer.
     """
     if value is None or isinstance(value, bool):
-        return 0  # there is only one of each
+        return 0  # These are singletons.
     size = sys.getsizeof(value)
     if isinstance(value, (bytes, bytearray, int, float, str)):
         return size
@@ -61,9 +64,9 @@ def _estimate_object_size(value: object, samples: int, met: set[int]) -> int:
         parts = list(islice(value, samples))
         seen, count = len(parts), len(value)
     else:
-        if id(value) in met:
+        if id(value) in visited:
             return 0
-        met.add(id(value))
+        visited.add(id(value))
         names = [name for kind in type(value).__mro__ for name in getattr(kind, "__slots__", ())]
-        return size + sum(_estimate_object_size(getattr(value, name, None), samples, met) for name in names)
-    return size + (sum(_estimate_object_size(part, samples, met) for part in parts) * count // seen if seen else 0)
+        return size + sum(_estimate_object_size(getattr(value, name, None), samples, visited) for name in names)
+    return size + (sum(_estimate_object_size(part, samples, visited) for part in parts) * count // seen if seen else 0)

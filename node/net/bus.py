@@ -1,4 +1,4 @@
-"""The cluster bus's sockets: cuts frames, feeds events to the cluster's machine, carries out what it decides. I/O."""
+"""The cluster bus's sockets: split frames, feed events to the cluster state machine, and apply its effects. Performs I/O."""
 
 from __future__ import annotations
 
@@ -38,9 +38,9 @@ if TYPE_CHECKING:
 log = logging.getLogger("hashslot")
 
 _UNKNOWN_PEER_FRAME_MAX = 64 * 1024
-"""Until a link is known to belong to a member, no frame on it may be longer: a ping of a large cluster is shorter."""
+"""The maximum frame size on a link that is not yet known to belong to a member. Even a large cluster's pings are smaller."""
 _SYNC_AFTER_MS = 1000
-"""For so long nodes.conf may hold what a loss of power would undo: where slots stand that are on the move."""
+"""How long nodes.conf may stay without fsync. Only importing and migrating marks are written that way."""
 _LEVELS = {
     events.Level.DEBUG: logging.DEBUG,
     events.Level.VERBOSE: logging.INFO,
@@ -50,7 +50,7 @@ _LEVELS = {
 
 
 def build_cluster_settings(config: Config) -> MachineSettings:
-    """What the cluster's machine needs to know of the configuration."""
+    """Extract the cluster state machine's settings from the node's configuration."""
     return MachineSettings(
         port=config.port,
         bus_port=get_bus_port(config),
@@ -83,7 +83,7 @@ def build_cluster_settings(config: Config) -> MachineSettings:
 
 
 class _BusConnection(asyncio.Protocol):
-    """One bus connection, in either direction."""
+    """One cluster bus connection, inbound or outbound."""
 
     def __init__(self, bus: ClusterBus, link: int, outgoing: bool) -> None:
         self.id = link
@@ -95,7 +95,8 @@ class _BusConnection(asyncio.Protocol):
         self._pending_writes: list[bytes] = []
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        self.transport = transport = cast(asyncio.Transport, transport)  # uvloop's does not inherit from it
+        """Report the new link to the state machine, and send the data queued while connecting."""
+        self.transport = transport = cast(asyncio.Transport, transport)  # uvloop's transport is not a subclass
         peer = transport.get_extra_info("peername") or ("",)
         own = transport.get_extra_info("sockname") or ("",)
         if self.outgoing:
@@ -111,6 +112,7 @@ class _BusConnection(asyncio.Protocol):
         self._bus.on_link_lost(self)
 
     def data_received(self, data: bytes) -> None:
+        """Decode all complete frames and pass them to the bus. A malformed frame closes the link."""
         buffer = self._buffer
         buffer += data
         try:
@@ -128,7 +130,7 @@ class _BusConnection(asyncio.Protocol):
             self.abort()
 
     def write(self, data: bytes) -> None:
-        """Send, or keep until the link is open."""
+        """Send `data`, or queue it until the link is connected."""
         if self.transport is None:
             self._pending_writes.append(data)
         else:
@@ -144,14 +146,14 @@ class _BusConnection(asyncio.Protocol):
 
 
 class ClusterBus:
-    """All bus links of one node."""
+    """All cluster bus links of one node."""
 
-    def __init__(self, node: Node, wires: TransportFactory, nodes_conf: Path, guard: LeaseGuard) -> None:
+    def __init__(self, node: Node, transports: TransportFactory, nodes_conf: Path, guard: LeaseGuard) -> None:
         assert node.cluster is not None
         self._node = node
         self._cluster: ClusterMachine = node.cluster
-        self._transports = wires
-        self._loop = wires.loop
+        self._transports = transports
+        self._loop = transports.loop
         self._nodes_conf = nodes_conf.absolute()
         self._guard = guard
         self._links: dict[int, _BusConnection] = {}
@@ -159,9 +161,9 @@ class ClusterBus:
         self._listeners: list[asyncio.Server] = []
         self._encoded: tuple[Message, bytes] | None = None
         self._unsynced_ms: int | None = None
-        """Since when nodes.conf holds something that need not be on disk yet."""
+        """Since when nodes.conf has had changes that are not fsynced."""
         self._failed: OSError | None = None
-        """What could not be saved: until the loop has ended, nothing more is said."""
+        """The error that prevented saving nodes.conf. Once it is set, nothing more is sent."""
         self._handlers: dict[type, Callable[..., None]] = {
             events.SendMessage: self._send,
             events.Connect: self._connect,
@@ -171,7 +173,7 @@ class ClusterBus:
             events.RoleChanged: self._on_role_changed,
             events.SlotsLost: self._on_slots_lost,
             events.DataDropped: self._on_data_dropped,
-            events.StateChanged: lambda effect: node.blocking.recheck_routing(),  # `served` tells all others.
+            events.StateChanged: lambda effect: node.blocking.recheck_routing(),  # Other clients are routed by `served`.
             events.DeliverPublish: self._deliver,
             events.PauseWrites: self._pause_writes,
             events.ResumeWrites: lambda effect: node.pause_for_failover(0),
@@ -179,13 +181,16 @@ class ClusterBus:
         }
         node.replication.accepts_history = self._can_accept_full_sync
         node.replication.on_replica_ack = self._on_replica_ack
-        # From that moment on the data is this primary's: it may die before the next tick and come back without it.
+        # From then on the data is this primary's, which may crash before the next tick and restart without it.
         node.replication.on_link_up = lambda: self._cluster.on_stream_started(node.replication.offset)
         for name in _WATCHED_SETTINGS:
             node.config.on_change(name, self._on_setting_changed)
 
     async def start(self) -> None:
-        """Listen on the bus port. ListenError when it is taken."""
+        """Listen on the bus port, write nodes.conf, and run the first tick.
+
+        Raises: ListenError if the port is unavailable.
+        """
         config = self._node.config
         hosts = config.bind
         port = self._cluster.settings.bus_port
@@ -197,7 +202,7 @@ class ClusterBus:
         self.tick()
 
     def close(self) -> None:
-        """End all links and listeners."""
+        """Close all links and listeners."""
         for listener in self._listeners:
             listener.close()
         for task in self._connecting.values():
@@ -206,7 +211,10 @@ class ClusterBus:
             link.abort()
 
     def tick(self) -> None:
-        """Ten times a second."""
+        """Tick the state machine, fsync nodes.conf if due, and close links over the send buffer limit.
+
+        Called ten times per second.
+        """
         if self._failed is not None:
             return
         self._cluster.gossip.wall_ahead_ms = get_wall_clock_offset_ms()
@@ -224,40 +232,44 @@ class ClusterBus:
         self.step(events.Tick())
 
     def _report_replication_state(self) -> None:
-        """Tell the machine how the data is: offset, link to the primary, whether it can be compared at all."""
+        """Give the state machine the replication offset, the loading state and the state of the link to the primary."""
         node, cluster = self._node, self._cluster
         offset = node.replication.offset
         cluster.loading = bool(node.slow_path_flags & SlowPathFlags.LOADING)
         cluster.offset_is_comparable = node.replication.offset_is_meaningful
-        following = node.replication.replica_side
-        data_link = None if following is None else ReplicationLinkState(following.is_connected, following.last_contact_ms)
+        replica_side = node.replication.replica_side
+        data_link = (
+            None if replica_side is None else ReplicationLinkState(replica_side.is_connected, replica_side.last_contact_ms)
+        )
         self.apply_effects(cluster.set_offset(offset, monotonic_ms(), data_link))
 
     def step(self, event: events.Event) -> None:
-        """Feed one event to the machine and carry out what it decides."""
-        if self._cluster.offset:  # That there is data at all, `set_offset` tells.
+        """Feed one event to the state machine, and apply the resulting effects."""
+        if self._cluster.offset:  # Only `set_offset` may report the change from no data to some data.
             self._cluster.offset = self._node.replication.offset
         self._run_machine(lambda now_ms: self._cluster.step(event, now_ms))
 
     def check_lease(self) -> None:
-        """A client's request has come outside of the guard's window, or replies wait."""
+        """Make the state machine re-evaluate its lease. Called when the guard's limit has passed or replies are waiting."""
         self._run_machine(self._cluster.check_lease)
 
     def report_writes(self) -> None:
-        """Writes were done, and it is time for the machine to hear of it; their replies leave behind this."""
+        """Report recent writes to the state machine. Called before their replies are sent."""
         self._run_machine(self._cluster.on_writes)
 
-    def _run_machine(self, decision: Callable[[int], Sequence[events.Effect]]) -> None:
-        """Carry out what the machine decides now, who is to know where the stream ends."""
+    def _run_machine(self, transition: Callable[[int], Sequence[events.Effect]]) -> None:
+        """Call `transition` with the current time, and apply the effects that it returns. Updates the
+        stream offset first.
+        """
         self._cluster.stream_end = self._node.replication.offset
-        with suppress(OSError):  # carry_out has logged it and is ending the node.
-            self.apply_effects(decision(monotonic_ms()))
+        with suppress(OSError):  # `apply_effects` has logged the error and is shutting down.
+            self.apply_effects(transition(monotonic_ms()))
 
     def apply_effects(self, effects: Sequence[events.Effect]) -> None:
-        """Carry out effects in their order.
+        """Apply the state machine's effects in order, then refresh the served slots, the lease guard and the write pause.
 
-        OSError when nodes.conf can not be written. Nothing behind it happens then, and the node ends, as Redis does:
-        all that it would say from here on rests on what it could not remember.
+        Raises: OSError if nodes.conf cannot be written. The remaining effects are skipped and the node shuts down, as
+            Redis does, because any further message would depend on state that was not saved.
         """
         if self._failed is not None:
             raise self._failed
@@ -277,22 +289,25 @@ class ClusterBus:
     # Links --------------------------------------------------------------------------------------------------------
 
     def _accept(self) -> _BusConnection:
+        """Create and register the protocol for an inbound bus connection."""
         link = _BusConnection(self, self._cluster.new_link_id(), outgoing=False)
         self._links[link.id] = link
         return link
 
     def on_link_lost(self, link: _BusConnection) -> None:
-        """The connection is gone."""
+        """Remove a closed link, and report it to the state machine."""
         if self._links.pop(link.id, None) is not None:
             self.step(events.LinkClosed(link.id))
 
     def get_frame_limit(self, link: int) -> int:
-        """How long a frame on this link may be, in bytes."""
+        """Return the maximum frame size in bytes for `link`, which is small until the peer is a known member."""
         known = self._cluster.member_of_link(link) is not None
         return self._node.config.proto_max_bulk_len * 2 if known else _UNKNOWN_PEER_FRAME_MAX
 
     def on_message(self, link: _BusConnection, message: Message, size: int) -> None:
-        """A whole message has come in."""
+        """Pass a decoded message of `size` bytes to the state machine, unless a DEBUG filter or simulated partition
+        drops it.
+        """
         self._cluster.outbox.count_bytes(message, size, received=True)
         debug = self._node.debug
         kind = getattr(message, "type", None)
@@ -312,13 +327,14 @@ class ClusterBus:
         self.step(events.MessageReceived(link.id, message))
 
     def apply_partition(self) -> None:
-        """End the links to members that are out of reach (`clients/rehearsal.py`)."""
+        """Close the links to members on the other side of the simulated partition (`node/clients/fault_injection.py`)."""
         for link in list(self._links.values()):
             member = self._cluster.member_of_link(link.id)
             if member is not None and member.id in self._node.fault_injection.unreachable:
                 link.abort()
 
     def _connect(self, effect: events.Connect) -> None:
+        """Start opening an outbound link. It fails at once if a simulated partition blocks the address."""
         link = _BusConnection(self, effect.link, outgoing=True)
         self._links[link.id] = link
         if self._node.fault_injection.is_partitioned_from(effect.ip, effect.bus_port):
@@ -327,12 +343,13 @@ class ClusterBus:
         self._connecting[link.id] = self._loop.create_task(self._open_link(link, effect.ip, effect.bus_port))
 
     async def _open_link(self, link: _BusConnection, ip: str, port: int) -> None:
+        """Connect `link` to the given bus address, and report it as lost if that fails or times out."""
         timeout_s = max(1.0, self._cluster.settings.node_timeout_ms / 1000)
         try:
             await asyncio.wait_for(
                 self._transports.connect(lambda: link, ip, port, encrypted=self._node.config.tls_cluster), timeout_s
             )
-        except (OSError, TimeoutError, UnicodeError) as error:  # UnicodeError: a name that none can be (`a..b`).
+        except (OSError, TimeoutError, UnicodeError) as error:  # UnicodeError: an invalid host name, such as `a..b`.
             log.debug("Unable to connect to cluster node [%s]:%d -> %s", ip, port, error)
             self.on_link_lost(link)
         else:
@@ -342,19 +359,21 @@ class ClusterBus:
             self._connecting.pop(link.id, None)
 
     def _send(self, effect: events.SendMessage) -> None:
+        """Encode a message and write it to its link, if the link still exists."""
         link = self._links.get(effect.link)
         if link is None:
             return
         message = effect.message
         if self._encoded is None or self._encoded[0] is not message:
-            self._encoded = (message, encode(message))  # A broadcast is encoded once.
+            self._encoded = (message, encode(message))  # A broadcast is encoded only once.
         self._cluster.outbox.count_bytes(message, len(self._encoded[1]))
         link.write(self._encoded[1])
 
     def _close(self, effect: events.CloseLink) -> None:
+        """Close a link at the state machine's request, or cancel its connection attempt."""
         link = self._links.pop(effect.link, None)
         if link is not None:
-            # What was sent just before may still leave.
+            # Close gracefully, so that messages just written are still sent.
             if link.transport is not None:
                 link.transport.close()
             task = self._connecting.pop(effect.link, None)
@@ -362,7 +381,7 @@ class ClusterBus:
                 task.cancel()
 
     def list_bus_links(self) -> list[LinkView]:
-        """For CLUSTER LINKS: the links whose node is known."""
+        """Return the open links to known members, for CLUSTER LINKS."""
         views = []
         for link in self._links.values():
             member = self._cluster.member_of_link(link.id)
@@ -375,6 +394,7 @@ class ClusterBus:
     # Other effects ------------------------------------------------------------------------------------------------
 
     def _persist(self, effect: events.Persist) -> None:
+        """Write nodes.conf atomically, with fsync if the effect requires durability."""
         text = format_nodes_conf(self._cluster.saved_state(), tls_cluster=self._node.config.tls_cluster)
         write_atomically(self._nodes_conf, text, fsync=effect.durable)
         self._unsynced_ms = None if effect.durable else self._unsynced_ms or monotonic_ms()
@@ -383,6 +403,7 @@ class ClusterBus:
         log.log(_LEVELS[effect.level], "%s", effect.text)
 
     def _on_role_changed(self, effect: events.RoleChanged) -> None:
+        """Start or stop replication to match the node's new role, and recheck blocked clients."""
         replication = self._node.replication
         if effect.primary is None:
             replication.stop_following()
@@ -391,21 +412,26 @@ class ClusterBus:
         self._node.blocking.recheck_routing()
 
     def _on_slots_lost(self, effect: events.SlotsLost) -> None:
+        """Delete the keys of slots that this node has lost, and redirect the clients blocked on them."""
         self._node.drop_slots(effect.slots)
         self._node.blocking.recheck_routing()
 
     def _on_data_dropped(self, effect: events.DataDropped) -> None:
+        """Flush all databases at the state machine's request."""
         self._node.flush_databases(self._node.databases)
 
     def _pause_writes(self, effect: events.PauseWrites) -> None:
+        """Pause writes for a manual failover, and schedule the report of the final offset."""
         self._node.pause_for_failover(effect.until_ms)
-        # In the same turn, but when the effects behind this one are carried out: they were decided before.
+        # Report only after the remaining effects are applied, because they were decided first.
         self._loop.call_soon(self._report_writes_paused)
 
     def _report_writes_paused(self) -> None:
+        """Give the state machine the replication offset at which writes were paused."""
         self._run_machine(lambda now_ms: self._cluster.on_writes_paused(self._node.replication.offset, now_ms))
 
     def _request_replica_acks(self, effect: events.RequestReplicaAcks) -> None:
+        """Send REPLCONF GETACK to the replicas, and report the resulting stream offset to the state machine."""
         replication = self._node.replication
         replication.request_acks()
         replication.flush()
@@ -413,12 +439,15 @@ class ClusterBus:
         self._cluster.on_getack_sent()
 
     def _on_replica_ack(self, replica: ConnectedReplica) -> None:
-        """A replica has told how much of the stream it has."""
+        """Pass a replica's acknowledged offset to the state machine, if it is waiting for one."""
         if self._cluster.is_awaiting_replica_acks:
             self._run_machine(lambda now_ms: self._cluster.on_replica_ack(*replica.address, replica.acked_offset, now_ms))
 
     def _can_accept_full_sync(self, offset: int) -> bool:
-        """Whether our replica side may take a full sync. If not, it asks for its primary's place, once it is let go."""
+        """Return whether this replica may accept a full sync from a primary at `offset`.
+
+        If not, because the primary restarted with less data, a failover request is scheduled.
+        """
         self._cluster.offset = self._node.replication.offset
         if self._cluster.can_accept_full_sync(offset):
             return True
@@ -426,20 +455,25 @@ class ClusterBus:
         return False
 
     def _request_failover(self) -> None:
+        """Report a refused full sync to the state machine, so that this replica requests a failover."""
         self._run_machine(self._cluster.on_full_sync_refused)
 
     def _deliver(self, effect: events.DeliverPublish) -> None:
+        """Deliver a pub/sub message from the bus to local subscribers."""
         self._node.deliver_message(effect.channel, effect.message, effect.sharded)
 
     def _on_setting_changed(self, value: object) -> str | None:
-        # The new value is in the configuration only after all listeners have agreed.
+        """Schedule `_apply_settings` after CONFIG SET has changed a cluster setting."""
+        # The new value is final only after all listeners have accepted it.
         self._loop.call_soon(self._apply_settings)
         return None
 
     def _apply_settings(self) -> None:
+        """Pass the current cluster settings to the state machine."""
         settings = build_cluster_settings(self._node.config)
-        stays = replace(settings, bus_port=self._cluster.settings.bus_port)  # whatever becomes of the clients' port
-        self.apply_effects(self._cluster.reconfigure(stays, monotonic_ms()))
+        # The bus port stays when the client port changes.
+        updated = replace(settings, bus_port=self._cluster.settings.bus_port)
+        self.apply_effects(self._cluster.reconfigure(updated, monotonic_ms()))
 
 
 _WATCHED_SETTINGS = (

@@ -1,4 +1,4 @@
-"""Who can reach the bus can join the cluster, unless TLS asks for a certificate: what is said and refused for that."""
+"""Warn about, or refuse, a cluster bus without TLS, on which any host that can reach the port can join the cluster."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ log = logging.getLogger("hashslot")
 
 
 def validate_bus_protection(config: Config) -> str:
-    """Why a node of a cluster must not start with these settings; "" when it may."""
+    """Return an error message if `cluster-bus-port-protected-mode` is on without `tls-cluster`, otherwise ""."""
     if config.tls_cluster or not config.cluster_bus_port_protected_mode:
         return ""
     return (
@@ -21,9 +21,12 @@ def validate_bus_protection(config: Config) -> str:
 
 
 def enforce_bus_protection(config: Config, bus_port: int) -> None:
-    """Say at once what the settings mean for a bus that runs, and refuse what `obstacle` would."""
+    """Warn if the bus is exposed without TLS, and make CONFIG SET reject what `validate_bus_protection`
+    rejects at startup.
+    """
 
     def tls_changed(on: bool) -> str | None:
+        """Reject disabling `tls-cluster` in protected mode; otherwise warn if that exposes the bus."""
         if validate_bus_protection(config):
             return "can't disable tls-cluster while cluster-bus-port-protected-mode is enabled: set both at once"
         if not on:
@@ -31,6 +34,7 @@ def enforce_bus_protection(config: Config, bus_port: int) -> None:
         return None
 
     def protection_changed(_on: bool) -> str | None:
+        """Reject enabling protected mode while `tls-cluster` is off."""
         if validate_bus_protection(config):
             return "can't enable cluster-bus-port-protected-mode while tls-cluster is disabled: set both at once"
         return None
@@ -42,9 +46,9 @@ def enforce_bus_protection(config: Config, bus_port: int) -> None:
 
 
 def _warn_if_exposed(config: Config, bus_port: int) -> None:
-    """Only where others than this machine can reach the bus."""
-    if beyond := [host for host in config.bind if not is_loopback(host.removeprefix("-"))]:
+    """Log a warning that the bus is unauthenticated, if it listens on a non-loopback address."""
+    if exposed := [host for host in config.bind if not is_loopback(host.removeprefix("-"))]:
         log.warning(
             "The cluster bus port is not authenticated: whoever reaches port %d on %s can join the cluster, and take "
-            "it over. Let only the cluster's nodes reach it, or set tls-cluster yes.", bus_port, ", ".join(beyond),
+            "it over. Let only the cluster's nodes reach it, or set tls-cluster yes.", bus_port, ", ".join(exposed),
         )  # fmt: skip

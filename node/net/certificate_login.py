@@ -1,4 +1,4 @@
-"""Clients whose certificate says who they are."""
+"""Authenticate TLS clients by the name in their certificate (`tls-auth-clients-user`)."""
 
 from __future__ import annotations
 
@@ -11,8 +11,10 @@ if TYPE_CHECKING:
 
 
 def authenticate_tls_client(node: Node, client: Client, transport: Any) -> bool:
-    """`tls-auth-clients-user`: a client is the first user that its certificate names, if there is one. Returns whether it
-    need not log in any more."""
+    """Authenticate a TLS client as the first enabled user named in its certificate, if `tls-auth-clients-user` is set.
+
+    Returns whether the client is authenticated, by this or any other means.
+    """
     if client.tls and (field := node.config.tls_auth_clients_user) != "off":
         names = transport.get_extra_info("encryption").get_peer_names(field)
         if names and not any(node.users.authenticate_by_certificate(client, name) for name in names):

@@ -1,9 +1,8 @@
-"""The time that passes, which the time of day does not tell: that one is set, by people and by NTP. I/O: clocks.
+"""The monotonic clock, which unlike the wall clock is unaffected by administrators and NTP. Performs I/O: clocks.
 
-The cluster's machine, the lease and replication count by this clock: it only goes forwards, and counts the time in which
-the machine was suspended where the system can tell. It reads as unix time does, and is right as of the start of the
-process; how far the clock on the wall has been set since then is `wall_ahead_ms`. Expiry and whatever is shown or told
-as a time of day go by the wall.
+The cluster state machine, the lease and replication use this clock. It never goes backwards, and it includes time spent
+suspended where the system supports that. It is offset to equal Unix time at process start; `get_wall_clock_offset_ms`
+returns how far the wall clock has been adjusted since. Key expiry and all displayed times use the wall clock.
 """
 
 from __future__ import annotations
@@ -13,31 +12,31 @@ from functools import partial
 
 
 def _find_suspend_aware_clock() -> int | None:
-    """The clock that goes on while the machine is suspended: Linux has one of its own, macOS's CLOCK_MONOTONIC does."""
+    """Return the ID of a clock that runs during suspend (CLOCK_BOOTTIME on Linux, CLOCK_MONOTONIC on macOS), or None."""
     for name in ("CLOCK_BOOTTIME", "CLOCK_MONOTONIC"):
         clock = getattr(time, name, None)
         if clock is not None:
             try:
                 time.clock_gettime_ns(clock)
-            except OSError:  # Named by the C library, unknown to the kernel (or to what stands in for one).
+            except OSError:  # Defined by the C library, but unknown to the kernel or its emulation.
                 continue
             return int(clock)
     return None
 
 
 CLOCK = _find_suspend_aware_clock()
-"""The number that the system has for it; None where only Python knows the clock."""
+"""The system's clock ID, or None if only `time.monotonic_ns` is available."""
 ticks_ns = time.monotonic_ns if CLOCK is None else partial(time.clock_gettime_ns, CLOCK)
-"""Nanoseconds since some moment before the process began. Called for every chunk of requests, so nothing is added."""
+"""Nanoseconds since an arbitrary point before process start. Called for every chunk of requests, so it adds no offset."""
 EPOCH_NS = time.time_ns() - ticks_ns()
-"""What `ticks_ns` lacks to be unix time as the wall showed it when this module was loaded."""
+"""The offset from `ticks_ns` to Unix time when this module was imported."""
 
 
 def monotonic_ms() -> int:
-    """Unix ms as of the start of the process, counted on."""
+    """Return monotonic time in ms, offset to equal Unix time at process start."""
     return (ticks_ns() + EPOCH_NS) // 1_000_000
 
 
 def get_wall_clock_offset_ms() -> int:
-    """By how many ms the clock on the wall has been set forwards since the start; below zero: backwards."""
+    """Return how many ms the wall clock has been set forward since process start; negative if it was set back."""
     return time.time_ns() // 1_000_000 - monotonic_ms()

@@ -1,7 +1,7 @@
-"""One client's connection: a chunk of bytes in, one write out. I/O, and hot.
+"""One client connection: a chunk of bytes in, one write out. Performs I/O: sockets. Hot path.
 
-Requests run in the order in which they arrived. Their replies leave in that order too, also when one of them has to
-wait (`gate.Deferred`) or must be run later (`Postponed`): what is behind it is kept until then.
+Requests run in the order of arrival, and replies are sent in the same order. If a reply is deferred (`Deferred`) or a
+request is postponed (`Postponed`), everything after it is queued until then.
 """
 
 from __future__ import annotations
@@ -36,14 +36,14 @@ _SUBSCRIBED = int(SlowPathFlags.SUBSCRIBED)
 _READONLY = int(SlowPathFlags.READONLY)
 _CONGESTED_BYTES = 64 * 1024
 _REQUESTS_PER_ITERATION = 256
-"""So many requests of one client are run in a loop turn: about a millisecond."""
+"""The most requests of one client that run in one event-loop iteration: about a millisecond of work."""
 _BATCH_SIZE = 32
 _BATCH_REPLY_BYTES_MAX = 1 << 20
-"""When so few requests have so much of a reply, those behind them wait for the next turn."""
+"""If the replies of one batch exceed this size, the remaining requests wait for the next iteration."""
 
 
 class Connection(asyncio.Protocol):
-    """Owned by the event loop; `client` is what the node knows of it."""
+    """The asyncio protocol for one client. `client` is the state that the node and its commands see."""
 
     __slots__ = (
         "_blocked_on",
@@ -69,22 +69,28 @@ class Connection(asyncio.Protocol):
         self._node = node
         self._run = node.executor.run
         self._held_replies: deque[bytes | Deferred] = deque()
-        """Replies behind one that is not there yet."""
+        """Replies that cannot be sent yet, in order: deferred or withheld replies, and everything after them."""
         self._pending_requests: deque[Args] = deque()
-        """Requests behind one that is paused or blocks."""
+        """Requests queued after one that is postponed or blocked."""
         self._pending_bytes = 0
-        """About what they take."""
+        """The approximate size of the queued requests."""
         self._blocked_on: Deferred | None = None
         self._guard = server.guard
         self._replies_withheld = False
-        """Replies are held that must not leave until this node knows that it has not been replaced, nor is cut off."""
+        """Whether replies are withheld until the lease is renewed, the writes are confirmed, or the AOF is fsynced."""
         self._delayed_output: list[bytes] | None = None
-        """What leaves at the end of the loop turn; None when nothing has to wait for that."""
+        """Output to send at the end of this event-loop iteration, after the replication stream.
+
+        None if output is not delayed.
+        """
         self._delay_natively: Callable[[], None] | None = None
-        """What the native engine has for that: there everything leaves at the end of the turn."""
+        """The native transport's replacement for delaying output.
+
+        The native engine sends everything at the end of the iteration.
+        """
         self._congested = False
         self.transport: asyncio.Transport
-        """The connection itself, for who takes it over."""
+        """Public, for code that takes over the connection."""
         node.set_time(time_ns() // 1_000_000)
         self.client = node.new_client()
         self.client.unix = unix
@@ -93,25 +99,27 @@ class Connection(asyncio.Protocol):
         self.client.close = self.abort
         self._parser = RequestParser(node.config.proto_max_bulk_len, not self.client.authenticated)
 
-    # From the event loop ------------------------------------------------------------------------------------------
+    # Event-loop callbacks ---------------------------------------------------------------------------------------------
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        self.transport = transport = cast(asyncio.Transport, transport)  # uvloop's does not inherit from it
+        """Set up the client, or send an error and close if the server rejects the connection."""
+        self.transport = transport = cast(asyncio.Transport, transport)  # uvloop's transport is not a subclass
         transport.set_write_buffer_limits(high=_CONGESTED_BYTES)
         self._delay_natively = getattr(transport, "follow_stream", None)
         self.client.recheck_fast_path = getattr(transport, "reconsider", self.client.recheck_fast_path)
         init_client_socket(self.client, transport, self._node.config)
         self._node.stats.connections_received += 1
-        if refusal := self._server.find_rejection(self):
+        if rejection := self._server.find_rejection(self):
             self._node.stats.rejected_connections += 1
             self._node.remove_client(self.client)
-            transport.write(b"-%b\r\n" % refusal.encode())
+            transport.write(b"-%b\r\n" % rejection.encode())
             transport.close()
             return
         self._server.connections[self.client.id] = self
         self._parser.limited = not authenticate_tls_client(self._node, self.client, transport)
 
     def connection_lost(self, exc: Exception | None) -> None:
+        """Remove the client from the node, and drop its queued requests and replies."""
         self._server.connections.pop(self.client.id, None)
         if self._blocked_on is not None:
             self._node.reply_gate.cancel(self._blocked_on)
@@ -133,13 +141,14 @@ class Connection(asyncio.Protocol):
         self.client.output_bytes = self.transport.get_write_buffer_size()
 
     def data_received(self, data: bytes) -> None:
+        """Parse a chunk of input, and run the requests that it completes."""
         began_ns = ticks_ns()
         node = self._node
         node.context.now_ms = self.client.last_seen_ms = time_ns() // 1_000_000
         if node.context.now_ms >= node.next_field_expiry_ms:
             node.expire_fields()
             if node.replication.has_unflushed_data:
-                self._delay_until_stream_sent()  # What has come need not be a whole request.
+                self._delay_until_stream_sent()  # The chunk may hold no complete request, so `_serve` may not do this.
         stats = node.stats
         stats.net_input_bytes += len(data)
         self.client.received += len(data)
@@ -158,66 +167,75 @@ class Connection(asyncio.Protocol):
         else:
             self._enforce_query_limit()
 
-    # From the native engine ---------------------------------------------------------------------------------------
+    # Native engine callbacks ------------------------------------------------------------------------------------------
 
     @property
     def can_use_fast_path(self) -> bool:
-        """Whether what this client sends next may be served natively: nothing is held back, and nothing about it is odd."""
+        """Whether the native engine may serve the next request: nothing is queued, and the client has no special state."""
         client, parser = self.client, self._parser
-        held_up = (
+        has_backlog = (
             self._held_replies
             or self._pending_requests
             or self._blocked_on
             or self._replies_withheld
             or self._delayed_output is not None
         )
-        odd_bytes = parser.limited or parser.pending_bytes or parser.error is not None
+        parser_is_busy = parser.limited or parser.pending_bytes or parser.error is not None
         return not (
-            client.slow_path_flags & ~client.native_safe_flags or client.closing or client.reply_skip or held_up or odd_bytes
+            client.slow_path_flags & ~client.native_safe_flags
+            or client.closing
+            or client.reply_skip
+            or has_backlog
+            or parser_is_busy
         )
 
     def serve(self, requests: list[Args]) -> bool:
-        """Run requests that were read natively, but are for Python. Returns `is_usual`."""
+        """Run requests that the native engine parsed but left to Python. Return `can_use_fast_path`."""
         self._serve(requests, ticks_ns())
         return self.can_use_fast_path
 
     def withhold_native_replies(self, data: bytes) -> bool:
-        """Native replies are ready when the time to answer is past. Returns whether they must not leave: then they are kept
-        here, or the connection has ended."""
+        """Check the lease guard for native replies whose time limit has passed.
+
+        Returns True if the caller must not send `data`, because it is now held here or the connection was closed.
+        """
         return self._withhold_replies(data, first=True)
 
     # Requests -----------------------------------------------------------------------------------------------------
 
     def _serve(self, requests: list[Args], began_ns: int) -> None:
-        """Run requests and write their replies in one go. began_ns: since when they have been worked on."""
+        """Run `requests` and send their replies in one write. `began_ns` is when work on them began, for the lease check.
+
+        Requests that cannot run yet, or that exceed this iteration's share, are queued.
+        """
         client, guard = self.client, self._guard
         if guard is not None and began_ns > guard.lease_end_ns and self._hold_requests_for_lease(requests):
             return
-        later = len(requests) > _REQUESTS_PER_ITERATION
-        if later:
+        should_yield = len(requests) > _REQUESTS_PER_ITERATION
+        if should_yield:
             self._pending_requests.extend(requests[_REQUESTS_PER_ITERATION:])
             requests = requests[:_REQUESTS_PER_ITERATION]
         out: list[bytes] = []
-        waiting = iter(requests)
+        remaining = iter(requests)
         try:
             while True:
-                deferred = self._run(client, islice(waiting, _BATCH_SIZE), out)
+                deferred = self._run(client, islice(remaining, _BATCH_SIZE), out)
                 if deferred is not None:
                     self._defer(deferred, out)
-                if client.closing or not length_hint(waiting):
+                if client.closing or not length_hint(remaining):
                     break
-                much = (
+                is_large = (
                     sum(map(len, out[-_BATCH_SIZE:])) > _BATCH_REPLY_BYTES_MAX
-                )  # What is not read may cost this client its connection.
-                if much or self._blocked_on is not None:
-                    later |= much
-                    requests = self._requeue(requests, list(waiting))
+                )  # Unread output counts against the client's output limit.
+                if is_large or self._blocked_on is not None:
+                    should_yield |= is_large
+                    requests = self._requeue(requests, list(remaining))
                     break
         except Postponed as postponed:
-            requests = self._requeue(requests, [postponed.request, *waiting])
+            requests = self._requeue(requests, [postponed.request, *remaining])
             client.postponed = True
-            later = False  # Whoever lets the client wait goes on with it: to try again meanwhile would keep the loop busy.
-        if later:
+            should_yield = False  # Whatever postponed the client will resume it. Retrying earlier would spin the loop.
+        if should_yield:
             self._yield_to_other_clients()
         if requests or client.postponed:
             client.last_request = (self._pending_requests[0] if client.postponed else requests[-1])[:2]
@@ -240,7 +258,7 @@ class Connection(asyncio.Protocol):
             self._close_after_replies()
 
     def _serve_slow_path(self, requests: list[Args]) -> None:
-        """As `_serve`, for a client that is not authenticated, waits for something, or has sent what is no request."""
+        """Like `_serve`, for a client that is unauthenticated, has unfinished requests, or has sent invalid input."""
         parser = self._parser
         if self._has_unfinished_request():
             self._pending_requests.extend(requests)
@@ -250,7 +268,7 @@ class Connection(asyncio.Protocol):
         while requests:
             self._serve(requests, ticks_ns())
             if self.client.closing or self._has_unfinished_request():
-                return  # `resume` comes back to what is behind.
+                return  # `resume` continues with the rest.
             parser.limited = not self.client.authenticated
             requests = parser.feed(b"") if parser.has_more else []
         if parser.error is not None:
@@ -258,10 +276,13 @@ class Connection(asyncio.Protocol):
             self._write_in_order(self.client.encode(CommandError(parser.error.text)))
             self._close_after_replies()
 
-    # While this node may have been replaced -------------------------------------------------------------------------
+    # Waiting on the lease guard ---------------------------------------------------------------------------------------
 
     def _hold_requests_for_lease(self, requests: list[Args]) -> bool:
-        """The lease is over: keep the requests, and read no more of them, if it is not known what that means."""
+        """Queue `requests` and pause reading if the guard says to wait for the expired lease.
+
+        Return whether they were queued.
+        """
         guard = self._guard
         assert guard is not None
         if self.client.is_replica or guard.decide(self, executed=False) is not GuardVerdict.WAIT:
@@ -272,8 +293,11 @@ class Connection(asyncio.Protocol):
         return True
 
     def _withhold_replies(self, data: bytes, *, first: bool = False) -> bool:
-        """The lease ended while requests were run, or writes are not covered: keep their replies, or end the connection
-        without them. first: they stand before all that is held."""
+        """Ask the guard whether the replies in `data` may be sent, given an expired lease or unconfirmed writes.
+
+        Returns True if they may not: they are then held, or the connection is closed without them. With `first`, they
+        go before all replies already held.
+        """
         guard = self._guard
         assert guard is not None
         verdict = GuardVerdict.PROCEED if self.client.is_replica else guard.decide(self, executed=True)
@@ -283,21 +307,24 @@ class Connection(asyncio.Protocol):
             else:
                 self._held_replies.append(data)
             self._replies_withheld = True
-            self.client.send = self._held_replies.append  # Push messages, too, come in their order.
+            self.client.send = self._held_replies.append  # Hold push messages too, to keep their order.
             self.transport.pause_reading()
         elif verdict is GuardVerdict.DROP:
             self.abort()
         return verdict is not GuardVerdict.PROCEED
 
     def on_released(self, kept: bool) -> None:
-        """It is known whether this node has been replaced, or is cut off (`gate.Held`)."""
-        stopped, self._replies_withheld = self._replies_withheld, False
+        """Resume after waiting on the lease guard or the AOF (implements `HeldConnection`).
+
+        If replies were withheld and `kept` is false, the writes may be lost, so the connection is closed instead.
+        """
+        was_withholding, self._replies_withheld = self._replies_withheld, False
         self.client.send = self._send
-        if stopped and not kept:
+        if was_withholding and not kept:
             log.warning("Closing client %s: what it wrote may be lost", self.client.address)
             self.abort()
             return
-        if stopped:
+        if was_withholding:
             self.flush_delayed_output()
             self._flush_ready_replies()
         if not self.client.closing and not self._replies_withheld:
@@ -305,39 +332,39 @@ class Connection(asyncio.Protocol):
             self._server.loop.call_soon(self.resume)
 
     def withhold_until_fsync(self) -> None:
-        """What would leave now waits for the disk, until `released`."""
+        """Withhold replies and pause reading until the AOF has the client's writes and `on_released` is called."""
         self._replies_withheld = True
         self.transport.pause_reading()
 
-    def _requeue(self, requests: list[Args], left: list[Args]) -> list[Args]:
-        """Keep the requests that can not be run yet. Returns those that were."""
-        self._pending_requests.extendleft(reversed(left))
-        return requests[: len(requests) - len(left)]
+    def _requeue(self, requests: list[Args], not_run: list[Args]) -> list[Args]:
+        """Put `not_run`, the tail of `requests`, at the front of the queue. Return the requests that did run."""
+        self._pending_requests.extendleft(reversed(not_run))
+        return requests[: len(requests) - len(not_run)]
 
     def _yield_to_other_clients(self) -> None:
-        """Let others have their turn before the end of a long pipeline."""
+        """Pause a long pipeline until the next event-loop iteration, so that other clients are served."""
         self.transport.pause_reading()
         self._server.loop.call_soon(self._resume_after_yield)
 
     def _resume_after_yield(self) -> None:
+        """Continue a long pipeline, unless the connection is closing or its replies are withheld."""
         if not self.client.closing and not self._replies_withheld:
             self.transport.resume_reading()
             self.resume()
 
     def _has_unfinished_request(self) -> bool:
-        """Whether an earlier request has to be finished before the next one may run."""
+        """Return whether an earlier request is queued or blocked, so that new requests must wait."""
         return bool(self._pending_requests) or self._blocked_on is not None
 
     def _enforce_query_limit(self) -> None:
-        """client-query-buffer-limit: cut the client that sends more than it may before it can be served."""
+        """Close the connection if its unprocessed input exceeds `client-query-buffer-limit`."""
         if self._parser.pending_bytes + self._pending_bytes > self._node.config.client_query_buffer_limit:
             self._node.stats.query_buffer_limit_disconnections += 1
             log.warning("Closing client that reached max query buffer length: %s", self.client.address)
             self.abort()
 
     def resume(self) -> None:
-        """What this connection's requests waited for has come (or CLIENT PAUSE is over): run those that were kept, then
-        what is still in the parser."""
+        """Run the queued requests, then any left in the parser. Called when a block, pause or other wait has ended."""
         if self._blocked_on is not None or self.client.closing or self._replies_withheld:
             return
         self.client.postponed = False
@@ -350,6 +377,7 @@ class Connection(asyncio.Protocol):
     # Replies ------------------------------------------------------------------------------------------------------
 
     def _write_in_order(self, data: bytes) -> None:
+        """Send a reply, or queue it if earlier replies are still held."""
         if not data:
             return
         if self._held_replies:
@@ -358,7 +386,10 @@ class Connection(asyncio.Protocol):
         self._send(data)
 
     def _send(self, data: bytes) -> None:
-        """Hand bytes to the transport, past any reply that waits: for streams and push messages, and for `_write`."""
+        """Write `data` to the transport ahead of any held replies, or buffer it while output is delayed for this iteration.
+
+        Push messages and the replication stream call this directly.
+        """
         if self._delayed_output is not None:
             self._delayed_output.append(data)
             return
@@ -371,13 +402,15 @@ class Connection(asyncio.Protocol):
             self.enforce_output_limit()
 
     def _disable_write_buffering(self) -> object:
-        self.transport.set_write_buffer_limits(high=0)  # With room uvloop keeps what is written until the end of the turn.
+        """Make writes go to the socket immediately, and return the transport."""
+        self.transport.set_write_buffer_limits(high=0)  # Otherwise uvloop buffers writes until the end of the iteration.
         return self.transport
 
     def _delay_until_stream_sent(self) -> None:
-        """Let what is sent from here on leave at the end of the loop turn, behind the stream that it acknowledges.
+        """Delay further output until the end of this event-loop iteration, after the replication stream is sent.
 
-        A node that stops in between has then told nobody what it alone knows."""
+        If the node stops in between, it has then acknowledged no write that only it has.
+        """
         if self._delay_natively is not None:
             self._delay_natively()
         elif self._delayed_output is None:
@@ -385,20 +418,20 @@ class Connection(asyncio.Protocol):
             self._server.flush_after_stream(self)
 
     def flush_delayed_output(self) -> None:
-        """The stream has been sent."""
-        late, self._delayed_output = self._delayed_output, None
-        if late:
-            data, guard, now_ns = b"".join(late), self._guard, ticks_ns()
-            # The node may be cut off, or have slept since these replies were let go (SIGSTOP in the middle of a turn).
-            doubtful = guard is not None and now_ns >= guard.reply_until_ns
-            if doubtful and self._withhold_replies(data, first=True):
+        """Send the output that was delayed until the replication stream was sent, if the lease guard allows it."""
+        delayed, self._delayed_output = self._delayed_output, None
+        if delayed:
+            data, guard, now_ns = b"".join(delayed), self._guard, ticks_ns()
+            # Since these replies were produced, the node may have been partitioned or suspended (SIGSTOP).
+            is_past_limit = guard is not None and now_ns >= guard.reply_until_ns
+            if is_past_limit and self._withhold_replies(data, first=True):
                 return
             self._send(data)
         if self.client.closing and not self._held_replies:
             self.transport.close()
 
     def _defer(self, deferred: Deferred, out: list[bytes]) -> None:
-        """Keep the place of a reply that comes later, behind those that are ready."""
+        """Send the finished replies in `out`, and queue `deferred` after them so that later replies keep their order."""
         if out:
             if self._node.replication.is_feeding and self._node.replication.has_unflushed_data:
                 self._delay_until_stream_sent()
@@ -412,12 +445,12 @@ class Connection(asyncio.Protocol):
         deferred.when_ready(self._flush_ready_replies)
 
     def _flush_ready_replies(self) -> None:
-        """Write what is ready, up to the next reply that is not."""
+        """Send held replies up to the first unresolved one. If none is left, resume queued requests or finish closing."""
         held = self._held_replies
         if self._replies_withheld:
             return
         if self._node.replication.is_feeding and self._node.replication.has_unflushed_data:
-            self._delay_until_stream_sent()  # A blocked client was served by what another has just written.
+            self._delay_until_stream_sent()  # A blocked client was served by another client's write.
         while held:
             first = held[0]
             if isinstance(first, Deferred):
@@ -435,8 +468,9 @@ class Connection(asyncio.Protocol):
             self._server.loop.call_soon(self.resume)
 
     def enforce_output_limit(self) -> None:
-        """client-output-buffer-limit: cut the client whose unread output is above the hard limit, or long above the
-        soft one."""
+        """Close the connection if its unsent output exceeds the hard `client-output-buffer-limit`, or the soft limit
+        for too long.
+        """
         client = self.client
         size = self.transport.get_write_buffer_size()
         client.output_bytes = size
@@ -453,7 +487,9 @@ class Connection(asyncio.Protocol):
             self.abort()
 
     def tick(self, now_ms: int) -> None:
-        """Ten times a second: sizes for CLIENT LIST, output limits, idle time."""
+        """Update buffer sizes for CLIENT LIST, and enforce the output limit and idle timeout. Called ten
+        times per second.
+        """
         client = self.client
         client.query_bytes = self._parser.pending_bytes + self._pending_bytes + get_native_input_bytes(self.transport)
         client.output_bytes = self.transport.get_write_buffer_size()
@@ -468,13 +504,13 @@ class Connection(asyncio.Protocol):
             log.info("Closing idle client")
             self.abort()
 
-    # Ending -------------------------------------------------------------------------------------------------------
+    # Closing ----------------------------------------------------------------------------------------------------------
 
     def _close_after_replies(self) -> None:
-        """Close when everything that was written is out; nothing more is read."""
+        """Stop reading, and close the connection once all pending replies are sent."""
         self.client.closing = True
         if self._held_replies or self._delayed_output is not None:
-            self.transport.pause_reading()  # `_release` or `leave` closes, when the last reply is out.
+            self.transport.pause_reading()  # `_flush_ready_replies` or `flush_delayed_output` closes it later.
         else:
             self.transport.close()
 
@@ -489,22 +525,26 @@ class Connection(asyncio.Protocol):
         self.transport.abort()
 
     def close_gracefully(self) -> None:
-        """The server ends: let what was written out first."""
+        """Send delayed output and close the connection. Used at server shutdown."""
         self.client.closing = True
         self.flush_delayed_output()
         self.transport.close()
 
 
-def flush_delayed_replies(connections: list[Connection], tail: AofWriter) -> None:
-    """The loop turn is over, and its stream sent: replies leave, when the disk has what they rest on."""
-    held = tail.is_holding_replies()
+def flush_delayed_replies(connections: list[Connection], aof_writer: AofWriter) -> None:
+    """Send the delayed replies of `connections` at the end of an iteration, after the replication stream.
+
+    A connection whose writes the AOF has yet to persist waits for `aof_writer` first.
+    """
+    is_holding = aof_writer.is_holding_replies()
     for connection in connections:
-        if held and tail.must_hold_client(connection.client):
+        if is_holding and aof_writer.must_hold_client(connection.client):
             connection.withhold_until_fsync()
-            tail.call_when_safe(partial(connection.on_released, True))
+            aof_writer.call_when_safe(partial(connection.on_released, True))
         else:
             connection.flush_delayed_output()
 
 
 def _discard_output(data: bytes) -> None:
+    """Discard `data`. Replaces `Client.send` once the connection is closed."""
     return None

@@ -1,7 +1,9 @@
-"""Clients that debug a script: their sockets past the event loop, and the processes in which such scripts run. I/O.
+"""Lua debugger sessions: blocking access to the client's socket, and the forked processes that run the scripts.
 
-Such a process is a copy of this one that only runs the script. It has the client's socket and the log. Whatever else was
-open leads nowhere there, so that nothing it does to files, replicas and other clients gets out.
+Performs I/O.
+
+A forked session only runs the script. It keeps the client's socket and the log. All other file descriptors are
+redirected to /dev/null, so that it cannot affect files, replicas or other clients.
 """
 
 from __future__ import annotations
@@ -30,27 +32,28 @@ log = logging.getLogger("hashslot")
 
 _READ_BYTES = 1 << 16
 _POLL_INTERVAL_MS = 1000
-"""So often a session looks for the node that it belongs to, and the node for sessions that have ended."""
+"""How often a session checks that its parent is alive, and the node checks for finished sessions."""
 _SEND_TIMEOUT_MS = 5000
-"""So long a client may take none of what it is sent."""
+"""How long to wait for a client that accepts no output."""
 
 
 class BlockingClientSocket:
-    """A client's socket for one who can wait. Implements `debugger.Wire`.
+    """Blocking access to a client's socket, bypassing the event loop. Implements `DebuggerConnection`.
 
-    node: the process with which the session ends; 0 for this one. While that waits, a signal ends the session.
+    The session ends when a signal arrives during a read, or when the process `parent_pid` exits (0 if it is not
+    forked).
     """
 
-    def __init__(self, descriptor: int, tls: TlsSession | None, node: int = 0) -> None:
+    def __init__(self, descriptor: int, tls: TlsSession | None, parent_pid: int = 0) -> None:
         self._descriptor = descriptor
         self._tls = tls
-        self._parent_pid = node
+        self._parent_pid = parent_pid
         self._signal_reader, self._signal_writer = os.pipe()
         os.set_blocking(self._signal_writer, False)
         self._previous_wakeup_fd = signal.set_wakeup_fd(self._signal_writer, warn_on_full_buffer=False)
 
     def receive(self) -> bytes:
-        """What has come; b"" when nothing more will."""
+        """Wait for input and return it. Return b"" if the connection or the session has ended."""
         poll = select.poll()
         poll.register(self._descriptor, select.POLLIN)
         poll.register(self._signal_reader, select.POLLIN)
@@ -70,12 +73,12 @@ class BlockingClientSocket:
                 return b""
             if not data or self._tls is None:
                 return data
-            plain = self._tls.decrypt(data)
-            if plain or self._tls.ended or self._tls.error is not None:
-                return plain
+            plaintext = self._tls.decrypt(data)
+            if plaintext or self._tls.ended or self._tls.error is not None:
+                return plaintext
 
     def send(self, data: bytes) -> None:
-        """Send all of it. A client that is gone shows when it is asked for more."""
+        """Send all of `data`, ignoring errors. A disconnected client is detected by the next `receive`."""
         poll = select.poll()
         poll.register(self._descriptor, select.POLLOUT)
         rest = memoryview(data if self._tls is None else self._tls.encrypt(data))
@@ -85,7 +88,7 @@ class BlockingClientSocket:
                     rest = rest[os.write(self._descriptor, rest) :]
 
     def close(self) -> None:
-        """Signals are for the event loop again: those that came meanwhile, too."""
+        """Give signal handling back to the event loop, forwarding the signals that arrived during the session."""
         signal.set_wakeup_fd(self._previous_wakeup_fd)
         os.set_blocking(self._signal_reader, False)
         with suppress(OSError):
@@ -95,100 +98,112 @@ class BlockingClientSocket:
 
 
 class DebugSessions:
-    """Implements `debugging.Sessions`. connections: of clients, by the client's id."""
+    """Starts and supervises debugger sessions. Implements `DebugSessionHost`. `connections` maps client
+    IDs to connections.
+    """
 
     def __init__(self, node: Node, connections: dict[int, Connection]) -> None:
         self._node = node
         self._connections = connections
         self._child_pids: set[int] = set()
-        """Processes of sessions."""
+        """The process IDs of forked sessions."""
         node.script_debugging.sessions = self
 
     def start_session(self, client: Client, session: DebugSession, reply: Deferred, *, forked: bool) -> None:
-        """See `debugging.Sessions`."""
+        """Schedule a debugger session for `client`, in a child process if `forked`.
+
+        `reply` is the deferred reply to its EVAL.
+        """
         self._node.io.call_later(1, partial(self._run_session, client, session, reply, forked))
 
-    def _run_session(self, client: Client, session: DebugSession, reply: Deferred, apart: bool) -> None:
+    def _run_session(self, client: Client, session: DebugSession, reply: Deferred, forked: bool) -> None:
+        """Run a session once the client's output is flushed: in a child process if `forked`, otherwise
+        blocking this node.
+        """
         connection = self._connections.get(client.id)
         if connection is None or client.closing:
             return
         if connection.transport.get_write_buffer_size():
-            self.start_session(client, session, reply, forked=apart)
+            self.start_session(client, session, reply, forked=forked)
             return
         tls = connection.transport.get_extra_info("encryption")
-        if apart:
+        if forked:
             self._fork_session(connection, session, tls, reply)
             return
         log.warning("Client %s debugs a script: everybody else waits until it ends.", client.address)
-        line = BlockingClientSocket(client.fd, tls)
+        client_socket = BlockingClientSocket(client.fd, tls)
         try:
-            last = session(line)
+            result = session(client_socket)
         finally:
-            line.close()
+            client_socket.close()
         log.warning("The script that was debugged has ended.")
         client.closing = True
-        reply.resolve(last)
+        reply.resolve(result)
 
     def _fork_session(self, connection: Connection, session: DebugSession, tls: TlsSession | None, reply: Deferred) -> None:
-        client, node, stats, began_ns = connection.client, os.getpid(), self._node.stats, ticks_ns()
+        """Run `session` in a child process that takes over the client's socket, and drop the connection in this process."""
+        client, parent_pid, stats, began_ns = connection.client, os.getpid(), self._node.stats, ticks_ns()
         try:
-            process = os.fork()
+            pid = os.fork()
         except OSError as error:
             reply.resolve(CommandError(f"ERR Fork() failed: can't run EVAL in debugging mode: {error.strerror}"))
             return
-        if not process:
+        if not pid:
             try:
                 _isolate_child(client.fd)
-                line = BlockingClientSocket(client.fd, tls, node)
-                line.send(client.encode(session(line)))
+                client_socket = BlockingClientSocket(client.fd, tls, parent_pid)
+                client_socket.send(client.encode(session(client_socket)))
             except Exception:
                 log.exception("Internal error while a script was debugged")
             finally:
                 os._exit(0)
         stats.total_forks += 1
         stats.latest_fork_usec = (ticks_ns() - began_ns) // 1000
-        log.warning("Client %s debugs a script in process %d.", client.address, process)
+        log.warning("Client %s debugs a script in process %d.", client.address, pid)
         if not self._child_pids:
             self._node.io.call_later(_POLL_INTERVAL_MS, self._reap_children)
-        self._child_pids.add(process)
+        self._child_pids.add(pid)
         client.closing = True
         if tls is not None:
             tls.detach()
         connection.transport.abort()
 
     def _reap_children(self) -> None:
-        """Which sessions have ended?"""
-        self._child_pids = {process for process in self._child_pids if not _has_exited(process, os.WNOHANG)}
+        """Reap the sessions that have exited, and check again later if any remain."""
+        self._child_pids = {pid for pid in self._child_pids if not _has_exited(pid, os.WNOHANG)}
         if self._child_pids:
             self._node.io.call_later(_POLL_INTERVAL_MS, self._reap_children)
 
     def close(self) -> None:
-        """The node ends, and the sessions with it."""
-        for process in self._child_pids:
+        """Kill and reap all forked sessions. Called at shutdown."""
+        for pid in self._child_pids:
             with suppress(ProcessLookupError):
-                os.kill(process, signal.SIGKILL)
-            _has_exited(process, 0)
+                os.kill(pid, signal.SIGKILL)
+            _has_exited(pid, 0)
         self._child_pids.clear()
 
 
-def _has_exited(process: int, options: int) -> bool:
+def _has_exited(pid: int, options: int) -> bool:
+    """Return whether the child process `pid` has exited, reaping it. `options` is passed to `waitpid`."""
     try:
-        return os.waitpid(process, options)[0] != 0
-    except ChildProcessError:  # Somebody else has asked.
+        return os.waitpid(pid, options)[0] != 0
+    except ChildProcessError:  # It was already reaped elsewhere.
         return True
 
 
-def _isolate_child(client: int) -> None:
-    """In the new process: be deaf to what the node is told, and let nothing out but to this socket and the log."""
+def _isolate_child(client_fd: int) -> None:
+    """In a forked session, ignore the node's signals, and redirect all descriptors to /dev/null except stdio, the log
+    and `client_fd`.
+    """
     signal.set_wakeup_fd(-1)
     for number in (signal.SIGTERM, signal.SIGINT):
         signal.signal(number, signal.SIG_IGN)
     gc.disable()
-    kept = {0, 1, 2, client}
-    kept |= {one.stream.fileno() for one in log.handlers if isinstance(one, logging.StreamHandler)}
-    nowhere, opened = os.open(os.devnull, os.O_RDWR), set(map(int, os.listdir("/dev/fd")))
-    if client not in opened:
+    preserved = {0, 1, 2, client_fd}
+    preserved |= {handler.stream.fileno() for handler in log.handlers if isinstance(handler, logging.StreamHandler)}
+    null_fd, opened = os.open(os.devnull, os.O_RDWR), set(map(int, os.listdir("/dev/fd")))
+    if client_fd not in opened:
         raise OSError("/dev/fd does not tell what is open")
     for descriptor in opened:
-        if descriptor not in kept:
-            os.dup2(nowhere, descriptor)
+        if descriptor not in preserved:
+            os.dup2(null_fd, descriptor)

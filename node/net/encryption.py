@@ -1,8 +1,7 @@
-"""One connection's TLS. It stands between a transport of the event loop and the protocol that reads and writes plain bytes,
-which are the same objects as without it. I/O.
+"""TLS for one connection, layered between an event-loop transport and an unchanged plaintext protocol. Performs I/O.
 
-It is our own, and not the loop's, since what matters to nodes must hold here too: what was written leaves when it is to, and
-of a connection that breaks every byte that had arrived is read (`unread.py`).
+The event loop's own TLS support is not used, because nodes need two guarantees that it lacks: writes leave at a defined
+time, and every byte that arrived on a broken connection can still be read (`unread.py`).
 """
 
 from __future__ import annotations
@@ -18,64 +17,67 @@ from typing import Any, cast
 from hashslot.node.net.handshakes import HandshakeTracker, explain_tls_error
 
 _RECORD_BYTES = 1 << 14
-"""No record of TLS holds more."""
+"""The maximum payload of a TLS record."""
 
 
 class TlsSession:
-    """What was received goes in, and plain bytes come out; the same the other way round. It has no socket."""
+    """The TLS state of one connection. It encrypts and decrypts bytes in memory, and has no socket."""
 
     WANT_READ = ssl.SSLWantReadError
-    """From `session.read`, when nothing is whole yet. The native engine (`encrypted.pxi`) works with the parts itself."""
+    """Raised by `session.read` when no complete record is available. The native engine uses the SSL objects directly."""
 
     def __init__(self, context: ssl.SSLContext, *, server_side: bool) -> None:
-        """accepts: this is the side to which the other one has connected."""
+        """`server_side` is True if the peer opened the connection."""
         self.incoming, self.outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
         self.session = context.wrap_bio(self.incoming, self.outgoing, server_side=server_side)
         self.ready = False
-        """The handshake is over."""
+        """Whether the handshake is complete."""
         self.ended = False
-        """The other side has said that nothing more will come."""
+        """Whether the peer has sent close_notify."""
         self.error: ssl.SSLError | None = None
-        """Why nothing more can be read."""
+        """The error that ended reading, if any."""
         self._detached = False
 
     def decrypt(self, data: bytes) -> bytes:
-        """The plain bytes in what has come; b"" when there are none yet, or no more: `error` and `ended` tell."""
-        pieces: list[bytes] = []
+        """Process bytes from the peer, including the handshake, and return the plaintext that they complete.
+
+        An empty result may mean that more input is needed; check `error` and `ended`.
+        """
+        chunks: list[bytes] = []
         try:
             self.incoming.write(data)
             if not self.ready:
                 self.session.do_handshake()
                 self.ready = True
             while self.incoming.pending or self.session.pending():
-                piece = self.session.read(_RECORD_BYTES)
-                if not piece:
+                chunk = self.session.read(_RECORD_BYTES)
+                if not chunk:
                     self.ended = True
                     break
-                pieces.append(piece)
+                chunks.append(chunk)
         except ssl.SSLWantReadError:
             pass
         except ssl.SSLError as error:
             self.error = error
-        return pieces[0] if len(pieces) == 1 else b"".join(pieces)
+        return chunks[0] if len(chunks) == 1 else b"".join(chunks)
 
     def encrypt(self, data: bytes | bytearray | memoryview[Any]) -> bytes:
-        """These plain bytes as they are to be sent, behind `owed`."""
-        view, at = memoryview(data), 0
-        while at < len(view):
-            at += self.session.write(view[at:])
+        """Encrypt `data` and return the bytes to send, preceded by any pending protocol output."""
+        view, offset = memoryview(data), 0
+        while offset < len(view):
+            offset += self.session.write(view[offset:])
         return self.outgoing.read()
 
     def take_pending_output(self) -> bytes:
-        """What TLS itself has to send: its side of the handshake, new keys, the reason for an end."""
+        """Remove and return the bytes that TLS itself needs to send: handshake messages, key updates and alerts."""
         return self.outgoing.read() if self.outgoing.pending else b""
 
     def detach(self) -> None:
-        """Another process goes on with this connection: nothing more is to be said here."""
+        """Mark the session as taken over by another process, so that this one sends no close_notify."""
         self.ended = self._detached = True
 
     def create_close_notify(self) -> bytes:
-        """What tells the other side that the end is meant, and nothing was cut off."""
+        """Return the close_notify alert, which shows the peer that the stream was not truncated. Empty after `detach`."""
         if self._detached:
             return b""
         with suppress(ssl.SSLError, OSError):
@@ -83,64 +85,74 @@ class TlsSession:
         return self.take_pending_output()
 
     def get_peer_names(self, field: str) -> list[str]:
-        """What the other side's certificate says in this field: `CN` of its subject, or its `URI`s."""
-        told: Any = self.session.getpeercert() or {}
+        """Return the names in the peer's certificate: its SAN URIs if `field` is "URI", otherwise its subject's common
+        names.
+        """
+        certificate: Any = self.session.getpeercert() or {}
         if field == "URI":
-            return [value for name, value in told.get("subjectAltName", ()) if name == "URI"]
-        return [value for parts in told.get("subject", ()) for name, value in parts if name == "commonName"]
+            return [value for name, value in certificate.get("subjectAltName", ()) if name == "URI"]
+        return [value for parts in certificate.get("subject", ()) for name, value in parts if name == "commonName"]
 
 
 SocketAdopter = Callable[[socket.socket, TlsSession, bytes, bytes], None]
-"""Takes a socket after the handshake, with the plain bytes that have come since, and what is still to be sent."""
+"""Takes over a socket after the handshake, with the plaintext already received and the TLS output still unsent."""
 
 
 class TlsTransport(asyncio.Transport, asyncio.Protocol):
-    """For the loop's transport a protocol, for the protocol of the plain bytes its transport."""
+    """A TLS layer that acts as the protocol of the raw transport, and as the transport of the plaintext protocol."""
 
     def __init__(
         self,
         context: ssl.SSLContext,
         protocol: Callable[[], asyncio.BaseProtocol],
         handshakes: HandshakeTracker,
-        made: asyncio.Future[None] | None = None,
+        handshake_done: asyncio.Future[None] | None = None,
         log_prefix: str = "",
         adopt: SocketAdopter | None = None,
     ) -> None:
-        """protocol: made when the handshake is over. made: hears of that, for the side that connects. called: what the log
-        calls that which the connection is for. adopt: gets the socket when the handshake is over, in place of `protocol`."""
+        """Set up the TLS layer for one connection.
+
+        Args:
+            protocol: Creates the plaintext protocol once the handshake is complete.
+            handshake_done: For an outbound connection, a future that gets the handshake's outcome. None for an inbound one.
+            log_prefix: Describes the connection in log messages.
+            adopt: If given, takes over the socket after the handshake, instead of `protocol`.
+        """
         super().__init__()
-        self._tls = TlsSession(context, server_side=made is None)
+        self._tls = TlsSession(context, server_side=handshake_done is None)
         self._create_protocol = protocol
         self._handshakes = handshakes
-        self._handshake_done = made
+        self._handshake_done = handshake_done
         self._log_prefix = log_prefix
         self._adopt = adopt
         self._inner: asyncio.Protocol | None = None
         self._raw: asyncio.Transport
         self._peer = ""
         self._received_nothing = True
-        """Nothing has come."""
+        """Whether the peer has sent no bytes so far."""
         self._abort_reason = ""
-        """Why it was given up."""
+        """Why the handshake was aborted."""
 
-    # For the loop -----------------------------------------------------------------------------------------------------
+    # Protocol interface, for the event loop ---------------------------------------------------------------------------
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        self._raw = cast(asyncio.Transport, transport)  # uvloop's does not inherit from it
+        """Register an inbound handshake, or start an outbound one."""
+        self._raw = cast(asyncio.Transport, transport)  # uvloop's transport is not a subclass
         peer = transport.get_extra_info("peername")
         self._peer = peer[0] if isinstance(peer, tuple) else ""
         if self._handshake_done is None:
             self._handshakes.add(self)
         else:
-            self.data_received(b"")  # Who connects speaks first.
+            self.data_received(b"")  # The TLS client sends the first message.
 
     def data_received(self, data: bytes) -> None:
+        """Advance the handshake, and pass decrypted data to the plaintext protocol."""
         tls, inner = self._tls, self._inner
-        plain, owed = tls.decrypt(data), tls.take_pending_output()
-        if tls.ready and self._adopt is not None and self._hand_over_socket(plain, owed):
+        plaintext, unsent = tls.decrypt(data), tls.take_pending_output()
+        if tls.ready and self._adopt is not None and self._hand_over_socket(plaintext, unsent):
             return
-        if owed:
-            self._raw.write(owed)
+        if unsent:
+            self._raw.write(unsent)
         if inner is None:
             self._received_nothing = self._received_nothing and not data
             if not tls.ready:
@@ -148,13 +160,13 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
                     self._raw.close()
                 return
             inner = self._start_protocol()
-        if plain and not self._raw.is_closing():
-            inner.data_received(plain)
+        if plaintext and not self._raw.is_closing():
+            inner.data_received(plaintext)
         if tls.ended or tls.error is not None:
             self.close()
 
     def _start_protocol(self) -> asyncio.Protocol:
-        """The handshake is over."""
+        """Create, connect and return the plaintext protocol after a successful handshake."""
         self._handshakes.remove(self)
         self._inner = inner = cast(asyncio.Protocol, self._create_protocol())
         inner.connection_made(self)
@@ -162,50 +174,57 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
             self._handshake_done.set_result(None)
         return inner
 
-    def _hand_over_socket(self, plain: bytes, owed: bytes) -> bool:
-        """The handshake is over: let go of the socket. False when the loop has still something of it."""
+    def _hand_over_socket(self, plaintext: bytes, unsent: bytes) -> bool:
+        """Pass a duplicate of the socket to `adopt` after the handshake, and drop the event loop's transport.
+
+        Returns False if the transport still has unsent output or the session has ended; the connection then stays on
+        the event loop.
+        """
         adopt, self._adopt = self._adopt, None
         if adopt is None or self._raw.get_write_buffer_size() or self._tls.ended or self._tls.error is not None:
             return False
-        kept = socket.socket(fileno=os.dup(self._raw.get_extra_info("socket").fileno()))
-        kept.setblocking(False)
+        duplicate = socket.socket(fileno=os.dup(self._raw.get_extra_info("socket").fileno()))
+        duplicate.setblocking(False)
         self._handshakes.remove(self)
         self._received_nothing = True
         self._raw.abort()
-        adopt(kept, self._tls, plain, owed)
+        adopt(duplicate, self._tls, plaintext, unsent)
         return True
 
-    def abort_handshake(self, why: str) -> None:
-        """End a handshake that goes on."""
-        self._abort_reason = why
+    def abort_handshake(self, reason: str) -> None:
+        """Abort an unfinished handshake. `reason` is logged."""
+        self._abort_reason = reason
         self._handshakes.remove(self)
         self._raw.abort()
 
     def connection_lost(self, exc: Exception | None) -> None:
+        """Notify the plaintext protocol, or report the failed handshake if there is none yet."""
         self._handshakes.remove(self)
         error = self._tls.error
         if self._inner is not None:
-            if error is not None:  # A side that connects is told only now that its certificate was refused.
+            if error is not None:  # A TLS client learns only now that its certificate was rejected.
                 self._log_failure(explain_tls_error(error))
             inner, self._inner = self._inner, None
             inner.connection_lost(error or exc)
             return
-        why = self._abort_reason or explain_tls_error(error or exc)
-        if not self._received_nothing or self._abort_reason:  # Many look whether somebody listens, and say nothing.
-            self._log_failure(why)
+        reason = self._abort_reason or explain_tls_error(error or exc)
+        # Port probes connect without sending anything, and are not logged.
+        if not self._received_nothing or self._abort_reason:
+            self._log_failure(reason)
         if self._handshake_done is not None and not self._handshake_done.done():
-            self._handshake_done.set_exception(ConnectionError(why))
+            self._handshake_done.set_exception(ConnectionError(reason))
 
-    def _log_failure(self, why: str) -> None:
-        self._handshakes.log_failure(f"{self._log_prefix} {self._peer}", self._peer, why)
+    def _log_failure(self, reason: str) -> None:
+        """Log a TLS failure with this peer, subject to rate limiting."""
+        self._handshakes.log_failure(f"{self._log_prefix} {self._peer}", self._peer, reason)
 
-    # For the protocol -------------------------------------------------------------------------------------------------
+    # Transport interface, for the plaintext protocol ------------------------------------------------------------------
 
     def write(self, data: bytes | bytearray | memoryview[Any]) -> None:
         if data and not self._raw.is_closing():
             try:
                 self._raw.write(self._tls.encrypt(data))
-            except ssl.SSLError:  # What has come was no TLS any more.
+            except ssl.SSLError:  # The session has failed on invalid input.
                 self._raw.abort()
 
     def close(self) -> None:
@@ -236,7 +255,7 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
         self._raw.set_write_buffer_limits(high, low)
 
     def get_extra_info(self, name: str, default: Any = None) -> Any:
-        """As of the loop's transport, and `encryption`."""
+        """Return the raw transport's information, or the `TlsSession` for the name "encryption"."""
         return self._tls if name == "encryption" else self._raw.get_extra_info(name, default)
 
     def set_protocol(self, protocol: asyncio.BaseProtocol) -> None:
@@ -249,17 +268,20 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
 
 async def connect_tls(
     loop: asyncio.AbstractEventLoop,
-    make: Callable[[asyncio.Future[None]], TlsTransport],
+    create_transport: Callable[[asyncio.Future[None]], TlsTransport],
     address: tuple[str, int],
     local: tuple[str, int] | None,
 ) -> TlsTransport:
-    """Connect, and return what the protocol has got when the handshake was over. OSError when that can not be."""
-    made: asyncio.Future[None] = loop.create_future()
-    link = make(made)
-    await loop.create_connection(lambda: link, *address, local_addr=local)
+    """Connect to `address` from `local`, complete the TLS handshake, and return the transport built by `create_transport`.
+
+    Raises: OSError if the connection or the handshake fails.
+    """
+    handshake_done: asyncio.Future[None] = loop.create_future()
+    transport = create_transport(handshake_done)
+    await loop.create_connection(lambda: transport, *address, local_addr=local)
     try:
-        await made
+        await handshake_done
     except asyncio.CancelledError:
-        link.abort()
+        transport.abort()
         raise
-    return link
+    return transport

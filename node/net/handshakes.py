@@ -1,7 +1,7 @@
-"""Handshakes of TLS that are under way or have failed: how many there may be, for how long, and what is logged. I/O.
+"""Limit the number and duration of pending TLS handshakes, and log failed ones. Performs I/O: timers and clocks.
 
-Who connects holds a place until the handshake is over, and may never finish it. So the oldest gives way when all places that
-clients have left are taken.
+A peer occupies a connection until its handshake completes, and may never complete it. When pending handshakes use up
+the connections that `maxclients` leaves, the oldest one is aborted.
 """
 
 from __future__ import annotations
@@ -16,55 +16,60 @@ log = logging.getLogger("hashslot")
 
 HANDSHAKE_TIMEOUT_S = 10.0
 _MIN_HANDSHAKES = 16
-"""So many may go on whatever clients have taken: nodes have to find each other."""
+"""This many pending handshakes are allowed even at `maxclients`, so that nodes can still connect."""
 _LOG_INTERVAL_S = 60.0
-"""So long the same is not logged again of the same host: who is refused mostly tries on."""
+"""The same failure from the same host is logged at most once in this period, since rejected peers usually retry."""
 _LOG_HISTORY_MAX = 1000
 
 
 class _PendingHandshake(Protocol):
-    def abort_handshake(self, why: str) -> None: ...
+    def abort_handshake(self, reason: str) -> None: ...
 
 
 class HandshakeTracker:
-    """Those of connections that come in. places: how many connections there may be besides those of clients."""
+    """Tracks pending inbound TLS handshakes.
 
-    def __init__(self, places: Callable[[], int]) -> None:
-        self._count_free_connections = places
+    The constructor takes a function that returns how many connections are still free.
+    """
+
+    def __init__(self, count_free_connections: Callable[[], int]) -> None:
+        self._count_free_connections = count_free_connections
         self._timers: dict[_PendingHandshake, asyncio.TimerHandle] = {}
         self._last_logged_s: dict[tuple[str, str], float] = {}
 
     def add(self, link: _PendingHandshake) -> None:
-        """One more."""
+        """Register a new handshake and start its timeout, aborting the oldest ones if necessary."""
         self.abort_excess()
-        late = f"the TLS handshake was not over after {HANDSHAKE_TIMEOUT_S:.0f} s"
-        self._timers[link] = asyncio.get_running_loop().call_later(HANDSHAKE_TIMEOUT_S, link.abort_handshake, late)
+        reason = f"the TLS handshake was not over after {HANDSHAKE_TIMEOUT_S:.0f} s"
+        self._timers[link] = asyncio.get_running_loop().call_later(HANDSHAKE_TIMEOUT_S, link.abort_handshake, reason)
 
     def remove(self, link: _PendingHandshake) -> None:
-        """One is over, well or not."""
+        """Unregister a handshake that has succeeded or failed."""
         if (timer := self._timers.pop(link, None)) is not None:
             timer.cancel()
 
     def abort_excess(self) -> None:
-        """Give up the oldest until there is a place for another connection."""
+        """Abort the oldest pending handshakes until another connection fits."""
         while len(self._timers) >= max(self._count_free_connections(), _MIN_HANDSHAKES):
             next(iter(self._timers)).abort_handshake(
                 "its TLS handshake was not over when all places were taken (maxclients)"
             )
 
-    def log_failure(self, what: str, host: str, why: str) -> None:
-        """Log what goes wrong with another host, once in a while."""
+    def log_failure(self, description: str, host: str, reason: str) -> None:
+        """Log "`description`: `reason`" as a warning, at most once a minute for the same host and reason."""
         now_s = time.monotonic()
-        if now_s - self._last_logged_s.get((host, why), -_LOG_INTERVAL_S) < _LOG_INTERVAL_S:
+        if now_s - self._last_logged_s.get((host, reason), -_LOG_INTERVAL_S) < _LOG_INTERVAL_S:
             return
         if len(self._last_logged_s) >= _LOG_HISTORY_MAX:
             self._last_logged_s.clear()
-        self._last_logged_s[host, why] = now_s
-        log.warning("%s: %s", what, why)
+        self._last_logged_s[host, reason] = now_s
+        log.warning("%s: %s", description, reason)
 
 
 def explain_tls_error(error: BaseException | None) -> str:
-    """What went wrong between two sides, in words that say what to do."""
+    """Describe a TLS failure, with a hint on how to fix it if one is known. None means that the peer
+    closed the connection.
+    """
     if error is None:
         return "the other side has closed the connection during the TLS handshake"
     reason = getattr(error, "reason", None) or ""
@@ -96,4 +101,4 @@ _HINTS = {
     "CERTIFICATE_REQUIRED": "this node has to show a certificate there",
     "ALERT_HANDSHAKE_FAILURE": "both sides have no cipher in common, or the other one misses a certificate",
 }
-"""By a part of OpenSSL's reason, or of its verdict on a certificate: what it means for those who run the two sides."""
+"""Advice for operators, keyed by a substring of OpenSSL's error reason or certificate verification message."""

@@ -1,5 +1,7 @@
-"""Where clients come in: a TCP port, another for TLS, and the Unix socket. CONFIG SET `port`, `tls-port` and `bind` move
-them at any time. I/O."""
+"""The client listeners: the TCP port, the TLS port and the Unix socket. Performs I/O: sockets.
+
+CONFIG SET can change `port`, `tls-port` and `bind` at any time.
+"""
 
 from __future__ import annotations
 
@@ -16,23 +18,26 @@ from hashslot.node.settings.config import Config
 log = logging.getLogger("hashslot")
 
 ListenerFactory = Callable[[socket.socket, bool], Awaitable[Listener]]
-"""Lets clients in on a bound socket; True: to talk TLS."""
+"""Starts accepting clients on a bound socket. The second argument selects TLS."""
 
 
 class _TcpPort:
-    """The listeners of `port` or of `tls-port`."""
+    """The listeners for `port` or `tls-port`, one per `bind` address."""
 
-    def __init__(self, config: Config, let_in: ListenerFactory, *, encrypted: bool) -> None:
+    def __init__(self, config: Config, create_listener: ListenerFactory, *, encrypted: bool) -> None:
         self._config = config
-        self._create_listener = let_in
+        self._create_listener = create_listener
         self._encrypted = encrypted
         self._tcp: list[Listener] = []
         self._bound_address: tuple[tuple[str, ...], int] = ((), 0)
-        """Addresses and port as they are listened on."""
+        """The addresses and port currently bound."""
         self._rebind_tasks: set[asyncio.Task[None]] = set()
 
     async def open(self) -> None:
-        """Listen on what the settings say. ListenError."""
+        """Listen on the configured addresses, and rebind whenever CONFIG SET changes them.
+
+        Raises: ListenError if an address cannot be bound.
+        """
         await self._start_listeners(self._bind_sockets())
         name = "tls-port" if self._encrypted else "port"
         self._config.on_change(name, lambda _port: self._rebind("Unable to listen on this port. Check server logs."))
@@ -43,7 +48,7 @@ class _TcpPort:
         return self._config.tls_port if self._encrypted else self._config.port
 
     def close(self) -> None:
-        """Let nobody in any more."""
+        """Stop listening, and cancel any rebinding in progress."""
         for task in self._rebind_tasks:
             task.cancel()
         self._close_tcp()
@@ -54,31 +59,33 @@ class _TcpPort:
         self._tcp = []
 
     def _bind_sockets(self) -> list[socket.socket]:
-        """Sockets for what the settings say now, in which connections can wait already."""
+        """Return listening sockets for the current settings. Connections queue in their backlog until they are accepted."""
         config, number, name = self._config, self._port_number, "TLS" if self._encrypted else "TCP"
         sockets = bind_sockets(config.bind, number, name) if number and config.bind else []
-        for one in sockets:
-            one.listen(config.tcp_backlog)
+        for sock in sockets:
+            sock.listen(config.tcp_backlog)
         self._bound_address = (config.bind, number)
         return sockets
 
     async def _start_listeners(self, sockets: Sequence[socket.socket]) -> None:
-        """Let clients in on these sockets, unless others have taken their place meanwhile."""
-        self._tcp = taken = list[Listener](sockets)
-        for at, one in enumerate(sockets):
-            if self._tcp is not taken:
+        """Start accepting clients on `sockets`. Stops early if a later rebind replaces them."""
+        self._tcp = listeners = list[Listener](sockets)
+        for index, sock in enumerate(sockets):
+            if self._tcp is not listeners:
                 return
-            taken[at] = await self._create_listener(one, self._encrypted)
-            if self._tcp is not taken:
-                taken[at].close()
+            listeners[index] = await self._create_listener(sock, self._encrypted)
+            if self._tcp is not listeners:
+                listeners[index].close()
 
     def _rebind(self, failure: str) -> str | None:
-        """CONFIG SET: listen where the settings say now. Returns `failure` when that can not be; then they are put back,
-        and this is called again."""
+        """Move the listeners to the addresses and port just set by CONFIG SET.
+
+        Returns `failure` if they cannot be bound. CONFIG SET then restores the old values and calls this again.
+        """
         if (self._config.bind, self._port_number) == self._bound_address:
             return None
         if self._port_number == self._bound_address[1]:
-            self._close_tcp()  # The new addresses may be among the old ones.
+            self._close_tcp()  # The new addresses may overlap the old ones.
             self._bound_address = ((), 0)
         try:
             sockets = self._bind_sockets()
@@ -94,35 +101,43 @@ class _TcpPort:
 
 
 class ClientListeners:
-    """The listeners of one node. Clients that are connected stay when they move."""
+    """All client listeners of one node. Existing connections survive a change of address."""
 
-    def __init__(self, config: Config, let_in: ListenerFactory, let_in_unix: Callable[[str], Awaitable[Listener]]) -> None:
+    def __init__(
+        self, config: Config, create_listener: ListenerFactory, create_unix_listener: Callable[[str], Awaitable[Listener]]
+    ) -> None:
         self._config = config
-        self._ports = [_TcpPort(config, let_in, encrypted=encrypted) for encrypted in (False, True)]
-        self._create_unix_listener = let_in_unix
+        self._ports = [_TcpPort(config, create_listener, encrypted=encrypted) for encrypted in (False, True)]
+        self._create_unix_listener = create_unix_listener
         self._unix: Listener | None = None
 
     async def open(self) -> None:
-        """Listen on what the settings say. ListenError when it can not be had, or when there is nothing."""
+        """Open all configured listeners.
+
+        Raises: ListenError if one cannot be opened, or none is configured.
+        """
         config = self._config
         if not ((config.port or config.tls_port) and config.bind) and not config.unixsocket:
             raise ListenError("Configured to not listen anywhere, exiting: set port, tls-port or unixsocket.")
-        for one in self._ports:
-            await one.open()
+        for port in self._ports:
+            await port.open()
         if config.unixsocket:
             self._unix = await self._open_unix()
         config.on_change("bind-source-addr", _validate_source_address)
 
     def close(self) -> None:
-        """Let nobody in any more."""
-        for one in self._ports:
-            one.close()
+        """Close all listeners and remove the Unix socket file."""
+        for port in self._ports:
+            port.close()
         if self._unix is not None:
             self._unix.close()
             Path(self._config.unixsocket).unlink(missing_ok=True)
 
     async def _open_unix(self) -> Listener:
-        """Listen on `unixsocket`, for those whom `unixsocketperm` and `unixsocketgroup` let. ListenError."""
+        """Listen on `unixsocket`, applying `unixsocketperm` and `unixsocketgroup`.
+
+        Raises: ListenError if the socket cannot be created or its permissions cannot be set.
+        """
         config, path = self._config, self._config.unixsocket
         Path(path).unlink(missing_ok=True)
         try:
@@ -141,7 +156,7 @@ class ClientListeners:
 
 
 def _validate_source_address(address: str) -> str | None:
-    """CONFIG SET bind-source-addr: an address of this machine, or none."""
+    """Return an error message unless `address`, a new `bind-source-addr`, is empty or an address of this machine."""
     try:
         if address:
             bind_socket(address, 0).close()
@@ -151,7 +166,10 @@ def _validate_source_address(address: str) -> str | None:
 
 
 def _resolve_group_id(name: str) -> int:
-    """The number of a group; KeyError when there is none of that name."""
+    """Return the ID of the Unix group `name`, which may be numeric.
+
+    Raises: KeyError if there is no such group.
+    """
     import grp
 
     return int(name) if name.isdigit() else grp.getgrnam(name).gr_gid

@@ -1,7 +1,7 @@
-"""Connections to servers to which MIGRATE sends keys: opened when needed, kept for ten seconds. I/O.
+"""The connections that MIGRATE uses, opened on demand and cached for ten seconds. Performs I/O: sockets.
 
-A connection carries one shipment (`transit.py`) at a time; it writes what the other side takes and no more, and gives
-the loop back while a big value is being written.
+A connection carries one `MigrateBatch` at a time. It writes no faster than the target reads, and yields to the event
+loop while it writes a large value.
 """
 
 from __future__ import annotations
@@ -26,67 +26,68 @@ _LINE_MAX = 64 * 1024
 _ATTEMPTS = 2
 
 Target = tuple[str, int]
-"""Host, port."""
+"""(host, port)"""
 
 
 class MigrateConnectionPool:
-    """All connections of a node's MIGRATE."""
+    """A node's pool of connections to MIGRATE targets."""
 
-    def __init__(self, node: Node, wires: TransportFactory) -> None:
+    def __init__(self, node: Node, transports: TransportFactory) -> None:
         self.node = node
-        self.loop = wires.loop
-        self._transports = wires
+        self.loop = transports.loop
+        self._transports = transports
         self._idle: dict[Target, list[_MigrateConnection]] = {}
         self._transit = node.key_transit
         self._busy: set[_MigrateConnection | asyncio.Task[None]] = set()
 
-    def send_batch(self, shipment: MigrateBatch) -> None:
-        """Take a shipment to its target, on a connection that is there or a new one."""
-        target = (shipment.request.host, shipment.request.port)
+    def send_batch(self, batch: MigrateBatch) -> None:
+        """Send `batch` to its target over an idle connection, or open a new one."""
+        target = (batch.request.host, batch.request.port)
         if idle := self._idle.get(target):
             link = idle.pop()
             self._transit.cached_sockets -= 1
             self._busy.add(link)
-            link.send_batch(shipment)
+            link.send_batch(batch)
             return
-        task = self.loop.create_task(self._connect_and_send(target, shipment))
+        task = self.loop.create_task(self._connect_and_send(target, batch))
         self._busy.add(task)
         task.add_done_callback(self._busy.discard)
 
     def close(self) -> None:
-        """End all connections."""
-        for one in list(self._busy):
-            if isinstance(one, asyncio.Task):
-                one.cancel()
+        """Close all connections, and cancel connection attempts."""
+        for link_or_task in list(self._busy):
+            if isinstance(link_or_task, asyncio.Task):
+                link_or_task.cancel()
             else:
-                one.abort()
+                link_or_task.abort()
         for links in self._idle.values():
             for link in links:
                 link.abort()
 
-    async def _connect_and_send(self, target: Target, shipment: MigrateBatch) -> None:
+    async def _connect_and_send(self, target: Target, batch: MigrateBatch) -> None:
+        """Open a connection to `target` and send `batch` over it. Fail the batch if connecting fails."""
         link = _MigrateConnection(self, target)
         try:
             await asyncio.wait_for(
                 self._transports.connect(lambda: link, *target, encrypted=self.node.config.tls_cluster),  # as in Redis
-                shipment.request.timeout_ms / 1000,
+                batch.request.timeout_ms / 1000,
             )
         except (TimeoutError, socket.gaierror, UnicodeError):
             self.refresh_time()
-            shipment.fail(MigrateFailure.CONNECTING)
+            batch.fail(MigrateFailure.CONNECTING)
         except OSError:
             self.refresh_time()
-            shipment.fail(MigrateFailure.WRITING)
+            batch.fail(MigrateFailure.WRITING)
         else:
             self._busy.add(link)
-            link.send_batch(shipment)
+            link.send_batch(batch)
 
     def refresh_time(self) -> None:
-        """A new loop turn of the node begins."""
+        """Update the node's cached wall-clock time."""
         self.node.set_time(time.time_ns() // 1_000_000)
 
     def release(self, link: _MigrateConnection) -> None:
-        """The link has nothing to do: another shipment may use it for a while."""
+        """Return `link` to the pool for reuse, or close it if the pool is full."""
         self._busy.discard(link)
         if self._transit.cached_sockets >= IDLE_CONNECTIONS_MAX:
             link.abort()
@@ -95,7 +96,7 @@ class MigrateConnectionPool:
         self._idle.setdefault(link.target, []).append(link)
 
     def remove(self, link: _MigrateConnection) -> None:
-        """The link is closed."""
+        """Remove a closed connection from the pool."""
         self._busy.discard(link)
         idle = self._idle.get(link.target, [])
         if link in idle:
@@ -106,15 +107,15 @@ class MigrateConnectionPool:
 
 
 class _MigrateConnection(asyncio.Protocol):
-    """One connection. selected: its database, -1 while that is not known."""
+    """One connection to a MIGRATE target. `selected` is its current database, or -1 if unknown."""
 
-    def __init__(self, links: MigrateConnectionPool, target: Target) -> None:
+    def __init__(self, pool: MigrateConnectionPool, target: Target) -> None:
         self.target = target
         self.selected = -1
         self._version: int | None = None
-        """The RDB version that the other side reads, as far as the last shipment has shown."""
-        self._pool = links
-        self._loop = links.loop
+        """The RDB version that the target accepts, as learned from the previous batch."""
+        self._pool = pool
+        self._loop = pool.loop
         self._transport: asyncio.Transport | None = None
         self._batch: MigrateBatch | None = None
         self._chunks: Iterator[bytes] = iter(())
@@ -125,29 +126,32 @@ class _MigrateConnection(asyncio.Protocol):
         self._timer: asyncio.TimerHandle | None = None
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        self._transport = cast(asyncio.Transport, transport)  # uvloop's does not inherit from it
+        self._transport = cast(asyncio.Transport, transport)  # uvloop's transport is not a subclass
         self._transport.set_write_buffer_limits(high=_WRITE_BYTES)
-        plain = transport.get_extra_info("socket")
-        if plain is not None:
-            plain.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        sock = transport.get_extra_info("socket")
+        if sock is not None:
+            sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
 
-    # A shipment ---------------------------------------------------------------------------------------------------
+    # Sending a batch --------------------------------------------------------------------------------------------------
 
-    def send_batch(self, shipment: MigrateBatch) -> None:
-        """Begin to send it."""
+    def send_batch(self, batch: MigrateBatch) -> None:
+        """Start sending `batch`, and start its timeout."""
         self._stop_timer()
-        self._batch = shipment
+        self._batch = batch
         self._received.clear()
-        self._chunks = shipment.encode_requests(self.selected, self._version)
+        self._chunks = batch.encode_requests(self.selected, self._version)
         self._progress_s = self._loop.time()
-        self._timer = self._loop.call_later(shipment.request.timeout_ms / 1000, self._check_timeout)
+        self._timer = self._loop.call_later(batch.request.timeout_ms / 1000, self._check_timeout)
         self._write_chunks()
 
     def _write_chunks(self) -> None:
-        """Write on, until the transport has enough, the turn has lasted long enough, or all is written."""
+        """Write the batch's next chunks, up to the size and time limits of one slice.
+
+        Schedule another slice if more is left.
+        """
         self._write_scheduled = False
-        shipment, transport = self._batch, self._transport
-        if shipment is None or self._congested:
+        batch, transport = self._batch, self._transport
+        if batch is None or self._congested:
             return
         if transport is None or transport.is_closing():
             self._retry_or_fail_batch()
@@ -159,19 +163,19 @@ class _MigrateConnection(asyncio.Protocol):
         size = 0
         more = True
         while more and size < _WRITE_BYTES and time.perf_counter() < until_s:
-            piece = next(self._chunks, None)
-            more = piece is not None
-            if piece:
-                parts.append(piece)
-                size += len(piece)
+            chunk = next(self._chunks, None)
+            more = chunk is not None
+            if chunk:
+                parts.append(chunk)
+                size += len(chunk)
         self._progress_s = began_s
         if parts:
             transport.write(b"".join(parts))
         if more and not self._congested:
             self._write_scheduled = True
             self._loop.call_soon(self._write_chunks)
-        elif not more and shipment.is_complete:
-            self._complete_batch()  # All keys had expired, or every answer came early.
+        elif not more and batch.is_complete:
+            self._complete_batch()  # All keys had expired, or all replies have already arrived.
 
     def pause_writing(self) -> None:
         self._congested = True
@@ -183,9 +187,10 @@ class _MigrateConnection(asyncio.Protocol):
             self._write_chunks()
 
     def data_received(self, data: bytes) -> None:
-        shipment = self._batch
-        if shipment is None:
-            self.abort()  # Nobody has asked anything.
+        """Pass the target's reply lines to the current batch, and send any retries that it asks for."""
+        batch = self._batch
+        if batch is None:
+            self.abort()  # No request is outstanding.
             return
         self._pool.refresh_time()
         self._progress_s = self._loop.time()
@@ -193,43 +198,46 @@ class _MigrateConnection(asyncio.Protocol):
         *lines, rest = self._received.split(b"\r\n")
         self._received = bytearray(rest)
         for line in lines:
-            if not shipment.is_awaiting_replies:
+            if not batch.is_awaiting_replies:
                 self.abort()
                 return
-            if shipment.on_reply(bytes(line)):
+            if batch.on_reply(bytes(line)):
                 self._complete_batch()
                 return
-        if shipment.has_retries:
-            self._chunks = shipment.encode_retries()
+        if batch.has_retries:
+            self._chunks = batch.encode_retries()
             self._write_chunks()
         if len(rest) > _LINE_MAX:
             self.abort()
 
     def _complete_batch(self) -> None:
-        shipment, self._batch = self._batch, None
-        assert shipment is not None
+        """Finish the current batch, and return this connection to the pool."""
+        batch, self._batch = self._batch, None
+        assert batch is not None
         self._stop_timer()
-        self.selected = -1 if shipment.first_error else shipment.request.database
-        self._version = shipment.version
+        self.selected = -1 if batch.first_error else batch.request.database
+        self._version = batch.version
         self._timer = self._loop.call_later(IDLE_TIMEOUT_S, self.abort)
         self._pool.release(self)
-        shipment.finish()
+        batch.finish()
 
-    # The end ------------------------------------------------------------------------------------------------------
+    # Timeouts and closing ---------------------------------------------------------------------------------------------
 
     def _check_timeout(self) -> None:
-        """Has the other side been silent for too long?"""
-        shipment = self._batch
-        if shipment is None:
+        """Fail the batch and close the connection if there was no progress within its timeout. Otherwise
+        check again later.
+        """
+        batch = self._batch
+        if batch is None:
             return
-        left_s = self._progress_s + shipment.request.timeout_ms / 1000 - self._loop.time()
-        if left_s > 0.0005:
-            self._timer = self._loop.call_later(left_s, self._check_timeout)
+        remaining_s = self._progress_s + batch.request.timeout_ms / 1000 - self._loop.time()
+        if remaining_s > 0.0005:
+            self._timer = self._loop.call_later(remaining_s, self._check_timeout)
             return
         self._batch = None
         self.abort()
         self._pool.refresh_time()
-        shipment.fail()
+        batch.fail()
 
     def connection_lost(self, exc: Exception | None) -> None:
         self._transport = None
@@ -238,17 +246,20 @@ class _MigrateConnection(asyncio.Protocol):
         self._retry_or_fail_batch()
 
     def _retry_or_fail_batch(self) -> None:
-        shipment, self._batch = self._batch, None
-        if shipment is None:
+        """Handle a lost connection: resend the current batch if it got no replies and has attempts left,
+        otherwise fail it.
+        """
+        batch, self._batch = self._batch, None
+        if batch is None:
             return
         self._pool.refresh_time()
-        if shipment.replies_received == 0 and shipment.attempts < _ATTEMPTS:
-            self._pool.send_batch(shipment)  # Nothing was done there: a kept connection may have been closed meanwhile.
+        if batch.replies_received == 0 and batch.attempts < _ATTEMPTS:
+            self._pool.send_batch(batch)  # The target may have closed a cached connection before reading anything.
         else:
-            shipment.fail()
+            batch.fail()
 
     def abort(self) -> None:
-        """Close at once."""
+        """Close the connection immediately."""
         self._stop_timer()
         if self._transport is not None:
             self._transport.abort()

@@ -1,6 +1,6 @@
-"""Connections of slot migrations: to the target of an export, and short ones that ask or order. I/O.
+"""The connections of atomic slot migration: the link from source to target, and short-lived control requests. Performs I/O.
 
-What is read and written is Valkey's protocol; `cluster/migration.py` decides what it means.
+They speak Valkey's protocol. The state machine in `cluster/migration.py` decides what the messages mean.
 """
 
 from __future__ import annotations
@@ -35,19 +35,19 @@ log = logging.getLogger("hashslot")
 _REQUEST_TIMEOUT_S = 2.0
 _WRITE_HIGH_BYTES = 1 << 20
 _RECEIVE_BYTES = 32 * 1024
-"""What the system keeps of an import (it doubles this): so much at most is applied at once."""
+"""The socket receive buffer of an import, which the kernel doubles. It bounds how much is applied at once."""
 _DRAIN_ITERATIONS = 64
-"""In so many turns a connection runs all that it can have read and the system can have kept, however short requests are."""
+"""Enough iterations to run every request that can be buffered here or in the kernel, however short the requests are."""
 
 
 class MigrationLinks:
-    """Implements `jobs.Network`."""
+    """Opens the connections that slot migration jobs need. Implements `MigrationNetwork`."""
 
-    def __init__(self, node: Node, wires: TransportFactory, connections: dict[int, Connection]) -> None:
-        """connections: those of clients, by the client's id."""
+    def __init__(self, node: Node, transports: TransportFactory, connections: dict[int, Connection]) -> None:
+        """`connections` maps client IDs to their connections."""
         self._node = node
-        self._transports = wires
-        self._loop = wires.loop
+        self._transports = transports
+        self._loop = transports.loop
         self._connections = connections
         self._tasks: set[asyncio.Task[None]] = set()
         self._jobs_being_queried: set[str] = set()
@@ -56,16 +56,21 @@ class MigrationLinks:
         self._migrations.clock_ms = monotonic_ms
 
     def close(self) -> None:
-        """End all attempts."""
+        """Cancel all connection attempts and control requests."""
         for task in self._tasks:
             task.cancel()
 
     def _start_task(self, work: Any) -> None:
+        """Run the coroutine `work` as a task that `close` can cancel."""
         task = self._loop.create_task(work)
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
 
     def _get_address(self, node_id: NodeId) -> tuple[str, int]:
+        """Return the IP and replication port of a cluster member.
+
+        Raises: OSError if the member or its address is unknown.
+        """
         cluster = self._node.cluster
         member = None if cluster is None else cluster.members.get(node_id)
         if member is None or not member.address.ip:
@@ -73,7 +78,7 @@ class MigrationLinks:
         return member.address.ip, get_replication_port(self._node.config, member.address)
 
     def build_auth_request(self) -> list[bytes]:
-        """The AUTH to send to other nodes, as a replica does; [] for none."""
+        """Return the AUTH request for other nodes, built from `masteruser` and `masterauth`; empty if no password is set."""
         config = self._node.config
         if not config.masterauth:
             return []
@@ -83,9 +88,11 @@ class MigrationLinks:
     # Exports ------------------------------------------------------------------------------------------------------
 
     def connect_to_target(self, job: ExportJob) -> None:
+        """Start connecting to the target of the export `job` in the background."""
         self._start_task(self._connect_to_target(job))
 
     async def _connect_to_target(self, job: ExportJob) -> None:
+        """Connect to the target of `job`, and report a failure to the job."""
         try:
             host, port = self._get_address(job.target)
             log.info("Connecting slot migration %s (ip: %s, port %d)", job.display_name, host, port)
@@ -97,36 +104,40 @@ class MigrationLinks:
             )
         except (OSError, TimeoutError, UnicodeError) as error:
             self._refresh_time()
-            why = (error.strerror if isinstance(error, OSError) else None) or str(error) or "timeout"
-            self._migrations.step(job, migration.JobFailure(f"Unable to connect to target node: {why}"))
+            reason = (error.strerror if isinstance(error, OSError) else None) or str(error) or "timeout"
+            self._migrations.step(job, migration.JobFailure(f"Unable to connect to target node: {reason}"))
 
     def _refresh_time(self) -> None:
+        """Update the node's cached wall-clock time."""
         self._node.set_time(time.time_ns() // 1_000_000)
 
     # Imports ------------------------------------------------------------------------------------------------------
 
     def adopt_import_connection(self, client_id: int) -> None:
+        """Switch a client's connection to `_ImportLink`, because it carries a slot import."""
         connection = self._connections.get(client_id)
         if connection is not None:
             transport = connection.transport
-            plain = transport.get_extra_info("socket")
-            if plain is not None:
-                plain.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, _RECEIVE_BYTES)
+            sock = transport.get_extra_info("socket")
+            if sock is not None:
+                sock.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, _RECEIVE_BYTES)
             transport.set_protocol(_ImportLink(connection, self._loop, self._migrations))
 
-    # Questions and orders -----------------------------------------------------------------------------------------
+    # Control requests -------------------------------------------------------------------------------------------------
 
     def query_target(self, job: ExportJob) -> None:
+        """Start asking the target of `job` whether it has taken over the slots, unless a query is already running."""
         if job.name not in self._jobs_being_queried:
             self._jobs_being_queried.add(job.name)
             self._start_task(self._query_target(job))
 
     async def _query_target(self, job: ExportJob) -> None:
+        """Ask the target whether it has taken over the slots, and pass the result (None if unknown) to the job."""
         taken: bool | None = None
         try:
             requests = [[b"CLUSTER", b"GETSLOTMIGRATIONS"], [b"CLUSTER", b"MYID"], [b"CLUSTER", b"NODES"]]
-            jobs, own, nodes = await self._send_requests(job.target, requests)
-            if own == job.target.encode():
+            jobs, target_id, nodes = await self._send_requests(job.target, requests)
+            if target_id == job.target.encode():
                 taken = _infer_outcome(job, jobs, nodes)
         except (OSError, TimeoutError, ValueError, hiredis.HiredisError) as error:
             log.debug("Asking about slot migration %s: %s", job.display_name, error)
@@ -136,26 +147,37 @@ class MigrationLinks:
         self._migrations.step(job, migration.TakeoverStatus(taken))
 
     def request_export(self, source: NodeId, ranges: Sequence[SlotRange], done: Callable[[str], None]) -> None:
+        """Ask `source` to migrate the slot `ranges` to this node. `done` is called with an error
+        message, or "" on success.
+        """
         cluster = self._node.cluster
         assert cluster is not None
-        words = [b"%d" % slot for one in ranges for slot in one]
-        request = [b"CLUSTER", b"MIGRATESLOTS", b"SLOTSRANGE", *words, b"NODE", cluster.myself.id.encode()]
+        range_args = [b"%d" % slot for slot_range in ranges for slot in slot_range]
+        request = [b"CLUSTER", b"MIGRATESLOTS", b"SLOTSRANGE", *range_args, b"NODE", cluster.myself.id.encode()]
         self._start_task(self._send_command(source, "source", request, done))
 
     def request_failover(self, replica: NodeId, done: Callable[[str], None]) -> None:
+        """Send CLUSTER FAILOVER to `replica`. `done` is called with an error message, or "" on success."""
         self._start_task(self._send_command(replica, "replica", [b"CLUSTER", b"FAILOVER"], done))
 
-    async def _send_command(self, node_id: NodeId, who: str, request: list[bytes], done: Callable[[str], None]) -> None:
+    async def _send_command(self, node_id: NodeId, role: str, request: list[bytes], done: Callable[[str], None]) -> None:
+        """Send one request to another node, and call `done` with "" if it replies OK, otherwise with an error message.
+
+        `role` names that node in the message.
+        """
         error = ""
         try:
             (reply,) = await self._send_requests(node_id, [request])
             error = "" if reply == b"OK" else str(reply)
         except (OSError, TimeoutError, UnicodeError, hiredis.HiredisError) as failure:
-            error = f"the {who} can not be reached: {failure or 'timeout'}"
+            error = f"the {role} can not be reached: {failure or 'timeout'}"
         done(error)
 
     async def _send_requests(self, node_id: NodeId, requests: list[list[bytes]]) -> list[Any]:
-        """Send requests to another node and return its replies; errors among them are exceptions as values."""
+        """Send `requests` to another node over a new connection, and return its replies.
+
+        Error replies are returned as exceptions.
+        """
         host, port = self._get_address(node_id)
         auth = self.build_auth_request()
         sent = [auth, *requests] if auth else requests
@@ -184,8 +206,12 @@ class MigrationLinks:
 
 
 def _infer_outcome(job: ExportJob, jobs: Any, nodes: bytes) -> bool | None:
-    """What the target's replies say: whether the slots are its, whether they never will be through this job, or neither."""
-    (line,) = [words for text in nodes.decode().splitlines() if "myself" in (words := text.split())[2]]
+    """Infer the outcome of `job` from its target's CLUSTER GETSLOTMIGRATIONS (`jobs`) and CLUSTER NODES (`nodes`) replies.
+
+    Returns True if the target owns the slots, False if it will never get them through this job, and None if that is
+    still open.
+    """
+    (line,) = [columns for text in nodes.decode().splitlines() if "myself" in (columns := text.split())[2]]
     first = job.slots[0]
     for text in line[8:]:
         low, _, high = text.partition("-")
@@ -200,8 +226,11 @@ def _infer_outcome(job: ExportJob, jobs: Any, nodes: bytes) -> bool | None:
 
 
 class _ImportLink(asyncio.Protocol):
-    """A source's connection: like any client's, but after each read the others have their turn. Without that a source that
-    sends as fast as it is read would be all that the loop sees: libuv reads 32 times in a row while there is more."""
+    """Wraps the connection from a migration source so that other clients are served after each read.
+
+    libuv reads up to 32 times in a row while data is available, so a fast source would otherwise monopolize the event
+    loop.
+    """
 
     def __init__(self, connection: Connection, loop: asyncio.AbstractEventLoop, migrations: SlotMigrations) -> None:
         self._connection = connection
@@ -217,6 +246,7 @@ class _ImportLink(asyncio.Protocol):
         self._loop.call_soon(self._resume_reading)
 
     def _resume_reading(self) -> None:
+        """Resume reading from the source, unless the connection is closing."""
         transport = self._connection.transport
         if not transport.is_closing():
             transport.resume_reading()
@@ -228,6 +258,7 @@ class _ImportLink(asyncio.Protocol):
         self._connection.resume_writing()
 
     def connection_lost(self, exc: Exception | None) -> None:
+        """Apply everything that the source sent before the connection broke, then close it."""
         rest = self._unread.read()
         self._unread.close()
         self._migrations.import_bytes += len(rest)
@@ -239,7 +270,9 @@ class _ImportLink(asyncio.Protocol):
 
 
 class _ExportLink(asyncio.Protocol):
-    """The connection to the target: first replies come in, then what the target says."""
+    """The source's connection to the target. It reads the handshake replies, then the target's CLUSTER
+    SYNCSLOTS messages.
+    """
 
     def __init__(self, node: Node, links: MigrationLinks, job: ExportJob) -> None:
         self._node = node
@@ -253,13 +286,14 @@ class _ExportLink(asyncio.Protocol):
         self._closed = False
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        self._transport = cast(asyncio.Transport, transport)  # uvloop's are not derived from it
+        """Attach the connection to its job, and start the handshake with AUTH or ESTABLISH."""
+        self._transport = cast(asyncio.Transport, transport)  # uvloop's transport is not a subclass
         self._transport.set_write_buffer_limits(high=_WRITE_HIGH_BYTES)
         self._unread = UnreadInput(transport)
-        plain = self._transport.get_extra_info("socket")
-        if plain is not None:
-            plain.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-            enable_keepalive(plain, self._node.config.tcp_keepalive)
+        sock = self._transport.get_extra_info("socket")
+        if sock is not None:
+            sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+            enable_keepalive(sock, self._node.config.tcp_keepalive)
         if not self._job.in_progress:
             self._close()
             return
@@ -274,18 +308,20 @@ class _ExportLink(asyncio.Protocol):
             self._send_establish()
 
     def _send_establish(self) -> None:
+        """Send CLUSTER SYNCSLOTS ESTABLISH with the job's name and slot ranges."""
         job = self._job
         self._step(migration.StageReached(Stage.SENDING_ESTABLISH))
-        slots = [b"%d" % slot for one in job.ranges for slot in one]
-        words = [b"SOURCE", job.source.encode(), b"NAME", job.name.encode(), b"SLOTSRANGE", *slots]
-        self._transport.write(resp.encode_request([b"CLUSTER", b"SYNCSLOTS", b"ESTABLISH", *words]))
+        slots = [b"%d" % slot for slot_range in job.ranges for slot in slot_range]
+        options = [b"SOURCE", job.source.encode(), b"NAME", job.name.encode(), b"SLOTSRANGE", *slots]
+        self._transport.write(resp.encode_request([b"CLUSTER", b"SYNCSLOTS", b"ESTABLISH", *options]))
         self._step(migration.StageReached(Stage.READING_ESTABLISH))
 
     def _step(self, event: migration.Event) -> None:
+        """Feed `event` to the export job's state machine."""
         self._migrations.step(self._job, event)
 
     def _close(self) -> None:
-        """The job has no more use for it."""
+        """Close the connection without reporting it to the job, which no longer needs it."""
         if not self._closed:
             self._closed = True
             self._unread.close()
@@ -301,8 +337,13 @@ class _ExportLink(asyncio.Protocol):
             self._step(migration.JobFailure(f"The target's answer can not be read: {error}"))
 
     def _handle_reply(self, reply: Any) -> None:
+        """Translate one reply or SYNCSLOTS message from the target into a job event, or continue the handshake."""
         stage = self._job.stage
-        if isinstance(reply, list) and len(reply) == 3 and [one.upper() for one in reply[:2]] == [b"CLUSTER", b"SYNCSLOTS"]:
+        if (
+            isinstance(reply, list)
+            and len(reply) == 3
+            and [part.upper() for part in reply[:2]] == [b"CLUSTER", b"SYNCSLOTS"]
+        ):
             with suppress(ValueError):
                 self._step(migration.PeerMessage(SyncSlotsMessage(reply[2].upper().decode())))
         elif stage is Stage.READING_AUTH:
@@ -319,12 +360,13 @@ class _ExportLink(asyncio.Protocol):
             self._step(migration.JobFailure(f"The target answered with an error: -{reply}"))
 
     def connection_lost(self, exc: Exception | None) -> None:
+        """Process the target's unread messages, then report the broken connection to the job."""
         if not self._closed:
-            self.data_received(self._unread.read())  # What the target said last may decide who has the slots.
+            self.data_received(self._unread.read())  # The target's last message may decide who owns the slots.
         if not self._closed:
             self._closed = True
             self._unread.close()
             self._node.set_time(time.time_ns() // 1_000_000)
-            why = "Connection lost to target. Check CLUSTER GETSLOTMIGRATIONS on the target node for more information."
+            reason = "Connection lost to target. Check CLUSTER GETSLOTMIGRATIONS on the target node for more information."
             sender = self._migrations.get_sender(self._job)
-            self._step(migration.JobFailure(why + ("" if sender is None else sender.refusal_hint), connection_lost=True))
+            self._step(migration.JobFailure(reason + ("" if sender is None else sender.refusal_hint), connection_lost=True))

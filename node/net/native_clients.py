@@ -1,5 +1,7 @@
-"""Clients of a node that runs the native engine: on Linux it has their sockets itself, else it stands in front of the loop's
-transports. I/O."""
+"""Connect clients to the native engine. Performs I/O: sockets.
+
+On Linux the engine owns the client sockets. Elsewhere it sits between the event loop's transport and the `Connection`.
+"""
 
 from __future__ import annotations
 
@@ -26,7 +28,7 @@ if NATIVE:
 log = logging.getLogger("hashslot")
 
 _ACCEPTS_PER_ITERATION = 32
-"""So many connections are accepted in one loop turn."""
+"""The maximum number of connections accepted per event-loop iteration."""
 _RESOURCE_ERRORS = (errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM)
 _ACCEPT_RETRY_S = 1.0
 
@@ -42,11 +44,11 @@ PROTECTED_MODE_ERROR = (
     "authentication password for the default user. NOTE: You only need to do one of the above things in order for the "
     "server to start accepting connections from the outside."
 )
-"""What a client is told that protected mode keeps out."""
+"""The error sent to a client that protected mode rejects."""
 
 
 class NativeClients:
-    """Gives a server's clients to the native engine. has_sockets: whether it can have their sockets."""
+    """Hands a server's clients to the native engine. `owns_sockets` says whether the engine can take over their sockets."""
 
     def __init__(self, server: NodeServer) -> None:
         node, self._server = server.node, server
@@ -62,37 +64,42 @@ class NativeClients:
             self._poller = core.SocketPoller(self._service)
             server.loop.add_reader(self._poller.fileno(), self._poller.poll)
 
-    def listen(self, plain: socket.socket, backlog: int) -> SocketAcceptor:
-        """Let clients in on a bound socket."""
-        plain.listen(backlog)
-        return SocketAcceptor(self._server.loop, plain, lambda client: self._poller.add(client, Connection(self._server)))
+    def listen(self, sock: socket.socket, backlog: int) -> SocketAcceptor:
+        """Start accepting clients for the native engine on the bound socket `sock`."""
+        sock.listen(backlog)
+        return SocketAcceptor(self._server.loop, sock, lambda client: self._poller.add(client, Connection(self._server)))
 
-    def adopt_tls_client(self, plain: socket.socket, tls: TlsSession, come: bytes, owed: bytes) -> None:
-        """Have a client that has shaken hands. come: what it has sent since; owed: what it is still to get."""
-        self._poller.add_tls(plain, Connection(self._server), tls, come, owed)
+    def adopt_tls_client(self, sock: socket.socket, tls: TlsSession, received: bytes, unsent: bytes) -> None:
+        """Hand a client's socket to the native engine after its TLS handshake.
+
+        `received` is plaintext that has already arrived, and `unsent` is TLS output that has not been written yet.
+        """
+        self._poller.add_tls(sock, Connection(self._server), tls, received, unsent)
 
     def create_protocol(self, *, unix: bool = False) -> asyncio.BaseProtocol:
-        """For a client whose socket the event loop has."""
+        """Return the protocol for a client whose socket stays with the event loop."""
         return core.TransportAdapter(self._service, Connection(self._server, unix))
 
 
 class SocketAcceptor:
-    """Accepts connections on a listening socket until it is closed."""
+    """Accepts connections on a listening socket, and passes each to a callback."""
 
     def __init__(
-        self, loop: asyncio.AbstractEventLoop, plain: socket.socket, connected: Callable[[socket.socket], None]
+        self, loop: asyncio.AbstractEventLoop, sock: socket.socket, on_connected: Callable[[socket.socket], None]
     ) -> None:
         self._loop = loop
-        self._socket = plain
-        self._on_connected = connected
+        self._socket = sock
+        self._on_connected = on_connected
         self._open = True
         self._start_accepting()
 
     def _start_accepting(self) -> None:
+        """Register the listening socket with the event loop, unless it has been closed."""
         if self._open:
             self._loop.add_reader(self._socket.fileno(), self._accept)
 
     def _accept(self) -> None:
+        """Accept pending connections. If file descriptors or memory run out, pause accepting for a second."""
         for _ in range(_ACCEPTS_PER_ITERATION):
             try:
                 client, _address = self._socket.accept()
@@ -109,7 +116,7 @@ class SocketAcceptor:
             self._on_connected(client)
 
     def close(self) -> None:
-        """Let nobody in any more."""
+        """Stop accepting and close the listening socket."""
         if self._open:
             self._open = False
             self._loop.remove_reader(self._socket.fileno())

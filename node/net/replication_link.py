@@ -1,4 +1,7 @@
-"""The replica's connection to its primary: connect, read, reconnect. I/O; `following.py` understands what is read."""
+"""A replica's connection to its primary: connect, read and reconnect. Performs I/O: sockets.
+
+`node/replication/replica_side.py` interprets the data.
+"""
 
 from __future__ import annotations
 
@@ -19,17 +22,17 @@ if TYPE_CHECKING:
 log = logging.getLogger("hashslot")
 
 _PAUSED_RETRY_S = 0.01
-"""How soon to look again whether the stream may go on, when something holds it."""
+"""How often to check whether a paused replication stream may continue."""
 
 
 class ReplicaLink:
-    """Keeps one primary connected until `close`. The node must already follow it (`Replication.follow`)."""
+    """Keeps a connection to one primary open until `close`. The node must already be configured as its replica."""
 
-    def __init__(self, node: Node, wires: TransportFactory, host: str, port: int) -> None:
+    def __init__(self, node: Node, transports: TransportFactory, host: str, port: int) -> None:
         assert node.replication.replica_side is not None
         self.node = node
-        self.loop = wires.loop
-        self._transports = wires
+        self.loop = transports.loop
+        self._transports = transports
         self.replica_side: ReplicaSide = node.replication.replica_side
         self._host = host
         self._port = port
@@ -37,14 +40,14 @@ class ReplicaLink:
         self._timer: asyncio.TimerHandle | None = None
         self._closed = False
         self.transport: asyncio.Transport | None = None
-        """The connection, while there is one."""
+        """The current connection, if any."""
 
     def start(self) -> None:
-        """Begin to connect."""
+        """Schedule the first connection attempt."""
         self._timer = self.loop.call_later(0, self._connect)
 
     def close(self) -> None:
-        """End the connection and any attempt to make one."""
+        """Close the connection, and stop reconnecting."""
         self._closed = True
         if self._timer is not None:
             self._timer.cancel()
@@ -53,11 +56,13 @@ class ReplicaLink:
         self.replica_side.stop()
 
     def _connect(self) -> None:
+        """Start a connection attempt in the background."""
         self._task = self.loop.create_task(self._try_connect())
 
     async def _try_connect(self) -> None:
-        following = self.replica_side
-        following.on_connecting()
+        """Connect to the primary once, and schedule a retry on failure."""
+        replica_side = self.replica_side
+        replica_side.on_connecting()
         if self.node.fault_injection.is_partitioned_from(self._host, self._port):
             self.on_disconnected()
             return
@@ -68,12 +73,14 @@ class ReplicaLink:
                 ),
                 self.node.config.repl_timeout,
             )
-        except (TimeoutError, OSError, UnicodeError) as error:  # UnicodeError: a name that none can be (`a..b`).
+        except (TimeoutError, OSError, UnicodeError) as error:  # UnicodeError: an invalid host name, such as `a..b`.
             log.info("Error condition on socket for SYNC: %s", error or "timeout")
             self.on_disconnected()
 
     def apply_partition(self) -> None:
-        """The primary may be out of reach from now on, or back (`clients/rehearsal.py`)."""
+        """Drop the connection if a simulated partition blocks the primary, or skip the retry delay if there is no
+        connection.
+        """
         if self.transport is not None:
             if self.node.fault_injection.is_partitioned_from(self._host, self._port):
                 self.transport.abort()
@@ -82,7 +89,7 @@ class ReplicaLink:
             self._connect()
 
     def on_disconnected(self, reason: str = "") -> None:
-        """The connection is down, or was never up: try again after a while."""
+        """Report a lost or failed connection to the replica side, and schedule a retry."""
         self.transport = None
         if self._closed:
             return
@@ -92,47 +99,55 @@ class ReplicaLink:
 
 
 class _PrimaryConnection(asyncio.Protocol):
-    """One connection. The node hears of its end when all that had arrived by then is applied; after that, of nothing."""
+    """One connection to the primary.
+
+    Its loss is reported only after all received data is applied, and nothing is reported after that.
+    """
 
     def __init__(self, link: ReplicaLink) -> None:
         self._link = link
         self._ended = False
         self._applying = False
         self._disconnect_reason: str | None = None
-        """Why the connection is down, while something of it is still to be applied."""
+        """Why the connection was lost, stored until the remaining data is applied."""
         self._transport: asyncio.Transport
         self._unread: UnreadInput
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        self._transport = cast(asyncio.Transport, transport)  # uvloop's are not derived from it
+        """Configure the socket, and hand the connection to the replica side, which starts the handshake."""
+        self._transport = cast(asyncio.Transport, transport)  # uvloop's transport is not a subclass
         self._link.transport = self._transport
-        plain = self._transport.get_extra_info("socket")
-        if plain is not None:
-            plain.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-            enable_keepalive(plain, self._link.node.config.tcp_keepalive)
+        sock = self._transport.get_extra_info("socket")
+        if sock is not None:
+            sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+            enable_keepalive(sock, self._link.node.config.tcp_keepalive)
         self._unread = UnreadInput(transport)
         self._refresh_time()
         self._link.replica_side.on_connected(self._send, self._close, self._unread.read)
 
     def _refresh_time(self) -> None:
+        """Update the node's cached wall-clock time."""
         self._link.node.set_time(time.time_ns() // 1_000_000)
 
     def _send(self, data: bytes) -> None:
+        """Write `data` to the primary, unless the connection has been lost."""
         if self._disconnect_reason is None:
             self._transport.write(data)
 
     def _close(self) -> None:
-        """The node ends the connection: `Following` has noted it already."""
+        """Close the connection at the request of `ReplicaSide`, which has already updated its own state."""
         if not self._ended:
             self._mark_ended()
             self._transport.abort()
             self._link.on_disconnected()
 
     def _mark_ended(self) -> None:
+        """Ignore all further events, and release the duplicate socket."""
         self._ended = True
         self._unread.close()
 
     def data_received(self, data: bytes) -> None:
+        """Pass `data` to the replica side. If it cannot apply all of it at once, pause reading until it has."""
         if self._ended:
             return
         self._refresh_time()
@@ -144,7 +159,7 @@ class _PrimaryConnection(asyncio.Protocol):
             self._link.loop.call_soon(self._apply_next_slice)
 
     def _apply_next_slice(self) -> None:
-        """Apply the next slice of what has been read; read on when nothing is left."""
+        """Apply the next slice of buffered data. When none is left, resume reading or report a lost connection."""
         if self._ended:
             return
         self._refresh_time()
@@ -163,6 +178,7 @@ class _PrimaryConnection(asyncio.Protocol):
             self._transport.resume_reading()
 
     def connection_lost(self, exc: Exception | None) -> None:
+        """Apply the data still in the socket, then report the lost connection."""
         if self._ended:
             return
         self._disconnect_reason = str(exc) if exc else "the primary closed it"
@@ -172,5 +188,6 @@ class _PrimaryConnection(asyncio.Protocol):
             self._report_disconnect()
 
     def _report_disconnect(self) -> None:
+        """End this connection and report its loss, so that the link reconnects."""
         self._mark_ended()
         self._link.on_disconnected(self._disconnect_reason or "")

@@ -1,6 +1,7 @@
-"""One node as a running process: its listeners, its timers, and what the node asks of the world. I/O.
+"""One node as a running process: listeners, timers and the `NodeIO` services. Performs I/O.
 
-The node (`program/node.py`) decides; this module gives it time, connections and a bus, and carries out what it asks for.
+The `Node` (`node/runtime/node.py`) makes the decisions. This module supplies it with time, connections and the cluster
+bus, and performs the actions that it requests.
 """
 
 from __future__ import annotations
@@ -54,16 +55,16 @@ log = logging.getLogger("hashslot")
 
 CRON_S = 0.1
 _THREADS = 4
-"""They wait for the disk: one writes the append-only file while another syncs it, and a third writes a new base."""
+"""Threads for blocking disk operations: one can write the AOF while another fsyncs it and a third writes a new base file."""
 _FREE_SLICE = 4000
 _EXPIRE_BATCH_SIZE = 500
 _EXPIRE_BUDGET_NS = 2_000_000
 _EXPIRE_PAUSE_S = 0.006
-"""So long clients are served before active expiry, when it finds much to do, goes on: a quarter of the time is its own."""
+"""The pause between active expiry slices while many keys are expiring. It limits expiry to a quarter of the time."""
 
 
 class NodeServer:
-    """Runs a node on an event loop. Implements `NodeIO`."""
+    """Runs a node on an event loop. Implements `NodeIO`, where those methods are documented."""
 
     def __init__(
         self,
@@ -79,19 +80,19 @@ class NodeServer:
         self.config = config
         self.connections: dict[int, Connection] = {}
         self.node = Node(config, self, random, _now_ms(), cluster=cluster, identity=identity)
-        self.transports = wires = TransportFactory(config, loop, self._count_free_connections)
+        self.transports = transports = TransportFactory(config, loop, self._count_free_connections)
         self.bus: ClusterBus | None = None
         self.guard: LeaseGuard | None = None
         if cluster is not None:
             self.guard = LeaseGuard(cluster, ticks_ns, self._check_lease, loop.call_later, EPOCH_NS)
-            self.bus = ClusterBus(self.node, wires, nodes_conf or Path("nodes.conf"), self.guard)
-        self._migrate_pool = MigrateConnectionPool(self.node, wires)
-        self._migration_links = MigrationLinks(self.node, wires, self.connections)
+            self.bus = ClusterBus(self.node, transports, nodes_conf or Path("nodes.conf"), self.guard)
+        self._migrate_pool = MigrateConnectionPool(self.node, transports)
+        self._migration_links = MigrationLinks(self.node, transports, self.connections)
         self._debug_sessions = DebugSessions(self.node, self.connections)
         self.restart = False
         self.exit_status = 0
         self.load_error = ""
-        """Why the data could not be loaded; "" when that did not happen."""
+        """Why the dataset could not be loaded; "" if loading has not failed."""
         self._listeners = ClientListeners(config, self._create_listener, self._create_unix_listener)
         self._native = NativeClients(self) if NATIVE else None
         self._delayed_connections: list[Connection] = []
@@ -99,14 +100,17 @@ class NodeServer:
         self._lazy_free = LazyFreeQueue()
         self._threads = ThreadPoolExecutor(_THREADS, "disk")
         self._expire_cycle_scheduled = False
-        """Whether active expiry goes on soon, by itself."""
+        """Whether another active expiry slice is already scheduled."""
         self._stopped = asyncio.Event()
         config.on_change("maxclients", self._on_maxclients_changed)
 
-    # Start and end ------------------------------------------------------------------------------------------------
+    # Startup and shutdown ---------------------------------------------------------------------------------------------
 
     async def start(self) -> None:
-        """Open all listeners and timers. ListenError when a port is taken."""
+        """Open the listeners, start the timers, and begin loading the dataset.
+
+        Raises: ListenError if a port is unavailable.
+        """
         config = self.config
         self.node.set_slow_path_flag(SlowPathFlags.LOADING, True)
         self.node.migrations.resume_after_restart()
@@ -116,14 +120,14 @@ class NodeServer:
             self.node.replication.follow(*config.replicaof)
         remove_stale_temp_files(Path(config.dir))
         self.node.rdb_saver.can_save = False
-        loading = self._create_loader()
+        loader = self._create_loader()
         if self.bus is not None:
             await self.bus.start()
         self.loop.call_later(CRON_S, self._on_cron_timer)
-        loading.start()
+        loader.start()
 
     def _create_loader(self) -> RdbLoader | AofLoader:
-        """What to load: the append-only file, if one is written and there; else the RDB file."""
+        """Return the loader for the dataset: the AOF if it is enabled and exists, otherwise the RDB file."""
         node = self.node
         if self.config.appendonly:
             replay = AofLoader(node, node.aof.directory, self._on_data_loaded)
@@ -134,12 +138,12 @@ class NodeServer:
         return loading
 
     def _on_data_loaded(self, error: LoadError | None) -> None:
-        """The data is there, or can not be had: then the node ends, and nothing on disk is touched."""
+        """Finish startup after loading. On `error`, shut down without modifying any file."""
         if error is None and self.config.appendonly:
             try:
                 self.node.aof.start()
-            except OSError as why:
-                error = LoadError(f"The append-only file can not be written: {why.filename or ''}: {why.strerror}")
+            except OSError as cause:
+                error = LoadError(f"The append-only file can not be written: {cause.filename or ''}: {cause.strerror}")
         if error is not None:
             log.critical("%s", error)
             self.load_error = str(error)
@@ -148,7 +152,7 @@ class NodeServer:
         self.node.rdb_saver.can_save = True
         self._drop_foreign_slots()
         self.node.replication.on_loading_done()
-        gc.freeze()  # What was loaded is no garbage: the collector need not walk it.
+        gc.freeze()  # Loaded data is not garbage, so the collector need not scan it.
         trim_heap()
         for kind, setting in (("tcp", "port"), ("tls", "tls_port"), ("unix", "unixsocket")):
             if getattr(self.config, setting):
@@ -156,70 +160,86 @@ class NodeServer:
         notify_ready(self.config.supervised)
 
     def _drop_foreign_slots(self) -> None:
-        """Keys of slots that another node owns by now are not ours any more (as Valkey does; a replica asks its primary)."""
+        """On a primary, delete loaded keys in slots that other nodes own, as Valkey does.
+
+        A replica leaves this to its primary.
+        """
         cluster = self.node.cluster
         if cluster is None or cluster.myself.is_replica or not len(self.node.databases[0]):
             return
         keys = self.node.databases[0].slots
-        foreign = [slot for slot, held in enumerate(keys) if held and cluster.slot_owner(slot) not in (None, cluster.myself)]
+        foreign = [
+            slot
+            for slot, slot_keys in enumerate(keys)
+            if slot_keys and cluster.slot_owner(slot) not in (None, cluster.myself)
+        ]
         if foreign:
             log.warning("Keys of %d slots that other nodes own were found in the RDB file: they are dropped.", len(foreign))
             self.node.drop_slots(foreign)
 
-    async def _create_listener(self, plain: socket.socket, encrypted: bool) -> Listener:
-        """Serve whoever connects to a bound socket."""
+    async def _create_listener(self, sock: socket.socket, encrypted: bool) -> Listener:
+        """Start accepting clients on the bound socket `sock`, with TLS if `encrypted`."""
         backlog = self.config.tcp_backlog
         if encrypted:
             adopt = self._native.adopt_tls_client if self._native is not None and self._native.owns_sockets else None
             accept = self.transports.accept_client
-            return await self.loop.create_server(lambda: accept(self._create_protocol, adopt), sock=plain, backlog=backlog)
+            return await self.loop.create_server(lambda: accept(self._create_protocol, adopt), sock=sock, backlog=backlog)
         if self._native is not None and self._native.owns_sockets:
-            return self._native.listen(plain, backlog)
-        return await self.loop.create_server(self._create_protocol, sock=plain, backlog=backlog)
+            return self._native.listen(sock, backlog)
+        return await self.loop.create_server(self._create_protocol, sock=sock, backlog=backlog)
 
     async def _create_unix_listener(self, path: str) -> Listener:
+        """Start accepting clients on the Unix socket at `path`."""
         return await self.loop.create_unix_server(lambda: self._create_protocol(unix=True), path)
 
     def _create_protocol(self, *, unix: bool = False) -> asyncio.BaseProtocol:
-        """The connection of a client whose socket the event loop has."""
+        """Return the protocol for a new client whose socket belongs to the event loop."""
         return Connection(self, unix) if self._native is None else self._native.create_protocol(unix=unix)
 
     def install_signal_handlers(self, signals: Sequence[str]) -> None:
-        """Shut down in order at these signals, where the system has them. To be called before `start`, which says that
-        the node is ready: from then on somebody may end it."""
+        """Shut down gracefully on the named `signals`, skipping those that the platform lacks.
+
+        Call this before `start`, which announces readiness: a signal may arrive at any time after that.
+        """
         for name in signals:
             if hasattr(signal, name):
                 self._install_signal_handler(getattr(signal, name))
 
     async def run(self) -> None:
-        """Serve until shut down."""
+        """Serve until a shutdown is requested, then close everything."""
         await self._stopped.wait()
         await self._close_all()
 
     def _install_signal_handler(self, number: signal.Signals) -> None:
-        def heard() -> None:
+        """Make the signal `number` trigger a graceful shutdown."""
+
+        def on_signal() -> None:
             log.warning("Received %s scheduling shutdown...", number.name)
             self.request_shutdown(f"shutdown-on-{number.name.lower()}")
 
         try:
-            self.loop.add_signal_handler(number, heard)
-        except (NotImplementedError, RuntimeError):  # Windows has no signals on the loop
-            signal.signal(number, lambda *_: self.loop.call_soon_threadsafe(heard))
+            self.loop.add_signal_handler(number, on_signal)
+        except (NotImplementedError, RuntimeError):  # The Windows event loop does not support signal handlers.
+            signal.signal(number, lambda *_: self.loop.call_soon_threadsafe(on_signal))
 
     def request_shutdown(self, setting: str = "shutdown-on-sigterm") -> None:
-        """End as SHUTDOWN does, with the words of this setting; at once when that was asked for before."""
-        closing, busy = self.node.shutdown, self.node.script_runner.busy
+        """Shut down as SHUTDOWN does, with the options in `setting`. A second request skips waiting for replicas.
+
+        A long-running script is aborted first.
+        """
+        shutdown, busy = self.node.shutdown, self.node.script_runner.busy
         if busy.is_suspended:
             busy.abort_for_shutdown()
             busy.call_after_script(lambda: self.request_shutdown(setting))
             return
-        words = set(self.config.get(setting).split()) if setting in BY_NAME else set()
+        options = set(self.config.get(setting).split()) if setting in BY_NAME else set()
         try:
-            closing.request({*words, "now"} if closing.is_pending else words)
+            shutdown.request({*options, "now"} if shutdown.is_pending else options)
         except CommandError as error:
             log.warning("%s", error.text)
 
     async def _close_all(self) -> None:
+        """Close all listeners, links and client connections at shutdown."""
         log.warning("User requested shutdown...")
         notify_stopping(self.config.supervised)
         self._listeners.close()
@@ -236,67 +256,78 @@ class NodeServer:
         await asyncio.sleep(0)
         log.warning("Redis is now ready to exit, bye bye...")
 
-    # What the node asks for: NodeIO -------------------------------------------------------------------------------
+    # NodeIO -----------------------------------------------------------------------------------------------------------
 
     def _check_lease(self) -> None:
-        """A request has come outside of the guard's window, or replies wait."""
+        """Make the cluster state machine re-evaluate its lease. Called by the lease guard."""
         if self.bus is not None:
             self._update_stream_sent()
             self.bus.check_lease()
 
     def apply_effects(self, effects: Sequence[Any]) -> None:
+        """Apply the cluster state machine's effects in order."""
         if self.bus is not None:
             self.bus.apply_effects(effects)
 
     def connect_to_primary(self, host: str, port: int) -> None:
+        """Replace any existing primary link with one to `host` and `port`."""
         self.disconnect_from_primary()
         self._link = ReplicaLink(self.node, self.transports, host, port)
         self._link.start()
 
     def disconnect_from_primary(self) -> None:
+        """Close the link to the primary, if there is one."""
         if self._link is not None:
             self._link.close()
             self._link = None
 
     def free_later(self, dropped: list[Any]) -> None:
+        """Queue the objects in `dropped` for incremental freeing."""
         if not self._lazy_free:
             self.loop.call_soon(self._free_next_slice)
         self._lazy_free.add(dropped)
 
     def is_freeing(self) -> bool:
+        """Return whether the lazy-free queue has work left."""
         return bool(self._lazy_free)
 
     def release_unused_memory(self) -> None:
+        """Collect garbage and return free heap memory to the OS."""
         gc.collect()
         trim_heap()
 
     def enforce_client_limits(self) -> None:
+        """Update all clients' buffer sizes, and close the clients that exceed a limit."""
         for connection in list(self.connections.values()):
             connection.tick(self.node.now_ms)
         evict_clients(self.node)
 
     def _free_next_slice(self) -> None:
-        """Free one slice of what nobody needs any more, and come back for the next."""
+        """Free one slice of the lazy-free queue, and schedule the next if more is left."""
         self.node.memory.free_pending(self._lazy_free, _FREE_SLICE)
         if self._lazy_free:
             self.loop.call_later(0.001, self._free_next_slice)
         elif not any(map(len, self.node.databases)):
-            gc.collect()  # Python keeps thousands of small objects for reuse, and each keeps a megabyte around it.
+            gc.collect()  # Clears Python's free lists, whose small objects each pin a megabyte arena.
             trim_heap()
 
     def shut_down(self, restart: bool = False, exit_status: int = 0) -> None:
+        """Make `run` return, recording whether to restart and the exit status."""
         self.restart = restart
         self.exit_status = exit_status
         self._stopped.set()
 
     def resume_clients(self) -> None:
+        """Schedule a retry of every client's postponed requests."""
         for connection in list(self.connections.values()):
             self.loop.call_soon(connection.resume)
 
-    def send_migrate_batch(self, shipment: MigrateBatch) -> None:
-        self._migrate_pool.send_batch(shipment)
+    def send_migrate_batch(self, batch: MigrateBatch) -> None:
+        """Send the keys of one MIGRATE command to its target."""
+        self._migrate_pool.send_batch(batch)
 
     def apply_partition(self) -> None:
+        """Update the bus and replication links after the simulated partition has changed."""
         if self.bus is not None:
             self.bus.apply_partition()
         if self._link is not None:
@@ -306,6 +337,7 @@ class NodeServer:
         return [] if self.bus is None else self.bus.list_bus_links()
 
     def clock_ms(self) -> int:
+        """Read the wall clock, update the node's cached time, and return it as Unix time in ms."""
         now_ms = _now_ms()
         self.node.set_time(now_ms)
         return now_ms
@@ -314,23 +346,28 @@ class NodeServer:
         return monotonic_ms()
 
     def generate_secret(self, size: int) -> bytes:
+        """Return `size` cryptographically secure random bytes."""
         return os.urandom(size)
 
     ticks_ns = staticmethod(time.perf_counter_ns)
 
     def call_later(self, delay_ms: int, action: Callable[[], None]) -> None:
+        """Run `action` after `delay_ms`, or after the end of a long script that is running then."""
         self.loop.call_later(delay_ms / 1000, self._run_unless_busy, action)
 
     def _run_unless_busy(self, action: Callable[[], None]) -> None:
+        """Run `action` now, or after the long-running script has ended if there is one."""
         if self.node.slow_path_flags & SlowPathFlags.BUSY:
             self.node.script_runner.busy.call_after_script(action)
         else:
             action()
 
     def run_in_thread(self, work: Callable[[], None], then: Callable[[], None]) -> None:
+        """Run `work` in a disk thread, then `then` on the event loop."""
+
         def run() -> None:
             work()
-            with suppress(RuntimeError):  # The loop is closed: nobody waits for it any more.
+            with suppress(RuntimeError):  # The event loop has been closed.
                 self.loop.call_soon_threadsafe(then)
 
         self._threads.submit(run)
@@ -341,7 +378,7 @@ class NodeServer:
     # Connections --------------------------------------------------------------------------------------------------
 
     def find_rejection(self, connection: Connection) -> str:
-        """Why this connection can not be served, as an error reply; "" when it can."""
+        """Return the error reply that rejects a new connection (`maxclients` or protected mode), or "" to accept it."""
         self.transports.handshakes.abort_excess()
         if self._count_free_connections() <= 0:
             cluster = self.node.cluster
@@ -353,7 +390,7 @@ class NodeServer:
         return ""
 
     def log_protocol_error(self, client: Client, error: ProtocolError) -> None:
-        """What a client has sent is no request, and its connection ends."""
+        """Count and log a protocol error that ends the client's connection."""
         self.node.stats.record_error("ERR")
         if isinstance(error, UnexpectedTlsError):
             self.transports.handshakes.log_failure(f"Client {client.address}", client.ip, str(error))
@@ -361,19 +398,20 @@ class NodeServer:
             log.info("Protocol error (%a) from client: %s", str(error), client.address)
 
     def _count_free_connections(self) -> int:
-        """How many connections there may be besides those of clients and nodes."""
+        """Return how many connections `maxclients` leaves after clients and cluster bus links."""
         cluster = self.node.cluster
-        links = 0 if cluster is None else 2 * (len(cluster.members) - 1)  # Each member has one to us, and we one to it.
+        links = 0 if cluster is None else 2 * (len(cluster.members) - 1)  # One inbound and one outbound link per member.
         return self.config.maxclients - len(self.connections) - links
 
     def get_output_limit(self, client: Client) -> BufferLimit:
-        """client-output-buffer-limit for this client's class."""
+        """Return the `client-output-buffer-limit` for the client's class."""
         limits = self.config.client_output_buffer_limit
         if client.is_replica:
             return self.node.replication.primary_side.output_limit
         return limits.pubsub if client.slow_path_flags & SlowPathFlags.SUBSCRIBED else limits.normal
 
     def _on_maxclients_changed(self, clients_max: int) -> str | None:
+        """Raise the open-files limit for a new `maxclients`. Return an error message if the OS does not allow that many."""
         possible = raise_open_files_limit(clients_max)
         if possible >= clients_max:
             return None
@@ -382,11 +420,15 @@ class NodeServer:
     # Timers -------------------------------------------------------------------------------------------------------
 
     def _on_cron_timer(self) -> None:
-        """It is time for a turn. On a busy machine that may be noticed late, and then answers lie unread in the sockets: the
-        loop takes them in first, or whoever sent them would be called silent."""
+        """Schedule the periodic tasks to run after pending socket input has been read.
+
+        On a busy machine the timer can fire late, with peers' replies unread in the sockets. Running the tasks first
+        would count those peers as unresponsive.
+        """
         self.loop.call_soon(self.loop.call_soon, self._run_cron)
 
     def _run_cron(self) -> None:
+        """Run the periodic tasks, log any exception, and schedule the next run."""
         began = time.monotonic()
         try:
             if not self.node.debug.pause_cron:
@@ -396,7 +438,10 @@ class NodeServer:
         self.loop.call_later(max(0.0, CRON_S - (time.monotonic() - began)), self._on_cron_timer)
 
     def _run_periodic_tasks(self) -> None:
-        """Ten times a second: everything that time alone brings about."""
+        """Run all time-driven work: timeouts, expiry, eviction, persistence, replication and the bus.
+
+        Called ten times per second.
+        """
         node = self.node
         now_ms = _now_ms()
         node.set_time(now_ms)
@@ -413,9 +458,7 @@ class NodeServer:
             node.blocking.tick(now_ms)
             node.migrations.tick()
             node.rdb_saver.tick(now_ms)
-        node.aof.tick(
-            now_ms, monotonic_ms()
-        )  # While a script runs for long, too, the disk gets what was acknowledged before.
+        node.aof.tick(now_ms, monotonic_ms())  # Acknowledged writes must reach the disk even during a long script.
         node.shutdown.tick(monotonic_ms())
         node.hotkeys.tick()
         node.maint_notifications.poll()
@@ -427,18 +470,19 @@ class NodeServer:
         node.replication.flush()
 
     def flush_after_stream(self, connection: Connection) -> None:
-        """Let this connection's replies leave at the end of the loop turn, behind the replication stream."""
+        """Schedule the connection's delayed replies for the end of this iteration, after the replication stream."""
         if not self._delayed_connections:
             self.loop.call_soon(self._end_iteration)
         self._delayed_connections.append(connection)
 
     def _end_iteration(self) -> None:
+        """Send the replication stream, then the replies that were delayed for it."""
         self.send_stream()
-        leaving, self._delayed_connections = self._delayed_connections, []
-        flush_delayed_replies(leaving, self.node.aof.writer)
+        connections, self._delayed_connections = self._delayed_connections, []
+        flush_delayed_replies(connections, self.node.aof.writer)
 
     def send_stream(self) -> None:
-        """The loop turn is over: replicas are told what was written in it, before anybody gets a reply that rests on it."""
+        """Send this iteration's writes to the replicas. Called before any reply that depends on them is sent."""
         guard = self.guard
         if guard is not None and self.bus is not None and ticks_ns() >= guard.report_writes_at_ns:
             self.bus.report_writes()
@@ -446,7 +490,10 @@ class NodeServer:
         self._update_stream_sent()
 
     def _update_stream_sent(self) -> None:
-        """Have the replicas' sockets taken the stream? What has not left would be lost with this process."""
+        """Report to the lease guard whether the replicas' sockets have sent the whole stream.
+
+        Unsent data dies with this process.
+        """
         if self.guard is not None:
             links = [
                 self.connections.get(peer.client.id)
@@ -456,7 +503,7 @@ class NodeServer:
             self.guard.set_stream_sent(sent=all(link is None or is_output_sent(link.transport) for link in links))
 
     def _run_expire_cycle(self) -> None:
-        """Active expiry: a slice, and the next one soon while there is much to remove."""
+        """Run one time slice of active expiry, and schedule another soon if many keys are expiring."""
         self._expire_cycle_scheduled = False
         stats, began_ns = self.node.stats, time.perf_counter_ns()
         while self.node.run_active_expiry(_EXPIRE_BATCH_SIZE) > _EXPIRE_BATCH_SIZE // 4:
@@ -470,6 +517,7 @@ class NodeServer:
         self.node.latency.record("expire-cycle", elapsed_ns // 1_000_000)
 
     def _continue_expire_cycle(self) -> None:
+        """Run a follow-up slice of active expiry, unless a long script is running."""
         self._expire_cycle_scheduled = False
         if not self.node.slow_path_flags & SlowPathFlags.BUSY:
             self.node.set_time(_now_ms())
@@ -478,7 +526,7 @@ class NodeServer:
 
 
 def new_event_loop() -> asyncio.AbstractEventLoop:
-    """uvloop's where it exists, else the standard one."""
+    """Return a uvloop event loop if uvloop is installed, otherwise a standard one."""
     try:
         import uvloop
     except ImportError:
@@ -487,4 +535,5 @@ def new_event_loop() -> asyncio.AbstractEventLoop:
 
 
 def _now_ms() -> int:
+    """Return the wall-clock time as Unix time in ms."""
     return time.time_ns() // 1_000_000

@@ -1,4 +1,4 @@
-"""Listening sockets, what to do when one can not be had, and how many there may be. I/O."""
+"""Socket helpers: binding, socket options and file descriptor limits. Performs I/O: sockets."""
 
 from __future__ import annotations
 
@@ -17,17 +17,17 @@ from hashslot.node.settings.config import Config
 if sys.platform == "linux":
     from fcntl import ioctl
 _SIOCOUTQNSD = 0x894B
-"""Linux: how many bytes of a socket's output were never sent."""
+"""The Linux ioctl that returns how many bytes in a socket's send queue have not been sent yet."""
 RESERVED_FDS = 32
-"""File descriptors that no client gets: for listeners, nodes.conf, RDB files, links to other nodes."""
+"""File descriptors withheld from clients, for listeners, nodes.conf, RDB files and links to other nodes."""
 
 
 class ListenError(Exception):
-    """A port or socket that can not be opened; the text says which and why."""
+    """A port or socket cannot be opened. The message says which one and why."""
 
 
 class Listener(Protocol):
-    """Lets clients in until it is closed."""
+    """Anything that accepts clients until it is closed."""
 
     def close(self) -> None: ...
 
@@ -40,28 +40,30 @@ async def open_listeners(
     backlog: int,
     name: str,
 ) -> list[asyncio.Server]:
-    """Listen on the sockets of `listening_sockets`. Each connection gets a protocol of its own."""
+    """Listen on `port` of each of `hosts` (see `bind_sockets`), creating a `protocol` for each connection."""
     opened = bind_sockets(hosts, port, name)
-    return [await loop.create_server(protocol, sock=one, backlog=backlog) for one in opened]
+    return [await loop.create_server(protocol, sock=sock, backlog=backlog) for sock in opened]
 
 
 def bind_sockets(hosts: Sequence[str], port: int, name: str) -> list[socket.socket]:
-    """A bound socket on `port` of each host of a `bind` setting.
+    """Return a socket bound to `port` for each host of a `bind` setting. `name` describes the port in errors.
 
-    "-" before a host: do without it if there is no such address. ListenError when one can not be had, or none is left.
+    A host with a leading "-" is skipped if its address is unavailable.
+
+    Raises: ListenError if a required address cannot be bound, or no address could be.
     """
     opened: list[socket.socket] = []
     for host in hosts:
-        plain = host.removeprefix("-")
+        address = host.removeprefix("-")
         try:
-            opened.append(bind_socket(plain, port))
+            opened.append(bind_socket(address, port))
         except OSError as error:
-            if host != plain and error.errno != errno.EADDRINUSE:
+            if host != address and error.errno != errno.EADDRINUSE:
                 continue
-            for one in opened:
-                one.close()
+            for sock in opened:
+                sock.close()
             raise ListenError(
-                f"Could not create server TCP listening socket {plain}:{port} ({name}): {error.strerror}"
+                f"Could not create server TCP listening socket {address}:{port} ({name}): {error.strerror}"
             ) from error
     if not opened:
         raise ListenError(f"Failed listening on port {port} ({name}), aborting.")
@@ -69,16 +71,19 @@ def bind_sockets(hosts: Sequence[str], port: int, name: str) -> list[socket.sock
 
 
 def bind_socket(host: str, port: int) -> socket.socket:
-    """A bound TCP socket on `host` ("*" and "" for every IPv4 address). OSError when it can not be had."""
-    plain = "0.0.0.0" if host in ("*", "") else "::" if host == "::*" else host
-    family = socket.AF_INET6 if ":" in plain else socket.AF_INET
+    """Return a non-blocking TCP socket bound to `host` and `port`. "*" and "" mean all IPv4 addresses.
+
+    Raises: OSError if the address cannot be bound.
+    """
+    address = "0.0.0.0" if host in ("*", "") else "::" if host == "::*" else host
+    family = socket.AF_INET6 if ":" in address else socket.AF_INET
     listener = socket.socket(family, socket.SOCK_STREAM)
     try:
         if os.name == "posix":
             listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         if family == socket.AF_INET6:
             listener.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 1)
-        listener.bind((plain, port))
+        listener.bind((address, port))
         listener.setblocking(False)
     except OSError:
         listener.close()
@@ -87,46 +92,48 @@ def bind_socket(host: str, port: int) -> socket.socket:
 
 
 def is_loopback(address: str) -> bool:
-    """Whether only this machine is behind it."""
+    """Return whether `address` is reachable only from this machine."""
     return address.startswith("127.") or address in ("::1", "localhost")
 
 
 def get_source_address(config: Config) -> tuple[str, int] | None:
-    """Where connections to other nodes come from: `bind-source-addr`, or None for what the system chooses."""
+    """Return the local address for outbound connections (`bind-source-addr`), or None to let the OS choose."""
     return (config.bind_source_addr, 0) if config.bind_source_addr else None
 
 
-def enable_keepalive(plain: socket.socket, interval_s: int) -> None:
-    """Let the kernel probe a silent peer after `interval_s` (tcp-keepalive); 0 leaves it to wait for ever."""
+def enable_keepalive(sock: socket.socket, interval_s: int) -> None:
+    """Make the kernel probe the peer after `interval_s` seconds of silence (`tcp-keepalive`). 0 leaves keepalive off."""
     if not interval_s:
         return
-    plain.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+    sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
     for option, value in (("TCP_KEEPIDLE", interval_s), ("TCP_KEEPINTVL", max(1, interval_s // 3)), ("TCP_KEEPCNT", 3)):
         if hasattr(socket, option):
-            plain.setsockopt(socket.IPPROTO_TCP, getattr(socket, option), value)
+            sock.setsockopt(socket.IPPROTO_TCP, getattr(socket, option), value)
 
 
-def set_nagle(plain: socket.socket | None, allowed: bool) -> None:
-    """Whether the kernel may wait for more before it sends something little (repl-disable-tcp-nodelay)."""
-    if plain is not None and bool(plain.getsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY)) is allowed:
-        plain.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, not allowed)
+def set_nagle(sock: socket.socket | None, enabled: bool) -> None:
+    """Enable or disable Nagle's algorithm on `sock`, if there is a socket (`repl-disable-tcp-nodelay`)."""
+    if sock is not None and bool(sock.getsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY)) is enabled:
+        sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, not enabled)
 
 
 def is_output_sent(transport: asyncio.Transport) -> bool:
-    """Whether all that was written is on its way to the other host, or there: it arrives even if this process is killed."""
+    """Return whether all output has left both the transport and the kernel's send queue, so it survives a kill of this
+    process.
+    """
     if transport.get_write_buffer_size():
         return False
-    plain = transport.get_extra_info("socket")
-    if plain is None or sys.platform != "linux" or transport.is_closing():
+    sock = transport.get_extra_info("socket")
+    if sock is None or sys.platform != "linux" or transport.is_closing():
         return True
     try:
-        return ioctl(plain.fileno(), _SIOCOUTQNSD, bytes(4)) == bytes(4)
-    except OSError:  # No TCP socket, or none any more.
+        return ioctl(sock.fileno(), _SIOCOUTQNSD, bytes(4)) == bytes(4)
+    except OSError:  # Not a TCP socket, or already closed.
         return True
 
 
 def format_address(address: tuple[str, int] | None) -> str:
-    """An address as CLIENT LIST has it: ip:port, or [ip]:port for IPv6; "" for none."""
+    """Format an address as CLIENT LIST does: ip:port, [ip]:port for IPv6, or "" for none."""
     if not address:
         return ""
     host, port = address[0], address[1]
@@ -134,23 +141,25 @@ def format_address(address: tuple[str, int] | None) -> str:
 
 
 def shut_down_socket(descriptor: int) -> None:
-    """Let the peer know now that this connection has ended: transports close their sockets when the loop turn is over, which
-    may be long."""
+    """Shut down the socket `descriptor` so that the peer sees the disconnect now.
+
+    Transports close their sockets only at the end of the event-loop iteration, which may be much later.
+    """
     if descriptor < 0:
         return
-    plain = socket.socket(fileno=descriptor)
-    with suppress(OSError):  # The peer was faster.
-        plain.shutdown(socket.SHUT_RDWR)
-    plain.detach()
+    sock = socket.socket(fileno=descriptor)
+    with suppress(OSError):  # The peer has already disconnected.
+        sock.shutdown(socket.SHUT_RDWR)
+    sock.detach()
 
 
 def init_client_socket(client: Client, transport: asyncio.Transport, config: Config) -> None:
-    """Who a client that has just connected is, and how its socket is to behave."""
-    plain = transport.get_extra_info("socket")
+    """Record a new client's addresses, descriptor and TLS status, and set its TCP options."""
+    sock = transport.get_extra_info("socket")
     client.get_native_totals = getattr(transport, "totals", client.get_native_totals)
     client.tls = transport.get_extra_info("encryption") is not None
-    if plain is not None:
-        client.fd = plain.fileno()
+    if sock is not None:
+        client.fd = sock.fileno()
     if client.unix:
         client.address = client.local_address = f"{config.unixsocket}:0"
         return
@@ -158,19 +167,21 @@ def init_client_socket(client: Client, transport: asyncio.Transport, config: Con
     client.ip = peer[0] if peer else ""
     client.address = format_address(peer)
     client.local_address = format_address(own)
-    if plain is not None:
-        plain.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        enable_keepalive(plain, config.tcp_keepalive)
+    if sock is not None:
+        sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        enable_keepalive(sock, config.tcp_keepalive)
 
 
 def get_native_input_bytes(transport: asyncio.Transport) -> int:
-    """What a client has sent that the native engine keeps, since it is the beginning of a request or has to wait."""
+    """Return the size of the input that the native engine has buffered for this transport: partial or waiting requests."""
     return int(getattr(transport, "unserved_size", 0))
 
 
 def raise_open_files_limit(clients_max: int) -> int:
-    """Ask the system for enough file descriptors for so many clients. Returns how many there can be: `OWN_FILES` are left to
-    the node itself, so that it can always save."""
+    """Raise the open-files limit to fit `clients_max` clients, and return how many clients it actually allows.
+
+    `RESERVED_FDS` descriptors are set aside, so that the node can always save its files.
+    """
     try:
         import resource
     except ImportError:  # Windows

@@ -1,4 +1,4 @@
-"""`supervised`: tells the service manager that started this process how it is. I/O."""
+"""Report readiness and shutdown to systemd or upstart (the `supervised` setting). Performs I/O: sockets and signals."""
 
 from __future__ import annotations
 
@@ -10,37 +10,39 @@ import socket
 log = logging.getLogger("hashslot")
 
 
-def detect_supervisor(wanted: str) -> str:
-    """The service manager that has started this process, "systemd" or "upstart", if `supervised` wants it; else ""."""
+def detect_supervisor(mode: str) -> str:
+    """Return "systemd" or "upstart" if that manager started this process and the `supervised` value `mode` allows it,
+    else "".
+    """
     for name, variable in (("upstart", "UPSTART_JOB"), ("systemd", "NOTIFY_SOCKET")):
-        if wanted in (name, "auto") and os.environ.get(variable):
+        if mode in (name, "auto") and os.environ.get(variable):
             return name
-        if wanted == name:
+        if mode == name:
             log.warning("%s supervision requested, but %s not found", name, variable)
     return ""
 
 
-def notify_ready(wanted: str) -> None:
-    """The node serves clients."""
-    who = detect_supervisor(wanted)
-    if who == "systemd":
+def notify_ready(mode: str) -> None:
+    """Notify the service manager that the node accepts clients. `mode` is the value of `supervised`."""
+    manager = detect_supervisor(mode)
+    if manager == "systemd":
         _notify_systemd("STATUS=Ready to accept connections\nREADY=1\n")
-    elif who == "upstart":
+    elif manager == "upstart":
         os.environ.pop("UPSTART_JOB")
-        os.kill(os.getpid(), signal.SIGSTOP)  # which is what `expect stop` waits for
+        os.kill(os.getpid(), signal.SIGSTOP)  # upstart's `expect stop` waits for this.
 
 
-def notify_stopping(wanted: str) -> None:
-    """The node is about to end."""
-    if wanted in ("systemd", "auto") and os.environ.get("NOTIFY_SOCKET"):
+def notify_stopping(mode: str) -> None:
+    """Notify systemd that the node is shutting down. `mode` is the value of `supervised`."""
+    if mode in ("systemd", "auto") and os.environ.get("NOTIFY_SOCKET"):
         _notify_systemd("STOPPING=1\n")
 
 
 def _notify_systemd(text: str) -> None:
-    """systemd's own protocol: a datagram to the socket that it names. A name that begins with @ is in no folder."""
+    """Send `text` as an sd_notify datagram to NOTIFY_SOCKET. A name that starts with "@" is an abstract socket."""
     path = os.environ["NOTIFY_SOCKET"]
     try:
-        with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as plain:
-            plain.sendto(text.encode(), "\0" + path[1:] if path.startswith("@") else path)
+        with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as sock:
+            sock.sendto(text.encode(), "\0" + path[1:] if path.startswith("@") else path)
     except OSError as error:
         log.warning("Can't tell systemd: %s", error.strerror)

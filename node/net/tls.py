@@ -1,7 +1,7 @@
-"""The certificates of a node: from the `tls-...` settings to what connections are encrypted with. Reads files: I/O.
+"""Build and validate SSL contexts from the `tls-*` settings. Performs I/O: reads certificate files.
 
-What can not work is refused when it is set, and not when somebody connects: the node shakes hands with itself first, so that
-OpenSSL judges certificate, key, dates, protocols and ciphers together.
+An unusable configuration is rejected when it is set, not when a peer connects. The node performs a handshake with
+itself, so that OpenSSL checks the certificate, key, validity dates, protocols and ciphers together.
 """
 
 from __future__ import annotations
@@ -27,21 +27,26 @@ _VERSIONS = {
     "tlsv1.2": ssl.TLSVersion.TLSv1_2,
     "tlsv1.3": ssl.TLSVersion.TLSv1_3,
 }
-"""By their names in `tls-protocols`, the oldest first."""
+"""TLS versions by their names in `tls-protocols`, oldest first."""
 _HASHED_NAME = re.compile(r"[0-9a-f]{8}\.r?\d+")
 _CERTIFICATE = re.compile(r"-----BEGIN CERTIFICATE-----.*?-----END CERTIFICATE-----", re.DOTALL)
-_EXPIRED, _NOT_YET = 10, 9  # OpenSSL's X509_V_ERR_CERT_...
+_EXPIRED, _NOT_YET = 10, 9  # OpenSSL's X509_V_ERR_CERT_* codes
 _PARTIAL_CHAIN = getattr(ssl, "VERIFY_X509_PARTIAL_CHAIN", 0x80000)
 _EXPIRY_WARNING_S = 14 * 86_400
 
 
 class TlsError(ValueError):
-    """The settings do not work together; the text says which one, why, and what to do."""
+    """The TLS settings are unusable. The message names the setting, the cause and the remedy."""
 
 
 class TlsContexts(Struct, frozen=True):
-    """What connections are encrypted with. clients, nodes: of those who connect, to the client port and to the bus; nodes
-    always need a certificate. others: where this node connects to another one."""
+    """The node's SSL contexts.
+
+    Attributes:
+        clients: For inbound connections on the client port.
+        nodes: For inbound connections on the cluster bus, which always require a certificate.
+        outbound: For connections that this node opens.
+    """
 
     clients: ssl.SSLContext
     nodes: ssl.SSLContext
@@ -49,86 +54,112 @@ class TlsContexts(Struct, frozen=True):
 
 
 def create_tls_contexts(config: Config, *, lenient: bool = False) -> TlsContexts:
-    """What the settings ask for. TlsError. lenient: what has expired is complained of in the log, and used."""
+    """Create and validate the SSL contexts for the current settings.
+
+    With `lenient`, an expired certificate is logged and used anyway.
+
+    Raises: TlsError if the settings are incomplete or unusable.
+    """
     if not config.tls_cert_file or not config.tls_key_file:
         missing = "tls-key-file" if config.tls_cert_file else "tls-cert-file"
         raise TlsError(f"{missing} is not set: TLS needs this node's certificate and its key")
     if bool(config.tls_client_cert_file) != bool(config.tls_client_key_file):
         raise TlsError("tls-client-cert-file and tls-client-key-file go together: set both, or none")
-    own = ("tls-cert-file", "tls-key-file", config.tls_key_file_pass)
-    other = ("tls-client-cert-file", "tls-client-key-file", config.tls_client_key_file_pass)
-    made = TlsContexts(
-        clients=_create_context(config, ssl.PROTOCOL_TLS_SERVER, own),
-        nodes=_create_context(config, ssl.PROTOCOL_TLS_SERVER, own),
-        outbound=_create_context(config, ssl.PROTOCOL_TLS_CLIENT, other if config.tls_client_cert_file else own),
+    server_files = ("tls-cert-file", "tls-key-file", config.tls_key_file_pass)
+    client_files = ("tls-client-cert-file", "tls-client-key-file", config.tls_client_key_file_pass)
+    tls_contexts = TlsContexts(
+        clients=_create_context(config, ssl.PROTOCOL_TLS_SERVER, server_files),
+        nodes=_create_context(config, ssl.PROTOCOL_TLS_SERVER, server_files),
+        outbound=_create_context(
+            config, ssl.PROTOCOL_TLS_CLIENT, client_files if config.tls_client_cert_file else server_files
+        ),
     )
     among_nodes = config.tls_replication or config.tls_cluster
-    _verify_own_certificate(config, "tls-cert-file", made.clients, None, lenient=lenient)
+    _verify_own_certificate(config, "tls-cert-file", tls_contexts.clients, None, lenient=lenient)
     if among_nodes:
-        shown = "tls-client-cert-file" if config.tls_client_cert_file else "tls-cert-file"
-        _verify_own_certificate(config, shown, made.outbound, made.nodes, lenient=lenient)
+        setting = "tls-client-cert-file" if config.tls_client_cert_file else "tls-cert-file"
+        _verify_own_certificate(config, setting, tls_contexts.outbound, tls_contexts.nodes, lenient=lenient)
     verify = {"yes": ssl.CERT_REQUIRED, "optional": ssl.CERT_OPTIONAL, "no": ssl.CERT_NONE}[config.tls_auth_clients]
-    _load_trusted_cas(config, (made.clients, made.nodes, made.outbound), needed=bool(verify) or among_nodes, lenient=lenient)
-    made.clients.verify_mode, made.nodes.verify_mode, made.outbound.verify_mode = (
+    _load_trusted_cas(
+        config,
+        (tls_contexts.clients, tls_contexts.nodes, tls_contexts.outbound),
+        needed=bool(verify) or among_nodes,
+        lenient=lenient,
+    )
+    tls_contexts.clients.verify_mode, tls_contexts.nodes.verify_mode, tls_contexts.outbound.verify_mode = (
         verify,
         ssl.CERT_REQUIRED,
         ssl.CERT_REQUIRED,
     )
-    return made
+    return tls_contexts
 
 
 def _create_context(config: Config, side: int, files: tuple[str, str, str]) -> ssl.SSLContext:
-    """One that shows the certificate of these settings, and does not look at the other side's yet."""
-    made = ssl.SSLContext(side)
-    made.check_hostname = False  # Nodes are known by who has signed their certificates, as in Redis.
-    made.verify_mode = ssl.CERT_NONE
-    _set_protocol_versions(made, config.tls_protocols)
-    made.options |= ssl.OP_NO_RENEGOTIATION
+    """Create a server or client context (`side`) that presents a certificate and does not yet verify the peer.
+
+    `files` holds the names of the certificate and key settings, and the key's password.
+    """
+    context = ssl.SSLContext(side)
+    context.check_hostname = False  # As in Redis, peers are identified by their CA and not by host name.
+    context.verify_mode = ssl.CERT_NONE
+    _set_protocol_versions(context, config.tls_protocols)
+    context.options |= ssl.OP_NO_RENEGOTIATION
     if side == ssl.PROTOCOL_TLS_SERVER:
         if not config.tls_prefer_server_ciphers:
-            made.options &= ~ssl.OP_CIPHER_SERVER_PREFERENCE
+            context.options &= ~ssl.OP_CIPHER_SERVER_PREFERENCE
         if not config.tls_session_caching:
-            made.options |= ssl.OP_NO_TICKET
-            made.num_tickets = 0
+            context.options |= ssl.OP_NO_TICKET
+            context.num_tickets = 0
         if config.tls_dh_params_file:
-            _load_pem_file("tls-dh-params-file", config.tls_dh_params_file, made.load_dh_params)
-    _set_ciphers(made, config)
-    _load_certificate_and_key(config, made, *files)
-    return made
+            _load_pem_file("tls-dh-params-file", config.tls_dh_params_file, context.load_dh_params)
+    _set_ciphers(context, config)
+    _load_certificate_and_key(config, context, *files)
+    return context
 
 
-def _set_protocol_versions(made: ssl.SSLContext, text: str) -> None:
-    words = text.lower().split() or ["tlsv1.2", "tlsv1.3"]
-    if unknown := [word for word in words if word not in _VERSIONS]:
+def _set_protocol_versions(context: ssl.SSLContext, text: str) -> None:
+    """Restrict `context` to the TLS versions in `text`, the value of `tls-protocols`.
+
+    Raises: TlsError if a version is unknown, or the versions are not consecutive.
+    """
+    names = text.lower().split() or ["tlsv1.2", "tlsv1.3"]
+    if unknown := [name for name in names if name not in _VERSIONS]:
         raise TlsError(f"tls-protocols: {unknown[0]} is none of TLSv1, TLSv1.1, TLSv1.2 and TLSv1.3, with spaces between")
-    places = sorted({list(_VERSIONS).index(word) for word in words})
-    if places[-1] - places[0] >= len(places):
+    indexes = sorted({list(_VERSIONS).index(name) for name in names})
+    if indexes[-1] - indexes[0] >= len(indexes):
         raise TlsError(f"tls-protocols {text}: a client can not leave out a version in between: name that one too")
     versions = list(_VERSIONS.values())
-    made.minimum_version, made.maximum_version = versions[places[0]], versions[places[-1]]
+    context.minimum_version, context.maximum_version = versions[indexes[0]], versions[indexes[-1]]
 
 
-def _set_ciphers(made: ssl.SSLContext, config: Config) -> None:
+def _set_ciphers(context: ssl.SSLContext, config: Config) -> None:
+    """Apply `tls-ciphers` and `tls-ciphersuites` to `context`.
+
+    Raises: TlsError if OpenSSL rejects them, or this Python cannot set cipher suites.
+    """
     if config.tls_ciphers:
         try:
-            made.set_ciphers(config.tls_ciphers)
+            context.set_ciphers(config.tls_ciphers)
         except ssl.SSLError:
             raise TlsError(f"tls-ciphers {config.tls_ciphers}: OpenSSL knows none of them") from None
     if config.tls_ciphersuites:
-        choose = getattr(made, "set_ciphersuites", None)
-        if choose is None:
+        set_ciphersuites = getattr(context, "set_ciphersuites", None)
+        if set_ciphersuites is None:
             raise TlsError(
                 "tls-ciphersuites needs Python 3.15. With an older one, write `Ciphersuites = ...` into the file of "
                 "OpenSSL that the variable OPENSSL_CONF names, or use tls-protocols TLSv1.2 and tls-ciphers"
             )
         try:
-            choose(config.tls_ciphersuites)
+            set_ciphersuites(config.tls_ciphersuites)
         except ssl.SSLError:
             raise TlsError(f"tls-ciphersuites {config.tls_ciphersuites}: OpenSSL does not know all of them") from None
 
 
 def _load_pem_file(name: str, path: str, load: Callable[[str], object]) -> None:
-    """Let OpenSSL read the file of this setting."""
+    """Call `load(path)` for the file of the setting `name`.
+
+    Raises: TlsError if the file is unreadable or invalid.
+    """
     _read_setting_file(name, path)
     try:
         load(path)
@@ -137,14 +168,21 @@ def _load_pem_file(name: str, path: str, load: Callable[[str], object]) -> None:
 
 
 def _read_setting_file(name: str, path: str) -> str:
-    """What is in a setting's file."""
+    """Return the contents of `path`, the file of the setting `name`.
+
+    Raises: TlsError if it cannot be read.
+    """
     try:
         return Path(path).read_text(encoding="latin-1")
     except OSError as error:
         raise TlsError(f"{name} {path} can not be read: {error.strerror}") from None
 
 
-def _load_certificate_and_key(config: Config, made: ssl.SSLContext, cert_name: str, key_name: str, secret: str) -> None:
+def _load_certificate_and_key(config: Config, context: ssl.SSLContext, cert_name: str, key_name: str, password: str) -> None:
+    """Load the certificate and key from the settings `cert_name` and `key_name` into `context`.
+
+    Raises: TlsError with the specific cause if they cannot be loaded.
+    """
     cert, key = config.get(cert_name), config.get(key_name)
     if not _CERTIFICATE.search(_read_setting_file(cert_name, cert)):
         raise TlsError(f"{cert_name} {cert} holds no certificate in PEM form (-----BEGIN CERTIFICATE-----)")
@@ -152,93 +190,111 @@ def _load_certificate_and_key(config: Config, made: ssl.SSLContext, cert_name: s
     if "PRIVATE KEY-----" not in text:
         raise TlsError(f"{key_name} {key} holds no private key in PEM form (-----BEGIN PRIVATE KEY-----)")
     try:
-        made.load_cert_chain(cert, key, lambda: secret)
+        context.load_cert_chain(cert, key, lambda: password)
     except ssl.SSLError as error:
         if error.reason and "MISMATCH" in error.reason:
             raise TlsError(f"{key_name} {key} is not the key of {cert_name} {cert}: set both in one CONFIG SET") from None
         if "ENCRYPTED" in text:
             raise TlsError(f"{key_name} {key} is encrypted, and {key_name}-pass does not open it") from None
-        why = (error.reason or str(error)).replace("_", " ").lower()
-        raise TlsError(f"{cert_name} {cert} and {key_name} {key} can not be used: {why}") from None
+        reason = (error.reason or str(error)).replace("_", " ").lower()
+        raise TlsError(f"{cert_name} {cert} and {key_name} {key} can not be used: {reason}") from None
 
 
-def _load_trusted_cas(config: Config, made: Sequence[ssl.SSLContext], *, needed: bool, lenient: bool) -> None:
-    """Let these accept certificates that the authorities of the settings have signed."""
-    file, folder = config.tls_ca_cert_file, config.tls_ca_cert_dir
-    if not file and not folder:
+def _load_trusted_cas(config: Config, ssl_contexts: Sequence[ssl.SSLContext], *, needed: bool, lenient: bool) -> None:
+    """Load the CA certificates from `tls-ca-cert-file` and `tls-ca-cert-dir` into `ssl_contexts`.
+
+    Raises: TlsError if they are `needed` but not configured, unreadable, or expired (unless `lenient`).
+    """
+    file, directory = config.tls_ca_cert_file, config.tls_ca_cert_dir
+    if not file and not directory:
         if needed:
             raise TlsError(
                 "tls-ca-cert-file or tls-ca-cert-dir has to say whose certificates are good: tls-cluster, tls-replication "
                 "and tls-auth-clients need it (`tls-auth-clients no` asks clients for none)"
             )
         return
-    if folder and not (Path(folder).is_dir() and any(_HASHED_NAME.fullmatch(one.name) for one in Path(folder).iterdir())):
-        raise TlsError(f"tls-ca-cert-dir {folder} has no certificates under their hashes: run `openssl rehash {folder}`")
-    for one in made:
+    if directory and not (
+        Path(directory).is_dir() and any(_HASHED_NAME.fullmatch(item.name) for item in Path(directory).iterdir())
+    ):
+        raise TlsError(
+            f"tls-ca-cert-dir {directory} has no certificates under their hashes: run `openssl rehash {directory}`"
+        )
+    for item in ssl_contexts:
         if file:
-            _load_pem_file("tls-ca-cert-file", file, one.load_verify_locations)
-        if folder:
-            one.load_verify_locations(capath=folder)
-    ends = [ssl.cert_time_to_seconds(str(one["notAfter"])) for one in made[0].get_ca_certs()]
-    if file and ends and max(ends) < time.time():
+            _load_pem_file("tls-ca-cert-file", file, item.load_verify_locations)
+        if directory:
+            item.load_verify_locations(capath=directory)
+    expiry_times = [ssl.cert_time_to_seconds(str(item["notAfter"])) for item in ssl_contexts[0].get_ca_certs()]
+    if file and expiry_times and max(expiry_times) < time.time():
         _report_expired(f"tls-ca-cert-file {file} has expired: get a new one from who signs your certificates", lenient)
 
 
 def _report_expired(text: str, lenient: bool) -> None:
-    """A node that starts is of use even so: to plain clients, and to those who do not look."""
+    """Raise TlsError for an expired certificate, or only log a warning if `lenient`.
+
+    Startup is lenient, because the node can still serve plain-text clients and peers that do not verify it.
+    """
     if not lenient:
         raise TlsError(text)
     log.warning("%s. Until then, whoever looks at it does not connect.", text)
 
 
-# Trying out -----------------------------------------------------------------------------------------------------------
+# Self-test ------------------------------------------------------------------------------------------------------------
 
 
 def _verify_own_certificate(
-    config: Config, name: str, made: ssl.SSLContext, server: ssl.SSLContext | None, *, lenient: bool
+    config: Config, name: str, context: ssl.SSLContext, server: ssl.SSLContext | None, *, lenient: bool
 ) -> None:
-    """Show the certificate of this setting to a judge that trusts it. TlsError with what it says.
+    """Check the certificate of the setting `name` by a handshake between `context` and a verifier that trusts it.
 
-    server: of those that `made` connects to; None when it is for those who connect here.
+    `server` is None if `context` accepts connections. Otherwise it is the context that `context` connects to. Warns if
+    the certificate expires soon.
+
+    Raises: TlsError if the handshake fails.
     """
     path = config.get(name)
-    found = _CERTIFICATE.search(_read_setting_file(name, path))
-    assert found is not None
-    judge = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT if server is None else ssl.PROTOCOL_TLS_SERVER)
-    judge.check_hostname = False
-    _set_protocol_versions(judge, config.tls_protocols)
-    _set_ciphers(judge, config)
+    pem = _CERTIFICATE.search(_read_setting_file(name, path))
+    assert pem is not None
+    verifier = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT if server is None else ssl.PROTOCOL_TLS_SERVER)
+    verifier.check_hostname = False
+    _set_protocol_versions(verifier, config.tls_protocols)
+    _set_ciphers(verifier, config)
     if server is not None:
-        judge.load_cert_chain(config.tls_cert_file, config.tls_key_file, lambda: config.tls_key_file_pass)
-    judge.load_verify_locations(cadata=found[0])
-    judge.verify_flags |= _PARTIAL_CHAIN
-    judge.verify_mode = ssl.CERT_REQUIRED
+        verifier.load_cert_chain(config.tls_cert_file, config.tls_key_file, lambda: config.tls_key_file_pass)
+    verifier.load_verify_locations(cadata=pem[0])
+    verifier.verify_flags |= _PARTIAL_CHAIN
+    verifier.verify_mode = ssl.CERT_REQUIRED
     try:
-        seen = _handshake_in_memory(judge, made, verifier_is_server=server is not None)
+        certificate = _handshake_in_memory(verifier, context, verifier_is_server=server is not None)
     except ssl.SSLCertVerificationError as error:
         if error.verify_code == _EXPIRED:
             _report_expired(f"{name} {path} has expired: get a new one, and set it with its key", lenient)
             return
-        why = "is not valid yet: wait for that, or set this machine's clock" if error.verify_code == _NOT_YET else ""
-        raise TlsError(f"{name} {path} {why or f'is not good for this: {error.verify_message}'}") from None
+        reason = "is not valid yet: wait for that, or set this machine's clock" if error.verify_code == _NOT_YET else ""
+        raise TlsError(f"{name} {path} {reason or f'is not good for this: {error.verify_message}'}") from None
     except ssl.SSLError as error:
-        why = (error.reason or str(error)).replace("_", " ").lower()
-        raise TlsError(f"{name} {path} does not work with tls-protocols and tls-ciphers: {why}") from None
-    if ssl.cert_time_to_seconds(seen["notAfter"]) - time.time() < _EXPIRY_WARNING_S:
-        log.warning("%s %s expires at %s: get a new one before, and set it with its key", name, path, seen["notAfter"])
+        reason = (error.reason or str(error)).replace("_", " ").lower()
+        raise TlsError(f"{name} {path} does not work with tls-protocols and tls-ciphers: {reason}") from None
+    if ssl.cert_time_to_seconds(certificate["notAfter"]) - time.time() < _EXPIRY_WARNING_S:
+        log.warning(
+            "%s %s expires at %s: get a new one before, and set it with its key", name, path, certificate["notAfter"]
+        )
 
 
-def _handshake_in_memory(judge: ssl.SSLContext, judged: ssl.SSLContext, *, verifier_is_server: bool) -> dict[str, Any]:
-    """A whole handshake without a socket. Returns the certificate that the judge has seen. SSLError."""
-    one, other = ssl.MemoryBIO(), ssl.MemoryBIO()
+def _handshake_in_memory(verifier: ssl.SSLContext, candidate: ssl.SSLContext, *, verifier_is_server: bool) -> dict[str, Any]:
+    """Run a complete handshake between two contexts without a socket. Return the certificate that `verifier` received.
+
+    Raises: SSLError if the handshake fails.
+    """
+    inbound, outbound = ssl.MemoryBIO(), ssl.MemoryBIO()
     sides = [
-        judge.wrap_bio(one, other, server_side=verifier_is_server),
-        judged.wrap_bio(other, one, server_side=not verifier_is_server),
+        verifier.wrap_bio(inbound, outbound, server_side=verifier_is_server),
+        candidate.wrap_bio(outbound, inbound, server_side=not verifier_is_server),
     ]
-    left = list(sides)
-    while left:
-        for side in list(left):
+    unfinished = list(sides)
+    while unfinished:
+        for side in list(unfinished):
             with suppress(ssl.SSLWantReadError):
                 side.do_handshake()
-                left.remove(side)
+                unfinished.remove(side)
     return sides[0].getpeercert() or {}

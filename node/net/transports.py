@@ -1,6 +1,6 @@
-"""How connections to and from this node are made: plainly or by TLS, as the settings say at that moment. I/O.
+"""Create plain or TLS connections to and from this node, according to the current settings. Performs I/O.
 
-`tls.py` and `encryption.py` are imported when something is to be encrypted: a plain node has no use for them.
+`tls.py` and `encryption.py` are imported only when TLS is used, because a plain-text node does not need them.
 """
 
 from __future__ import annotations
@@ -25,30 +25,33 @@ if TYPE_CHECKING:
 log = logging.getLogger("hashslot")
 
 ProtocolFactory = Callable[[], asyncio.BaseProtocol]
-"""Makes what a new connection is served by."""
+"""Creates the protocol for a new connection."""
 
 _TLS_SETTINGS = tuple(setting.name for setting in dict.fromkeys(BY_NAME.values()) if setting.name.startswith("tls-"))
 _TLS_FILE_SETTINGS = tuple(name for name in _TLS_SETTINGS if name.endswith(("-file", "-dir")))
 
 
 class TransportFactory:
-    """One node's way of connecting."""
+    """Opens and accepts one node's connections, and keeps its SSL contexts up to date."""
 
-    def __init__(self, config: Config, loop: asyncio.AbstractEventLoop, places: Callable[[], int]) -> None:
-        """places: how many connections there may be besides those of clients."""
+    def __init__(self, config: Config, loop: asyncio.AbstractEventLoop, count_free_connections: Callable[[], int]) -> None:
+        """`count_free_connections` returns how many connections `maxclients` still allows."""
         self.loop = loop
-        self.handshakes = HandshakeTracker(places)
+        self.handshakes = HandshakeTracker(count_free_connections)
         self._config = config
         self._contexts: TlsContexts | None = None
-        """What is in use. Connections that are open keep what they were made with."""
+        """The contexts for new connections. Existing connections keep the ones they were created with."""
         self._validated: tuple[dict[str, object], TlsContexts | None] | None = None
-        """What was found good in this loop turn, and for which values."""
+        """The setting values validated in this event-loop iteration, and the contexts built from them."""
         self._timer: asyncio.TimerHandle | None = None
         for name in _TLS_SETTINGS:
             config.on_change(name, self._validate_settings)
 
     def start(self) -> None:
-        """The node starts. ListenError when the certificates can not be used; those that have expired can."""
+        """Create the SSL contexts at startup. Expired certificates are accepted with a warning.
+
+        Raises: ListenError if the TLS settings are unusable.
+        """
         try:
             self._contexts = _create_contexts_if_needed(self._config, lenient=True)
         except ValueError as error:
@@ -56,91 +59,106 @@ class TransportFactory:
         self._schedule_file_check(self._stat_files())
 
     def close(self) -> None:
-        """Look after the files no more."""
+        """Stop checking the certificate files for changes."""
         if self._timer is not None:
             self._timer.cancel()
 
     # Settings ---------------------------------------------------------------------------------------------------------
 
     def _validate_settings(self, _value: object = None) -> str | None:
-        """CONFIG SET: why TLS can not be used as all settings say together; None when it can."""
+        """Validate all TLS settings together, and schedule the switch to them. Return an error message if they are
+        unusable.
+        """
         values = {name: self._config.get(name) for name in _TLS_SETTINGS}
         if self._validated is None or self._validated[0] != values:
             try:
                 self._validated = (values, _create_contexts_if_needed(self._config))
             except ValueError as error:
                 return f"Unable to update TLS configuration: {error}"
-            self.loop.call_soon(self._activate_validated)  # Another setting of the same CONFIG SET may still be refused.
+            self.loop.call_soon(self._activate_validated)  # Another setting in the same CONFIG SET may still be rejected.
         return None
 
     def _activate_validated(self) -> None:
-        """What was found good holds from now on, unless it was taken back."""
-        tried, self._validated = self._validated, None
-        if tried is not None and all(self._config.get(name) == value for name, value in tried[0].items()):
-            self._contexts = tried[1]
+        """Switch to the validated contexts, unless the settings were rolled back in the meantime."""
+        validated, self._validated = self._validated, None
+        if validated is not None and all(self._config.get(name) == value for name, value in validated[0].items()):
+            self._contexts = validated[1]
             self._schedule_file_check(self._stat_files())
 
     def _schedule_file_check(self, known: list[tuple[int, ...]]) -> None:
-        """`tls-auto-reload-interval`: read the files again when they have changed."""
+        """Schedule the next comparison of the certificate files with `known`, if `tls-auto-reload-interval` is set."""
         self.close()
         if self._contexts is not None and (pause_s := self._config.tls_auto_reload_interval):
             self._timer = self.loop.call_later(pause_s, self._reload_if_files_changed, known)
 
     def _reload_if_files_changed(self, known: list[tuple[int, ...]]) -> None:
-        now = self._stat_files()
-        if now != known:
-            if (why := self._validate_settings()) is not None:
-                log.warning("The files of TLS have changed, and those before stay in use. %s", why)
+        """Reload the certificates if their files differ from `known`, and schedule the next check."""
+        current = self._stat_files()
+        if current != known:
+            if (error := self._validate_settings()) is not None:
+                log.warning("The files of TLS have changed, and those before stay in use. %s", error)
             else:
                 log.log(NOTICE, "The files of TLS have changed, and new connections use them.")
-        self._schedule_file_check(now)
+        self._schedule_file_check(current)
 
     def _stat_files(self) -> list[tuple[int, ...]]:
-        """What tells that a file is another one."""
-        found: list[tuple[int, ...]] = []
+        """Return the inode, modification time and size of each configured TLS file, for detecting changes."""
+        stats: list[tuple[int, ...]] = []
         for path in filter(None, map(self._config.get, _TLS_FILE_SETTINGS)):
             with suppress(OSError):
                 status = os.stat(path)
-                found.append((status.st_ino, status.st_mtime_ns, status.st_size))
-        return found
+                stats.append((status.st_ino, status.st_mtime_ns, status.st_size))
+        return stats
 
     # Connections ------------------------------------------------------------------------------------------------------
 
-    def accept_client(self, made: ProtocolFactory, adopt: SocketAdopter | None = None) -> asyncio.BaseProtocol:
-        """For one who has connected to `tls-port`. adopt: who has the socket after the handshake, if not the event loop."""
+    def accept_client(self, create_protocol: ProtocolFactory, adopt: SocketAdopter | None = None) -> asyncio.BaseProtocol:
+        """Return the TLS protocol for a connection accepted on `tls-port`.
+
+        If `adopt` is given, it takes the socket from the event loop after the handshake.
+        """
         from hashslot.node.net.encryption import TlsTransport
 
         assert self._contexts is not None
-        called = "Error accepting a client connection from"
-        return TlsTransport(self._contexts.clients, made, self.handshakes, log_prefix=called, adopt=adopt)
+        log_prefix = "Error accepting a client connection from"
+        return TlsTransport(self._contexts.clients, create_protocol, self.handshakes, log_prefix=log_prefix, adopt=adopt)
 
-    def accept_node(self, made: ProtocolFactory) -> asyncio.BaseProtocol:
-        """For one who has connected to the bus."""
+    def accept_node(self, create_protocol: ProtocolFactory) -> asyncio.BaseProtocol:
+        """Return the protocol for a connection accepted on the bus port, wrapped in TLS if `tls-cluster` is on."""
         if not self._config.tls_cluster or self._contexts is None:
-            return made()
+            return create_protocol()
         from hashslot.node.net.encryption import TlsTransport
 
-        called = "Error accepting cluster node connection from"
-        return TlsTransport(self._contexts.nodes, made, self.handshakes, log_prefix=called)
+        log_prefix = "Error accepting cluster node connection from"
+        return TlsTransport(self._contexts.nodes, create_protocol, self.handshakes, log_prefix=log_prefix)
 
-    async def connect(self, made: ProtocolFactory, host: str, port: int, *, encrypted: bool) -> asyncio.Transport:
-        """Connect to another server. Returns what the protocol has got by then. OSError, UnicodeError."""
+    async def connect(self, create_protocol: ProtocolFactory, host: str, port: int, *, encrypted: bool) -> asyncio.Transport:
+        """Connect to another server, with TLS if `encrypted`, and return the transport.
+
+        Raises: OSError if connecting fails, or UnicodeError if `host` is not a valid name.
+        """
         local = get_source_address(self._config)
         if not encrypted:
-            transport, _ = await self.loop.create_connection(made, host, port, local_addr=local)
+            transport, _ = await self.loop.create_connection(create_protocol, host, port, local_addr=local)
             return transport
-        if self._contexts is None:  # Settings that have just changed hold from the next turn of the loop on.
+        if self._contexts is None:  # Changed settings take effect only in the next event-loop iteration.
             raise ConnectionError("TLS is not ready yet")
         from hashslot.node.net.encryption import TlsTransport, connect_tls
 
-        context, called = self._contexts.outbound, f"Connecting by TLS to port {port} of"
+        context, log_prefix = self._contexts.outbound, f"Connecting by TLS to port {port} of"
         return await connect_tls(
-            self.loop, lambda ready: TlsTransport(context, made, self.handshakes, ready, called), (host, port), local
+            self.loop,
+            lambda ready: TlsTransport(context, create_protocol, self.handshakes, ready, log_prefix),
+            (host, port),
+            local,
         )
 
 
 def _create_contexts_if_needed(config: Config, *, lenient: bool = False) -> TlsContexts | None:
-    """What the settings ask for; None when nothing is encrypted. ValueError."""
+    """Return the SSL contexts for the current settings, or None if TLS is not in use.
+
+    Raises: ValueError if the TLS settings are unusable.
+    """
     if not (config.tls_port or config.tls_replication or config.tls_cluster):
         return None
     from hashslot.node.net.tls import create_tls_contexts
@@ -149,15 +167,19 @@ def _create_contexts_if_needed(config: Config, *, lenient: bool = False) -> TlsC
 
 
 def get_main_client_port(config: Config) -> int:
-    """The port of clients that goes first where the cluster names one."""
+    """Return the client port that the cluster advertises first: the TLS port with `tls-cluster`, otherwise the plain
+    one if set.
+    """
     return config.tls_port if config.tls_cluster else config.port or config.tls_port
 
 
 def get_bus_port(config: Config) -> int:
-    """Where this node's bus listens."""
+    """Return this node's cluster bus port: `cluster-port`, or the main client port plus 10000."""
     return config.cluster_port or get_main_client_port(config) + BUS_PORT_OFFSET
 
 
 def get_replication_port(config: Config, address: Address) -> int:
-    """Where a member takes replicas, and slots that are moved to it."""
+    """Return the port of the member at `address` to use for replication and slot migration, according to
+    `tls-replication`.
+    """
     return address.port if config.tls_replication == config.tls_cluster else address.secondary_port

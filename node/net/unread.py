@@ -1,8 +1,8 @@
-"""What a connection still holds when it ends: bytes that the kernel has received and nobody has read. I/O.
+"""Recover the bytes that the kernel had received, but the event loop had not read, when a connection ended. Performs I/O.
 
-An event loop closes a socket as soon as a write to it fails, and what had arrived before goes with it. Where every byte
-counts (the last writes of a primary that was killed, the end of a full sync) that is lost data: so such a connection keeps a
-second descriptor of its socket, and reads it to the end before it is given up.
+An event loop closes a socket as soon as a write fails, which discards unread input. That loses data where every byte
+counts, such as the last writes of a killed primary or the end of a full sync. Those connections keep a duplicate
+descriptor of their socket, and drain it before they are abandoned.
 """
 
 from __future__ import annotations
@@ -14,31 +14,33 @@ _CHUNK_BYTES = 1 << 18
 
 
 class UnreadInput:
-    """The rest of one connection. To be closed, or read to its end, when the transport has gone: until then the other side
-    does not hear that it has."""
+    """A duplicate of a transport's socket, for reading its remaining input.
+
+    Close it once the transport is gone. Until then the peer does not see the disconnect.
+    """
 
     def __init__(self, transport: asyncio.BaseTransport) -> None:
-        plain = transport.get_extra_info("socket")
+        sock = transport.get_extra_info("socket")
         self._socket: socket.socket | None = None
         self._encryption = transport.get_extra_info("encryption")
-        if plain is not None:
-            self._socket = socket.fromfd(plain.fileno(), plain.family, plain.type)
+        if sock is not None:
+            self._socket = socket.fromfd(sock.fileno(), sock.family, sock.type)
             self._socket.setblocking(False)
 
     def read(self) -> bytes:
-        """Everything that has arrived by now and was not read; b"" for nothing."""
-        pieces: list[bytes] = []
+        """Return all input that has arrived and has not been read, decrypted if necessary; b"" if there is none."""
+        chunks: list[bytes] = []
         if self._socket is not None:
             try:
-                while piece := self._socket.recv(_CHUNK_BYTES):
-                    pieces.append(piece)
-            except OSError:  # Nothing more is there, or the other side has reset the connection.
+                while chunk := self._socket.recv(_CHUNK_BYTES):
+                    chunks.append(chunk)
+            except OSError:  # No more data, or the peer has reset the connection.
                 pass
-        rest = b"".join(pieces)
+        rest = b"".join(chunks)
         return self._encryption.decrypt(rest) if self._encryption is not None else rest
 
     def close(self) -> None:
-        """Nobody needs it any more."""
+        """Close the duplicate socket."""
         if self._socket is not None:
             self._socket.close()
             self._socket = None

@@ -1,1 +1,1 @@
-"""What is counted, and told of it all."""
+"""Statistics and monitoring: INFO, SLOWLOG, LATENCY, HOTKEYS and CLUSTER SLOT-STATS."""

@@ -1,7 +1,7 @@
-"""SLOWLOG and COMMANDLOG: requests that took long, were large, or got a large reply. No I/O.
+"""SLOWLOG and COMMANDLOG: logs of slow requests, large requests and large replies. No I/O.
 
-What a request has to take to get here is kept where requests are run, in both engines: one comparison each is all that the
-others pay. A look at a log costs what it shows, and an entry is cut to a few kilobytes when it is made.
+Both engines check the thresholds themselves, so a request that is not logged costs one comparison per log. Reading a
+log costs only as much as it returns, and each entry is truncated to a few kilobytes when it is created.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ _TIMING_BATCH_SIZE = 8
 
 
 class CommandLogEntry(NamedTuple):
-    """One request. value: microseconds, or bytes."""
+    """One logged request. `value` is its duration in microseconds, or a size in bytes."""
 
     entry_id: int
     time_s: int
@@ -39,31 +39,34 @@ class CommandLogEntry(NamedTuple):
 
 
 class ThresholdLog:
-    """The last requests that were at least so much of something. limit: -1 for none. numbers go on over a reset."""
+    """The latest requests whose duration or size reached `limit`, newest first. -1 disables the log.
+
+    Entry IDs survive a reset.
+    """
 
     def __init__(self, limit: int, length: int) -> None:
         self.limit = limit
         self.entries: deque[CommandLogEntry] = deque()
         self.count = self.total = self.worst = 0
-        """Of all that were noted: how many, their values together, and the greatest."""
+        """The number, sum and maximum of all values logged."""
         self._length = length
         self._next_id = 0
 
     @property
     def threshold(self) -> int:
-        """From which value on a request is wanted."""
+        """The smallest value that is logged; `LLONG_MAX` if the log is disabled."""
         return LLONG_MAX if self.limit < 0 or not self._length else self.limit
 
     def reset_stats(self) -> None:
-        """CONFIG RESETSTAT: the entries stay."""
+        """Reset the totals (CONFIG RESETSTAT). The entries stay."""
         self.count = self.total = self.worst = 0
 
     def set_length(self, length: int) -> None:
-        """Keep no more entries than this, from the next one on."""
+        """Set the maximum number of entries. It takes effect when the next entry is added."""
         self._length = length
 
     def add(self, time_s: int, value: int, args: Args, client: Client) -> None:
-        """Note a request, and drop the oldest ones that are too many."""
+        """Log a request, and drop the oldest entries beyond the maximum length."""
         self.entries.appendleft(
             CommandLogEntry(self._next_id, time_s, value, truncate_request(args), client.address, client.name)
         )
@@ -74,30 +77,33 @@ class ThresholdLog:
 
 
 def truncate_request(args: Args) -> Args:
-    """A request as logs keep it: the last of 32 arguments, or what is behind 128 bytes of one, says how much is left out."""
-    kept = args if len(args) <= _ARGS_MAX else args[: _ARGS_MAX - 1]
-    shown = [_truncate_argument(arg) if len(arg) > _ARG_MAX else arg for arg in kept]
-    if len(args) > len(kept):
-        shown.append(b"... (%d more arguments)" % (len(args) - len(kept)))
-    return shown
+    """Return `args` limited to 32 arguments of 128 bytes each, with notes on how much was omitted, as in Redis's SLOWLOG."""
+    included = args if len(args) <= _ARGS_MAX else args[: _ARGS_MAX - 1]
+    truncated = [_truncate_argument(arg) if len(arg) > _ARG_MAX else arg for arg in included]
+    if len(args) > len(included):
+        truncated.append(b"... (%d more arguments)" % (len(args) - len(included)))
+    return truncated
 
 
 def _truncate_argument(arg: bytes) -> bytes:
+    """Cut `arg` to 128 bytes, and append the number of bytes omitted."""
     return b"%b... (%d more bytes)" % (arg[:_ARG_MAX], len(arg) - _ARG_MAX)
 
 
 class NativeCommandLog(Protocol):
-    """The native engine, which tells of notable requests and compares for itself."""
+    """The native engine, which checks the thresholds itself and reports the requests that reach them."""
 
     def set_log_thresholds(
         self, slow_ns: int, request_bytes: int, reply_bytes: int, counts_spans: bool, together: int
-    ) -> None: ...
+    ) -> None:
+        """Set the logging thresholds, whether to update latency histograms, and how many requests may be timed together."""
 
 
 class CommandLog:
-    """All that is noted of single requests. Whoever runs them compares them with `slow_ns` and its kin, and calls `note`.
+    """The slow, large-request and large-reply logs.
 
-    without_passwords: makes a request fit to be seen.
+    The executors compare each request with `slow_ns`, `request_bytes` and `reply_bytes`, and call `record` if it
+    reaches one. The constructor takes a function that redacts passwords in a request.
     """
 
     def __init__(self, node: Node, without_passwords: Callable[[Args], Args]) -> None:
@@ -109,7 +115,7 @@ class CommandLog:
         self.slow_ns = self.request_bytes = self.reply_bytes = LLONG_MAX
         self.tracks_latency = True
         self.timing_batch_size = 1
-        """So many quick requests in a row may share a reading of the clock: only one while short times are asked for."""
+        """How many consecutive fast requests may share one clock reading. It is 1 while the slow threshold is below 1 ms."""
         self._native: NativeCommandLog | None = None
         for name in (
             "slowlog-log-slower-than", "commandlog-request-larger-than", "commandlog-reply-larger-than", "slowlog-max-len",
@@ -120,12 +126,12 @@ class CommandLog:
         self._on_setting_changed(None)
 
     def attach_native(self, native: NativeCommandLog) -> None:
-        """Requests are run by the native engine, too."""
+        """Register the native engine, and keep its thresholds up to date from now on."""
         self._native = native
         self._on_setting_changed(None)
 
     def _on_setting_changed(self, _value: object) -> None:
-        """A setting is another one: say anew what is notable."""
+        """Recompute the thresholds and log lengths from the settings, and pass them to the native engine."""
         config, slow, requests, replies = self._node.config, self.slow, self.requests, self.replies
         slow.limit, requests.limit = config.slowlog_log_slower_than, config.commandlog_request_larger_than
         replies.limit = config.commandlog_reply_larger_than
@@ -143,7 +149,11 @@ class CommandLog:
             )
 
     def record(self, client: Client, command: Command, args: Args, ns: int, size: int = -1, replied: int = -1) -> None:
-        """A request was notable for one of these at least: time, its bytes, those of its reply. -1: told another time."""
+        """Add a request to each log whose threshold it reaches, and report a slow one to the latency monitor.
+
+        `ns` is its duration, `size` its size and `replied` the size of its reply. -1 means that the value is reported
+        separately.
+        """
         if ns >= self.slow_ns:
             self._node.latency.record("fast-command" if command.flags & Flag.FAST else "command", ns // _NS_PER_MS)
         if command.flags & Flag.SKIP_SLOWLOG:
@@ -153,16 +163,17 @@ class CommandLog:
                 log.add(self._node.now_ms // 1000, value, self._without_passwords(args), client)
 
     def record_large_requests(self, client: Client, requests: Sequence[Args]) -> None:
-        """Some of these requests may be large."""
+        """Log those of `requests` that reach the request size threshold."""
         for args in requests:
             self._record_if_large(client, args, size=compute_request_size(args))
 
     def record_large_replies(self, client: Client, requests: Sequence[Args], replies: Sequence[bytes]) -> None:
-        """Some of these replies may be large. They are those of the last requests."""
+        """Log the requests whose replies reach the reply size threshold. `replies` belong to the last of `requests`."""
         for args, reply in zip(reversed(requests), reversed(replies), strict=False):
             self._record_if_large(client, args, replied=len(reply))
 
     def _record_if_large(self, client: Client, args: Args, size: int = -1, replied: int = -1) -> None:
+        """Log a request if its `size` or the size of its reply (`replied`) reaches the threshold."""
         if size >= self.request_bytes or replied >= self.reply_bytes:
-            with suppress(CommandError):  # Nothing is logged of what is no command.
+            with suppress(CommandError):  # Unknown commands are not logged.
                 self.record(client, self._node.commands.resolve(args), args, -1, size, replied)

@@ -1,6 +1,7 @@
-"""HOTKEYS: which keys take most of the processor's time and of the traffic. Asks the system for this process's time: I/O.
+"""HOTKEYS: find the keys that use the most CPU time and network traffic. Performs I/O: reads the process's CPU time.
 
-While it counts it is one of the node's meters (`engine/measuring.py`), and costs each request what CLUSTER SLOT-STATS does.
+While it is active, it is one of the node's meters (`node/engine/metering.py`), and costs each request as much as
+CLUSTER SLOT-STATS.
 """
 
 from __future__ import annotations
@@ -22,30 +23,36 @@ if TYPE_CHECKING:
 
 _NS_PER_USEC = 1000
 _KEYS_MAX = 4096
-"""Of so many keys the smaller half is forgotten: one of those that matter has much more by then."""
+"""Above this many keys, the half with the smallest totals is dropped. A hot key has a far larger total by then."""
 
 
 class _KeyTotals:
-    """An amount by key."""
+    """A bounded table of running totals by key."""
 
     def __init__(self) -> None:
         self._by_key: dict[bytes, int] = {}
 
     def add(self, key: bytes, amount: int) -> None:
-        """This key has taken so much more."""
+        """Add `amount` to the total of `key`. If the table is full, keep only its larger half."""
         sums = self._by_key
         sums[key] = sums.get(key, 0) + amount
         if len(sums) > _KEYS_MAX:
             self._by_key = dict(self.get_top(_KEYS_MAX // 2))
 
     def get_top(self, count: int) -> list[tuple[bytes, int]]:
-        """Those with most, from the top."""
+        """Return the `count` largest (key, total) pairs, in descending order."""
         return sorted(self._by_key.items(), key=lambda item: -item[1])[:count]
 
 
 class HotKeysOptions(Struct, frozen=True):
-    """What HOTKEYS START asks for. metrics: of "cpu", "net". duration_ms: 0 until STOP. sample: one request in so many
-    counts. slots: empty for all."""
+    """The options of HOTKEYS START.
+
+    Attributes:
+        metrics: "cpu", "net" or both.
+        duration_ms: 0 collects until HOTKEYS STOP.
+        sample: One in this many requests is attributed to its keys.
+        slots: Empty for all slots.
+    """
 
     metrics: Collection[str]
     count: int = 10
@@ -55,6 +62,8 @@ class HotKeysOptions(Struct, frozen=True):
 
 
 class _Cost(Struct):
+    """A running total of CPU time and network bytes."""
+
     ns: int = 0
     size: int = 0
 
@@ -64,7 +73,7 @@ class _Cost(Struct):
 
 
 class _HotKeysSession(Struct):
-    """One count, from START to RESET. ended_ms: 0 while it goes on."""
+    """One collection, from HOTKEYS START to RESET. `ended_ms` is 0 while it is running."""
 
     options: HotKeysOptions
     began_ms: int
@@ -79,13 +88,13 @@ class _HotKeysSession(Struct):
 
 
 def _read_cpu_times() -> tuple[float, float]:
-    """Seconds of processor time that this process has taken, for itself and in the system."""
+    """Return the user and system CPU time of this process, in seconds."""
     times = os.times()
     return times.user, times.system
 
 
 class HotKeys:
-    """One per node."""
+    """Collects and reports a node's HOTKEYS statistics."""
 
     def __init__(self, node: Node) -> None:
         self._node = node
@@ -93,16 +102,16 @@ class HotKeys:
 
     @property
     def is_active(self) -> bool:
-        """Whether requests are counted now."""
+        """Whether a collection is running."""
         return self in self._node.meters
 
-    def start(self, wish: HotKeysOptions) -> None:
-        """Begin to count; what was counted before is forgotten."""
-        self._session = _HotKeysSession(wish, self._node.now_ms, _read_cpu_times())
+    def start(self, options: HotKeysOptions) -> None:
+        """Start a new collection, discarding the previous results."""
+        self._session = _HotKeysSession(options, self._node.now_ms, _read_cpu_times())
         self._set_active(True)
 
     def stop(self) -> bool:
-        """Count no more. False when nothing was counted."""
+        """Stop collecting and keep the results. Return False if no collection was running."""
         session = self._session
         if session is None or not self.is_active:
             return False
@@ -111,17 +120,18 @@ class HotKeys:
         return True
 
     def reset(self) -> None:
-        """Drop what was counted."""
+        """Discard the collected results."""
         self._session = None
 
     def _set_active(self, on: bool) -> None:
+        """Register or unregister as one of the node's meters."""
         meters = self._node.meters
         if on != self.is_active:
             (meters.append if on else meters.remove)(self)
         self._node.set_slow_path_flag(SlowPathFlags.MEASURED, bool(meters))
 
     def tick(self) -> None:
-        """Ten times a second: the time may be over."""
+        """Stop the collection if its duration has elapsed. Called ten times per second."""
         session = self._session
         if session is None or not session.options.duration_ms or not self.is_active:
             return
@@ -129,15 +139,15 @@ class HotKeys:
             self.stop()
 
     def record_request(self, command: Command, args: Args, slot: int, ns: int, bytes_out: int) -> None:
-        """A request on keys was served."""
+        """Add a request's cost to the totals. If it is selected and sampled, split the cost evenly among its keys."""
         session = self._session
         assert session is not None
-        wish, size = session.options, compute_request_size(args) + bytes_out
+        options, size = session.options, compute_request_size(args) + bytes_out
         session.all_slots.add(ns, size)
-        if wish.slots and slot not in wish.slots:
+        if options.slots and slot not in options.slots:
             return
         session.selected_slots.add(ns, size)
-        if wish.sample > 1 and self._node.random.randrange(wish.sample):
+        if options.sample > 1 and self._node.random.randrange(options.sample):
             return
         session.sampled.add(ns, size)
         keys = command.get_keys(args)
@@ -146,46 +156,46 @@ class HotKeys:
             session.sizes.add(key, size // len(keys))
 
     def build_reply(self) -> dict[bytes, object] | None:
-        """The reply to HOTKEYS GET; None when nothing was counted."""
+        """Return the reply to HOTKEYS GET, or None if there are no results."""
         session = self._session
         if session is None:
             return None
-        wish, picks = session.options, bool(session.options.slots)
-        ranges = slots_to_ranges(wish.slots) if picks else [(0, SLOT_COUNT - 1)]
+        options, has_slot_filter = session.options, bool(session.options.slots)
+        ranges = slots_to_ranges(options.slots) if has_slot_filter else [(0, SLOT_COUNT - 1)]
         costs = (
-            (b"sampled-commands-selected-slots", session.sampled, picks and wish.sample > 1),
-            (b"all-commands-selected-slots", session.selected_slots, picks),
+            (b"sampled-commands-selected-slots", session.sampled, has_slot_filter and options.sample > 1),
+            (b"all-commands-selected-slots", session.selected_slots, has_slot_filter),
             (b"all-commands-all-slots", session.all_slots, True),
         )
-        shown = [(name, cost) for name, cost, holds in costs if holds]
+        reported = [(name, cost) for name, cost, applies in costs if applies]
         ended_ms, ended = (
             session.ended_ms or self._node.now_ms,
             session.ended_times if session.ended_ms else _read_cpu_times(),
         )
         user_ms, system_ms = (int((end - begin) * 1000) for begin, end in zip(session.began_times, ended, strict=True))
-        found: dict[bytes, object] = {
+        reply: dict[bytes, object] = {
             b"tracking-active": int(self.is_active),
-            b"sample-ratio": wish.sample,
+            b"sample-ratio": options.sample,
             b"selected-slots": [[first] if first == last else [first, last] for first, last in ranges],
-            **{name + b"-us": cost.ns // _NS_PER_USEC for name, cost in shown},
-            **{b"net-bytes-" + name: cost.size for name, cost in shown},
+            **{name + b"-us": cost.ns // _NS_PER_USEC for name, cost in reported},
+            **{b"net-bytes-" + name: cost.size for name, cost in reported},
             b"collection-start-time-unix-ms": session.began_ms,
             b"collection-duration-ms": ended_ms - session.began_ms,
         }
-        by_time = [part for key, ns in session.ns.get_top(wish.count) for part in (key, ns // _NS_PER_USEC)]
-        by_size = [part for pair in session.sizes.get_top(wish.count) for part in pair]
-        if "cpu" in wish.metrics:
-            found |= {b"total-cpu-time-user-ms": user_ms, b"total-cpu-time-sys-ms": system_ms}
-        if "net" in wish.metrics:
-            found[b"total-net-bytes"] = session.sampled.size
-        if "cpu" in wish.metrics:
-            found[b"by-cpu-time-us"] = by_time
-        if "net" in wish.metrics:
-            found[b"by-net-bytes"] = by_size
-        return found
+        by_time = [part for key, ns in session.ns.get_top(options.count) for part in (key, ns // _NS_PER_USEC)]
+        by_size = [part for pair in session.sizes.get_top(options.count) for part in pair]
+        if "cpu" in options.metrics:
+            reply |= {b"total-cpu-time-user-ms": user_ms, b"total-cpu-time-sys-ms": system_ms}
+        if "net" in options.metrics:
+            reply[b"total-net-bytes"] = session.sampled.size
+        if "cpu" in options.metrics:
+            reply[b"by-cpu-time-us"] = by_time
+        if "net" in options.metrics:
+            reply[b"by-net-bytes"] = by_size
+        return reply
 
     def build_info_fields(self) -> dict[str, object]:
-        """The fields of INFO hotkeys."""
+        """Return the fields of INFO hotkeys; empty if there are no results."""
         session = self._session
         if session is None:
             return {}

@@ -1,7 +1,6 @@
-"""INFO: what a node tells of itself, section by section, with the names and the order of Redis 7.2.
+"""INFO: build each section, with the field names and order of Redis 7.2. Performs I/O: reads process statistics.
 
-Fields whose subject does not exist here (scripts, modules, defragmentation) are told as a server that has none.
-Asks the system about this process: I/O.
+Fields for features that hashslot lacks, such as fork-based saving, have the values of a server that does not use them.
 """
 
 from __future__ import annotations
@@ -29,13 +28,13 @@ if TYPE_CHECKING:
     from hashslot.node.stats.interfaces import Node
 
 InfoFields = dict[str, object]
-"""By name. None: the name is the whole line."""
+"""Values by field name. A value of None prints the name alone as the whole line."""
 _TTL_SAMPLES = 32
 _SECONDS_PER_DAY = 86400
 
 
 def format_human_size(size: int) -> str:
-    """Bytes with two digits behind the point and a unit: "1.50M" (`bytesToHuman`)."""
+    """Format a byte count with two decimals and a unit, such as "1.50M" (Redis's `bytesToHuman`)."""
     if size < 1024:
         return f"{size}B"
     amount = float(size)
@@ -89,7 +88,7 @@ def _build_server_section(node: Node) -> InfoFields:
 
 
 def _build_listener_fields(node: Node) -> InfoFields:
-    """Where clients can connect, as Redis 7.2 tells it: plain, by a Unix socket, encrypted."""
+    """Return the `listenerN` fields for the TCP, Unix and TLS listeners, as in Redis 7.2."""
     config = node.config
     addresses = "".join(f"bind={address}," for address in config.bind)
     kinds = (
@@ -97,7 +96,7 @@ def _build_listener_fields(node: Node) -> InfoFields:
         f"name=unix,bind={config.unixsocket}" if config.unixsocket else "",
         f"name=tls,{addresses}port={config.tls_port}" if config.tls_port else "",
     )
-    return {f"listener{number}": told for number, told in enumerate(kinds) if told}
+    return {f"listener{number}": description for number, description in enumerate(kinds) if description}
 
 
 def _build_clients_section(node: Node) -> InfoFields:
@@ -113,7 +112,9 @@ def _build_clients_section(node: Node) -> InfoFields:
         "pubsub_clients": sum(bool(client.subscriptions) for client in clients),
         "watching_clients": sum(client.transaction is not None and bool(client.transaction.watched) for client in clients),
         "clients_in_timeout_table": node.blocking.timeout_count,
-        "total_watched_keys": len({key for client in clients if (one := client.transaction) for key in one.watched}),
+        "total_watched_keys": len(
+            {key for client in clients if (transaction := client.transaction) for key in transaction.watched}
+        ),
         "total_blocking_keys": node.blocking.key_count,
         "total_blocking_keys_on_nokey": 0,
         **_build_pause_fields(node),
@@ -121,11 +122,11 @@ def _build_clients_section(node: Node) -> InfoFields:
 
 
 def _build_pause_fields(node: Node) -> InfoFields:
-    """Whether clients have to wait, and why."""
+    """Return the fields that say whether clients are paused, why, and for how long."""
     pause = node.pause
-    why = "none"
+    reason = "none"
     if pause.is_active:
-        why = (
+        reason = (
             "shutdown_in_progress"
             if node.shutdown.is_pending
             else "client_pause"
@@ -133,53 +134,53 @@ def _build_pause_fields(node: Node) -> InfoFields:
             else "failover_in_progress"
         )
     return {
-        "paused_reason": why,
-        "paused_actions": "none" if why == "none" else "all" if pause.until_ms and not pause.only_writes else "write",
+        "paused_reason": reason,
+        "paused_actions": "none" if reason == "none" else "all" if pause.until_ms and not pause.only_writes else "write",
         "paused_timeout_milliseconds": max(0, pause.until_ms - node.now_ms),
     }
 
 
 def _build_memory_section(node: Node) -> InfoFields:
-    found, config, total = build_memory_report(node), node.config, read_total_memory_bytes()
-    lua, codes = node.script_runner.memory_used, sum(map(len, node.libraries.list_sources()))
-    texts = sum(len(script.text) for script in node.scripts.by_name.values())
-    active = found.used + found.idle
+    usage, config, total = build_memory_report(node), node.config, read_total_memory_bytes()
+    lua, library_bytes = node.script_runner.memory_used, sum(map(len, node.libraries.list_sources()))
+    script_bytes = sum(len(script.text) for script in node.scripts.by_name.values())
+    active = usage.used + usage.idle
     return {
-        **_build_size_fields("used_memory", found.used),
-        **_build_size_fields("used_memory_rss", found.resident),
-        **_build_size_fields("used_memory_peak", found.peak),
+        **_build_size_fields("used_memory", usage.used),
+        **_build_size_fields("used_memory_rss", usage.resident),
+        **_build_size_fields("used_memory_peak", usage.peak),
         "used_memory_peak_time": node.memory.peak_ms // 1000,
-        "used_memory_peak_perc": f"{found.peak_percent:.2f}%",
-        "used_memory_overhead": found.overhead,
-        "used_memory_startup": found.startup,
-        "used_memory_dataset": found.dataset,
-        "used_memory_dataset_perc": f"{found.dataset_percent:.2f}%",
-        "allocator_allocated": found.used,
+        "used_memory_peak_perc": f"{usage.peak_percent:.2f}%",
+        "used_memory_overhead": usage.overhead,
+        "used_memory_startup": usage.startup,
+        "used_memory_dataset": usage.dataset,
+        "used_memory_dataset_perc": f"{usage.dataset_percent:.2f}%",
+        "allocator_allocated": usage.used,
         "allocator_active": active,
-        "allocator_resident": found.resident,
+        "allocator_resident": usage.resident,
         **_build_size_fields("total_system_memory", total),
         "used_memory_lua": lua,
         "used_memory_vm_eval": lua,
         "used_memory_lua_human": format_human_size(lua),
-        "used_memory_scripts_eval": texts,
+        "used_memory_scripts_eval": script_bytes,
         "number_of_cached_scripts": len(node.scripts.by_name),
         "number_of_functions": node.libraries.functions_count,
         "number_of_libraries": len(node.libraries.by_name),
         "used_memory_vm_functions": 0,
         **_build_size_fields("used_memory_vm_total", lua),
-        "used_memory_functions": codes,
-        **_build_size_fields("used_memory_scripts", texts + codes),
+        "used_memory_functions": library_bytes,
+        **_build_size_fields("used_memory_scripts", script_bytes + library_bytes),
         **_build_size_fields("maxmemory", config.maxmemory),
         "maxmemory_policy": config.maxmemory_policy,
-        **_build_ratio_fields("allocator_frag", active, found.used),
-        **_build_ratio_fields("allocator_rss", found.resident, active),
-        **_build_ratio_fields("rss_overhead", found.resident, found.resident),
-        **_build_ratio_fields("mem_fragmentation", found.resident, found.used),
-        "mem_not_counted_for_evict": found.uncounted,
-        "mem_replication_backlog": found.backlog,
-        "mem_total_replication_buffers": found.backlog + found.replicas,
-        "mem_clients_slaves": found.replicas,
-        "mem_clients_normal": found.clients,
+        **_build_ratio_fields("allocator_frag", active, usage.used),
+        **_build_ratio_fields("allocator_rss", usage.resident, active),
+        **_build_ratio_fields("rss_overhead", usage.resident, usage.resident),
+        **_build_ratio_fields("mem_fragmentation", usage.resident, usage.used),
+        "mem_not_counted_for_evict": usage.uncounted,
+        "mem_replication_backlog": usage.backlog,
+        "mem_total_replication_buffers": usage.backlog + usage.replicas,
+        "mem_clients_slaves": usage.replicas,
+        "mem_clients_normal": usage.clients,
         "mem_cluster_links": sum(link.send_buffer_allocated for link in node.io.list_bus_links()),
         "mem_aof_buffer": node.aof.writer.queued,
         "mem_allocator": "hashslot" if NATIVE else "python",
@@ -190,22 +191,23 @@ def _build_memory_section(node: Node) -> InfoFields:
 
 
 def _build_size_fields(name: str, size: int) -> InfoFields:
-    """A number of bytes, for programs and for people."""
+    """Return the fields `name` and `name_human` for a size in bytes."""
     return {name: size, f"{name}_human": format_human_size(size)}
 
 
 def _build_ratio_fields(name: str, more: int, less: int) -> InfoFields:
+    """Return the fields `name_ratio` (`more` / `less`) and `name_bytes` (their difference)."""
     return {f"{name}_ratio": f"{more / max(1, less):.2f}", f"{name}_bytes": more - less}
 
 
 def _build_persistence_section(node: Node) -> InfoFields:
     saving, loading, aof = node.rdb_saver, node.load_progress, node.aof
-    following = node.replication.replica_side
+    replica_side = node.replication.replica_side
     rewriting_s = -1 if aof.current_rewrite is None else (node.now_ms - aof.current_rewrite.started_ms) // 1000
     since_s, written, total = saving.progress(node.now_ms)
     return {
         "loading": int(loading is not None),
-        "async_loading": int(following is not None and following.is_loading),
+        "async_loading": int(replica_side is not None and replica_side.is_loading),
         "current_cow_peak": 0,
         "current_cow_size": 0,
         "current_cow_size_age": 0,
@@ -241,6 +243,7 @@ def _build_persistence_section(node: Node) -> InfoFields:
 
 
 def _build_aof_fields(aof: AppendOnlyFile) -> InfoFields:
+    """Return the persistence fields that appear only while the AOF is enabled."""
     return {
         "aof_current_size": aof.size,
         "aof_base_size": aof.base_size,
@@ -252,7 +255,7 @@ def _build_aof_fields(aof: AppendOnlyFile) -> InfoFields:
 
 
 def _build_slot_migration_fields(node: Node) -> InfoFields:
-    """What Valkey 9 tells of slots that moved, once some have."""
+    """Return Valkey 9's slot migration traffic fields, or nothing if there has been no migration job."""
     migrations = node.migrations
     if not migrations.jobs:
         return {}
@@ -265,7 +268,7 @@ def _build_slot_migration_fields(node: Node) -> InfoFields:
 _DENIED = {
     "auth": "auth", "cmd": "command", "key": "key", "channel": "channel", "tls_cert": "tls-cert", "db": "database",
 }  # fmt: skip
-"""What users were refused, by its name here, as ACL LOG calls it."""
+"""The ACL LOG reason behind each `acl_access_denied_*` field."""
 
 
 def _build_stats_section(node: Node) -> InfoFields:
@@ -338,17 +341,17 @@ def _build_stats_section(node: Node) -> InfoFields:
 
 
 def _build_event_loop_fields(node: Node) -> InfoFields:
-    """How busy the event loop is. In plain Python each chunk that a client sends counts as a turn."""
+    """Return the `eventloop_*` fields. With the Python engine, each chunk read from a client counts as one cycle."""
     stats, commands_ns = node.stats, node.commands.sum_duration_ns()
-    turns, turns_ns = stats.event_loop_cycles or stats.total_reads_processed, stats.event_loop_ns or commands_ns
-    a_second = stats.event_loop_cycle_rate.per_second
+    cycles, cycles_ns = stats.event_loop_cycles or stats.total_reads_processed, stats.event_loop_ns or commands_ns
+    cycles_per_second = stats.event_loop_cycle_rate.per_second
     return {
-        "eventloop_cycles": turns,
-        "eventloop_duration_sum": turns_ns // 1000,
+        "eventloop_cycles": cycles,
+        "eventloop_duration_sum": cycles_ns // 1000,
         "eventloop_duration_cmd_sum": commands_ns // 1000,
-        "instantaneous_eventloop_cycles_per_sec": int(a_second),
-        "instantaneous_eventloop_duration_usec": int(stats.event_loop_ns_rate.per_second / a_second / 1000)
-        if a_second
+        "instantaneous_eventloop_cycles_per_sec": int(cycles_per_second),
+        "instantaneous_eventloop_duration_usec": int(stats.event_loop_ns_rate.per_second / cycles_per_second / 1000)
+        if cycles_per_second
         else 0,
     }
 
@@ -379,29 +382,29 @@ def _build_hotkeys_section(node: Node) -> InfoFields:
 
 
 MODULES = {"ReJSON": 20800, "bf": 20800, "vectorset": 1}
-"""The modules whose commands are built in, by the names under which tools look for them, and the version that they equal."""
+"""The modules whose commands are built in, with the names that tools look for and the equivalent versions."""
 
 
 def list_modules() -> list[dict[bytes, object]]:
-    """As MODULE LIST and HELLO tell them."""
+    """Return the built-in modules in the format of MODULE LIST and HELLO."""
     return [{b"name": name.encode(), b"ver": version, b"path": b"", b"args": []} for name, version in MODULES.items()]
 
 
 def _build_modules_section(node: Node) -> InfoFields:
-    shown = "module:name={},ver={},api=1,filters=0,usedby=[],using=[],options=[]"
-    return {"\r\n".join(shown.format(*module) for module in MODULES.items()): None}
+    template = "module:name={},ver={},api=1,filters=0,usedby=[],using=[],options=[]"
+    return {"\r\n".join(template.format(*module) for module in MODULES.items()): None}
 
 
 def _build_commandstats_section(node: Node) -> InfoFields:
-    found: InfoFields = {}
+    fields: InfoFields = {}
     for command in node.commands.iter_with_subcommands():
         if command.calls or command.rejected or command.failed:
             usec = command.nsec // 1000
-            found[f"cmdstat_{command.name}"] = (
+            fields[f"cmdstat_{command.name}"] = (
                 f"calls={command.calls},usec={usec},usec_per_call={usec / max(1, command.calls):.2f},"
                 f"rejected_calls={command.rejected},failed_calls={command.failed}"
             )
-    return found
+    return fields
 
 
 def _build_latencystats_section(node: Node) -> InfoFields:
@@ -409,12 +412,12 @@ def _build_latencystats_section(node: Node) -> InfoFields:
     if not node.config.latency_tracking or not percentiles:
         return {}
     names = [f"p{format_trimmed_float(percent)}" for percent in percentiles]
-    found: InfoFields = {}
+    fields: InfoFields = {}
     for command in node.commands.iter_with_subcommands():
         if command.histogram is not None and command.calls and (times := command.histogram.compute_percentiles(percentiles)):
-            told = (f"{name}={ns / 1000:.3f}" for name, ns in zip(names, times, strict=True))
-            found[f"latency_percentiles_usec_{command.name}"] = ",".join(told)
-    return found
+            parts = (f"{name}={ns / 1000:.3f}" for name, ns in zip(names, times, strict=True))
+            fields[f"latency_percentiles_usec_{command.name}"] = ",".join(parts)
+    return fields
 
 
 def _build_errorstats_section(node: Node) -> InfoFields:
@@ -426,15 +429,16 @@ def _build_cluster_section(node: Node) -> InfoFields:
 
 
 def _build_keyspace_section(node: Node) -> InfoFields:
-    found: InfoFields = {}
+    """Return one field per non-empty database. `avg_ttl` is estimated from a sample of keys."""
+    fields: InfoFields = {}
     for database in node.databases:
         if not len(database):
             continue
-        deadlines = list(islice(database.expires.values(), _TTL_SAMPLES))
-        left_ms = sum(max(0, deadline - node.now_ms) for deadline in deadlines)
-        average_ms = left_ms // len(deadlines) if deadlines else 0
-        found[f"db{database.index}"] = f"keys={len(database)},expires={len(database.expires)},avg_ttl={average_ms}"
-    return found
+        expiry_times = list(islice(database.expires.values(), _TTL_SAMPLES))
+        total_ttl_ms = sum(max(0, expiry_ms - node.now_ms) for expiry_ms in expiry_times)
+        average_ms = total_ttl_ms // len(expiry_times) if expiry_times else 0
+        fields[f"db{database.index}"] = f"keys={len(database)},expires={len(database.expires)},avg_ttl={average_ms}"
+    return fields
 
 
 SECTIONS: dict[str, tuple[str, Callable[[Node], InfoFields]]] = {
@@ -453,22 +457,25 @@ SECTIONS: dict[str, tuple[str, Callable[[Node], InfoFields]]] = {
     "cluster": ("Cluster", _build_cluster_section),
     "keyspace": ("Keyspace", _build_keyspace_section),
 }
-"""The sections in their order, by the name that INFO takes: title and fields."""
+"""The title and builder of each section, in output order, by the name that INFO accepts."""
 
 _NOT_BY_DEFAULT = frozenset(("commandstats", "latencystats"))
 
 
-def format_info(node: Node, asked: Iterable[str] = ()) -> str:
-    """The text of INFO. `asked`: section names in lower case, "all", "everything", "default"; others add nothing."""
-    names = set(asked) or {"default"}
+def format_info(node: Node, sections: Iterable[str] = ()) -> str:
+    """Return the text of INFO for `sections`: lower-case section names, "all", "everything" or "default".
+
+    Unknown names are ignored.
+    """
+    names = set(sections) or {"default"}
     if names & {"all", "everything"}:
         names |= set(SECTIONS)
     if "default" in names:
         names |= set(SECTIONS) - _NOT_BY_DEFAULT
     parts = []
-    for name, (title, fields) in SECTIONS.items():
-        told = fields(node).items() if name in names else ()
-        if told or (name in names and name != "hotkeys"):  # That one is there while there is something to tell.
-            lines = [f"# {title}", *(field if value is None else f"{field}:{value}" for field, value in told)]
+    for name, (title, build_fields) in SECTIONS.items():
+        items = build_fields(node).items() if name in names else ()
+        if items or (name in names and name != "hotkeys"):  # The hotkeys section is omitted while it is empty.
+            lines = [f"# {title}", *(field if value is None else f"{field}:{value}" for field, value in items)]
             parts.append("".join(line + "\r\n" for line in lines))
     return "\r\n".join(parts)

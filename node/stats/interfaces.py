@@ -1,4 +1,4 @@
-"""What lies above the statistics, as far as it is told. For type checkers only: see `node/engine/above.py`."""
+"""What the `stats` subpackage needs from the layers above it. For type checking only; see `node/engine/interfaces.py`."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from hashslot.node.stats.latency import LatencyMonitor
 
 
 class Node(interfaces.Node, Protocol):
-    """The node that INFO tells of."""
+    """The node as seen by INFO and the other reports."""
 
     command_log: CommandLog
     hotkeys: HotKeys

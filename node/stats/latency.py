@@ -1,6 +1,6 @@
-"""LATENCY: when something held this node up for longer than `latency-monitor-threshold`, and what that may mean. No I/O.
+"""The latency monitor (LATENCY): events that stalled the node for at least `latency-monitor-threshold` ms. No I/O.
 
-Each kind of event has its last samples, one a second at the most: the worst of it.
+Each event type keeps its latest samples, at most one per second: the worst of that second.
 """
 
 from __future__ import annotations
@@ -31,25 +31,25 @@ _ADVICE = {
     "aof-fsync-always": "With `appendfsync always` each write waits for the disk. With `appendfsync everysec` none does.",
     "aof-write": "The disk takes long to take the append-only file. See what else writes to it.",
 }
-"""By event: what can be done. Each is an event that this node may report."""
+"""The advice that LATENCY DOCTOR gives for each event type that this node can report."""
 
 
 class LatencySample(NamedTuple):
-    """The worst of one second."""
+    """The worst latency of an event within one second."""
 
     time_s: int
     ms: int
 
 
 class LatencySeries:
-    """What is known of one event."""
+    """The recent samples and the all-time maximum of one event type."""
 
     def __init__(self) -> None:
         self.samples: deque[LatencySample] = deque(maxlen=_SAMPLES)
         self.worst_ms = 0
 
     def add(self, time_s: int, ms: int) -> None:
-        """It happened, for so long."""
+        """Add a sample of `ms`, keeping only the worst one per second."""
         self.worst_ms = max(self.worst_ms, ms)
         if self.samples and self.samples[-1].time_s == time_s:
             ms = max(ms, self.samples.pop().ms)
@@ -57,37 +57,39 @@ class LatencySeries:
 
 
 class LatencyMonitor:
-    """All events of a node, by name."""
+    """A node's latency samples, by event name."""
 
     def __init__(self, node: Node) -> None:
         self._node = node
         self.events: dict[str, LatencySeries] = {}
 
     def record(self, event: str, ms: int) -> None:
-        """This node did nothing else for so long. It counts from the threshold on."""
+        """Record that `event` stalled the node for `ms`, if that reaches `latency-monitor-threshold`."""
         threshold_ms = self._node.config.latency_monitor_threshold
         if threshold_ms and ms >= threshold_ms:
             self.events.setdefault(event, LatencySeries()).add(self._node.now_ms // 1000, ms)
 
     def reset(self, events: list[str]) -> int:
-        """Drop what is known of these events, or of all. Returns of how many something was."""
+        """Delete the samples of `events`, or of all events if it is empty. Return how many events had samples."""
         return sum(self.events.pop(event, None) is not None for event in events or list(self.events))
 
     def format_graph(self, event: str) -> str:
-        """The last samples of an event as a picture, each with its age below it, from top to bottom."""
+        """Return an ASCII graph of the event's latest samples (LATENCY GRAPH), with each sample's age written
+        vertically below it.
+        """
         series = self.events[event]
         samples = list(series.samples)[-_COLUMNS:]
-        low, high = min(one.ms for one in samples), max(one.ms for one in samples)
-        heights = [_scale_height(one.ms - low, max(1, high - low)) for one in samples]
-        ages = [_format_age(self._node.now_ms // 1000 - one.time_s) for one in samples]
+        low, high = min(sample.ms for sample in samples), max(sample.ms for sample in samples)
+        heights = [_scale_height(sample.ms - low, max(1, high - low)) for sample in samples]
+        ages = [_format_age(self._node.now_ms // 1000 - sample.time_s) for sample in samples]
         lines = [f"{event} - high {high} ms, low {low} ms (all time high {series.worst_ms} ms)", "-" * _COLUMNS]
         lines += ["".join(_get_graph_character(height, row) for height in heights) for row in reversed(range(_ROWS))]
         lines.append(" " * len(samples))
-        lines += ["".join(age[at : at + 1] or " " for age in ages) for at in range(max(map(len, ages)))]
+        lines += ["".join(age[index : index + 1] or " " for age in ages) for index in range(max(map(len, ages)))]
         return "\n".join(lines) + "\n"
 
     def format_report(self) -> str:
-        """What has happened, and what can be done about it, in sentences."""
+        """Return the LATENCY DOCTOR report: a summary of the recorded events, with advice."""
         if not self._node.config.latency_monitor_threshold:
             return (
                 "Latency is not monitored. CONFIG SET latency-monitor-threshold 100 notes whatever holds this node up for a "
@@ -104,22 +106,23 @@ class LatencyMonitor:
 
 
 def _format_summary(series: LatencySeries) -> str:
+    """Describe an event's frequency and its average and worst latency in one line."""
     samples = series.samples
-    mean_ms = sum(one.ms for one in samples) / len(samples)
-    often = "once"
+    mean_ms = sum(sample.ms for sample in samples) / len(samples)
+    frequency = "once"
     if len(samples) > 1:
-        often = f"{len(samples)} times, every {(samples[-1].time_s - samples[0].time_s) / (len(samples) - 1):.1f} s"
-    return f"{often}; {mean_ms:.0f} ms on average, {series.worst_ms} ms at worst"
+        frequency = f"{len(samples)} times, every {(samples[-1].time_s - samples[0].time_s) / (len(samples) - 1):.1f} s"
+    return f"{frequency}; {mean_ms:.0f} ms on average, {series.worst_ms} ms at worst"
 
 
 def _scale_height(part: int, whole: int) -> int:
-    """From 0 to the number of steps that a column has, less one."""
+    """Scale the fraction `part` / `whole` to a graph column height, from 0 to the number of steps minus one."""
     steps = _ROWS * len(_HEIGHTS)
     return min(part * steps // whole, steps - 1)
 
 
 def _get_graph_character(height: int, row: int) -> str:
-    """What a column of this height shows in a row, counted from below."""
+    """Return the character that a column of `height` shows in `row`, counting rows from the bottom."""
     above = height - row * len(_HEIGHTS)
     if above < 0:
         return " "
@@ -127,7 +130,7 @@ def _get_graph_character(height: int, row: int) -> str:
 
 
 def _format_age(seconds: int) -> str:
-    """In the largest unit of which there is one."""
+    """Format `seconds` in the largest unit that fits, such as "3m" or "2d"."""
     for unit, size in (("d", 86400), ("h", 3600), ("m", 60)):
         if seconds >= size:
             return f"{seconds // size}{unit}"

@@ -1,7 +1,7 @@
-"""What each slot costs: CLUSTER SLOT-STATS, as Valkey counts it (`cluster_slot_stats.c`). No I/O.
+"""Per-slot CPU and network statistics (CLUSTER SLOT-STATS), counted as in Valkey's `cluster_slot_stats.c`. No I/O.
 
-Counted only with `cluster-slot-stats-enabled`: it is one of the node's meters then (`engine/measuring.py`). The number of
-keys needs no counting.
+They are collected only with `cluster-slot-stats-enabled`, as one of the node's meters (`node/engine/metering.py`). Key
+counts are always available.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ _NS_PER_USEC = 1000
 
 
 def compute_request_size(args: Args) -> int:
-    """How many bytes a request was."""
+    """Return the size of the request `args` on the wire, in bytes."""
     if type(args) is InlineRequest:
         return sum(map(len, args)) + len(args) + 1
     size = len(b"*%d\r\n" % len(args))
@@ -32,7 +32,7 @@ def compute_request_size(args: Args) -> int:
 
 
 class SlotStats:
-    """One per node. Times are microseconds, sizes bytes, since the slot came to this node or CONFIG RESETSTAT."""
+    """A node's per-slot counters, since it acquired the slot or since CONFIG RESETSTAT."""
 
     def __init__(self, node: Node) -> None:
         self._node = node
@@ -42,35 +42,37 @@ class SlotStats:
 
     @property
     def enabled(self) -> bool:
-        """Whether requests are counted."""
+        """Whether statistics are being collected."""
         return self._node.clustered and self._node.config.cluster_slot_stats_enabled
 
     @property
     def counters(self) -> tuple[array[int], array[int], array[int]] | None:
-        """Nanoseconds, bytes received and bytes sent by slot, for the native engine to add to. None when others measure as
-        well, for whom it can not do that."""
+        """The arrays of CPU ns, bytes in and bytes out per slot, for the native engine to update directly.
+
+        None unless this is the only meter, because the native engine cannot serve the others.
+        """
         return (self._cpu_ns, self._bytes_in, self._bytes_out) if self._node.meters == [self] else None
 
     def reset(self) -> None:
-        """Begin at zero. The counters take a third of a megabyte, so there are none while nothing is counted."""
-        nothing = bytes(8 * SLOT_COUNT) if self.enabled else b""
-        self._cpu_ns = array("Q", nothing)
-        self._bytes_in = array("Q", nothing)
-        self._bytes_out = array("Q", nothing)
+        """Reset all counters. They take a third of a megabyte, so they are allocated only while enabled."""
+        zeros = bytes(8 * SLOT_COUNT) if self.enabled else b""
+        self._cpu_ns = array("Q", zeros)
+        self._bytes_in = array("Q", zeros)
+        self._bytes_out = array("Q", zeros)
 
     def record_request(self, command: Command, args: Args, slot: int, ns: int, bytes_out: int) -> None:
-        """A request on this slot was served."""
+        """Add one request's CPU time and traffic to the counters of `slot`."""
         self._cpu_ns[slot] += ns
         self.add_traffic(slot, bytes_out, compute_request_size(args))
 
     def add_traffic(self, slot: int, bytes_out: int, bytes_in: int = 0) -> None:
-        """There was traffic for this slot beside its requests and replies: to replicas, to subscribers."""
+        """Add network traffic to the counters of `slot`, including traffic to replicas and subscribers."""
         if self.enabled:
             self._bytes_in[slot] += bytes_in
             self._bytes_out[slot] += bytes_out
 
     def reset_lost_slots(self, slots: int) -> None:
-        """Slots whose bit is not set belong to another node now: they begin at zero when they come back."""
+        """Reset the counters of every slot missing from the bitmap `slots`, so that they start at zero if it returns."""
         if not self.enabled:
             return
         for slot in range(SLOT_COUNT):
@@ -78,16 +80,17 @@ class SlotStats:
                 self._cpu_ns[slot] = self._bytes_in[slot] = self._bytes_out[slot] = 0
 
     def get_metrics(self, slots: Sequence[int]) -> dict[bytes, list[int]]:
-        """All that is known of these slots: by metric, the value of each."""
+        """Return, for each metric name, its value for each of `slots`."""
         keys = self._node.databases[0].slots
-        found = {b"key-count": [len(keys[slot]) for slot in slots]}
+        metrics = {b"key-count": [len(keys[slot]) for slot in slots]}
         if self.enabled:
-            found[b"cpu-usec"] = [self._cpu_ns[slot] // _NS_PER_USEC for slot in slots]
-            found[b"network-bytes-in"] = [self._bytes_in[slot] for slot in slots]
-            found[b"network-bytes-out"] = [self._bytes_out[slot] for slot in slots]
-        return found
+            metrics[b"cpu-usec"] = [self._cpu_ns[slot] // _NS_PER_USEC for slot in slots]
+            metrics[b"network-bytes-in"] = [self._bytes_in[slot] for slot in slots]
+            metrics[b"network-bytes-out"] = [self._bytes_out[slot] for slot in slots]
+        return metrics
 
     def _set_enabled(self, enabled: bool) -> str | None:
+        """Apply `cluster-slot-stats-enabled`: allocate the counters, and register or unregister as a meter."""
         if enabled and not self._cpu_ns:
             self.reset()
         meters = self._node.meters

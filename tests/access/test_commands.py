@@ -1,4 +1,4 @@
-"""Users on one node, in process: what each may do, and what happens to clients when that changes."""
+"""ACL users on one in-process node: what each may do, and what happens to clients when that changes."""
 
 from __future__ import annotations
 
@@ -13,21 +13,21 @@ from tests.commands.harness import Harness
 
 
 def create_node(*users: str, **settings: str) -> Harness:
-    """A node that has these users beside the default one."""
+    """Return a node with `users` (each a line of ACL SETUSER arguments) in addition to the default user."""
     redis = Harness(settings={name.replace("_", "-"): value for name, value in settings.items()})
     for user in users:
         redis.run("ACL", "SETUSER", *user.split())
     return redis
 
 
-def execute(redis: Harness, client: Client, *words: str) -> resp.Reply:
-    """The reply to another client than the harness's own, an error's as its text."""
-    reply = redis.node.run(client, [word.encode() for word in words])
+def execute(redis: Harness, client: Client, *args: str) -> resp.Reply:
+    """Run a request as `client`, and return the reply, or the text of an error reply."""
+    reply = redis.node.run(client, [arg.encode() for arg in args])
     return reply.text if isinstance(reply, CommandError) else reply
 
 
 def connect_as(redis: Harness, name: str) -> Client:
-    """A client who is this user."""
+    """Return a new client that is authenticated as the user `name`."""
     client = redis.connect()
     assert execute(redis, client, "AUTH", name, "x") == "OK"
     return client
@@ -36,7 +36,7 @@ def connect_as(redis: Harness, name: str) -> Client:
 NO_KEY = "NOPERM No permissions to access a key"
 
 
-def test_a_user_may_do_what_its_rules_say() -> None:
+def test_user_permissions_follow_its_rules() -> None:
     redis = create_node("ann on nopass ~a* %R~b* +@all -flushall (~c +get)")
     ann = connect_as(redis, "ann")
     assert execute(redis, ann, "ACL", "WHOAMI") == b"ann"
@@ -54,8 +54,8 @@ def test_a_user_may_do_what_its_rules_say() -> None:
     assert redis.run("GET", "a1") == b"1"
 
 
-def test_many_who_may_do_the_same_share_what_tells_so() -> None:
-    """The set of commands takes more memory than all else of a user."""
+def test_users_with_the_same_permissions_share_one_command_set() -> None:
+    """The command set takes more memory than the rest of a user."""
     redis = create_node(*(f"u{number} on nopass ~{number}:* +@all -@dangerous +info" for number in range(3)))
     one, *others = (redis.node.users.by_name[f"u{number}"].selectors[0] for number in range(3))
     assert all(other.commands is one.commands for other in others)
@@ -66,7 +66,7 @@ def test_many_who_may_do_the_same_share_what_tells_so() -> None:
     assert execute(redis, connect_as(redis, "u2"), "GET", "2:a") is None
 
 
-def test_who_has_not_logged_in_is_the_default_user() -> None:
+def test_unauthenticated_client_acts_as_the_default_user() -> None:
     redis = create_node("ann on >secret +@all ~*", "default off")
     nobody = redis.connect()
     assert execute(redis, nobody, "PING") == "NOAUTH Authentication required."
@@ -88,7 +88,7 @@ def test_requirepass_is_the_default_users_password() -> None:
     assert execute(redis, client, "AUTH", "two") == "OK"
 
 
-def test_what_was_queued_is_checked_again() -> None:
+def test_queued_commands_are_checked_again_at_exec() -> None:
     redis = create_node("ann on nopass ~* +@all")
     ann = connect_as(redis, "ann")
     for words in (["MULTI"], ["SET", "a", "1"], ["SET", "b", "1"]):
@@ -100,8 +100,8 @@ def test_what_was_queued_is_checked_again() -> None:
     assert redis.run("MGET", "a", "b") == [b"1", None]
 
 
-def test_databases_that_are_closed_to_a_user() -> None:
-    """Also for what takes keys out of one, or changes all of them. Channels are in none."""
+def test_user_cannot_access_forbidden_databases() -> None:
+    """This includes commands that move keys between databases or affect all of them. Channels belong to no database."""
     redis = create_node("ann on nopass ~* &* +@all db=1,2")
     ann, refused = connect_as(redis, "ann"), "NOPERM No permissions to access database"
     for request in ("GET a", "MOVE a 1", "COPY a b DB 1", "SWAPDB 0 1", "SELECT 3", "FLUSHALL", "DBSIZE"):
@@ -115,7 +115,7 @@ def test_databases_that_are_closed_to_a_user() -> None:
     assert redis.run("ACL", "LOG")[0][b"reason"] == b"database"
 
 
-def test_scripts_may_do_what_their_user_may() -> None:
+def test_scripts_run_with_their_users_permissions() -> None:
     redis = create_node("ann on nopass ~a* +@all -config")
     ann = connect_as(redis, "ann")
     call = "return redis.call('GET', ARGV[1])"
@@ -131,7 +131,7 @@ def test_scripts_may_do_what_their_user_may() -> None:
     assert execute(redis, ann, "FCALL", "f", "1", "b") == NO_KEY
 
 
-def test_sort_reads_keys_that_nobody_can_tell_before() -> None:
+def test_sort_by_and_get_require_read_access_to_all_keys() -> None:
     redis = create_node("ann on nopass ~a* +@all", "bob on nopass %W~a* %R~* +@all")
     redis.run("RPUSH", "a", "2", "1")
     ann, bob = connect_as(redis, "ann"), connect_as(redis, "bob")
@@ -142,7 +142,7 @@ def test_sort_reads_keys_that_nobody_can_tell_before() -> None:
         assert isinstance(execute(redis, bob, "SORT", "a", option, "w_*"), list)
 
 
-def test_a_client_that_waits_is_refused_when_its_user_may_no_more() -> None:
+def test_blocked_client_gets_noperm_after_its_user_loses_the_key() -> None:
     redis = create_node("ann on nopass ~* +@all")
     ann = connect_as(redis, "ann")
     waiting = execute(redis, ann, "BLPOP", "a", "0")
@@ -152,7 +152,7 @@ def test_a_client_that_waits_is_refused_when_its_user_may_no_more() -> None:
     assert redis.run("LRANGE", "a", "0", "-1") == [b"1"]
 
 
-def test_clients_whose_user_goes_are_disconnected() -> None:
+def test_clients_are_disconnected_when_their_user_or_channel_is_removed() -> None:
     redis = create_node("ann on nopass ~* &* +@all", "bob on nopass ~* &a* +@all")
     gone: list[str] = []
     ann, bob, still = connect_as(redis, "ann"), connect_as(redis, "bob"), connect_as(redis, "bob")
@@ -170,7 +170,7 @@ def test_clients_whose_user_goes_are_disconnected() -> None:
     assert gone == ["bob", "ann", "still"]
 
 
-def test_what_was_refused_is_logged_and_counted() -> None:
+def test_denials_are_logged_and_counted() -> None:
     redis = create_node("ann on nopass ~a &a +@all -config", acllog_max_len="3")
     ann = connect_as(redis, "ann")
     for request in ("GET b", "GET b", "CONFIG GET *", "PUBLISH b x", "AUTH ann x", "AUTH bob x"):
@@ -192,7 +192,7 @@ def test_what_was_refused_is_logged_and_counted() -> None:
     assert redis.run("ACL", "LOG") == []
 
 
-def test_users_in_a_file_of_their_own(tmp_path: Path) -> None:
+def test_users_are_loaded_from_and_saved_to_the_acl_file(tmp_path: Path) -> None:
     path = tmp_path / "users.acl"
     path.write_bytes(b"\xef\xbb\xbfuser ann on nopass ~a* +@read\r\n\r\nuser bob off\r\n")
     redis = create_node(aclfile=str(path), requirepass="secret")
@@ -212,7 +212,7 @@ def test_users_in_a_file_of_their_own(tmp_path: Path) -> None:
     assert redis.run("ACL", "LIST") == saved.splitlines()
 
 
-def test_a_node_obeys_its_primary_whatever_its_users_may() -> None:
+def test_commands_from_the_primary_bypass_acls() -> None:
     redis = create_node("root on nopass ~* +@all", "default off -@all resetkeys")
     primary = redis.connect()
     primary.mark_as_primary()

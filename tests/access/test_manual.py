@@ -1,4 +1,4 @@
-"""What docs/access.md shows is what happens."""
+"""The example in docs/access.md produces the output shown there."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ import pytest
 from tests.servers import ROOT, start
 
 
-def test_the_example(tmp_path: Path) -> None:
+def test_documented_example_produces_the_documented_output(tmp_path: Path) -> None:
     if shutil.which("redis-cli") is None:
         pytest.skip("redis-cli is missing: apt-get install redis-tools")
     example = re.findall(r"```sh\n(.*?)```", (ROOT / "docs" / "access.md").read_text(), re.DOTALL)[0]

@@ -1,4 +1,4 @@
-"""Who may connect from another host while the default user needs no password, beside redis-server."""
+"""Protected mode: which remote clients may connect while the default user has no password, compared with redis-server."""
 
 from __future__ import annotations
 
@@ -19,18 +19,18 @@ SETTINGS = (
     ("requirepass", ""),
     ("protected-mode", "no"),
 )
-"""Set one after the other."""
+"""Applied one after another."""
 
 
 def ping(host: str) -> bytes:
-    """What a client is told."""
+    """Send PING to `host`, and return the first line of the reply."""
     with socket.create_connection((host, PORT), 20) as client:
         client.sendall(b"PING\r\n")
         return client.makefile("rb").readline()
 
 
 def collect_replies(kind: str, hosts: NamespaceHosts, folder: Path) -> list[bytes]:
-    """The answers to a client on another host, after each of `SETTINGS`."""
+    """Start a server of this `kind`, and return its reply to a remote client's PING after each of `SETTINGS`."""
     own, answers = hosts.ip(0), []
     command = [*program(kind), "--port", str(PORT), "--bind", "127.0.0.1", own, "--save", "", "--dir", str(folder)]
     with (folder / kind).open("wb") as log:

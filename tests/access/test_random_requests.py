@@ -1,4 +1,4 @@
-"""Drawn users make drawn requests, most of which the native engine serves: what ACL DRYRUN says is refused, and no more."""
+"""Random users send random requests, mostly served natively. Exactly the requests that ACL DRYRUN rejects must be denied."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ USERS = 40
 REQUESTS = 100
 
 
-def test_what_is_refused_is_what_dryrun_says(tmp_path: Path) -> None:
+def test_denials_match_acl_dryrun(tmp_path: Path) -> None:
     source = random.Random(SEED)
     unfit = Flag.BLOCKING | Flag.ADMIN | Flag.PUBSUB
     chosen = [one for one in COMMANDS if one.key_index and not one.flags & unfit and one.name != "migrate"]

@@ -1,5 +1,6 @@
-"""Users of real processes: rights that end while a client is served, users that outlast a restart, and a cluster whose
-default user is off."""
+"""ACLs on real processes: revoking permissions of connected clients, restarts, and a cluster whose default user is
+disabled.
+"""
 
 from __future__ import annotations
 
@@ -20,13 +21,13 @@ USERS += ["--user", "node on >n0de +psync +replconf +ping +cluster +info"]
 USERS += ["--user", "shop on >pa55 ~shop:* ~{shop}* +@read +@write +cluster +command"]
 
 
-def run_hashslot(*words: str) -> subprocess.CompletedProcess[str]:
-    """`hashslot` with these words."""
-    command = [sys.executable, "-m", "hashslot", *words]
+def run_hashslot(*args: str) -> subprocess.CompletedProcess[str]:
+    """Run the `hashslot` command with `args`."""
+    command = [sys.executable, "-m", "hashslot", *args]
     return subprocess.run(command, capture_output=True, text=True, cwd=ROOT, timeout=100, check=False)
 
 
-def test_rights_end_at_once_for_clients_that_are_served_natively(tmp_path: Path) -> None:
+def test_revoked_permissions_apply_immediately_to_natively_served_clients(tmp_path: Path) -> None:
     with start("hashslot", tmp_path) as server:
         admin, plain = server.connect(), server.connect()
         admin.execute_command("ACL", "SETUSER", "admin", "on", "nopass", "~*", "+@all")
@@ -44,7 +45,7 @@ def test_rights_end_at_once_for_clients_that_are_served_natively(tmp_path: Path)
         assert plain.get("k2") == b"2"
 
 
-def test_users_are_there_after_a_restart(tmp_path: Path) -> None:
+def test_users_survive_a_restart(tmp_path: Path) -> None:
     file = tmp_path / "node.conf"
     file.write_text("# of the shop\nuser shop on >pa55 ~shop:* +@read\nrequirepass secret\n")
     with start("hashslot", tmp_path, file=file, password="secret") as server:
@@ -59,14 +60,14 @@ def test_users_are_there_after_a_restart(tmp_path: Path) -> None:
         assert server.connect(username="shop", password="pa55").set("shop:1", 1)
 
 
-def test_a_wrong_file_of_users_stops_the_start(tmp_path: Path) -> None:
+def test_invalid_acl_file_prevents_startup(tmp_path: Path) -> None:
     (tmp_path / "users.acl").write_text("user ann on\nuser bob +@nothing\n")
     done = run_hashslot("node", "--port", "0", "--dir", str(tmp_path), "--aclfile", "users.acl")
     assert done.returncode == 1
     assert "users.acl:2: Error in applying operation '+@nothing': Unknown command or category name in ACL" in done.stderr
 
 
-def test_all_nodes_read_a_file_that_is_named_from_where_the_user_stands(tmp_path: Path) -> None:
+def test_relative_aclfile_path_is_resolved_from_the_working_directory(tmp_path: Path) -> None:
     (tmp_path / "users.acl").write_text("user ann on >pa55 ~a* +@all\n")
     with UpProcess("--aclfile", os.path.relpath(tmp_path / "users.acl", ROOT), nodes=2) as cluster:
         for at in range(2):
@@ -75,7 +76,7 @@ def test_all_nodes_read_a_file_that_is_named_from_where_the_user_stands(tmp_path
 
 @pytest.mark.real
 @pytest.mark.parametrize(("first", "second"), [("hashslot", "redis"), ("valkey", "hashslot")])
-def test_real_replicas_and_primaries_log_in(first: str, second: str, tmp_path: Path) -> None:
+def test_replication_with_real_servers_authenticates_as_an_acl_user(first: str, second: str, tmp_path: Path) -> None:
     with start(first, tmp_path) as primary, start(second, tmp_path) as replica:
         admin = primary.connect(username="admin", password="x")
         primary.client.execute_command("ACL", "SETUSER", "admin", "on", "nopass", "~*", "+@all")
@@ -91,20 +92,21 @@ def test_real_replicas_and_primaries_log_in(first: str, second: str, tmp_path: P
 
 @pytest.fixture(scope="module")
 def cluster() -> Iterator[UpProcess]:
-    """Three primaries and a replica each; they log in to each other as a user of their own."""
+    """Three primaries with one replica each, which authenticate to each other as a dedicated user."""
     with UpProcess(*USERS, "--masteruser", "node", "--masterauth", "n0de", "--cluster-node-timeout", "2000") as cluster:
         yield cluster
 
 
-def run_cluster_tool(cluster: UpProcess, *words: str) -> str:
+def run_cluster_tool(cluster: UpProcess, *args: str) -> str:
+    """Run `hashslot cluster` against `cluster` as the admin user, and return its output."""
     entry = f"127.0.0.1:{cluster.port}"
-    done = run_hashslot("cluster", words[0], entry, *words[1:], "--user", "admin", "-a", "adm1n")
+    done = run_hashslot("cluster", args[0], entry, *args[1:], "--user", "admin", "-a", "adm1n")
     assert done.returncode == 0, done.stdout + done.stderr
     return done.stdout
 
 
-def test_a_cluster_without_its_default_user(cluster: UpProcess) -> None:
-    """Full sync, slots that move as a whole and key by key, and a failover."""
+def test_cluster_works_with_the_default_user_disabled(cluster: UpProcess) -> None:
+    """Covers full sync, atomic and key-by-key slot migration, and a failover."""
     with pytest.raises(redis.AuthenticationError):
         redis.Redis(port=cluster.port).ping()
     shop = redis.RedisCluster(host="127.0.0.1", port=cluster.port, username="shop", password="pa55")

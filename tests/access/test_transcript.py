@@ -1,4 +1,4 @@
-"""What several clients with different rights are told, beside Redis 8.8 and Valkey: the same requests in the same order."""
+"""Replay one transcript of clients with different permissions, and compare the replies with Redis 8.8 and Valkey."""
 
 from __future__ import annotations
 
@@ -174,7 +174,7 @@ _LOGGED = ("count", "reason", "context", "object", "username")
 
 
 def play_transcript(server: ServerProcess) -> list[str]:
-    """Each request with its reply. A client connects when it first speaks."""
+    """Run `TRANSCRIPT` on `server`, and return each request with its reply. A client connects at its first request."""
     clients: dict[str, RawConnection] = {}
     lines = []
     for line in TRANSCRIPT.strip().splitlines():
@@ -191,7 +191,7 @@ def play_transcript(server: ServerProcess) -> list[str]:
 
 
 def normalize_reply(reply: ReplyTree) -> Any:
-    """A reply as Python has it, without what only Valkey tells."""
+    """Convert a reply to plain Python values, omitting the fields that only Valkey has."""
     if isinstance(reply.value, (list, tuple)):
         found = [normalize_reply(one) for one in reply.value]
         return [one for at, one in enumerate(found) if "databases" not in (one, found[at - 1]) or not at]
@@ -201,7 +201,7 @@ def normalize_reply(reply: ReplyTree) -> Any:
 
 @pytest.mark.real
 @pytest.mark.parametrize("kind", ["redis8", "valkey"])
-def test_clients_are_told_the_same(kind: str, tmp_path: Path) -> None:
+def test_replies_match_real_servers(kind: str, tmp_path: Path) -> None:
     with start(kind, tmp_path) as real, start("hashslot", tmp_path) as ours:
         pairs = list(zip(play_transcript(real), play_transcript(ours), strict=True))
     different = [f"{theirs}\n    ours: {mine.partition(chr(10))[2].strip()}" for theirs, mine in pairs if theirs != mine]

@@ -1,1 +1,1 @@
-"""How fast, and how big: our node next to redis-server and valkey-server on the machine at hand."""
+"""Speed and memory benchmarks that compare hashslot with redis-server and valkey-server on the local machine."""

@@ -1,10 +1,15 @@
-"""`python -m tests.bench`: our node beside redis-server and valkey-server; `docs/performance.md` tells how to read it.
+"""`python -m tests.bench`: compare hashslot with redis-server and valkey-server. `docs/performance.md` explains the output.
 
-`complexity` measures what operations on few and very many elements cost, `elements` the memory of an element, `stalls` how
-long others wait for requests on big collections, `states` what watchers and listeners cost, `tls` what encryption costs,
-`eviction` what a full cache still has, `profile GET -P 16` where the time within the Python engine goes.
+Subcommands:
+    complexity          the cost of operations on small and very large collections
+    elements            memory per element
+    stalls              how long requests on large collections delay other clients
+    states              the overhead of watched keys, blocked clients and subscribers
+    tls                 the overhead of encryption
+    eviction            the hit rate of a full cache
+    profile GET -P 16   where time goes inside the Python engine
 
-Only ratios from one run mean anything: nothing is pinned, and the machine does other things besides.
+Only ratios within one run are meaningful, because processes are not pinned and the machine has other load.
 """
 
 from __future__ import annotations
@@ -38,20 +43,23 @@ PIPELINED_SETS = 1_000_000
 
 
 def _parse_names(text: str, known: Sequence[str] | None = None) -> list[str]:
-    words = [word.strip().upper() for word in text.split(",") if word.strip()]
-    if known is not None and (wrong := [word for word in words if word not in known]):
+    """Split a comma-separated option into upper-case names, rejecting any that are not in `known`."""
+    names = [name.strip().upper() for name in text.split(",") if name.strip()]
+    if known is not None and (wrong := [name for name in names if name not in known]):
         raise click.BadParameter(f"{', '.join(wrong)}: not among {', '.join(known)}")
-    return words
+    return names
 
 
 def _parse_numbers(text: str) -> list[int]:
-    words = _parse_names(text)
-    if any(not word.isdigit() or not int(word) for word in words):
+    """Parse a comma-separated option into positive integers."""
+    items = _parse_names(text)
+    if any(not item.isdigit() or not int(item) for item in items):
         raise click.BadParameter(f"{text}: numbers from 1 on, separated by commas")
-    return [int(word) for word in words]
+    return [int(item) for item in items]
 
 
 def _parse_servers(names: str, checkout: Path = REPOSITORY) -> list[ServerProgram]:
+    """Return the server programs selected by the comma-separated `names`."""
     makers: dict[str, Callable[[], ServerProgram]] = {kind.upper(): partial(find_real_server, kind) for kind in NAMES}
     makers["HASHSLOT"] = lambda: prepare_hashslot(checkout.absolute())
     return [makers[name]() for name in _parse_names(names, list(makers))]
@@ -59,7 +67,7 @@ def _parse_servers(names: str, checkout: Path = REPOSITORY) -> list[ServerProgra
 
 @contextlib.contextmanager
 def _show_progress(what: str = "") -> Iterator[Callable[[str], None]]:
-    """While it is measured a line on stderr says what, changed by what this yields. A BenchError ends the program."""
+    """Show a status line on stderr, and yield a function that updates it. A BenchError ends the program."""
     try:
         with Console(stderr=True).status(what) as status:
             yield status.update
@@ -73,7 +81,7 @@ def _format_markdown(tables: Sequence[ResultTable], caption: str) -> str:
 
 
 def _print_results(form: str, data: object, tables: Sequence[ResultTable], caption: str = "") -> None:
-    """Print what was found: as JSON, as Markdown or as tables, which in a file have a width of their own."""
+    """Print results as JSON, Markdown or terminal tables. Tables written to a file get a fixed width."""
     if form == "json":
         click.echo(json.dumps(data, indent=2))
     elif form == "markdown":
@@ -86,12 +94,14 @@ def _print_results(form: str, data: object, tables: Sequence[ResultTable], capti
 
 
 def _add_format_options(command: Callable[..., None]) -> Callable[..., None]:
+    """Add the --json and --markdown options to a click command."""
     for form in ("json", "markdown"):
         command = click.option(f"--{form}", "form", flag_value=form, help=f"Print {form} in place of tables.")(command)
     return command
 
 
 def _servers_option(default: str) -> Callable[[Callable[..., None]], Callable[..., None]]:
+    """Return the --servers option with the given default."""
     return click.option("--servers", default=default, show_default=True, help="Which servers.")
 
 
@@ -132,27 +142,27 @@ def main(
     names = _parse_names(only, list(REQUESTS)) or usual
     requests, pipelines = [REQUESTS[name] for name in names], _parse_numbers(pipeline)
     turns, share = count or (1 if quick else 3), 0.2 if quick else 1.0
-    with _show_progress("looking at the servers") as tell:
+    with _show_progress("looking at the servers") as show_status:
         kinds = _parse_servers(servers, checkout)
-        found = BenchReport({kind.name: read_version(kind) for kind in kinds}, load=os.getloadavg()[0], rounds=turns)
+        results = BenchReport({kind.name: read_version(kind) for kind in kinds}, load=os.getloadavg()[0], rounds=turns)
         if "SPEED" in wanted:
-            found.alone = load.measure(kinds, requests, pipelines, turns, share, tell)
+            results.alone = load.measure(kinds, requests, pipelines, turns, share, show_status)
         if "REPLICA" in wanted and (writes := [one for one in requests if one.writes]):
-            found.replicated = load.measure(kinds, writes, pipelines, turns, share, tell, replica=True)
+            results.replicated = load.measure(kinds, writes, pipelines, turns, share, show_status, replica=True)
         if "MEMORY" in wanted:
             contents = (
                 memory.create_string_datasets()
                 if quick
                 else memory.create_string_datasets() + memory.create_small_collection_datasets()
             )
-            found.memory = memory.measure(kinds, contents, tell)
+            results.memory = memory.measure(kinds, contents, show_status)
         if "PING" in wanted:
-            found.pings = stalls.measure_during_pipeline(kinds, PIPELINED_SETS, turns, tell)
+            results.pings = stalls.measure_during_pipeline(kinds, PIPELINED_SETS, turns, show_status)
         if "UP" in wanted:
-            found.start = cluster.measure(max(turns, 3), tell)
+            results.start = cluster.measure(max(turns, 3), show_status)
     if page:
-        write_page(PAGE, _format_markdown(found.tables(), found.caption()))
-    _print_results(form, found.as_json(), found.tables(), found.caption())
+        write_page(PAGE, _format_markdown(results.tables(), results.caption()))
+    _print_results(form, results.as_json(), results.tables(), results.caption())
 
 
 @main.command()
@@ -163,7 +173,7 @@ def main(
 @_add_format_options
 def profile(command: str, pipeline: int, seconds: float, functions: bool, form: str) -> None:
     """Where a request's nanoseconds go within the Python engine: parse, execute, encode, and the connection around them."""
-    from tests.bench import layers  # imports the node, which the comparison starts as a process
+    from tests.bench import layers  # Imports the node, which the other benchmarks run as a separate process.
 
     measured: dict[str, Any] = layers.measure(command.upper(), pipeline, seconds)
     _print_results(form, measured, [layers.build_table(measured)])
@@ -179,10 +189,10 @@ def profile(command: str, pipeline: int, seconds: float, functions: bool, form: 
 def complexity(listed: str, count: int, servers: str, form: str) -> None:
     """What operations cost on few, many and very many elements."""
     sizes = _parse_numbers(listed)
-    with _show_progress() as tell:
+    with _show_progress() as show_status:
         kinds = _parse_servers(servers)
-        found = costs.measure(kinds, sizes, count, tell)
-    _print_results(form, costs.as_json(found), [costs.build_table(found, [kind.name for kind in kinds], sizes)])
+        results = costs.measure(kinds, sizes, count, show_status)
+    _print_results(form, costs.as_json(results), [costs.build_table(results, [kind.name for kind in kinds], sizes)])
 
 
 @main.command()
@@ -191,8 +201,8 @@ def complexity(listed: str, count: int, servers: str, form: str) -> None:
 @_add_format_options
 def elements(count: int, servers: str, form: str) -> None:
     """Memory of an element of small and large collections."""
-    with _show_progress() as tell:
-        taken = memory.measure(_parse_servers(servers), memory.create_element_datasets(count), tell)
+    with _show_progress() as show_status:
+        taken = memory.measure(_parse_servers(servers), memory.create_element_datasets(count), show_status)
     _print_results(
         form, [asdict(one) for one in taken], [memory.build_table(taken, OURS, "Bytes an element, names of 15 bytes")]
     )
@@ -205,9 +215,9 @@ def elements(count: int, servers: str, form: str) -> None:
 @_add_format_options
 def eviction_of_caches(keys: int, count: int, servers: str, form: str) -> None:
     """How often a full cache has what is asked for."""
-    with _show_progress() as tell:
-        found = eviction.measure(_parse_servers(servers), keys, count, tell)
-    _print_results(form, [asdict(one) for one in found], [eviction.build_table(found)])
+    with _show_progress() as show_status:
+        results = eviction.measure(_parse_servers(servers), keys, count, show_status)
+    _print_results(form, [asdict(one) for one in results], [eviction.build_table(results)])
 
 
 @main.command("states")
@@ -215,9 +225,9 @@ def eviction_of_caches(keys: int, count: int, servers: str, form: str) -> None:
 @_add_format_options
 def states_of_node(count: int, form: str) -> None:
     """What our node's requests cost while somebody watches, waits or listens."""
-    with _show_progress() as tell:
-        found = states.measure(prepare_hashslot(), count, tell)
-    _print_results(form, states.as_json(found), [states.build_table(found)])
+    with _show_progress() as show_status:
+        results = states.measure(prepare_hashslot(), count, show_status)
+    _print_results(form, states.as_json(results), [states.build_table(results)])
 
 
 @main.command("tls")
@@ -227,12 +237,12 @@ def states_of_node(count: int, form: str) -> None:
 @click.option("--page", is_flag=True, help="Also put the table into docs/tls.md.")
 def encrypted_requests(count: int, servers: str, form: str, page: bool) -> None:
     """What a request costs over TLS."""
-    with _show_progress() as tell:
-        found = encrypted.measure(_parse_servers(servers), count, tell)
-    shown = [encrypted.build_table(found)]
+    with _show_progress() as show_status:
+        results = encrypted.measure(_parse_servers(servers), count, show_status)
+    shown = [encrypted.build_table(results)]
     if page:
         write_page(TLS_PAGE, shown[0].to_markdown().strip(), "python -m tests.bench tls --page")
-    _print_results(form, encrypted.as_json(found), shown)
+    _print_results(form, encrypted.as_json(results), shown)
 
 
 @main.command("stalls")
@@ -241,10 +251,10 @@ def encrypted_requests(count: int, servers: str, form: str, page: bool) -> None:
 @_add_format_options
 def stalls_of_big(size: int, servers: str, form: str) -> None:
     """How long others wait while big collections are freed, stored and first drawn from."""
-    with _show_progress() as tell:
+    with _show_progress() as show_status:
         kinds = _parse_servers(servers)
-        found = stalls.measure(kinds, size, tell)
-    _print_results(form, stalls.as_json(found), [stalls.build_table(found, [kind.name for kind in kinds], size)])
+        results = stalls.measure(kinds, size, show_status)
+    _print_results(form, stalls.as_json(results), [stalls.build_table(results, [kind.name for kind in kinds], size)])
 
 
 @main.command("persistence")
@@ -253,9 +263,9 @@ def stalls_of_big(size: int, servers: str, form: str) -> None:
 @click.option("--json", "as_json", is_flag=True, help="Print json in place of the lines of docs/persistence.md.")
 def persistence_of_keys(count: int, servers: str, as_json: bool) -> None:
     """What snapshots and append-only files cost, and how long others wait for them: the end of docs/persistence.md."""
-    with _show_progress() as tell:
-        found = persistence.measure(_parse_servers(servers), count, tell)
-    _print_results("json" if as_json else "markdown", found.as_json(), found.tables(), found.caption())
+    with _show_progress() as show_status:
+        results = persistence.measure(_parse_servers(servers), count, show_status)
+    _print_results("json" if as_json else "markdown", results.as_json(), results.tables(), results.caption())
 
 
 if __name__ == "__main__":

@@ -1,4 +1,4 @@
-"""A client that sends requests in bulk: replies are parsed by hiredis, errors end the measurement."""
+"""A minimal pipelining client for benchmarks. hiredis parses the replies, and any error reply ends the measurement."""
 
 from __future__ import annotations
 
@@ -15,19 +15,19 @@ _CHUNK = 1 << 20
 
 
 class BenchError(Exception):
-    """What keeps a measurement from being taken; the text is for the person who asked for it."""
+    """A measurement cannot be taken. The message is shown to the user."""
 
 
-def encode(*words: str | bytes | int) -> bytes:
-    """One request."""
-    packed: bytes = hiredis.pack_command(words)  # type: ignore[arg-type]  # the stubs mean a tuple of one
+def encode(*args: str | bytes | int) -> bytes:
+    """Encode one request in RESP."""
+    packed: bytes = hiredis.pack_command(args)  # type: ignore[arg-type]  # the stubs mean a tuple of one
     return packed
 
 
 class BenchClient:
-    """One connection. BenchError when a reply is an error or the server hangs up. who: what the server is called then.
+    """One connection. Its methods raise BenchError on an error reply or a disconnect.
 
-    loading: whether it may answer that it loads its data.
+    `who` names the server in error messages. With `loading`, LOADING errors are tolerated.
     """
 
     def __init__(self, port: int, who: str = "server", timeout_s: float = 60.0, *, loading: bool = False) -> None:
@@ -37,16 +37,16 @@ class BenchClient:
         self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         self._reader = hiredis.Reader()
 
-    def execute(self, *words: str | bytes | int) -> Any:
-        """The reply to one request."""
-        return self.execute_batch([encode(*words)])[0]
+    def execute(self, *args: str | bytes | int) -> Any:
+        """Send one request and return its reply."""
+        return self.execute_batch([encode(*args)])[0]
 
     def send_without_waiting(self, requests: Sequence[bytes]) -> None:
         """Send encoded requests without waiting for replies."""
         self._socket.sendall(b"".join(requests))
 
     def execute_batch(self, requests: Sequence[bytes]) -> list[Any]:
-        """Send encoded requests at once; their replies."""
+        """Send encoded requests as one pipeline, and return their replies."""
         self.send_without_waiting(requests)
         replies: list[Any] = []
         while len(replies) < len(requests):
@@ -62,10 +62,10 @@ class BenchClient:
                 replies.append(reply)
         return replies
 
-    def execute_all(self, requests: Iterable[bytes], at_a_time: int = BATCH_SIZE) -> None:
-        """Send any number of encoded requests, so many at a time."""
+    def execute_all(self, requests: Iterable[bytes], batch_size: int = BATCH_SIZE) -> None:
+        """Send any number of encoded requests in pipelines of `batch_size`, discarding the replies."""
         rest = iter(requests)
-        while chunk := list(islice(rest, at_a_time)):
+        while chunk := list(islice(rest, batch_size)):
             self.execute_batch(chunk)
 
     def close(self) -> None:

@@ -1,4 +1,4 @@
-"""Six nodes of `hashslot up`: how soon they can be used, and the memory of all its processes."""
+"""The startup time of a six-node `hashslot up`, and the memory of all its processes."""
 
 from __future__ import annotations
 
@@ -17,14 +17,14 @@ _SETTLE_S = 1.0
 
 @dataclass(frozen=True)
 class StartupCost:
-    """One start: seconds from the command until it says that the cluster is usable, and what the processes then hold."""
+    """The seconds from launch until the cluster is reported usable, and the memory of its processes at that point."""
 
     seconds: float
     mib: float
 
 
 def measure_startup() -> StartupCost:
-    """Start `hashslot up` as a shell does, and end it."""
+    """Launch `hashslot up` as a shell would, measure it, and stop it."""
     began = time.perf_counter()
     with UpProcess(interpreter=True) as cluster:
         seconds = time.perf_counter() - began
@@ -33,10 +33,10 @@ def measure_startup() -> StartupCost:
         return StartupCost(seconds, sum(read_memory_bytes(psutil.Process(pid)) for pid in pids) / 2**20)
 
 
-def measure(turns: int, tell: Callable[[str], None]) -> StartupCost:
-    """Medians of some starts."""
+def measure(runs: int, show_status: Callable[[str], None]) -> StartupCost:
+    """Return the median startup time and memory over `runs` launches."""
     starts = []
-    for turn in range(turns):
-        tell(f"hashslot up, {turn + 1}/{turns}")
+    for run in range(runs):
+        show_status(f"hashslot up, {run + 1}/{runs}")
         starts.append(measure_startup())
-    return StartupCost(statistics.median(one.seconds for one in starts), statistics.median(one.mib for one in starts))
+    return StartupCost(statistics.median(item.seconds for item in starts), statistics.median(item.mib for item in starts))

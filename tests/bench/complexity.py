@@ -1,6 +1,6 @@
-"""What an operation costs on 10^3, 10^5 and 10^6 elements: its growth shows what it is in kind, beside redis-server's.
+"""The cost of operations on 10^3, 10^5 and 10^6 elements, which shows their complexity class, compared with redis-server.
 
-CPU microseconds of the server a request, so that neither the client nor what else the machine does is in them.
+Costs are server CPU microseconds per request, so they exclude the client and other load on the machine.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from tests.bench.tables import ResultTable, format_number
 SIZES = (1000, 100_000, 1_000_000)
 _PIPELINE = 20
 _BUDGET = 2_000_000
-"""Of a linear operation, elements looked at in one measurement."""
+"""The total number of elements that a linear operation visits in one measurement."""
 
 Arguments = list[str | bytes | int]
 ArgumentFactory = Callable[[int, random.Random], Arguments]
@@ -25,7 +25,7 @@ ArgumentFactory = Callable[[int, random.Random], Arguments]
 
 @dataclass(frozen=True)
 class Operation:
-    """One thing that is measured. linear: a request looks at all elements, so few are sent."""
+    """One operation to measure. A `linear` operation visits all elements, so few requests are sent."""
 
     name: str
     key: str
@@ -34,10 +34,12 @@ class Operation:
 
 
 def _fixed_request(line: str) -> ArgumentFactory:
+    """Return a factory that always produces the request in `line`."""
     return lambda size, rng: [*line.split()]
 
 
 def _random_member_request(command: str, key: str) -> ArgumentFactory:
+    """Return a factory that produces `command key member` with a random member."""
     return lambda size, rng: [command, key, make_element(rng.randrange(size))]
 
 
@@ -72,59 +74,63 @@ OPERATIONS = [
 SCAN = "HSCAN of all, a field"
 
 Costs = dict[tuple[str, str, int], float]
-"""Microseconds by operation, server and size."""
+"""Microseconds by (operation, server, size)."""
 
 
-def measure(kinds: Sequence[ServerProgram], sizes: Sequence[int], count: int, tell: Callable[[str], None]) -> Costs:
-    """Microseconds of CPU a request. count: requests of each operation that is not linear."""
+def measure(kinds: Sequence[ServerProgram], sizes: Sequence[int], count: int, show_status: Callable[[str], None]) -> Costs:
+    """Return the CPU microseconds per request of each operation.
+
+    `count` is the number of requests for non-linear operations.
+    """
     costs: Costs = {}
     for size in sizes:
         for kind in kinds:
-            with start_servers([kind]) as (running,):
+            with start_servers([kind]) as (server,):
                 for name in ADD_COMMANDS:
-                    tell(f"{size:,} elements in a {name} on {kind.name}")
-                    fill(running, name, f"c:{name}", size)
+                    show_status(f"{size:,} elements in a {name} on {kind.name}")
+                    fill(server, name, f"c:{name}", size)
                 for operation in OPERATIONS:
-                    tell(f"{operation.name} on {size:,} elements, {kind.name}")
+                    show_status(f"{operation.name} on {size:,} elements, {kind.name}")
                     times = min(count, max(3, _BUDGET // size)) if operation.linear else min(count, size // 2)
-                    costs[operation.name, kind.name, size] = _measure_operation(running, operation, size, times)
-                tell(f"HSCAN on {size:,} elements, {kind.name}")
-                costs[SCAN, kind.name, size] = _measure_hscan(running, size)
+                    costs[operation.name, kind.name, size] = _measure_operation(server, operation, size, times)
+                show_status(f"HSCAN on {size:,} elements, {kind.name}")
+                costs[SCAN, kind.name, size] = _measure_hscan(server, size)
     return costs
 
 
-def _measure_operation(running: BenchServer, operation: Operation, size: int, times: int) -> float:
+def _measure_operation(server: BenchServer, operation: Operation, size: int, times: int) -> float:
+    """Return the CPU microseconds per request of `operation`, averaged over `times` requests."""
     rng = random.Random(5)
-    asked = [encode(*operation.build_args(size, rng)) for _ in range(times)]
-    with running.connect(300.0) as client:
-        client.execute_batch(asked[:1])
-        before = running.read_cpu_s()
-        client.execute_all(asked, 1 if operation.linear else _PIPELINE)
-        return (running.read_cpu_s() - before) / times * 1e6
+    requests = [encode(*operation.build_args(size, rng)) for _ in range(times)]
+    with server.connect(300.0) as client:
+        client.execute_batch(requests[:1])
+        before = server.read_cpu_s()
+        client.execute_all(requests, 1 if operation.linear else _PIPELINE)
+        return (server.read_cpu_s() - before) / times * 1e6
 
 
-def _measure_hscan(running: BenchServer, size: int) -> float:
-    """A whole HSCAN with COUNT 100: microseconds a field."""
+def _measure_hscan(server: BenchServer, size: int) -> float:
+    """Run a complete HSCAN with COUNT 100, and return the CPU microseconds per field."""
     cursor = b""
-    with running.connect(300.0) as client:
-        before = running.read_cpu_s()
+    with server.connect(300.0) as client:
+        before = server.read_cpu_s()
         while cursor != b"0":
             cursor, _ = client.execute("HSCAN", "c:hash", cursor or b"0", "COUNT", 100)
-        return (running.read_cpu_s() - before) / size * 1e6
+        return (server.read_cpu_s() - before) / size * 1e6
 
 
 def build_table(costs: Costs, servers: Sequence[str], sizes: Sequence[int]) -> ResultTable:
-    """A row an operation, for each server a column a size."""
+    """Return a table with one row per operation, and one column per server and size."""
     headings = ["operation", *[f"{server}, {size:,}" for server in servers for size in sizes]]
-    found = ResultTable("CPU microseconds a request, by elements", headings)
-    found.note = "linear: LREM, LINSERT; all others should hardly grow"
-    for name in [one.name for one in OPERATIONS] + [SCAN]:
-        found.rows.append([name, *[format_number(costs[name, server, size]) for server in servers for size in sizes]])
-    return found
+    result = ResultTable("CPU microseconds a request, by elements", headings)
+    result.note = "linear: LREM, LINSERT; all others should hardly grow"
+    for name in [item.name for item in OPERATIONS] + [SCAN]:
+        result.rows.append([name, *[format_number(costs[name, server, size]) for server in servers for size in sizes]])
+    return result
 
 
 def as_json(costs: Costs) -> list[dict[str, object]]:
-    """Each measurement."""
+    """Return one JSON record per measurement."""
     return [
         {"operation": name, "server": server, "elements": size, "cpu_us": cost}
         for (name, server, size), cost in costs.items()

@@ -1,4 +1,4 @@
-"""Collections of a given size, filled as quickly as any server takes them."""
+"""Generate requests that fill a server with collections of a given size as fast as possible."""
 
 from __future__ import annotations
 
@@ -8,20 +8,20 @@ from tests.bench.client import encode
 from tests.bench.servers import BenchServer
 
 ADD_COMMANDS = {"hash": "HSET", "list": "RPUSH", "set": "SADD", "zset": "ZADD", "stream": "XADD"}
-"""What puts elements into a collection of each type."""
+"""The command that adds elements to each collection type."""
 MIXED_ELEMENTS = 5
-"""In a collection of `mixed` keys."""
+"""The number of elements per collection in the mixed dataset."""
 _ELEMENTS_A_REQUEST = 200
 _REQUESTS_AT_A_TIME = 50
 
 
 def make_element(number: int) -> bytes:
-    """The name of an element: 15 bytes, in an order that is not that of the numbers."""
+    """Return the 15-byte name of element `number`. Names do not sort in numeric order."""
     return b"element:%07d" % (number * 7919 % 10_000_000)
 
 
 def generate_add_requests(kind: str, key: str, count: int) -> Iterator[bytes]:
-    """Requests that put `count` elements into the collection of this type at `key`."""
+    """Yield requests that add `count` elements to the collection of type `kind` at `key`."""
     command = ADD_COMMANDS[kind]
     if kind == "stream":
         for number in range(count):
@@ -40,7 +40,7 @@ def generate_add_requests(kind: str, key: str, count: int) -> Iterator[bytes]:
 
 
 def generate_mixed_requests(count: int) -> Iterator[bytes]:
-    """Requests that make so many keys: half of them strings, the rest collections of all types."""
+    """Yield requests that create `count` keys: half strings, and half collections of all types."""
     for number in range(count // 2):
         yield encode("SET", b"string:%012d" % number, b"value:%026d" % number)
     for kind in ADD_COMMANDS:
@@ -48,7 +48,7 @@ def generate_mixed_requests(count: int) -> Iterator[bytes]:
             yield from generate_add_requests(kind, f"{kind}:{number:012d}", MIXED_ELEMENTS)
 
 
-def fill(running: BenchServer, kind: str, key: str, count: int) -> None:
-    """Put `count` elements into the collection of this type at `key`."""
-    with running.connect() as client:
+def fill(server: BenchServer, kind: str, key: str, count: int) -> None:
+    """Add `count` elements to the collection of type `kind` at `key`."""
+    with server.connect() as client:
         client.execute_all(generate_add_requests(kind, key, count), _REQUESTS_AT_A_TIME)

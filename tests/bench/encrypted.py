@@ -1,4 +1,4 @@
-"""What TLS costs: the same requests over plain and over encrypted connections, on the same servers."""
+"""The overhead of TLS: the same requests over plain and encrypted connections to the same servers."""
 
 from __future__ import annotations
 
@@ -17,49 +17,49 @@ MEASURED_REQUESTS = ("GET", "SET")
 PIPELINES = (1, 16)
 
 Costs = dict[tuple[str, str, int, bool], float]
-"""Microseconds of CPU by server, request, how many at a time, and whether they were encrypted."""
+"""CPU microseconds by (server, request, pipeline depth, whether TLS was used)."""
 
 
-def measure(kinds: Sequence[ServerProgram], rounds: int, tell: Callable[[str], None]) -> Costs:
-    """Medians of some rounds, the servers in turn."""
-    found: dict[tuple[str, str, int, bool], list[float]] = {}
+def measure(kinds: Sequence[ServerProgram], rounds: int, show_status: Callable[[str], None]) -> Costs:
+    """Return the median cost of each case over `rounds` rounds, alternating between servers."""
+    result: dict[tuple[str, str, int, bool], list[float]] = {}
     with tempfile.TemporaryDirectory(prefix="hashslot-bench-") as folder, start_servers(kinds) as servers:
-        place = Path(folder)
-        ensure_certificates(place, ["127.0.0.1"])
+        directory = Path(folder)
+        ensure_certificates(directory, ["127.0.0.1"])
         options: dict[str, list[str]] = {}
         for server in servers:
             port = find_free_ports()
             files = {"tls-cert-file": CERT_FILE, "tls-key-file": KEY_FILE, "tls-ca-cert-file": CA_FILE}
-            words = [word for name, file in files.items() for word in (name, str(place / file))]
+            words = [word for name, file in files.items() for word in (name, str(directory / file))]
             server.execute("CONFIG", "SET", *words, "tls-auth-clients", "no", "tls-port", port)
-            options[server.kind.name] = ["-p", str(port), "--tls", "--cacert", str(place / CA_FILE)]
+            options[server.kind.name] = ["-p", str(port), "--tls", "--cacert", str(directory / CA_FILE)]
             with server.connect() as client:
                 client.execute_all(generate_setup_requests())
         for number in range(rounds):
             for name in MEASURED_REQUESTS:
                 for pipeline in PIPELINES:
                     for server in servers:
-                        tell(f"round {number + 1}/{rounds}: {name} -P {pipeline} on {server.kind.name}")
+                        show_status(f"round {number + 1}/{rounds}: {name} -P {pipeline} on {server.kind.name}")
                         for encrypted in (False, True):
                             more = options[server.kind.name] if encrypted else []
                             cost = run(server, REQUESTS[name], pipeline, 1.0, more)[1]
-                            found.setdefault((server.kind.name, name, pipeline, encrypted), []).append(cost)
-    return {case: statistics.median(costs) for case, costs in found.items()}
+                            result.setdefault((server.kind.name, name, pipeline, encrypted), []).append(cost)
+    return {case: statistics.median(costs) for case, costs in result.items()}
 
 
 def build_table(costs: Costs) -> ResultTable:
-    """A row a request: for each server without TLS, and with it."""
+    """Return a table with one row per request, and columns for each server with and without TLS."""
     names = list(dict.fromkeys(case[0] for case in costs))
     headings = [heading for name in names for heading in (name, f"{name}, TLS")]
-    found = ResultTable("CPU microseconds a request", ["request, how many at a time", *headings])
+    result = ResultTable("CPU microseconds a request", ["request, how many at a time", *headings])
     for request in MEASURED_REQUESTS:
         for pipeline in PIPELINES:
             cells = [format_number(costs[name, request, pipeline, way]) for name in names for way in (False, True)]
-            found.rows.append([f"{request}, {pipeline}", *cells])
-    return found
+            result.rows.append([f"{request}, {pipeline}", *cells])
+    return result
 
 
 def as_json(costs: Costs) -> Sequence[dict[str, object]]:
-    """Each figure."""
+    """Return one JSON record per measurement."""
     names = ("server", "request", "pipeline", "tls")
     return [{**dict(zip(names, case, strict=True)), "cpu_us": cost} for case, cost in costs.items()]

@@ -1,6 +1,6 @@
-"""For how long our node's event loop is held at a time while keys are saved, sent, loaded, evicted and flushed under load.
+"""The longest event-loop iterations of a node under load while it saves, syncs, loads, evicts and flushes keys.
 
-In CPU time, which other processes do not disturb (`watched.py`).
+Iterations are measured in CPU time, which other processes do not affect (`tests/bench/instrumented_node.py`).
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ _OPTIONS = ("--save", "", "--cluster-enabled", "no", "--auto-aof-rewrite-percent
 
 @dataclass(frozen=True)
 class LoopLatency:
-    """CPU milliseconds of the loop's thread in a turn while something went on: the longest, and what 999 of 1000 kept to."""
+    """Event-loop iteration lengths during one operation, in CPU ms: the 99.9th percentile and the maximum."""
 
     during: str
     turns: int
@@ -38,7 +38,7 @@ class LoopLatency:
 
 
 class _IterationLog:
-    """What a watched node writes down."""
+    """The shared-memory histogram of iteration lengths that an instrumented node writes."""
 
     def __init__(self, folder: Path) -> None:
         self.path = folder / "turns"
@@ -47,17 +47,17 @@ class _IterationLog:
             self._shared = memoryview(mmap(file.fileno(), SIZE)).cast("q")
 
     def create_program(self) -> ServerProgram:
-        """A node that writes here."""
-        usual = prepare_hashslot()
-        return replace(usual, command=(sys.executable, "-m", "tests.bench.instrumented_node", str(self.path), "node"))
+        """Return the program for an instrumented node that writes to this log."""
+        program = prepare_hashslot()
+        return replace(program, command=(sys.executable, "-m", "tests.bench.instrumented_node", str(self.path), "node"))
 
     def reset(self) -> None:
-        """Count from here on."""
-        for place in range(STEPS + 1):
-            self._shared[place] = 0
+        """Clear the histogram."""
+        for index in range(STEPS + 1):
+            self._shared[index] = 0
 
     def summarize(self, during: str) -> LoopLatency:
-        """What there was since `begin`."""
+        """Return the statistics since the last `reset`, labelled with the operation `during`."""
         longest, *counts = self._shared.tolist()
         left = (total := sum(counts)) // 1000
         step = STEPS - 1
@@ -69,7 +69,7 @@ class _IterationLog:
 
 @contextlib.contextmanager
 def _run_background_load(running: BenchServer, count: int) -> Iterator[None]:
-    """Fifty clients that change and read keys."""
+    """Run 50 clients that write and read keys for the duration of the block."""
     program = shutil.which("redis-benchmark")
     if program is None:
         raise BenchError("redis-benchmark is missing: apt-get install redis-tools")
@@ -84,6 +84,7 @@ def _run_background_load(running: BenchServer, count: int) -> Iterator[None]:
 
 
 def _wait_for_info_field(running: BenchServer, section: str, field: str, value: str) -> None:
+    """Wait until `field` in the INFO `section` equals `value`."""
     deadline = time.monotonic() + _TIMEOUT_S
     while time.monotonic() < deadline:
         if running.info(section).get(field) == value:
@@ -92,15 +93,18 @@ def _wait_for_info_field(running: BenchServer, section: str, field: str, value: 
     raise BenchError(f"{running.kind.name}: {field} is never {value}")
 
 
-def measure(count: int, tell: Callable[[str], None]) -> list[LoopLatency]:
-    """Everything, with so many keys of all types. BenchError when the node does not do it."""
+def measure(count: int, show_status: Callable[[str], None]) -> list[LoopLatency]:
+    """Measure all operations with `count` keys of mixed types.
+
+    Raises: BenchError if the node fails.
+    """
     found: list[LoopLatency] = []
     with tempfile.TemporaryDirectory(prefix="hashslot-bench-") as name:
         folder = Path(name)
         turns = _IterationLog(folder)
 
         def watch(what: str, running: BenchServer, *request: str | int, until: tuple[str, str, str] | None = None) -> None:
-            tell(what)
+            show_status(what)
             turns.reset()
             if request:
                 running.execute(*request)
@@ -111,13 +115,13 @@ def measure(count: int, tell: Callable[[str], None]) -> list[LoopLatency]:
             found.append(turns.summarize(what))
 
         with start_and_load(folder, turns.create_program(), *_OPTIONS) as running:
-            tell(f"{count:,} keys")
+            show_status(f"{count:,} keys")
             with running.connect(_TIMEOUT_S) as client:
                 client.execute_all(generate_mixed_requests(count))
             with _run_background_load(running, count):
                 watch("load alone", running)
                 watch("BGSAVE", running, "BGSAVE", until=("persistence", "rdb_bgsave_in_progress", "0"))
-                tell("a full sync")
+                show_status("a full sync")
                 with tempfile.TemporaryDirectory(prefix="hashslot-bench-") as other:
                     found += _measure_full_sync(turns, running, Path(other))
                 request = "CONFIG", "SET", "appendonly", "yes"
@@ -128,12 +132,12 @@ def measure(count: int, tell: Callable[[str], None]) -> list[LoopLatency]:
                 watch("eviction of a third", running, "CONFIG", "SET", "maxmemory", used - (used - empty) // 3)
                 running.execute("CONFIG", "SET", "maxmemory", 0)
                 watch("FLUSHALL", running, "FLUSHALL")
-        found += _measure_loading(turns, folder, count, tell)
+        found += _measure_loading(turns, folder, count, show_status)
     return found
 
 
 def _measure_full_sync(turns: _IterationLog, primary: BenchServer, folder: Path) -> Iterator[LoopLatency]:
-    """The primary's turns, then those of a replica that gets all data."""
+    """Yield the iteration statistics of the primary, then of the replica, during a full sync."""
     options = *_OPTIONS, "--replicaof", f"127.0.0.1 {primary.port}"
     own = _IterationLog(folder)
     turns.reset()
@@ -145,10 +149,12 @@ def _measure_full_sync(turns: _IterationLog, primary: BenchServer, folder: Path)
         yield own.summarize("full sync, of the replica")
 
 
-def _measure_loading(turns: _IterationLog, folder: Path, count: int, tell: Callable[[str], None]) -> Iterator[LoopLatency]:
-    """Loading a snapshot and an append-only file, while clients ask."""
+def _measure_loading(
+    turns: _IterationLog, folder: Path, count: int, show_status: Callable[[str], None]
+) -> Iterator[LoopLatency]:
+    """Yield the iteration statistics while an RDB file and then an AOF are loaded under client load."""
     for what, options in (("load of a snapshot", ()), ("load of an append-only file", ("--appendonly", "yes"))):
-        tell(what)
+        show_status(what)
         turns.reset()
         with start_and_load(folder, turns.create_program(), *_OPTIONS, *options) as running:
             yield turns.summarize(what)
@@ -160,12 +166,12 @@ def _measure_loading(turns: _IterationLog, folder: Path, count: int, tell: Calla
                     yield turns.summarize("FLUSHALL ASYNC")
 
 
-def build_table(found: list[LoopLatency]) -> ResultTable:
-    """A row for each."""
+def build_table(results: list[LoopLatency]) -> ResultTable:
+    """Return a table with one row per operation."""
     headings = ["", "turns", "99.9 % within, ms", "longest, ms"]
-    shown = ResultTable("For how long hashslot's event loop is held at a time, in CPU time", headings)
-    for one in found:
-        shown.rows.append(
-            [one.during, f"{one.turns:,}", format_number(one.p999_ms), rate_against_target(one.longest_ms, TARGET_MS)]
+    result_table = ResultTable("For how long hashslot's event loop is held at a time, in CPU time", headings)
+    for item in results:
+        result_table.rows.append(
+            [item.during, f"{item.turns:,}", format_number(item.p999_ms), rate_against_target(item.longest_ms, TARGET_MS)]
         )
-    return shown
+    return result_table

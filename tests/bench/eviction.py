@@ -1,8 +1,8 @@
-"""Eviction: how often a full cache still has what is asked for, at the same number of keys held.
+"""Eviction quality: the hit rate of a full cache, with every server holding the same number of keys.
 
-Keys are drawn from a Zipf distribution, and set when they are missing, as a cache is used. In the middle a scan sets as many
-keys as the cache holds, none of which is ever asked for again. The same requests go to each server; the first one's number
-of keys is what the others get room for.
+Keys are drawn from a Zipf distribution and set on a miss, as in a real cache. Halfway through, a scan sets as many
+one-off keys as the cache holds. Every server gets the same requests, and its limit is sized to hold as many keys as the
+first server.
 """
 
 from __future__ import annotations
@@ -21,12 +21,12 @@ SKEWS = (0.8, 1.1)
 _BATCH_SIZE = 100
 _VALUE = b"v" * 500
 _KEYS_PER_CACHED_KEY = 8
-"""A key in so many of all that there are fits into the cache."""
+"""The cache holds one in this many of all keys."""
 
 
 @dataclass(frozen=True)
 class HitRate:
-    """hits: percent of the requests, before and after the scan. held: keys, on average."""
+    """One result. `hits` is the hit rate in percent, before and after the scan; `held` is the average number of keys."""
 
     server: str
     policy: str
@@ -35,8 +35,8 @@ class HitRate:
     held: int
 
 
-def measure(kinds: Sequence[ServerProgram], keys: int, requests: int, tell: Callable[[str], None]) -> list[HitRate]:
-    """Every policy and skew on each server. keys: how many different ones are asked for."""
+def measure(kinds: Sequence[ServerProgram], keys: int, requests: int, show_status: Callable[[str], None]) -> list[HitRate]:
+    """Measure every policy and skew on each server. `keys` is the number of distinct keys requested."""
     found = []
     for skew in SKEWS:
         weights = list(accumulate(1 / rank**skew for rank in range(1, keys + 1)))
@@ -44,22 +44,23 @@ def measure(kinds: Sequence[ServerProgram], keys: int, requests: int, tell: Call
         for policy in POLICIES:
             room = keys // _KEYS_PER_CACHED_KEY
             for kind in kinds:
-                tell(f"eviction: {policy}, Zipf {skew}, on {kind.name}")
+                show_status(f"eviction: {policy}, Zipf {skew}, on {kind.name}")
                 with start_servers([kind]) as servers:
-                    one = _replay(servers[0], policy, skew, trace, room)
-                room = one.held
-                found.append(one)
+                    item = _replay(servers[0], policy, skew, trace, room)
+                room = item.held
+                found.append(item)
     return found
 
 
-def _replay(running: BenchServer, policy: str, skew: float, trace: Sequence[int], room: int) -> HitRate:
-    with running.connect() as client:
+def _replay(server: BenchServer, policy: str, skew: float, trace: Sequence[int], capacity: int) -> HitRate:
+    """Limit the server to about `capacity` keys, replay `trace`, and return the hit rate."""
+    with server.connect() as client:
         client.execute("CONFIG", "SET", "maxmemory-policy", policy)
-        client.execute_all(encode("SET", f"fill:{number}", _VALUE) for number in range(room))
-        client.execute("CONFIG", "SET", "maxmemory", int(running.info("memory")["used_memory"]))
+        client.execute_all(encode("SET", f"fill:{number}", _VALUE) for number in range(capacity))
+        client.execute("CONFIG", "SET", "maxmemory", int(server.info("memory")["used_memory"]))
         middle = len(trace) // 2
         counted, hits, held = 0, 0, []
-        for begin, part in ((0, trace[:middle]), (room, trace[middle:])):
+        for begin, part in ((0, trace[:middle]), (capacity, trace[middle:])):
             client.execute_all(encode("SET", f"scan:{number}", _VALUE) for number in range(begin))
             warm = len(part) // 4
             _count_hits(client, part[:warm])
@@ -67,15 +68,16 @@ def _replay(running: BenchServer, policy: str, skew: float, trace: Sequence[int]
                 hits += _count_hits(client, batch)
                 held.append(int(client.execute("DBSIZE")))
             counted += len(part) - warm
-    return HitRate(running.kind.name, policy, skew, 100 * hits / counted, sum(held) // len(held))
+    return HitRate(server.kind.name, policy, skew, 100 * hits / counted, sum(held) // len(held))
 
 
 def _batches(trace: Sequence[int], size: int) -> Iterator[Sequence[int]]:
+    """Split `trace` into slices of `size`."""
     return (trace[at : at + size] for at in range(0, len(trace), size))
 
 
 def _count_hits(client: BenchClient, trace: Sequence[int]) -> int:
-    """Ask for these keys, and set those that are missing. Returns how many were there."""
+    """GET the keys in `trace`, SET those that are missing, and return the number of hits."""
     hits = 0
     for batch in _batches(trace, _BATCH_SIZE):
         replies = client.execute_batch([encode("GET", f"key:{number}") for number in batch])
@@ -85,11 +87,13 @@ def _count_hits(client: BenchClient, trace: Sequence[int]) -> int:
     return hits
 
 
-def build_table(found: Sequence[HitRate]) -> ResultTable:
-    """A row a policy and skew, a column a server."""
-    servers = list(dict.fromkeys(one.server for one in found))
-    made = ResultTable("Hits of 100 requests, and keys held", ["", *servers])
-    for policy, skew in dict.fromkeys((one.policy, one.skew) for one in found):
-        cells: list[Cell] = [f"{one.hits:.2f} ({one.held:,})" for one in found if (one.policy, one.skew) == (policy, skew)]
-        made.rows.append([f"{policy}, Zipf {skew}", *cells])
-    return made
+def build_table(results: Sequence[HitRate]) -> ResultTable:
+    """Return a table with one row per policy and skew, and one column per server."""
+    servers = list(dict.fromkeys(item.server for item in results))
+    result_table = ResultTable("Hits of 100 requests, and keys held", ["", *servers])
+    for policy, skew in dict.fromkeys((item.policy, item.skew) for item in results):
+        cells: list[Cell] = [
+            f"{item.hits:.2f} ({item.held:,})" for item in results if (item.policy, item.skew) == (policy, skew)
+        ]
+        result_table.rows.append([f"{policy}, Zipf {skew}", *cells])
+    return result_table

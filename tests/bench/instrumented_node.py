@@ -1,7 +1,7 @@
-"""Our node, with a clock at each turn of its event loop: `python -m tests.bench.watched FILE node --port ...`.
+"""Run a node that times every event-loop iteration: `python -m tests.bench.instrumented_node FILE node --port ...`.
 
-What counts is the CPU time of the loop's thread from one turn to the next: for so long others are kept waiting on a machine
-that has time for the node. The loop never sleeps for that.
+It records the CPU time of the loop's thread per iteration, which is how long clients would wait on an otherwise idle
+machine. To make that possible, the loop never sleeps.
 """
 
 from __future__ import annotations
@@ -18,17 +18,18 @@ from hashslot.node.runtime import process
 
 STEP_NS = 50_000
 STEPS = 4000
-"""Turns are counted by so many steps of length; the last one has all that are longer."""
+"""The number of histogram buckets, each `STEP_NS` wide. The last one also counts all longer iterations."""
 SIZE = 8 * (STEPS + 1)
-"""Of the file: the longest turn in ns, and how many there were of each length."""
+"""The size of the shared file: the longest iteration in ns, followed by the buckets."""
 
 
 def _create_instrumented_loop(path: Path) -> asyncio.AbstractEventLoop:
+    """Return an event loop that records its iteration lengths in the file at `path`."""
     with path.open("r+b") as file:
         shared = memoryview(mmap(file.fileno(), SIZE)).cast("q")
     loop = new_event_loop()
     before = 0
-    """Not known before the first turn is over: in that one the node starts to listen."""
+    """Unset until the first iteration is over, because that one includes opening the listeners."""
 
     def turn() -> None:
         nonlocal before

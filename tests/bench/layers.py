@@ -1,7 +1,7 @@
-"""One node in this process, fed with chunks through its real Connection, timed layer by layer.
+"""Time each layer of the Python engine by feeding chunks through a real `Connection` to an in-process node.
 
-What the kernel and the loop cost is not in here: the transport only counts. What remains is our own code, so that a
-change to it shows within seconds and without another process's noise.
+The transport only counts bytes, so the kernel and the event loop are excluded. What remains is hashslot's own code, and
+a change to it shows within seconds, without noise from another process.
 """
 
 from __future__ import annotations
@@ -30,20 +30,20 @@ from tests.commands.harness import RecordingIO
 
 CHUNKS_MIN = 200
 REQUESTS_MIN = 20_000
-"""Enough different keys that they are not all in the processor's cache: a server's are not either."""
+"""Enough distinct keys that they do not all fit in the CPU cache, as on a real server."""
 
 RUNS_MIN = 3
 
 
 class _AllSlots:
-    """As much of a cluster as a served request asks for: that every slot is ours."""
+    """A minimal stand-in for the cluster state machine, in which this node serves every slot."""
 
     def __init__(self) -> None:
         self.served_slots = bytearray(b"\x01" * SLOT_COUNT)
 
 
 class _FakeServer:
-    """As much of a server as a connection asks for."""
+    """A minimal stand-in for the server, with only what a `Connection` uses."""
 
     def __init__(self) -> None:
         source = random.Random(1)
@@ -58,7 +58,7 @@ class _FakeServer:
 
 
 class _CountingTransport(asyncio.Transport):
-    """Takes bytes and counts them."""
+    """A transport that counts written bytes and error replies."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -78,18 +78,18 @@ class _CountingTransport(asyncio.Transport):
 
 
 def build_chunks(command: str, pipeline: int, seed: int = 1) -> list[bytes]:
-    """Chunks as redis-benchmark sends them, each with `pipeline` requests on random keys."""
+    """Return chunks like those of redis-benchmark, each with `pipeline` requests on random keys."""
     source = random.Random(seed)
 
     def request() -> bytes:
-        words = [word.replace(NUMBER, f"{source.randrange(KEYS):012d}") for word in REQUESTS[command].args]
-        return encode(*words)
+        args = [arg.replace(NUMBER, f"{source.randrange(KEYS):012d}") for arg in REQUESTS[command].args]
+        return encode(*args)
 
     return [b"".join(request() for _ in range(pipeline)) for _ in range(max(CHUNKS_MIN, REQUESTS_MIN // pipeline))]
 
 
 def connect_to_new_node() -> tuple[Connection, _CountingTransport]:
-    """A connection to a fresh node that holds what is read."""
+    """Return a connection and its transport, on a new node that holds the data that the requests read."""
     connection, transport = Connection(cast(Any, _FakeServer())), _CountingTransport()
     connection.connection_made(transport)
     rest = generate_setup_requests()
@@ -99,35 +99,35 @@ def connect_to_new_node() -> tuple[Connection, _CountingTransport]:
 
 
 def _configure_gc() -> None:
-    """The garbage collector as a server sets it (`node/program/process.py`); what is there now is no business of its."""
+    """Configure the garbage collector as a server does (`node/runtime/process.py`), and freeze existing objects."""
     gc.collect()
     gc.freeze()
     gc.set_threshold(50_000, 20, 100)
 
 
 def _create_setup(connection: Connection, command: str, requests: int) -> Callable[[], None]:
-    """What has to happen before `requests` requests of this command are run."""
+    """Return a function that adds the elements that `requests` requests of `command` will pop."""
     taken = REQUESTS[command].pops_from
     chunk = b"" if taken is None else b"".join(generate_add_requests(*taken, requests))
     return lambda: connection.data_received(chunk) if chunk else None
 
 
 def _measure_best_ns(action: Callable[[], None], seconds: float, prepare: Callable[[], None] = lambda: None) -> float:
-    """CPU time of the quickest of several runs: what disturbs a run only ever makes it slower."""
+    """Return the CPU time of the fastest of several runs of `action`. Interference only ever slows a run down."""
     best = float("inf")
     deadline = time.perf_counter() + seconds
-    turns = 0
-    while turns < RUNS_MIN or time.perf_counter() < deadline:
+    runs = 0
+    while runs < RUNS_MIN or time.perf_counter() < deadline:
         prepare()
         began = time.thread_time_ns()
         action()
         best = min(best, time.thread_time_ns() - began)
-        turns += 1
+        runs += 1
     return best
 
 
 def measure(command: str, pipeline: int, seconds: float = 2.0) -> dict[str, Any]:
-    """ns a request of each layer; "connection" is what is left of the whole."""
+    """Return the ns per request of each layer. "connection" is the total minus the other layers."""
     connection, transport = connect_to_new_node()
     chunks = build_chunks(command, pipeline)
     feed = RequestParser().feed
@@ -182,17 +182,17 @@ def measure(command: str, pipeline: int, seconds: float = 2.0) -> dict[str, Any]
 
 
 def build_table(measured: dict[str, Any]) -> ResultTable:
-    """Nanoseconds a request, by layer."""
+    """Return a table of nanoseconds per request by layer."""
     title = f"{measured['command']}, {measured['pipeline']} at a time: ns a request within the node"
-    found = ResultTable(title, ["layer", "ns a request", "share"], note=measured["note"])
+    result = ResultTable(title, ["layer", "ns a request", "share"], note=measured["note"])
     whole = measured["layers"]["whole"]
     for layer, value in measured["layers"].items():
-        found.rows.append([layer, f"{value:,.0f}", f"{value / whole:.0%}"])
-    return found
+        result.rows.append([layer, f"{value:,.0f}", f"{value / whole:.0%}"])
+    return result
 
 
 def profile_functions(command: str, pipeline: int, limit: int = 20) -> str:
-    """Functions by their own time, as cProfile sees them: it makes calls look dearer than they are."""
+    """Return a cProfile listing of functions by their own time. Profiling exaggerates the cost of calls."""
     connection, _ = connect_to_new_node()
     chunks = build_chunks(command, pipeline)
     prepare = _create_setup(connection, command, len(chunks) * pipeline)

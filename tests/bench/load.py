@@ -1,4 +1,4 @@
-"""redis-benchmark on one server at a time: requests per second, CPU per request, and that no reply was an error."""
+"""Run redis-benchmark against one server at a time, measuring throughput and CPU per request and checking for errors."""
 
 from __future__ import annotations
 
@@ -16,14 +16,14 @@ from tests.bench.servers import BenchServer, ServerProgram, start_servers
 CLIENTS = 50
 RUN_TIMEOUT_S = 300
 _REQUESTS = {1: 40_000, 16: 250_000, 100: 500_000}
-"""How many requests are sent in a run, by the longest pipeline that they are for."""
+"""The number of requests per run, by the maximum pipeline depth that it applies to."""
 
 
 @dataclass
 class Runs:
-    """All runs of one request and pipeline length on one server. cpu_us: microseconds of the server a request.
+    """All runs of one request and pipeline depth on one server. `cpu_us` is the server's CPU microseconds per request.
 
-    The best one counts: what else the machine does makes a run up to twice as slow, and none faster.
+    The best run counts: other load can make a run twice as slow, but never faster.
     """
 
     rps: list[float] = field(default_factory=list)
@@ -37,38 +37,40 @@ class Runs:
 
 
 Case = tuple[str, int]
-"""The name of a request, and how many are sent at a time."""
+"""(request name, pipeline depth)"""
 Results = dict[tuple[Case, str], Runs]
-"""By case and server."""
+"""Runs by (case, server name)."""
 
 
 def run(
-    running: BenchServer, request: BenchRequest, pipeline: int, share: float, more: Sequence[str] = ()
+    server: BenchServer, request: BenchRequest, pipeline: int, share: float, more: Sequence[str] = ()
 ) -> tuple[float, float]:
-    """One run: requests per second and the server's CPU microseconds a request. BenchError on an error reply.
+    """Run redis-benchmark once, and return requests per second and the server's CPU microseconds per request.
 
-    share: of the usual number of requests. Where a replica follows, the time counts in which it catches up. more: options
-    for redis-benchmark.
+    `share` scales the number of requests, and `more` holds extra redis-benchmark options. If the server has a replica,
+    the time includes its catching up.
+
+    Raises: BenchError on an error reply.
     """
     program = shutil.which("redis-benchmark")
     if program is None:
         raise BenchError("redis-benchmark is missing: apt-get install redis-tools")
-    usual = next((count for longest, count in _REQUESTS.items() if pipeline <= longest), _REQUESTS[100])
-    count = int(usual * share) // request.weight
+    default_count = next((count for longest, count in _REQUESTS.items() if pipeline <= longest), _REQUESTS[100])
+    count = int(default_count * share) // request.weight
     if request.pops_from is not None:
-        fill(running, *request.pops_from, count)
-    line = [program, "-h", "127.0.0.1", "-p", str(running.port), "-c", str(CLIENTS), "-r", str(KEYS)]
+        fill(server, *request.pops_from, count)
+    line = [program, "-h", "127.0.0.1", "-p", str(server.port), "-c", str(CLIENTS), "-r", str(KEYS)]
     line += ["-n", str(count), "-P", str(pipeline), "--csv", *more, *request.args]
-    running.wait_until_replicated()
-    errors, cpu_s = running.count_error_replies(), running.read_cpu_s()
+    server.wait_until_replicated()
+    errors, cpu_s = server.count_error_replies(), server.read_cpu_s()
     done = subprocess.run(line, capture_output=True, text=True, timeout=RUN_TIMEOUT_S)
-    running.wait_until_replicated()
-    cpu_s = running.read_cpu_s() - cpu_s
-    said, what = done.stdout + done.stderr, f"{running.kind.name}: {request.name} -P {pipeline}"
+    server.wait_until_replicated()
+    cpu_s = server.read_cpu_s() - cpu_s
+    said, what = done.stdout + done.stderr, f"{server.kind.name}: {request.name} -P {pipeline}"
     if done.returncode or "Error" in said:
         raise BenchError(f"{what}: redis-benchmark failed: {said[-500:]}")
-    # redis-benchmark does not stop at every kind of error reply; the server has counted them.
-    if running.count_error_replies() != errors:
+    # redis-benchmark ignores some error replies, so check the server's own count.
+    if server.count_error_replies() != errors:
         raise BenchError(f"{what}: there were error replies")
     rows = list(csv.DictReader(row for row in done.stdout.splitlines() if row.startswith('"')))
     return float(rows[-1]["rps"]), cpu_s / count * 1e6
@@ -80,26 +82,26 @@ def measure(
     pipelines: Sequence[int],
     rounds: int,
     share: float,
-    tell: Callable[[str], None],
+    show_status: Callable[[str], None],
     replica: bool = False,
 ) -> Results:
-    """Some runs of everything, the servers in turn within each round: what else the machine does hits all alike.
+    """Run every request at every pipeline depth for `rounds` rounds, alternating servers so that noise affects all equally.
 
-    replica: each server has one in sync. share: of the usual number of requests.
+    With `replica`, each server has a replica in sync. `share` scales the number of requests.
     """
     results: Results = {}
-    tell("starting servers")
+    show_status("starting servers")
     with start_servers(kinds, replica) as servers:
-        for running in servers:
-            tell(f"filling {running.kind.name}")
-            with running.connect() as client:
+        for server in servers:
+            show_status(f"filling {server.kind.name}")
+            with server.connect() as client:
                 client.execute_all(generate_setup_requests())
         turns = [turn for number in range(rounds) for turn in _iter_round(servers, requests, pipelines, number)]
-        for number, (request, pipeline, running) in enumerate(turns, 1):
-            what = f"{request.name} -P {pipeline} on {running.kind.name}{' with a replica' * replica}"
-            tell(f"run {number}/{len(turns)}: {what}")
-            rps, cpu_us = run(running, request, pipeline, share)
-            runs = results.setdefault(((request.name, pipeline), running.kind.name), Runs())
+        for number, (request, pipeline, server) in enumerate(turns, 1):
+            what = f"{request.name} -P {pipeline} on {server.kind.name}{' with a replica' * replica}"
+            show_status(f"run {number}/{len(turns)}: {what}")
+            rps, cpu_us = run(server, request, pipeline, share)
+            runs = results.setdefault(((request.name, pipeline), server.kind.name), Runs())
             runs.rps.append(rps)
             runs.cpu_us.append(cpu_us)
     return results
@@ -108,9 +110,12 @@ def measure(
 def _iter_round(
     servers: Sequence[BenchServer], requests: Sequence[BenchRequest], pipelines: Sequence[int], number: int
 ) -> Iterator[tuple[BenchRequest, int, BenchServer]]:
-    """One round. In each another server goes first."""
+    """Yield the (request, pipeline depth, server) combinations of round `number`.
+
+    A different server goes first in each round.
+    """
     first = number % len(servers)
     for request in requests:
         for pipeline in pipelines:
-            for running in [*servers[first:], *servers[:first]]:
-                yield request, pipeline, running
+            for server in [*servers[first:], *servers[:first]]:
+                yield request, pipeline, server

@@ -1,4 +1,4 @@
-"""Memory: what a server grows by for each key, small collection or element that it holds."""
+"""Memory use: how much a server grows per key, small collection or element."""
 
 from __future__ import annotations
 
@@ -15,9 +15,9 @@ from tests.bench.tables import Cell, ResultTable, format_number, rate_against_ta
 KEYS = 1_000_000
 COLLECTIONS = 100_000
 ELEMENTS = 10
-"""In a small collection."""
+"""The number of elements in a small collection."""
 LISTPACK = 50
-"""Elements of a collection that every server still holds in one piece."""
+"""A collection size that every server still stores in its compact encoding."""
 _TARGETS = {"key": 80.0, "key with a deadline": 97.0}
 _SETTLED_BYTES = 256 * 1024
 _SETTLE_TRIES = 20
@@ -25,7 +25,7 @@ _SETTLE_TRIES = 20
 
 @dataclass(frozen=True)
 class Dataset:
-    """What a server is filled with: `count` of a thing, in so many keys, by these requests."""
+    """Data to load into a server: `requests` create `count` items of the kind `label`, spread over `keys` keys."""
 
     label: str
     count: int
@@ -35,7 +35,7 @@ class Dataset:
 
 @dataclass(frozen=True)
 class MemoryCost:
-    """Bytes that one `thing` took on a server that held `count` of them."""
+    """The bytes per item of the kind `label`, on a server that held `count` of them."""
 
     label: str
     server: str
@@ -44,7 +44,7 @@ class MemoryCost:
 
 
 def create_string_datasets() -> list[Dataset]:
-    """Small strings, without and with a deadline."""
+    """Return datasets of small strings, without and with an expiry time."""
     return [
         Dataset("key", KEYS, KEYS, partial(_generate_strings, KEYS)),
         Dataset("key with a deadline", KEYS, KEYS, partial(_generate_strings, KEYS, "EX", "100000")),
@@ -52,7 +52,7 @@ def create_string_datasets() -> list[Dataset]:
 
 
 def create_small_collection_datasets() -> list[Dataset]:
-    """Many small collections of each type."""
+    """Return one dataset of many small collections for each type."""
     return [
         Dataset(f"small {name}", COLLECTIONS, COLLECTIONS, partial(_generate_collections, name, COLLECTIONS, ELEMENTS))
         for name in ADD_COMMANDS
@@ -60,7 +60,9 @@ def create_small_collection_datasets() -> list[Dataset]:
 
 
 def create_element_datasets(count: int) -> list[Dataset]:
-    """About so many elements of each type: in collections of `LISTPACK`, and in a single one."""
+    """Return datasets of about `count` elements per type: in collections of `LISTPACK` elements, and in a single
+    collection.
+    """
     return [
         Dataset(
             f"{name} of {size:,}",
@@ -73,65 +75,74 @@ def create_element_datasets(count: int) -> list[Dataset]:
     ]
 
 
-def _generate_strings(count: int, *deadline: str) -> Iterator[bytes]:
-    """Keys of 16 bytes with different values of 32."""
+def _generate_strings(count: int, *expiry_options: str) -> Iterator[bytes]:
+    """Yield SET requests for `count` 16-byte keys with distinct 32-byte values, and the given expiry options."""
     for number in range(count):
-        yield encode("SET", b"mem:%012d" % number, b"value:%026d" % number, *deadline)
+        yield encode("SET", b"mem:%012d" % number, b"value:%026d" % number, *expiry_options)
 
 
 def _generate_collections(kind: str, count: int, size: int) -> Iterator[bytes]:
+    """Yield requests that create `count` collections of type `kind` with `size` elements each."""
     for number in range(count):
         yield from generate_add_requests(kind, f"{kind:.3}:{number:012d}", size)
 
 
-def measure(kinds: Sequence[ServerProgram], contents: Sequence[Dataset], tell: Callable[[str], None]) -> list[MemoryCost]:
-    """What each of these things takes, on a new server of each kind. BenchError when keys are missing afterwards."""
-    found = []
+def measure(
+    kinds: Sequence[ServerProgram], contents: Sequence[Dataset], show_status: Callable[[str], None]
+) -> list[MemoryCost]:
+    """Measure each dataset on a new server of each kind.
+
+    Raises: BenchError if keys are missing after loading.
+    """
+    result = []
     for content in contents:
         with start_servers(kinds) as servers:
-            for running in servers:
-                tell(f"memory: {content.count:,} times a {content.label} on {running.kind.name}")
-                each = _measure_growth(running, content) / content.count
-                found.append(MemoryCost(content.label, running.kind.name, content.count, each))
-    return found
+            for server in servers:
+                show_status(f"memory: {content.count:,} times a {content.label} on {server.kind.name}")
+                each = _measure_growth(server, content) / content.count
+                result.append(MemoryCost(content.label, server.kind.name, content.count, each))
+    return result
 
 
-def _measure_growth(running: BenchServer, content: Dataset) -> int:
-    """Bytes that a new server grows by when it is filled."""
-    with running.connect() as client:
-        for name in ADD_COMMANDS:  # buffers and code paths that belong to no key
+def _measure_growth(server: BenchServer, content: Dataset) -> int:
+    """Load a dataset into a new server, and return how many bytes the server grew."""
+    with server.connect() as client:
+        for name in ADD_COMMANDS:  # Warm up buffers and code paths that belong to no key.
             client.execute_all(generate_add_requests(name, f"warm:{name}", 1000))
         client.execute_all(encode("SET", f"warm:{number}", "value", "EX", 1000) for number in range(1000))
-        before, held = running.read_memory_bytes(), client.execute("DBSIZE")
+        before, held = server.read_memory_bytes(), client.execute("DBSIZE")
         client.execute_all(content.requests())
-        grown = _read_settled_memory(running) - before
+        grown = _read_settled_memory(server) - before
         if (added := client.execute("DBSIZE") - held) != content.keys:
-            raise BenchError(f"{running.kind.name}: {content.keys} keys were set, {added} are there")
+            raise BenchError(f"{server.kind.name}: {content.keys} keys were set, {added} are there")
         return grown
 
 
-def _read_settled_memory(running: BenchServer) -> int:
-    """Its memory once that stays the same: a table that grows may still hold the old one."""
-    after = running.read_memory_bytes()
+def _read_settled_memory(server: BenchServer) -> int:
+    """Return the server's memory once it is stable. A table that is being resized may still hold its old array."""
+    after = server.read_memory_bytes()
     for _ in range(_SETTLE_TRIES):
         time.sleep(0.1)
-        previous, after = after, running.read_memory_bytes()
+        previous, after = after, server.read_memory_bytes()
         if abs(after - previous) < _SETTLED_BYTES:
             break
     return after
 
 
 def build_table(taken: Sequence[MemoryCost], ours: str, title: str) -> ResultTable:
-    """A row a thing, a column a server; ours beside its bar, which is what the best of the others takes unless set."""
-    servers = list(dict.fromkeys(one.server for one in taken))
-    held = " or ".join(f"{count:,}" for count in dict.fromkeys(one.count for one in taken))
-    found = ResultTable(title, ["", *servers], note=f"on a server that holds {held} of them")
-    for thing in dict.fromkeys(one.label for one in taken):
-        each = {one.server: one.bytes_each for one in taken if one.label == thing}
-        bar = _TARGETS.get(thing) or min((value for server, value in each.items() if server != ours), default=None)
+    """Return a table with one row per dataset and one column per server.
+
+    The server `ours` is rated against a fixed target if there is one, otherwise against the best other server.
+    """
+    servers = list(dict.fromkeys(item.server for item in taken))
+    held = " or ".join(f"{count:,}" for count in dict.fromkeys(item.count for item in taken))
+    result = ResultTable(title, ["", *servers], note=f"on a server that holds {held} of them")
+    for label in dict.fromkeys(item.label for item in taken):
+        each = {item.server: item.bytes_each for item in taken if item.label == label}
+        bar = _TARGETS.get(label) or min((value for server, value in each.items() if server != ours), default=None)
         cells: list[Cell] = [
             rate_against_target(value, round(bar), ".0f") if server == ours and bar else format_number(value)
             for server, value in each.items()
         ]
-        found.rows.append([thing, *cells])
-    return found
+        result.rows.append([label, *cells])
+    return result

@@ -1,11 +1,11 @@
-"""A million small keys move from one node to another while clients write and read: ours, and redis-server's by redis-cli.
+"""Migrate a million small keys under load: hashslot's atomic migration versus redis-cli resharding redis-server.
 
     python -m tests.bench.migration [--keys N] [--ours-only]
 
-Three primaries of a kind on this machine. A writer counts up keys in the slots that move, a reader gets keys whose values
-are known, both through redis-py's cluster client in processes of their own; an error that a client sees is counted, and so
-is every key that is not what it has to be afterwards. A third process sends PING to both nodes and tells the longest wait:
-how long a node's loop stood still (and, on a busy machine, how long a process did not run; the same is measured before).
+Three primaries run on this machine. A writer increments keys in the migrating slots, and a reader fetches keys with
+known values. Both use redis-py's cluster client, in separate processes. The benchmark counts client errors, and keys
+with a wrong value afterwards. A third process pings the source and the target and reports the longest wait. That shows
+event-loop stalls, but on a busy machine also scheduling delays, so it is also measured before the migration.
 """
 
 from __future__ import annotations
@@ -37,7 +37,9 @@ TIMEOUT_S = 600
 
 @dataclass
 class MigrationResult:
-    """What one move took. Stalls: the longest PING to source and target, ms; idle: before the move."""
+    """The result of one migration. `stall_ms` is the longest PING to source and target during it, `idle_stall_ms`
+    before it.
+    """
 
     kind: str
     keys: int
@@ -51,7 +53,7 @@ class MigrationResult:
 
 
 def find_migrating_keys(count: int) -> list[bytes]:
-    """The first so many names whose slots move."""
+    """Return the first `count` key names that hash to the migrating slots."""
     names: list[bytes] = []
     number = 0
     while len(names) < count:
@@ -68,7 +70,7 @@ def get_expected_value(name: bytes) -> bytes:
 
 @contextlib.contextmanager
 def start_cluster(kind: str) -> Iterator[list[ServerProcess]]:
-    """Three primaries that know each other."""
+    """Start three primaries of the given `kind`, joined into a cluster."""
     folder = tempfile.mkdtemp(prefix="hashslot-migration-")
     options = ["--cluster-enabled", "yes", "--cluster-node-timeout", "5000", "--appendonly", "no"]
     nodes: list[ServerProcess] = []
@@ -101,6 +103,7 @@ def group_by_slot(names: Sequence[bytes]) -> dict[int, list[bytes]]:
 
 
 def fill(node: ServerProcess, slots: dict[int, list[bytes]]) -> None:
+    """Store the expected value of every key in `slots` on `node`."""
     pipe = node.client.pipeline(transaction=False)
     for number, names in enumerate(slots.values()):
         pipe.mset({name: get_expected_value(name) for name in names})
@@ -110,7 +113,7 @@ def fill(node: ServerProcess, slots: dict[int, list[bytes]]) -> None:
 
 
 def count_wrong_keys(client: Any, slots: dict[int, list[bytes]]) -> int:
-    """How many are not there, or are not what they were."""
+    """Return how many keys in `slots` are missing or have the wrong value."""
     wrong = 0
     for names in slots.values():
         found = client.mget(names)
@@ -122,7 +125,7 @@ def count_wrong_keys(client: Any, slots: dict[int, list[bytes]]) -> int:
 
 
 def run_writer(port: int, stop: Any, out: Any) -> None:
-    """Count up; what was acknowledged last is what must be there."""
+    """Increment counters until `stop` is set. The last acknowledged value of each must survive the migration."""
     client: Any = RedisCluster(host="127.0.0.1", port=port)
     names = [b"counter:%d" % number for number in range(100_000)]
     names = [name for name in names if SLOTS[0] <= key_slot(name) <= SLOTS[1]][:COUNTERS]
@@ -139,6 +142,7 @@ def run_writer(port: int, stop: Any, out: Any) -> None:
 
 
 def run_reader(port: int, names: list[bytes], stop: Any, out: Any) -> None:
+    """Read random keys until `stop` is set, recording errors and wrong values."""
     client: Any = RedisCluster(host="127.0.0.1", port=port)
     errors, count, source = [], 0, random.Random(2)
     while not stop.is_set():
@@ -153,25 +157,25 @@ def run_reader(port: int, names: list[bytes], stop: Any, out: Any) -> None:
 
 
 def run_ping_probe(ports: list[int], stop: Any, began: Any, out: Any) -> None:
-    """The longest wait for a PING, before and since `began`."""
+    """Ping `ports` until `stop` is set, and report the longest waits before and after `began` is set."""
     clients = [redis.Redis(port=port) for port in ports]
     longest = [[0.0] * len(ports), [0.0] * len(ports)]
     while not stop.is_set():
-        for place, client in enumerate(clients):
+        for index, client in enumerate(clients):
             sent = time.perf_counter()
             client.ping()
             phase = longest[int(began.is_set())]
-            phase[place] = max(phase[place], time.perf_counter() - sent)
+            phase[index] = max(phase[index], time.perf_counter() - sent)
         time.sleep(0.0005)
     during, idle = ([round(one * 1000, 1) for one in phase] for phase in longest[::-1])
     out.put(("probe", during, [], {"idle": idle}))
 
 
-# The moves ------------------------------------------------------------------------------------------------------------
+# Migration methods ----------------------------------------------------------------------------------------------------
 
 
 def migrate(nodes: list[ServerProcess]) -> None:
-    """CLUSTER MIGRATESLOTS, until both sides say that it is done."""
+    """Run CLUSTER MIGRATESLOTS, and wait until both nodes report success."""
     source, target = nodes[0].client, nodes[1].client
     to = target.execute_command("CLUSTER", "MYID").decode()
     assert source.execute_command("CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", *SLOTS, "NODE", to) == b"OK"
@@ -192,13 +196,13 @@ def migrate(nodes: list[ServerProcess]) -> None:
 
 
 def reshard(nodes: list[ServerProcess]) -> None:
-    """redis-cli --cluster reshard, with its defaults."""
+    """Run `redis-cli --cluster reshard` with its default settings."""
     ids = [node.client.execute_command("CLUSTER", "MYID").decode() for node in nodes]
     cli = shutil.which("redis-cli")
     assert cli is not None, "redis-cli is missing: apt-get install redis-tools"
-    words = ["--cluster-from", ids[0], "--cluster-to", ids[1], "--cluster-slots", str(SLOTS[1] + 1), "--cluster-yes"]
+    args = ["--cluster-from", ids[0], "--cluster-to", ids[1], "--cluster-slots", str(SLOTS[1] + 1), "--cluster-yes"]
     run = subprocess.run(
-        [cli, "--cluster", "reshard", f"127.0.0.1:{nodes[0].port}", *words],
+        [cli, "--cluster", "reshard", f"127.0.0.1:{nodes[0].port}", *args],
         capture_output=True,
         text=True,
         timeout=TIMEOUT_S,
@@ -207,7 +211,7 @@ def reshard(nodes: list[ServerProcess]) -> None:
 
 
 def measure(kind: str, count: int) -> MigrationResult:
-    """Fill, load, move, compare."""
+    """Fill a cluster with `count` keys, migrate them under load, and verify the data."""
     names = find_migrating_keys(count)
     slots = group_by_slot(names)
     context = multiprocessing.get_context("spawn")

@@ -1,4 +1,4 @@
-"""Snapshots and append-only files: what a key costs to save and to load, how long others wait meanwhile, and the memory."""
+"""RDB and AOF costs: CPU time per key to save and load, latency for other clients, and memory overhead."""
 
 from __future__ import annotations
 
@@ -30,14 +30,14 @@ MIXED = "mixed"
 _OPTIONS = ("--save", "", "--cluster-enabled", "no")
 _TARGETS = {"string": 1.0}
 _DEFAULT_TARGET = 2.0
-"""How much more CPU time than redis-server a key may take: for strings, and for all else."""
+"""The allowed CPU time per key as a multiple of redis-server's: for strings, and for all other types."""
 _SAVE_TIMEOUT_S = 300.0
 FSYNCS = ("everysec", "always")
 
 
 @dataclass(frozen=True)
 class SnapshotCost:
-    """CPU microseconds a key took on a server: to save, and to load."""
+    """The CPU microseconds per key that a server needed to save and to load."""
 
     server: str
     content: str
@@ -47,8 +47,7 @@ class SnapshotCost:
 
 @dataclass(frozen=True)
 class PingLatency:
-    """PINGs of another client, in ms, while a server did something. grown: by how many MiB it took more memory meanwhile
-    than before and after."""
+    """PING latency in ms during an operation. `grown_mib` is the peak memory above the level before and after it."""
 
     server: str
     during: str
@@ -60,7 +59,7 @@ class PingLatency:
 
 @dataclass(frozen=True)
 class AofCost:
-    """With an append-only file: writes a second, and CPU microseconds a key takes to be loaded from it (0: not measured)."""
+    """AOF results: writes per second, and CPU microseconds per key to load the file (0 if not measured)."""
 
     server: str
     fsync: str
@@ -69,7 +68,7 @@ class AofCost:
 
 
 def generate_keys(content: str, count: int) -> Iterator[bytes]:
-    """Requests that make so many keys of a type, or of all."""
+    """Yield requests that create `count` keys of the type `content`, or of all types."""
     if content == MIXED:
         yield from generate_mixed_requests(count)
     elif content == "string":
@@ -84,9 +83,9 @@ def generate_keys(content: str, count: int) -> Iterator[bytes]:
 
 
 def measure_snapshots(
-    kinds: Sequence[ServerProgram], count: int, tell: Callable[[str], None]
+    kinds: Sequence[ServerProgram], count: int, show_status: Callable[[str], None]
 ) -> tuple[list[SnapshotCost], list[PingLatency]]:
-    """Strings, each type of collection, and all of them mixed. Others are watched while the last are saved."""
+    """Measure RDB saving and loading for strings, each collection type and a mix. Latency is measured with the mix."""
     program = shutil.which("redis-benchmark")
     if program is None:
         raise BenchError("redis-benchmark is missing: apt-get install redis-tools")
@@ -94,12 +93,12 @@ def measure_snapshots(
     contents = {"string": count // 2, **dict.fromkeys(ADD_COMMANDS, count // 20), MIXED: count}
     for kind in kinds:
         for content, number in contents.items():
-            tell(f"{number:,} keys ({content}) on {kind.name}")
+            show_status(f"{number:,} keys ({content}) on {kind.name}")
             with tempfile.TemporaryDirectory(prefix="hashslot-bench-") as name:
-                with start_and_load(Path(name), kind, *_OPTIONS) as running:
-                    held, save_s = _measure_save(running, content, number)
+                with start_and_load(Path(name), kind, *_OPTIONS) as server:
+                    held, save_s = _measure_save(server, content, number)
                     if content == MIXED:
-                        waits += _measure_latency_while_saving(running, program, number)
+                        waits += _measure_latency_while_saving(server, program, number)
                 load_s = _measure_load_cpu_s(Path(name), kind, held)
                 if content == MIXED:
                     waits.append(_measure_latency_while_loading("load", Path(name), kind))
@@ -107,33 +106,34 @@ def measure_snapshots(
     return costs, waits
 
 
-def _measure_save(running: BenchServer, content: str, count: int) -> tuple[int, float]:
-    """How many keys there are, and the CPU seconds that SAVE takes."""
-    with running.connect(_SAVE_TIMEOUT_S) as client:
+def _measure_save(server: BenchServer, content: str, count: int) -> tuple[int, float]:
+    """Create the keys, and return their number and the CPU seconds that SAVE takes."""
+    with server.connect(_SAVE_TIMEOUT_S) as client:
         client.execute_all(generate_keys(content, count))
         held = client.execute("DBSIZE")
-        before = running.read_cpu_s()
+        before = server.read_cpu_s()
         client.execute("SAVE")
-        return held, running.read_cpu_s() - before
+        return held, server.read_cpu_s() - before
 
 
 def _measure_load_cpu_s(folder: Path, kind: ServerProgram, count: int, *options: str) -> float:
-    with start_and_load(folder, kind, *_OPTIONS, *options) as running:
-        taken = running.read_cpu_s() - running.listened_cpu_s
-        if (found := running.execute("DBSIZE")) != count:
+    """Start a server on the data in `folder`, and return the CPU seconds that it spent loading."""
+    with start_and_load(folder, kind, *_OPTIONS, *options) as server:
+        taken = server.read_cpu_s() - server.listened_cpu_s
+        if (found := server.execute("DBSIZE")) != count:
             raise BenchError(f"{kind.name}: {count} keys were saved, {found} are there")
         return taken
 
 
-# Waits ----------------------------------------------------------------------------------------------------------------
+# Latency --------------------------------------------------------------------------------------------------------------
 
 
 class _LatencyProbe:
-    """PINGs and looks at the memory, each in a thread, within `with`."""
+    """A context manager that measures PING latency and samples memory, in two threads."""
 
-    def __init__(self, running: BenchServer) -> None:
-        self._running = running
-        self._client = BenchClient(running.port, running.kind.name, loading=True)
+    def __init__(self, server: BenchServer) -> None:
+        self._running = server
+        self._client = BenchClient(server.port, server.kind.name, loading=True)
         self._over = threading.Event()
         self._threads = [threading.Thread(target=self._ping), threading.Thread(target=self._sample_memory)]
         self.waits_ms: list[float] = []
@@ -166,23 +166,23 @@ class _LatencyProbe:
         self._client.close()
 
     def summarize(self, during: str) -> PingLatency:
-        """What was seen."""
+        """Return the measurements, labelled with the operation `during`."""
         p99 = statistics.quantiles(self.waits_ms, n=100, method="inclusive")[-1]
         grown = (max(self._memory) - max(self._memory[0], self._memory[-1])) / (1 << 20)
         return PingLatency(self._running.kind.name, during, self.seconds, p99, max(self.waits_ms), grown)
 
 
-def _measure_latency_while_saving(running: BenchServer, program: str, count: int) -> Iterator[PingLatency]:
-    """Before and during BGSAVE."""
-    line = [program, "-p", str(running.port), "-c", "4", "-r", str(count // 2), "-n", "100000000", "-q"]
+def _measure_latency_while_saving(server: BenchServer, program: str, count: int) -> Iterator[PingLatency]:
+    """Yield the PING latency under write load, before and during BGSAVE."""
+    line = [program, "-p", str(server.port), "-c", "4", "-r", str(count // 2), "-n", "100000000", "-q"]
     line += ["SET", "string:__rand_int__", "changed"]
     busy = subprocess.Popen(line, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
     try:
-        with _LatencyProbe(running) as watch:
+        with _LatencyProbe(server) as watch:
             time.sleep(2)
         yield watch.summarize("load alone")
-        with _LatencyProbe(running) as watch:
-            _save_in_background(running)
+        with _LatencyProbe(server) as watch:
+            _save_in_background(server)
         yield watch.summarize("BGSAVE")
     finally:
         busy.terminate()
@@ -190,44 +190,47 @@ def _measure_latency_while_saving(running: BenchServer, program: str, count: int
 
 
 def _measure_latency_while_loading(what: str, folder: Path, kind: ServerProgram, *options: str) -> PingLatency:
-    """From when it listens until it serves."""
-    with start_without_waiting(folder, kind, *_OPTIONS, *options) as running:
-        with _LatencyProbe(running) as watch:
-            running.wait_until_loaded()
+    """Return the PING latency from when a server starts listening until it has loaded its data."""
+    with start_without_waiting(folder, kind, *_OPTIONS, *options) as server:
+        with _LatencyProbe(server) as watch:
+            server.wait_until_loaded()
         return watch.summarize(what)
 
 
-def _save_in_background(running: BenchServer) -> None:
-    with running.connect() as client:
+def _save_in_background(server: BenchServer) -> None:
+    """Run BGSAVE and wait until it finishes."""
+    with server.connect() as client:
         client.execute("BGSAVE")
         deadline = time.monotonic() + _SAVE_TIMEOUT_S
         while time.monotonic() < deadline:
             told = client.execute("INFO", "persistence")
             if b"rdb_bgsave_in_progress:0" in told:
                 if b"rdb_last_bgsave_status:ok" not in told:
-                    raise BenchError(f"{running.kind.name}: BGSAVE failed")
+                    raise BenchError(f"{server.kind.name}: BGSAVE failed")
                 return
             time.sleep(0.02)
-    raise BenchError(f"{running.kind.name}: BGSAVE does not end")
+    raise BenchError(f"{server.kind.name}: BGSAVE does not end")
 
 
 # Append-only files ----------------------------------------------------------------------------------------------------
 
 
 def measure_aof(
-    kinds: Sequence[ServerProgram], count: int, tell: Callable[[str], None]
+    kinds: Sequence[ServerProgram], count: int, show_status: Callable[[str], None]
 ) -> tuple[list[AofCost], list[PingLatency]]:
-    """SETs of 50 clients for each appendfsync, and the time that so many take to be loaded, when others are watched."""
+    """Measure SET throughput with 50 clients for each `appendfsync`, then the CPU time and latency of
+    loading `count` SETs.
+    """
     found, waits = [], []
     for kind in kinds:
         for fsync in FSYNCS:
-            tell(f"appendfsync {fsync} on {kind.name}")
+            show_status(f"appendfsync {fsync} on {kind.name}")
             options = ("--appendonly", "yes", "--appendfsync", fsync, "--auto-aof-rewrite-percentage", "0")
             with tempfile.TemporaryDirectory(prefix="hashslot-bench-") as name:
-                with start_and_load(Path(name), kind, *_OPTIONS, *options) as running:
-                    writes, _ = load.run(running, REQUESTS["SET"], 1, 1.0 if fsync == "everysec" else 0.25)
+                with start_and_load(Path(name), kind, *_OPTIONS, *options) as server:
+                    writes, _ = load.run(server, REQUESTS["SET"], 1, 1.0 if fsync == "everysec" else 0.25)
                     if fsync == FSYNCS[0]:
-                        with running.connect() as client:
+                        with server.connect() as client:
                             client.execute("FLUSHALL")
                             client.execute_all(generate_keys("string", count))
                 replayed = _measure_load_cpu_s(Path(name), kind, count, *options) if fsync == FSYNCS[0] else 0.0
@@ -242,7 +245,7 @@ def measure_aof(
 
 @dataclass
 class PersistenceResults:
-    """All that was measured. load: of the machine, before. held: our node's loop."""
+    """All persistence results. `load` is the load average before the run; `held` is hashslot's event-loop latency."""
 
     count: int
     load: float
@@ -252,11 +255,11 @@ class PersistenceResults:
     held: list[LoopLatency]
 
     def as_json(self) -> dict[str, Any]:
-        """Each measurement."""
+        """Return all measurements as JSON data."""
         return asdict(self)
 
     def tables(self) -> list[ResultTable]:
-        """What a key costs, how long others wait, the append-only file, and how long the loop is held."""
+        """Return the tables for cost per key, latency, the AOF and event-loop latency."""
         found = [
             _build_cost_table(self.costs),
             _build_latency_table(self.waits),
@@ -265,7 +268,7 @@ class PersistenceResults:
         return [*found, event_loop.build_table(self.held)] if self.held else found
 
     def caption(self) -> str:
-        """How it was measured."""
+        """Return a description of the dataset and the machine."""
         machine = f"{os.cpu_count()} processors ({_read_cpu_model()}), {platform.system()} {platform.release()}"
         text = (
             f"Of {self.count:,} mixed keys half are strings, and collections have {MIXED_ELEMENTS} elements. CPU times are "
@@ -275,20 +278,23 @@ class PersistenceResults:
         return fill(text, 125)
 
 
-def measure(kinds: Sequence[ServerProgram], count: int, tell: Callable[[str], None]) -> PersistenceResults:
-    """Everything, with so many keys. BenchError when a server does not do it."""
+def measure(kinds: Sequence[ServerProgram], count: int, show_status: Callable[[str], None]) -> PersistenceResults:
+    """Run all persistence benchmarks with `count` keys.
+
+    Raises: BenchError if a server fails.
+    """
     before = os.getloadavg()[0]
-    costs, waits = measure_snapshots(kinds, count, tell)
-    appended, replays = measure_aof(kinds, count, tell)
-    held = event_loop.measure(count, tell) if any(kind.name == OURS for kind in kinds) else []
+    costs, waits = measure_snapshots(kinds, count, show_status)
+    appended, replays = measure_aof(kinds, count, show_status)
+    held = event_loop.measure(count, show_status) if any(kind.name == OURS for kind in kinds) else []
     order = [kind.name for kind in kinds]
     return PersistenceResults(
-        count, before, costs, sorted(waits + replays, key=lambda one: order.index(one.server)), appended, held
+        count, before, costs, sorted(waits + replays, key=lambda item: order.index(item.server)), appended, held
     )
 
 
 def _read_cpu_model() -> str:
-    """What the system calls it."""
+    """Return the CPU's model name, or its architecture if that is unavailable."""
     with contextlib.suppress(OSError):
         for line in Path("/proc/cpuinfo").read_text().splitlines():
             if line.startswith("model name"):
@@ -297,14 +303,14 @@ def _read_cpu_model() -> str:
 
 
 def _build_cost_table(found: Sequence[SnapshotCost]) -> ResultTable:
-    servers = list(dict.fromkeys(one.server for one in found))
+    servers = list(dict.fromkeys(item.server for item in found))
     headings = ["keys", *servers, "save", "load"]
     table = ResultTable("CPU microseconds a key, to save / to load", headings)
-    for content in dict.fromkeys(one.content for one in found):
-        by_server = {one.server: one for one in found if one.content == content}
+    for content in dict.fromkeys(item.content for item in found):
+        by_server = {item.server: item for item in found if item.content == content}
         row: list[Cell] = [
             content,
-            *[f"{format_number(one.save_us)} / {format_number(one.load_us)}" for one in by_server.values()],
+            *[f"{format_number(item.save_us)} / {format_number(item.load_us)}" for item in by_server.values()],
         ]
         ours, base = by_server.get(OURS), by_server.get(BASE)
         if ours and base:
@@ -322,16 +328,16 @@ def _build_latency_table(found: Sequence[PingLatency]) -> ResultTable:
     table = ResultTable(
         "Other clients: BGSAVE under load, the load of that file, and the replay of an append-only file", headings
     )
-    for one in found:
-        figures = (one.seconds, one.p99_ms, one.longest_ms, one.grown_mib)
-        table.rows.append([f"{one.server}, {one.during}", *map(format_number, figures)])
+    for item in found:
+        figures = (item.seconds, item.p99_ms, item.longest_ms, item.grown_mib)
+        table.rows.append([f"{item.server}, {item.during}", *map(format_number, figures)])
     return table
 
 
 def _build_aof_table(found: Sequence[AofCost], count: int) -> ResultTable:
     headings = ["", *[f"writes/s, {fsync}" for fsync in FSYNCS], "CPU µs a key to load"]
     table = ResultTable(f"An append-only file: 50 clients, then a start with {count:,} SETs in it", headings)
-    for server in dict.fromkeys(one.server for one in found):
-        own = [one for one in found if one.server == server]
-        table.rows.append([server, *[f"{one.writes:,.0f}" for one in own], format_number(own[0].load_us)])
+    for server in dict.fromkeys(item.server for item in found):
+        own = [item for item in found if item.server == server]
+        table.rows.append([server, *[f"{item.writes:,.0f}" for item in own], format_number(own[0].load_us)])
     return table

@@ -1,4 +1,4 @@
-"""All that one run of the comparison has found, as tables and as JSON."""
+"""The results of one benchmark run, as tables and as JSON."""
 
 from __future__ import annotations
 
@@ -16,16 +16,17 @@ from tests.bench.tables import Cell, ResultTable, format_number, rate_against_ta
 BASE = "redis-server"
 OURS = "hashslot"
 _BUSY = 1.0
-"""A load average from which on servers and redis-benchmark no longer have a processor each on a small machine."""
+"""Above this load average, the server and redis-benchmark no longer have a core each on a small machine."""
 _STARTUP_TARGET = StartupCost(seconds=0.6, mib=100.0)
 _PING_TARGET_MS = 10.0
 
 
 @dataclass
 class BenchReport:
-    """What was measured; a part that was left out is empty. servers: versions by name. load: of the machine, before.
+    """The results of one run. Parts that were skipped are empty.
 
-    rounds: how often requests were measured.
+    `servers` maps names to versions, `load` is the load average before the run, and `rounds` is the number of
+    repetitions.
     """
 
     servers: dict[str, str]
@@ -38,7 +39,7 @@ class BenchReport:
     start: StartupCost | None = None
 
     def tables(self) -> list[ResultTable]:
-        """One for each part that was measured."""
+        """Return the tables for all parts that were measured."""
         found = []
         if self.alone:
             found += [
@@ -57,14 +58,14 @@ class BenchReport:
         return found
 
     def caption(self) -> str:
-        """What was compared, and how."""
+        """Return a description of the servers and the benchmark parameters."""
         servers = ", ".join(f"{name} ({version})" for name, version in self.servers.items())
         busy = " (too busy for ratios to mean much)" if self.load > _BUSY else ""
         rounds = "a single round" if self.rounds == 1 else f"the best of {self.rounds} rounds"
         return f"{servers}; {CLIENTS} clients, {KEYS:,} keys, {rounds}; load average before: {self.load:.1f}{busy}"
 
     def as_json(self) -> dict[str, Any]:
-        """Everything that was measured, each run included."""
+        """Return all measurements as JSON data, including individual runs."""
         return {
             "servers": self.servers,
             "load": self.load,
@@ -73,7 +74,7 @@ class BenchReport:
             "keys": KEYS,
             "speed": _runs_to_json(self.alone, None),
             "speed_with_replica": _runs_to_json(self.replicated, REPLICATED_TARGETS),
-            "memory": [asdict(one) for one in self.memory],
+            "memory": [asdict(item) for item in self.memory],
             "longest_ping_ms": self.pings,
             "six_nodes": self.start and asdict(self.start),
         }
@@ -92,43 +93,47 @@ class BenchReport:
 
 
 def compute_cpu_ratio(results: Results, case: tuple[str, int]) -> float | None:
-    """CPU of one of our requests as a part of what the best of the others needs. None when there is nobody to compare."""
-    costs = {server: runs.best_cpu_us() for (one, server), runs in results.items() if one == case}
+    """Return hashslot's CPU per request divided by that of the best other server, or None if either is missing."""
+    costs = {server: runs.best_cpu_us() for (item, server), runs in results.items() if item == case}
     ours = costs.pop(OURS, None)
     return None if ours is None or not costs else ours / min(costs.values())
 
 
 def _list_cases(results: Results) -> tuple[list[str], list[int]]:
-    """Names of requests and pipeline lengths."""
-    return list(dict.fromkeys(name for (name, _), _ in results)), list(dict.fromkeys(one for (_, one), _ in results))
+    """Return the request names and pipeline depths that occur in `results`."""
+    return list(dict.fromkeys(name for (name, _), _ in results)), list(dict.fromkeys(item for (_, item), _ in results))
 
 
-def _build_cost_table(results: Results, servers: Sequence[str], title: str, bars: Targets | None = None) -> ResultTable:
-    """A row a request: what it costs on each server, then ours as a part of the best of the others, beside its bar."""
+def _build_cost_table(results: Results, servers: Sequence[str], title: str, targets: Targets | None = None) -> ResultTable:
+    """Return a table with one row per request: its CPU cost on each server, and hashslot's ratio rated
+    against its target.
+    """
     names, pipelines = _list_cases(results)
     headings = ["", *servers, *[f"P={pipeline}" for pipeline in pipelines]]
     table = ResultTable(f"{title}, {' / '.join(map(str, pipelines))} at a time", headings)
     for name in names:
         costs = [
-            " / ".join(format_number(results[(name, one), server].best_cpu_us()) for one in pipelines) for server in servers
+            " / ".join(format_number(results[(name, item), server].best_cpu_us()) for item in pipelines)
+            for server in servers
         ]
-        table.rows.append([name, *costs, *[_format_ratio(results, (name, one), bars) for one in pipelines]])
+        table.rows.append([name, *costs, *[_format_ratio(results, (name, item), targets) for item in pipelines]])
     table.note = f"P=: {OURS} as a part of the best of the others, with the most that it may be"
     return table
 
 
-def _format_ratio(results: Results, case: tuple[str, int], bars: Targets | None) -> Cell:
-    part, bar = compute_cpu_ratio(results, case), (bars or REQUESTS[case[0]].targets).get(case[1])
+def _format_ratio(results: Results, case: tuple[str, int], targets: Targets | None) -> Cell:
+    """Return the table cell with hashslot's CPU ratio for `case`, rated against its target if there is one."""
+    part, target = compute_cpu_ratio(results, case), (targets or REQUESTS[case[0]].targets).get(case[1])
     if part is None:
         return "-"
-    return f"{part:.2f}" if bar is None else rate_against_target(part, bar)
+    return f"{part:.2f}" if target is None else rate_against_target(part, target)
 
 
 def _build_throughput_table(results: Results) -> ResultTable:
-    """A row a request: requests per second, ours also as a multiple of redis-server's."""
+    """Return a table of requests per second, with hashslot's also as a multiple of redis-server's."""
     names, pipelines = _list_cases(results)
     servers = [server for server in (BASE, OURS) if ((names[0], pipelines[0]), server) in results]
-    table = ResultTable("Requests per second", ["", *[f"{server}, P={one}" for one in pipelines for server in servers]])
+    table = ResultTable("Requests per second", ["", *[f"{server}, P={item}" for item in pipelines for server in servers]])
     for name in names:
         row = [name]
         for pipeline in pipelines:
@@ -147,7 +152,8 @@ def _build_startup_table(start: StartupCost) -> ResultTable:
     return table
 
 
-def _runs_to_json(results: Results, bars: Targets | None) -> list[dict[str, Any]]:
+def _runs_to_json(results: Results, targets: Targets | None) -> list[dict[str, Any]]:
+    """Return one JSON record per request, pipeline depth and server."""
     return [
         {
             "request": name,
@@ -156,7 +162,7 @@ def _runs_to_json(results: Results, bars: Targets | None) -> list[dict[str, Any]
             "requests_per_second": runs.rps,
             "cpu_us": runs.cpu_us,
             "part_of_best": compute_cpu_ratio(results, (name, pipeline)) if server == OURS else None,
-            "bar": (bars or REQUESTS[name].targets).get(pipeline) if server == OURS else None,
+            "bar": (targets or REQUESTS[name].targets).get(pipeline) if server == OURS else None,
         }
         for ((name, pipeline), server), runs in results.items()
     ]

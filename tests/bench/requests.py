@@ -1,4 +1,4 @@
-"""The requests that are measured, each with what has to be there before, and the bars that they are held to."""
+"""The benchmarked requests, the data that they need, and their performance targets."""
 
 from __future__ import annotations
 
@@ -10,28 +10,30 @@ from tests.bench.client import encode
 from tests.bench.datasets import generate_add_requests
 
 KEYS = 100_000
-"""How many different numbers redis-benchmark puts in the place of `NUMBER`."""
+"""The number of distinct values that redis-benchmark substitutes for `NUMBER`."""
 NUMBER = "__rand_int__"
-"""What redis-benchmark replaces, each time that it stands in a request, by a number of 12 digits."""
+"""redis-benchmark replaces each occurrence of this with a random 12-digit number."""
 
 PIPELINES = (1, 16, 100)
-"""How many requests are sent at a time."""
+"""The pipeline depths that are measured."""
 
 Targets = Mapping[int, float]
-"""By pipeline: what one of our requests may cost at most, as a part of what it costs on the best of the other servers."""
+"""For each pipeline depth, the highest allowed ratio of hashslot's CPU cost to that of the best other server."""
 STRING_TARGETS: Targets = {1: 1.0, 16: 0.5, 100: 0.35}
 COLLECTION_TARGETS: Targets = {1: 1.0, 16: 0.7, 100: 0.5}
 ORDERED_TARGETS: Targets = {1: 1.0, 16: 1.0, 100: 1.0}
 REPLICATED_TARGETS: Targets = {1: 1.0, 16: 0.8, 100: 0.6}
-"""Of all writes while a replica follows."""
+"""Applies to all writes while a replica is attached."""
 
 
 @dataclass(frozen=True)
 class BenchRequest:
-    """One kind of request. bars: by pipeline length. writes: also measured with a replica.
+    """One kind of request.
 
-    weight: how many usual requests it is worth, so that no run takes much longer than another.
-    takes: type and key of the collection that each request takes an element from.
+    Attributes:
+        writes: Also measure it with a replica.
+        weight: Its cost in simple requests, used to give all runs a similar duration.
+        pops_from: The type and key of the collection that each request removes an element from.
     """
 
     name: str
@@ -43,12 +45,13 @@ class BenchRequest:
 
 
 def _split_args(line: str) -> tuple[str, ...]:
+    """Split a request line into arguments, replacing "#" with the random number placeholder."""
     return tuple(line.replace("#", NUMBER).split())
 
 
-def _build_ten_key_request(command: str, *words: str) -> tuple[str, ...]:
-    """Ten keys in one request. They have one hash tag: without, a cluster refuses them (CROSSSLOT)."""
-    return (command, *[word for _ in range(10) for word in words])
+def _build_ten_key_request(command: str, *args: str) -> tuple[str, ...]:
+    """Return `command` with its per-key `args` repeated ten times. The keys need a common hash tag to avoid CROSSSLOT."""
+    return (command, *[arg for _ in range(10) for arg in args])
 
 
 SCRIPT = "return redis.call('GET', KEYS[1])"
@@ -84,17 +87,17 @@ REQUESTS = {
         BenchRequest("LRANGE", _split_args("LRANGE bench:list100 0 99"), ORDERED_TARGETS, weight=6),
     ]
 }
-"""By name, in the order in which they are sent. An S at the end: on one of many small collections, not on one large."""
+"""By name, in the order of execution. A name that ends in S uses many small collections instead of one large one."""
 
 QUICK = ("GET", "SET", "HSETS", "LPUSH", "SADDS", "ZADD", "XADD", "LRANGE")
-"""What is sent for a first look."""
+"""The requests used by --quick."""
 
 SESSION = [b"seen", b"0", b"name", b"somebody", b"mail", b"somebody@example.org", b"cart", b"17", b"lang", b"en"]
-"""The fields of a session, before a request comes for it."""
+"""The initial fields of a session hash."""
 
 
 def generate_setup_requests() -> Iterator[bytes]:
-    """Requests that make what is read: keys, sessions, and two collections of a hundred elements."""
+    """Yield the requests that create the data to be read: strings, sessions, and two collections of 100 elements."""
     yield encode("SCRIPT", "LOAD", SCRIPT)
     yield from generate_add_requests("list", "bench:list100", 100)
     yield from generate_add_requests("zset", "bench:zset100", 100)

@@ -1,4 +1,4 @@
-"""The servers that are compared, each started with cluster mode on, owning all slots, with a replica if one is asked for."""
+"""Start the servers to compare, each in cluster mode and owning all slots, optionally with a replica."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ NAMES = {"redis": "redis-server", "redis8": "redis-server 8", "valkey": "valkey-
 
 @dataclass(frozen=True)
 class ServerProgram:
-    """A server program: `name` for tables, `command` as its arguments begin, `where` to run it."""
+    """A server program: its `name` in tables, the start of its `command` line, and the `directory` to run it in."""
 
     name: str
     command: tuple[str, ...]
@@ -37,7 +37,10 @@ class ServerProgram:
 
 
 def find_real_server(kind: str) -> ServerProgram:
-    """One of the programs that tests/programs.py knows. BenchError when it is not installed."""
+    """Return one of the server programs known to tests/programs.py.
+
+    Raises: BenchError if it is not installed.
+    """
     program = programs.find(kind)
     if program is None:
         raise BenchError(f"{NAMES[kind]} is missing: {programs.INSTALL[kind]}")
@@ -45,20 +48,22 @@ def find_real_server(kind: str) -> ServerProgram:
 
 
 def prepare_hashslot(repository: Path = REPOSITORY) -> ServerProgram:
-    """One node of ours, from a checkout, with its modules compiled as in an installation: a start is measured too."""
-    for floor in ("gossip", "cluster", "node"):
-        compileall.compile_dir(repository / floor, quiet=2)
+    """Return the program for a hashslot node in `repository`, byte-compiling it first because startup
+    time is measured too.
+    """
+    for package in ("gossip", "cluster", "node"):
+        compileall.compile_dir(repository / package, quiet=2)
     return ServerProgram("hashslot", (sys.executable, "-m", "hashslot", "node"), repository)
 
 
 def read_memory_bytes(process: psutil.Process) -> int:
-    """Proportional set size where the system tells, else resident set size."""
+    """Return the proportional set size if the system reports it, otherwise the resident set size."""
     full = process.memory_full_info()
     return int(getattr(full, "pss", 0) or full.rss)
 
 
 class BenchServer:
-    """A server that runs. Times are CPU seconds since its start, sizes bytes. replica: what follows it."""
+    """A running server. Times are CPU seconds since it started, and sizes are bytes. `replica` is its replica, if any."""
 
     def __init__(self, kind: ServerProgram, port: int, process: subprocess.Popen[bytes], log: Path) -> None:
         self.kind = kind
@@ -68,23 +73,23 @@ class BenchServer:
         self._log = log
         self._psutil = psutil.Process(process.pid)
         self.listened_cpu_s = 0.0
-        """Its CPU time when it began to listen: what comes then, until it answers, is the loading of its data."""
+        """Its CPU time when it started listening. Time after that, until it answers, is spent loading data."""
 
     def connect(self, timeout_s: float = 60.0) -> BenchClient:
         return BenchClient(self.port, self.kind.name, timeout_s)
 
-    def execute(self, *words: str | bytes | int) -> Any:
-        """The reply to one request, on a connection of its own."""
+    def execute(self, *args: str | bytes | int) -> Any:
+        """Send one request on a new connection, and return the reply."""
         with self.connect() as client:
-            return client.execute(*words)
+            return client.execute(*args)
 
     def info(self, section: str) -> dict[str, str]:
-        """The fields of one section of INFO."""
+        """Return the fields of one INFO section."""
         lines = self.execute("INFO", section).decode().splitlines()
         return {name: value for name, colon, value in (line.partition(":") for line in lines) if colon}
 
     def read_cpu_s(self) -> float:
-        """User and system time of all its threads: from the scheduler in ns where Linux tells, else in clock ticks."""
+        """Return the user and system time of all threads: with ns precision on Linux, otherwise in clock ticks."""
         try:
             tasks = list(Path(f"/proc/{self.process.pid}/task").iterdir())
             return sum(int((task / "schedstat").read_text().split()[0]) for task in tasks) / 1e9
@@ -96,7 +101,7 @@ class BenchServer:
         return read_memory_bytes(self._psutil)
 
     def read_memory_with_children(self) -> int:
-        """That of its child processes included: a fork that saves."""
+        """Return the memory of the server and its child processes, such as a fork that is saving."""
         found = self.read_memory_bytes()
         for child in self._psutil.children():
             with contextlib.suppress(psutil.Error):
@@ -104,14 +109,14 @@ class BenchServer:
         return found
 
     def count_error_replies(self) -> int:
-        """Error replies since the start (INFO total_error_replies)."""
+        """Return the number of error replies since startup (INFO total_error_replies)."""
         stats = self.info("stats")
         if "total_error_replies" not in stats:
             raise BenchError(f"{self.kind.name}: INFO stats does not tell total_error_replies")
         return int(stats["total_error_replies"])
 
     def wait_until_listening(self) -> None:
-        """Look a thousand times a second, to know what it had taken at that moment."""
+        """Poll the port every millisecond, and record the server's CPU time at the moment it starts listening."""
         deadline = time.monotonic() + START_TIMEOUT_S
         while time.monotonic() < deadline and self.process.poll() is None:
             with socket.socket() as probe:
@@ -121,7 +126,10 @@ class BenchServer:
         self.listened_cpu_s = self.read_cpu_s()
 
     def wait_until(self, what: str, holds: Callable[[], bool]) -> None:
-        """Wait for something that will be so soon. BenchError with the end of its log when it is not."""
+        """Wait until `holds()` is true.
+
+        Raises: BenchError, with `what` and the end of the server's log, on a timeout or if the server exits.
+        """
         deadline = time.monotonic() + START_TIMEOUT_S
         while time.monotonic() < deadline and self.process.poll() is None:
             with contextlib.suppress(OSError, BenchError):
@@ -132,11 +140,11 @@ class BenchServer:
         raise BenchError(f"{self.kind.name}: never {what}. The end of its log:\n{tail}")
 
     def wait_until_loaded(self) -> None:
-        """Return when it serves."""
+        """Wait until the server answers PING."""
         self.wait_until("answers PING", lambda: bool(self.execute("PING") == b"PONG"))
 
     def wait_until_replicated(self) -> None:
-        """Return when the replica, if there is one, has all writes so far."""
+        """Wait until the replica, if there is one, has all writes so far."""
         if self.replica is None:
             return
         with self.connect() as client:
@@ -156,7 +164,7 @@ def _terminate(process: subprocess.Popen[bytes]) -> None:
 
 
 def find_free_ports(count: int = 1) -> int:
-    """First of `count` free ports in a row, with those of their cluster buses, 10000 above, free as well."""
+    """Return the first of `count` consecutive free ports whose bus ports (plus 10000) are also free."""
     source = random.SystemRandom()
     for _ in range(100):
         first = source.randrange(20_000, 22_700)
@@ -170,7 +178,7 @@ def find_free_ports(count: int = 1) -> int:
 
 @contextlib.contextmanager
 def _start_cluster_node(kind: ServerProgram) -> Iterator[BenchServer]:
-    """A server of this kind on a free port, in a directory of its own."""
+    """Start a server in cluster mode on a free port, in a temporary directory."""
     with tempfile.TemporaryDirectory(prefix="hashslot-bench-") as folder:
         options = ["--cluster-enabled", "yes", "--save", "", "--appendonly", "no", "--repl-diskless-sync-delay", "0"]
         with start_and_load(Path(folder), kind, *options) as running:
@@ -179,7 +187,7 @@ def _start_cluster_node(kind: ServerProgram) -> Iterator[BenchServer]:
 
 @contextlib.contextmanager
 def start_and_load(folder: Path, kind: ServerProgram, *options: str) -> Iterator[BenchServer]:
-    """A server on a free port that has its data in this folder; it has loaded what was there."""
+    """Start a server on a free port with its data in `folder`, and yield it once it has loaded that data."""
     with start_without_waiting(folder, kind, *options) as running:
         running.wait_until_loaded()
         yield running
@@ -187,7 +195,7 @@ def start_and_load(folder: Path, kind: ServerProgram, *options: str) -> Iterator
 
 @contextlib.contextmanager
 def start_without_waiting(folder: Path, kind: ServerProgram, *options: str) -> Iterator[BenchServer]:
-    """The same as soon as it listens."""
+    """Start a server on a free port with its data in `folder`, and yield it as soon as it listens."""
     port, log = find_free_ports(), folder / "log"
     environment = dict(os.environ)
     if kind.directory is not None:
@@ -206,7 +214,7 @@ def start_without_waiting(folder: Path, kind: ServerProgram, *options: str) -> I
 
 
 def read_version(kind: ServerProgram) -> str:
-    """What a server of this kind says that it is: its version; for a node of ours, the engine."""
+    """Start a server and return its version, or the engine in use for hashslot."""
     with _start_cluster_node(kind) as running:
         server = running.info("server")
         return f"engine {server['engine']}" if "engine" in server else server.get("valkey_version", server["redis_version"])
@@ -214,9 +222,11 @@ def read_version(kind: ServerProgram) -> str:
 
 @contextlib.contextmanager
 def start_servers(kinds: Sequence[ServerProgram], replica: bool = False) -> Iterator[list[BenchServer]]:
-    """A server of each kind, which serves all slots. replica: another of its kind follows each. BenchError otherwise.
+    """Start one server of each kind, each serving all slots, and with `replica` a replica for each.
 
-    They start at the same time: a primary of Redis takes two seconds until it serves.
+    They start concurrently, because a Redis primary waits two seconds before it serves.
+
+    Raises: BenchError if one fails to start.
     """
     with contextlib.ExitStack() as stack:
         servers = [stack.enter_context(_start_cluster_node(kind)) for kind in kinds]
@@ -238,7 +248,10 @@ def _is_serving(running: BenchServer) -> bool:
 
 
 def _attach_replica(primary: BenchServer) -> None:
-    """Make its other node, which has met it, its replica. BenchError when that is not in sync soon."""
+    """Make the primary's second node, which has already met it, its replica.
+
+    Raises: BenchError if it does not sync in time.
+    """
     replica, name = primary.replica, primary.execute("CLUSTER", "MYID")
     assert replica is not None
     replica.wait_until("knows its primary", lambda: bool(replica.execute("CLUSTER", "REPLICATE", name) == b"OK"))

@@ -1,8 +1,7 @@
-"""How long others wait: while one client sends a million SETs at once, and while one request does something to a million
-elements (freeing, storing, drawing for the first time).
+"""How long other clients wait during a pipeline of a million SETs, and during one request on a million elements.
 
-Another connection sends PING after PING; what counts is the longest that one of them took, until what a request left
-behind for later is done too.
+Such requests free a collection, store a result, or sample a collection for the first time. A second connection sends
+PINGs continuously. The result is the slowest PING, up to the end of any background work that the request started.
 """
 
 from __future__ import annotations
@@ -25,12 +24,15 @@ from tests.bench.tables import ResultTable
 PIPELINE_TIMEOUT_S = 120
 
 _AFTERWARDS_S = 1.0
-"""How long after the reply the PINGs go on."""
+"""How long the PINGs continue after the reply."""
 
 
 @dataclass(frozen=True)
 class StallCase:
-    """One request on a big collection of this type. before: what prepares it, unmeasured. after: done when measured."""
+    """One request on a large collection of type `kind`.
+
+    The requests in `before` and `after` set up and clean up, unmeasured.
+    """
 
     name: str
     kind: str
@@ -59,7 +61,7 @@ STEPS = [
 
 
 class _PingProbe:
-    """The PINGs of one connection, in a thread, within `with`. longest_ms: the longest that one of them took."""
+    """A context manager that sends PINGs from a thread. `longest_ms` is the slowest one."""
 
     def __init__(self, running: BenchServer) -> None:
         self._client = running.connect()
@@ -90,9 +92,9 @@ class _PingProbe:
 
 
 def measure_during_pipeline(
-    kinds: Sequence[ServerProgram], count: int, turns: int, tell: Callable[[str], None]
+    kinds: Sequence[ServerProgram], count: int, runs: int, show_status: Callable[[str], None]
 ) -> dict[str, float]:
-    """By server: the longest PING, in ms, while `redis-cli --pipe` sends so many SETs. The median of some turns."""
+    """Return the slowest PING in ms per server while `redis-cli --pipe` sends `count` SETs, as the median of `runs` runs."""
     program = shutil.which("redis-cli")
     if program is None:
         raise BenchError("redis-cli is missing: apt-get install redis-tools")
@@ -102,15 +104,16 @@ def measure_during_pipeline(
         with start_servers(kinds) as servers:
             for running in servers:
                 name = running.kind.name
-                tell(f"PINGs during {count:,} SETs on {name}")
+                show_status(f"PINGs during {count:,} SETs on {name}")
                 command = [program, "-h", "127.0.0.1", "-p", str(running.port), "--pipe"]
-                longest[name] = statistics.median(_measure_longest_ping(running, command, requests) for _ in range(turns))
+                longest[name] = statistics.median(_measure_longest_ping(running, command, requests) for _ in range(runs))
                 if (held := running.execute("DBSIZE")) != count:
                     raise BenchError(f"{name}: {count} keys were set, {held} are there")
     return longest
 
 
 def _measure_longest_ping(running: BenchServer, command: Sequence[str], requests: IO[bytes]) -> float:
+    """Run `command` with `requests` as its input, and return the slowest PING during it, in ms."""
     requests.seek(0)
     with _PingProbe(running) as pings:
         done = subprocess.run(command, stdin=requests, capture_output=True, text=True, timeout=PIPELINE_TIMEOUT_S)
@@ -119,27 +122,31 @@ def _measure_longest_ping(running: BenchServer, command: Sequence[str], requests
     return pings.longest_ms
 
 
-# One request on a big collection --------------------------------------------------------------------------------------
+# One request on a large collection ------------------------------------------------------------------------------------
 
 Stalls = dict[tuple[str, str], tuple[float, float]]
-"""Milliseconds by step and server: that the request took, and that the longest PING meanwhile did."""
+"""(request duration, slowest PING) in ms, by (case, server)."""
 
 
-def measure(kinds: Sequence[ServerProgram], size: int, tell: Callable[[str], None]) -> Stalls:
-    """Every step on collections of `size` elements. BenchError on an error reply."""
-    found: Stalls = {}
+def measure(kinds: Sequence[ServerProgram], size: int, show_status: Callable[[str], None]) -> Stalls:
+    """Measure every case on collections of `size` elements.
+
+    Raises: BenchError on an error reply.
+    """
+    result: Stalls = {}
     for kind in kinds:
         with start_servers([kind]) as (running,):
             for name in ADD_COMMANDS:
-                tell(f"{size:,} elements in a {name} on {kind.name}")
+                show_status(f"{size:,} elements in a {name} on {kind.name}")
                 fill(running, name, f"{{s}}:{name}", size)
             for step in STEPS:
-                tell(f"{step.name} on {kind.name}")
-                found[step.name, kind.name] = _measure_case(running, step)
-    return found
+                show_status(f"{step.name} on {kind.name}")
+                result[step.name, kind.name] = _measure_case(running, step)
+    return result
 
 
 def _measure_case(running: BenchServer, step: StallCase) -> tuple[float, float]:
+    """Run one case, and return the request's duration and the slowest PING, in ms."""
     with running.connect(300.0) as client:
         for words in step.before:
             client.execute(*words.split())
@@ -156,16 +163,16 @@ def _measure_case(running: BenchServer, step: StallCase) -> tuple[float, float]:
 
 
 def build_table(stalls: Stalls, servers: Sequence[str], size: int) -> ResultTable:
-    """A row a step, for each server what the request took and what the longest PING did."""
+    """Return a table with one row per case, and each server's request duration and slowest PING."""
     headings = ["request", *[f"{server}{what}" for server in servers for what in ("", ", PING")]]
-    found = ResultTable(f"milliseconds on {size:,} elements", headings, note="PING: the longest that another client waited")
+    result = ResultTable(f"milliseconds on {size:,} elements", headings, note="PING: the longest that another client waited")
     for step in STEPS:
-        found.rows.append([step.name, *[f"{ms:,.1f}" for server in servers for ms in stalls[step.name, server]]])
-    return found
+        result.rows.append([step.name, *[f"{ms:,.1f}" for server in servers for ms in stalls[step.name, server]]])
+    return result
 
 
 def as_json(stalls: Stalls) -> list[dict[str, object]]:
-    """Each measurement."""
+    """Return one JSON record per measurement."""
     return [
         {"request": name, "server": server, "request_ms": took, "ping_ms": longest}
         for (name, server), (took, longest) in stalls.items()

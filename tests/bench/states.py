@@ -1,4 +1,4 @@
-"""What requests cost our node while something is out of the ordinary: somebody watches keys, waits for them, or listens."""
+"""The cost of requests while other clients watch keys, block or subscribe, or while special settings are on."""
 
 from __future__ import annotations
 
@@ -19,7 +19,11 @@ PIPELINE = 16
 
 @dataclass(frozen=True)
 class NodeCondition:
-    """asked: requests of a client that then stays, with | between them. begin, end: another one's, before and after."""
+    """A condition to measure under.
+
+    `requests` (separated by "|") are sent by a client that stays connected. Another client sends `begin` before and
+    `end` after.
+    """
 
     name: str
     requests: str = "PING"
@@ -27,8 +31,9 @@ class NodeCondition:
     end: str = "PING"
 
 
-def _create_setting_condition(name: str, setting: str, meanwhile: str, usual: str) -> NodeCondition:
-    return NodeCondition(name, begin=f"CONFIG SET {setting} {meanwhile}", end=f"CONFIG SET {setting} {usual}")
+def _create_setting_condition(name: str, setting: str, value: str, default: str) -> NodeCondition:
+    """Return a condition in which `setting` has the value `value`, and is reset to `default` afterwards."""
+    return NodeCondition(name, begin=f"CONFIG SET {setting} {value}", end=f"CONFIG SET {setting} {default}")
 
 
 STATES = [
@@ -47,37 +52,37 @@ STATES = [
 ]
 
 Costs = dict[tuple[str, str], float]
-"""Microseconds of CPU by state and request."""
+"""CPU microseconds by (condition, request)."""
 
 
-def measure(kind: ServerProgram, rounds: int, tell: Callable[[str], None]) -> Costs:
-    """Medians of some rounds on one server."""
-    found: dict[tuple[str, str], list[float]] = {}
-    with start_servers([kind]) as (running,), running.connect() as other:
+def measure(kind: ServerProgram, rounds: int, show_status: Callable[[str], None]) -> Costs:
+    """Return the median cost under each condition over `rounds` rounds, on one server."""
+    result: dict[tuple[str, str], list[float]] = {}
+    with start_servers([kind]) as (server,), server.connect() as other:
         other.execute_all(generate_setup_requests())
         for number in range(rounds):
             for state in STATES:
-                tell(f"round {number + 1}/{rounds}: {state.name}")
+                show_status(f"round {number + 1}/{rounds}: {state.name}")
                 other.execute(*shlex.split(state.begin))
-                with running.connect() as client:
+                with server.connect() as client:
                     client.send_without_waiting(
                         [encode(*request.split()) for request in ("HELLO 3|" + state.requests).split("|")]
                     )
                     for name in MEASURED_REQUESTS:
-                        cost = run(running, REQUESTS[name], PIPELINE, 1.0)[1]
-                        found.setdefault((state.name, name), []).append(cost)
+                        cost = run(server, REQUESTS[name], PIPELINE, 1.0)[1]
+                        result.setdefault((state.name, name), []).append(cost)
                 other.execute(*shlex.split(state.end))
-    return {case: statistics.median(costs) for case, costs in found.items()}
+    return {case: statistics.median(costs) for case, costs in result.items()}
 
 
 def build_table(costs: Costs) -> ResultTable:
-    """A row a state."""
-    found = ResultTable(f"CPU microseconds a request, {PIPELINE} at a time, while", ["", *MEASURED_REQUESTS])
+    """Return a table with one row per condition."""
+    result = ResultTable(f"CPU microseconds a request, {PIPELINE} at a time, while", ["", *MEASURED_REQUESTS])
     for state in STATES:
-        found.rows.append([state.name, *[format_number(costs[state.name, name]) for name in MEASURED_REQUESTS]])
-    return found
+        result.rows.append([state.name, *[format_number(costs[state.name, name]) for name in MEASURED_REQUESTS]])
+    return result
 
 
 def as_json(costs: Costs) -> Sequence[dict[str, object]]:
-    """Each figure."""
+    """Return one JSON record per measurement."""
     return [{"state": state, "request": name, "cpu_us": cost} for (state, name), cost in costs.items()]

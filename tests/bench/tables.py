@@ -1,4 +1,4 @@
-"""Tables that a terminal and a page of documentation can show."""
+"""Result tables that render to a terminal or to Markdown."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from rich.table import Table as Grid
 
 @dataclass(frozen=True)
 class RatedValue:
-    """A figure with the bar that it must not be above."""
+    """A formatted value with its target, and whether the target is met."""
 
     text: str
     met: bool
@@ -21,21 +21,24 @@ class RatedValue:
 Cell = str | RatedValue
 
 
-def rate_against_target(value: float, bar: float, form: str = ".2f") -> RatedValue:
-    """A figure beside its bar. As it is shown, so it is judged: what rounds to the bar meets it."""
-    shown, limit = f"{value:{form}}", f"{bar:{form}}"
-    met = float(shown.replace(",", "")) <= bar
-    return RatedValue(f"{shown} {'≤' if met else '>'} {limit}", met)
+def rate_against_target(value: float, target: float, form: str = ".2f") -> RatedValue:
+    """Format `value` beside its upper limit `target`.
+
+    The rounded value is compared, so one that rounds to the target meets it.
+    """
+    text, limit = f"{value:{form}}", f"{target:{form}}"
+    met = float(text.replace(",", "")) <= target
+    return RatedValue(f"{text} {'≤' if met else '>'} {limit}", met)
 
 
 def format_number(value: float) -> str:
-    """Three digits that count, no more."""
+    """Format `value` with about three significant digits."""
     return f"{value:,.0f}" if value >= 100 else f"{value:.1f}" if value >= 10 else f"{value:.2f}"
 
 
 @dataclass
 class ResultTable:
-    """Headings and rows. The first column names things, all others hold figures."""
+    """A table whose first column holds labels and whose other columns hold numbers."""
 
     title: str
     headings: Sequence[str]
@@ -43,16 +46,16 @@ class ResultTable:
     note: str = ""
 
     def to_rich_table(self) -> Grid:
-        """For a terminal: what misses its bar is red."""
+        """Render the table for a terminal, with missed targets in red."""
         grid = Grid(title=self.title, caption=self.note)
-        for place, heading in enumerate(self.headings):
-            grid.add_column(heading, justify="right" if place else "left")
+        for index, heading in enumerate(self.headings):
+            grid.add_column(heading, justify="right" if index else "left")
         for row in self.rows:
             grid.add_row(*[_format_for_terminal(cell) for cell in row])
         return grid
 
     def to_markdown(self) -> str:
-        """For a page: what misses its bar is bold."""
+        """Render the table as Markdown, with missed targets in bold."""
         lines = [self.headings, ["---", *["---:"] * (len(self.headings) - 1)]]
         lines += [[_format_for_markdown(cell) for cell in row] for row in self.rows]
         body = "\n".join(f"| {' | '.join(line)} |" for line in lines)
@@ -63,7 +66,7 @@ END = "<!-- end of tables -->\n"
 
 
 def write_page(page: Path, text: str, command: str = "python -m tests.bench --page") -> None:
-    """Put this in the place of what stands in a page behind the mark that names this command."""
+    """Replace the section of `page` between the marker that names `command` and the end marker with `text`."""
     begin = f"<!-- tables: {command} -->\n"
     before, _, rest = page.read_text(encoding="utf-8").partition(begin)
     _, end, after = rest.partition(END)

@@ -1,4 +1,4 @@
-"""Our node and redis-server as processes, with nothing but bytes between them and a test."""
+"""Fixtures that run hashslot and redis-server as processes, and exchange raw bytes with them."""
 
 from __future__ import annotations
 
@@ -27,32 +27,32 @@ class RawServer:
         return socket.create_connection(("127.0.0.1", self.port), timeout=TIMEOUT_S)
 
     def exchange(self, *chunks: bytes) -> bytes:
-        """Send chunks on a new connection; everything that comes back until the server closes it.
+        """Send `chunks` on a new connection, and return everything received until the server closes it.
 
-        TimeoutError when it stays open.
+        Raises: TimeoutError if the connection stays open.
         """
-        with self.connect() as plain:
-            plain.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-            # A server that closes with bytes unread resets the connection, perhaps while we still send.
+        with self.connect() as sock:
+            sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+            # A server that closes with unread input resets the connection, possibly while we are still sending.
             with contextlib.suppress(ConnectionError):
                 for number, chunk in enumerate(chunks):
                     if number:
                         time.sleep(0.01)
-                    plain.sendall(chunk)
-            return self.read_until_closed(plain)
+                    sock.sendall(chunk)
+            return self.read_until_closed(sock)
 
     @staticmethod
-    def read_until_closed(plain: socket.socket) -> bytes:
+    def read_until_closed(sock: socket.socket) -> bytes:
         answer = bytearray()
         with contextlib.suppress(ConnectionError):
-            while chunk := plain.recv(65_536):
+            while chunk := sock.recv(65_536):
                 answer += chunk
         return bytes(answer)
 
 
 @contextlib.contextmanager
 def run_server(kind: str, password: str = "") -> Iterator[RawServer]:
-    """A server until the block ends."""
+    """Run a server for the duration of the block."""
     with start(kind, password=password) as server:
         yield RawServer(kind, server.port)
 

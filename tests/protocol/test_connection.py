@@ -1,4 +1,4 @@
-"""One client's connection on a transport and a node that do as the test says: order, waiting, errors, limits, ends."""
+"""`Connection` against a fake transport and node: reply order, waiting, errors, limits and closing."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ from hashslot.node.net.server import NodeServer as NodeServer
 
 
 class FakeTransport(asyncio.Transport):
-    """Keeps what was written. `unread` is what the peer has not taken yet."""
+    """Records what is written. `unread` is the simulated size of the write buffer."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -64,7 +64,7 @@ class FakeTransport(asyncio.Transport):
 
 
 class FakeLoop:
-    """Calls what was put off when the test says so."""
+    """Collects scheduled callbacks, and runs them when the test calls `run_pending`."""
 
     def __init__(self) -> None:
         self.soon: list[Callable[[], None]] = []
@@ -78,7 +78,7 @@ class FakeLoop:
 
 
 class FakeExecutor(Executor):
-    """The real one as far as it goes over requests; it knows no command, so each comes to `execute`."""
+    """The real request loop with an empty command table, so that every request reaches the fake node's `execute`."""
 
     def __init__(self, node: Any) -> None:
         self._node, self._context, self._spellings = node, node.context, {}
@@ -91,9 +91,11 @@ class FakeExecutor(Executor):
 
 
 class FakeNode:
-    """Runs a few commands of its own: ECHO answers its argument, LATER and BLOCK a Deferred that the test resolves,
-    FAIL with an error, CRASH with a bug, QUIET with nothing, AUTH authenticates, QUIT closes; all wait while
-    `paused`."""
+    """A node with a few test commands. All of them are postponed while `paused` is set.
+
+    ECHO returns its argument. LATER and BLOCK return a `Deferred` that the test resolves. FAIL returns an error, CRASH
+    raises an exception, QUIET sends no reply, AUTH authenticates and QUIT closes.
+    """
 
     def __init__(self) -> None:
         self.stats = Stats()
@@ -198,7 +200,7 @@ class FakeServer:
 
 
 class ClientHarness:
-    """A connected client."""
+    """A client connected to a fake server."""
 
     def __init__(self, server: FakeServer | None = None) -> None:
         self.server = server or FakeServer()
@@ -208,20 +210,20 @@ class ClientHarness:
         self.connection.connection_made(self.transport)
 
     def send(self, *requests: str | bytes) -> None:
-        """All in one chunk: text as a request's words, bytes as they are."""
+        """Feed `requests` as one chunk. A str is split into arguments and encoded; bytes are sent unchanged."""
         chunks = [
-            one if isinstance(one, bytes) else encode_request([word.encode() for word in one.split()]) for one in requests
+            item if isinstance(item, bytes) else encode_request([arg.encode() for arg in item.split()]) for item in requests
         ]
         self.connection.data_received(b"".join(chunks))
 
     def take_output(self) -> bytes:
-        """What was written since the last time."""
+        """Return and clear everything written so far."""
         written = b"".join(self.transport.writes)
         self.transport.writes.clear()
         return written
 
     def ended(self) -> str:
-        """ "closed", "aborted", or "" for neither."""
+        """Return "closed", "aborted", or "" if the connection is open."""
         return self.transport.ended
 
     def resolve(self, name: str, value: object = "OK") -> None:
@@ -239,7 +241,7 @@ def wire() -> ClientHarness:
 
 
 def connect_unauthenticated() -> ClientHarness:
-    """A client that has not authenticated."""
+    """Return a client that has not authenticated."""
     server = FakeServer()
     server.node.password = True
     return ClientHarness(server)
@@ -255,7 +257,7 @@ def test_a_chunk_is_answered_in_one_write(wire: ClientHarness) -> None:
     assert len(wire.node.ran) == 4
 
 
-def test_others_have_their_turn_before_the_end_of_a_long_pipeline(wire: ClientHarness) -> None:
+def test_long_pipeline_yields_to_other_clients(wire: ClientHarness) -> None:
     words = [f"ECHO {number}" for number in range(1000)]
     wire.send(*words[:100], "BLOCK x", *words[100:])
     assert wire.take_output() == encode_bulks(map(str, range(100))) and not wire.transport.reading
@@ -267,7 +269,7 @@ def test_others_have_their_turn_before_the_end_of_a_long_pipeline(wire: ClientHa
     assert wire.take().endswith(encode_bulks(["998", "999"])) and wire.transport.reading
 
 
-def test_of_long_replies_only_some_are_made_in_a_turn(wire: ClientHarness) -> None:
+def test_large_replies_are_spread_over_several_iterations(wire: ClientHarness) -> None:
     text = "x" * 100_000
     wire.send(*[f"ECHO {text}"] * 200)
     assert len(wire.take_output()) < 5_000_000
@@ -286,7 +288,7 @@ def test_half_a_request_is_not_answered(wire: ClientHarness) -> None:
 
 
 class FakeLeaseCluster:
-    """A cluster that says whether clients may be served, behind a real guard."""
+    """A cluster state machine whose lease the test controls, with a real `LeaseGuard`."""
 
     def __init__(self) -> None:
         self.serves_until_ms: int | None = None
@@ -303,24 +305,25 @@ class FakeLeaseCluster:
         self.guard.refresh()
 
     def expire_lease(self) -> None:
-        """The node slept past its lease."""
+        """Simulate a node that was suspended past the end of its lease."""
         self.serves_until_ms = 0
         self.guard.lease_end_ns = self.guard.reply_until_ns = 0
 
     def renew_lease(self, owned: int) -> None:
+        """Renew the lease, with `owned` as the node's slot bitmap."""
         self.serves_until_ms, self.owned = None, owned
         self.guard.refresh()
         assert self.guard.lease_end_ns == FOREVER_NS
 
     def lose_confirmation(self) -> None:
-        """What was written is not covered."""
+        """Make write confirmation overdue."""
         self.reply_deadline_ms = 0
         self.guard.refresh()
 
 
 @pytest.mark.parametrize("end", ["it has left", "it takes too long"])
-def test_replies_of_writes_wait_until_the_stream_has_left(end: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    """A replica does not read: what is still here would be lost with this process, and nobody has been told of it."""
+def test_write_replies_wait_until_the_stream_is_sent(end: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    """If a replica is not reading, unsent data would die with this process, so it must not be acknowledged."""
     lease, server = FakeLeaseCluster(), FakeServer()
     server.guard = lease.guard
     wire = ClientHarness(server)
@@ -339,8 +342,8 @@ def test_replies_of_writes_wait_until_the_stream_has_left(end: str, monkeypatch:
 
 
 @pytest.mark.parametrize("replaced", [False, True])
-def test_replies_that_wait_for_the_stream_do_not_leave_after_a_sleep(replaced: bool) -> None:
-    """SIGSTOP between a write and the end of its loop turn: what was written may be lost."""
+def test_delayed_replies_are_withheld_after_a_suspension(replaced: bool) -> None:
+    """After SIGSTOP between a write and the end of its iteration, the write may be lost."""
     lease, server = FakeLeaseCluster(), FakeServer()
     server.guard = lease.guard
     wire = ClientHarness(server)
@@ -359,7 +362,7 @@ def test_replies_that_wait_for_the_stream_do_not_leave_after_a_sleep(replaced: b
 
 
 @pytest.mark.parametrize("replaced", [False, True])
-def test_replies_of_writes_that_are_not_covered_wait_in_their_order(replaced: bool) -> None:
+def test_replies_to_unconfirmed_writes_wait_in_order(replaced: bool) -> None:
     lease, server = FakeLeaseCluster(), FakeServer()
     server.guard = lease.guard
     wire, reader = ClientHarness(server), ClientHarness(server)
@@ -391,7 +394,7 @@ def test_replies_of_writes_that_are_not_covered_wait_in_their_order(replaced: bo
     assert not lease.again
 
 
-def test_a_look_may_show_that_writes_are_covered_or_the_lease_is_over() -> None:
+def test_lease_check_can_confirm_writes_or_drop_the_connection() -> None:
     for ok in (True, False):
         lease, server = FakeLeaseCluster(), FakeServer()
         server.guard = lease.guard
@@ -405,7 +408,7 @@ def test_a_look_may_show_that_writes_are_covered_or_the_lease_is_over() -> None:
         assert not lease.again
 
 
-def test_a_replica_gets_the_stream_while_writes_are_not_covered() -> None:
+def test_replica_receives_the_stream_while_writes_are_unconfirmed() -> None:
     lease, server = FakeLeaseCluster(), FakeServer()
     server.guard = lease.guard
     replica = ClientHarness(server)
@@ -433,7 +436,7 @@ def test_errors_are_not_written_while_replies_are_off(wire: ClientHarness) -> No
 
 
 @pytest.mark.parametrize("name", ["CRASH", "STRANGE"])
-def test_a_bug_answers_an_error_and_the_next_request_runs(wire: ClientHarness, name: str) -> None:
+def test_internal_error_gets_an_error_reply_and_the_next_request_runs(wire: ClientHarness, name: str) -> None:
     wire.send("ECHO a", name, "ECHO b")
     assert wire.take_output() == b"$1\r\na\r\n-ERR internal error, see the log of this node\r\n$1\r\nb\r\n"
     assert wire.node.ran[-2:] == ["abandoned", "ECHO b"]
@@ -445,7 +448,7 @@ def test_protocol_may_change_within_a_chunk(wire: ClientHarness) -> None:
     assert wire.take_output() == b"$-1\r\n+OK\r\n_\r\n"
 
 
-def test_replies_leave_behind_the_stream_that_they_acknowledge(wire: ClientHarness) -> None:
+def test_replies_are_sent_after_the_replication_stream(wire: ClientHarness) -> None:
     replication = wire.node.replication
     replication.is_feeding = True
     wire.send("ECHO a")
@@ -459,7 +462,7 @@ def test_replies_leave_behind_the_stream_that_they_acknowledge(wire: ClientHarne
     assert wire.take_output() == encode_bulks("abc") + b">message"
 
 
-def test_what_stands_before_a_late_reply_leaves_behind_the_stream_too(wire: ClientHarness) -> None:
+def test_replies_before_a_deferred_reply_also_wait_for_the_stream(wire: ClientHarness) -> None:
     """SET and WAIT in one chunk."""
     wire.node.replication.is_feeding = wire.node.replication.has_unflushed_data = True
     wire.send("ECHO a", "BLOCK x", "ECHO b")
@@ -471,8 +474,8 @@ def test_what_stands_before_a_late_reply_leaves_behind_the_stream_too(wire: Clie
     assert wire.take_output() == encode_bulks("xb")
 
 
-def test_a_blocked_client_is_answered_behind_the_stream_that_its_request_has_added_to(wire: ClientHarness) -> None:
-    """BLPOP, served by another's push: its pop is in the stream of this turn."""
+def test_unblocked_client_is_answered_after_the_stream_with_its_write(wire: ClientHarness) -> None:
+    """When another client's push serves a BLPOP, the pop is part of this iteration's stream."""
     wire.node.replication.is_feeding = True
     wire.send("BLOCK x")
     wire.node.replication.has_unflushed_data = True
@@ -483,7 +486,7 @@ def test_a_blocked_client_is_answered_behind_the_stream_that_its_request_has_add
 
 
 @pytest.mark.parametrize("how", ["aborted", "lost"])
-def test_nothing_leaves_for_a_connection_that_ended_in_the_same_turn(wire: ClientHarness, how: str) -> None:
+def test_delayed_replies_are_dropped_if_the_connection_ends_in_the_same_iteration(wire: ClientHarness, how: str) -> None:
     wire.node.replication.is_feeding = wire.node.replication.has_unflushed_data = True
     wire.send("ECHO a")
     if how == "aborted":
@@ -494,7 +497,7 @@ def test_nothing_leaves_for_a_connection_that_ended_in_the_same_turn(wire: Clien
     assert wire.take_output() == b""
 
 
-def test_a_connection_is_closed_behind_the_stream_too(wire: ClientHarness) -> None:
+def test_connection_closes_only_after_the_stream_is_sent(wire: ClientHarness) -> None:
     wire.node.replication.is_feeding = wire.node.replication.has_unflushed_data = True
     wire.send("ECHO a", "QUIT")
     assert not wire.ended()
@@ -510,10 +513,10 @@ def test_bytes_are_counted(wire: ClientHarness) -> None:
     assert stats.net_output_bytes == len(wire.take_output())
 
 
-# Replies that come later ----------------------------------------------------------------------------------------------
+# Deferred replies -----------------------------------------------------------------------------------------------------
 
 
-def test_replies_keep_their_order_behind_one_that_is_late(wire: ClientHarness) -> None:
+def test_replies_keep_their_order_after_a_deferred_reply(wire: ClientHarness) -> None:
     wire.send("ECHO a", "LATER x", "ECHO b")
     wire.send("ECHO c")
     assert wire.take_output() == encode_bulks("a")
@@ -523,7 +526,7 @@ def test_replies_keep_their_order_behind_one_that_is_late(wire: ClientHarness) -
     assert wire.take_output() == encode_bulks("d")
 
 
-def test_two_late_replies_resolved_the_wrong_way_round(wire: ClientHarness) -> None:
+def test_deferred_replies_resolved_out_of_order_are_sent_in_order(wire: ClientHarness) -> None:
     wire.send("LATER x", "ECHO a", "LATER y", "ECHO b")
     wire.resolve("y", b"y")
     assert wire.take_output() == b""
@@ -531,7 +534,7 @@ def test_two_late_replies_resolved_the_wrong_way_round(wire: ClientHarness) -> N
     assert wire.take_output() == encode_bulks("xayb")
 
 
-def test_a_blocking_request_holds_up_those_behind_it(wire: ClientHarness) -> None:
+def test_blocking_request_delays_later_requests(wire: ClientHarness) -> None:
     wire.send("ECHO a", "BLOCK x", "ECHO b")
     wire.send("ECHO c")
     assert wire.node.ran == ["ECHO a", "BLOCK x"]
@@ -541,7 +544,7 @@ def test_a_blocking_request_holds_up_those_behind_it(wire: ClientHarness) -> Non
     assert len(wire.node.ran) == 4
 
 
-def test_one_blocking_request_after_another(wire: ClientHarness) -> None:
+def test_consecutive_blocking_requests_are_answered_in_order(wire: ClientHarness) -> None:
     wire.send("BLOCK x", "BLOCK y", "ECHO a")
     wire.resolve("x", b"x")
     assert wire.take_output() == encode_bulks("x")
@@ -549,7 +552,7 @@ def test_one_blocking_request_after_another(wire: ClientHarness) -> None:
     assert wire.take_output() == encode_bulks("ya")
 
 
-def test_a_blocking_request_behind_a_late_reply(wire: ClientHarness) -> None:
+def test_blocking_request_waits_for_an_earlier_deferred_reply(wire: ClientHarness) -> None:
     wire.send("LATER x", "BLOCK y", "ECHO a")
     wire.resolve("y", b"y")
     assert wire.take_output() == b""
@@ -557,31 +560,31 @@ def test_a_blocking_request_behind_a_late_reply(wire: ClientHarness) -> None:
     assert wire.take_output() == encode_bulks("xya")
 
 
-def test_a_reply_that_is_ready_at_once_holds_nothing_up(wire: ClientHarness) -> None:
+def test_already_resolved_deferred_delays_nothing(wire: ClientHarness) -> None:
     wire.send("ECHO a", "READY b", "ECHO c")
     assert wire.take_output() == encode_bulks("abc")
 
 
-def test_a_late_error(wire: ClientHarness) -> None:
+def test_deferred_error_is_sent_as_an_error_reply(wire: ClientHarness) -> None:
     wire.send("BLOCK x")
     wire.resolve("x", CommandError("UNBLOCKED client unblocked"))
     assert wire.take_output() == b"-UNBLOCKED client unblocked\r\n"
 
 
-def test_the_second_answer_to_a_late_reply_is_not_written(wire: ClientHarness) -> None:
+def test_second_resolution_of_a_deferred_is_ignored(wire: ClientHarness) -> None:
     wire.send("BLOCK x")
     wire.resolve("x", b"1")
     wire.resolve("x", b"2")
     assert wire.take_output() == encode_bulks("1")
 
 
-def test_bytes_sent_past_the_replies_do_not_wait(wire: ClientHarness) -> None:
+def test_push_messages_bypass_deferred_replies(wire: ClientHarness) -> None:
     wire.send("BLOCK x")
     wire.connection.client.send(b">1\r\n+now\r\n")
     assert wire.take_output() == b">1\r\n+now\r\n"
 
 
-def test_a_reply_that_comes_after_the_client_has_gone(wire: ClientHarness) -> None:
+def test_deferred_resolved_after_disconnect_writes_nothing(wire: ClientHarness) -> None:
     wire.send("BLOCK x", "ECHO a")
     wire.connection.connection_lost(None)
     wire.resolve("x")
@@ -608,19 +611,19 @@ def test_paused_requests_run_in_order_when_the_pause_is_over(wire: ClientHarness
     assert len(wire.node.ran) == 3
 
 
-def test_resuming_what_was_not_paused_does_nothing(wire: ClientHarness) -> None:
+def test_resume_does_nothing_if_no_request_was_postponed(wire: ClientHarness) -> None:
     wire.connection.resume()
     wire.send("BLOCK x", "ECHO a")
     wire.connection.resume()
     assert wire.node.ran == ["BLOCK x"]
 
 
-# Bytes that are no request --------------------------------------------------------------------------------------------
+# Protocol errors ------------------------------------------------------------------------------------------------------
 
 _WORDS = b"-ERR Protocol error: invalid multibulk length\r\n"
 
 
-def test_an_error_is_told_and_the_connection_closed(wire: ClientHarness) -> None:
+def test_protocol_error_is_reported_and_closes_the_connection(wire: ClientHarness) -> None:
     wire.send(b"*x\r\n")
     assert wire.take_output() == _WORDS
     assert wire.ended() == "closed"
@@ -643,7 +646,7 @@ def test_an_error_waits_for_the_reply_before_it(wire: ClientHarness) -> None:
     assert wire.node.ran == ["BLOCK x"]
 
 
-def test_an_error_behind_a_late_reply_closes_when_that_is_out(wire: ClientHarness) -> None:
+def test_protocol_error_after_a_deferred_reply_closes_once_that_is_sent(wire: ClientHarness) -> None:
     wire.send("LATER x", b"*x\r\n")
     assert not wire.ended() and not wire.transport.reading
     wire.resolve("x", b"x")
@@ -651,7 +654,7 @@ def test_an_error_behind_a_late_reply_closes_when_that_is_out(wire: ClientHarnes
     assert wire.ended() == "closed"
 
 
-def test_an_error_behind_paused_requests(wire: ClientHarness) -> None:
+def test_protocol_error_waits_for_paused_requests(wire: ClientHarness) -> None:
     wire.node.paused = True
     wire.send("ECHO a", b"*x\r\n")
     assert wire.take_output() == b"" and not wire.ended()
@@ -661,7 +664,7 @@ def test_an_error_behind_paused_requests(wire: ClientHarness) -> None:
     assert wire.ended() == "closed"
 
 
-def test_quit_before_an_error(wire: ClientHarness) -> None:
+def test_quit_suppresses_a_later_protocol_error(wire: ClientHarness) -> None:
     wire.send("QUIT", b"*x\r\n")
     assert wire.take_output() == b"+OK\r\n"
     assert wire.ended() == "closed"
@@ -670,7 +673,7 @@ def test_quit_before_an_error(wire: ClientHarness) -> None:
 # Not authenticated ----------------------------------------------------------------------------------------------------
 
 
-def test_requests_behind_auth_are_under_the_limits_of_who_has_authenticated() -> None:
+def test_requests_after_auth_use_the_authenticated_limits() -> None:
     wire = connect_unauthenticated()
     many = "ECHO " + " ".join("abcdefghijklmnop")
     wire.send("AUTH x", many, "ECHO b", b"*1\r\n$4\r\nQU")
@@ -679,7 +682,7 @@ def test_requests_behind_auth_are_under_the_limits_of_who_has_authenticated() ->
     assert wire.take_output() == b"+OK\r\n"
 
 
-def test_small_limits_without_authentication() -> None:
+def test_unauthenticated_client_has_small_limits() -> None:
     wire = connect_unauthenticated()
     wire.send("ECHO a", "ECHO " + " ".join("abcdefghijklmnop"), "ECHO b")
     assert wire.take_output() == encode_bulks("a") + b"-ERR Protocol error: unauthenticated multibulk length\r\n"
@@ -700,7 +703,7 @@ def test_auth_that_was_paused_lets_the_rest_of_its_chunk_run() -> None:
 # Limits and endings ---------------------------------------------------------------------------------------------------
 
 
-def test_a_request_that_grows_beyond_the_query_buffer_limit(wire: ClientHarness) -> None:
+def test_request_over_the_query_buffer_limit_closes_the_connection(wire: ClientHarness) -> None:
     wire.send(b"*2\r\n$4\r\nECHO\r\n$300000000\r\n")
     for _ in range(15):
         wire.send(b"x" * 65_536)
@@ -710,7 +713,7 @@ def test_a_request_that_grows_beyond_the_query_buffer_limit(wire: ClientHarness)
     assert wire.node.stats.query_buffer_limit_disconnections == 1
 
 
-def test_requests_kept_behind_a_blocking_one_count_against_the_query_buffer_limit(wire: ClientHarness) -> None:
+def test_requests_queued_after_a_blocking_one_count_against_the_query_buffer_limit(wire: ClientHarness) -> None:
     wire.send("BLOCK x")
     big = encode_request([b"ECHO", b"v" * 65_536])
     for _ in range(15):
@@ -721,7 +724,7 @@ def test_requests_kept_behind_a_blocking_one_count_against_the_query_buffer_limi
     assert wire.node.stats.query_buffer_limit_disconnections == 1
 
 
-def test_kept_requests_that_have_run_count_no_more(wire: ClientHarness) -> None:
+def test_queued_requests_stop_counting_once_they_have_run(wire: ClientHarness) -> None:
     big = encode_request([b"ECHO", b"v" * 65_536])
     for _ in range(4):
         wire.send("BLOCK x")
@@ -731,7 +734,7 @@ def test_kept_requests_that_have_run_count_no_more(wire: ClientHarness) -> None:
     assert not wire.ended()
 
 
-def test_unread_output_above_the_hard_limit(wire: ClientHarness) -> None:
+def test_output_over_the_hard_limit_closes_the_connection(wire: ClientHarness) -> None:
     wire.server.limit.hard = 1000
     wire.connection.pause_writing()
     wire.transport.unread = 1000
@@ -743,7 +746,7 @@ def test_unread_output_above_the_hard_limit(wire: ClientHarness) -> None:
     assert wire.node.stats.output_buffer_limit_disconnections == 1
 
 
-def test_unread_output_above_the_soft_limit_for_too_long(wire: ClientHarness) -> None:
+def test_output_over_the_soft_limit_for_too_long_closes_the_connection(wire: ClientHarness) -> None:
     wire.server.limit.soft, wire.server.limit.soft_seconds = 100, 10
     wire.connection.pause_writing()
     wire.transport.unread = 101
@@ -758,7 +761,7 @@ def test_unread_output_above_the_soft_limit_for_too_long(wire: ClientHarness) ->
     assert wire.ended() == "aborted"
 
 
-def test_output_that_falls_below_the_soft_limit_starts_anew(wire: ClientHarness) -> None:
+def test_soft_limit_timer_restarts_when_output_falls_below_it(wire: ClientHarness) -> None:
     wire.server.limit.soft, wire.server.limit.soft_seconds = 100, 10
     wire.connection.pause_writing()
     for now_ms, unread in ((1_000, 101), (9_000, 99), (12_000, 101), (21_000, 101)):
@@ -778,7 +781,7 @@ def test_idle_clients_are_closed_after_timeout(wire: ClientHarness) -> None:
 
 
 @pytest.mark.parametrize("why", ["blocked", "replica", "no timeout"])
-def test_who_may_be_idle(wire: ClientHarness, why: str) -> None:
+def test_exempt_clients_are_not_closed_when_idle(wire: ClientHarness, why: str) -> None:
     wire.node.config.timeout = 0 if why == "no timeout" else 10
     if why == "blocked":
         wire.send("BLOCK x")
@@ -787,7 +790,7 @@ def test_who_may_be_idle(wire: ClientHarness, why: str) -> None:
     assert not wire.ended()
 
 
-def test_a_refused_connection_is_told_why() -> None:
+def test_rejected_connection_receives_the_reason() -> None:
     server = FakeServer()
     server.refuses = "ERR max number of clients reached"
     wire = ClientHarness(server)
@@ -804,7 +807,7 @@ def test_quit_is_answered_and_what_follows_is_not_run(wire: ClientHarness) -> No
     assert wire.node.ran == ["ECHO a", "QUIT"]
 
 
-def test_quit_behind_a_late_reply_waits_for_it(wire: ClientHarness) -> None:
+def test_quit_waits_for_an_earlier_deferred_reply(wire: ClientHarness) -> None:
     wire.send("LATER x", "QUIT")
     assert not wire.ended() and not wire.transport.reading
     wire.resolve("x", b"x")
@@ -812,14 +815,14 @@ def test_quit_behind_a_late_reply_waits_for_it(wire: ClientHarness) -> None:
     assert wire.ended() == "closed"
 
 
-def test_quit_behind_a_blocking_request(wire: ClientHarness) -> None:
+def test_quit_waits_for_an_earlier_blocking_request(wire: ClientHarness) -> None:
     wire.send("BLOCK x", "QUIT", "ECHO a")
     wire.resolve("x", b"x")
     assert wire.take_output() == encode_bulks("x") + b"+OK\r\n"
     assert wire.ended() == "closed"
 
 
-def test_killed_while_it_waits(wire: ClientHarness) -> None:
+def test_client_killed_while_blocked_runs_no_more_requests(wire: ClientHarness) -> None:
     wire.send("BLOCK x", "ECHO a")
     wire.connection.client.close()
     assert wire.ended() == "aborted"
@@ -828,7 +831,7 @@ def test_killed_while_it_waits(wire: ClientHarness) -> None:
     assert wire.node.ran == ["BLOCK x", "gone"]
 
 
-def test_who_is_killed_sees_it_before_the_loop_turn_is_over(wire: ClientHarness) -> None:
+def test_killed_client_sees_the_disconnect_immediately(wire: ClientHarness) -> None:
     ours, peers = socket.socketpair()
     with ours, peers:
         peers.settimeout(5)
@@ -837,15 +840,13 @@ def test_who_is_killed_sees_it_before_the_loop_turn_is_over(wire: ClientHarness)
         assert peers.recv(1) == b""
 
 
-def test_the_end_of_the_server_waits_for_nobody(wire: ClientHarness) -> None:
+def test_shutdown_does_not_wait_for_blocked_clients(wire: ClientHarness) -> None:
     wire.send("BLOCK x")
     wire.connection.close_gracefully()
     assert wire.ended() == "closed"
 
 
-def test_an_error_that_names_a_byte_which_is_no_text_can_be_logged(
-    wire: ClientHarness, caplog: pytest.LogCaptureFixture
-) -> None:
+def test_protocol_error_with_a_non_utf8_byte_can_be_logged(wire: ClientHarness, caplog: pytest.LogCaptureFixture) -> None:
     with caplog.at_level("INFO", "hashslot"):
         wire.send(b"*1\r\n\xff\r\n")
     assert wire.take_output() == b"-ERR Protocol error: expected '$', got '\xff'\r\n"

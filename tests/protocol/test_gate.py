@@ -1,4 +1,4 @@
-"""The reply gate: who is answered when, and by what."""
+"""`Deferred` and `ReplyGate`: when a waiting reply is resolved, and with what value."""
 
 from __future__ import annotations
 
@@ -8,27 +8,27 @@ from hashslot.node.engine.gate import Deferred, ReplyGate
 
 
 def create_wait_reply(gate: ReplyGate, offset: int) -> Callable[[], int]:
-    """What WAIT answers: how many replicas have reached the offset by now."""
+    """Return a reply function like WAIT's, which counts the replicas that have reached `offset`."""
     return lambda: gate.count_replicas_at(offset)
 
 
-def test_a_deferred_tells_its_listener_once() -> None:
-    deferred, heard = Deferred(), []
-    deferred.when_ready(lambda: heard.append(deferred.value))
-    assert not deferred.ready and heard == []
+def test_deferred_calls_its_listener_once() -> None:
+    deferred, received = Deferred(), []
+    deferred.when_ready(lambda: received.append(deferred.value))
+    assert not deferred.ready and received == []
     deferred.resolve(1)
     deferred.resolve(2)
-    assert deferred.ready and heard == [1] and deferred.value == 1
+    assert deferred.ready and received == [1] and deferred.value == 1
 
 
-def test_a_listener_that_comes_late_is_told_at_once() -> None:
-    deferred, heard = Deferred(), []
+def test_listener_added_after_resolution_is_called_immediately() -> None:
+    deferred, received = Deferred(), []
     deferred.resolve(None)
-    deferred.when_ready(lambda: heard.append(deferred.value))
-    assert heard == [None]
+    deferred.when_ready(lambda: received.append(deferred.value))
+    assert received == [None]
 
 
-def test_what_is_reached_already_is_answered_at_once() -> None:
+def test_wait_for_a_reached_offset_resolves_immediately() -> None:
     gate = ReplyGate()
     gate.acknowledge(1, 100)
     answered = gate.wait(100, create_wait_reply(gate, 100), replicas=1)
@@ -47,7 +47,7 @@ def test_waits_for_as_many_replicas_as_asked() -> None:
     assert waiting.ready and waiting.value == 2
 
 
-def test_a_replica_that_has_gone_does_not_count() -> None:
+def test_disconnected_replica_does_not_count() -> None:
     gate = ReplyGate()
     gate.acknowledge(1, 100)
     waiting = gate.wait(100, create_wait_reply(gate, 100), replicas=2)
@@ -58,7 +58,7 @@ def test_a_replica_that_has_gone_does_not_count() -> None:
     assert gate.count_replicas_at(100) == 1
 
 
-def test_the_deadline_answers_with_what_is_reached_by_then() -> None:
+def test_wait_resolves_at_its_deadline_with_the_current_count() -> None:
     gate = ReplyGate()
     waiting = gate.wait(100, create_wait_reply(gate, 100), replicas=3, deadline_ms=5_000)
     gate.acknowledge(1, 100)
@@ -68,14 +68,14 @@ def test_the_deadline_answers_with_what_is_reached_by_then() -> None:
     assert waiting.ready and waiting.value == 1
 
 
-def test_without_a_deadline_it_waits_for_ever() -> None:
+def test_wait_without_a_deadline_never_times_out() -> None:
     gate = ReplyGate()
     waiting = gate.wait(100, create_wait_reply(gate, 100), replicas=1)
     gate.tick(2**62)
     assert not waiting.ready
 
 
-def test_each_waits_for_its_own_offset_and_the_first_is_answered_first() -> None:
+def test_waits_resolve_by_their_own_offset_in_arrival_order() -> None:
     gate, order = ReplyGate(), []
     for offset in (300, 100, 200):
         waiting = gate.wait(offset, create_wait_reply(gate, offset), replicas=1)
@@ -95,7 +95,7 @@ def test_fsync_and_replicas_are_both_waited_for() -> None:
     assert waiting.ready and waiting.value == [1, 1]
 
 
-def test_fsync_alone() -> None:
+def test_wait_for_fsync_ignores_replica_acknowledgements() -> None:
     gate = ReplyGate()
     waiting = gate.wait(100, lambda: "OK", fsynced=True)
     gate.acknowledge(1, 1000)
@@ -118,7 +118,7 @@ def test_an_abandoned_wait_is_never_answered() -> None:
     assert asked == ["stays"] and stays.ready and not gone.ready
 
 
-def test_a_wait_that_begins_while_another_is_answered() -> None:
+def test_wait_started_by_a_listener_is_not_lost() -> None:
     gate = ReplyGate()
     second: list[Deferred] = []
     first = gate.wait(100, lambda: 1, replicas=1)

@@ -1,4 +1,4 @@
-"""Peers and administrators may name hosts whose names can not even be looked up: whoever connects there hears of it."""
+"""Peers and administrators can supply host names that cannot even be encoded for DNS. Connecting must fail cleanly."""
 
 from __future__ import annotations
 
@@ -15,18 +15,18 @@ from hashslot.node.net.replication_link import ReplicaLink
 INVALID_HOSTNAME = "a..b"
 
 
-def test_the_bus_lets_such_an_address_through() -> None:
+def test_bus_codec_passes_an_invalid_hostname_through() -> None:
     meet = Ping(MessageType.MEET, BusHeader(NodeId("a" * 40), 7000, 17000, NodeFlag.PRIMARY, ip=INVALID_HOSTNAME))
     assert decode(encode(meet)) == meet
 
 
-async def connect_plain(made: Any, host: str, port: int, *, encrypted: bool) -> Any:
-    """As `node.net.wires` does without TLS."""
+async def connect_plain(create_protocol: Any, host: str, port: int, *, encrypted: bool) -> Any:
+    """Connect as `TransportFactory.connect` does without TLS."""
     assert not encrypted
-    return await asyncio.get_running_loop().create_connection(made, host, port)
+    return await asyncio.get_running_loop().create_connection(create_protocol, host, port)
 
 
-def test_a_bus_link_that_can_not_be_made_is_lost() -> None:
+def test_bus_link_to_an_invalid_hostname_is_reported_lost() -> None:
     lost: list[Any] = []
 
     async def connect() -> None:
@@ -44,7 +44,7 @@ def test_a_bus_link_that_can_not_be_made_is_lost() -> None:
     assert [link.id for link in lost] == [7]
 
 
-def test_a_replicas_link_that_can_not_be_made_is_tried_again() -> None:
+def test_replica_link_to_an_invalid_hostname_is_retried() -> None:
     lost: list[str] = []
 
     async def connect() -> None:

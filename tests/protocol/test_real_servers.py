@@ -1,4 +1,4 @@
-"""The same bytes to redis-server 7.0 and to our node as a process: the same answer, and closed or open alike."""
+"""Send the same bytes to redis-server 7.0 and to a hashslot process. The replies and the disconnects must match."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ PING = encode_request([b"PING"])
 AUTH = encode_request([b"AUTH", PASSWORD.encode()])
 
 ELSEWHERE = {"too many arguments"}
-"""redis-server 7.0 lets who has authenticated name 2**31 - 1 arguments; we refuse more than 1,048,576."""
+"""redis-server 7.0 allows an authenticated client 2**31 - 1 arguments; hashslot allows 1,048,576."""
 
 ERRORS: dict[str, bytes] = {
     **{name: data for name, (data, _, _) in BAD.items() if name not in ELSEWHERE},
@@ -58,7 +58,7 @@ FINE: dict[str, bytes] = {
 
 
 @pytest.mark.parametrize("name", ERRORS)
-def test_errors(name: str, ours: RawServer, redis70: RawServer) -> None:
+def test_protocol_errors_match_redis(name: str, ours: RawServer, redis70: RawServer) -> None:
     data = ERRORS[name]
     answer = ours.exchange(data)
     assert answer == redis70.exchange(data)
@@ -66,7 +66,7 @@ def test_errors(name: str, ours: RawServer, redis70: RawServer) -> None:
 
 
 @pytest.mark.parametrize("name", FINE)
-def test_requests(name: str, ours: RawServer, redis70: RawServer) -> None:
+def test_replies_to_valid_requests_match_redis(name: str, ours: RawServer, redis70: RawServer) -> None:
     data = FINE[name] + QUIT
     answer = ours.exchange(data)
     assert answer == redis70.exchange(data)
@@ -74,7 +74,7 @@ def test_requests(name: str, ours: RawServer, redis70: RawServer) -> None:
 
 
 @pytest.mark.parametrize("name", ["pipeline", "inline and arrays", "a request within a value", "all bytes"])
-def test_requests_that_come_byte_by_byte(name: str, ours: RawServer, redis70: RawServer) -> None:
+def test_replies_to_fragmented_requests_match_redis(name: str, ours: RawServer, redis70: RawServer) -> None:
     data = FINE[name] + QUIT
     step = max(1, len(data) // 20)
     chunks = [data[at : at + step] for at in range(0, len(data), step)]
@@ -98,7 +98,7 @@ LOCKED: dict[str, bytes] = {
 
 
 @pytest.mark.parametrize("name", LOCKED)
-def test_without_authentication(name: str, locked_ours: RawServer, locked_redis70: RawServer) -> None:
+def test_unauthenticated_limits_match_redis(name: str, locked_ours: RawServer, locked_redis70: RawServer) -> None:
     assert locked_ours.exchange(LOCKED[name]) == locked_redis70.exchange(LOCKED[name])
 
 
@@ -113,11 +113,11 @@ def test_a_paused_client_is_answered_in_order_after_the_pause(ours: RawServer, r
     assert answers[0].endswith(b"-ERR Protocol error: invalid multibulk length\r\n")
 
 
-def test_many_half_requests_do_no_harm(ours: RawServer) -> None:
+def test_many_partial_requests_do_not_affect_other_clients(ours: RawServer) -> None:
     halves = [ours.connect() for _ in range(200)]
-    for number, plain in enumerate(halves):
-        plain.sendall(PING[: number % (len(PING) - 1) + 1])
+    for number, sock in enumerate(halves):
+        sock.sendall(PING[: number % (len(PING) - 1) + 1])
     assert ours.exchange(PING + QUIT) == b"+PONG\r\n+OK\r\n"
-    for plain in halves:
-        plain.close()
+    for sock in halves:
+        sock.close()
     assert ours.exchange(PING + QUIT) == b"+PONG\r\n+OK\r\n"

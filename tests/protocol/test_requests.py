@@ -1,4 +1,4 @@
-"""Requests from bytes: whole, cut anywhere, merged, hostile. What real servers answer: `test_real_servers.py`."""
+"""The request parser on complete, fragmented, pipelined and hostile input. `test_real_servers.py` compares with Redis."""
 
 from __future__ import annotations
 
@@ -22,11 +22,11 @@ from hashslot.node.engine.resp import encode_request
 from hashslot.node.text.quoting import split_arguments
 
 Outcome = tuple[list[list[bytes]], str]
-"""The requests that were read, and the error after them ("" for none)."""
+"""The parsed requests, and the error that followed them ("" for none)."""
 
 
 def parse_chunks(chunks: Iterable[bytes], parser: RequestParser | None = None) -> Outcome:
-    """What a parser makes of these chunks, fed one after the other as a connection does."""
+    """Feed `chunks` to a parser as a connection does, and return the outcome."""
     parser = parser or RequestParser()
     requests: list[list[bytes]] = []
     for chunk in chunks:
@@ -37,7 +37,7 @@ def parse_chunks(chunks: Iterable[bytes], parser: RequestParser | None = None) -
 
 
 def split_in_two(data: bytes) -> Iterable[list[bytes]]:
-    """`data` cut in two at every place."""
+    """Yield `data` split in two at every possible position."""
     return ([data[:at], data[at:]] for at in range(1, len(data)))
 
 
@@ -105,7 +105,7 @@ WHOLE: dict[str, tuple[bytes, list[list[bytes]]]] = {
 
 
 @pytest.mark.parametrize("name", WHOLE)
-def test_whole_and_cut_anywhere(name: str) -> None:
+def test_valid_requests_parse_the_same_at_any_split(name: str) -> None:
     data, expected = WHOLE[name]
     assert parse_chunks([data]) == (expected, "")
     assert parse_chunks(split_into_bytes(data)) == (expected, "")
@@ -114,7 +114,7 @@ def test_whole_and_cut_anywhere(name: str) -> None:
 
 
 @pytest.mark.parametrize("name", WHOLE)
-def test_nothing_is_kept_between_requests(name: str) -> None:
+def test_parser_buffers_nothing_between_requests(name: str) -> None:
     data, expected = WHOLE[name]
     parser = RequestParser()
     for _ in range(3):
@@ -125,12 +125,12 @@ def test_nothing_is_kept_between_requests(name: str) -> None:
 @pytest.mark.parametrize(
     "half", [b"*2\r\n", b"*3\r\n", b"*2\r\n$4\r\nECHO\r\n", b"$0\r\n", b"$0\r\n\r\n*2\r\n", b"*1\r\n$0\r\n", b"$3\r\n"]
 )
-def test_half_a_request_behind_an_empty_bulk_string_is_never_read_as_another_client_s(half: bytes) -> None:
+def test_partial_request_after_an_empty_bulk_string_does_not_leak_to_another_client(half: bytes) -> None:
     assert RequestParser().feed(encode_request([b"PING"]) + b"$0\r\n\r\n" + half)[:2] == [[b"PING"], [b"$0"]]
     assert RequestParser().feed(encode_request([b"ECHO", b"a"]) * 2) == [[b"ECHO", b"a"]] * 2
 
 
-def test_cut_in_three_everywhere() -> None:
+def test_requests_parse_the_same_at_any_two_splits() -> None:
     data = encode_request([b"SET", b"k", b"\r\n*1\r\n$4\r\n"]) + b"ECHO 'a b'\r\n*0\r\n" + encode_request([b"GET", b""])
     expected = ([[b"SET", b"k", b"\r\n*1\r\n$4\r\n"], [b"ECHO", b"a b"], [b"GET", b""]], "")
     for first in range(1, len(data) - 1):
@@ -172,7 +172,7 @@ BAD: dict[str, tuple[bytes, int, str]] = {
 
 
 @pytest.mark.parametrize("name", BAD)
-def test_errors_whole_and_cut_anywhere(name: str) -> None:
+def test_invalid_requests_give_the_same_error_at_any_split(name: str) -> None:
     data, good, words = BAD[name]
     expected = ([[b"PING"]] * good, "ERR Protocol error: " + words)
     assert parse_chunks([data]) == expected
@@ -190,7 +190,7 @@ def test_nothing_is_read_after_an_error() -> None:
 
 
 @pytest.mark.parametrize("sign", ["~", ">", "%", "|"])
-def test_aggregates_of_replies_are_inline_requests_like_any_other_text(sign: str) -> None:
+def test_resp3_aggregate_headers_are_parsed_as_inline_requests(sign: str) -> None:
     data = encode_request([b"PING"]) + sign.encode() + b"1\r\n" + encode_request([b"PING"])
     expected = ([[b"PING"], [sign.encode() + b"1"], [b"PING"]], "")
     assert parse_chunks([data]) == expected
@@ -200,17 +200,17 @@ def test_aggregates_of_replies_are_inline_requests_like_any_other_text(sign: str
 
 @pytest.mark.parametrize("head", [b"*", b"*1\r\n*", b"*1\r\n>", b"*1\r\n~", b"*1\r\n%", b"*1\r\n|", b"*1\r\n$1\r\naxy>"])
 @pytest.mark.parametrize("count", [2_000_000_000, 2**31, 2**32 - 1, 2**40, 2**63 - 1])
-def test_a_line_that_names_billions_of_elements_costs_nothing(head: bytes, count: int) -> None:
+def test_header_announcing_billions_of_elements_allocates_nothing(head: bytes, count: int) -> None:
     began = time.process_time()
     for data in (head + b"%d\r\n" % count, encode_request([b"PING"]) + head + b"%d\r\n" % count):
         parser = RequestParser()
         parser.feed(data)
         assert parser.error is not None or head.endswith(b">")
-    # Room for two thousand million elements takes seconds to make and to free.
+    # Allocating and freeing two billion elements would take seconds.
     assert time.process_time() - began < 0.5
 
 
-def test_the_greatest_count_is_taken_and_kept_small() -> None:
+def test_maximum_argument_count_is_accepted_without_preallocation() -> None:
     parser = RequestParser()
     assert parser.feed(b"*%d\r\n" % ARGUMENTS_MAX) == []
     assert parser.error is None
@@ -223,7 +223,7 @@ def test_the_greatest_count_is_taken_and_kept_small() -> None:
     assert parser.pending_bytes == 0
 
 
-def test_bulk_max() -> None:
+def test_bulk_max_limits_argument_length() -> None:
     parser = RequestParser(bulk_max=1024 * 1024)
     value = b"v" * (1024 * 1024)
     data = encode_request([b"ECHO", value])
@@ -231,7 +231,7 @@ def test_bulk_max() -> None:
     assert parse_chunks([b"*1\r\n$1048577\r\n"], parser) == ([], "ERR Protocol error: invalid bulk length")
 
 
-def test_a_large_value_in_many_chunks() -> None:
+def test_large_value_is_assembled_from_many_chunks() -> None:
     value = bytes(range(256)) * 8192
     data = encode_request([b"SET", b"k", value]) + encode_request([b"PING"])
     parser = RequestParser()
@@ -240,7 +240,7 @@ def test_a_large_value_in_many_chunks() -> None:
     assert parser.pending_bytes == 0
 
 
-def test_pending_bytes_grow_with_what_is_kept() -> None:
+def test_pending_bytes_track_the_buffered_input() -> None:
     parser = RequestParser()
     parser.feed(b"*2\r\n$4\r\nECHO\r\n$100000\r\n")
     assert 0 < parser.pending_bytes < 100
@@ -258,7 +258,7 @@ def test_pending_bytes_grow_with_what_is_kept() -> None:
         (b"P", "too big inline request"),
     ],
 )
-def test_lines_without_an_end(start: bytes, words: str) -> None:
+def test_unterminated_line_over_the_limit_is_an_error(start: bytes, words: str) -> None:
     parser = RequestParser()
     filler = b"1" * (INLINE_MAX - 1)
     parser.feed(start + filler)
@@ -274,7 +274,7 @@ def create_limited_parser() -> RequestParser:
     return RequestParser(limited=True)
 
 
-def test_unauthenticated_one_at_a_time() -> None:
+def test_unauthenticated_requests_are_returned_one_at_a_time() -> None:
     parser = create_limited_parser()
     data = encode_request([b"AUTH", b"x"]) + encode_request([b"PING"]) + b"ECHO hi\r\n"
     assert parser.feed(data) == [[b"AUTH", b"x"]]
@@ -286,7 +286,7 @@ def test_unauthenticated_one_at_a_time() -> None:
     assert parser.pending_bytes == 0
 
 
-def test_unauthenticated_then_the_limits_are_off() -> None:
+def test_limits_are_lifted_after_authentication() -> None:
     parser = create_limited_parser()
     big = encode_request([b"ECHO", b"v" * (UNAUTHENTICATED_BULK_MAX + 1)])
     many = encode_request([b"DEL", *[b"k"] * UNAUTHENTICATED_ARGUMENTS_MAX])
@@ -297,7 +297,7 @@ def test_unauthenticated_then_the_limits_are_off() -> None:
     assert not parser.has_more and parser.error is None
 
 
-def test_unauthenticated_more_is_said_for_half_a_request_too() -> None:
+def test_unauthenticated_partial_request_is_completed_by_a_later_chunk() -> None:
     parser = create_limited_parser()
     assert parser.feed(encode_request([b"PING"]) + b"*1\r\n$4\r\nPI") == [[b"PING"]]
     assert parser.feed(b"") == []
@@ -305,7 +305,7 @@ def test_unauthenticated_more_is_said_for_half_a_request_too() -> None:
     assert parser.feed(b"NG\r\n") == [[b"PING"]]
 
 
-def test_unauthenticated_empty_requests_are_passed_over() -> None:
+def test_unauthenticated_empty_requests_are_skipped() -> None:
     parser = create_limited_parser()
     assert parser.feed(b"\r\n*0\r\n" + encode_request([b"PING"])) == [[b"PING"]]
 
@@ -319,17 +319,17 @@ def test_unauthenticated_empty_requests_are_passed_over() -> None:
         (b"*1\r\n$536870913\r\n", "invalid bulk length"),
     ],
 )
-def test_unauthenticated_limits(data: bytes, words: str) -> None:
+def test_unauthenticated_request_over_the_limits_is_an_error(data: bytes, words: str) -> None:
     for chunks in ([data], split_into_bytes(data)):
         assert parse_chunks(chunks, create_limited_parser()) == ([], f"ERR Protocol error: {words}")
 
 
-def test_unauthenticated_at_the_limits() -> None:
+def test_unauthenticated_request_at_the_limits_is_accepted() -> None:
     most = [b"v" * UNAUTHENTICATED_BULK_MAX] * UNAUTHENTICATED_ARGUMENTS_MAX
     assert parse_chunks([encode_request(most)], create_limited_parser()) == ([most], "")
 
 
-def test_unauthenticated_error_waits_for_its_turn() -> None:
+def test_unauthenticated_error_is_reported_after_earlier_requests() -> None:
     parser = create_limited_parser()
     assert parser.feed(encode_request([b"PING"]) + b"*x\r\n") == [[b"PING"]]
     assert parser.error is None
@@ -337,7 +337,7 @@ def test_unauthenticated_error_waits_for_its_turn() -> None:
     assert parser.error is not None
 
 
-# Generated ----------------------------------------------------------------------------------------------------------
+# Generated input ------------------------------------------------------------------------------------------------------
 
 _arguments = st.one_of(
     st.binary(max_size=12),
@@ -356,11 +356,13 @@ _pieces: st.SearchStrategy[tuple[bytes, list[list[bytes]]]] = st.one_of(
 
 @settings(max_examples=300, deadline=None)
 @given(pieces=st.lists(_pieces, min_size=1, max_size=8), cuts=st.lists(st.floats(0, 1), max_size=6))
-def test_random_requests_cut_at_random(pieces: list[tuple[bytes, list[list[bytes]]]], cuts: list[float]) -> None:
+def test_random_requests_parse_the_same_at_random_splits(
+    pieces: list[tuple[bytes, list[list[bytes]]]], cuts: list[float]
+) -> None:
     data = b"".join(piece for piece, _ in pieces)
     expected = [words for _, requests in pieces for words in requests]
-    places = sorted({int(cut * len(data)) for cut in cuts} | {0, len(data)})
-    chunks = [data[start:end] for start, end in pairwise(places)]
+    positions = sorted({int(cut * len(data)) for cut in cuts} | {0, len(data)})
+    chunks = [data[start:end] for start, end in pairwise(positions)]
     parser = RequestParser()
     assert parse_chunks(chunks, parser) == (expected, "")
     assert parser.pending_bytes == 0
@@ -369,14 +371,17 @@ def test_random_requests_cut_at_random(pieces: list[tuple[bytes, list[list[bytes
 @settings(max_examples=300, deadline=None)
 @given(data=st.binary(max_size=60), cuts=st.lists(st.integers(0, 60), max_size=4))
 def test_random_bytes_mean_the_same_however_they_are_cut(data: bytes, cuts: list[int]) -> None:
-    places = sorted({min(cut, len(data)) for cut in cuts} | {0, len(data)})
-    chunks = [data[start:end] for start, end in pairwise(places)]
+    positions = sorted({min(cut, len(data)) for cut in cuts} | {0, len(data)})
+    chunks = [data[start:end] for start, end in pairwise(positions)]
     assert parse_chunks(chunks) == parse_chunks(split_into_bytes(data))
 
 
 TYPE_BYTE_WITHOUT_CRLF = re.compile(rb"(?<!\r\n)[+=(~]")
-"""Redis takes any two bytes for the line break behind a value. In such a chunk, and only there, what begins with one of
-these may pass for an argument: looking for it would cost every value that holds one of these bytes."""
+"""Redis accepts any two bytes in place of the CRLF after a value.
+
+Only in such a chunk can data that starts with one of these bytes pass for an argument. Detecting that would slow down
+every value that contains one of them.
+"""
 
 _SEEDS = [data for data, _ in WHOLE.values()] + [data for data, _, _ in BAD.values()]
 
@@ -386,16 +391,16 @@ _SEEDS = [data for data, _ in WHOLE.values()] + [data for data, _, _ in BAD.valu
     parts=st.lists(st.sampled_from(_SEEDS), min_size=1, max_size=3),
     changes=st.lists(st.tuples(st.floats(0, 1), st.sampled_from(list(b"*$+:-~>%|(=#,_\r\n 019a"))), max_size=3),
 )
-@example([b"*1\r\n$x\r\n"], [(0.625, ord("0"))])  # An empty last argument whose line break has not arrived yet.
+@example([b"*1\r\n$x\r\n"], [(0.625, ord("0"))])  # An empty last argument whose CRLF has not arrived yet.
 def test_damaged_requests_mean_the_same_however_they_are_cut(parts: list[bytes], changes: list[tuple[float, int]]) -> None:
     data = bytearray(b"".join(parts))
-    for place, byte in changes:
-        data[min(int(place * len(data)), len(data) - 1)] = byte
+    for position, byte in changes:
+        data[min(int(position * len(data)), len(data) - 1)] = byte
     assume(not TYPE_BYTE_WITHOUT_CRLF.search(data))
     assert parse_chunks([bytes(data)]) == parse_chunks(split_into_bytes(bytes(data)))
 
 
-# Words of an inline request -----------------------------------------------------------------------------------------
+# Arguments of inline requests -----------------------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize(
@@ -422,13 +427,13 @@ def test_damaged_requests_mean_the_same_however_they_are_cut(parts: list[bytes],
         (b"a\\b", [b"a\\b"]),
     ],
 )
-def test_words(line: bytes, words: list[bytes] | None) -> None:
+def test_inline_line_is_split_into_arguments(line: bytes, words: list[bytes] | None) -> None:
     assert split_arguments(line) == words
 
 
 @pytest.mark.parametrize("sign", [b"+", b"=", b"~"])
-def test_signs_alone_are_read_in_c(monkeypatch: pytest.MonkeyPatch, sign: bytes) -> None:
-    """XADD MAXLEN ~ and XRANGE - + are as quick as other requests."""
+def test_lone_type_characters_stay_on_the_hiredis_path(monkeypatch: pytest.MonkeyPatch, sign: bytes) -> None:
+    """XADD MAXLEN ~ and XRANGE - + must be as fast as other requests."""
     chunk = encode_request([b"XADD", b"k" * 300, b"MAXLEN", sign, sign, b"*"]) * 2
     monkeypatch.setattr(RequestParser, "_parse_partial_chunk", None)
     assert RequestParser().feed(chunk) == [[b"XADD", b"k" * 300, b"MAXLEN", sign, sign, b"*"]] * 2

@@ -1,4 +1,4 @@
-"""Values as RESP2 and RESP3: each kind, nested, and read back by hiredis, which knows the protocol from elsewhere."""
+"""RESP2 and RESP3 encoding: every reply type, nested values, and round trips through hiredis as an independent parser."""
 
 from __future__ import annotations
 
@@ -81,7 +81,7 @@ KINDS: dict[str, tuple[Any, bytes, bytes]] = {
 
 
 @pytest.mark.parametrize("name", KINDS)
-def test_each_kind(name: str) -> None:
+def test_each_reply_type_is_encoded_correctly(name: str) -> None:
     value, two, three = KINDS[name]
     assert encode2(value) == two
     assert encode3(value) == three
@@ -89,7 +89,7 @@ def test_each_kind(name: str) -> None:
 
 @pytest.mark.parametrize("name", KINDS)
 @pytest.mark.parametrize("wrap", [list, tuple, Pairs, Push, "map", "attributes"])
-def test_each_kind_within_another(name: str, wrap: Any) -> None:
+def test_each_reply_type_is_encoded_correctly_when_nested(name: str, wrap: Any) -> None:
     value, two, three = KINDS[name]
     if wrap == "map":
         outer: Any = {b"k": value}
@@ -106,23 +106,23 @@ def test_each_kind_within_another(name: str, wrap: Any) -> None:
 
 @pytest.mark.parametrize("value", [object(), 1j, range(3), memoryview(b"a")])
 @pytest.mark.parametrize("encode", [encode2, encode3])
-def test_what_is_no_reply_is_refused(value: object, encode: resp.Encoder) -> None:
+def test_unsupported_type_raises_key_error(value: object, encode: resp.Encoder) -> None:
     with pytest.raises(KeyError):
         encode(value)
     with pytest.raises(KeyError):
         encode([b"a", value])
 
 
-def test_request() -> None:
+def test_request_is_encoded_as_an_array_of_bulk_strings() -> None:
     assert resp.encode_request([b"SET", b"k", b""]) == b"*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$0\r\n\r\n"
     assert resp.encode_request(iter([b"PING"])) == b"*1\r\n$4\r\nPING\r\n"
 
 
-def test_what_is_changed_in_place_is_a_bulk_string() -> None:
+def test_bytearray_is_encoded_as_a_bulk_string() -> None:
     assert encode2(bytearray(b"ab")) == resp.encode_bulk(b"ab") == b"$2\r\nab\r\n"
 
 
-# Read back ------------------------------------------------------------------------------------------------------------
+# Round trips ----------------------------------------------------------------------------------------------------------
 
 _text = st.text(alphabet=st.characters(min_codepoint=32, max_codepoint=0x2FF), max_size=20)
 _scalars = st.one_of(
@@ -141,7 +141,7 @@ _values = st.recursive(
 
 
 def _predict_parsed_value(value: Any, protocol: int) -> Any:
-    """What hiredis should make of the encoded value."""
+    """Return what hiredis should parse from the encoding of `value`."""
     if isinstance(value, str):
         return value.encode()
     if protocol == 2 and isinstance(value, bool):
@@ -158,6 +158,7 @@ def _predict_parsed_value(value: Any, protocol: int) -> Any:
 
 
 def _is_same(read: Any, expected: Any) -> bool:
+    """Return whether the parsed value `read` matches `expected`, comparing doubles numerically."""
     if isinstance(expected, tuple):
         return bool(float(read) == expected[1])
     if isinstance(expected, list):
@@ -169,7 +170,7 @@ def _is_same(read: Any, expected: Any) -> bool:
 
 @settings(max_examples=200, deadline=None)
 @given(value=_values)
-def test_another_reader_reads_what_was_written(value: Any) -> None:
+def test_hiredis_parses_encoded_values_correctly(value: Any) -> None:
     for protocol, encode in ((2, encode2), (3, encode3)):
         reader = hiredis.Reader()
         reader.feed(encode(value))
@@ -182,8 +183,8 @@ def test_another_reader_reads_what_was_written(value: Any) -> None:
 @pytest.mark.parametrize(
     "odd", [b"", b"x" * 1023, b"x" * 1024, 5, None, "OK", [b"a", b"b"], resp.join_encoded_array([b"$1\r\na\r\n"])]
 )
-def test_many_bulk_strings_look_as_few_do(kind: Any, odd: Any) -> None:
-    """Long arrays of short bulk strings are encoded another way than one value after the other."""
+def test_long_arrays_encode_the_same_as_their_elements(kind: Any, odd: Any) -> None:
+    """Long arrays of short bulk strings use an optimized encoding path."""
     if kind is set and isinstance(odd, list):
         odd = b"a"
     values = [b"%d" % number * (number % 9) for number in range(15)]

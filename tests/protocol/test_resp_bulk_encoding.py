@@ -1,4 +1,4 @@
-"""Replies that are encoded as a whole say the same, byte for byte, as the same values one by one."""
+"""The optimized reply types must encode byte for byte like the equivalent plain values."""
 
 from __future__ import annotations
 
@@ -25,66 +25,66 @@ SCORES = st.one_of(st.floats(allow_nan=False), st.sampled_from([0.0, -0.0, 1.0, 
 
 
 @given(st.one_of(st.lists(TEXTS, max_size=12), st.lists(st.binary(min_size=3, max_size=3), min_size=8)))
-def test_texts(texts: list[bytes]) -> None:
+def test_bulk_strings_encode_like_a_list(texts: list[bytes]) -> None:
     one_by_one = b"*%d\r\n" % len(texts) + b"".join(b"$%d\r\n%b\r\n" % (len(text), text) for text in texts)
     for encode in (encode2, encode3):
         assert encode(BulkStrings(texts)) == encode(texts) == one_by_one
 
 
 @given(st.dictionaries(TEXTS, TEXTS, max_size=12))
-def test_maps(model: dict[bytes, bytes]) -> None:
+def test_flat_map_encodes_like_a_dict(model: dict[bytes, bytes]) -> None:
     flat = FlatMap([text for pair in model.items() for text in pair])
     assert encode2(flat) == encode2(model)
     assert encode3(flat) == encode3(model)
 
 
 @given(st.lists(st.tuples(TEXTS, SCORES), max_size=12))
-def test_members_with_scores(entries: list[tuple[bytes, float]]) -> None:
+def test_scored_members_encode_like_pairs(entries: list[tuple[bytes, float]]) -> None:
     flat = [item for entry in entries for item in entry]
-    for _ in range(2):  # made, then remembered
+    for _ in range(2):  # The second pass uses the score cache.
         assert encode2(ScoredMembers(flat)) == encode2(Pairs(flat))
         assert encode3(ScoredMembers(flat)) == encode3(Pairs(flat))
 
 
-def test_scores_that_are_remembered_do_not_pile_up() -> None:
+def test_scores_encode_correctly_when_the_cache_overflows() -> None:
     for start in range(0, 30_000, 1000):
         flat = [item for at in range(start, start + 1000) for item in (b"m", at + 0.5)]
         assert encode2(ScoredMembers(flat)) == encode2(Pairs(flat))
 
 
 @given(st.lists(st.tuples(st.integers(0, 2**63 - 1), st.integers()), max_size=12))
-def test_values_that_differ_in_their_integers(rows: list[tuple[int, int]]) -> None:
-    told = TemplateArray([ANY_INTEGER, {b"50% of it": ANY_INTEGER}], rows)
+def test_template_array_encodes_like_a_list(rows: list[tuple[int, int]]) -> None:
+    template_array = TemplateArray([ANY_INTEGER, {b"50% of it": ANY_INTEGER}], rows)
     for encode in (encode2, encode3):
-        assert encode(told) == encode([[first, {b"50% of it": second}] for first, second in rows])
+        assert encode(template_array) == encode([[first, {b"50% of it": second}] for first, second in rows])
 
 
-def test_what_is_kept_is_encoded_once_a_protocol() -> None:
-    kept = CachedReply(FlatMap([b"a", b"1"]))
-    assert encode2(kept) == b"*2\r\n$1\r\na\r\n$1\r\n1\r\n"
-    assert encode2(kept) is encode2(kept)
-    assert encode3(kept) == b"%1\r\n$1\r\na\r\n$1\r\n1\r\n"
-    assert encode3(kept) is encode3(kept)
-    assert encode2([kept, 1]) == b"*2\r\n*2\r\n$1\r\na\r\n$1\r\n1\r\n:1\r\n"
+def test_cached_reply_is_encoded_once_per_protocol() -> None:
+    cached = CachedReply(FlatMap([b"a", b"1"]))
+    assert encode2(cached) == b"*2\r\n$1\r\na\r\n$1\r\n1\r\n"
+    assert encode2(cached) is encode2(cached)
+    assert encode3(cached) == b"%1\r\n$1\r\na\r\n$1\r\n1\r\n"
+    assert encode3(cached) is encode3(cached)
+    assert encode2([cached, 1]) == b"*2\r\n*2\r\n$1\r\na\r\n$1\r\n1\r\n:1\r\n"
 
 
-def test_a_kept_reply_is_that_of_the_very_object() -> None:
-    repeats = ReplyCache()
+def test_reply_cache_matches_by_object_identity_and_query() -> None:
+    cache = ReplyCache()
     packed = bytes(bytearray(b"packed"))
-    kept = repeats.store(packed, (0, 9), BulkStrings([b"a"]))
-    assert repeats.find(packed, (0, 9)) is kept
-    assert repeats.find(packed, (0, 8)) is None, "something else was asked for"
-    assert repeats.find(bytes(bytearray(b"packed")), (0, 9)) is None, "an equal one is another collection"
+    cached = cache.store(packed, (0, 9), BulkStrings([b"a"]))
+    assert cache.find(packed, (0, 9)) is cached
+    assert cache.find(packed, (0, 8)) is None, "something else was asked for"
+    assert cache.find(bytes(bytearray(b"packed")), (0, 9)) is None, "an equal one is another collection"
     big = bytes(10_000)
-    repeats.store(big, None, BulkStrings())
-    assert repeats.find(big, None) is None, "too big to be kept"
+    cache.store(big, None, BulkStrings())
+    assert cache.find(big, None) is None, "too big to be kept"
 
 
-def test_places_are_limited() -> None:
-    repeats = ReplyCache()
+def test_reply_cache_size_is_bounded() -> None:
+    cache = ReplyCache()
     objects = [b"%d" % at for at in range(2000)]
-    for one in objects:
-        repeats.store(one, None, BulkStrings([one]))
-    found = [(one, repeats.find(one, None)) for one in objects]
-    assert sum(kept is not None for _, kept in found) <= 256
-    assert all(kept is None or kept.value == [one] for one, kept in found)
+    for item in objects:
+        cache.store(item, None, BulkStrings([item]))
+    found = [(item, cache.find(item, None)) for item in objects]
+    assert sum(cached is not None for _, cached in found) <= 256
+    assert all(cached is None or cached.value == [item] for item, cached in found)

@@ -1,4 +1,4 @@
-"""Certificates for tests: good ones, and those that nobody should take."""
+"""Create valid and deliberately invalid certificates for tests."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ HOSTS = ("127.0.0.1", "localhost")
 
 
 class CertificateSet(Struct, frozen=True):
-    """One authority, and what it has signed."""
+    """A directory with one certificate authority and the certificates that it has signed."""
 
     directory: Path
 
@@ -22,31 +22,33 @@ class CertificateSet(Struct, frozen=True):
         return str(self.directory / "ca.crt")
 
     def build_server_options(self, port: int | None = None, *, auth_clients: str = "no", cluster: bool = False) -> list[str]:
-        """Of a node's or a real server's command line. cluster: nodes talk TLS among each other."""
+        """Return the TLS command-line options for hashslot or a real server. `cluster` also encrypts
+        traffic between nodes.
+        """
         files = {"tls-cert-file": "node.crt", "tls-key-file": "node.key", "tls-ca-cert-file": "ca.crt"}
-        words = [word for name, file in files.items() for word in (f"--{name}", str(self.directory / file))]
-        words += ["--tls-auth-clients", auth_clients]
+        args = [arg for name, file in files.items() for arg in (f"--{name}", str(self.directory / file))]
+        args += ["--tls-auth-clients", auth_clients]
         if port is not None:
-            words += ["--tls-port", str(port)]
+            args += ["--tls-port", str(port)]
         if cluster:
-            words += ["--tls-replication", "yes", "--tls-cluster", "yes"]
-        return words
+            args += ["--tls-replication", "yes", "--tls-cluster", "yes"]
+        return args
 
     def build_client_options(self, own: str = "") -> dict[str, str | bool]:
-        """Of redis-py. own: the name of the client's certificate, if it has one."""
-        trusting: dict[str, str | bool] = {"ssl": True, "ssl_ca_certs": self.authority}
+        """Return the TLS options for redis-py. `own` names the client's certificate, if it has one."""
+        options: dict[str, str | bool] = {"ssl": True, "ssl_ca_certs": self.authority}
         if own:
-            trusting |= {"ssl_certfile": str(self.directory / f"{own}.crt"), "ssl_keyfile": str(self.directory / "node.key")}
-        return trusting
+            options |= {"ssl_certfile": str(self.directory / f"{own}.crt"), "ssl_keyfile": str(self.directory / "node.key")}
+        return options
 
     def sign(
         self, name: str, subject: str = "/CN=node", *, days: int = 10, extensions: str = "", self_signed: bool = False
     ) -> Path:
-        """Another certificate for the node's key. days: -1 for one that has expired. of_its_own: by nobody else."""
-        request, made, facts = (self.directory / f"{name}{end}" for end in (".csr", ".crt", ".ext"))
-        facts.write_text(extensions or "subjectAltName = IP:127.0.0.1")
+        """Create another certificate for the node's key, and return its path. `days=-1` creates an expired one."""
+        request, certificate, extensions_file = (self.directory / f"{name}{end}" for end in (".csr", ".crt", ".ext"))
+        extensions_file.write_text(extensions or "subjectAltName = IP:127.0.0.1")
         _run_openssl("req", "-new", "-key", self.directory / "node.key", "-subj", subject, "-out", request)
-        by: tuple[str | Path, ...] = (
+        signer: tuple[str | Path, ...] = (
             "-CA",
             self.directory / "ca.crt",
             "-CAkey",
@@ -54,27 +56,29 @@ class CertificateSet(Struct, frozen=True):
             "-CAcreateserial",
         )
         if self_signed:
-            by = ("-signkey", self.directory / "node.key")
-        _run_openssl("x509", "-req", "-in", request, *by, "-days", days, "-extfile", facts, "-out", made)
-        return made
+            signer = ("-signkey", self.directory / "node.key")
+        _run_openssl(
+            "x509", "-req", "-in", request, *signer, "-days", days, "-extfile", extensions_file, "-out", certificate
+        )
+        return certificate
 
     def create_hashed_ca_directory(self, folder: Path) -> Path:
-        """The authority in a folder of its own, under its hash."""
+        """Create the directory `folder` with the CA certificate under its hashed name, for `tls-ca-cert-dir`."""
         folder.mkdir()
         (folder / "ca.pem").write_bytes((self.directory / "ca.crt").read_bytes())
         _run_openssl("rehash", folder)
         return folder
 
     def write_encrypted_key(self, path: Path, password: str) -> None:
-        """The node's key, encrypted."""
+        """Write the node's key to `path`, encrypted with `password`."""
         _run_openssl("ec", "-in", self.directory / "node.key", "-aes256", "-passout", f"pass:{password}", "-out", path)
 
 
 def create_certificates(folder: Path) -> CertificateSet:
-    """New ones."""
+    """Create a new authority and node certificate in `folder`."""
     ensure_certificates(folder, HOSTS)
     return CertificateSet(folder)
 
 
-def _run_openssl(*words: str | int | Path) -> None:
-    subprocess.run(["openssl", *map(str, words)], check=True, capture_output=True)
+def _run_openssl(*args: str | int | Path) -> None:
+    subprocess.run(["openssl", *map(str, args)], check=True, capture_output=True)

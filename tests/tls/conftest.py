@@ -1,4 +1,4 @@
-"""Certificates that all tests of this folder share."""
+"""Certificates shared by all tests in this directory."""
 
 from __future__ import annotations
 
@@ -9,5 +9,5 @@ from tests.tls.certificates import CertificateSet, create_certificates
 
 @pytest.fixture(scope="package")
 def good(tmp_path_factory: pytest.TempPathFactory) -> CertificateSet:
-    """What a node and its clients take. To be left as it is."""
+    """Valid certificates for a node and its clients. Tests must not modify them."""
     return create_certificates(tmp_path_factory.mktemp("papers"))

@@ -1,4 +1,4 @@
-"""Certificates that are made on the spot."""
+"""Automatically generated certificates."""
 
 from __future__ import annotations
 
@@ -7,12 +7,12 @@ from pathlib import Path
 from hashslot.cli.certificates import CA_FILE, CERT_FILE, ensure_certificates
 
 
-def test_they_stay_until_they_are_for_other_hosts(tmp_path: Path) -> None:
-    def made(*hosts: str) -> tuple[bytes, bytes]:
+def test_certificates_are_reused_until_the_hosts_change(tmp_path: Path) -> None:
+    def generate(*hosts: str) -> tuple[bytes, bytes]:
         ensure_certificates(tmp_path, hosts)
         return (tmp_path / CA_FILE).read_bytes(), (tmp_path / CERT_FILE).read_bytes()
 
-    first = made("localhost", "127.0.0.1")
-    assert made("localhost", "127.0.0.1") == first
-    authority, certificate = made("localhost", "172.17.0.3")
+    first = generate("localhost", "127.0.0.1")
+    assert generate("localhost", "127.0.0.1") == first
+    authority, certificate = generate("localhost", "172.17.0.3")
     assert authority == first[0] and certificate != first[1], "clients trust the new one as they did the old"

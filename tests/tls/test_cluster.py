@@ -1,6 +1,7 @@
-"""Our nodes with Redis 8.8, and with Valkey 9.1, in a cluster that encrypts everything: made, resharded, with failovers.
+"""Mixed clusters with Redis 8.8 or Valkey 9.1 and TLS on all connections: creation, resharding and failover.
 
-Those two can not share a cluster: Valkey takes the secret in the pings of Redis 8 for an address, and sends clients there.
+Redis 8 and Valkey cannot share a cluster: Valkey mistakes the secret in Redis 8's pings for an address, and redirects
+clients to it.
 """
 
 from __future__ import annotations
@@ -22,7 +23,7 @@ from tests.tls.certificates import CertificateSet
 
 
 class TlsMember:
-    """A member and its TLS port."""
+    """A cluster member and its TLS port."""
 
     def __init__(self, kind: str, folder: Path, good: CertificateSet) -> None:
         self.tls_port = free_port()
@@ -50,7 +51,7 @@ class TlsMember:
 def nodes(
     request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory, good: CertificateSet
 ) -> Iterator[list[TlsMember]]:
-    """Three primaries, and three replicas."""
+    """Three primaries and three replicas."""
     other = request.param
     folder = tmp_path_factory.mktemp("cluster")
     with ExitStack() as held:
@@ -58,14 +59,14 @@ def nodes(
         for kind in "hashslot", other, other, other, "hashslot", "hashslot":
             made.append(TlsMember(kind, folder, good))
             held.callback(made[-1].server.stop)
-        run_cluster_tool(good, "create", *(one.name for one in made), "--replicas", "1", "--yes")
+        run_cluster_tool(good, "create", *(member.name for member in made), "--replicas", "1", "--yes")
         yield made
 
 
-def run_cluster_tool(good: CertificateSet, *words: str) -> str:
-    """`hashslot cluster` over TLS."""
-    command = [sys.executable, "-m", "hashslot", "cluster", words[0], "--tls", "--cacert", good.authority]
-    done = subprocess.run([*command, *words[1:]], capture_output=True, text=True, cwd=ROOT, timeout=100, check=False)
+def run_cluster_tool(good: CertificateSet, *args: str) -> str:
+    """Run `hashslot cluster` over TLS, and return its output."""
+    command = [sys.executable, "-m", "hashslot", "cluster", args[0], "--tls", "--cacert", good.authority]
+    done = subprocess.run([*command, *args[1:]], capture_output=True, text=True, cwd=ROOT, timeout=100, check=False)
     assert done.returncode == 0, done.stdout + done.stderr
     return done.stdout
 
@@ -74,11 +75,11 @@ def connect(nodes: list[TlsMember], good: CertificateSet) -> Any:
     return redis.RedisCluster(host="127.0.0.1", port=nodes[0].tls_port, socket_timeout=20, **good.build_client_options())
 
 
-def test_each_connection_is_told_ports_of_its_own_kind(nodes: list[TlsMember], good: CertificateSet) -> None:
-    plain_ports, tls_ports = {one.server.port for one in nodes}, {one.tls_port for one in nodes}
-    for one in nodes:
-        server = one.server
-        with server.connect(port=one.tls_port, **good.build_client_options()) as encrypted:
+def test_plain_and_tls_clients_are_given_matching_ports(nodes: list[TlsMember], good: CertificateSet) -> None:
+    plain_ports, tls_ports = {member.server.port for member in nodes}, {member.tls_port for member in nodes}
+    for member in nodes:
+        server = member.server
+        with server.connect(port=member.tls_port, **good.build_client_options()) as encrypted:
             for client, ports in ((server.client, plain_ports), (encrypted, tls_ports)):
                 shown = client.execute_command("CLUSTER", "SLOTS")
                 assert {node[1] for entry in shown for node in entry[2:]} <= ports
@@ -92,7 +93,7 @@ def test_each_connection_is_told_ports_of_its_own_kind(nodes: list[TlsMember], g
 
 
 def get_redirect_target(client: Any, key: str) -> str:
-    """Where a request for this key is sent; "" when it is answered."""
+    """Return the address that a GET of `key` is redirected to, or "" if it is served."""
     try:
         client.get(key)
     except redis.exceptions.MovedError as error:
@@ -100,14 +101,14 @@ def get_redirect_target(client: Any, key: str) -> str:
     return ""
 
 
-def test_slots_move_and_a_replica_takes_over(nodes: list[TlsMember], good: CertificateSet) -> None:
+def test_resharding_and_failover_work_over_tls(nodes: list[TlsMember], good: CertificateSet) -> None:
     with connect(nodes, good) as client:
         for number in range(2000):
             client.set(f"key:{number}", number)
-        primaries = [one for one in nodes if one.server.info()["role"] == "master"]
-        assert {one.kind for one in primaries} == {one.kind for one in nodes}
-        ours = next(one for one in primaries if one.kind == "hashslot")
-        theirs = next(one for one in primaries if one.kind != "hashslot")
+        primaries = [member for member in nodes if member.server.info()["role"] == "master"]
+        assert {member.kind for member in primaries} == {member.kind for member in nodes}
+        ours = next(member for member in primaries if member.kind == "hashslot")
+        theirs = next(member for member in primaries if member.kind != "hashslot")
         for source, target in ((ours, theirs), (theirs, ours)):
             words = ("--from", source.name, "--to", target.name, "--slots", "100", "--yes")
             run_cluster_tool(good, "reshard", nodes[0].name, *words)
@@ -116,8 +117,8 @@ def test_slots_move_and_a_replica_takes_over(nodes: list[TlsMember], good: Certi
             replica = find_replica(nodes, dying.server)
             dying.server.kill()
             replica.until(partial(is_primary, replica), "a primary")
-    survivors = [one for one in nodes if one.is_running]
-    until(lambda: all(one.is_ok() for one in survivors), "that all is well")
+    survivors = [member for member in nodes if member.is_running]
+    until(lambda: all(member.is_ok() for member in survivors), "that all is well")
     with connect(survivors, good) as client:
         assert [int(client.get(f"key:{number}")) for number in range(2000)] == list(range(2000))
 
@@ -127,16 +128,18 @@ def is_primary(server: ServerProcess) -> bool:
 
 
 def find_replica(nodes: list[TlsMember], primary: ServerProcess) -> ServerProcess:
-    """The one replica of this primary."""
+    """Return the only replica of `primary`."""
     own = primary.client.execute_command("CLUSTER", "MYID")
     found = [
-        one.server for one in nodes if one.is_running and one.server is not primary and own in read_own_node_line(one.server)
+        member.server
+        for member in nodes
+        if member.is_running and member.server is not primary and own in read_own_node_line(member.server)
     ]
     assert len(found) == 1
     return found[0]
 
 
 def read_own_node_line(server: ServerProcess) -> bytes:
-    """What CLUSTER NODES says of the server itself."""
+    """Return the part of the server's own CLUSTER NODES line that follows "myself"."""
     lines: list[bytes] = server.client.execute_command("CLUSTER", "NODES").splitlines()
     return next(line for line in lines if b"myself,slave" in line or b"myself,master" in line).partition(b"myself")[2]

@@ -1,4 +1,4 @@
-"""One node or two that talk TLS, beside real ones."""
+"""TLS on one or two nodes, compared with real servers."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ from tests.tls.certificates import CertificateSet, create_certificates
 
 @pytest.fixture(scope="module")
 def served(tmp_path_factory: pytest.TempPathFactory, good: CertificateSet) -> Iterator[tuple[ServerProcess, int]]:
-    """A node of a cluster whose TLS port wants certificates, and that port."""
+    """A cluster node whose TLS port requires client certificates, and that port."""
     port = free_port()
     options = [*good.build_server_options(port, auth_clients="yes"), "--cluster-enabled", "yes"]
     with start("hashslot", tmp_path_factory.mktemp("served"), *options) as node:
@@ -35,7 +35,7 @@ def served(tmp_path_factory: pytest.TempPathFactory, good: CertificateSet) -> It
 
 
 @pytest.mark.parametrize("kind", ["hashslot", "redis", "redis8", "valkey"])
-def test_a_client(kind: str, tmp_path: Path, good: CertificateSet) -> None:
+def test_client_can_send_large_values_and_pipelines_over_tls(kind: str, tmp_path: Path, good: CertificateSet) -> None:
     port = free_port()
     with (
         start(kind, tmp_path, *good.build_server_options(port)) as node,
@@ -49,7 +49,7 @@ def test_a_client(kind: str, tmp_path: Path, good: CertificateSet) -> None:
         assert pipeline.execute()[1::2] == [b"%d" % number for number in range(5000)]
 
 
-def test_one_who_reads_late_gets_all_and_a_clean_end(tmp_path: Path, good: CertificateSet) -> None:
+def test_slow_reader_gets_all_data_and_a_clean_tls_shutdown(tmp_path: Path, good: CertificateSet) -> None:
     port, value = free_port(), random.Random(7).randbytes(1_000_003)
     context = ssl.create_default_context(cafile=good.authority)
     with start("hashslot", tmp_path, *good.build_server_options(port)) as node, ExitStack() as held:
@@ -66,7 +66,7 @@ def test_one_who_reads_late_gets_all_and_a_clean_end(tmp_path: Path, good: Certi
 
 
 @pytest.mark.parametrize(("primary", "replica"), [("hashslot", "hashslot"), ("hashslot", "redis"), ("redis", "hashslot")])
-def test_replication(primary: str, replica: str, tmp_path: Path, good: CertificateSet) -> None:
+def test_replication_works_over_tls(primary: str, replica: str, tmp_path: Path, good: CertificateSet) -> None:
     port = free_port()
     options = [*good.build_server_options(auth_clients="yes"), "--tls-replication", "yes", "--repl-diskless-sync-delay", "0"]
     with start(primary, tmp_path, *options, "--tls-port", str(port)) as one:
@@ -78,7 +78,7 @@ def test_replication(primary: str, replica: str, tmp_path: Path, good: Certifica
             assert other.client.strlen("before") == 3_000_000 and other.client.get("after") == b"1"
 
 
-def test_new_certificates_without_losing_a_client(tmp_path: Path, good: CertificateSet) -> None:
+def test_certificates_can_be_replaced_without_dropping_clients(tmp_path: Path, good: CertificateSet) -> None:
     port, renewed = free_port(), create_certificates(tmp_path / "renewed")
     with (
         start("hashslot", tmp_path, *good.build_server_options(port)) as node,
@@ -95,11 +95,11 @@ def test_new_certificates_without_losing_a_client(tmp_path: Path, good: Certific
             assert new.client_id() > old.client_id() and old.get("k") == b"1"
         with node.connect(port=port, retry=Retry(NoBackoff(), 0), **good.build_client_options()) as late:
             assert "CERTIFICATE_VERIFY_FAILED" in str(try_ping(late))
-        node.client.config_set("port", 0)  # The TLS port serves on.
+        node.client.config_set("port", 0)  # The TLS port keeps serving.
         assert old.get("k") == b"1"
 
 
-def test_files_that_change_are_taken(tmp_path: Path) -> None:
+def test_changed_certificate_files_are_reloaded(tmp_path: Path) -> None:
     port, own = free_port(), create_certificates(tmp_path / "papers")
     with start("hashslot", tmp_path, *own.build_server_options(port), "--tls-auto-reload-interval", "1") as node:
         before = (own.directory / "ca.crt").read_bytes()
@@ -123,8 +123,10 @@ def test_files_that_change_are_taken(tmp_path: Path) -> None:
         ("no", {"": "", "old": ""}),
     ],
 )
-def test_who_is_let_in(tmp_path: Path, good: CertificateSet, auth_clients: str, tries: dict[str, str]) -> None:
-    """As by redis-server. tries: with which certificate, and what our log says; "" when the client is served."""
+def test_client_certificates_are_accepted_as_by_redis(
+    tmp_path: Path, good: CertificateSet, auth_clients: str, tries: dict[str, str]
+) -> None:
+    """`tries` maps a certificate name to the expected log message, or to "" if the client must be served."""
     good.sign("stranger", self_signed=True)
     good.sign("old", days=-1)
     for kind in ("redis", "hashslot"):
@@ -142,7 +144,7 @@ def log_contains(node: ServerProcess, text: str) -> bool:
 
 
 def try_ping(client: Any) -> Any:
-    """ "" when it is answered."""
+    """Return "" if PING succeeds, otherwise the connection error."""
     try:
         assert client.ping()
     except redis.ConnectionError as error:
@@ -150,7 +152,7 @@ def try_ping(client: Any) -> Any:
     return ""
 
 
-def test_both_ways_to_take_the_wrong_port(tmp_path: Path, good: CertificateSet) -> None:
+def test_mixing_up_plain_and_tls_ports_is_reported(tmp_path: Path, good: CertificateSet) -> None:
     port = free_port()
     once = {"retry": Retry(NoBackoff(), 0)}
     with start("hashslot", tmp_path, *good.build_server_options(port)) as node:
@@ -164,7 +166,7 @@ def test_both_ways_to_take_the_wrong_port(tmp_path: Path, good: CertificateSet) 
         assert log.count("it talks TLS to a port that does not: tls-port does") == 1
 
 
-def test_handshakes_that_never_end_take_no_place(tmp_path: Path, good: CertificateSet) -> None:
+def test_stalled_handshakes_do_not_lock_out_clients(tmp_path: Path, good: CertificateSet) -> None:
     port = free_port()
     with start("hashslot", tmp_path, *good.build_server_options(port), "--maxclients", "10") as node, ExitStack() as held:
         silent = [held.enter_context(socket.create_connection(("127.0.0.1", port))) for _ in range(30)]
@@ -175,7 +177,7 @@ def test_handshakes_that_never_end_take_no_place(tmp_path: Path, good: Certifica
             assert "max number of clients" in str(try_ping(more))
 
 
-def test_a_handshake_has_its_time(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_stalled_handshake_times_out(monkeypatch: pytest.MonkeyPatch) -> None:
     class Link:
         def __init__(self) -> None:
             self.given_up = asyncio.get_running_loop().create_future()
@@ -193,8 +195,8 @@ def test_a_handshake_has_its_time(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.mark.parametrize("field", ["CN", "URI"])
-def test_a_client_is_whom_its_certificate_names(field: str, tmp_path: Path, good: CertificateSet) -> None:
-    """As by Valkey, which has both fields."""
+def test_client_is_authenticated_by_its_certificate_name(field: str, tmp_path: Path, good: CertificateSet) -> None:
+    """Compared with Valkey, which supports both fields."""
     good.sign("alice", "/CN=urn:alice", extensions="subjectAltName = URI:urn:none, URI:urn:off, URI:urn:alice")
     good.sign("off", "/CN=urn:off", extensions="subjectAltName = URI:urn:off, URI:urn:none")
     told = []
@@ -213,7 +215,7 @@ def test_a_client_is_whom_its_certificate_names(field: str, tmp_path: Path, good
     assert told[:4] == told[4:] and told[0] == "urn:alice"
 
 
-def test_a_stranger_stays_out_of_the_cluster(tmp_path: Path, good: CertificateSet) -> None:
+def test_node_with_an_untrusted_certificate_cannot_join(tmp_path: Path, good: CertificateSet) -> None:
     other = create_certificates(tmp_path / "other")
     options = ["--cluster-enabled", "yes", "--cluster-node-timeout", "1000"]
     ports = free_port(), free_port()
@@ -238,7 +240,7 @@ def test_a_stranger_stays_out_of_the_cluster(tmp_path: Path, good: CertificateSe
         ("tls", ["--tls", "--cacert", "{}/ca.crt", "--cert", "{}/node.crt", "--key", "{}/node.key"], ""),
     ],
 )
-def test_what_tools_say(
+def test_cluster_tool_explains_tls_failures(
     port: str, options: list[str], said: str, served: tuple[ServerProcess, int], good: CertificateSet
 ) -> None:
     node, tls_port = served

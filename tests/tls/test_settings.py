@@ -1,4 +1,4 @@
-"""What the settings of TLS can be, in process: good ones work, and others are refused with the file and the cause."""
+"""TLS settings, in process: valid ones work, and invalid ones are rejected with the file and the cause."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from tests.tls.certificates import CertificateSet, create_certificates
 
 
 def create_tls_config(good: CertificateSet, **changes: str) -> Config:
-    """A node's settings, with TLS everywhere."""
+    """Return a configuration with TLS enabled everywhere, and `changes` applied."""
     config = Config()
     settings = {
         "tls-port": "7443", "tls-replication": "yes", "tls-cluster": "yes", "tls-cert-file": str(good.directory / "node.crt"),
@@ -28,7 +28,7 @@ def create_tls_config(good: CertificateSet, **changes: str) -> Config:
 
 @pytest.fixture(scope="module")
 def odd(tmp_path_factory: pytest.TempPathFactory) -> CertificateSet:
-    """An authority, and certificates that are good for nothing."""
+    """An authority with invalid certificates."""
     made = create_certificates(tmp_path_factory.mktemp("odd"))
     made.sign("old", days=-1)
     made.sign("servers", extensions="extendedKeyUsage = serverAuth")
@@ -64,7 +64,7 @@ def odd(tmp_path_factory: pytest.TempPathFactory) -> CertificateSet:
         ("tls_ciphersuites", "nope", "tls-ciphersuites "),
     ],
 )
-def test_refused(odd: CertificateSet, name: str, value: str, said: str) -> None:
+def test_invalid_setting_is_rejected_with_its_cause(odd: CertificateSet, name: str, value: str, said: str) -> None:
     with pytest.raises(TlsError) as caught:
         create_tls_contexts(create_tls_config(odd, **{name: value}))
     assert str(caught.value).startswith(said.replace("{}", str(odd.directory)))
@@ -81,7 +81,9 @@ def test_refused(odd: CertificateSet, name: str, value: str, said: str) -> None:
         ({"tls_client_cert_file": "{}/node.crt", "tls_client_key_file": "{}/node.key"}, "TLSv1.3", ""),
     ],
 )
-def test_chosen(good: CertificateSet, changes: dict[str, str], version: str, cipher: str) -> None:
+def test_configured_version_and_cipher_are_negotiated(
+    good: CertificateSet, changes: dict[str, str], version: str, cipher: str
+) -> None:
     made = create_tls_contexts(create_tls_config(good, **changes))
     client = handshake_in_memory(made.nodes, made.outbound)
     found = client.cipher()
@@ -91,7 +93,10 @@ def test_chosen(good: CertificateSet, changes: dict[str, str], version: str, cip
 def handshake_in_memory(
     server: ssl.SSLContext, client: ssl.SSLContext, session: ssl.SSLSession | None = None
 ) -> ssl.SSLObject:
-    """Both sides in memory. Returns the client's; SSLError."""
+    """Run a handshake between two contexts in memory, and return the client's side.
+
+    Raises: SSLError if it fails.
+    """
     one, other = ssl.MemoryBIO(), ssl.MemoryBIO()
     accepts, connects = server.wrap_bio(one, other, server_side=True), client.wrap_bio(other, one, session=session)
     for _ in range(3):
@@ -104,7 +109,7 @@ def handshake_in_memory(
     return connects
 
 
-def test_authorities_in_a_folder(good: CertificateSet, tmp_path: Path) -> None:
+def test_ca_directory_is_trusted(good: CertificateSet, tmp_path: Path) -> None:
     made = create_tls_contexts(
         create_tls_config(
             good, tls_ca_cert_file="", tls_ca_cert_dir=str(good.create_hashed_ca_directory(tmp_path / "authorities"))
@@ -113,7 +118,7 @@ def test_authorities_in_a_folder(good: CertificateSet, tmp_path: Path) -> None:
     assert handshake_in_memory(made.nodes, made.outbound).version() == "TLSv1.3"
 
 
-def test_an_encrypted_key(good: CertificateSet, tmp_path: Path) -> None:
+def test_encrypted_key_needs_the_right_password(good: CertificateSet, tmp_path: Path) -> None:
     good.write_encrypted_key(tmp_path / "locked.key", "secret")
     changes = {"tls_key_file": str(tmp_path / "locked.key"), "tls_key_file_pass": "secret"}
     assert isinstance(create_tls_contexts(create_tls_config(good, **changes)), TlsContexts)
@@ -121,13 +126,13 @@ def test_an_encrypted_key(good: CertificateSet, tmp_path: Path) -> None:
         create_tls_contexts(create_tls_config(good, **{**changes, "tls_key_file_pass": "wrong"}))
 
 
-def test_what_has_expired_does_not_keep_a_node_from_starting(odd: CertificateSet, caplog: pytest.LogCaptureFixture) -> None:
+def test_expired_certificate_does_not_prevent_startup(odd: CertificateSet, caplog: pytest.LogCaptureFixture) -> None:
     create_tls_contexts(create_tls_config(odd, tls_cert_file="{}/old.crt"), lenient=True)
     assert "old.crt has expired: get a new one" in caplog.text
 
 
-def test_a_session_of_a_client_does_not_open_the_bus(good: CertificateSet) -> None:
-    """Who resumes a session shows no certificate."""
+def test_client_session_cannot_be_resumed_on_the_bus(good: CertificateSet) -> None:
+    """A peer that resumes a session presents no certificate."""
     made = create_tls_contexts(create_tls_config(good, tls_auth_clients="no", tls_protocols="TLSv1.2"))
     client = ssl.create_default_context(cafile=good.authority)
     client.check_hostname = False
@@ -138,13 +143,13 @@ def test_a_session_of_a_client_does_not_open_the_bus(good: CertificateSet) -> No
         handshake_in_memory(made.nodes, client, session)
 
 
-def test_the_bus_in_protected_mode(caplog: pytest.LogCaptureFixture) -> None:
+def test_bus_protected_mode_requires_tls_cluster(caplog: pytest.LogCaptureFixture) -> None:
     caplog.set_level(logging.WARNING)
     config = Config()
     config.load("cluster-enabled", ["yes"])
     assert validate_bus_protection(config) == ""
     enforce_bus_protection(config, 17000)
-    assert not caplog.records  # Only this machine can reach it.
+    assert not caplog.records  # The bus is reachable only from this machine.
     with pytest.raises(ConfigError, match="can't enable cluster-bus-port-protected-mode while tls-cluster is disabled"):
         config.set_many({"cluster-bus-port-protected-mode": "yes"})
     config.set_many({"cluster-bus-port-protected-mode": "yes", "tls-cluster": "yes"})

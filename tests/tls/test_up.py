@@ -1,4 +1,4 @@
-"""`hashslot up --tls`: the lines that it prints for clients work, and so does the next start."""
+"""`hashslot up --tls`: the printed client commands work, and so does a restart."""
 
 from __future__ import annotations
 
@@ -16,13 +16,13 @@ from tests.clients.up import UpProcess
 
 
 def create_printed_client(cluster: UpProcess, **more: str) -> Any:
-    """What the line for Python makes, as it stands, or with a password."""
+    """Evaluate the `RedisCluster(...)` line that `hashslot up` printed, adding the keyword arguments in `more`."""
     found = re.search(r"RedisCluster\(.*\)", cluster.text())
     assert found is not None
     return eval(found[0], {"RedisCluster": partial(RedisCluster, **more)})
 
 
-def test_what_is_printed_works() -> None:
+def test_printed_client_commands_work() -> None:
     with UpProcess("--tls", "--cluster-node-timeout", "5000") as cluster:
         with create_printed_client(cluster) as client:
             assert client.set("k", "v") and client.get("k") == b"v"
@@ -32,7 +32,7 @@ def test_what_is_printed_works() -> None:
         assert done.stdout == "v\n", done.stderr
 
 
-def test_a_kept_cluster_stays_encrypted_grows_and_can_be_plain_again(tmp_path: Path) -> None:
+def test_persistent_cluster_stays_encrypted_can_grow_and_can_drop_tls(tmp_path: Path) -> None:
     folder = str(tmp_path / "kept")
     with UpProcess("--tls", "--dir", folder, "--requirepass", "secret", "--tls-auth-clients", "yes", nodes=1) as cluster:
         port = cluster.port
