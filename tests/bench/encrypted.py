@@ -23,8 +23,8 @@ Costs = dict[tuple[str, str, int, bool], float]
 def measure(kinds: Sequence[ServerProgram], rounds: int, show_status: Callable[[str], None]) -> Costs:
     """Return the median cost of each case over `rounds` rounds, alternating between servers."""
     result: dict[tuple[str, str, int, bool], list[float]] = {}
-    with tempfile.TemporaryDirectory(prefix="hashslot-bench-") as folder, start_servers(kinds) as servers:
-        directory = Path(folder)
+    with tempfile.TemporaryDirectory(prefix="hashslot-bench-") as temporary, start_servers(kinds) as servers:
+        directory = Path(temporary)
         ensure_certificates(directory, ["127.0.0.1"])
         options: dict[str, list[str]] = {}
         for server in servers:

@@ -40,8 +40,8 @@ class LoopLatency:
 class _IterationLog:
     """The shared-memory histogram of iteration lengths that an instrumented node writes."""
 
-    def __init__(self, folder: Path) -> None:
-        self.path = folder / "turns"
+    def __init__(self, directory: Path) -> None:
+        self.path = directory / "turns"
         self.path.write_bytes(bytes(SIZE))
         with self.path.open("r+b") as file:
             self._shared = memoryview(mmap(file.fileno(), SIZE)).cast("q")
@@ -100,8 +100,8 @@ def measure(count: int, show_status: Callable[[str], None]) -> list[LoopLatency]
     """
     found: list[LoopLatency] = []
     with tempfile.TemporaryDirectory(prefix="hashslot-bench-") as name:
-        folder = Path(name)
-        turns = _IterationLog(folder)
+        directory = Path(name)
+        turns = _IterationLog(directory)
 
         def watch(what: str, running: BenchServer, *request: str | int, until: tuple[str, str, str] | None = None) -> None:
             show_status(what)
@@ -114,7 +114,7 @@ def measure(count: int, show_status: Callable[[str], None]) -> list[LoopLatency]
                 _wait_for_info_field(running, *until)
             found.append(turns.summarize(what))
 
-        with start_and_load(folder, turns.create_program(), *_OPTIONS) as running:
+        with start_and_load(directory, turns.create_program(), *_OPTIONS) as running:
             show_status(f"{count:,} keys")
             with running.connect(_TIMEOUT_S) as client:
                 client.execute_all(generate_mixed_requests(count))
@@ -132,16 +132,16 @@ def measure(count: int, show_status: Callable[[str], None]) -> list[LoopLatency]
                 watch("eviction of a third", running, "CONFIG", "SET", "maxmemory", used - (used - empty) // 3)
                 running.execute("CONFIG", "SET", "maxmemory", 0)
                 watch("FLUSHALL", running, "FLUSHALL")
-        found += _measure_loading(turns, folder, count, show_status)
+        found += _measure_loading(turns, directory, count, show_status)
     return found
 
 
-def _measure_full_sync(turns: _IterationLog, primary: BenchServer, folder: Path) -> Iterator[LoopLatency]:
+def _measure_full_sync(turns: _IterationLog, primary: BenchServer, directory: Path) -> Iterator[LoopLatency]:
     """Yield the iteration statistics of the primary, then of the replica, during a full sync."""
     options = *_OPTIONS, "--replicaof", f"127.0.0.1 {primary.port}"
-    own = _IterationLog(folder)
+    own = _IterationLog(directory)
     turns.reset()
-    with start_and_load(folder, own.create_program(), *options) as replica:
+    with start_and_load(directory, own.create_program(), *options) as replica:
         own.reset()
         _wait_for_info_field(replica, "replication", "master_link_status", "up")
         yield turns.summarize("full sync, of the primary")
@@ -150,13 +150,13 @@ def _measure_full_sync(turns: _IterationLog, primary: BenchServer, folder: Path)
 
 
 def _measure_loading(
-    turns: _IterationLog, folder: Path, count: int, show_status: Callable[[str], None]
+    turns: _IterationLog, directory: Path, count: int, show_status: Callable[[str], None]
 ) -> Iterator[LoopLatency]:
     """Yield the iteration statistics while an RDB file and then an AOF are loaded under client load."""
     for what, options in (("load of a snapshot", ()), ("load of an append-only file", ("--appendonly", "yes"))):
         show_status(what)
         turns.reset()
-        with start_and_load(folder, turns.create_program(), *_OPTIONS, *options) as running:
+        with start_and_load(directory, turns.create_program(), *_OPTIONS, *options) as running:
             yield turns.summarize(what)
             if not options:
                 with _run_background_load(running, count):

@@ -42,12 +42,12 @@ def measure(kinds: Sequence[ServerProgram], keys: int, requests: int, show_statu
         weights = list(accumulate(1 / rank**skew for rank in range(1, keys + 1)))
         trace = random.Random(7).choices(range(keys), cum_weights=weights, k=requests)
         for policy in POLICIES:
-            room = keys // _KEYS_PER_CACHED_KEY
+            capacity = keys // _KEYS_PER_CACHED_KEY
             for kind in kinds:
                 show_status(f"eviction: {policy}, Zipf {skew}, on {kind.name}")
                 with start_servers([kind]) as servers:
-                    item = _replay(servers[0], policy, skew, trace, room)
-                room = item.held
+                    item = _replay(servers[0], policy, skew, trace, capacity)
+                capacity = item.held
                 found.append(item)
     return found
 

@@ -71,12 +71,12 @@ def get_expected_value(name: bytes) -> bytes:
 @contextlib.contextmanager
 def start_cluster(kind: str) -> Iterator[list[ServerProcess]]:
     """Start three primaries of the given `kind`, joined into a cluster."""
-    folder = tempfile.mkdtemp(prefix="hashslot-migration-")
+    directory = tempfile.mkdtemp(prefix="hashslot-migration-")
     options = ["--cluster-enabled", "yes", "--cluster-node-timeout", "5000", "--appendonly", "no"]
     nodes: list[ServerProcess] = []
     try:
         for _ in RANGES:
-            nodes.append(start(kind, folder, *options, port=find_free_port_range(1)))
+            nodes.append(start(kind, directory, *options, port=find_free_port_range(1)))
         for number, (node, (first, last)) in enumerate(zip(nodes, RANGES, strict=True)):
             node.client.execute_command("CLUSTER", "ADDSLOTSRANGE", first, last)
             node.client.execute_command("CLUSTER", "SET-CONFIG-EPOCH", number + 1)
@@ -92,7 +92,7 @@ def start_cluster(kind: str) -> Iterator[list[ServerProcess]]:
     finally:
         for node in nodes:
             node.stop()
-        shutil.rmtree(folder, ignore_errors=True)
+        shutil.rmtree(directory, ignore_errors=True)
 
 
 def group_by_slot(names: Sequence[bytes]) -> dict[int, list[bytes]]:
@@ -235,26 +235,26 @@ def measure(kind: str, count: int) -> MigrationResult:
         seconds = time.perf_counter() - at
         time.sleep(0.5)
         stop.set()
-        told = {name: rest for name, *rest in (out.get(timeout=30) for _ in workers)}
+        reports = {name: rest for name, *rest in (out.get(timeout=30) for _ in workers)}
         for worker in workers:
             worker.join(30)
-        acknowledged = told["write"][2]
+        acknowledged = reports["write"][2]
         target = nodes[1].client
         wrong = count_wrong_keys(target, slots)
         wrong += sum(int(target.get(name) or 0) != value for name, value in acknowledged.items())
         until(lambda: nodes[0].client.dbsize() == 0, "the source is empty", 60)
-        for error in (told["write"][1] + told["read"][1])[:5]:
+        for error in (reports["write"][1] + reports["read"][1])[:5]:
             print("  ", error)
         return MigrationResult(
             kind,
             count,
             seconds,
-            len(told["write"][1]) + len(told["read"][1]),
+            len(reports["write"][1]) + len(reports["read"][1]),
             wrong,
-            told["write"][0],
-            told["read"][0],
-            told["probe"][0],
-            told["probe"][2]["idle"],
+            reports["write"][0],
+            reports["read"][0],
+            reports["probe"][0],
+            reports["probe"][2]["idle"],
         )
 
 

@@ -116,9 +116,9 @@ def _measure_save(server: BenchServer, content: str, count: int) -> tuple[int, f
         return held, server.read_cpu_s() - before
 
 
-def _measure_load_cpu_s(folder: Path, kind: ServerProgram, count: int, *options: str) -> float:
-    """Start a server on the data in `folder`, and return the CPU seconds that it spent loading."""
-    with start_and_load(folder, kind, *_OPTIONS, *options) as server:
+def _measure_load_cpu_s(directory: Path, kind: ServerProgram, count: int, *options: str) -> float:
+    """Start a server on the data in `directory`, and return the CPU seconds that it spent loading."""
+    with start_and_load(directory, kind, *_OPTIONS, *options) as server:
         taken = server.read_cpu_s() - server.listened_cpu_s
         if (found := server.execute("DBSIZE")) != count:
             raise BenchError(f"{kind.name}: {count} keys were saved, {found} are there")
@@ -189,9 +189,9 @@ def _measure_latency_while_saving(server: BenchServer, program: str, count: int)
         busy.wait()
 
 
-def _measure_latency_while_loading(what: str, folder: Path, kind: ServerProgram, *options: str) -> PingLatency:
+def _measure_latency_while_loading(what: str, directory: Path, kind: ServerProgram, *options: str) -> PingLatency:
     """Return the PING latency from when a server starts listening until it has loaded its data."""
-    with start_without_waiting(folder, kind, *_OPTIONS, *options) as server:
+    with start_without_waiting(directory, kind, *_OPTIONS, *options) as server:
         with _LatencyProbe(server) as watch:
             server.wait_until_loaded()
         return watch.summarize(what)
@@ -203,9 +203,9 @@ def _save_in_background(server: BenchServer) -> None:
         client.execute("BGSAVE")
         deadline = time.monotonic() + _SAVE_TIMEOUT_S
         while time.monotonic() < deadline:
-            told = client.execute("INFO", "persistence")
-            if b"rdb_bgsave_in_progress:0" in told:
-                if b"rdb_last_bgsave_status:ok" not in told:
+            info = client.execute("INFO", "persistence")
+            if b"rdb_bgsave_in_progress:0" in info:
+                if b"rdb_last_bgsave_status:ok" not in info:
                     raise BenchError(f"{server.kind.name}: BGSAVE failed")
                 return
             time.sleep(0.02)

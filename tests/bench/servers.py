@@ -48,9 +48,7 @@ def find_real_server(kind: str) -> ServerProgram:
 
 
 def prepare_hashslot(repository: Path = REPOSITORY) -> ServerProgram:
-    """Return the program for a hashslot node in `repository`, byte-compiling it first because startup
-    time is measured too.
-    """
+    """Return the program for a hashslot node in `repository`, byte-compiled because startup time is measured too."""
     for package in ("gossip", "cluster", "node"):
         compileall.compile_dir(repository / package, quiet=2)
     return ServerProgram("hashslot", (sys.executable, "-m", "hashslot", "node"), repository)
@@ -179,31 +177,31 @@ def find_free_ports(count: int = 1) -> int:
 @contextlib.contextmanager
 def _start_cluster_node(kind: ServerProgram) -> Iterator[BenchServer]:
     """Start a server in cluster mode on a free port, in a temporary directory."""
-    with tempfile.TemporaryDirectory(prefix="hashslot-bench-") as folder:
+    with tempfile.TemporaryDirectory(prefix="hashslot-bench-") as directory:
         options = ["--cluster-enabled", "yes", "--save", "", "--appendonly", "no", "--repl-diskless-sync-delay", "0"]
-        with start_and_load(Path(folder), kind, *options) as running:
+        with start_and_load(Path(directory), kind, *options) as running:
             yield running
 
 
 @contextlib.contextmanager
-def start_and_load(folder: Path, kind: ServerProgram, *options: str) -> Iterator[BenchServer]:
-    """Start a server on a free port with its data in `folder`, and yield it once it has loaded that data."""
-    with start_without_waiting(folder, kind, *options) as running:
+def start_and_load(directory: Path, kind: ServerProgram, *options: str) -> Iterator[BenchServer]:
+    """Start a server on a free port with its data in `directory`, and yield it once it has loaded that data."""
+    with start_without_waiting(directory, kind, *options) as running:
         running.wait_until_loaded()
         yield running
 
 
 @contextlib.contextmanager
-def start_without_waiting(folder: Path, kind: ServerProgram, *options: str) -> Iterator[BenchServer]:
-    """Start a server on a free port with its data in `folder`, and yield it as soon as it listens."""
-    port, log = find_free_ports(), folder / "log"
+def start_without_waiting(directory: Path, kind: ServerProgram, *options: str) -> Iterator[BenchServer]:
+    """Start a server on a free port with its data in `directory`, and yield it as soon as it listens."""
+    port, log = find_free_ports(), directory / "log"
     environment = dict(os.environ)
     if kind.directory is not None:
         environment["PYTHONPATH"] = str(kind.directory)
-    command = [*kind.command, "--port", str(port), "--bind", "127.0.0.1", "--dir", str(folder), *options]
+    command = [*kind.command, "--port", str(port), "--bind", "127.0.0.1", "--dir", str(directory), *options]
     with log.open("wb") as out:
         process = subprocess.Popen(
-            command, cwd=kind.directory or folder, env=environment, stdout=out, stderr=subprocess.STDOUT
+            command, cwd=kind.directory or directory, env=environment, stdout=out, stderr=subprocess.STDOUT
         )
     try:
         running = BenchServer(kind, port, process, log)

@@ -21,7 +21,7 @@ from hashslot.node.engine.resp import NO_REPLY, encode_request
 from hashslot.node.engine.stats import Stats
 from hashslot.node.net.clock import ticks_ns
 from hashslot.node.net.connection import Connection
-from hashslot.node.net.server import NodeServer as NodeServer
+from hashslot.node.net.server import NodeServer
 
 
 class FakeTransport(asyncio.Transport):
@@ -180,14 +180,14 @@ class FakeServer:
         self.refuses = ""
         self.limit = SimpleNamespace(hard=0, soft=0, soft_seconds=0)
         self.guard: LeaseGuard | None = None
-        self.exporting_bitmap: list[Connection] = []
+        self.delayed: list[Connection] = []
 
     def flush_after_stream(self, connection: Connection) -> None:
-        self.exporting_bitmap.append(connection)
+        self.delayed.append(connection)
 
     def end_iteration(self) -> None:
-        while self.exporting_bitmap:
-            self.exporting_bitmap.pop().flush_delayed_output()
+        while self.delayed:
+            self.delayed.pop().flush_delayed_output()
 
     def find_rejection(self, connection: Connection) -> str:
         return self.refuses
@@ -264,9 +264,9 @@ def test_long_pipeline_yields_to_other_clients(wire: ClientHarness) -> None:
     wire.resolve("x", b"x")
     assert wire.take_output() == encode_bulks(["x", *map(str, range(100, 1000))]) and wire.transport.reading
     wire.send(*words)
-    assert 0 < len(wire.take()) < len(encode_bulks(map(str, range(500))))
-    wire.server.loop.turn()
-    assert wire.take().endswith(encode_bulks(["998", "999"])) and wire.transport.reading
+    assert 0 < len(wire.take_output()) < len(encode_bulks(map(str, range(500))))
+    wire.server.loop.run_pending()
+    assert wire.take_output().endswith(encode_bulks(["998", "999"])) and wire.transport.reading
 
 
 def test_large_replies_are_spread_over_several_iterations(wire: ClientHarness) -> None:
@@ -296,7 +296,7 @@ class FakeLeaseCluster:
         self.next_confirmation_request_ms: int | None = None
         self.ok = True
         self.owned = 1
-        self.slotmap = SimpleNamespace(slot_bitmap=lambda node: self.owned)
+        self.slotmap = SimpleNamespace(bits=lambda node: self.owned)
         self.myself = SimpleNamespace(id="me", is_primary=True)
         self.again: list[Callable[[], None]] = []
         self.guard = LeaseGuard(
@@ -457,7 +457,7 @@ def test_replies_are_sent_after_the_replication_stream(wire: ClientHarness) -> N
     wire.send("ECHO a", "ECHO b")
     wire.send("ECHO c")
     wire.connection.client.send(b">message")
-    assert wire.take_output() == b"" and wire.server.exporting_bitmap == [wire.connection]
+    assert wire.take_output() == b"" and wire.server.delayed == [wire.connection]
     wire.server.end_iteration()
     assert wire.take_output() == encode_bulks("abc") + b">message"
 
@@ -480,7 +480,7 @@ def test_unblocked_client_is_answered_after_the_stream_with_its_write(wire: Clie
     wire.send("BLOCK x")
     wire.node.replication.has_unflushed_data = True
     wire.node.deferred["x"].resolve(b"x")
-    assert wire.take_output() == b"" and wire.server.exporting_bitmap == [wire.connection]
+    assert wire.take_output() == b"" and wire.server.delayed == [wire.connection]
     wire.server.end_iteration()
     assert wire.take_output() == b"$1\r\nx\r\n"
 
@@ -607,7 +607,7 @@ def test_paused_requests_run_in_order_when_the_pause_is_over(wire: ClientHarness
     wire.node.paused = False
     wire.connection.resume()
     assert not wire.connection.client.postponed
-    assert wire.take() == encode_bulks("abc")
+    assert wire.take_output() == encode_bulks("abc")
     assert len(wire.node.ran) == 3
 
 
