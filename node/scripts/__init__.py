@@ -1,1 +1,5 @@
-"""Scripts in Lua: EVAL and functions. `interpreter.py` is the way into Lua, `calls.py` what a script asks of the node."""
+"""Lua scripting: EVAL and functions.
+
+`interpreter.py` embeds Lua, `runner.py` runs one script from admission to reply, and `calls.py` implements
+`redis.call`.
+"""

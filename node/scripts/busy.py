@@ -1,10 +1,12 @@
-"""Scripts that take long, on a node with one thread: they stand aside in slices while others are answered with BUSY.
+"""Long-running scripts on a single-threaded node: they run in time slices while other clients get a BUSY error.
 
-Such a script runs on a stack of its own (greenlet). Lua asks `look` about every millisecond; once the script has taken
-`busy-reply-threshold`, that switches to the event loop, and a callback of the loop switches back for the next slice. What
-the node does on its own stands still meanwhile (`Unusual.BUSY`, `NodeIO.call_later`): nobody sees half a script's effects.
+Such a script runs on its own stack (a greenlet). Lua calls `BusyScript.poll` about once per millisecond. Once the
+script has run for `busy-reply-threshold`, `poll` switches to the event loop, and a loop callback switches back for the
+next slice. The node's background work is paused meanwhile (the BUSY slow-path flag, `NodeIO.call_later`), so the
+partial effects of a script are never visible.
 
-A script without loops and functions of its own ends by itself. It runs where it is called, which costs nothing.
+A script without loops or function definitions always terminates, so it runs directly on the caller's stack at no extra
+cost.
 """
 
 from __future__ import annotations
@@ -29,36 +31,39 @@ if TYPE_CHECKING:
 log = logging.getLogger("hashslot")
 
 SLICE_NS: Final = 5_000_000
-"""So long a script runs before others have their turn."""
+"""How long a busy script runs before it yields to the event loop again."""
 
 LOAD_MAX_NS: Final = 500_000_000
-"""So long FUNCTION LOAD may take, as in Redis."""
+"""The time limit of FUNCTION LOAD, as in Redis."""
 
 _SUSPENDED: Final = object()
 _CONTEXT_FIELDS: Final = (
     "client", "database", "dirty", "effects", "expires", "keys", "may_block", "now_ms", "is_retry", "slot",
 )  # fmt: skip
-"""What belongs to the request that is being run: the context serves others while a script stands aside."""
+"""The per-request fields of the context.
+
+They are saved while a script is suspended, because the context serves other clients meanwhile.
+"""
 
 
 class ScriptKind(Enum):
-    """What runs. The value is the word of the command that ends it."""
+    """What is running. The value is the name of the command whose KILL subcommand stops it."""
 
     SCRIPT = "SCRIPT"
     FUNCTION = "FUNCTION"
 
 
 class BusyScript:
-    """The one script that may be running, as far as time goes."""
+    """Tracks the running time of the current script, suspends it when it is slow, and lets it be killed."""
 
     def __init__(self, node: Node) -> None:
         self._node = node
         self.request: Args = []
-        """What runs, while something does: EVAL or FCALL as it was sent."""
+        """The EVAL or FCALL request that is running, as the client sent it."""
         self.name = b""
-        """Of the script or function."""
+        """The SHA-1 of the running script, or the name of the running function."""
         self.is_suspended = False
-        """A script has taken so long that others are answered with BUSY."""
+        """Whether a script has exceeded `busy-reply-threshold`, so that other clients get a BUSY error."""
         self.has_written = False
         self._started_ns = 0
         self._in_worker = False
@@ -73,9 +78,13 @@ class BusyScript:
     # Running ------------------------------------------------------------------------------------------------------
 
     def run(self, work: Callable[[], Reply]) -> Reply:
-        """What `work` returns or raises; a Deferred when it takes longer than others can be kept waiting."""
+        """Call `work` in the worker greenlet and return its reply, or raise its exception.
+
+        If `work` runs longer than `busy-reply-threshold`, suspend it and return a `Deferred` that resolves when it
+        ends.
+        """
         if self._in_worker:
-            return work()  # A script of a transaction, which as a whole is run here.
+            return work()  # A script inside a transaction: the whole transaction already runs in the worker.
         node = self._node
         threshold_ms = node.config.busy_reply_threshold
         if not threshold_ms:
@@ -84,9 +93,9 @@ class BusyScript:
         self._started_ns = node.io.ticks_ns()
         self._slice_ends_ns = self._started_ns + threshold_ms * 1_000_000
         self._in_worker = True
-        answer = worker.switch(work)
-        if answer is not _SUSPENDED:
-            return self._finish(answer)
+        result = worker.switch(work)
+        if result is not _SUSPENDED:
+            return self._finish(result)
         log.warning(
             "Slow script detected: still in execution after %d milliseconds. You can try killing the script using the "
             "%s KILL command.", threshold_ms, self.kind.value
@@ -96,28 +105,31 @@ class BusyScript:
         return self._reply
 
     def _create_worker(self) -> greenlet:
+        """Create and store the greenlet that runs scripts. It is reused, and passes back (reply, exception) for each one."""
         from greenlet import getcurrent, greenlet
 
         def serve(work: Callable[[], Reply]) -> None:
             while True:
                 try:
-                    answer: tuple[Reply, Exception | None] = work(), None
+                    result: tuple[Reply, Exception | None] = work(), None
                 except Exception as error:
-                    answer = None, error
-                work = getcurrent().parent.switch(answer)
+                    result = None, error
+                work = getcurrent().parent.switch(result)
 
-        self._worker = made = greenlet(serve)
-        return made
+        self._worker = worker = greenlet(serve)
+        return worker
 
-    def _finish(self, answer: tuple[Reply, Exception | None]) -> Reply:
+    def _finish(self, result: tuple[Reply, Exception | None]) -> Reply:
+        """Clear the running state, then return the reply or raise the exception that the worker passed back."""
         self._in_worker = False
         self._kill_error = None
-        reply, error = answer
+        reply, error = result
         if error is not None:
             raise error
         return reply
 
     def _suspend(self) -> None:
+        """Save the script's request context, mark the node as busy, and schedule the script's next time slice."""
         node, context = self._node, self._node.context
         self._saved_context = [getattr(context, name) for name in _CONTEXT_FIELDS]
         context.discard_effects()
@@ -127,23 +139,23 @@ class BusyScript:
         node.io.call_soon(self._resume)
 
     def _resume(self) -> None:
-        """The next slice of the script."""
+        """Run the next time slice of the suspended script. If it ends, resolve its reply and run the deferred actions."""
         node, context, worker = self._node, self._node.context, self._worker
         assert worker is not None
-        now_ms = context.now_ms  # For the script time has stood still.
+        now_ms = context.now_ms  # The script keeps seeing the time at which it started.
         for name, value in zip(_CONTEXT_FIELDS, self._saved_context, strict=True):
             setattr(context, name, value)
         node.set_slow_path_flag(SlowPathFlags.BUSY, False)
         self._slice_ends_ns = node.io.ticks_ns() + SLICE_NS
-        answer = worker.switch()
-        if answer is _SUSPENDED:
+        result = worker.switch()
+        if result is _SUSPENDED:
             self._suspend()
             context.now_ms = now_ms
             return
         context.now_ms = now_ms
         self.is_suspended = False
         try:
-            reply = self._finish(answer)
+            reply = self._finish(result)
         except CommandError as error:
             node.stats.record_error(error.code)
             reply = error
@@ -154,18 +166,21 @@ class BusyScript:
         context.discard_effects()
         context.may_block = True
         self._reply.resolve(reply)
-        waiting, self._deferred_actions = self._deferred_actions, []
-        for action in waiting:
+        actions, self._deferred_actions = self._deferred_actions, []
+        for action in actions:
             node.io.call_soon(action)
 
     def call_after_script(self, action: Callable[[], None]) -> None:
-        """Run this on the loop when the script that stands aside has ended."""
+        """Schedule `action` to run on the event loop after the suspended script has ended."""
         self._deferred_actions.append(action)
 
-    # From Lua -----------------------------------------------------------------------------------------------------
+    # Called from Lua --------------------------------------------------------------------------------------------------
 
     def poll(self) -> bytes | None:
-        """Asked about every millisecond: None to go on, else the error with which the script ends."""
+        """Yield to the event loop if the script's time slice is over. Lua calls this about once per millisecond.
+
+        Returns: None if the script may continue, otherwise the error with which it must end.
+        """
         if self._load_deadline_ns and self._node.io.ticks_ns() >= self._load_deadline_ns:
             self._kill_error = b"ERR FUNCTION LOAD timeout"
         elif self._kill_error is None and self._in_worker and self._node.io.ticks_ns() >= self._slice_ends_ns:
@@ -179,7 +194,7 @@ class BusyScript:
 
     @contextmanager
     def limit_load_time(self) -> Iterator[None]:
-        """A library is loaded meanwhile, which must not take long."""
+        """Enforce the FUNCTION LOAD time limit on the Lua code that runs inside the `with` block."""
         self._load_deadline_ns = self._node.io.ticks_ns() + LOAD_MAX_NS
         try:
             yield
@@ -187,10 +202,13 @@ class BusyScript:
             self._load_deadline_ns = 0
             self._kill_error = None
 
-    # Ending -------------------------------------------------------------------------------------------------------
+    # Killing ----------------------------------------------------------------------------------------------------------
 
     def kill(self, kind: ScriptKind) -> None:
-        """SCRIPT KILL, FUNCTION KILL. CommandError when there is nothing to be ended so."""
+        """Make the busy script end with an error at its next poll (SCRIPT KILL, FUNCTION KILL).
+
+        Raises: CommandError if no script is busy, it is not of the given `kind`, or it has already written.
+        """
         if not self.is_suspended:
             raise CommandError("NOTBUSY No scripts in execution right now.")
         if self.kind is not kind:
@@ -200,20 +218,20 @@ class BusyScript:
                 "UNKILLABLE Sorry the script already executed write commands against the dataset. You can either wait the "
                 "script termination or kill the server in a hard way using the SHUTDOWN NOSAVE command."
             )
-        self._kill_error = b"ERR Script killed by user with SCRIPT KILL..."  # Redis says so of functions too.
+        self._kill_error = b"ERR Script killed by user with SCRIPT KILL..."  # Redis uses this text for functions too.
 
     def abort_for_shutdown(self) -> None:
-        """End what stands aside, if that does no harm: the node is to end."""
+        """Make the busy script end because the node is shutting down, unless it has already written."""
         if not self.has_written:
             self._kill_error = b"ERR the node ends"
 
     @property
     def kind(self) -> ScriptKind:
-        """What runs."""
+        """Whether the running request is a script (EVAL) or a function (FCALL)."""
         return ScriptKind.FUNCTION if self.request[0][:1] in b"fF" else ScriptKind.SCRIPT
 
     def describe_running_script(self) -> Reply:
-        """For FUNCTION STATS: what runs, None for nothing."""
+        """Return the `running_script` field of FUNCTION STATS, or None if no script is busy."""
         if not self.is_suspended:
             return None
         elapsed_ms = (self._node.io.ticks_ns() - self._started_ns) // 1_000_000
@@ -221,5 +239,5 @@ class BusyScript:
 
     @property
     def busy_error(self) -> str:
-        """What others are told meanwhile."""
+        """The BUSY error that other clients get while the script is suspended."""
         return f"BUSY Redis is busy running a script. You can only call {self.kind.value} KILL or SHUTDOWN NOSAVE."

@@ -1,10 +1,11 @@
-"""What a running script asks of the node: redis.call and its kin. Hot.
+"""The server side of the Lua API: `redis.call`, `redis.pcall`, `redis.log` and related functions. Hot path.
 
-A command of a script runs as one of a client does: through its handler, on the same context, told to replicas, files and
-observers. What differs is which commands there are, how errors are worded, and that nothing is answered on a socket.
+A command from a script runs like one from a client: through its handler, on the same context, and it is propagated to
+replicas, the AOF and observers. The differences are which commands are allowed, the wording of errors, and that no
+reply is written to a socket.
 
-Functions that Lua calls answer with a plain value, or with (text, kind): see `lua/sandbox.lua`. They raise nothing, since an
-exception would reach the script as an object.
+Functions that Lua calls return a plain value or a (text, kind) pair; see `lua/sandbox.lua`. They never raise, because
+an exception would reach the script as a Python object.
 """
 
 from __future__ import annotations
@@ -41,16 +42,16 @@ log = logging.getLogger("hashslot")
 STATUS: Final = 1
 FAILED: Final = 2
 REPLY: Final = 3
-"""What stands behind a value that is none of Lua's own: a status, an error's text, an encoded reply."""
+"""The kind in a (text, kind) pair: a status reply, an error message, or a RESP-encoded reply."""
 NO_MEMORY: Final = (0, 4)
-"""The script holds too much. Said without a text, for which there might be no room either."""
+"""Tells Lua that the script has exceeded its memory limit. It has no text, because allocating one could fail too."""
 
 OUT_OF_MEMORY: Final = b"ERR not enough memory: a script may use 512 MB"
 MEMORY_MAX: Final = 512 << 20
-"""What a script may hold; `interpreter.py` tells how that is kept."""
+"""The memory limit of a script. `interpreter.py` explains how it is enforced."""
 
 LuaValue = Any
-"""What Lua gets: bytes, int, float, bool, None, a table, or (bytes, STATUS | FAILED | REPLY)."""
+"""A value for Lua: bytes, int, float, bool, None, a table, or (bytes, STATUS | FAILED | REPLY)."""
 
 NO_COMMAND = "ERR Please specify at least one argument for this redis lib call"
 BAD_ARGUMENT_TYPE = "ERR Lua redis lib command arguments must be strings or integers"
@@ -65,13 +66,13 @@ CROSS_SLOT = "ERR Script attempted to access keys that do not hash to the same s
 KEY_MIGRATING = "TRYAGAIN A key that the script did not declare is on its way to another node"
 
 REPL_REPLICA: Final = 2
-"""The part of redis.set_repl that means something here: files are written from the data."""
+"""The only flag of `redis.set_repl` that has an effect here: the AOF is written from the replication stream."""
 
 _LOG_LEVELS = (logging.DEBUG, logging.INFO, NOTICE, logging.WARNING)
 _SLOT_MASK = SLOT_COUNT - 1
 _BRACE = ord("{")
 _SMALL_REPLY_MAX = 64
-"""Up to so many short texts are handed to Lua as a table without counting their bytes."""
+"""Strings shorter than this, and lists of at most this many strings, are passed to Lua directly."""
 _MIGRATING = int(SlowPathFlags.MIGRATING_KEYS | SlowPathFlags.EXPORTING)
 _MONITORED = int(SlowPathFlags.MONITORED)
 _TRACKED = int(SlowPathFlags.TRACKED)
@@ -79,13 +80,13 @@ _RESTRICTED = int(SlowPathFlags.RESTRICTED)
 
 
 def encode_version(version: str) -> int:
-    """As scripts compare it: 0x00MMmmpp."""
+    """Convert "major.minor.patch" to the integer 0x00MMmmpp, as in `redis.REDIS_VERSION_NUM`."""
     major, minor, patch = map(int, version.split("."))
     return major << 16 | minor << 8 | patch
 
 
 def to_argument(value: object) -> bytes | None:
-    """An argument as a command gets it; None for what is neither a text nor a number."""
+    """Convert a Lua value to a command argument. Return None if it is neither a string nor a number."""
     if type(value) is bytes:
         return value
     if type(value) is int:
@@ -94,14 +95,14 @@ def to_argument(value: object) -> bytes | None:
 
 
 class NativeCalls(Protocol):
-    """`Scripting` of the native engine."""
+    """The native engine's implementation of `redis.call`."""
 
-    def __call__(self, *given: Any) -> LuaValue: ...
+    def __call__(self, *lua_args: Any) -> LuaValue: ...
     def stop(self) -> None: ...
 
 
 class ScriptCalls:
-    """The commands of the script that runs. `begin` before it, `end` behind it."""
+    """Executes the commands of the running script. Call `begin` before a slow-path script and `end` after it."""
 
     def __init__(self, node: Node, busy: BusyScript) -> None:
         self._node = node
@@ -109,34 +110,37 @@ class ScriptCalls:
         self._context = node.context
         self._executor = node.executor
         self._cached_commands: dict[bytes, Command] = {}
-        """The commands that any script may run on keys, by name as sent: no question is left but their arguments."""
+        """Key commands that have passed the admission checks before, by name as sent. Only their arguments need checking."""
         self._cached_read_commands: dict[bytes, Command] = {}
-        """Those of them that only read."""
+        """The subset of `_cached_commands` that does not write."""
         self._fast_path_commands = self._cached_commands
         self.client = node.context.client
-        """For whom a script runs."""
+        """The client that the script runs for."""
         self.slot = -1
-        """Where the keys are that it has declared; -1 without any."""
+        """The slot of the script's declared keys, or -1 if it declared none."""
         self._single_slot = False
         self._read_only = self._allow_oom = False
         self.protocol = 2
-        """What the script has chosen by redis.setresp."""
+        """The RESP version that the script chose with `redis.setresp`."""
         self.needs_reset = False
-        """The script has turned something that has to be put back behind it."""
+        """Whether the script has changed state that `end` must reset."""
         self._last_pcall_error_code = ""
-        """The code of the error that redis.pcall gave last."""
+        """The code of the last error that `redis.pcall` returned."""
         self.call = self._make_call()
-        """redis.call."""
+        """The Python implementation of `redis.call`."""
         self.native: NativeCalls | None = None
-        """What stands before it in the native engine."""
+        """The native `redis.call`, if there is one. It falls back to `call`."""
         self.is_out_of_memory: Callable[[], bool] = bool
         self.make_table: Callable[[Sequence[bytes]], object] = list
-        """Both are the interpreter's, once there is one."""
+        """This and `is_out_of_memory` are replaced by the interpreter's functions once it exists."""
         self.debugger: Debugger | None = None
-        """Hears of each command, while there is one."""
+        """The attached debugger, which is notified of each command."""
 
     def build_host_api(self, tick: Callable[[], bytes | None]) -> dict[str, object]:
-        """What `lua/sandbox.lua` is given. tick: asked about every millisecond whether the script has to end."""
+        """Return the Python functions and constants that `lua/sandbox.lua` builds the Lua API from.
+
+        Lua calls `tick` about once per millisecond; it returns an error if the script must end, otherwise None.
+        """
         call = self.native or self.call
         return {
             "call": call,
@@ -158,24 +162,30 @@ class ScriptCalls:
             "version_number": encode_version(REDIS_VERSION),
         }
 
-    # Around a script ----------------------------------------------------------------------------------------------
+    # Before and after a script ----------------------------------------------------------------------------------------
 
     def begin(self, client: Client, slot: int, *, read_only: bool, single_slot: bool, allow_oom: bool) -> None:
-        """A script runs that is not of the usual kind. one_slot: whether all of its keys have to be in one slot. may_grow:
-        whether it may take memory that there is not."""
+        """Set up the restrictions for a script that `client` runs on the slow path.
+
+        Args:
+            slot: the slot of the declared keys, or -1 if there are none.
+            read_only: reject write commands.
+            single_slot: require all keys to be in one slot.
+            allow_oom: allow commands that use memory even when `maxmemory` is reached.
+        """
         self.client = client
         self.slot, self._single_slot = slot, single_slot
         self._read_only, self._allow_oom = read_only, allow_oom
         self._fast_path_commands = self._cached_read_commands if read_only else self._cached_commands
-        special = client.slow_path_flags & (_TRACKED | _RESTRICTED) or self.debugger is not None
-        if special or (slot >= 0 and not self._executor.serves_slot(slot)):
-            # What is read is noted for its client, its user may not do everything, or keys come or go: ask for each.
+        needs_checks = client.slow_path_flags & (_TRACKED | _RESTRICTED) or self.debugger is not None
+        if needs_checks or (slot >= 0 and not self._executor.serves_slot(slot)):
+            # Client tracking, ACL rules, a debugger or a slot migration: check every command on the slow path.
             self._fast_path_commands = {}
         self._busy.has_written = False
         self.needs_reset = True
 
     def end(self) -> None:
-        """The script is over: what it has turned concerns nobody else, and the next one may be of the usual kind."""
+        """Reset everything that the script changed, so that the next script can take the fast path."""
         self._fast_path_commands, self._read_only, self._single_slot = self._cached_commands, False, False
         self.protocol = 2
         self._node.suppress_propagation = self.needs_reset = False
@@ -183,71 +193,74 @@ class ScriptCalls:
     # redis.call ---------------------------------------------------------------------------------------------------
 
     def _make_call(self) -> Callable[..., LuaValue]:
-        """A function, since a method is slower to call from Lua."""
-        node, context, tell = self._node, self._context, self._executor.finish_write
+        """Build the fast path of `redis.call`. It is a closure because Lua calls a function faster than a method."""
+        node, context, after_change = self._node, self._context, self._executor.finish_write
         clustered, busy = node.clustered, self._busy
-        ticks_ns, took = node.io.ticks_ns, self._executor.record_call
+        ticks_ns, record_duration = node.io.ticks_ns, self._executor.record_call
 
-        def call(*given: Any) -> LuaValue:
+        def call(*lua_args: Any) -> LuaValue:
             if self.is_out_of_memory():
                 return NO_MEMORY
             try:
-                command = self._fast_path_commands.get(given[0]) if given else None
-                if command is None or node.slow_path_flags or not command.min_args <= len(given) <= command.max_args:
-                    return self._call_slow_path(given)
-                for arg in given:
+                command = self._fast_path_commands.get(lua_args[0]) if lua_args else None
+                if command is None or node.slow_path_flags or not command.min_args <= len(lua_args) <= command.max_args:
+                    return self._call_slow_path(lua_args)
+                for arg in lua_args:
                     if arg.__class__ is not bytes:
-                        return self._call_slow_path(given)
+                        return self._call_slow_path(lua_args)
                 if clustered:
-                    key = given[command.key_index]
+                    key = lua_args[command.key_index]
                     if (key_slot(key) if _BRACE in key else crc_hqx(key, 0) & _SLOT_MASK) != self.slot:
-                        return self._call_slow_path(given)
-                args, client, began_ns = list(given), context.client, ticks_ns()
+                        return self._call_slow_path(lua_args)
+                args, client, started_ns = list(lua_args), context.client, ticks_ns()
                 try:
                     reply = command.handler(context, args)
                 except CommandError as error:
                     self._executor.record_failure(command)
-                    took(client, command, args, ticks_ns() - began_ns)
+                    record_duration(client, command, args, ticks_ns() - started_ns)
                     return error.text.encode("utf-8", "surrogateescape"), FAILED
-                took(client, command, args, ticks_ns() - began_ns)
+                record_duration(client, command, args, ticks_ns() - started_ns)
                 if context.dirty or context.effects is not None:
                     busy.has_written = True
-                    tell(args)
+                    after_change(args)
                 if (reply.__class__ is bytes and len(reply) < _SMALL_REPLY_MAX) or reply.__class__ is int:
                     return reply
                 return self._convert_reply(reply)
             except Exception:
-                return self._handle_internal_error(given)
+                return self._handle_internal_error(lua_args)
 
         return call
 
     def _make_pcall(self, call: Callable[..., LuaValue]) -> Callable[..., LuaValue]:
-        """redis.pcall: an error counts here, since the script may keep it to itself."""
+        """Build `redis.pcall` on top of `call`. It counts errors in the statistics, because the script may swallow them."""
         stats = self._node.stats
 
-        def pcall(*given: Any) -> LuaValue:
-            answer = call(*given)
-            if answer.__class__ is tuple and answer[1] == FAILED:
-                self._last_pcall_error_code = answer[0].partition(b" ")[0].decode("utf-8", "surrogateescape")
+        def pcall(*lua_args: Any) -> LuaValue:
+            result = call(*lua_args)
+            if result.__class__ is tuple and result[1] == FAILED:
+                self._last_pcall_error_code = result[0].partition(b" ")[0].decode("utf-8", "surrogateescape")
                 stats.record_error(self._last_pcall_error_code)
-            return answer
+            return result
 
         return pcall
 
     def _uncount_pcall_error(self) -> None:
-        """The script's reply is the error that redis.pcall gave last, and will be counted as such."""
+        """Undo the count of the last `redis.pcall` error. The script is returning that error, so it will
+        be counted again.
+        """
         self._node.stats.undo_error(self._last_pcall_error_code)
 
-    def _handle_internal_error(self, given: tuple[Any, ...]) -> LuaValue:
-        log.exception("Internal error in %r, called by a script", given[:1])
+    def _handle_internal_error(self, lua_args: tuple[Any, ...]) -> LuaValue:
+        """Log an unexpected exception from a command, discard its pending effects, and return an error for the script."""
+        log.exception("Internal error in %r, called by a script", lua_args[:1])
         self._context.discard_effects()
         return b"ERR internal error, see the log of this node", FAILED
 
-    def _call_slow_path(self, given: tuple[Any, ...]) -> LuaValue:
-        """The same with every question asked, in Redis's order."""
+    def _call_slow_path(self, lua_args: tuple[Any, ...]) -> LuaValue:
+        """Run a `redis.call` request with all admission checks, in Redis's order, and return the result for Lua."""
         client, context, debugger = self.client, self._context, self.debugger
         try:
-            args = _to_arguments(given)
+            args = _to_arguments(lua_args)
             if debugger is not None:
                 debugger.on_command(args)
             command, args = self._admit_command(args)
@@ -265,6 +278,7 @@ class ScriptCalls:
         return self._convert_reply(reply)
 
     def _call_with_debugger(self, debugger: Debugger, command: Command, args: Args) -> LuaValue:
+        """Run `command`, report its reply or error to `debugger`, and return the result for Lua."""
         try:
             reply = self._executor.call(command, args)
         except CommandError as error:
@@ -274,7 +288,12 @@ class ScriptCalls:
         return self._convert_reply(reply)
 
     def _admit_command(self, args: Args) -> tuple[Command, Args]:
-        """CommandError when a script may not run this, or not now."""
+        """Look up the command for `args`, check that the script may run it, and cache it for the fast path.
+
+        Returns: the command, and `args` with a renamed command's original name.
+
+        Raises: CommandError if the command is unknown or is not allowed at the moment.
+        """
         node = self._node
         try:
             if node.commands.has_renames:
@@ -291,8 +310,8 @@ class ScriptCalls:
             self._busy.has_written = True
         if command.name == "select":
             self.needs_reset = True
-        usual = command.key_index > 0 and not command.subcommands and not node.commands.has_renames
-        if usual and len(self._cached_commands) < 4096:
+        cacheable = command.key_index > 0 and not command.subcommands and not node.commands.has_renames
+        if cacheable and len(self._cached_commands) < 4096:
             self._cached_commands[args[0]] = command
             if not command.flags & Flag.WRITE:
                 self._cached_read_commands[args[0]] = command
@@ -301,14 +320,18 @@ class ScriptCalls:
         return command, args
 
     def _check_command(self, command: Command, args: Args) -> None:
+        """Check the command's arity, its `noscript` flag, the user's ACL rules and whether the script may write.
+
+        Raises: CommandError if a check fails.
+        """
         node = self._node
         if not command.min_args <= len(args) <= command.max_args:
             raise CommandError(WRONG_ARITY)
         if command.flags & Flag.NOSCRIPT:
             raise CommandError(NOT_ALLOWED)
-        if self.client.slow_path_flags & _RESTRICTED and (found := node.users.find_denial(self.client, command, args)):
+        if self.client.slow_path_flags & _RESTRICTED and (denial := node.users.find_denial(self.client, command, args)):
             raise CommandError(
-                f"ERR ACL failure in script: {node.users.record_denial(self.client, command, args, found, 'lua')}"
+                f"ERR ACL failure in script: {node.users.record_denial(self.client, command, args, denial, 'lua')}"
             )
         if command.flags & Flag.WRITE:
             if self._read_only:
@@ -316,35 +339,44 @@ class ScriptCalls:
             self._check_write_allowed(command)
 
     def _check_write_allowed(self, command: Command) -> None:
-        unusual = self._node.slow_path_flags
+        """Check that the node accepts the write `command` in its current state.
+
+        Raises: CommandError on a read-only replica, after a failed save or AOF write, with too few replicas, or when
+            memory is full.
+        """
+        flags = self._node.slow_path_flags
         if self.client.is_primary:
             return
-        if unusual & SlowPathFlags.REPLICA and self._node.config.replica_read_only:
+        if flags & SlowPathFlags.REPLICA and self._node.config.replica_read_only:
             raise CommandError(errors.READ_ONLY)
-        if unusual & SlowPathFlags.SAVE_FAILED:
+        if flags & SlowPathFlags.SAVE_FAILED:
             raise CommandError(errors.SAVE_FAILED)
-        if unusual & SlowPathFlags.AOF_FAILED:
+        if flags & SlowPathFlags.AOF_FAILED:
             raise CommandError(self._node.aof.write_error)
-        if unusual & SlowPathFlags.TOO_FEW_REPLICAS:
+        if flags & SlowPathFlags.TOO_FEW_REPLICAS:
             raise CommandError(errors.NO_REPLICAS)
         if command.flags & Flag.DENYOOM and self._node.memory.is_full and not (self._allow_oom or self._busy.has_written):
             raise CommandError(errors.OUT_OF_MEMORY)
 
     def _route_command(self, command: Command, args: Args) -> None:
-        """Point the context at the slot of this command. CommandError where a script may not go."""
+        """Point the context at the slot of the command's keys.
+
+        Raises: CommandError if the keys are migrating, are not served by this node, or are in a slot that the script
+            may not use.
+        """
         node, client = self._node, self.client
         if node.slow_path_flags & _MIGRATING and command.flags & Flag.WRITE:
-            moving = node.key_transit.must_postpone(client, command, args) or node.migrations.must_postpone(
+            migrating = node.key_transit.must_postpone(client, command, args) or node.migrations.must_postpone(
                 client, command, args
             )
-            if moving:
+            if migrating:
                 raise CommandError(KEY_MIGRATING)
         keys = command.get_keys(args) if node.clustered and command.key_index else []
-        unusual = client.slow_path_flags | node.slow_path_flags
+        flags = client.slow_path_flags | node.slow_path_flags
         if keys and key_slot(keys[0]) == self.slot:
-            unusual |= SlowPathFlags.ASKING  # Who said so before EVAL was let in.
+            flags |= SlowPathFlags.ASKING  # The client passed the ASKING check when EVAL was admitted.
         try:
-            self._executor.bind_context(client, command, args, unusual)
+            self._executor.bind_context(client, command, args, flags)
         except CommandError as error:
             if error.code == "CROSSSLOT":
                 raise CommandError(
@@ -362,10 +394,10 @@ class ScriptCalls:
         elif keys and self._single_slot and slot != self.slot:
             raise CommandError(CROSS_SLOT)
 
-    # Answers ------------------------------------------------------------------------------------------------------
+    # Replies ----------------------------------------------------------------------------------------------------------
 
     def _convert_reply(self, reply: Reply) -> LuaValue:
-        """A handler's reply as Lua gets it."""
+        """Convert a handler's reply to a value for Lua. Nested replies are RESP-encoded, and decoded again in Lua."""
         kind = reply.__class__
         if kind is bytes or kind is int:
             return reply
@@ -383,26 +415,30 @@ class ScriptCalls:
             return self.make_table(reply)
         return (resp.encode3 if self.protocol == 3 else resp.encode2)(reply), REPLY
 
-    # The rest of the API ------------------------------------------------------------------------------------------
+    # The rest of the Lua API ------------------------------------------------------------------------------------------
 
     def _mark_needs_reset(self) -> None:
-        """The script turns something."""
+        """Record that the script changed state that `end` must reset, and stop running its commands natively."""
         self.needs_reset = True
         if self.native is not None:
             self.native.stop()
 
     def _set_protocol(self, version: int) -> None:
+        """Implement `redis.setresp`: choose the RESP version of the replies that the script receives."""
         self._mark_needs_reset()
-        self.client.resp = self.protocol = version  # Some commands look at what their client speaks.
+        self.client.resp = self.protocol = version  # Some handlers check the client's protocol version.
 
     def _set_replication(self, flags: int) -> None:
+        """Implement `redis.set_repl`: stop propagating the script's writes unless `flags` includes REPL_REPLICA."""
         self._mark_needs_reset()
         self._node.suppress_propagation = not flags & REPL_REPLICA
 
-    def _check_acl(self, *given: Any) -> bool | bytes:
-        """redis.acl_check_cmd."""
+    def _check_acl(self, *lua_args: Any) -> bool | bytes:
+        """Implement `redis.acl_check_cmd`: return whether the user may run the command, or an error message if it is
+        invalid.
+        """
         try:
-            args = _to_arguments(given)
+            args = _to_arguments(lua_args)
         except CommandError as error:
             return error.text[4:].encode()
         try:
@@ -414,19 +450,24 @@ class ScriptCalls:
         )
 
 
-def _to_arguments(given: tuple[Any, ...]) -> Args:
-    """What a script has given to redis.call. CommandError when that can be no command."""
-    if not given:
+def _to_arguments(lua_args: tuple[Any, ...]) -> Args:
+    """Convert the Lua arguments of `redis.call` to command arguments.
+
+    Raises: CommandError if there are none, or one is neither a string nor a number.
+    """
+    if not lua_args:
         raise CommandError(NO_COMMAND)
-    args = [text for arg in given if (text := to_argument(arg)) is not None]
-    if len(args) < len(given):
+    args = [text for arg in lua_args if (text := to_argument(arg)) is not None]
+    if len(args) < len(lua_args):
         raise CommandError(BAD_ARGUMENT_TYPE)
     return args
 
 
 def _log(level: int, text: bytes) -> None:
+    """Implement `redis.log`: write `text` to the server log at Redis's log `level` (0 to 3)."""
     log.log(_LOG_LEVELS[level], "%s", text.decode("utf-8", "backslashreplace"))
 
 
 def _sha1hex(text: bytes) -> bytes:
+    """Implement `redis.sha1hex`: return the SHA-1 of `text` in hexadecimal."""
     return hashlib.sha1(text).hexdigest().encode()

@@ -1,4 +1,4 @@
-"""SCRIPT DEBUG: clients whose scripts run under the debugger, each in a process of its own or while everybody waits."""
+"""SCRIPT DEBUG: runs a client's scripts under the debugger, in a forked process (YES) or blocking the node (SYNC)."""
 
 from __future__ import annotations
 
@@ -21,28 +21,33 @@ if TYPE_CHECKING:
 log = logging.getLogger("hashslot")
 
 DebugSession = Callable[["DebuggerConnection"], Reply]
-"""Runs a script while a client debugs it. Returns the script's reply."""
+"""Runs a script under the debugger on the given connection, and returns the script's reply."""
 
 
 class DebugSessionHost(Protocol):
-    """`net/debug_sessions.py`."""
+    """The I/O side of debugging sessions, implemented in `net/debug_sessions.py`."""
 
     def start_session(self, client: Client, session: DebugSession, reply: Deferred, *, forked: bool) -> None:
-        """Let the session have the client's connection, once all earlier replies have left. The connection ends with the
-        last reply. apart: in a process of its own; else `reply` gets it."""
+        """Hand the client's connection to `session` once all earlier replies are sent, and close it after the last reply.
+
+        The session runs either in a forked process, or in this one, in which case its result resolves `reply`.
+        """
 
 
 class ScriptDebugMode:
-    """What debugs the scripts of a node."""
+    """Implements SCRIPT DEBUG for a node, and runs the scripts of clients that have enabled it."""
 
     def __init__(self, node: Node) -> None:
         self._node = node
         self.sessions: DebugSessionHost
-        """Of the process around the node."""
+        """Set by the server process that hosts the node."""
 
-    def set_mode(self, client: Client, word: bytes) -> None:
-        """SCRIPT DEBUG with YES, SYNC or NO. CommandError where it can not be."""
-        mode = word.lower()
+    def set_mode(self, client: Client, arg: bytes) -> None:
+        """Set the client's debug mode to `arg`: YES, SYNC or NO.
+
+        Raises: CommandError if the mode is unknown, or the system has no `fork`.
+        """
+        mode = arg.lower()
         if mode not in (b"yes", b"sync", b"no"):
             raise CommandError("ERR Use SCRIPT DEBUG YES/SYNC/NO")
         if mode != b"no" and not hasattr(os, "fork"):
@@ -51,29 +56,38 @@ class ScriptDebugMode:
         client.debugs_synchronously = mode == b"sync"
 
     def run(self, client: Client, command: Command, args: Args) -> Deferred:
-        """EVAL, EVALSHA or their kin, of a client that debugs. CommandError when that can not be."""
+        """Start a debugging session for an EVAL or EVAL_RO request, and return its deferred reply.
+
+        Raises: CommandError for EVALSHA and inside MULTI, where debugging is not supported.
+        """
         if command.name.startswith("evalsha"):
-            known = len(args[1]) == 40
-            raise CommandError("ERR Please use EVAL instead of EVALSHA for debugging" if known else NO_SCRIPT)
+            is_sha = len(args[1]) == 40
+            raise CommandError("ERR Please use EVAL instead of EVALSHA for debugging" if is_sha else NO_SCRIPT)
         if client.slow_path_flags & SlowPathFlags.QUEUEING:
             raise CommandError("ERR a script can not be debugged within MULTI: send EVAL alone, or SCRIPT DEBUG NO first")
         apart, reply = not client.debugs_synchronously, Deferred(blocks_client=True)
         self.sessions.start_session(
-            client, lambda wire: self._run_session(client, command, args, wire, apart), reply, forked=apart
+            client, lambda connection: self._run_session(client, command, args, connection, apart), reply, forked=apart
         )
         return reply
 
-    def _run_session(self, client: Client, command: Command, args: Args, wire: DebuggerConnection, apart: bool) -> Reply:
+    def _run_session(
+        self, client: Client, command: Command, args: Args, connection: DebuggerConnection, forked: bool
+    ) -> Reply:
+        """Run the EVAL request with a debugger on `connection` and return its reply.
+
+        `forked` says that this process is a fork.
+        """
         node = self._node
         node.io.clock_ms()
-        if apart:
-            node.replication.is_feeding = False  # Replicas and the append-only file hear nothing of what is thrown away.
+        if forked:
+            node.replication.is_feeding = False  # A fork's writes are discarded, so they must not reach replicas or the AOF.
         reply: Reply
-        with node.script_runner.attach_debugger(args[1], wire):
+        with node.script_runner.attach_debugger(args[1], connection):
             try:
                 node.executor.bind_context(
                     client, command, args, int(SlowPathFlags.ASKING)
-                )  # Who said so before was let in.
+                )  # The request has already passed routing.
                 reply = node.executor.call(command, args)
             except CommandError as error:
                 node.stats.record_error(error.code)

@@ -1,8 +1,8 @@
-"""The debugger of scripts, which `redis-cli --ldb` speaks to: its words, and what it answers.
+"""The Lua debugger that `redis-cli --ldb` talks to: its commands and their output.
 
-It is asked at each line to which a script comes. Where the script stops, the client has its say until it is to go on. What
-that takes of the script itself, its variables and code that is tried out, is for `lua/debugger.lua`: the debugger says what
-to look at, and goes on with what was found.
+A Lua hook reports each line that the script reaches. When the script stops, the debugger executes the client's commands
+until one resumes it. Anything that needs the Lua state, such as reading variables or evaluating code, is done by
+`lua/debugger.lua`: the debugger returns a request to the hook, and continues when the hook passes back the result.
 """
 
 from __future__ import annotations
@@ -20,17 +20,18 @@ from hashslot.node.engine.resp import Reply
 from hashslot.node.text.quoting import quote_bytes
 
 HookRequest = tuple[bytes, bytes | int]
-"""What to look at, and its name. Or what becomes of the script: `FAIL` and the error by which it ends; `PASS`, and how many
-lines may go by before the debugger wants to know of one."""
+"""A request to the Lua hook: what to inspect and its argument; or `FAIL` and the error that ends the script; or `PASS`
+and the number of lines that may run before the hook reports again.
+"""
 InspectionResult = tuple[Any, ...]
 
 FAIL: Final = b"fail"
 PASS: Final = b"pass"
 UNCHECKED_LINES: Final = 1000
-"""So many lines go by where the script is to stop at none."""
+"""How many lines run between reports when there is no breakpoint and the client is not stepping."""
 BREAKPOINTS_MAX: Final = 64
 MAXLEN_MIN, MAXLEN_DEFAULT = 60, 256
-"""To how many bytes values are cut."""
+"""The minimum and default of `maxlen`: the number of bytes to which values are truncated."""
 INPUT_BUFFER_MAX: Final = 1 << 20
 _CONTEXT_LINES: Final = 5
 _TIMEOUT_REASON: Final = b"timeout reached, infinite loop?"
@@ -61,57 +62,62 @@ redis.breakpoint()   Stops at the next line."""
 
 
 class DebuggerConnection(Protocol):
-    """The client that debugs, with nothing between."""
+    """Blocking access to the connection of the debugging client."""
 
     def receive(self) -> bytes:
-        """Wait for what it sends; b"" when it is gone."""
+        """Block until the client sends data and return it. Return b"" if the client has disconnected."""
 
     def send(self, data: bytes) -> None: ...
 
 
 class Debugger:
-    """Goes with one script, from its first line to its end.
+    """Debugs one script from its first line to its end.
 
-    call: redis.call. is_full: whether scripts hold too much memory. set_time: time stands still for a script, but not while
-    its client thinks. patience_ns: after so long a script stops where no stop was ordered, since it may never end.
+    Args:
+        text: the script's source.
+        call: the implementation of `redis.call`, for the `redis` command.
+        is_out_of_memory: returns whether Lua has exceeded its memory limit.
+        refresh_clock: updates the node's time, which is frozen during a script but advances while the client is idle.
+        ticks_ns: a monotonic clock.
+        timeout_ns: how long the script may run without a stop before it is suspected of an infinite loop.
     """
 
     def __init__(
         self,
         text: bytes,
-        wire: DebuggerConnection,
+        connection: DebuggerConnection,
         call: Callable[..., Any],
-        is_full: Callable[[], bool],
-        set_time: Callable[[], object],
+        is_out_of_memory: Callable[[], bool],
+        refresh_clock: Callable[[], object],
         ticks_ns: Callable[[], int],
-        patience_ns: int,
+        timeout_ns: int,
     ) -> None:
         text = text.rstrip(b"\r\n")
         self._lines = text.split(b"\n") if text else []
-        self._connection = wire
+        self._connection = connection
         self._call = call
-        self._is_out_of_memory = is_full
-        self._refresh_clock = set_time
+        self._is_out_of_memory = is_out_of_memory
+        self._refresh_clock = refresh_clock
         self._ticks_ns = ticks_ns
-        self._timeout_ns = patience_ns
+        self._timeout_ns = timeout_ns
         self._parser = RequestParser(INPUT_BUFFER_MAX)
         self._pending_commands: deque[Args] = deque()
         self._output: list[bytes] = []
         self._command_loop: Generator[HookRequest, InspectionResult, bytes]
         self._line = 0
         self._stepping = True
-        """It stops at the next line, and tells which commands are run before that."""
+        """Whether to stop at the next line, and to print the commands that run before it."""
         self._breakpoint_called = False
-        """redis.breakpoint() was."""
+        """Whether `redis.breakpoint()` was called since the last stop."""
         self._breakpoints: list[int] = []
         self._max_length = MAXLEN_DEFAULT
         self._maxlen_hint_shown = False
         self._last_command_ns = ticks_ns()
 
-    # From Lua: see `lua/debugger.lua` -------------------------------------------------------------------------------
+    # Called from Lua: see `lua/debugger.lua` --------------------------------------------------------------------------
 
     def come(self, line: int) -> HookRequest:
-        """The script comes to this line, maybe once more."""
+        """Handle the script reaching `line`: stop there if required, and return the next request for the Lua hook."""
         self._line = line
         if self._is_out_of_memory():
             return FAIL, b"not enough memory"
@@ -125,33 +131,36 @@ class Debugger:
         self._command_loop = self._run_command_loop(timed_out=reason is _TIMEOUT_REASON)
         return self._resume_command_loop(None)
 
-    def found(self, *what: Any) -> HookRequest:
-        """This was found."""
-        return self._resume_command_loop(what)
+    def found(self, *result: Any) -> HookRequest:
+        """Accept the result of an inspection from the Lua hook, and return the next request for it."""
+        return self._resume_command_loop(result)
 
     def is_late(self) -> bool:
-        """Whether the script, or code that is tried out, has had its time since the client spoke last."""
+        """Return whether the script or evaluated code has run for the whole timeout since the client's last command."""
         return self._ticks_ns() - self._last_command_ns >= self._timeout_ns
 
     def breakpoint(self) -> None:
-        """redis.breakpoint()."""
+        """Implement `redis.breakpoint()`: stop at the next line."""
         self._breakpoint_called = True
 
     def debug(self, line: int, values: bytes) -> None:
-        """redis.debug(). line: 0 in code that is tried out."""
+        """Implement `redis.debug()`: print the formatted `values`. `line` is 0 for code run by the `eval` command."""
         self._write_line(b"<debug> line %d: %b" % (line or self._line, values))
 
-    def _resume_command_loop(self, found: Any) -> HookRequest:
+    def _resume_command_loop(self, result: Any) -> HookRequest:
+        """Send `result` to the command loop and return its next request, or FAIL or PASS if the loop has ended."""
         try:
-            return self._command_loop.send(found)
+            return self._command_loop.send(result)
         except StopIteration as end:
             self._refresh_clock()
             return (FAIL, end.value) if end.value else self._continue_script()
 
     def _continue_script(self) -> HookRequest:
+        """Return the PASS request, with the number of lines that may run before the hook reports again."""
         return PASS, 0 if self._stepping or self._breakpoint_called or self._breakpoints else UNCHECKED_LINES
 
     def _find_stop_reason(self) -> bytes:
+        """Return the reason to stop at the current line, or b"" if the script should continue."""
         if self._breakpoint_called:
             return b"redis.breakpoint() called"
         if self._line in self._breakpoints:
@@ -160,39 +169,41 @@ class Debugger:
             return b"step over"
         return _TIMEOUT_REASON if self.is_late() else b""
 
-    # From redis.call: see `Calls` -----------------------------------------------------------------------------------
+    # Called from `redis.call`: see `ScriptCalls` ----------------------------------------------------------------------
 
     def on_command(self, args: Args) -> None:
-        """The script wants to run this."""
+        """Print a command that the script is about to run, if the client is stepping."""
         if self._stepping:
             more = b" ... (%d more)" % (len(args) - 11) if len(args) > 10 else b""
             self._write_line(b"<redis> " + b" ".join(args[:10]) + more)
 
     def on_command_rejected(self, error: CommandError) -> None:
-        """It may not."""
+        """Print the error for a command that was rejected, if the client is stepping."""
         if self._stepping:
             text = error.text.encode("utf-8", "surrogateescape")
             self._write_line(b"<error> " + (text[4:] if text.startswith(b"ERR ") else b"-" + text))
 
     def on_reply(self, reply: Reply, protocol: int) -> None:
-        """It has run it."""
+        """Print the reply to the script's command, if the client is stepping."""
         if self._stepping:
             encoded = (resp.encode3 if protocol == 3 else resp.encode2)(reply)
             if encoded.startswith(b"-"):
                 self._write_line(b"<error> " + encoded[:-2])
             self._write_truncated(b"<reply> " + format_reply(encoded, 0)[0])
 
-    # To the client --------------------------------------------------------------------------------------------------
+    # Output to the client ---------------------------------------------------------------------------------------------
 
     def end(self) -> None:
-        """The script is over."""
+        """Tell the client that the debugging session has ended."""
         self._write_line(b"<endsession>")
         self._flush()
 
     def _write_line(self, text: bytes) -> None:
+        """Add `text` to the pending output as one status line."""
         self._output.append(b"+%b\r\n" % text.translate(_ONE_LINE))
 
     def _write_truncated(self, text: bytes) -> None:
+        """Add `text` to the pending output, truncated to `maxlen`. The first truncation also prints a hint."""
         if not 0 < self._max_length < len(text):
             self._write_line(text)
             return
@@ -202,56 +213,64 @@ class Debugger:
             self._write_line(b"<hint> The above reply was trimmed. Use 'maxlen 0' to disable trimming.")
 
     def _write_source_line(self, line: int) -> None:
+        """Add source line number `line` to the pending output, with markers for the current line and for a breakpoint."""
         text = self._lines[line - 1] if 0 < line <= len(self._lines) else b"<out of range source code line>"
         here, breaks = b"->" if line == self._line else b"  ", b"#" if line in self._breakpoints else b" "
         self._write_line(b"%b%b%-3d %b" % (here, breaks, line, text))
 
-    def _write_source_context(self, line: int, around: int) -> None:
-        for one in range(1, len(self._lines) + 1):
-            if abs(line - one) <= around:
-                self._write_source_line(one)
+    def _write_source_context(self, line: int, context: int) -> None:
+        """Add source line number `line` and the `context` lines before and after it to the pending output."""
+        for number in range(1, len(self._lines) + 1):
+            if abs(line - number) <= context:
+                self._write_source_line(number)
 
     def _flush(self) -> None:
+        """Send the pending output to the client as one array."""
         self._connection.send(b"*%d\r\n" % len(self._output) + b"".join(self._output))
         self._output.clear()
 
-    # From the client ------------------------------------------------------------------------------------------------
+    # Input from the client --------------------------------------------------------------------------------------------
 
     def _run_command_loop(self, timed_out: bool) -> Generator[HookRequest, InspectionResult, bytes]:
-        """Do as the client says until the script is to go on. Returns the error by which it is to end, b"" for none.
+        """Execute the client's debugger commands until one resumes or aborts the script.
 
-        late: it has come to no end so far."""
+        `timed_out` says that the script stopped because it ran too long.
+
+        Yields: inspection requests for the Lua hook, whose results are sent back in.
+
+        Returns: the error with which the script must end, or b"" if it continues.
+        """
         while True:
             while not self._pending_commands:
                 if self._parser.error is not None:
                     return b"protocol error"
                 data = self._connection.receive()
-                if not data:  # The script has its way from here on, if that leads somewhere.
+                if not data:  # The client disconnected: let the script run to its end, unless it has timed out.
                     self._stepping, self._breakpoints, self._last_command_ns = False, [], self._ticks_ns()
                     return b"timeout during Lua debugging with client closing connection" if timed_out else b""
                 self._pending_commands += self._parser.feed(data)
                 if self._parser.pending_bytes > INPUT_BUFFER_MAX:
                     return b"max client buffer reached"
-            words = self._pending_commands.popleft()
+            args = self._pending_commands.popleft()
             self._last_command_ns = self._ticks_ns()
-            word = words[0].lower()
-            if word in (b"s", b"step", b"n", b"next"):
+            name = args[0].lower()
+            if name in (b"s", b"step", b"n", b"next"):
                 self._stepping = True
                 return b""
-            if word in (b"c", b"continue"):
+            if name in (b"c", b"continue"):
                 return b""
-            if word in (b"a", b"abort"):
+            if name in (b"a", b"abort"):
                 return b"script aborted for user request"
-            answer = self._handlers.get(word)
-            if answer is None or (len(words) == 1 and word in (b"r", b"redis")):
+            handler = self._handlers.get(name)
+            if handler is None or (len(args) == 1 and name in (b"r", b"redis")):
                 self._write_line(b"<error> Unknown Redis Lua debugger command or wrong number of arguments.")
-            elif look := answer(self, words):
-                self._write_inspection_result(look[0], (yield look))
+            elif request := handler(self, args):
+                self._write_inspection_result(request[0], (yield request))
             self._flush()
 
-    def _write_inspection_result(self, kind: bytes, found: InspectionResult) -> None:
-        """Say what was found."""
-        match kind, found:
+    def _write_inspection_result(self, kind: bytes, result: InspectionResult) -> None:
+        """Format the `result` of an inspection of the given `kind` and add it to the pending output."""
+        match kind, result:
             case b"variable", ():
                 self._write_line(b"No such variable.")
             case b"variable", (value,):
@@ -259,78 +278,88 @@ class Debugger:
             case b"variables", ():
                 self._write_line(b"No local variables in the current context.")
             case b"variables", _:
-                for name, value in zip(found[::2], found[1::2], strict=True):
+                for name, value in zip(result[::2], result[1::2], strict=True):
                     self._write_truncated(b"<value> %b = %b" % (name, value))
             case b"calls", _:
-                for at in range(0, len(found), 2):
-                    self._write_line(b"%b %b:" % (b"From" if at else b"In", found[at] or b"top level"))
-                    self._write_source_line(found[at + 1])
+                for index in range(0, len(result), 2):
+                    self._write_line(b"%b %b:" % (b"From" if index else b"In", result[index] or b"top level"))
+                    self._write_source_line(result[index + 1])
             case _, (True, value):
                 self._write_truncated(b"<retval> " + value)
             case _, (_, error):
                 self._write_line(b"<error> " + error)
 
-    # Words: each answers at once, or says what to look at for an answer ---------------------------------------------
+    # Debugger commands: each writes its output directly, or returns an inspection request -----------------------------
 
-    def _help(self, words: Args) -> None:
+    def _help(self, args: Args) -> None:
+        """Handle the `help` command: print the list of commands."""
         for line in HELP.split(b"\n"):
             self._write_line(line)
 
-    def _list(self, words: Args) -> None:
-        line = parse_leading_int(words[1]) if len(words) > 1 else 0
+    def _list(self, args: Args) -> None:
+        """Handle `list [line] [ctx]`: print the source around a line, by default the current one."""
+        line = parse_leading_int(args[1]) if len(args) > 1 else 0
         self._write_source_context(
-            line if line > 0 else self._line, parse_leading_int(words[2]) if len(words) > 2 else _CONTEXT_LINES
+            line if line > 0 else self._line, parse_leading_int(args[2]) if len(args) > 2 else _CONTEXT_LINES
         )
 
-    def _whole(self, words: Args) -> None:
+    def _whole(self, args: Args) -> None:
+        """Handle the `whole` command: print the whole source."""
         self._write_source_context(1, len(self._lines))
 
-    def _print(self, words: Args) -> HookRequest:
-        return (b"variable", words[1]) if len(words) == 2 else (b"variables", b"")
+    def _print(self, args: Args) -> HookRequest:
+        """Handle `print [name]`: request the value of one variable, or of all local variables."""
+        return (b"variable", args[1]) if len(args) == 2 else (b"variables", b"")
 
-    def _trace(self, words: Args) -> HookRequest:
+    def _trace(self, args: Args) -> HookRequest:
+        """Handle the `trace` command: request a backtrace."""
         return b"calls", b""
 
-    def _eval(self, words: Args) -> HookRequest:
-        return b"value", b" ".join(words[1:])
+    def _eval(self, args: Args) -> HookRequest:
+        """Handle `eval <code>`: request the evaluation of Lua code."""
+        return b"value", b" ".join(args[1:])
 
-    def _redis(self, words: Args) -> None:
+    def _redis(self, args: Args) -> None:
+        """Handle `redis <command>`: run a Redis command and print its reply."""
         self._stepping = True
-        self._call(*words[1:])
+        self._call(*args[1:])
         self._stepping = False
 
-    def _maxlen(self, words: Args) -> None:
-        if len(words) == 2:
+    def _maxlen(self, args: Args) -> None:
+        """Handle `maxlen [bytes]`: set and print the length at which values are truncated (0 for no limit)."""
+        if len(args) == 2:
             self._maxlen_hint_shown = True
-            length = parse_leading_int(words[1])
+            length = parse_leading_int(args[1])
             self._max_length = max(length, MAXLEN_MIN) if length else 0
         if self._max_length:
             self._write_line(b"<value> replies are truncated at %d bytes." % self._max_length)
         else:
             self._write_line(b"<value> replies are unlimited.")
 
-    def _break(self, words: Args) -> None:
-        if len(words) == 1 and self._breakpoints:
+    def _break(self, args: Args) -> None:
+        """Handle `break [line ...]`: list the breakpoints, or add and remove them."""
+        if len(args) == 1 and self._breakpoints:
             self._write_line(b"%d breakpoints set:" % len(self._breakpoints))
             for line in self._breakpoints:
                 self._write_source_line(line)
-        elif len(words) == 1:
+        elif len(args) == 1:
             self._write_line(b"No breakpoints set. Use 'b <line>' to add one.")
-        for word in words[1:]:
-            self._edit_breakpoint(word)
+        for arg in args[1:]:
+            self._edit_breakpoint(arg)
 
-    def _edit_breakpoint(self, word: bytes) -> None:
-        line, points = parse_leading_int(word), self._breakpoints
-        if b"%d" % line != word:
-            self._write_line(b"Invalid argument:'%b'" % word)
+    def _edit_breakpoint(self, arg: bytes) -> None:
+        """Apply one argument of `break`: a line number adds a breakpoint, a negative one removes it, and 0 removes all."""
+        line, points = parse_leading_int(arg), self._breakpoints
+        if b"%d" % line != arg:
+            self._write_line(b"Invalid argument:'%b'" % arg)
         elif not line:
             points.clear()
             self._write_line(b"All breakpoints removed.")
         elif line < 0:
-            known = -line in points
-            if known:
+            exists = -line in points
+            if exists:
                 points.remove(-line)
-            self._write_line(b"Breakpoint removed." if known else b"No breakpoint in the specified line.")
+            self._write_line(b"Breakpoint removed." if exists else b"No breakpoint in the specified line.")
         elif len(points) == BREAKPOINTS_MAX:
             self._write_line(b"Too many breakpoints set.")
         elif line > len(self._lines) or line in points:
@@ -346,29 +375,29 @@ class Debugger:
     _handlers |= {word[:1]: answer for word, answer in _handlers.items()}
 
 
-def parse_leading_int(word: bytes) -> int:
-    """The number with which a word begins; 0 for none."""
-    found = _NUMBER.match(word)
-    return int(found[0]) if found else 0
+def parse_leading_int(text: bytes) -> int:
+    """Return the integer that `text` starts with, or 0 if there is none, like C's `atoi`."""
+    match = _NUMBER.match(text)
+    return int(match[0]) if match else 0
 
 
-def format_reply(reply: bytes, at: int) -> tuple[bytes, int]:
-    """The encoded reply that begins at this place, as people read it, and where the next one does."""
-    end = reply.index(b"\r\n", at)
-    kind, rest, at = reply[at : at + 1], reply[at + 1 : end], end + 2
+def format_reply(reply: bytes, pos: int) -> tuple[bytes, int]:
+    """Format the RESP value at offset `pos` of `reply` for the debugger's output. Return the text and the next offset."""
+    end = reply.index(b"\r\n", pos)
+    kind, rest, pos = reply[pos : pos + 1], reply[pos + 1 : end], end + 2
     if kind in b"+-":
-        return quote_bytes(kind + rest), at
+        return quote_bytes(kind + rest), pos
     if kind in b"$=" and rest != b"-1":
-        return quote_bytes(reply[at : at + int(rest)]), at + int(rest) + 2
+        return quote_bytes(reply[pos : pos + int(rest)]), pos + int(rest) + 2
     if kind in b"*~%" and rest != b"-1":
         items = []
         for _ in range(int(rest)):
-            item, at = format_reply(reply, at)
+            item, pos = format_reply(reply, pos)
             if kind == b"%":
-                value, at = format_reply(reply, at)
+                value, pos = format_reply(reply, pos)
                 item += b" => " + value
             items.append(item)
         opening, closing = {b"*": (b"[", b"]"), b"~": (b"~(", b")"), b"%": (b"{", b"}")}[kind]
-        return opening + b",".join(items) + closing, at
+        return opening + b",".join(items) + closing, pos
     named = {b"$": b"NULL", b"*": b"NULL", b"_": b"(null)", b"#": b"#true" if rest == b"t" else b"#false"}
-    return named.get(kind, b"(double) " + rest if kind == b"," else rest), at
+    return named.get(kind, b"(double) " + rest if kind == b"," else rest), pos

@@ -1,4 +1,4 @@
-"""What lies above the scripts, as far as they use it. For type checkers only: see `node/engine/above.py`."""
+"""What the scripting subpackage needs from the layers above it. Used only for type checking."""
 
 from __future__ import annotations
 

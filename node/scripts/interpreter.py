@@ -1,11 +1,11 @@
-"""The Lua that scripts run in. I/O: it reads its own sources, once.
+"""The embedded Lua interpreter. Performs I/O: reads its own Lua source files, once.
 
-lupa gives Lua 5.1. What scripts see is built by `lua/sandbox.lua`, from functions and plain values alone: an object of
-Python in a script's hands would lead to all others.
+lupa provides Lua 5.1. `lua/sandbox.lua` builds the scripts' environment from functions and plain values only, because a
+script could reach every Python object through any one of them.
 
-Memory is bounded in two steps. Where Lua asks for more than `MEMORY_MAX + RESERVE`, its request fails, and the script with
-it. But Python hands values to Lua where a failure would end the process: therefore nobody gets that far on the way there.
-A script that holds more than `MEMORY_MAX` is told so at its next call or look at the clock.
+Memory has two limits. When Lua allocates more than `MEMORY_MAX + MEMORY_RESERVE`, the allocation fails and so does the
+script. But if an allocation failed while Python passes a value to Lua, the process would abort. The lower limit
+prevents that: a script that holds more than `MEMORY_MAX` gets an error at its next `redis.call` or clock check.
 """
 
 from __future__ import annotations
@@ -23,23 +23,26 @@ MEMORY_RESERVE = 1 << 30
 ARGS_ON_STACK = 1000
 
 Outcome = Any
-"""bytes, int, float, bool or None as they are; (bytes, True) for an encoded reply; (text, source or False, line) for an
-error."""
+"""The result of a script: bytes, int, float, bool or None; (bytes, True) for a RESP-encoded reply; or (message, source
+or False, line) for an error.
+"""
 
 _LUA_DIRECTORY = Path(__file__).parent / "lua"
 _LUA_MODULES = ("replies", "random", "bit", "cjson", "cmsgpack", "struct")
 
 
 def _deny_attribute_access(*_: object) -> None:
+    """Reject every attempt by Lua code to read or write an attribute of a Python object."""
     raise AttributeError("scripts have no objects")
 
 
 def _read_lua_source(name: str) -> bytes:
+    """Return the contents of `lua/<name>.lua`."""
     return (_LUA_DIRECTORY / f"{name}.lua").read_bytes()
 
 
 class Interpreter:
-    """One state of Lua with what scripts may reach. host: the functions of Python behind the API, by name."""
+    """One sandboxed Lua state. `host` maps names to the Python functions and constants that implement the Lua API."""
 
     def __init__(self, host: Mapping[str, object]) -> None:
         self._lua = lua = lua51.LuaRuntime(
@@ -52,34 +55,39 @@ class Interpreter:
         )
         self.memory_used: Callable[[], int] = lua.get_memory_used
         self.make_table: Callable[[Sequence[object]], object] = lua.table_from
-        parts = {part.encode(): lua.compile(_read_lua_source(part), name="=hashslot") for part in _LUA_MODULES}
+        modules = {module.encode(): lua.compile(_read_lua_source(module), name="=hashslot") for module in _LUA_MODULES}
         functions = lua.table_from({name.encode(): value for name, value in host.items()})
         build = lua.compile(_read_lua_source("sandbox"), name="=hashslot")
-        built = build(functions, lua.table_from(parts))
-        self._compile, self.run_on_stack, self._run_on_tables, self._load_library, self._end_loading = built[:5]
-        """`run_few(body, protocol, count, *args)` is what `run` does, for few arguments and without looking at memory."""
-        self.run_with_reused_tables, self._write_reply, self._set_debugger = built[5:]
-        """`run_plain(body, count, *args)`: see `lua/sandbox.lua`."""
-        # What Lua itself looks up for whoever calls it is found in an empty table from here on.
+        exports = build(functions, lua.table_from(modules))
+        self._compile, self.run_on_stack, self._run_on_tables, self._load_library, self._end_loading = exports[:5]
+        """`run_on_stack(body, protocol, count, *args)` is `run` for few arguments, without the memory check."""
+        self.run_with_reused_tables, self._write_reply, self._set_debugger = exports[5:]
+        """`run_with_reused_tables(body, count, *args)` avoids allocating KEYS and ARGV; see `lua/sandbox.lua`."""
+        # Replace the thread's global environment, so that code that inherits it finds only an empty table.
         lua.execute(b"setfenv(0, {})")
 
     def compile(self, text: bytes) -> Any:
-        """A script as something to `run`, or bytes that say what is wrong with it."""
+        """Compile a script. Return the function to pass to `run`, or the error message as bytes."""
         return self._compile(text)
 
     def set_debugger(self, functions: Mapping[str, object]) -> None:
-        """Let scripts run under a debugger from here on, whose functions these are (`lua/debugger.lua`); without any when
-        there are none."""
+        """Run all later scripts under the debugger whose callbacks are `functions` (see `lua/debugger.lua`).
+
+        An empty mapping removes the debugger.
+        """
         if functions:
-            begin = self._lua.compile(_read_lua_source("debugger"), name="=hashslot")
-            self._set_debugger(begin, self._lua.table_from({name.encode(): one for name, one in functions.items()}))
+            setup = self._lua.compile(_read_lua_source("debugger"), name="=hashslot")
+            self._set_debugger(
+                setup, self._lua.table_from({name.encode(): function for name, function in functions.items()})
+            )
         else:
             self._set_debugger(None)
 
     def load_library(self, text: bytes) -> tuple[Any, ...]:
-        """Run the text of a library, which registers its functions.
+        """Run the code of a library, which registers its functions.
 
-        (True, and for each its name, body, description or False, flags), or (False, whether it is no Lua, what is wrong).
+        Returns: on success True, followed by four values per function: name, body, description or False, and flags. On
+            failure (False, whether it is a compile error, message).
         """
         try:
             loaded = self._load_library(text)
@@ -89,29 +97,31 @@ class Interpreter:
         return loaded if type(loaded) is tuple else (loaded,)
 
     def encode_reply(self, value: object, protocol: int) -> bytes | None:
-        """The reply that a table of Lua stands for; None for what has no reply, such as a function."""
+        """Encode a Lua table or userdata as a RESP reply. Return None for other values, such as a function."""
         return self._write_reply(value, protocol) if lua51.lua_type(value) in ("table", "userdata") else None
 
     def convert_exception(self, error: Exception) -> Outcome:
-        """The outcome of a script that ended by this exception."""
+        """Return the error outcome for a script that ended with the exception `error`."""
         text = OUT_OF_MEMORY if isinstance(error, MemoryError) else str(error).partition("\n")[0].encode()
         return text, False, 0
 
     def is_out_of_memory(self) -> bool:
-        """Whether scripts hold more than they may."""
+        """Return whether Lua holds more than `MEMORY_MAX` bytes even after a garbage collection."""
         if self.memory_used() <= MEMORY_MAX:
             return False
         self._lua.gccollect()
         return self.memory_used() > MEMORY_MAX
 
     def collect_garbage(self) -> None:
-        """Free what nothing refers to."""
+        """Run a full Lua garbage collection."""
         self._lua.gccollect()
 
     def run(self, body: Any, protocol: int, count: int, args: Sequence[bytes]) -> Outcome:
-        """Run a script. count: of the keys, which come first. protocol: of the client that gets the reply.
+        """Run the compiled script `body` and return its outcome.
 
-        CommandError when it ends without an outcome: it was killed, or had no memory left.
+        The first `count` of `args` are KEYS and the rest are ARGV. `protocol` is the RESP version of the client.
+
+        Raises: CommandError if the script ends without an outcome, because it was killed or ran out of memory.
         """
         try:
             if len(args) <= ARGS_ON_STACK:

@@ -1,4 +1,4 @@
-"""FUNCTION and FCALL: libraries of functions, which are a part of the data: saved, and told to replicas."""
+"""FUNCTION and FCALL: function libraries, which are saved and replicated as part of the dataset."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from hashslot.node.text.numbers import parse_int
 
 
 class LibraryFunction(Struct, eq=False):
-    """A function of a library. flags: what it has declared, as Redis names it."""
+    """A function registered by a library. `flag_names` are the flags that it declared, as Redis names them."""
 
     name: bytes
     body: Any
@@ -28,7 +28,7 @@ class LibraryFunction(Struct, eq=False):
 
 
 class Library(Struct, eq=False):
-    """code: as it was given to FUNCTION LOAD."""
+    """A loaded library. `code` is its source as given to FUNCTION LOAD."""
 
     name: str
     code: bytes
@@ -36,7 +36,7 @@ class Library(Struct, eq=False):
 
 
 class LibrarySet:
-    """Libraries that can be together: no two have a function of the same name, in whatever case."""
+    """A set of libraries whose function names are unique, ignoring case."""
 
     def __init__(self, libraries: Iterable[Library] = ()) -> None:
         self.libraries: dict[str, Library] = {}
@@ -45,7 +45,10 @@ class LibrarySet:
             self.add(library)
 
     def add(self, library: Library) -> None:
-        """CommandError, and nothing changed, when a function's name is taken."""
+        """Add `library` and its functions.
+
+        Raises: CommandError, without changing anything, if one of its function names is taken.
+        """
         for function in library.functions:
             if function.name.lower() in self.functions:
                 raise CommandError(f"ERR Function {function.name.decode()} already exists")
@@ -55,7 +58,7 @@ class LibrarySet:
 
 
 class Libraries:
-    """The libraries of a node."""
+    """The function libraries of a node."""
 
     def __init__(self, runner: ScriptRunner) -> None:
         self._runner = runner
@@ -63,52 +66,66 @@ class Libraries:
 
     @property
     def by_name(self) -> dict[str, Library]:
-        """In the order in which they were loaded."""
+        """The libraries by name, in the order in which they were loaded."""
         return self._library_set.libraries
 
     @property
     def functions_count(self) -> int:
-        """Of all libraries."""
+        """The number of functions in all libraries."""
         return len(self._library_set.functions)
 
     def load(self, code: bytes, *, replace: bool) -> str:
-        """FUNCTION LOAD: returns the library's name. CommandError, and nothing changed, when it can not be loaded."""
+        """Load a library from its source (FUNCTION LOAD) and return its name. `replace` allows overwriting one of that
+        name.
+
+        Raises: CommandError, without changing anything, if the library is invalid or a name is taken.
+        """
         name, _ = parse_library_header(code)
         if name in self.by_name and not replace:
             raise CommandError(f"ERR Library '{name}' already exists")
-        shelf = LibrarySet(one for one in self.by_name.values() if one.name != name)
-        shelf.add(self._compile_library(code))
-        self._library_set = shelf
+        library_set = LibrarySet(library for library in self.by_name.values() if library.name != name)
+        library_set.add(self._compile_library(code))
+        self._library_set = library_set
         return name
 
     def _compile_library(self, code: bytes) -> Library:
+        """Run the library source `code` and return the library with the functions that it registered.
+
+        Raises: CommandError if the code is invalid or registers no function.
+        """
         name, text = parse_library_header(code)
         loaded = self._runner.load_library(text)
         if not loaded[0]:
-            doing = "compiling function" if loaded[1] else "registering functions"
-            raise CommandError(f"ERR Error {doing}: {loaded[2].decode('utf-8', 'surrogateescape')}")
+            phase = "compiling function" if loaded[1] else "registering functions"
+            raise CommandError(f"ERR Error {phase}: {loaded[2].decode('utf-8', 'surrogateescape')}")
         functions = []
-        for at in range(1, len(loaded), 4):
-            flag_names = loaded[at + 3].decode().split()
+        for index in range(1, len(loaded), 4):
+            flag_names = loaded[index + 3].decode().split()
             flags = parse_flags(flag_names, "unknown flag given: ")
-            functions.append(LibraryFunction(loaded[at], loaded[at + 1], loaded[at + 2] or None, flag_names, flags))
+            functions.append(LibraryFunction(loaded[index], loaded[index + 1], loaded[index + 2] or None, flag_names, flags))
         if not functions:
             raise CommandError("ERR No functions registered")
         return Library(name, code, functions)
 
     def delete(self, name: str) -> None:
-        """FUNCTION DELETE. CommandError when there is none."""
+        """Delete the library called `name` (FUNCTION DELETE).
+
+        Raises: CommandError if it does not exist.
+        """
         if name not in self.by_name:
             raise CommandError("ERR Library not found")
-        self._library_set = LibrarySet(one for one in self.by_name.values() if one.name != name)
+        self._library_set = LibrarySet(library for library in self.by_name.values() if library.name != name)
 
     def clear(self) -> None:
-        """FUNCTION FLUSH."""
+        """Delete all libraries (FUNCTION FLUSH)."""
         self._library_set = LibrarySet()
         self._runner.collect_garbage()
 
     def run(self, client: Client, args: Args, *, read_only: bool) -> Reply:
-        """FCALL. args: the whole request."""
+        """Run the function that the FCALL request `args` names, and return its reply.
+
+        Raises: CommandError if the function does not exist, the number of keys is invalid, or the function fails.
+        """
         function = self._library_set.functions.get(args[1].lower())
         if function is None:
             raise CommandError("ERR Function not found")
@@ -121,30 +138,36 @@ class Libraries:
             raise CommandError("ERR Number of keys can't be negative")
         return self._runner.run(client, function, count, args, read_only=read_only)
 
-    # As data ------------------------------------------------------------------------------------------------------
+    # Saving and loading -----------------------------------------------------------------------------------------------
 
     def list_sources(self) -> list[bytes]:
-        """What a file, a replica or FUNCTION DUMP holds of them."""
+        """Return the source of each library, for an RDB file, a replica or FUNCTION DUMP."""
         return [library.code for library in self.by_name.values()]
 
-    def compile_all(self, codes: Iterable[bytes]) -> LibrarySet:
-        """Libraries from a file, a primary or a payload, for `take`. CommandError when one can not be loaded."""
-        return LibrarySet(map(self._compile_library, codes))
+    def compile_all(self, sources: Iterable[bytes]) -> LibrarySet:
+        """Compile libraries from an RDB file, a primary or a payload without installing them; see `replace_all`.
 
-    def replace_all(self, shelf: LibrarySet) -> None:
-        """From here on these are the node's libraries."""
-        self._library_set = shelf
+        Raises: CommandError if one cannot be loaded.
+        """
+        return LibrarySet(map(self._compile_library, sources))
 
-    def restore(self, codes: Iterable[bytes], policy: bytes) -> None:
-        """FUNCTION RESTORE. policy: append, replace or flush. CommandError, and nothing changed, when names collide."""
-        new = self.compile_all(codes)
+    def replace_all(self, library_set: LibrarySet) -> None:
+        """Replace the node's libraries with `library_set`."""
+        self._library_set = library_set
+
+    def restore(self, sources: Iterable[bytes], policy: bytes) -> None:
+        """Install the libraries in `sources` (FUNCTION RESTORE). `policy` is append, replace or flush.
+
+        Raises: CommandError, without changing anything, if a library is invalid or names collide.
+        """
+        new = self.compile_all(sources)
         if policy == b"flush":
             self._library_set = new
             return
-        kept = dict(self.by_name)
+        existing = dict(self.by_name)
         for name in new.libraries:
-            if name in kept:
+            if name in existing:
                 if policy == b"append":
                     raise CommandError(f"ERR Library {name} already exists")
-                del kept[name]
-        self._library_set = LibrarySet([*kept.values(), *new.libraries.values()])
+                del existing[name]
+        self._library_set = LibrarySet([*existing.values(), *new.libraries.values()])

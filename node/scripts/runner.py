@@ -1,4 +1,4 @@
-"""One script from its admission to its reply: what it may do, that its effects are one unit, and how its errors read."""
+"""Runs one script from admission to reply: checks its flags, propagates its effects atomically and formats its errors."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ _RESTRICTING_STATES = int(
     | SlowPathFlags.TOO_FEW_REPLICAS
 )
 _CHECKED_CLIENT = int(SlowPathFlags.RESTRICTED | SlowPathFlags.DEBUGGED)
-"""Somebody wants to know of each command of this client's scripts."""
+"""Client states in which every command of a script must be checked or reported individually."""
 FAST_PATH_ARGS_MAX = 100
 _DEBUG_TIMEOUT_MS = 5000
 _LLONG_MIN = -(1 << 63)
@@ -40,17 +40,17 @@ STALE = (
 
 
 class Runnable(Protocol):
-    """A script or a function of a library. name: as errors call it. flags: None where it does not declare any."""
+    """A script or a library function. `name` appears in error messages; `flags` is None if it declares none."""
 
     name: bytes
     body: Any
     flags: ScriptFlag | None
     is_loop_free: bool
-    """It has no loops, so that it ends by itself."""
+    """Whether it has no loops and therefore always terminates."""
 
 
 class ScriptRunner:
-    """Runs scripts, one at a time. Lua is imported and set up for the first one."""
+    """Runs scripts, one at a time. Lua is imported and initialized when the first script runs."""
 
     def __init__(self, node: Node) -> None:
         self._node = node
@@ -59,27 +59,32 @@ class ScriptRunner:
         self._interpreter: Interpreter | None = None
         self._database, self._protocol = node.context.database, 2
 
-    # For the native engine, which runs what is usual by itself ----------------------------------------------------
+    # For the native engine, which runs fast-path scripts itself -------------------------------------------------------
 
     memory_max = MEMORY_MAX
 
     def install_native_call(self, native: NativeCalls) -> Callable[..., Any]:
-        """Scripts get this as redis.call. Returns what it asks when it does not know the answer."""
+        """Use `native` as `redis.call`. Return the Python implementation, which it falls back to."""
         self._calls.native = native
         return self._calls.call
 
     def enter_from_native(self, client: Client, slot: int) -> None:
-        """A script that runs natively comes to a command in Python. slot: of its keys."""
+        """Set up the Python context when a natively run script first calls a Python handler. `slot` is that of its keys."""
         context = self._node.context
         context.client = client
         context.select_slot(client.database, slot)
         context.may_block = False
         self._calls.client, self._calls.slot = client, slot
         self._database, self._protocol = client.database, client.resp
-        client.resp = 2  # Until the script says otherwise: some commands look at it.
+        client.resp = 2  # RESP2 until the script calls `redis.setresp`; some handlers check this.
 
     def finish_native_script(self, client: Client, script: Runnable, outcome: Any, entered: bool) -> Any:
-        """It is over: its outcome if that is bytes or an integer, else the encoded reply in a list."""
+        """Finish a natively run script and convert its `outcome` to a reply.
+
+        `entered` says whether `enter_from_native` was called for it, whose changes are undone here.
+
+        Returns: bytes or an integer as they are; any other reply RESP-encoded, in a list of one.
+        """
         node = self._node
         if entered:
             client.database, client.resp = self._database, self._protocol
@@ -106,33 +111,33 @@ class ScriptRunner:
 
     @property
     def interpreter(self) -> Interpreter:
-        """The state of Lua that all scripts of this node share."""
+        """The Lua state that all scripts of this node share, created on first use."""
         if self._interpreter is None:
             from hashslot.node.scripts.interpreter import Interpreter
 
-            self._interpreter = made = Interpreter(self._calls.build_host_api(self._poll))
-            self._calls.is_out_of_memory, self._calls.make_table = made.is_out_of_memory, made.make_table
+            self._interpreter = interpreter = Interpreter(self._calls.build_host_api(self._poll))
+            self._calls.is_out_of_memory, self._calls.make_table = interpreter.is_out_of_memory, interpreter.make_table
         return self._interpreter
 
     def _poll(self) -> bytes | None:
-        """A script has run for another millisecond: None if it may go on, else the error with which it ends."""
+        """Return the error with which the running script must end, or None. Lua calls this about once per millisecond."""
         return self.busy.poll() or (OUT_OF_MEMORY if self._calls.is_out_of_memory() else None)
 
     def compile(self, text: bytes) -> Any:
-        """What `run` takes as a body, or bytes that say what is wrong with the script."""
+        """Compile a script. Return the function to use as its `body`, or the error message as bytes."""
         return self.interpreter.compile(disable_tail_calls(text))
 
     @contextmanager
-    def attach_debugger(self, text: bytes, wire: DebuggerConnection) -> Iterator[None]:
-        """The script with this text runs meanwhile, with a debugger to which a client speaks."""
+    def attach_debugger(self, text: bytes, connection: DebuggerConnection) -> Iterator[None]:
+        """Run the script with the source `text` under a debugger on `connection`, for the duration of the `with` block."""
         from hashslot.node.scripts.debugger import Debugger
 
         interpreter, calls, io = self.interpreter, self._calls, self._node.io
-        patience_ns = (self._node.config.busy_reply_threshold or _DEBUG_TIMEOUT_MS) * 1_000_000
-        debugger = Debugger(text, wire, calls.call, interpreter.is_out_of_memory, io.clock_ms, io.ticks_ns, patience_ns)
+        timeout_ns = (self._node.config.busy_reply_threshold or _DEBUG_TIMEOUT_MS) * 1_000_000
+        debugger = Debugger(text, connection, calls.call, interpreter.is_out_of_memory, io.clock_ms, io.ticks_ns, timeout_ns)
         calls.debugger = debugger
         functions = (debugger.come, debugger.found, debugger.is_late, debugger.breakpoint, debugger.debug)
-        interpreter.set_debugger({one.__name__: one for one in functions})
+        interpreter.set_debugger({function.__name__: function for function in functions})
         try:
             yield
         finally:
@@ -142,33 +147,38 @@ class ScriptRunner:
 
     @property
     def memory_used(self) -> int:
-        """Bytes that Lua holds."""
+        """The number of bytes that Lua has allocated."""
         return self._interpreter.memory_used() if self._interpreter is not None else 0
 
     def load_library(self, text: bytes) -> tuple[Any, ...]:
-        """See `Interpreter.load_library`."""
+        """Run a library's code under the FUNCTION LOAD time limit. See `Interpreter.load_library` for the result."""
         with self.busy.limit_load_time():
             return self.interpreter.load_library(disable_tail_calls(text))
 
     def collect_garbage(self) -> None:
-        """Scripts were forgotten: free what they held."""
+        """Run a Lua garbage collection if Lua has been started, to free scripts that were flushed."""
         if self._interpreter is not None:
             self._interpreter.collect_garbage()
 
     @property
     def busy_error(self) -> str:
-        """What others are told while a script takes long."""
+        """The BUSY error that other clients get while a script is suspended."""
         return self.busy.busy_error
 
     def kill(self, kind: ScriptKind) -> None:
-        """End the script that runs. CommandError when there is none, or it has written."""
+        """Stop the busy script (SCRIPT KILL, FUNCTION KILL).
+
+        Raises: CommandError if no script of this `kind` is busy, or it has already written.
+        """
         self.busy.kill(kind)
 
     def run(self, client: Client, script: Runnable, count: int, request: Args, *, read_only: bool) -> Reply:
-        """The reply of a script. count: of the keys, which stand from the fourth word of the request on, before the other
-        arguments. CommandError for an error.
+        """Run `script` for `client` and return its reply.
 
-        What most scripts ask for, a few commands on keys that are served here, is dealt with without what others need.
+        `request` is the whole EVAL or FCALL request: from index 3 it holds `count` keys, then the other arguments. The
+        common case, a loop-free script without flags on keys that this node serves, takes a fast path.
+
+        Raises: CommandError if the script is rejected or fails.
         """
         node, context = self._node, self._node.context
         args = request[3:]
@@ -206,16 +216,17 @@ class ScriptRunner:
             node.blocking.serve_ready_keys()
         return outcome
 
-    def _run_slow_path(self, client: Client, script: Runnable, count: int, args: Args, only_reads: bool) -> Reply:
+    def _run_slow_path(self, client: Client, script: Runnable, count: int, args: Args, read_only: bool) -> Reply:
+        """Run `script` with all checks, propagating its writes as one transaction. The first `count` of `args` are keys."""
         node, interpreter = self._node, self.interpreter
         context, calls, flags = node.context, self._calls, script.flags
         if flags is not None:
-            self._check_flags(client, flags, only_reads)
-            only_reads = only_reads or bool(flags & ScriptFlag.NO_WRITES)
-        one_slot = node.clustered and flags is not None and not flags & ScriptFlag.ALLOW_CROSS_SLOT_KEYS
-        may_grow = flags is not None and bool(flags & ScriptFlag.ALLOW_OOM)
+            self._check_flags(client, flags, read_only)
+            read_only = read_only or bool(flags & ScriptFlag.NO_WRITES)
+        single_slot = node.clustered and flags is not None and not flags & ScriptFlag.ALLOW_CROSS_SLOT_KEYS
+        allow_oom = flags is not None and bool(flags & ScriptFlag.ALLOW_OOM)
         slot = -1 if node.clustered and not count else context.slot
-        calls.begin(client, slot, read_only=only_reads, single_slot=one_slot, allow_oom=may_grow)
+        calls.begin(client, slot, read_only=read_only, single_slot=single_slot, allow_oom=allow_oom)
         may_block, protocol, database = context.may_block, client.resp, client.database
         context.may_block, client.resp = False, 2
         try:
@@ -229,37 +240,43 @@ class ScriptRunner:
             node.blocking.serve_ready_keys()
         return reply
 
-    def _check_flags(self, client: Client, flags: ScriptFlag, only_reads: bool) -> None:
-        """Whether a script that says what it does may run now: in Redis's words, CommandError when not."""
+    def _check_flags(self, client: Client, flags: ScriptFlag, read_only: bool) -> None:
+        """Check that a script with the declared `flags` may run in the node's current state.
+
+        Raises: CommandError, with Redis's message, if it may not.
+        """
         node = self._node
         if node.memory.is_full and not (flags & (ScriptFlag.ALLOW_OOM | ScriptFlag.NO_WRITES) or client.is_primary):
             raise CommandError(errors.OUT_OF_MEMORY)
         if flags & ScriptFlag.NO_CLUSTER and node.clustered:
             raise CommandError("ERR Can not run script on cluster, 'no-cluster' flag is set.")
-        unusual = node.slow_path_flags & _RESTRICTING_STATES
-        if unusual & SlowPathFlags.STALE and not flags & ScriptFlag.ALLOW_STALE:
+        state = node.slow_path_flags & _RESTRICTING_STATES
+        if state & SlowPathFlags.STALE and not flags & ScriptFlag.ALLOW_STALE:
             raise CommandError(STALE)
         if flags & ScriptFlag.NO_WRITES or client.is_primary:
             return
-        if unusual & SlowPathFlags.REPLICA and node.config.replica_read_only:
+        if state & SlowPathFlags.REPLICA and node.config.replica_read_only:
             raise CommandError("READONLY Can not run script with write flag on readonly replica.")
-        if unusual & SlowPathFlags.SAVE_FAILED:
+        if state & SlowPathFlags.SAVE_FAILED:
             raise CommandError(errors.SAVE_FAILED)
-        if unusual & SlowPathFlags.AOF_FAILED:
+        if state & SlowPathFlags.AOF_FAILED:
             raise CommandError(node.aof.write_error)
-        if only_reads:
+        if read_only:
             raise CommandError("ERR Can not execute a script with write flag using *_ro command.")
-        if unusual & SlowPathFlags.TOO_FEW_REPLICAS:
+        if state & SlowPathFlags.TOO_FEW_REPLICAS:
             raise CommandError(errors.NO_REPLICAS)
 
     def _convert_outcome(self, outcome: Any, name: bytes) -> Reply:
-        """The reply that an outcome of the interpreter stands for."""
+        """Convert the interpreter's `outcome` to a reply. `name` identifies the script in error messages.
+
+        Raises: CommandError if the script raised or returned an error.
+        """
         kind = outcome.__class__
         if kind is bytes or kind is int:
             return outcome
         if kind is tuple:
             if len(outcome) == 2:
-                if outcome[0].startswith(b"-"):  # A script that returns an error has failed, as one that raises it.
+                if outcome[0].startswith(b"-"):  # Returning an error counts as a failure, like raising one.
                     raise CommandError(outcome[0][1:-2].decode("utf-8", "surrogateescape"))
                 return EncodedReply(outcome[0])
             text, source, line = outcome
@@ -271,9 +288,10 @@ class ScriptRunner:
             return self._convert_boolean(outcome)
         if kind is float:
             return int(outcome) if -(2.0**63) <= outcome < 2.0**63 else _LLONG_MIN
-        return None  # nil, and whatever has no reply: functions, threads
+        return None  # nil, and values that have no reply form: functions and coroutines
 
     def _convert_boolean(self, value: bool) -> Reply:
+        """Convert a Lua boolean to a reply: a boolean if the script chose RESP3, otherwise 1 or null."""
         if self._calls.protocol == 3:
             return value
         return 1 if value else None

@@ -1,4 +1,4 @@
-"""EVAL and SCRIPT: which scripts are known, and how one is run."""
+"""The script cache behind EVAL, EVALSHA and SCRIPT."""
 
 from __future__ import annotations
 
@@ -18,12 +18,15 @@ from hashslot.node.text.numbers import parse_int
 
 NO_SCRIPT = "NOSCRIPT No matching script. Please use EVAL."
 EVICTABLE_MAX = 500
-"""So many scripts are kept that came with EVAL: some applications write values into them, so that each is a new one."""
+"""The maximum number of cached scripts that came from EVAL.
+
+Some applications embed values in their scripts, so that every request adds a new one.
+"""
 
 
 @dataclass(slots=True, eq=False)
 class Script:
-    """A script that was compiled. name: its SHA-1, in hex. flags: None where it has no shebang line."""
+    """A compiled script. `name` is its SHA-1 in hexadecimal; `flags` is None if it has no shebang line."""
 
     name: bytes
     text: bytes
@@ -31,51 +34,55 @@ class Script:
     flags: ScriptFlag | None
     is_loop_free: bool
     can_run_natively: bool
-    """Nothing has to be asked before it runs: the native engine may run it."""
+    """Whether it has no flags and no loops, so that the native engine may run it without checks."""
     can_reuse_tables: bool
-    """It is usual, and names its few arguments one by one: `Interpreter.run_plain` may run it."""
+    """Whether it can run natively and uses only small constant indexes of KEYS and ARGV; see
+    `Interpreter.run_with_reused_tables`.
+    """
     recently_used: bool = False
-    """It was asked for again since somebody last looked which ones can go. The native engine sets this, too."""
+    """Whether it was used since eviction last considered it. The native engine sets this too."""
 
 
 class ScriptCache:
-    """The scripts of a node (SCRIPT LOAD, EVAL). Each node has its own, and forgets them when it ends."""
+    """The cached scripts of a node (SCRIPT LOAD, EVAL). They are neither replicated nor saved."""
 
     def __init__(self, runner: ScriptRunner, stats: Stats) -> None:
         self._runner, self._stats = runner, stats
         self.by_name: dict[bytes, Script] = {}
         self._evictable: dict[bytes, Script] = {}
-        """Those that nobody has asked to keep, the oldest first."""
+        """The scripts that came from EVAL and may be evicted, oldest first."""
 
     def load(self, text: bytes, *, keep: bool = False) -> Script:
-        """The script with this text, compiled if it is new. CommandError when it can not be.
+        """Return the cached script with the source `text`, compiling and caching it if it is new.
 
-        keep: until SCRIPT FLUSH. Others make room for newer ones when they have not been used for long.
+        With `keep` it stays cached until SCRIPT FLUSH; otherwise it may be evicted when it has not been used recently.
+
+        Raises: CommandError if it does not compile.
         """
         name = hashlib.sha1(text).hexdigest().encode()
-        found = self.by_name.get(name)
-        if found is None:
-            flags, plain = parse_shebang(text)
-            body = self._runner.compile(plain)
+        script = self.by_name.get(name)
+        if script is None:
+            flags, source = parse_shebang(text)
+            body = self._runner.compile(source)
             if type(body) is bytes:
                 reason = body.decode("utf-8", "surrogateescape")
                 raise CommandError(f"ERR Error compiling script (new function): {reason}")
-            ends = is_loop_free(plain)
-            usual = flags is None and ends
-            plainly = usual and has_only_constant_indexes(plain)
+            loop_free = is_loop_free(source)
+            native = flags is None and loop_free
+            reuse_tables = native and has_only_constant_indexes(source)
             if not keep and len(self._evictable) >= EVICTABLE_MAX:
                 self._evict()
-            found = self.by_name[name] = Script(name, text, body, flags, ends, usual, plainly)
+            script = self.by_name[name] = Script(name, text, body, flags, loop_free, native, reuse_tables)
             if not keep:
-                self._evictable[name] = found
+                self._evictable[name] = script
         elif keep:
             self._evictable.pop(name, None)
         else:
-            found.recently_used = True
-        return found
+            script.recently_used = True
+        return script
 
     def _evict(self) -> None:
-        """Forget the oldest script by EVAL that was not used since this last came to it."""
+        """Evict the oldest EVAL script that was not used since the last pass (second-chance eviction)."""
         while True:
             name, script = next(iter(self._evictable.items()))
             del self._evictable[name]
@@ -86,27 +93,33 @@ class ScriptCache:
         self._stats.evicted_scripts += 1
 
     def find_by_sha(self, name: bytes) -> Script:
-        """The script with this SHA-1, in any case. CommandError when there is none."""
-        found = self.by_name.get(name) or self.by_name.get(name.lower())
-        if found is None:
+        """Return the script whose SHA-1 is `name`, ignoring case, and mark it as recently used.
+
+        Raises: CommandError (NOSCRIPT) if it is not cached.
+        """
+        script = self.by_name.get(name) or self.by_name.get(name.lower())
+        if script is None:
             raise CommandError(NO_SCRIPT)
-        found.recently_used = True
-        return found
+        script.recently_used = True
+        return script
 
     def flush(self) -> None:
-        """SCRIPT FLUSH."""
+        """Remove all scripts (SCRIPT FLUSH)."""
         self.by_name.clear()
         self._evictable.clear()
         self._runner.collect_garbage()
 
     def run(self, client: Client, script: Script, args: Args, *, read_only: bool) -> Reply:
-        """Run a script. args: the whole request, with the number of keys behind the script."""
+        """Run `script` and return its reply. `args` is the whole EVAL or EVALSHA request."""
         count = parse_numkeys(args)
         return self._runner.run(client, script, count, args, read_only=read_only)
 
 
 def parse_numkeys(args: Args) -> int:
-    """The number of keys that a request declares. CommandError when it is none."""
+    """Return the `numkeys` argument of an EVAL or EVALSHA request.
+
+    Raises: CommandError if it is not an integer, is negative, or exceeds the number of arguments.
+    """
     text = args[2]
     if text == b"1" and len(args) > 3:
         return 1

@@ -1,4 +1,4 @@
-"""The text of a script: what its first line says (`#!lua flags=no-writes`), and what can be told by looking at it."""
+"""Static analysis of script source: the shebang line (`#!lua flags=no-writes`), loops, and the use of KEYS and ARGV."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from hashslot.node.text.quoting import split_arguments
 
 
 class ScriptFlag(IntFlag):
-    """What a script promises or asks for. https://redis.io/docs/interact/programmability/lua-api/#script_flags"""
+    """The flags that a script can declare: https://redis.io/docs/interact/programmability/lua-api/#script_flags"""
 
     NONE = 0
     NO_WRITES = 1
@@ -24,37 +24,43 @@ class ScriptFlag(IntFlag):
 FLAGS = {flag.name.lower().replace("_", "-"): flag for flag in ScriptFlag if flag and flag.name}
 
 
-def parse_flags(names: Iterable[str], problem: str) -> ScriptFlag:
-    """The flags with these names. CommandError, `problem` and the name, for one that there is not."""
+def parse_flags(names: Iterable[str], error_prefix: str) -> ScriptFlag:
+    """Return the combination of the script flags called `names`.
+
+    Raises: CommandError, whose message is `error_prefix` and the name, for an unknown flag.
+    """
     flags = ScriptFlag.NONE
     for name in names:
         if name not in FLAGS:
-            raise CommandError(f"ERR {problem}{name}")
+            raise CommandError(f"ERR {error_prefix}{name}")
         flags |= FLAGS[name]
     return flags
 
 
 def _split_shebang(text: bytes) -> tuple[list[str], bytes]:
-    """The words of the line and the text without it. No words where it does not end."""
+    """Return the tokens of the first line and the rest of `text`. There are no tokens if the line has no newline."""
     line, end, rest = text.partition(b"\n")
-    words = [word.decode("utf-8", "surrogateescape") for word in split_arguments(line) or ()]
-    return words if end else [], end + rest  # The other lines keep their numbers.
+    tokens = [token.decode("utf-8", "surrogateescape") for token in split_arguments(line) or ()]
+    return tokens if end else [], end + rest  # Keep the newline, so that line numbers do not change.
 
 
 def parse_shebang(text: bytes) -> tuple[ScriptFlag | None, bytes]:
-    """The flags of a script, None where it has no such line, and its text without it. CommandError when it is wrong."""
+    """Return a script's flags (None if it has no shebang line) and its source without that line.
+
+    Raises: CommandError if the shebang line is invalid.
+    """
     if not text.startswith(b"#!"):
         return None, text
-    words, rest = _split_shebang(text)
-    if not words:
+    tokens, rest = _split_shebang(text)
+    if not tokens:
         raise CommandError("ERR Invalid script shebang")
-    if words[0] != "#!lua":
-        raise CommandError(f"ERR Unexpected engine in script shebang: {words[0]}")
+    if tokens[0] != "#!lua":
+        raise CommandError(f"ERR Unexpected engine in script shebang: {tokens[0]}")
     flags = ScriptFlag.NONE
-    for word in words[1:]:
-        name, _, value = word.partition("=")
-        if name != "flags" or "=" not in word:
-            raise CommandError(f"ERR Unknown lua shebang option: {word}")
+    for token in tokens[1:]:
+        name, _, value = token.partition("=")
+        if name != "flags" or "=" not in token:
+            raise CommandError(f"ERR Unknown lua shebang option: {token}")
         if value:
             flags |= parse_flags(value.split(","), "Unexpected flag in script shebang: ")
     return flags, rest
@@ -64,19 +70,22 @@ _NAME = re.compile(r"[A-Za-z0-9_]+\Z")
 
 
 def parse_library_header(text: bytes) -> tuple[str, bytes]:
-    """The name of a library and its text without the first line. CommandError when that is wrong."""
+    """Return a library's name, from its shebang line, and its source without that line.
+
+    Raises: CommandError if the shebang line is missing or invalid.
+    """
     if not text.startswith(b"#!"):
         raise CommandError("ERR Missing library metadata")
-    words, rest = _split_shebang(text)
-    if not words:
+    tokens, rest = _split_shebang(text)
+    if not tokens:
         raise CommandError("ERR Invalid library metadata")
-    if words[0].lower() != "#!lua":
-        raise CommandError(f"ERR Engine '{words[0][2:]}' not found")
+    if tokens[0].lower() != "#!lua":
+        raise CommandError(f"ERR Engine '{tokens[0][2:]}' not found")
     names = []
-    for word in words[1:]:
-        if not word.lower().startswith("name="):
-            raise CommandError(f"ERR Invalid metadata value given: {word}")
-        names.append(word[5:])
+    for token in tokens[1:]:
+        if not token.lower().startswith("name="):
+            raise CommandError(f"ERR Invalid metadata value given: {token}")
+        names.append(token[5:])
     if not names:
         raise CommandError("ERR Library name was not given")
     if len(names) > 1:
@@ -92,7 +101,7 @@ _LOOP_KEYWORDS = re.compile(rb"\b(?:for|while|repeat|function|load|loadstring|_G
 
 
 def is_loop_free(text: bytes) -> bool:
-    """Whether a script has neither loops nor functions that could call each other: then it takes time for its length."""
+    """Return whether a script is short and has no loops or function definitions, so that its running time is bounded."""
     return len(text) < 1 << 16 and _LOOP_KEYWORDS.search(text) is None
 
 
@@ -100,8 +109,8 @@ _ARGUMENTS = re.compile(rb"\b(?:KEYS|ARGV)\b(?P<one>(?:(?<=S)\s*\[\s*[12]|(?<=V)
 
 
 def has_only_constant_indexes(text: bytes) -> bool:
-    """Whether a script has to do with KEYS[1] and [2], ARGV[1] to [6], and with nothing else of the two tables."""
-    return all(found["one"] for found in _ARGUMENTS.finditer(text))
+    """Return whether a script uses KEYS and ARGV only as KEYS[1] to KEYS[2] and ARGV[1] to ARGV[6]."""
+    return all(match["one"] for match in _ARGUMENTS.finditer(text))
 
 
 _TOKENS = re.compile(
@@ -110,9 +119,12 @@ _TOKENS = re.compile(
         |struct\s*\.\s*(?:pack|size)|math\s*\.\s*random|setmetatable|rawset|rawget)\s*\())""",
     re.DOTALL | re.VERBOSE,
 )
-"""What is no code, which goes first; and `return` before a call of ours that has one result."""
+"""Matches comments and strings first, to skip them, then `return` before a call to a single-result API function."""
 
 
 def disable_tail_calls(text: bytes) -> bytes:
-    """A script whose `return redis.call(...)` is no tail call: else Lua forgets where it was, and errors name no line."""
-    return _TOKENS.sub(lambda found: b"return nil or" if found["tail"] else found[0], text)
+    """Rewrite `return redis.call(...)` and similar statements so that they are not tail calls.
+
+    Lua drops the caller's frame in a tail call, so an error would have no line number.
+    """
+    return _TOKENS.sub(lambda match: b"return nil or" if match["tail"] else match[0], text)

@@ -1,7 +1,7 @@
-"""Numbers and texts as bytes: the work behind `struct` and a part of `cmsgpack` in scripts.
+"""The Python side of the Lua `struct` library, and the number conversions of `cmsgpack`.
 
-The formats of `struct` are defined at http://www.inf.puc-rio.br/~roberto/struct/, with the errors of Redis's copy. What Lua
-calls answers with (True, results ...) or (False, text): nothing is raised.
+The `struct` formats are defined at http://www.inf.puc-rio.br/~roberto/struct/; the error messages are those of Redis's
+copy. The `struct` functions that Lua calls return (True, results ...) or (False, message) and never raise.
 """
 
 from __future__ import annotations
@@ -20,11 +20,14 @@ _RESULTS_MAX: Final = 7000
 
 
 class _FormatError(Exception):
-    """What is wrong with a format or its arguments, in the words that a script gets."""
+    """An invalid format or argument. The message is passed to the script."""
 
 
 class _FormatOption(Struct, frozen=True):
-    """One letter of a format. size: how many bytes it takes, as far as the format says; skipped: before it, to align it."""
+    """One option of a format string.
+
+    `size` is the number of bytes that the format specifies for it, and `padding` the bytes before it that align it.
+    """
 
     letter: str
     size: int
@@ -33,57 +36,66 @@ class _FormatOption(Struct, frozen=True):
 
 
 class _Offset:
-    """How many bytes there are before the next value."""
+    """A mutable byte offset that `_parse_format` shares with its caller."""
 
     value = 0
 
 
 def _make_argument_error(number: int, name: str, text: str) -> _FormatError:
+    """Return Lua's "bad argument" error for argument `number` of the function `name`."""
     return _FormatError(f"bad argument #{number} to '{name}' ({text})")
 
 
-def _parse_format(format: object, name: str, place: _Offset) -> Iterator[_FormatOption]:
-    """The letters of a format. place: kept up to date by who asks for the next one."""
+def _parse_format(format: object, name: str, offset: _Offset) -> Iterator[_FormatOption]:
+    """Yield the options of a `struct` format. `name` is the calling function's name, for error messages.
+
+    The caller must advance `offset` after each option, because alignment depends on it.
+    """
     format = _check_string(format, 1, name).decode("latin-1")
-    at, little, alignment = 0, True, 1
+    pos, little, alignment = 0, True, 1
 
-    def number(default: int) -> int:
-        nonlocal at
-        start = at
-        while at < len(format) and format[at].isascii() and format[at].isdigit():
-            at += 1
-        return int(format[start:at]) if at > start else default
+    def read_size(default: int) -> int:
+        nonlocal pos
+        start = pos
+        while pos < len(format) and format[pos].isascii() and format[pos].isdigit():
+            pos += 1
+        return int(format[start:pos]) if pos > start else default
 
-    while at < len(format):
-        letter = format[at]
-        at += 1
+    while pos < len(format):
+        letter = format[pos]
+        pos += 1
         if letter in "<>":
             little = letter == "<"
         elif letter == "!":
-            alignment = number(_MAX_ALIGNMENT)
+            alignment = read_size(_MAX_ALIGNMENT)
             if alignment & (alignment - 1) or not alignment:
                 raise _FormatError(f"alignment {alignment} is not a power of 2")
         elif letter in "iI":
-            size = number(4)
+            size = read_size(4)
             if size > _INTEGER_SIZE_MAX:
                 raise _FormatError(f"integral size {size} is larger than limit of {_INTEGER_SIZE_MAX}")
-            yield _FormatOption(letter, size, _compute_padding(place.value, size, alignment), little)
+            yield _FormatOption(letter, size, _compute_padding(offset.value, size, alignment), little)
         elif letter == "c":
-            yield _FormatOption(letter, number(1), 0, little)
+            yield _FormatOption(letter, read_size(1), 0, little)
         elif letter == "s":
             yield _FormatOption(letter, 0, 0, little)
         elif letter in _SIZES:
-            yield _FormatOption(letter, _SIZES[letter], _compute_padding(place.value, _SIZES[letter], alignment), little)
+            yield _FormatOption(letter, _SIZES[letter], _compute_padding(offset.value, _SIZES[letter], alignment), little)
         elif letter != " ":
             raise _make_argument_error(1, name, f"invalid format option '{letter}'")
 
 
 def _compute_padding(position: int, size: int, alignment: int) -> int:
+    """Return the number of bytes to skip at `position` so that a value of `size` bytes is aligned."""
     size = min(size, alignment)
     return -position % size if size else 0
 
 
 def _check_string(value: object, number: int, name: str) -> bytes:
+    """Return `value` as a string, like `luaL_checkstring`. It is argument `number` of the function `name`.
+
+    Raises: _FormatError if it is neither a string nor a number.
+    """
     if type(value) is bytes:
         return value
     if isinstance(value, int | float) and type(value) is not bool:
@@ -92,6 +104,10 @@ def _check_string(value: object, number: int, name: str) -> bytes:
 
 
 def _check_number(value: object, number: int, name: str, missing: str = "no value") -> int | float:
+    """Return `value` as a number, like `luaL_checknumber`. It is argument `number` of the function `name`.
+
+    Raises: _FormatError if it is neither a number nor a numeric string. The message describes None as `missing`.
+    """
     if isinstance(value, int | float) and type(value) is not bool:
         return value
     if type(value) is bytes:
@@ -105,54 +121,57 @@ def _check_number(value: object, number: int, name: str, missing: str = "no valu
 
 
 def _get_lua_type_name(value: object) -> str:
+    """Return the name of the Lua type of `value`, for error messages."""
     if value is None:
         return "no value"
     return {bytes: "string", bool: "boolean", int: "number", float: "number"}.get(type(value), "table")
 
 
 def _cast_to_int64(value: int | float) -> int:
-    """As C casts a double to 64 bits."""
+    """Truncate `value` to an integer as C does on x86: NaN and values outside 64 bits become -2**63."""
     if value != value or not -(2.0**63) <= value < 2.0**64:
         return -(1 << 63)
     return int(value)
 
 
 def _pack(format: object = None, *values: Any) -> bytes:
-    out, place = bytearray(), _Offset()
-    left = iter(enumerate([*values, None], 2))
-    for option in _parse_format(format, "pack", place):
-        place.value += option.padding + option.size
+    """Implement `struct.pack`: return `values` encoded according to `format`."""
+    out, offset = bytearray(), _Offset()
+    remaining = iter(enumerate([*values, None], 2))
+    for option in _parse_format(format, "pack", offset):
+        offset.value += option.padding + option.size
         out += bytes(option.padding)
         if option.letter == "x":
             out += b"\0"
             continue
-        at, value = next(left, (len(values) + 2, None))
+        arg_number, value = next(remaining, (len(values) + 2, None))
         order = "<" if option.little_endian else ">"
         if option.letter in "fd":
-            number = _check_number(value, at, "pack", "nil")
+            number = _check_number(value, arg_number, "pack", "nil")
             try:
                 out += struct.pack(order + option.letter, number)
             except OverflowError:
                 out += struct.pack(order + "f", float("inf") if number > 0 else float("-inf"))
         elif option.letter == "s":
-            text = _check_string(value, at, "pack") + b"\0"
+            text = _check_string(value, arg_number, "pack") + b"\0"
             out += text
-            place.value += len(text)
+            offset.value += len(text)
         elif option.letter == "c":
-            text = _check_string(value, at, "pack")
+            text = _check_string(value, arg_number, "pack")
             size = option.size or len(text)
             if len(text) < size:
-                raise _make_argument_error(at + 1, "pack", "string too short")
+                raise _make_argument_error(arg_number + 1, "pack", "string too short")
             out += text[:size]
-            place.value += size - option.size
+            offset.value += size - option.size
         else:
-            whole = _cast_to_int64(_check_number(value, at, "pack", "nil")) & ((1 << 64) - 1)
+            integer = _cast_to_int64(_check_number(value, arg_number, "pack", "nil")) & ((1 << 64) - 1)
             bits = (1 << 8 * option.size) - 1
-            out += (whole & bits).to_bytes(option.size, "little" if option.little_endian else "big")
+            out += (integer & bits).to_bytes(option.size, "little" if option.little_endian else "big")
     return bytes(out)
 
 
 def _decode_integer(data: bytes, *, little: bool, signed: bool) -> int | float:
+    """Decode an integer from `data`, keeping its low 64 bits. Return a float if a Lua number cannot hold it exactly."""
     value = int.from_bytes(data, "little" if little else "big") & ((1 << 64) - 1)
     bits = min(8 * len(data), 64)
     if signed and bits and value >> (bits - 1):
@@ -161,73 +180,75 @@ def _decode_integer(data: bytes, *, little: bool, signed: bool) -> int | float:
 
 
 def _unpack(format: object = None, data: object = None, start: object = 1) -> tuple[Any, ...]:
+    """Implement `struct.unpack`: decode `data` from the 1-based offset `start`. Return the values and the next offset."""
     text = _check_string(data, 2, "unpack")
-    at = _cast_to_int64(_check_number(1 if start is None else start, 3, "unpack")) - 1
-    if at < 0:
+    pos = _cast_to_int64(_check_number(1 if start is None else start, 3, "unpack")) - 1
+    if pos < 0:
         raise _make_argument_error(3, "unpack", "offset must be 1 or greater")
     results: list[Any] = []
-    place = _Offset()
-    place.value = at
-    for option in _parse_format(format, "unpack", place):
-        at = place.value + option.padding
+    offset = _Offset()
+    offset.value = pos
+    for option in _parse_format(format, "unpack", offset):
+        pos = offset.value + option.padding
         size = option.size
         if option.letter == "c" and not size:
             if not results or type(results[-1]) is bytes:
                 raise _FormatError("format 'c0' needs a previous size")
             size = int(results.pop())
-        if size < 0 or at + size > len(text):
+        if size < 0 or pos + size > len(text):
             raise _make_argument_error(2, "unpack", "data string too short")
-        piece = text[at : at + size]
+        field = text[pos : pos + size]
         if option.letter == "s":
-            end = text.find(b"\0", at)
+            end = text.find(b"\0", pos)
             if end < 0:
                 raise _FormatError("unfinished string in data")
-            piece, size = text[at:end], end + 1 - at
-        place.value = at + size
+            field, size = text[pos:end], end + 1 - pos
+        offset.value = pos + size
         if option.letter == "x":
             continue
         if len(results) >= _RESULTS_MAX:
             raise _FormatError("too many results")
         if option.letter in "cs":
-            results.append(piece)
+            results.append(field)
         elif option.letter in "fd":
-            results.append(struct.unpack(("<" if option.little_endian else ">") + option.letter, piece)[0])
+            results.append(struct.unpack(("<" if option.little_endian else ">") + option.letter, field)[0])
         else:
-            results.append(_decode_integer(piece, little=option.little_endian, signed=option.letter.islower()))
-    return (*results, place.value + 1)
+            results.append(_decode_integer(field, little=option.little_endian, signed=option.letter.islower()))
+    return (*results, offset.value + 1)
 
 
 def _size(format: object = None) -> int:
-    place = _Offset()
-    for option in _parse_format(format, "size", place):
+    """Implement `struct.size`: return the number of bytes that `format` encodes to."""
+    offset = _Offset()
+    for option in _parse_format(format, "size", offset):
         if option.letter == "s" or (option.letter == "c" and not option.size):
             raise _make_argument_error(
                 1, "size", f"option '{option.letter}{'0' * (option.letter == 'c')}' has no fixed size"
             )
-        place.value += option.padding + option.size
-    return place.value
+        offset.value += option.padding + option.size
+    return offset.value
 
 
-def _wrap_for_lua(work: Callable[..., Any]) -> Callable[..., tuple[Any, ...]]:
-    """A function for Lua: whatever goes wrong is told, not raised."""
+def _wrap_for_lua(function: Callable[..., Any]) -> Callable[..., tuple[Any, ...]]:
+    """Wrap `function` so that it returns (True, results ...) or (False, message) instead of raising."""
 
-    def answer(*given: Any) -> tuple[Any, ...]:
+    def wrapper(*args: Any) -> tuple[Any, ...]:
         try:
-            result = work(*given)
+            result = function(*args)
         except _FormatError as error:
             return False, str(error).encode("utf-8", "surrogateescape")
         except Exception as error:
-            return False, f"{type(error).__name__} in {work.__name__[1:]}".encode()
+            return False, f"{type(error).__name__} in {function.__name__[1:]}".encode()
         return (True, *result) if type(result) is tuple else (True, result)
 
-    return answer
+    return wrapper
 
 
-# For cmsgpack: always the greatest byte first, and nothing here can fail ------------------------------------------------
+# For cmsgpack: always big-endian, and these cannot fail ---------------------------------------------------------------
 
 
 def encode_msgpack_float(value: float) -> bytes:
-    """A double with its head: in four bytes where that loses nothing."""
+    """Encode `value` as a MessagePack float: 32 bits if that loses no precision, otherwise 64 bits."""
     try:
         short = struct.pack(">f", value)
         if struct.unpack(">f", short)[0] == value:
@@ -238,12 +259,12 @@ def encode_msgpack_float(value: float) -> bytes:
 
 
 def encode_int64(value: float) -> bytes:
-    """A whole number in eight bytes."""
+    """Encode the integer `value` as eight big-endian bytes in two's complement."""
     return (int(value) & ((1 << 64) - 1)).to_bytes(8, "big")
 
 
 def decode_number(data: bytes, kind: bytes) -> int | float:
-    """kind: i for a signed integer, u for an unsigned one, f for a float."""
+    """Decode a big-endian number. `kind` is b"i" for a signed integer, b"u" for an unsigned one, or b"f" for a float."""
     if kind == b"f":
         return float(struct.unpack(">f" if len(data) == 4 else ">d", data)[0])
     return _decode_integer(data, little=False, signed=kind == b"i")

@@ -1,1 +1,1 @@
-"""Texts: numbers, words, patterns, syntax."""
+"""Text parsing and formatting: numbers, quoted arguments, patterns and command syntax."""

@@ -1,16 +1,16 @@
-"""A syntax line ("SET key value [NX | XX] [EX seconds]") as a tree of arguments, which COMMAND DOCS describes.
+"""Parses a syntax line such as "SET key value [NX | XX] [EX seconds]" into the argument tree of COMMAND DOCS.
 
-The line is written as Redis's command pages write it:
+The notation is that of Redis's command reference:
 
-    word            an argument; its name tells its type (`key`, `count`, `pattern` ...), see `_TYPES`
-    WORD            a token: alone a flag of its own (pure-token), before an argument what introduces it
-    [ ... ]         optional
-    a | b           one of several; < ... > groups where no brackets do
-    x [x ...]       one or more
+    name                  an argument; its name determines its type (`key`, `count`, `pattern` ...), see `_TYPES`
+    WORD                  a token: a flag (pure-token) on its own, or the keyword that introduces an argument
+    [ ... ]               optional
+    a | b                 alternatives; < ... > groups them where there are no brackets
+    x [x ...]             one or more
     WORD x [WORD x ...]   one or more, each with its token (multiple_token)
 
-The shapes (type, token, flags, nesting) are those of `src/commands/*.json`. Names of groups are made up here, since the
-line has none.
+Types, tokens, flags and nesting match Redis's `src/commands/*.json`. Group names are generated, because the syntax line
+has none.
 """
 
 from __future__ import annotations
@@ -58,18 +58,18 @@ _INTEGER_NAMES = (
     " numids numranges num-vertices numfields integer idmp-duration idmp-maxsize ifdeq-digest ifdne-digest index size bits"
 )
 _SYMBOL_NAMES = {"=": "equal", "~": "approximately", "*": "auto-id", "$": "new-id"}
-"""Tokens that are no words, and what they are called."""
+"""Tokens that are symbols, and their names in COMMAND DOCS."""
 _EMPTY = '""'
-"""The empty string where something else may stand (MIGRATE)."""
+"""The empty string as an alternative to an argument (MIGRATE)."""
 _INTEGERS = frozenset(_INTEGER_NAMES.split())
 _INTEGER_INCREMENTS = frozenset(("INCRBY", "HINCRBY"))
 _BLOCKING_COMMANDS = ("BLPOP", "BRPOP", "BLMOVE", "BRPOPLPUSH", "BLMPOP", "BZPOPMIN", "BZPOPMAX", "BZMPOP")
-"""Their timeouts are seconds with a fraction."""
+"""Their timeout is a number of seconds with an optional fraction."""
 _BY_SCORE = ("ZCOUNT", "ZRANGEBYSCORE", "ZREVRANGEBYSCORE", "ZREMRANGEBYSCORE")
 
 
 class Argument(Struct):
-    """One argument, or a group of them. `token` is the word that introduces it ("" for none)."""
+    """One argument or group of arguments. `token` is the keyword that introduces it, or ""."""
 
     name: str
     type: str
@@ -81,54 +81,65 @@ class Argument(Struct):
 
     @property
     def flags(self) -> list[str]:
-        """As COMMAND DOCS lists them."""
+        """The flags as COMMAND DOCS lists them."""
         chosen = (("optional", self.optional), ("multiple", self.multiple), ("multiple_token", self.multiple_token))
-        return [name for name, holds in chosen if holds]
+        return [name for name, is_set in chosen if is_set]
 
 
 @lru_cache(maxsize=1024)
 def parse_syntax(syntax: str, words: int = 1) -> tuple[Argument, ...]:
-    """The arguments in a syntax line, without its first `words` words. ValueError when brackets do not match."""
-    pieces = _TOKEN_PATTERN.findall(syntax)[words:]
-    parser = _SyntaxParser(pieces, syntax)
+    """Parse a syntax line into arguments, skipping the command name, which is its first `words` words.
+
+    Raises: ValueError if brackets do not match.
+    """
+    tokens = _TOKEN_PATTERN.findall(syntax)[words:]
+    parser = _SyntaxParser(tokens, syntax)
     return tuple(parser.parse_sequence(frozenset()))
 
 
 class _SyntaxParser:
-    def __init__(self, pieces: list[str], syntax: str) -> None:
-        self._tokens = pieces
+    """A recursive-descent parser over the tokens of a syntax line."""
+
+    def __init__(self, tokens: list[str], syntax: str) -> None:
+        self._tokens = tokens
         self._position = 0
         self._syntax = syntax
 
     def _peek(self) -> str:
+        """Return the next token without consuming it, or "" at the end."""
         return self._tokens[self._position] if self._position < len(self._tokens) else ""
 
     def _expect(self, expected: str) -> None:
+        """Consume the next token.
+
+        Raises: ValueError if it is not `expected`.
+        """
         if self._peek() != expected:
             raise ValueError(f"{expected!r} expected at word {self._position} of {self._syntax!r}")
         self._position += 1
 
     def parse_sequence(self, ends: frozenset[str]) -> list[Argument]:
-        """Arguments up to one of `ends`, which is left for the caller."""
-        found: list[Argument] = []
+        """Parse arguments up to a token in `ends`, which is not consumed."""
+        arguments: list[Argument] = []
         starts: list[int] = []
-        while (piece := self._peek()) and piece not in ends:
-            began = self._position
-            if piece == "[":
+        while (token := self._peek()) and token not in ends:
+            start = self._position
+            if token == "[":
                 self._position += 1
-                if found and self._parse_repetition(found, starts, began):
+                if arguments and self._parse_repetition(arguments, starts, start):
                     continue
-                found.append(self._parse_optional())
-            elif piece == "<":
+                arguments.append(self._parse_optional())
+            elif token == "<":
                 self._position += 1
-                found.append(self._parse_choice(">"))
+                arguments.append(self._parse_choice(">"))
                 self._expect(">")
             else:
-                found.append(self._parse_argument(ends))
-            starts.append(began)
-        return found
+                arguments.append(self._parse_argument(ends))
+            starts.append(start)
+        return arguments
 
     def _parse_optional(self) -> Argument:
+        """Parse an optional argument, from after its `[` through its `]`."""
         inner = self._parse_choice("]")
         self._expect("]")
         if inner.optional:
@@ -137,6 +148,7 @@ class _SyntaxParser:
         return inner
 
     def _parse_choice(self, end: str) -> Argument:
+        """Parse alternatives separated by `|`, up to the token `end`. Return a `oneof` group if there are several."""
         ends = frozenset((end, "|"))
         branches = [self.parse_sequence(ends)]
         while self._peek() == "|":
@@ -148,6 +160,7 @@ class _SyntaxParser:
         return Argument(_make_group_name(parts), "oneof", arguments=parts)
 
     def _parse_argument(self, ends: frozenset[str]) -> Argument:
+        """Parse one named argument or token. A token also takes the argument that follows it, unless that is in `ends`."""
         word = self._peek()
         self._position += 1
         if word == _EMPTY:
@@ -168,35 +181,38 @@ class _SyntaxParser:
         inner.token = word
         return inner
 
-    def _parse_repetition(self, found: list[Argument], starts: list[int], began: int) -> bool:
-        """Whether the bracket just opened says that what is before it may come again: "key value [key value ...]".
+    def _parse_repetition(self, arguments: list[Argument], starts: list[int], began: int) -> bool:
+        """If the bracket just opened repeats what precedes it, as in "key value [key value ...]", consume it and return
+        True.
 
-        It is marked then; if it is several arguments, they become one block. starts: where each argument began.
+        The repeated part of `arguments` is marked as `multiple`, and becomes one block if it is several arguments.
+        `starts` holds the token position of each argument, and `start` that of the bracket.
         """
-        depth, at = 1, self._position
+        depth, pos = 1, self._position
         while depth:
-            if at >= len(self._tokens):
+            if pos >= len(self._tokens):
                 raise ValueError(f"a bracket is not closed in {self._syntax!r}")
-            depth += (self._tokens[at] == "[") - (self._tokens[at] == "]")
-            at += 1
-        inside = self._tokens[self._position : at - 1]
+            depth += (self._tokens[pos] == "[") - (self._tokens[pos] == "]")
+            pos += 1
+        inside = self._tokens[self._position : pos - 1]
         first = began - len(inside) + 1
         if not inside or inside[-1] != "..." or inside[:-1] != self._tokens[max(0, first) : began]:
             return False
-        again = sum(start >= first for start in starts)
-        if again > 1:
-            found[-again:] = [_make_block(found[-again:])]
-            del starts[1 - again :]
-        found[-1].multiple = True
-        found[-1].multiple_token = bool(found[-1].token) and inside[0] == found[-1].token
-        self._position = at
+        repeated_count = sum(start >= first for start in starts)
+        if repeated_count > 1:
+            arguments[-repeated_count:] = [_make_block(arguments[-repeated_count:])]
+            del starts[1 - repeated_count :]
+        arguments[-1].multiple = True
+        arguments[-1].multiple_token = bool(arguments[-1].token) and inside[0] == arguments[-1].token
+        self._position = pos
         return True
 
     def _infer_type(self, word: str) -> str:
+        """Return the COMMAND DOCS type of the argument called `word`, which for some names depends on the command."""
         if word in ("start", "end") and self._syntax.startswith("X"):
-            return "string"  # Ids of streams.
+            return "string"  # Stream IDs.
         if word == "min-idle-time" and self._syntax.startswith("XREADGROUP"):
-            return "integer"  # A string elsewhere.
+            return "integer"  # It is a string in other commands.
         command = self._syntax.partition(" ")[0]
         if word == "increment":
             return "integer" if command in _INTEGER_INCREMENTS else "double"
@@ -206,14 +222,17 @@ class _SyntaxParser:
 
 
 def _is_token(word: str) -> bool:
+    """Return whether `word` is a literal token (an upper-case keyword or a symbol) rather than an argument name."""
     return word in _SYMBOL_NAMES or (word.upper() == word and any(letter.isalpha() for letter in word))
 
 
 def _make_group_name(parts: list[Argument]) -> str:
+    """Return a name for a `oneof` group, made from the names of its first two alternatives."""
     return "-or-".join(part.name for part in parts[:2])
 
 
 def _make_block(arguments: list[Argument]) -> Argument:
+    """Combine `arguments` into one `block` argument. A single argument is returned as it is."""
     if len(arguments) == 1:
         return arguments[0]
     if not arguments:
@@ -221,7 +240,7 @@ def _make_block(arguments: list[Argument]) -> Argument:
     name = "-".join(argument.name for argument in arguments[:2])
     first, *others = arguments
     if first.token and not first.optional and first.type != "pure-token" and not any(other.token for other in others):
-        # "LIMIT offset count": the token introduces them all.
+        # In "LIMIT offset count", the token belongs to the whole block.
         token, first.token = first.token, ""
         return Argument(name, "block", token, arguments=arguments)
     return Argument(name, "block", arguments=arguments)

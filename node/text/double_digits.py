@@ -20,16 +20,16 @@ _FRACTION_BITS = 52
 
 
 def _compute_power_of_ten(power: int) -> tuple[int, int]:
-    """10**power as a mantissa of exactly 64 bits, rounded to nearest, and a binary exponent."""
+    """Return 10**power as a 64-bit mantissa, rounded to nearest, and a binary exponent."""
     numerator, denominator = (10**power, 1) if power >= 0 else (1, 10**-power)
     exponent = numerator.bit_length() - denominator.bit_length() - 64
     while True:
-        over, under = (numerator, denominator << exponent) if exponent >= 0 else (numerator << -exponent, denominator)
-        mantissa, rest = divmod(over, under)
+        dividend, divisor = (numerator, denominator << exponent) if exponent >= 0 else (numerator << -exponent, denominator)
+        mantissa, remainder = divmod(dividend, divisor)
         if mantissa.bit_length() == 64:
             break
         exponent += 1 if mantissa.bit_length() > 64 else -1
-    if 2 * rest >= under:
+    if 2 * remainder >= divisor:
         mantissa += 1
     return (mantissa, exponent) if mantissa < 1 << 64 else (mantissa >> 1, exponent + 1)
 
@@ -38,7 +38,10 @@ _POWERS = [_compute_power_of_ten(power) for power in range(_FIRST_POWER, _LAST_P
 
 
 def _find_cached_power(exponent: int) -> tuple[int, int]:
-    """Index and decimal exponent of the power that brings a number of this binary exponent into the working range."""
+    """Find the power of ten that scales a number with the binary `exponent` into Grisu's working range.
+
+    Returns: its index in `_POWERS` and its decimal exponent.
+    """
     index = int((int(-(exponent + 87) * _LOG10_OF_2) - _FIRST_POWER) / _POWER_STEP)
     while True:
         scaled = exponent + _POWERS[index][1] + 64
@@ -51,12 +54,14 @@ def _find_cached_power(exponent: int) -> tuple[int, int]:
 
 
 def _multiply_high(mantissa: int, factor: int) -> int:
-    """The upper 64 bits of a product of two 64-bit mantissas, rounded."""
+    """Return the upper 64 bits of the product of two 64-bit mantissas, rounded."""
     return (mantissa * factor + (1 << 63)) >> 64
 
 
 def compute_digits(value: float) -> tuple[str, int]:
-    """Digits and decimal exponent of a positive finite float: ``value`` reads back from ``digits * 10**exponent``."""
+    """Return the decimal digits and exponent of a positive finite float, such that `digits * 10**exponent` parses to
+    `value`.
+    """
     bits = struct.unpack("<Q", struct.pack("<d", value))[0]
     fraction, biased = bits & ((1 << _FRACTION_BITS) - 1), bits >> _FRACTION_BITS
     mantissa, exponent = (fraction | 1 << _FRACTION_BITS, biased - 1075) if biased else (fraction, -1074)
@@ -76,31 +81,40 @@ def compute_digits(value: float) -> tuple[str, int]:
 
 
 def _generate_digits(high: int, delta: int, distance: int, shift: int) -> tuple[list[int], int]:
-    """Digits of ``high * 2**-shift`` until what is left is within ``delta`` (below it, behind the point: clients see the
-    difference in one short decimal of thousands), and the exponent of the last one."""
-    whole, part = high >> shift, high & ((1 << shift) - 1)
+    """Generate the decimal digits of `high * 2**-shift` until the remainder is within `delta` (Grisu's DigitGen).
+
+    `distance` is the distance from `high` to the exact value. After the decimal point the remainder must be strictly
+    below `delta`, as in Redis; this changes the output for about one short decimal in thousands.
+
+    Returns: the digits and the decimal exponent of the last one.
+    """
+    whole, fraction = high >> shift, high & ((1 << shift) - 1)
     digits: list[int] = []
     for exponent in range(9, -1, -1):
         digit, whole = divmod(whole, 10**exponent)
         if digit or digits:
             digits.append(digit)
-        rest = (whole << shift) + part
+        rest = (whole << shift) + fraction
         if rest <= delta:
             _round_last_digit(digits, delta, rest, 10**exponent << shift, distance)
             return digits, exponent
     exponent = 0
     while True:
-        part, delta, distance, exponent = part * 10, delta * 10, distance * 10, exponent - 1
-        digit, part = part >> shift, part & ((1 << shift) - 1)
+        fraction, delta, distance, exponent = fraction * 10, delta * 10, distance * 10, exponent - 1
+        digit, fraction = fraction >> shift, fraction & ((1 << shift) - 1)
         if digit or digits:
             digits.append(digit)
-        if part < delta:
-            _round_last_digit(digits, delta, part, 1 << shift, distance)
+        if fraction < delta:
+            _round_last_digit(digits, delta, fraction, 1 << shift, distance)
             return digits, exponent
 
 
 def _round_last_digit(digits: list[int], delta: int, rest: int, unit: int, distance: int) -> None:
-    """Lowers the last digit while that comes nearer to the exact value and stays within bounds."""
+    """Decrement the last of `digits` while that brings them closer to the exact value and stays within `delta`.
+
+    This is Grisu's rounding step. `rest` is the remainder, `unit` the weight of the last digit, and `distance` the
+    distance from the upper bound to the exact value.
+    """
     while rest < distance and delta - rest >= unit and (rest + unit < distance or distance - rest > rest + unit - distance):
         digits[-1] -= 1
         rest += unit

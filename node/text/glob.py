@@ -1,8 +1,8 @@
-"""Glob patterns as KEYS, SCAN, PSUBSCRIBE and CONFIG GET take them, by Redis's ``stringmatchlen`` rules.
+"""Glob patterns for KEYS, SCAN, PSUBSCRIBE and CONFIG GET, following Redis's `stringmatchlen`.
 
-A pattern is compiled once to a function and kept, because SCAN and PSUBSCRIBE use one pattern many times. Every token
-but ``*`` takes exactly one byte, so the text between two stars may be matched as early as it fits and never tried
-again: that is what an atomic group says, and it is why a pattern like ``a*a*a*b`` takes no exponential time.
+A pattern is compiled to a function once and cached, because SCAN and PSUBSCRIBE use one pattern many times. Every token
+except `*` matches exactly one byte, so the segment between two stars can be matched at the earliest position and never
+retried. An atomic group expresses this, which is why a pattern like `a*a*a*b` does not take exponential time.
 """
 
 from __future__ import annotations
@@ -18,18 +18,20 @@ _STAR, _QUESTION, _OPEN, _CLOSE, _BACKSLASH, _CARET, _DASH = b"*?[]\\^-"
 
 
 def match(pattern: bytes, text: bytes, nocase: bool = False) -> bool:
-    """True when ``text`` matches the glob ``pattern`` as a whole; ASCII case is ignored if ``nocase``."""
+    """Return whether the whole of `text` matches the glob `pattern`. `nocase` ignores ASCII case."""
     return compile_glob(pattern, nocase)(text)
 
 
 @functools.lru_cache(maxsize=512)
 def compile_glob(pattern: bytes, nocase: bool = False) -> Matcher:
-    """A function that says whether a text matches ``pattern``; kept for the 512 patterns used last.
+    r"""Return a function that tests whether a text matches `pattern`. The last 512 patterns are cached.
 
-    Rules (Redis's): ``*`` any bytes, ``?`` one byte, ``[abc]``, ``[a-z]`` (in either order), ``[^...]``, ``\\x`` the
-    byte x; a bracket that is never closed ends with the pattern; a backslash that ends the pattern is itself; the empty
-    text is matched by the empty pattern only, not by stars (KEYS and SCAN take everything for exactly ``*``, a step
-    before they match).
+    The rules are Redis's:
+    - `*` matches any bytes, `?` one byte, and `\x` the byte x.
+    - `[abc]`, `[a-z]` (in either order) and `[^...]` match one byte. An unclosed bracket extends to the end of the
+      pattern.
+    - A backslash at the end of the pattern matches itself.
+    - The empty text matches only the empty pattern, not `*`. KEYS and SCAN skip matching if the pattern is exactly `*`.
     """
     if not pattern.strip(b"*"):
         return bool if pattern else _is_empty
@@ -55,70 +57,76 @@ def _is_empty(text: bytes) -> bool:
 
 
 def _split_at_stars(pattern: bytes, nocase: bool) -> list[list[bytes]]:
-    """The pattern cut at its stars; every part is a list of expressions that take one byte each."""
+    """Split `pattern` at its stars. Each segment is a list of regular expressions that match one byte each."""
     segments: list[list[bytes]] = [[]]
-    at, size = 0, len(pattern)
-    while at < size:
-        byte = pattern[at]
+    pos, size = 0, len(pattern)
+    while pos < size:
+        byte = pattern[pos]
         if byte == _STAR:
             segments.append([])
-            at += 1
+            pos += 1
         elif byte == _QUESTION:
             segments[-1].append(b".")
-            at += 1
+            pos += 1
         elif byte == _OPEN:
-            token, at = _translate_bracket(pattern, at + 1, nocase)
+            token, pos = _translate_bracket(pattern, pos + 1, nocase)
             segments[-1].append(token)
         else:
-            if byte == _BACKSLASH and at + 1 < size:
-                at += 1
-            segments[-1].append(_translate_literal(pattern[at], nocase))
-            at += 1
+            if byte == _BACKSLASH and pos + 1 < size:
+                pos += 1
+            segments[-1].append(_translate_literal(pattern[pos], nocase))
+            pos += 1
     return segments
 
 
-def _translate_bracket(pattern: bytes, at: int, nocase: bool) -> tuple[bytes, int]:
-    """One bracket expression, read from behind its opening; returns it and where the pattern goes on."""
+def _translate_bracket(pattern: bytes, pos: int, nocase: bool) -> tuple[bytes, int]:
+    """Translate the bracket expression whose contents start at `pos`.
+
+    Return its regular expression and the position after it.
+    """
     size = len(pattern)
-    negated = at < size and pattern[at] == _CARET
+    negated = pos < size and pattern[pos] == _CARET
     if negated:
-        at += 1
+        pos += 1
     members: set[int] = set()
-    while at < size:
-        byte = pattern[at]
-        if byte == _BACKSLASH and at + 1 < size:
-            at += 1
-            members.add(pattern[at])
+    while pos < size:
+        byte = pattern[pos]
+        if byte == _BACKSLASH and pos + 1 < size:
+            pos += 1
+            members.add(pattern[pos])
         elif byte == _CLOSE:
-            at += 1
+            pos += 1
             break
-        elif at + 2 < size and pattern[at + 1] == _DASH:
-            low, high = sorted((_to_signed_char(byte, nocase), _to_signed_char(pattern[at + 2], nocase)))
+        elif pos + 2 < size and pattern[pos + 1] == _DASH:
+            low, high = sorted((_to_signed_char(byte, nocase), _to_signed_char(pattern[pos + 2], nocase)))
             members.update(other for other in range(256) if low <= _to_signed_char(other, nocase) <= high)
-            at += 2
+            pos += 2
         else:
             folded = _fold_case(byte, nocase)
             members.update(other for other in range(256) if _fold_case(other, nocase) == folded)
-        at += 1
-    return _build_character_class(members, negated), at
+        pos += 1
+    return _build_character_class(members, negated), pos
 
 
 def _fold_case(byte: int, nocase: bool) -> int:
+    """Return `byte` in ASCII lower case if `nocase` is set, otherwise unchanged."""
     return byte + 32 if nocase and 65 <= byte <= 90 else byte
 
 
 def _to_signed_char(byte: int, nocase: bool) -> int:
-    """The byte as the ends of a range compare: a signed char, so that ``\xff`` comes before ``a``."""
+    """Return `byte` as Redis compares the ends of a range: as a signed char, so that 0xFF sorts before `a`."""
     return byte - 256 if byte > 127 else _fold_case(byte, nocase)
 
 
 def _translate_literal(byte: int, nocase: bool) -> bytes:
+    """Return a regular expression that matches `byte`, in either case if `nocase` is set."""
     if nocase and bytes((byte,)).isalpha():
         return _build_character_class({byte, byte ^ 32}, False)
     return re.escape(bytes((byte,)))
 
 
 def _build_character_class(members: set[int], negated: bool) -> bytes:
+    """Return a regular expression that matches one byte in `members`, or one outside it if `negated`."""
     chosen = set(range(256)) - members if negated else members
     if not chosen:
         return b"(?!)"

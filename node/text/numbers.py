@@ -1,11 +1,11 @@
-"""Numbers as Redis reads and writes them: the exact rules that clients can see.
+"""Parsing and formatting of numbers, exactly as Redis does it.
 
-Redis has several parsers with different manners (``string2ll`` is strict, ``strtold`` is lenient, memory sizes take
-units) and several formatters (shortest, ``%.17g``, ``%.17Lf``). Whoever reads a number from a client or prints one
-uses the functions here, so that two rooms never disagree about what an integer is.
+Redis has several parsers with different rules (`string2ll` is strict, `strtold` is lenient, memory sizes take units)
+and several formatters (shortest, `%.17g`, `%.17Lf`). All code that reads a number from a client or prints one uses
+these functions, so that subpackages never disagree about what an integer is.
 
-Long doubles: INCRBYFLOAT and HINCRBYFLOAT work on the 80-bit x86 type (64 bits of mantissa). It is modelled exactly by
-``LongDouble``: an integer mantissa of at most 64 bits and a power of two.
+INCRBYFLOAT and HINCRBYFLOAT use the 80-bit x86 long double, which has a 64-bit mantissa. `LongDouble` models it
+exactly, as an integer mantissa and a power of two.
 """
 
 from __future__ import annotations
@@ -53,10 +53,10 @@ _INFINITY_TEXT = re.compile(rb"([+-]?)inf(?:inity)?\Z", re.IGNORECASE)
 
 
 def parse_int(text: bytes) -> int | None:
-    """Reads a signed 64-bit integer strictly; None when it is not one.
+    """Parse a signed 64-bit integer strictly. Return None if `text` is not one.
 
-    Defined by Redis's ``string2ll``: an optional minus, then ``0`` alone or digits without a leading zero; no plus, no
-    spaces, no ``-0``; the value must fit 64 bits.
+    This is Redis's `string2ll`: an optional minus, then `0` alone or digits without a leading zero. A plus sign,
+    spaces, `-0` and values beyond 64 bits are rejected.
     """
     size = len(text)
     if size < 19 and text.isdigit() and text[0] != 48:
@@ -75,8 +75,10 @@ def parse_int(text: bytes) -> int | None:
 
 
 def strtoll(text: str, base: int = 10) -> int | None:
-    """C's ``strtoll`` where it takes the whole text, None elsewhere: spaces before, a sign and leading zeros are taken,
-    the empty text is 0, numbers beyond 64 bits saturate. ``base`` is 8 or 10. Some settings are read so.
+    """Parse an integer like C's `strtoll`, as Redis does for some settings. Return None unless all of `text` is consumed.
+
+    Leading spaces, a sign and leading zeros are accepted, the empty text is 0, and values beyond 64 bits saturate.
+    `base` is 8 or 10.
     """
     if not text:
         return 0
@@ -90,10 +92,10 @@ def strtoll(text: str, base: int = 10) -> int | None:
 
 
 def parse_memory(text: bytes | str) -> int | None:
-    """Reads a size such as ``100``, ``1k``, ``64mb``, ``2GB`` as a number of bytes; None when it is not one.
+    """Parse a size such as `100`, `1k`, `64mb` or `2GB` to a number of bytes. Return None if `text` is not one.
 
-    Defined by Redis's ``memtoull``: digits then a unit, ``k`` is 1000 and ``kb`` is 1024, in any case. No digits count
-    as zero, as Redis has it. A value above 2**64-1 is refused (Redis 7.0 saturates, later versions refuse).
+    This is Redis's `memtoull`: digits, then a unit in any case, where `k` is 1000 and `kb` is 1024. A unit without
+    digits is zero. Values above 2**64-1 are rejected (Redis 7.0 saturates them; later versions reject them).
     """
     raw = text.encode("utf-8", "surrogateescape") if isinstance(text, str) else text
     digits = len(raw) - len(raw.lstrip(b"0123456789"))
@@ -105,7 +107,7 @@ def parse_memory(text: bytes | str) -> int | None:
 
 
 def format_memory(value: int) -> str:
-    """Writes a size with the largest binary unit that divides it (``64mb``), as CONFIG REWRITE does."""
+    """Format a size with the largest binary unit that divides it (`64mb`), as CONFIG REWRITE does."""
     for unit, size in (("gb", 1 << 30), ("mb", 1 << 20), ("kb", 1 << 10)):
         if value and value % size == 0:
             return f"{value // size}{unit}"
@@ -113,13 +115,13 @@ def format_memory(value: int) -> str:
 
 
 def parse_double(text: bytes) -> float | None:
-    """Reads a 64-bit float as Redis reads scores; None for an empty text, spaces, NaN or an overflow.
+    """Parse a 64-bit float as Redis parses scores. Return None for an empty text, spaces, NaN, overflow or underflow.
 
-    Defined by ``string2d``: what ``strtod`` takes as a whole, with no leading space; ``inf`` in all its spellings and
-    hexadecimal forms are numbers, NaN is not, a finite text out of range is not.
+    This is Redis's `string2d`: whatever `strtod` consumes entirely, without leading space. All spellings of infinity
+    and hexadecimal forms are accepted.
     """
-    found = _DECIMAL_TEXT.match(text)
-    if found is not None and (found.group(2) or found.group(3)):
+    match = _DECIMAL_TEXT.match(text)
+    if match is not None and (match.group(2) or match.group(3)):
         try:
             value = float(text)
         except ValueError:
@@ -129,30 +131,32 @@ def parse_double(text: bytes) -> float | None:
         if value == 0.0 and _has_nonzero_digit(text):
             return None
         return value
-    if (found := _INFINITY_TEXT.match(text)) is not None:
-        return -math.inf if found.group(1) == b"-" else math.inf
-    if (found := _HEX_TEXT.match(text)) is not None and (found.group(2) or found.group(3)):
+    if (match := _INFINITY_TEXT.match(text)) is not None:
+        return -math.inf if match.group(1) == b"-" else math.inf
+    if (match := _HEX_TEXT.match(text)) is not None and (match.group(2) or match.group(3)):
         try:
             value = float.fromhex(text.decode("ascii"))
         except (ValueError, OverflowError):
             return None
-        return None if value == 0.0 and _has_nonzero_hex_digit(found) else value
+        return None if value == 0.0 and _has_nonzero_hex_digit(match) else value
     return None
 
 
 def _has_nonzero_digit(text: bytes) -> bool:
+    """Return whether the decimal number `text` has a nonzero digit before its exponent."""
     return any(49 <= byte <= 57 for byte in re.split(rb"[eE]", text)[0])
 
 
-def _has_nonzero_hex_digit(found: re.Match[bytes]) -> bool:
-    return bool(((found.group(2) or b"") + (found.group(3) or b"")).strip(b"0"))
+def _has_nonzero_hex_digit(match: re.Match[bytes]) -> bool:
+    """Return whether the mantissa in a `_HEX_TEXT` match has a nonzero digit."""
+    return bool(((match.group(2) or b"") + (match.group(3) or b"")).strip(b"0"))
 
 
 def format_double(value: float) -> bytes:
-    """Writes a 64-bit float as replies of Redis 7.2 and later do: (nearly) the fewest digits that read back the same.
+    """Format a 64-bit float as Redis 7.2 and later do in replies: with (nearly) the fewest digits that round-trip.
 
-    Defined by ``addReplyDouble``: ``inf``/``-inf``/``nan``, integers up to 2**62 in full, an exponent without padding
-    (``1e+21``, ``1e-7``).
+    This is Redis's `addReplyDouble`: `inf`, `-inf`, `nan`, integers up to 2**62 in full, and exponents without padding
+    (`1e+21`, `1e-7`).
     """
     if value != value:
         return b"nan"
@@ -167,6 +171,7 @@ def format_double(value: float) -> bytes:
 
 @functools.lru_cache(maxsize=4096)
 def _format_digits(value: float) -> bytes:
+    """Format a finite nonzero float with its Grisu2 digits, choosing fixed or scientific notation as Redis does."""
     digits, exponent = compute_digits(abs(value))
     stripped = digits.rstrip("0")
     exponent += len(digits) - len(stripped)
@@ -186,22 +191,22 @@ def _format_digits(value: float) -> bytes:
 
 
 def format_double_human(value: float) -> bytes:
-    """Writes a 64-bit float as GEOPOS replies: as a long double, 17 digits after the point, trailing zeros removed."""
+    """Format a 64-bit float as GEOPOS does: as a long double with 17 decimal places and no trailing zeros."""
     mantissa, exponent = math.frexp(value)
     return format_long_double(LongDouble(int(mantissa * (1 << 53)), exponent - 53) if mantissa else ZERO)
 
 
 def format_double_17g(value: float) -> bytes:
-    """Writes a 64-bit float with C's ``%.17g``, the form of Redis up to 7.0 (and of a few replies since)."""
+    """Format a 64-bit float with C's `%.17g`, as Redis did up to 7.0 and still does in a few replies."""
     if value in (math.inf, -math.inf):
         return b"inf" if value > 0 else b"-inf"
     return (f"{value:.17g}").encode()
 
 
 class LongDouble(NamedTuple):
-    """An exact x86 long double: ``mantissa * 2**exponent``, the mantissa of at most 64 bits, zero as (0, 0).
+    """An exact x86 long double: `mantissa * 2**exponent`, with a mantissa of at most 64 bits.
 
-    An infinity has mantissa +1 or -1 and ``exponent`` equal to ``INFINITE``.
+    Zero is (0, 0). An infinity has the mantissa +1 or -1 and the exponent `INFINITE`.
     """
 
     mantissa: int
@@ -209,7 +214,7 @@ class LongDouble(NamedTuple):
 
     @property
     def is_infinite(self) -> bool:
-        """True for either infinity."""
+        """Whether the value is positive or negative infinity."""
         return self.exponent == INFINITE
 
 
@@ -219,12 +224,12 @@ LONG_DOUBLE_MAX = LongDouble((1 << _MANTISSA_BITS) - 1, _MAX_BINARY_EXPONENT - _
 
 
 def to_sort_key(value: LongDouble) -> int:
-    """An integer by which long doubles are in order."""
+    """Return an integer that sorts in the same order as the long double `value`."""
     return value.mantissa << value.exponent - _MIN_SUBNORMAL_EXPONENT
 
 
 def _round_long_double(numerator: int, denominator: int, shift: int) -> LongDouble:
-    """Rounds numerator/denominator * 2**shift to the nearest long double, ties to even."""
+    """Round `numerator / denominator * 2**shift` to the nearest long double, with ties to even."""
     if numerator == 0:
         return ZERO
     sign = -1 if numerator < 0 else 1
@@ -246,6 +251,7 @@ def _round_long_double(numerator: int, denominator: int, shift: int) -> LongDoub
 
 
 def _divide_round_half_even(magnitude: int, denominator: int, shift: int) -> int:
+    """Return `magnitude * 2**shift / denominator`, rounded to the nearest integer with ties to even."""
     if shift >= 0:
         magnitude <<= shift
     else:
@@ -258,22 +264,22 @@ def _divide_round_half_even(magnitude: int, denominator: int, shift: int) -> int
 
 
 def parse_float(text: bytes) -> LongDouble | None:
-    """Reads a long double as INCRBYFLOAT does; None when Redis answers ``value is not a valid float``.
+    """Parse a long double as INCRBYFLOAT does. Return None where Redis replies "value is not a valid float".
 
-    Defined by ``string2ld``: what ``strtold`` takes as a whole, at most 5119 bytes, no leading space, no NaN, nothing
-    that over- or underflows; infinities and hexadecimal forms are numbers.
+    This is Redis's `string2ld`: whatever `strtold` consumes entirely, up to 5119 bytes. Leading space, NaN, overflow
+    and underflow are rejected; infinities and hexadecimal forms are accepted.
     """
     if not text or len(text) > _MAX_FLOAT_TEXT:
         return None
-    found = _DECIMAL_TEXT.match(text)
-    if found is not None:
-        whole, fraction = found.group(2), found.group(3) or b""
+    match = _DECIMAL_TEXT.match(text)
+    if match is not None:
+        whole, fraction = match.group(2), match.group(3) or b""
         if not whole and not fraction:
             return None
         significant = (whole + fraction).lstrip(b"0")
         if not significant:
             return ZERO
-        exponent = _parse_exponent(found.group(4)) - len(fraction)
+        exponent = _parse_exponent(match.group(4)) - len(fraction)
         if len(significant) > _MAX_EXACT_DIGITS:
             exponent += len(significant) - _MAX_EXACT_DIGITS - 1
             significant = significant[:_MAX_EXACT_DIGITS] + b"1"
@@ -281,15 +287,15 @@ def parse_float(text: bytes) -> LongDouble | None:
         if not -_MAX_EXPONENT < exponent < _MAX_EXPONENT:
             return None
         numerator, denominator = (digits * 10**exponent, 1) if exponent >= 0 else (digits, 10**-exponent)
-        value = _round_long_double(-numerator if found.group(1) == b"-" else numerator, denominator, 0)
+        value = _round_long_double(-numerator if match.group(1) == b"-" else numerator, denominator, 0)
         return None if value.is_infinite or value.mantissa == 0 else value
-    if (found := _INFINITY_TEXT.match(text)) is not None:
-        return LongDouble(-1 if found.group(1) == b"-" else 1, INFINITE)
+    if (match := _INFINITY_TEXT.match(text)) is not None:
+        return LongDouble(-1 if match.group(1) == b"-" else 1, INFINITE)
     return _parse_hex_float(text)
 
 
 def _parse_exponent(text: bytes | None) -> int:
-    """A written exponent; one of too many digits stands for a number that is out of any range."""
+    """Parse the exponent of a float (0 if absent). One with more than 9 digits is clamped to an out-of-range value."""
     if not text:
         return 0
     digits = text.lstrip(b"+-0")
@@ -298,22 +304,23 @@ def _parse_exponent(text: bytes | None) -> int:
 
 
 def _parse_hex_float(text: bytes) -> LongDouble | None:
-    found = _HEX_TEXT.match(text)
-    if found is None or not (found.group(2) or found.group(3)):
+    """Parse a hexadecimal float such as `0x1.8p3` to a long double. Return None if it is invalid or out of range."""
+    match = _HEX_TEXT.match(text)
+    if match is None or not (match.group(2) or match.group(3)):
         return None
-    fraction = found.group(3) or b""
-    digits = int((found.group(2) or b"") + fraction, 16)
-    shift = _parse_exponent(found.group(4)) - 4 * len(fraction)
+    fraction = match.group(3) or b""
+    digits = int((match.group(2) or b"") + fraction, 16)
+    shift = _parse_exponent(match.group(4)) - 4 * len(fraction)
     if digits == 0:
         return ZERO
     if not -4 * _MAX_EXPONENT < shift < 4 * _MAX_EXPONENT:
         return None
-    value = _round_long_double(-digits if found.group(1) == b"-" else digits, 1, shift)
+    value = _round_long_double(-digits if match.group(1) == b"-" else digits, 1, shift)
     return None if value.is_infinite or value.mantissa == 0 else value
 
 
 def add_float(left: LongDouble, right: LongDouble) -> LongDouble | None:
-    """Adds two long doubles with one rounding; None for NaN or infinity (``would produce NaN or Infinity``)."""
+    """Add two long doubles with a single rounding. Return None if the result would be NaN or infinite."""
     if left.exponent == INFINITE or right.exponent == INFINITE:
         return None
     low = min(left.exponent, right.exponent)
@@ -323,9 +330,9 @@ def add_float(left: LongDouble, right: LongDouble) -> LongDouble | None:
 
 
 def format_long_double(value: LongDouble) -> bytes:
-    """Writes a long double as INCRBYFLOAT replies: 17 digits after the point, trailing zeros and a bare point removed.
+    """Format a long double as INCRBYFLOAT does: with 17 decimal places, dropping trailing zeros and a trailing point.
 
-    Defined by ``ld2string`` in its ``LD_STR_HUMAN`` mode; ``-0`` is written ``0``.
+    This is Redis's `ld2string` in `LD_STR_HUMAN` mode. `-0` is formatted as `0`.
     """
     mantissa, exponent = value
     if exponent == INFINITE:
@@ -341,7 +348,7 @@ def format_long_double(value: LongDouble) -> bytes:
 
 
 def _format_big_integer(value: int) -> bytes:
-    """An integer of up to 4933 digits in decimal; Python itself refuses to print more than 4300 digits at once."""
+    """Format an integer of up to 4933 digits in decimal. Python refuses to convert more than 4300 digits at once."""
     if value < _PRINTABLE:
         return b"%d" % value
     high, low = divmod(value, _PRINTABLE)

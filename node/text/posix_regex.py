@@ -1,7 +1,7 @@
-"""POSIX's extended regular expressions, with what the TRE library adds, as ARGREP takes them: read here, matched by RE2.
+r"""Regular expressions for ARGREP: POSIX extended syntax with the TRE library's extensions, translated to RE2.
 
-Both take linear time whatever the pattern. RE2 has no back references, and of TRE's two ends of a word (`\\<`, `\\>`) only
-one that is either (`\\b`): in front of what begins with a letter, where they are written, that is the same.
+Both engines match in linear time for any pattern. RE2 has no back references. It also has one word boundary (`\b`)
+where TRE has two (`\<` and `\>`); they are equivalent next to a word character, which is where they are used.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ _ESCAPES = {
     b"a": rb"\x07", b"e": rb"\x1b", b"f": rb"\x0c", b"n": rb"\x0a", b"r": rb"\x0d", b"t": rb"\x09",
 }  # fmt: skip
 _FLAGS = {b"i": b"i", b"n": b"m", b"r": b"", b"U": b""}
-"""Which flags of a group say more than which of several matches is meant."""
+"""TRE's group flags and their RE2 equivalents. Flags that only choose among several matches are dropped."""
 _GROUP_FLAGS = re.compile(rb"\?([inrU]*)(-?)([inrU]*)([:)])")
 _HEXADECIMAL = re.compile(rb"\{([0-9a-fA-F]*)\}|([0-9a-fA-F]{0,2})")
 _BOUND = re.compile(rb"(\d*)(,?)(\d*) *([^}]*)(\}?)")
@@ -27,97 +27,104 @@ _REPETITIONS = b"*+?{"
 
 
 class RegexError(ValueError):
-    """The pattern is none; the text says why, in TRE's words."""
+    """The pattern is invalid. The message is TRE's."""
 
 
 class BackReferenceError(ValueError):
-    """The pattern has a reference to what a group matched."""
+    """The pattern contains a back reference, which is not supported."""
 
 
 def _escape_literal(text: bytes) -> bytes:
+    """Return an RE2 pattern that matches exactly `text`."""
     return b"".join(b"\\x%02x" % byte for byte in text)
 
 
 class _RegexTranslator:
-    """Reads a pattern and writes RE2's."""
+    """A recursive-descent parser that translates a TRE pattern to RE2 syntax."""
 
     def __init__(self, pattern: bytes) -> None:
         self._pattern = pattern
         self._position = 0
         self._group_count = 0
         self._highest_back_reference = -1
-        """The highest that is referred to."""
+        """The highest group number that a back reference names, or -1."""
 
     def translate(self) -> bytes:
-        """All of it."""
-        written = self._translate_alternatives(0)
+        """Return the whole pattern in RE2 syntax.
+
+        Raises: RegexError if it is invalid, BackReferenceError if it has a back reference.
+        """
+        output = self._translate_alternatives(0)
         if self._highest_back_reference > self._group_count:
             raise RegexError("Invalid back reference")
         if self._highest_back_reference >= 0:
             raise BackReferenceError
-        return written
+        return output
 
     def _peek(self) -> bytes:
+        """Return the next byte without consuming it, or b"" at the end."""
         return self._pattern[self._position : self._position + 1]
 
     def _translate_alternatives(self, depth: int) -> bytes:
-        """What stands between two brackets, or in the whole pattern."""
-        written = b""
-        while next_ := self._peek():
-            if next_ == b")" and depth:
+        """Translate `a|b|...` up to the closing parenthesis, or to the end of the pattern if the nesting `depth` is 0."""
+        output = b""
+        while char := self._peek():
+            if char == b")" and depth:
                 break
-            if next_ == b"|":
+            if char == b"|":
                 self._position += 1
-                written += b"|"
+                output += b"|"
             else:
-                written += self._translate_repetitions(self._translate_atom(depth))
-        return written
+                output += self._translate_repetitions(self._translate_atom(depth))
+        return output
 
     def _translate_repetitions(self, atom: bytes) -> bytes:
-        """An atom with what stands behind it to repeat it."""
-        while (sign := self._peek()) and sign in _REPETITIONS:
+        """Return the translated `atom` with the repetition operators that follow it (`*`, `+`, `?`, `{m,n}`)."""
+        while (char := self._peek()) and char in _REPETITIONS:
             self._position += 1
-            times = self._translate_bound() if sign == b"{" else sign
-            if self._peek() == b"?":  # the shortest match; whether there is one stays the same
+            times = self._translate_bound() if char == b"{" else char
+            if self._peek() == b"?":  # Non-greedy, which does not affect whether there is a match.
                 self._position += 1
-            elif sign != b"{" and self._peek() in (b"*", b"+"):
+            elif char != b"{" and self._peek() in (b"*", b"+"):
                 raise RegexError("Invalid use of repetition operators")
             atom = b"(?:%b)%b" % (atom, times)
         return atom
 
     def _translate_bound(self) -> bytes:
-        """What stands in {}. How much a match may differ is of no concern where none may."""
-        found = _BOUND.match(self._pattern, self._position)
-        assert found is not None, "any text begins so"
-        low, comma, high, rest, end = found.groups()
+        """Translate the rest of a `{m,n}` bound. TRE's approximate-matching parameters are accepted and ignored."""
+        match = _BOUND.match(self._pattern, self._position)
+        assert match is not None, "any text begins so"
+        low, comma, high, rest, end = match.groups()
         if (rest and rest[:1] not in b"~+-#") or (end and not (low or comma or rest)):
             raise RegexError("Invalid contents of {}")
         if not end:
             raise RegexError("Missing '}'")
-        self._position = found.end()
+        self._position = match.end()
         if not (low or comma):
             return b""
-        least, most = int(low or b"0"), int(high) if high else None
-        if max(least, most or 0) > _REPEATS_MAX:
+        minimum, maximum = int(low or b"0"), int(high) if high else None
+        if max(minimum, maximum or 0) > _REPEATS_MAX:
             raise RegexError(f"Maximum repetition in {{}} larger than {_REPEATS_MAX}")
-        if most is not None and most < least:
+        if maximum is not None and maximum < minimum:
             raise RegexError("Invalid contents of {}")
-        return b"{%d}" % least if not comma else b"{%d,%b}" % (least, high)
+        return b"{%d}" % minimum if not comma else b"{%d,%b}" % (minimum, high)
 
     def _translate_atom(self, depth: int) -> bytes:
-        sign = self._peek()
-        if sign in _REPETITIONS:  # It repeats nothing.
+        """Translate the next atom: a group, a bracket expression, an escape, an anchor or a literal byte."""
+        char = self._peek()
+        if char in _REPETITIONS:  # A repetition operator with nothing before it repeats the empty string.
             return b""
         self._position += 1
-        if sign == b"(":
+        if char == b"(":
             return self._translate_group(depth)
-        if sign == b"[":
+        if char == b"[":
             return self._translate_bracket()
-        if sign == b"\\":
+        if char == b"\\":
             return self._translate_escape()
-        return sign if sign in (b".", b"^", b"$") else _escape_literal(sign)
+        return char if char in (b".", b"^", b"$") else _escape_literal(char)
 
     def _translate_group(self, depth: int) -> bytes:
+        """Translate a group, a `(?flags)` directive or a `(?#comment)`, after its opening parenthesis."""
         head = b"("
         if self._pattern.startswith(b"?#", self._position):
             end = self._pattern.find(b")", self._position)
@@ -126,12 +133,12 @@ class _RegexTranslator:
             self._position = end + 1
             return b""
         if self._peek() == b"?":
-            found = _GROUP_FLAGS.match(self._pattern, self._position)
-            if found is None:
+            match = _GROUP_FLAGS.match(self._pattern, self._position)
+            if match is None:
                 raise RegexError("Invalid regexp")
-            self._position = found.end()
-            head = b"(?" + _translate_flags(found.group(1), found.group(3)) + found.group(4)
-            if found.group(4) == b")":
+            self._position = match.end()
+            head = b"(?" + _translate_flags(match.group(1), match.group(3)) + match.group(4)
+            if match.group(4) == b")":
                 return b"" if head == b"(?)" else head
         else:
             self._group_count += 1
@@ -142,84 +149,92 @@ class _RegexTranslator:
         return head + inner + b")"
 
     def _translate_escape(self) -> bytes:
-        sign = self._peek()
-        if not sign:
+        """Translate an escape sequence, after its backslash. A back reference is only recorded."""
+        char = self._peek()
+        if not char:
             raise RegexError("Trailing backslash")
         self._position += 1
-        if sign == b"Q":
+        if char == b"Q":
             quoted, _, _ = self._pattern[self._position :].partition(b"\\E")
             self._position += len(quoted) + 2
             return _escape_literal(quoted)
-        if sign == b"x":
-            found = _HEXADECIMAL.match(self._pattern, self._position)
-            if found is None or (found.group(1) is None and self._peek() == b"{"):
+        if char == b"x":
+            match = _HEXADECIMAL.match(self._pattern, self._position)
+            if match is None or (match.group(1) is None and self._peek() == b"{"):
                 raise RegexError("Missing '}'")
-            self._position = found.end()
-            return _escape_literal(bytes((int(found.group(1) or found.group(2) or b"0", 16) & 0xFF,)))
-        if sign.isdigit():
-            self._highest_back_reference = max(self._highest_back_reference, int(sign))
+            self._position = match.end()
+            return _escape_literal(bytes((int(match.group(1) or match.group(2) or b"0", 16) & 0xFF,)))
+        if char.isdigit():
+            self._highest_back_reference = max(self._highest_back_reference, int(char))
             return b""
-        return _ESCAPES.get(sign) or _escape_literal(sign)
+        return _ESCAPES.get(char) or _escape_literal(char)
 
-    # Brackets -----------------------------------------------------------------------------------------------------
+    # Bracket expressions ----------------------------------------------------------------------------------------------
 
     def _translate_bracket(self) -> bytes:
-        written = b"["
+        """Translate a bracket expression such as `[a-z]`, after its opening bracket."""
+        output = b"["
         if self._peek() == b"^":
             self._position += 1
-            written += b"^"
+            output += b"^"
         first = True
-        while (sign := self._peek()) != b"]" or first:
-            if not sign:
+        while (char := self._peek()) != b"]" or first:
+            if not char:
                 raise RegexError("Missing ']'")
             first = False
-            written += self._translate_bracket_item(sign)
+            output += self._translate_bracket_item(char)
         self._position += 1
-        return written + b"]"
+        return output + b"]"
 
-    def _translate_bracket_item(self, sign: bytes) -> bytes:
-        """A byte, a range or a class."""
+    def _translate_bracket_item(self, char: bytes) -> bytes:
+        """Translate the item of a bracket expression that starts with `char`: a byte, a range or a character class."""
         kind = self._pattern[self._position + 1 : self._position + 2]
-        if sign == b"[" and kind in (b".", b"="):
+        if char == b"[" and kind in (b".", b"="):
             raise RegexError("Unknown collating element")
-        if sign == b"[" and kind == b":":
+        if char == b"[" and kind == b":":
             end = self._pattern.find(b":]", self._position + 2)
             name = self._pattern[self._position + 2 : end]
             if end < 0 or name not in _CLASSES:
                 raise RegexError("Unknown character class name")
             self._position = end + 2
-            written = b"[:%b:]" % name
+            output = b"[:%b:]" % name
         else:
             self._position += 1
             if not self._is_range_next():
-                return _escape_literal(sign)
+                return _escape_literal(char)
             last = self._pattern[self._position + 1 : self._position + 2]
-            if last < sign:
+            if last < char:
                 raise RegexError("Invalid character range")
             self._position += 2
-            written = _escape_literal(sign) + b"-" + _escape_literal(last)
+            output = _escape_literal(char) + b"-" + _escape_literal(last)
         if self._is_range_next():
             raise RegexError("Invalid character range")
-        return written
+        return output
 
     def _is_range_next(self) -> bool:
-        """Whether a minus comes that is not the last in the brackets."""
+        """Return whether the next byte is a `-` that forms a range, that is, one that is not last in the brackets."""
         return self._peek() == b"-" and self._pattern[self._position + 1 : self._position + 2] not in (b"]", b"")
 
 
 def _translate_flags(on: bytes, off: bytes) -> bytes:
-    def known(letters: bytes) -> bytes:
-        return b"".join(_FLAGS[letters[at : at + 1]] for at in range(len(letters)))
+    """Translate the TRE group flags that are switched `on` and `off` to an RE2 flag string such as `i-s`."""
 
-    lines = b"s" if b"n" in on else b""  # A dot takes the end of a line, unless lines are looked at.
-    switched_off = known(off) + lines
-    return known(on) + (b"-" + switched_off if switched_off else b"")
+    def translate(letters: bytes) -> bytes:
+        return b"".join(_FLAGS[letters[index : index + 1]] for index in range(len(letters)))
+
+    lines = b"s" if b"n" in on else b""  # A dot matches a newline, except in newline-sensitive mode.
+    switched_off = translate(off) + lines
+    return translate(on) + (b"-" + switched_off if switched_off else b"")
 
 
 @lru_cache(maxsize=128)
 def compile_regex(pattern: bytes, ignore_case: bool) -> Callable[[bytes], Any]:
-    """What finds the pattern in a text, if it is there. ExpressionError, BackReferenceError, ImportError without RE2."""
-    written = _RegexTranslator(pattern).translate()
+    """Compile a TRE `pattern` to a function that searches a text and returns the match or None.
+
+    Raises: RegexError if the pattern is invalid, BackReferenceError if it has a back reference, ImportError if RE2 is
+        not installed.
+    """
+    translated = _RegexTranslator(pattern).translate()
     import re2
 
     options = re2.Options()
@@ -228,7 +243,7 @@ def compile_regex(pattern: bytes, ignore_case: bool) -> Callable[[bytes], Any]:
     options.dot_nl = True
     options.case_sensitive = not ignore_case
     try:
-        search: Callable[[bytes], Any] = re2.compile(written, options).search
+        search: Callable[[bytes], Any] = re2.compile(translated, options).search
     except re2.error:
         raise RegexError("Out of memory") from None
     return search

@@ -1,4 +1,4 @@
-"""Words as a person types them, in an inline request, a configuration file or on a command line."""
+"""Quoting and splitting of arguments in inline requests, configuration files and command lines."""
 
 from __future__ import annotations
 
@@ -13,61 +13,66 @@ for _byte, _escape in zip(b'\\"\n\r\t\a\b', (b"\\\\", b'\\"', b"\\n", b"\\r", b"
 
 
 def quote_bytes(text: bytes) -> bytes:
-    """Text in double quotes with what is unprintable escaped, as MONITOR shows arguments (`sdscatrepr`)."""
+    """Return `text` in double quotes with unprintable bytes escaped, as MONITOR shows arguments (`sdscatrepr`)."""
     return b'"%b"' % b"".join([_ESCAPED_BYTES[byte] for byte in text])
 
 
 def split_arguments(line: bytes) -> list[bytes] | None:
-    """Words as a person types them: bare, 'single' or "double" quoted with \\n and \\xff (sdssplitargs).
+    """Split `line` into arguments that are bare, 'single-quoted' or "double-quoted" with escapes (`sdssplitargs`).
 
-    None when a quote is not closed or something follows a closing quote without a space.
+    Returns: None if a quote is not closed, or a closing quote is not followed by a space.
     """
-    words: list[bytes] = []
-    at = 0
+    arguments: list[bytes] = []
+    pos = 0
     while True:
-        while at < len(line) and line[at] in _SPACES:
-            at += 1
-        if at >= len(line):
-            return words
-        word = bytearray()
-        at = _read_argument(line, at, word)
-        if at < 0:
+        while pos < len(line) and line[pos] in _SPACES:
+            pos += 1
+        if pos >= len(line):
+            return arguments
+        argument = bytearray()
+        pos = _read_argument(line, pos, argument)
+        if pos < 0:
             return None
-        words.append(bytes(word))
+        arguments.append(bytes(argument))
 
 
-def _read_argument(line: bytes, at: int, word: bytearray) -> int:
-    """Read one word from `at` on into `word`. Returns where it ended, -1 when a quote is not closed."""
-    while at < len(line) and line[at] not in _SPACES:
-        char = line[at]
+def _read_argument(line: bytes, pos: int, argument: bytearray) -> int:
+    """Append the argument that starts at `pos` to `argument`. Return the position after it, or -1 if its quoting is
+    invalid.
+    """
+    while pos < len(line) and line[pos] not in _SPACES:
+        char = line[pos]
         if char == 0x22 or char == 0x27:
-            at = _read_quoted(line, at + 1, char, word)
-            if at < 0 or (at < len(line) and line[at] not in _SPACES):
+            pos = _read_quoted(line, pos + 1, char, argument)
+            if pos < 0 or (pos < len(line) and line[pos] not in _SPACES):
                 return -1
-            return at
-        word.append(char)
-        at += 1
-    return at
+            return pos
+        argument.append(char)
+        pos += 1
+    return pos
 
 
-def _read_quoted(line: bytes, at: int, quote: int, word: bytearray) -> int:
-    """Read up to the closing quote. Returns the place behind it, -1 when there is none."""
-    while at < len(line):
-        char = line[at]
+def _read_quoted(line: bytes, pos: int, quote: int, argument: bytearray) -> int:
+    """Append the unescaped text from `pos` up to the closing `quote` to `argument`.
+
+    Returns: the position after the closing quote, or -1 if there is none.
+    """
+    while pos < len(line):
+        char = line[pos]
         if char == quote:
-            return at + 1
-        following = line[at + 1 : at + 2]
+            return pos + 1
+        following = line[pos + 1 : pos + 2]
         if char == 0x5C and quote == 0x22 and following:
-            if following == b"x" and len(line) > at + 3 and line[at + 2] in _HEX and line[at + 3] in _HEX:
-                word.append(int(line[at + 2 : at + 4], 16))
-                at += 4
+            if following == b"x" and len(line) > pos + 3 and line[pos + 2] in _HEX and line[pos + 3] in _HEX:
+                argument.append(int(line[pos + 2 : pos + 4], 16))
+                pos += 4
                 continue
-            word.append(_ESCAPES.get(following[0], following[0]))
-            at += 2
+            argument.append(_ESCAPES.get(following[0], following[0]))
+            pos += 2
         elif char == 0x5C and quote == 0x27 and following == b"'":
-            word += b"'"
-            at += 2
+            argument += b"'"
+            pos += 2
         else:
-            word.append(char)
-            at += 1
+            argument.append(char)
+            pos += 1
     return -1

@@ -1,7 +1,8 @@
-"""Conditions on attributes, as VSIM's FILTER takes them: `.year > 1950 and .genre in ["crime", "drama"]`.
+"""The FILTER expressions of VSIM, such as `.year > 1950 and .genre in ["crime", "drama"]`.
 
-Numbers, strings and lists of them, names of attributes behind a dot, and operators. An attribute that is not there, or is an
-object, makes the whole condition false, wherever it stands. Defined at https://redis.io/docs/latest/develop/data-types/vector-sets/.
+An expression consists of numbers, strings, lists of them, attribute selectors (`.name`) and operators. If an attribute
+is missing or is an object, the whole expression is false, wherever the selector appears. The language is defined at
+https://redis.io/docs/latest/develop/data-types/vector-sets/.
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ Term = Callable[[Attributes], Scalar]
 
 
 class FilterError(ValueError):
-    """The text is no condition. near: where it is none, or all of it."""
+    """The filter expression is invalid. `near` is the text from the error onwards, or the whole expression."""
 
     def __init__(self, near: str) -> None:
         super().__init__(near)
@@ -29,7 +30,7 @@ class FilterError(ValueError):
 
 
 class _MissingAttribute(Exception):
-    """An attribute is not there."""
+    """An attribute is missing or is an object, which makes the whole filter false."""
 
 
 _SPACES = re.compile(r"\s*", re.ASCII)
@@ -40,50 +41,58 @@ _OPERATOR = re.compile(r"[A-Za-z+\-*%/!()<>=|&]+")
 
 
 def _to_number(value: Scalar) -> float:
+    """Convert `value` to a number. Anything that is not a number or a numeric string becomes 0."""
     if isinstance(value, float):
         return value
     return (parse_double(value.encode()) or 0.0) if isinstance(value, str) else 0.0
 
 
 def _is_truthy(value: Scalar) -> bool:
+    """Return whether `value` counts as true: everything except null, 0 and the empty string."""
     return value not in (None, 0.0, "") if not isinstance(value, list) else True
 
 
-def _is_equal(one: Scalar, other: Scalar) -> bool:
-    if isinstance(one, str) and isinstance(other, str):
-        return one == other
-    if one is None or other is None:
-        return one is other
-    return _to_number(one) == _to_number(other)
+def _is_equal(left: Scalar, right: Scalar) -> bool:
+    """Implement `==`: compare two strings as text, null only with null, and everything else as numbers."""
+    if isinstance(left, str) and isinstance(right, str):
+        return left == right
+    if left is None or right is None:
+        return left is right
+    return _to_number(left) == _to_number(right)
 
 
-def _is_in(one: Scalar, other: Scalar) -> bool:
-    if isinstance(other, list):
-        return any(_is_equal(one, each) for each in other)
-    return isinstance(one, str) and isinstance(other, str) and one in other
+def _is_in(left: Scalar, right: Scalar) -> bool:
+    """Implement `in`: return whether `left` is an element of the list `right`, or a substring of the string `right`."""
+    if isinstance(right, list):
+        return any(_is_equal(left, item) for item in right)
+    return isinstance(left, str) and isinstance(right, str) and left in right
 
 
-def _divide(one: float, other: float) -> float:
-    if other:
-        return one / other
-    return math.nan if not one or math.isnan(one) else math.copysign(math.inf, one) * math.copysign(1, other)
+def _divide(left: float, right: float) -> float:
+    """Divide as C does: division by zero gives an infinity or NaN."""
+    if right:
+        return left / right
+    return math.nan if not left or math.isnan(left) else math.copysign(math.inf, left) * math.copysign(1, right)
 
 
-def _compute_remainder(one: float, other: float) -> float:
-    return math.fmod(one, other) if other and math.isfinite(one) else math.nan
+def _compute_remainder(left: float, right: float) -> float:
+    """Return the remainder as C's `fmod` does: NaN if `right` is zero or `left` is not finite."""
+    return math.fmod(left, right) if right and math.isfinite(left) else math.nan
 
 
-def _compute_power(one: float, other: float) -> float:
+def _compute_power(left: float, right: float) -> float:
+    """Return `left` to the power of `right`, with infinity or NaN where Python would raise."""
     try:
-        return math.pow(one, other)
+        return math.pow(left, right)
     except OverflowError:
         return math.inf
     except ValueError:
-        return math.inf if not one else math.nan
+        return math.inf if not left else math.nan
 
 
-def _make_numeric_operator(work: Callable[[float, float], float]) -> Callable[[Scalar, Scalar], Scalar]:
-    return lambda one, other: float(work(_to_number(one), _to_number(other)))
+def _make_numeric_operator(function: Callable[[float, float], float]) -> Callable[[Scalar, Scalar], Scalar]:
+    """Wrap `function` as a binary operator that converts both operands to numbers."""
+    return lambda left, right: float(function(_to_number(left), _to_number(right)))
 
 
 _BINARY_OPERATORS: dict[str, tuple[int, Callable[[Scalar, Scalar], Scalar]]] = {
@@ -103,14 +112,14 @@ _BINARY_OPERATORS: dict[str, tuple[int, Callable[[Scalar, Scalar], Scalar]]] = {
     "%": (4, _make_numeric_operator(_compute_remainder)),
     "**": (5, _make_numeric_operator(_compute_power)),
 }
-"""How tightly each binds, and what it does."""
+"""The precedence and implementation of each binary operator."""
 _BINARY_OPERATORS["||"], _BINARY_OPERATORS["&&"] = _BINARY_OPERATORS["or"], _BINARY_OPERATORS["and"]
 _NOT_PRECEDENCE = 6
 _OPERATOR_NAMES = sorted((*_BINARY_OPERATORS, "!", "not", "(", ")"), key=len, reverse=True)
 
 
 class _FilterParser:
-    """Reads a condition from left to right; operators wait until one comes that binds less."""
+    """Parses a filter expression into a function, with the shunting-yard algorithm."""
 
     def __init__(self, text: str) -> None:
         self._text = text
@@ -119,7 +128,10 @@ class _FilterParser:
         self._operators: list[str] = []
 
     def parse(self) -> Term:
-        """The whole condition."""
+        """Return a function that evaluates the whole expression on a dict of attributes.
+
+        Raises: FilterError if the expression is invalid.
+        """
         after_term = False
         while self._skip_spaces() < len(self._text):
             if (value := self._parse_operand(after_term)) is not None:
@@ -141,17 +153,22 @@ class _FilterParser:
         return self._terms[0]
 
     def _skip_spaces(self) -> int:
+        """Advance past whitespace and return the new position."""
         self._position = _SPACES.match(self._text, self._position).end()  # type: ignore[union-attr]
         return self._position
 
     def _make_error(self) -> FilterError:
+        """Return a syntax error for the current position."""
         return FilterError(self._text[self._position :] or self._text)
 
     def _parse_operand(self, after_term: bool) -> Term | None:
-        """A value, None when an operator comes. A minus is a number's only where no other value stands before it."""
-        text, at = self._text, self._position
-        first = text[at]
-        if "0" <= first <= "9" or (first == "-" and not after_term and text[at + 1 : at + 2].isdigit()):
+        """Parse a literal or an attribute selector. Return None if an operator comes next.
+
+        A minus sign starts a number only if it does not follow an operand (`after_term`).
+        """
+        text, pos = self._text, self._position
+        first = text[pos]
+        if "0" <= first <= "9" or (first == "-" and not after_term and text[pos + 1 : pos + 2].isdigit()):
             number = self._parse_number()
             return lambda attributes: number
         if first in "'\"":
@@ -160,29 +177,32 @@ class _FilterParser:
         if first == "[":
             values = self._parse_list()
             return lambda attributes: values
-        if (found := _SELECTOR.match(text, at)) is not None:
-            self._position = found.end()
-            name = found[1]
+        if (match := _SELECTOR.match(text, pos)) is not None:
+            self._position = match.end()
+            name = match[1]
             return lambda attributes: _get_attribute(attributes, name)
         return None
 
     def _parse_number(self) -> float:
-        found = _NUMBER.match(self._text, self._position)
-        assert found is not None
-        self._position = found.end()
+        """Parse the number literal at the current position."""
+        match = _NUMBER.match(self._text, self._position)
+        assert match is not None
+        self._position = match.end()
         try:
-            return float(found[0])
+            return float(match[0])
         except ValueError:
             raise self._make_error() from None
 
     def _parse_string(self) -> str:
-        found = _STRING.match(self._text, self._position)
-        if found is None:
+        """Parse the quoted string at the current position and return its contents, with escapes left as they are."""
+        match = _STRING.match(self._text, self._position)
+        if match is None:
             raise FilterError(self._text)
-        self._position = found.end()
-        return found[1] if found[1] is not None else found[2]
+        self._position = match.end()
+        return match[1] if match[1] is not None else match[2]
 
     def _parse_list(self) -> list[Scalar]:
+        """Parse the list literal of numbers and strings at the current position."""
         values: list[Scalar] = []
         text = self._text
         self._position += 1
@@ -207,71 +227,81 @@ class _FilterParser:
         return values
 
     def _parse_operator(self) -> str:
-        """The longest that the next letters and signs begin with."""
-        found = _OPERATOR.match(self._text, self._position)
-        if found is None:
+        """Parse the longest operator at the current position, or `null`, and return its name."""
+        match = _OPERATOR.match(self._text, self._position)
+        if match is None:
             raise self._make_error()
-        if found[0] == "null":
-            self._position = found.end()
+        if match[0] == "null":
+            self._position = match.end()
             return "null"
-        name = next((one for one in _OPERATOR_NAMES if found[0].startswith(one)), None)
+        name = next((candidate for candidate in _OPERATOR_NAMES if match[0].startswith(candidate)), None)
         if name is None:
-            self._position = found.end()
+            self._position = match.end()
             raise self._make_error()
         self._position += len(name)
         return name
 
     def _push_operator(self, name: str) -> None:
-        waiting = self._operators
+        """Push the operator `name`, after applying the stacked ones that bind at least as tightly. `)` closes a group."""
+        operators = self._operators
         if name == ")":
-            while waiting and waiting[-1] != "(":
-                self._apply_operator(waiting.pop())
-            if not waiting:
+            while operators and operators[-1] != "(":
+                self._apply_operator(operators.pop())
+            if not operators:
                 raise FilterError(self._text)
-            waiting.pop()
+            operators.pop()
             return
         if name in _BINARY_OPERATORS:
-            binds = _BINARY_OPERATORS[name][0]
-            while waiting and waiting[-1] != "(":
-                before = _BINARY_OPERATORS[waiting[-1]][0] if waiting[-1] in _BINARY_OPERATORS else _NOT_PRECEDENCE
-                if before < binds or (name == "**" and before == binds):
+            precedence = _BINARY_OPERATORS[name][0]
+            while operators and operators[-1] != "(":
+                stacked_precedence = (
+                    _BINARY_OPERATORS[operators[-1]][0] if operators[-1] in _BINARY_OPERATORS else _NOT_PRECEDENCE
+                )
+                if stacked_precedence < precedence or (name == "**" and stacked_precedence == precedence):
                     break
-                self._apply_operator(waiting.pop())
-        waiting.append(name)
+                self._apply_operator(operators.pop())
+        operators.append(name)
 
     def _apply_operator(self, name: str) -> None:
+        """Replace the top operands on the stack with a term that applies the operator `name` to them."""
         terms = self._terms
         if len(terms) < (2 if name in _BINARY_OPERATORS else 1):
             raise FilterError(self._text)
         last = terms.pop()
         if name in _BINARY_OPERATORS:
-            work, first = _BINARY_OPERATORS[name][1], terms.pop()
-            terms.append(lambda attributes: work(first(attributes), last(attributes)))
+            function, first = _BINARY_OPERATORS[name][1], terms.pop()
+            terms.append(lambda attributes: function(first(attributes), last(attributes)))
         else:
             terms.append(lambda attributes: float(not _is_truthy(last(attributes))))
 
 
 def _get_attribute(attributes: Attributes, name: str) -> Scalar:
+    """Return the attribute `name` as a filter value, with booleans and integers converted to floats.
+
+    Raises: _MissingAttribute if it is missing or is an object.
+    """
     value = attributes.get(name, _MissingAttribute)
     if value is None or isinstance(value, str):
         return value
     if isinstance(value, bool | int | float):
         return float(value)
     if isinstance(value, list):
-        return [float(one) if isinstance(one, bool | int | float) else one for one in value]
+        return [float(item) if isinstance(item, bool | int | float) else item for item in value]
     raise _MissingAttribute
 
 
 def compile_filter(text: str) -> Callable[[bytes], bool]:
-    """A function that says of attributes, as JSON, whether they are as `text` asks. FilterError when that is no condition.
+    """Compile the filter expression `text` to a function that tests an element's JSON attributes.
 
-    No attributes, and such as are no JSON, never are where the condition names one.
+    An element without attributes never matches. Invalid JSON is treated as an empty object.
+
+    Raises: FilterError if the expression is invalid.
     """
     import orjson
 
     term = _FilterParser(text).parse()
 
-    def holds(data: bytes) -> bool:
+    def matches(data: bytes) -> bool:
         if not data:
             return False
         try:
@@ -283,4 +313,4 @@ def compile_filter(text: str) -> Callable[[bytes], bool]:
         except _MissingAttribute:
             return False
 
-    return holds
+    return matches

@@ -1,4 +1,7 @@
-"""The types of values: what TYPE and OBJECT ENCODING call them, how they are copied. A new type is one line here."""
+"""The registry of value types: their names for TYPE and OBJECT ENCODING, and how they are copied.
+
+To add a type, add a `ValueType` and an entry in `VALUE_TYPES`.
+"""
 
 from __future__ import annotations
 
@@ -25,12 +28,15 @@ from hashslot.node.types.zset import ZSet, ZSetLimits
 
 
 class EncodingSettings(HashLimits, ListLimits, SetLimits, StreamLimits, ZSetLimits, Protocol):
-    """The settings that encodings depend on; `Config` has them all."""
+    """The settings that encodings depend on. `Config` implements this."""
 
 
 class ValueType(Struct, frozen=True):
-    """One type. `encoding` is asked with the settings; `copy` shares nothing that changes; `size` is what freeing
-    costs, in elements."""
+    """The operations that every value type provides.
+
+    `encoding` returns the OBJECT ENCODING name under the given settings, `copy` returns an independent copy, and `size`
+    returns the cost of freeing the value, in elements.
+    """
 
     name: str
     encoding: Callable[[Any, EncodingSettings], str]
@@ -71,24 +77,36 @@ VALUE_TYPES: dict[type, ValueType] = {
     VectorSet: VECTOR_SET,
     ZSet: ZSET,
 }
-"""By the class of a value."""
+"""The value type for each Python class that can be stored at a key."""
 
 
 def get_type_name(value: Any) -> str:
-    """What TYPE answers. KeyError for something that is no value."""
+    """Return the name that TYPE reports for `value`.
+
+    Raises: KeyError if `value` is not a storable type.
+    """
     return VALUE_TYPES[type(value)].name
 
 
 def get_encoding(value: Any, limits: EncodingSettings) -> str:
-    """What OBJECT ENCODING answers. KeyError for something that is no value."""
+    """Return the name that OBJECT ENCODING reports for `value`.
+
+    Raises: KeyError if `value` is not a storable type.
+    """
     return VALUE_TYPES[type(value)].encoding(value, limits)
 
 
 def copy_value(value: Any) -> Any:
-    """An equal value that shares nothing that changes with this one (COPY). KeyError for something that is no value."""
+    """Return an independent copy of `value` (COPY).
+
+    Raises: KeyError if `value` is not a storable type.
+    """
     return VALUE_TYPES[type(value)].copy(value)
 
 
 def count_elements(value: Any) -> int:
-    """How many parts freeing the value takes apart. KeyError for something that is no value."""
+    """Return the number of elements in `value`, as an estimate of the cost of freeing it.
+
+    Raises: KeyError if `value` is not a storable type.
+    """
     return VALUE_TYPES[type(value)].size(value)

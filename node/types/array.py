@@ -1,7 +1,7 @@
-"""Arrays (Redis 8.8): texts at places from 0 to 2^64 - 2, most of which may be empty.
+"""Sparse arrays (Redis 8.8): strings at indexes from 0 to 2^64 - 2, most of which may be empty.
 
-They lie in slices of 4096 places, in dicts by place, so that a place far away costs what any other does; which slices there
-are is known in order. An array has a cursor, the place where ARINSERT and ARRING write next.
+Elements are stored in slices of 4096 indexes, each a dict keyed by index, so a distant index costs no more than any
+other. The slice numbers are kept sorted. An array also has a cursor: the index that ARINSERT and ARRING write next.
 """
 
 from __future__ import annotations
@@ -11,13 +11,13 @@ from collections.abc import Iterator, Sequence
 
 SLICE_BITS = 12
 INDEX_MAX = (1 << 64) - 2
-"""The last place. The length of an array, and its cursor, can be one more."""
+"""The highest index. An array's length and cursor can be one more than this."""
 _BLOCK_BITS = 11
-"""As many slices a directory of Redis has."""
+"""One directory block in Redis holds 2**11 slices."""
 
 
 class Array:
-    """The value of an array key. cursor: 0 until something was inserted, too."""
+    """The value of an array key. `cursor` is 0 until something is inserted."""
 
     __slots__ = ("_is_wide", "_slice_numbers", "_slices", "count", "cursor", "length")
 
@@ -25,172 +25,179 @@ class Array:
         self._slices: dict[int, dict[int, bytes]] = {}
         self._slice_numbers: list[int] = []
         self._is_wide = False
-        """Whether there ever were more slices than a directory of Redis has."""
+        """Whether a slice beyond Redis's first directory block was ever used."""
         self.count = 0
         self.length = 0
-        """One more than the last place with a text."""
+        """One more than the highest index that has a value."""
         self.cursor = 0
 
     def __len__(self) -> int:
         return self.count
 
     def copy(self) -> Array:
-        """An equal one that shares nothing that changes."""
-        twin = Array()
-        twin._slices = {number: dict(texts) for number, texts in self._slices.items()}
-        twin._slice_numbers, twin._is_wide = list(self._slice_numbers), self._is_wide
-        twin.count, twin.length, twin.cursor = self.count, self.length, self.cursor
-        return twin
+        """Return an independent copy."""
+        clone = Array()
+        clone._slices = {slice_number: dict(values) for slice_number, values in self._slices.items()}
+        clone._slice_numbers, clone._is_wide = list(self._slice_numbers), self._is_wide
+        clone.count, clone.length, clone.cursor = self.count, self.length, self.cursor
+        return clone
 
-    # Single places ------------------------------------------------------------------------------------------------
+    # Single elements --------------------------------------------------------------------------------------------------
 
-    def get(self, place: int) -> bytes | None:
-        """The text at a place."""
-        texts = self._slices.get(place >> SLICE_BITS)
-        return None if texts is None else texts.get(place)
+    def get(self, index: int) -> bytes | None:
+        """Return the value at `index`, or None if it is empty."""
+        values = self._slices.get(index >> SLICE_BITS)
+        return None if values is None else values.get(index)
 
-    def set(self, place: int, text: bytes) -> None:
-        """Write a text to a place."""
-        number = place >> SLICE_BITS
-        texts = self._slices.get(number)
-        if texts is None:
-            texts = self._slices[number] = {}
-            self._is_wide = self._is_wide or number >> _BLOCK_BITS > 0
-            if not self._slice_numbers or number > self._slice_numbers[-1]:
-                self._slice_numbers.append(number)
+    def set(self, index: int, value: bytes) -> None:
+        """Store `value` at `index`."""
+        slice_number = index >> SLICE_BITS
+        values = self._slices.get(slice_number)
+        if values is None:
+            values = self._slices[slice_number] = {}
+            self._is_wide = self._is_wide or slice_number >> _BLOCK_BITS > 0
+            if not self._slice_numbers or slice_number > self._slice_numbers[-1]:
+                self._slice_numbers.append(slice_number)
             else:
-                insort(self._slice_numbers, number)
-        self.count += place not in texts
-        texts[place] = text
-        if place >= self.length:
-            self.length = place + 1
+                insort(self._slice_numbers, slice_number)
+        self.count += index not in values
+        values[index] = value
+        if index >= self.length:
+            self.length = index + 1
 
-    def delete(self, place: int) -> bool:
-        """Empty a place. False when it was."""
-        number = place >> SLICE_BITS
-        texts = self._slices.get(number)
-        if texts is None or texts.pop(place, None) is None:
+    def delete(self, index: int) -> bool:
+        """Remove the value at `index`. Return False if there was none."""
+        slice_number = index >> SLICE_BITS
+        values = self._slices.get(slice_number)
+        if values is None or values.pop(index, None) is None:
             return False
         self.count -= 1
-        if not texts:
-            self._drop_slice(number)
-        self._update_length(place)
+        if not values:
+            self._drop_slice(slice_number)
+        self._update_length(index)
         return True
 
-    def _drop_slice(self, number: int) -> None:
-        del self._slices[number]
-        del self._slice_numbers[bisect_left(self._slice_numbers, number)]
+    def _drop_slice(self, slice_number: int) -> None:
+        """Remove the empty slice `slice_number`."""
+        del self._slices[slice_number]
+        del self._slice_numbers[bisect_left(self._slice_numbers, slice_number)]
 
-    def _update_length(self, place: int) -> None:
-        """A place was emptied: if it was the last, find the one that is now."""
-        if place + 1 < self.length:
+    def _update_length(self, index: int) -> None:
+        """Recompute `length` after the value at `index` was removed, if it was the last one."""
+        if index + 1 < self.length:
             return
         if not self._slice_numbers:
             self.length = 0
             return
-        texts = self._slices[self._slice_numbers[-1]]
-        last = min(place, (self._slice_numbers[-1] + 1 << SLICE_BITS) - 1)
-        while last not in texts:
+        values = self._slices[self._slice_numbers[-1]]
+        last = min(index, (self._slice_numbers[-1] + 1 << SLICE_BITS) - 1)
+        while last not in values:
             last -= 1
         self.length = last + 1
 
     # Ranges -------------------------------------------------------------------------------------------------------
 
     def items(self, start: int, end: int) -> Iterator[tuple[int, bytes]]:
-        """Places with their texts, from `start` to `end`, both included; backwards when that is the lower."""
+        """Yield (index, value) from `start` to `end` inclusive, in reverse if `start` is greater than `end`."""
         low, high = min(start, end), max(start, end)
-        order = self._slice_numbers
-        numbers = order[bisect_left(order, low >> SLICE_BITS) : bisect_right(order, high >> SLICE_BITS)]
+        sorted_numbers = self._slice_numbers
+        slice_numbers = sorted_numbers[
+            bisect_left(sorted_numbers, low >> SLICE_BITS) : bisect_right(sorted_numbers, high >> SLICE_BITS)
+        ]
         backwards = start > end
-        for number in reversed(numbers) if backwards else numbers:
-            texts = self._slices[number]
-            for place in sorted(texts, reverse=backwards):
-                if low <= place <= high:
-                    yield place, texts[place]
+        for slice_number in reversed(slice_numbers) if backwards else slice_numbers:
+            values = self._slices[slice_number]
+            for index in sorted(values, reverse=backwards):
+                if low <= index <= high:
+                    yield index, values[index]
 
     def delete_range(self, low: int, high: int) -> int:
-        """Empty the places from `low` to `high`, both included. Returns how many were not."""
-        order = self._slice_numbers
-        numbers = order[bisect_left(order, low >> SLICE_BITS) : bisect_right(order, high >> SLICE_BITS)]
+        """Remove the values at indexes `low` to `high` inclusive, and return how many there were."""
+        sorted_numbers = self._slice_numbers
+        slice_numbers = sorted_numbers[
+            bisect_left(sorted_numbers, low >> SLICE_BITS) : bisect_right(sorted_numbers, high >> SLICE_BITS)
+        ]
         before = self.count
-        for number in numbers:
-            texts = self._slices[number]
-            if low <= number << SLICE_BITS and (number + 1 << SLICE_BITS) - 1 <= high:
-                self.count -= len(texts)
-                texts = {}
+        for slice_number in slice_numbers:
+            values = self._slices[slice_number]
+            if low <= slice_number << SLICE_BITS and (slice_number + 1 << SLICE_BITS) - 1 <= high:
+                self.count -= len(values)
+                values = {}
             else:
-                doomed = [place for place in texts if low <= place <= high]
-                self.count -= len(doomed)
-                for place in doomed:
-                    del texts[place]
-            if not texts:
-                del self._slices[number]
-        if numbers:
-            at = bisect_left(order, numbers[0])
-            order[at : at + len(numbers)] = [number for number in numbers if number in self._slices]
+                to_delete = [index for index in values if low <= index <= high]
+                self.count -= len(to_delete)
+                for index in to_delete:
+                    del values[index]
+            if not values:
+                del self._slices[slice_number]
+        if slice_numbers:
+            pos = bisect_left(sorted_numbers, slice_numbers[0])
+            sorted_numbers[pos : pos + len(slice_numbers)] = [
+                slice_number for slice_number in slice_numbers if slice_number in self._slices
+            ]
         if self.count < before and high + 1 >= self.length:
             self._update_length(self.length - 1)
         return before - self.count
 
     # The cursor ---------------------------------------------------------------------------------------------------
 
-    def insert(self, texts: Sequence[bytes]) -> int | None:
-        """Write texts from the cursor on. Returns the last place; None when there are not so many places left."""
-        last = self.cursor + len(texts) - 1
+    def insert(self, values: Sequence[bytes]) -> int | None:
+        """Write `values` starting at the cursor. Return the last index written, or None if they would pass `INDEX_MAX`."""
+        last = self.cursor + len(values) - 1
         if last > INDEX_MAX:
             return None
-        for place, text in enumerate(texts, self.cursor):
-            self.set(place, text)
+        for index, value in enumerate(values, self.cursor):
+            self.set(index, value)
         self.cursor = last + 1
         return last
 
-    def insert_in_ring(self, size: int, texts: Sequence[bytes]) -> int:
-        """Write texts from the cursor on, and on from the start behind `size` places. Returns the last place.
+    def insert_in_ring(self, size: int, values: Sequence[bytes]) -> int:
+        """Write `values` starting at the cursor, wrapping around after `size` elements. Return the last index written.
 
-        When the ring had another size before, the latest texts are first put in order, as many as there is room for.
+        If the ring had a different size before, the most recent values that fit are first moved to the start, in order.
         """
         length = self.length
         if length and (size < length or (size > length and 0 < self.cursor < length)):
             self._unroll_ring(min(size, length))
-        place = 0
-        for text in texts:
-            place = self.cursor % size
-            self.set(place, text)
-            self.cursor = place + 1
-        return place
+        index = 0
+        for value in values:
+            index = self.cursor % size
+            self.set(index, value)
+            self.cursor = index + 1
+        return index
 
-    def _unroll_ring(self, most: int) -> None:
-        """Keep the latest texts without a gap between them, `most` at most, from the first place on."""
-        kept: list[bytes] = []
-        place = (self.cursor or self.length) - 1
-        for _ in range(most):
-            text = self.get(place % self.length)
-            if text is None:
+    def _unroll_ring(self, limit: int) -> None:
+        """Keep only the most recent contiguous values, at most `limit`, and move them to the start of the array."""
+        recent: list[bytes] = []
+        index = (self.cursor or self.length) - 1
+        for _ in range(limit):
+            value = self.get(index % self.length)
+            if value is None:
                 break
-            kept.append(text)
-            place -= 1
+            recent.append(value)
+            index -= 1
         self._slices, self._slice_numbers, self._is_wide = {}, [], False
         self.count = self.length = self.cursor = 0
-        self.insert(kept[::-1])
+        self.insert(recent[::-1])
 
     def get_latest(self, count: int) -> list[bytes | None]:
-        """What is at the places before the cursor, the latest first, and on from the end: as many as there are texts."""
-        place = (self.cursor or self.length) - 1
-        found: list[bytes | None] = []
+        """Return up to `count` entries before the cursor, most recent first, wrapping around. Empty indexes give None."""
+        index = (self.cursor or self.length) - 1
+        entries: list[bytes | None] = []
         for _ in range(min(count, self.count)):
-            found.append(self.get(place))
-            place = place - 1 if place else self.length - 1
-        return found
+            entries.append(self.get(index))
+            index = index - 1 if index else self.length - 1
+        return entries
 
-    # What it is made of -------------------------------------------------------------------------------------------
+    # Structure, for ARINFO --------------------------------------------------------------------------------------------
 
     def get_slice_sizes(self) -> list[int]:
-        """How many texts there are in each slice."""
-        return [len(self._slices[number]) for number in self._slice_numbers]
+        """Return the number of values in each slice, in index order."""
+        return [len(self._slices[slice_number]) for slice_number in self._slice_numbers]
 
     def get_directory_size(self) -> tuple[int, int]:
-        """How many places Redis has for slices, and in how many directories if one is not enough: 0 for one."""
+        """Return the capacity that Redis's slice directory would have, and its number of blocks (0 for a flat directory)."""
         if not self._is_wide:
             return 1 << self._slice_numbers[-1].bit_length(), 0
-        blocks = len({number >> _BLOCK_BITS for number in self._slice_numbers})
+        blocks = len({slice_number >> _BLOCK_BITS for slice_number in self._slice_numbers})
         return max(4, 1 << (blocks - 1).bit_length()), blocks

@@ -1,11 +1,12 @@
-"""Bloom filters that grow: layers of bits, each larger and stricter than the one before.
+"""Scalable Bloom filters: layers of bits, each larger and with a lower error rate than the one before.
 
-A layer for n items with error rate e has -n * ln(e) / ln(2)^2 bits, and ln(2) * bits / n of them belong to an item
-(Bloom, 1970). The layers' rates halve from one to the next, the first being half of what was asked for, so that all
-together they err no more often than that (Almeida et al., "Scalable Bloom Filters", 2007). Where an item's bits lie, and
-what a dump says, is as in RedisBloom, so that servers with that module read these filters.
+A layer for n items with error rate e has -n * ln(e) / ln(2)^2 bits and uses ln(2) * bits / n hash functions (Bloom,
+1970). The first layer has half the requested error rate and each further layer halves it again, so the total stays
+within the requested rate (Almeida et al., "Scalable Bloom Filters", 2007). Bit positions and the dump format match
+RedisBloom, so servers with that module can read these filters.
 
-A filter that is `old` was made before that was so: its bits are found by another hash, and at distances that grow.
+A `legacy` filter was created by a hashslot version that did not match RedisBloom. It uses a different hash function and
+a growing step between bit positions.
 """
 
 from __future__ import annotations
@@ -22,47 +23,47 @@ DEFAULT_CAPACITY = 100
 DEFAULT_EXPANSION = 2
 EXPANSION_MAX = 32768
 ERROR_RATE_MAX = 0.25
-"""What asks for more gets this."""
+"""Higher requested error rates are lowered to this."""
 
 CHUNK_BYTES = 16 * 1024 * 1024
-"""The most that one chunk of a dump holds."""
+"""The maximum size of one BF.SCANDUMP chunk."""
 
 _TIGHTENING = 0.5
 _FILTER_BYTES, _LAYER_BYTES = 32, 64
-"""What Redis's structures around the bits take: part of what BF.INFO tells."""
+"""The sizes of RedisBloom's structs, which BF.INFO includes in the size."""
 _HASHES_MAX = 1100
 _LAYERS_MAX = 4096
 
 _SEED = 0xC6A4A7935BD1E995
 _MASK = (1 << 64) - 1
 _LN2, _LN2_SQUARED = 0.693147180559945, 0.480453013918201
-"""As exact as in RedisBloom: how many bits belong to an item must come out the same."""
+"""Rounded as in RedisBloom, so that the number of bits and hash functions comes out the same."""
 
 _LEGACY_MAGIC = b"HSBF1"
 _LEGACY_HEADER = Struct("<QII")
 _LEGACY_LAYER = Struct("<QQdQI")
-"""Of a dump of an old one."""
+"""The dump header formats of a legacy filter."""
 
 _HEADER = Struct("<QIII")
 _LAYER = Struct("<QQQddIQB")
 EXACT_SIZE, HASH_OF_64_BITS, NEVER_GROWS = 1, 4, 8
-"""Options in the head of a dump, and of a saved filter."""
+"""Option bits in a dump header and in a saved filter."""
 
 
 class FilterFull(Exception):
-    """Nothing more fits and the filter may not grow."""
+    """The filter is full and is not allowed to grow."""
 
 
 class FilterTooLarge(Exception):
-    """The filter, or the layer that it needs, would be larger than any value may be."""
+    """The filter, or the layer that it needs, would exceed the size limit for a value."""
 
 
 class BadDump(Exception):
-    """A chunk that no dump of a filter has."""
+    """The header or chunk is not part of a valid filter dump."""
 
 
 class BloomLayer:
-    """One filter of fixed size. count: items added to it. size: in bits."""
+    """One fixed-size Bloom filter. `count` is the number of items added, and `size` the number of bits."""
 
     __slots__ = ("bits", "capacity", "count", "error_rate", "hashes", "legacy", "size")
 
@@ -80,48 +81,51 @@ class BloomLayer:
 
     @property
     def bits_per_item(self) -> float:
-        """How many bits there are for each item."""
+        """The number of bits per item of capacity that the error rate requires."""
         return -(math.log(self.error_rate) / _LN2_SQUARED)
 
     def _iter_bit_positions(self, start: int, step: int) -> Iterator[int]:
-        """The bits of an item with this pair of hashes."""
+        """Yield the bit positions of the item whose two hashes are `start` and `step` (double hashing)."""
         size = self.size
-        for turn in range(self.hashes):
+        for round_number in range(self.hashes):
             yield start % size
             start += step
             if self.legacy:
-                step += turn
+                step += round_number
             else:
                 start &= _MASK
 
     def has_item(self, start: int, step: int) -> bool:
-        """Whether an item with this pair of hashes seems to be in here."""
+        """Return whether all bits are set for the item whose two hashes are `start` and `step`."""
         bits = self.bits
-        return all(bits[place >> 3] >> (place & 7) & 1 for place in self._iter_bit_positions(start, step))
+        return all(bits[position >> 3] >> (position & 7) & 1 for position in self._iter_bit_positions(start, step))
 
     def add(self, start: int, step: int) -> None:
-        """Add an item that is not in here."""
+        """Set the bits of a new item whose two hashes are `start` and `step`, and count it."""
         bits = self.bits
-        for place in self._iter_bit_positions(start, step):
-            bits[place >> 3] |= 1 << (place & 7)
+        for position in self._iter_bit_positions(start, step):
+            bits[position >> 3] |= 1 << (position & 7)
         self.count += 1
 
     def is_plausible(self) -> bool:
-        """Whether the numbers, which came from outside, are those of a filter."""
+        """Return whether the capacity, error rate and count, read from untrusted input, are in range."""
         return 0 < self.capacity <= VALUE_BYTES_MAX * 8 and 0 < self.error_rate < 1 and self.count <= self.capacity
 
     def copy(self) -> BloomLayer:
-        """An equal one that shares nothing."""
-        twin = BloomLayer.__new__(BloomLayer)
-        twin.capacity, twin.error_rate, twin.count = self.capacity, self.error_rate, self.count
-        twin.hashes, twin.size, twin.bits, twin.legacy = self.hashes, self.size, self.bits[:], self.legacy
-        return twin
+        """Return an independent copy."""
+        clone = BloomLayer.__new__(BloomLayer)
+        clone.capacity, clone.error_rate, clone.count = self.capacity, self.error_rate, self.count
+        clone.hashes, clone.size, clone.bits, clone.legacy = self.hashes, self.size, self.bits[:], self.legacy
+        return clone
 
 
 class Bloom:
-    """A filter. expansion: how much larger the next layer is; 0 for a filter that never grows. old: see above.
+    """A scalable Bloom filter.
 
-    FilterTooLarge when it would take too much memory; nothing has been allocated then.
+    `expansion` is the growth factor from one layer to the next, or 0 if the filter never grows. For `legacy`, see the
+    module docstring.
+
+    Raises: FilterTooLarge, before allocating anything, if the filter would take too much memory.
     """
 
     __slots__ = ("expansion", "layers", "legacy")
@@ -135,6 +139,7 @@ class Bloom:
         self.layers = [BloomLayer(capacity, max(error_rate, sys.float_info.min))]
 
     def _hash_item(self, item: bytes) -> tuple[int, int]:
+        """Return the two hashes from which the bit positions of `item` are derived."""
         if self.legacy:
             return compute_legacy_hashes(item)
         start = murmur64(item, _SEED)
@@ -145,7 +150,10 @@ class Bloom:
         return any(layer.has_item(start, step) for layer in reversed(self.layers))
 
     def add(self, item: bytes) -> bool:
-        """Add an item; False when it seems to be in here already. FilterFull, FilterTooLarge: it could not be added."""
+        """Add `item`. Return False if it appears to be present already.
+
+        Raises: FilterFull or FilterTooLarge if a new layer is needed and cannot be added.
+        """
         start, step = self._hash_item(item)
         for layer in reversed(self.layers):
             if layer.has_item(start, step):
@@ -157,6 +165,10 @@ class Bloom:
         return True
 
     def _grow(self) -> BloomLayer:
+        """Append and return a new layer with more capacity and half the error rate.
+
+        Raises: FilterFull if the filter does not scale, FilterTooLarge if it would exceed the limits.
+        """
         if not self.expansion:
             raise FilterFull
         newest = self.layers[-1]
@@ -172,39 +184,48 @@ class Bloom:
 
     @property
     def items(self) -> int:
-        """How many items were added that seemed new."""
+        """The number of items added that appeared to be new."""
         return sum([layer.count for layer in self.layers])
 
     @property
     def capacity(self) -> int:
-        """How many items fit without growing further."""
+        """The number of items that fit without adding a layer."""
         return sum([layer.capacity for layer in self.layers])
 
     @property
     def bit_array_bytes(self) -> int:
-        """What all layers take."""
+        """The total size of the layers' bit arrays, in bytes."""
         return sum([len(layer.bits) for layer in self.layers])
 
     @property
     def memory(self) -> int:
-        """What BF.INFO calls the size."""
+        """The size that BF.INFO reports."""
         return _FILTER_BYTES + len(self.layers) * _LAYER_BYTES + self.bit_array_bytes
 
     def copy(self) -> Bloom:
-        """An equal filter that shares nothing."""
-        twin = Bloom.__new__(Bloom)
-        twin.expansion, twin.legacy = self.expansion, self.legacy
-        twin.layers = [layer.copy() for layer in self.layers]
-        return twin
+        """Return an independent copy."""
+        clone = Bloom.__new__(Bloom)
+        clone.expansion, clone.legacy = self.expansion, self.legacy
+        clone.layers = [layer.copy() for layer in self.layers]
+        return clone
 
-    # Dumping ----------------------------------------------------------------------------------------------------------
+    # BF.SCANDUMP and BF.LOADCHUNK -------------------------------------------------------------------------------------
 
     def dump_header(self) -> bytes:
-        """The first chunk of a dump: everything but the bits."""
+        """Return the first BF.SCANDUMP chunk, which holds everything except the bits."""
         if not self.legacy:
             rows = [
-                (len(one.bits), one.size, one.count, one.error_rate, one.bits_per_item, one.hashes, one.capacity, 0)
-                for one in self.layers
+                (
+                    len(layer.bits),
+                    layer.size,
+                    layer.count,
+                    layer.error_rate,
+                    layer.bits_per_item,
+                    layer.hashes,
+                    layer.capacity,
+                    0,
+                )
+                for layer in self.layers
             ]
             return _HEADER.pack(self.items, len(rows), self.options, self.expansion or DEFAULT_EXPANSION) + b"".join(
                 [_LAYER.pack(*row) for row in rows]
@@ -218,34 +239,41 @@ class Bloom:
 
     @property
     def options(self) -> int:
-        """What the head of a dump says of how this filter works."""
+        """The option bits for the dump header."""
         return EXACT_SIZE | HASH_OF_64_BITS | (0 if self.expansion else NEVER_GROWS)
 
     @classmethod
     def from_parameters(cls, options: int, expansion: int, layers: list[BloomLayer]) -> Bloom:
-        """A filter of what the head of a dump says, and its layers. BadDump, FilterTooLarge."""
+        """Build a filter from the fields of a RedisBloom header and its `layers`.
+
+        Raises: BadDump if the fields are invalid, FilterTooLarge if the layers exceed the size limit.
+        """
         if options & ~NEVER_GROWS != EXACT_SIZE | HASH_OF_64_BITS or not 1 <= len(layers) <= _LAYERS_MAX:
-            raise BadDump  # Other sizes and hashes are those of RedisBloom before 2.2.
+            raise BadDump  # Other options come from RedisBloom versions before 2.2.
         if expansion > EXPANSION_MAX:
             raise BadDump
         if sum([layer.size for layer in layers]) > VALUE_BYTES_MAX * 8:
             raise FilterTooLarge
-        found = cls.__new__(cls)
-        found.legacy, found.layers = False, layers
-        found.expansion = 0 if options & NEVER_GROWS else expansion
-        return found
+        bloom = cls.__new__(cls)
+        bloom.legacy, bloom.layers = False, layers
+        bloom.expansion = 0 if options & NEVER_GROWS else expansion
+        return bloom
 
     @classmethod
     def from_header(cls, text: bytes, *, empty: bool = True) -> Bloom:
-        """A filter from its header, all bits zero, or with no bits when `empty` is False. BadDump, FilterTooLarge."""
-        found = cls._from_legacy_header(text) if text.startswith(_LEGACY_MAGIC) else cls._from_redisbloom_header(text)
+        """Build a filter from the dump header `text`. Its bit arrays are zeroed, or left unallocated if `empty` is False.
+
+        Raises: BadDump if the header is invalid, FilterTooLarge if the filter exceeds the size limit.
+        """
+        bloom = cls._from_legacy_header(text) if text.startswith(_LEGACY_MAGIC) else cls._from_redisbloom_header(text)
         if empty:
-            for layer in found.layers:
+            for layer in bloom.layers:
                 layer.bits = bytearray(layer.size // 8)
-        return found
+        return bloom
 
     @classmethod
     def _from_redisbloom_header(cls, text: bytes) -> Bloom:
+        """Build a filter without bit arrays from a dump header in RedisBloom's format."""
         try:
             _, count, options, expansion = _HEADER.unpack_from(text)
             rows = list(_LAYER.iter_unpack(text[_HEADER.size :]))
@@ -258,6 +286,7 @@ class Bloom:
 
     @classmethod
     def _from_legacy_header(cls, text: bytes) -> Bloom:
+        """Build a filter without bit arrays from a dump header in hashslot's legacy format."""
         start = len(_LEGACY_MAGIC) + _LEGACY_HEADER.size
         try:
             expansion, count, _ = _LEGACY_HEADER.unpack_from(text, len(_LEGACY_MAGIC))
@@ -268,28 +297,31 @@ class Bloom:
             raise BadDump
         if sum([row[3] for row in rows]) > VALUE_BYTES_MAX * 8:
             raise FilterTooLarge
-        found = cls.__new__(cls)
-        found.expansion, found.legacy = expansion, True
-        found.layers = [restore_layer(*row, legacy=True) for row in rows]
-        return found
+        bloom = cls.__new__(cls)
+        bloom.expansion, bloom.legacy = expansion, True
+        bloom.layers = [restore_layer(*row, legacy=True) for row in rows]
+        return bloom
 
-    def dump_chunk(self, number: int) -> tuple[int, bytes]:
-        """The chunk behind the one of this number (1 is the header's): its number and bytes; (0, b"") at the end."""
-        offset = number - 1
+    def dump_chunk(self, cursor: int) -> tuple[int, bytes]:
+        """Return the next cursor and the BF.SCANDUMP chunk at `cursor` (1 after the header), or (0, b"") at the end."""
+        offset = cursor - 1
         start = 0
         for layer in self.layers:
             if 0 <= offset - start < len(layer.bits):
-                piece = bytes(layer.bits[offset - start : offset - start + CHUNK_BYTES])
-                return number + len(piece), piece
+                data = bytes(layer.bits[offset - start : offset - start + CHUNK_BYTES])
+                return cursor + len(data), data
             start += len(layer.bits)
         return 0, b""
 
-    def load_chunk(self, number: int, piece: bytes) -> None:
-        """Put the bits of a chunk where they belong. BadDump when that is nowhere."""
-        offset = number - 1 - len(piece)
+    def load_chunk(self, cursor: int, data: bytes) -> None:
+        """Store a chunk that `dump_chunk` returned together with `cursor` (BF.LOADCHUNK).
+
+        Raises: BadDump if it does not fit inside one layer.
+        """
+        offset = cursor - 1 - len(data)
         for layer in self.layers:
-            if 0 <= offset < len(layer.bits) and piece and offset + len(piece) <= len(layer.bits):
-                layer.bits[offset : offset + len(piece)] = piece
+            if 0 <= offset < len(layer.bits) and data and offset + len(data) <= len(layer.bits):
+                layer.bits[offset : offset + len(data)] = data
                 return
             offset -= len(layer.bits)
         raise BadDump
@@ -298,7 +330,10 @@ class Bloom:
 def restore_layer(
     capacity: int, count: int, error_rate: float, size: int, hashes: int, *, legacy: bool = False
 ) -> BloomLayer:
-    """A layer without bits, from numbers that came from outside. BadDump when they are not those of a layer."""
+    """Build a layer without a bit array from untrusted header fields.
+
+    Raises: BadDump if a field is out of range.
+    """
     layer = BloomLayer.__new__(BloomLayer)
     layer.capacity, layer.count, layer.error_rate = capacity, count, error_rate
     layer.size, layer.hashes, layer.legacy = size, hashes, legacy

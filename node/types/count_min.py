@@ -1,8 +1,9 @@
-"""Count-min sketches: counters in rows, of which each item concerns one in each row; the least of them is its count.
+"""Count-min sketches: each item maps to one counter in every row, and the smallest of them is its estimated count.
 
-It is never less than the true one, and with width w and depth d exceeds it by more than 2/w of all counts with a
-probability of 2^-d (Cormode and Muthukrishnan, 2005). Counters are of 32 bits and stay at their highest number. They are
-where RedisBloom has them, so that servers with that module read these sketches; one that is `old` was made before that.
+The estimate is never below the true count. With width w and depth d, it exceeds the true count by more than 2/w of the
+total with probability 2^-d (Cormode and Muthukrishnan, 2005). Counters have 32 bits and saturate. Their positions match
+RedisBloom, so servers with that module can read these sketches. A `legacy` sketch was created by a hashslot version
+that used a different hash function.
 """
 
 from __future__ import annotations
@@ -15,14 +16,14 @@ from collections.abc import Sequence
 from hashslot.node.types.murmur import compute_legacy_hashes, murmur32
 
 COUNTER_MAX = (1 << 32) - 1
-"""What a counter holds at most: one that got there is no longer to be believed."""
+"""The value at which a counter saturates and stops being accurate."""
 
 CELLS_MAX = 1 << 25
-"""How many counters a sketch may have: merging visits each of them."""
+"""The maximum number of counters in a sketch. A merge visits all of them."""
 
 _TOTAL_MAX = (1 << 63) - 1
 _MERGE_CHUNK = 1 << 14
-"""As Python integers, counters take ten times their room."""
+"""Counters are merged in chunks, because they take ten times the memory as Python integers."""
 
 
 class CountMinTooLarge(Exception):
@@ -30,16 +31,21 @@ class CountMinTooLarge(Exception):
 
 
 class CountMinOverflow(Exception):
-    """A counter of a merged sketch would be below zero or above its highest number."""
+    """A merge would make a counter negative or larger than its maximum."""
 
 
 def compute_dimensions(error: float, probability: float) -> tuple[int, int]:
-    """Width and depth so that estimates exceed the truth by more than `error` of all counts with this probability."""
+    """Return the width and depth at which estimates are off by more than `error` times the total with the given
+    `probability`.
+    """
     return math.ceil(2 / error), math.ceil(math.log10(probability) / math.log10(0.5))
 
 
 class CountMin:
-    """A sketch. total: the sum of all that was counted. SketchTooLarge."""
+    """A count-min sketch. `total` is the sum of all increments.
+
+    Raises: CountMinTooLarge if `width * depth` exceeds `CELLS_MAX`.
+    """
 
     __slots__ = ("cells", "depth", "legacy", "total", "width")
 
@@ -51,9 +57,10 @@ class CountMin:
         self.total = 0
         self.legacy = False
         self.cells = array("I", bytes(width * depth * 4))
-        """Row by row."""
+        """The counters, row by row."""
 
     def _find_cells(self, item: bytes) -> list[int]:
+        """Return the index in `cells` of the item's counter in each row."""
         width = self.width
         if not self.legacy:
             return [row * width + murmur32(item, row) % width for row in range(self.depth)]
@@ -61,25 +68,28 @@ class CountMin:
         return [row * width + (start + row * step) % width for row in range(self.depth)]
 
     def add(self, item: bytes, count: int) -> int:
-        """Count an item so many times more (0 or more). Returns how often it was counted, as `query` does."""
+        """Increase the count of `item` by `count` (0 or more), and return its new estimate."""
         cells = self.cells
-        least = COUNTER_MAX
-        for place in self._find_cells(item):
-            number = min(cells[place] + count, COUNTER_MAX)
-            cells[place] = number
-            least = min(least, number)
+        minimum = COUNTER_MAX
+        for index in self._find_cells(item):
+            number = min(cells[index] + count, COUNTER_MAX)
+            cells[index] = number
+            minimum = min(minimum, number)
         self.total = min(self.total + count, _TOTAL_MAX)
-        return least
+        return minimum
 
     def query(self, item: bytes) -> int:
-        """How often an item was counted: that often or less. COUNTER_MAX: more often than can be told."""
+        """Return the estimated count of `item`, which is never too low. `COUNTER_MAX` means that its counters are
+        saturated.
+        """
         cells = self.cells
-        return min([cells[place] for place in self._find_cells(item)])
+        return min([cells[index] for index in self._find_cells(item)])
 
     def merge(self, sources: Sequence[CountMin], weights: Sequence[int]) -> None:
-        """Become the sum of sketches of the same dimensions, each times its weight. This one may be among them.
+        """Replace the counters with the weighted sum of `sources`, which have the same dimensions and may include this
+        sketch.
 
-        SketchOverflow, with nothing changed.
+        Raises: CountMinOverflow, without changing anything, if a result is out of range.
         """
         total = sum([source.total * weight for source, weight in zip(sources, weights, strict=True)])
         if not 0 <= total <= _TOTAL_MAX:
@@ -88,8 +98,8 @@ class CountMin:
         for start in range(0, len(self.cells), _MERGE_CHUNK):
             merged: list[int] = [0] * min(_MERGE_CHUNK, len(self.cells) - start)
             for source, weight in zip(sources, weights, strict=True):
-                part = source.cells[start : start + _MERGE_CHUNK]
-                merged = [number + other * weight for number, other in zip(merged, part, strict=True)]
+                chunk = source.cells[start : start + _MERGE_CHUNK]
+                merged = [number + other * weight for number, other in zip(merged, chunk, strict=True)]
             try:
                 cells.extend(merged)
             except OverflowError:
@@ -97,24 +107,24 @@ class CountMin:
         self.cells, self.total = cells, total
 
     def copy(self) -> CountMin:
-        """An equal sketch that shares nothing."""
-        twin = CountMin.__new__(CountMin)
-        twin.width, twin.depth, twin.total, twin.cells = self.width, self.depth, self.total, self.cells[:]
-        twin.legacy = self.legacy
-        return twin
+        """Return an independent copy."""
+        clone = CountMin.__new__(CountMin)
+        clone.width, clone.depth, clone.total, clone.cells = self.width, self.depth, self.total, self.cells[:]
+        clone.legacy = self.legacy
+        return clone
 
 
-def decode_array(kind: str, buffer: bytes | bytearray) -> array[int]:
-    """An array of integers from their bytes, little-endian."""
-    found: array[int] = array(kind)
-    found.frombytes(buffer)
+def decode_array(typecode: str, buffer: bytes | bytearray) -> array[int]:
+    """Decode little-endian `buffer` to an array of integers with the given `typecode`."""
+    numbers: array[int] = array(typecode)
+    numbers.frombytes(buffer)
     if sys.byteorder == "big":
-        found.byteswap()
-    return found
+        numbers.byteswap()
+    return numbers
 
 
 def encode_array(numbers: array[int]) -> bytes:
-    """What `array_of` reads."""
+    """Encode an array of integers as little-endian bytes."""
     if sys.byteorder == "big":
         numbers = numbers[:]
         numbers.byteswap()

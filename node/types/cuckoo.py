@@ -1,10 +1,10 @@
-"""Cuckoo filters: fingerprints of one byte in two possible buckets each, so that items can be deleted again.
+"""Cuckoo filters: each item has a one-byte fingerprint in one of two buckets, so items can be deleted.
 
-An item that finds both its buckets full drives another out into that one's other bucket, and so on (Fan et al.,
-"Cuckoo Filter: Practically Better Than Bloom", 2014). When that goes on for too long, a larger layer is added. Which
-fingerprint has to move follows from the filter alone, so that a replica ends up with the same bytes. They are those that
-RedisBloom would have, so that servers with that module read these filters; one that is `old` was made before that was so, by
-another hash.
+If both buckets of a new item are full, it evicts a fingerprint to that fingerprint's other bucket, and so on (Fan et
+al., "Cuckoo Filter: Practically Better Than Bloom", 2014). If that takes too many iterations, a new layer is added. The
+choice of victim is deterministic, so a replica ends up with the same bytes. The bytes also match RedisBloom, so servers
+with that module can read these filters. A `legacy` filter was created by a hashslot version that used a different hash
+function.
 """
 
 from __future__ import annotations
@@ -22,30 +22,30 @@ BUCKET_SIZE_MAX = 255
 MAX_ITERATIONS_MAX = 65535
 EXPANSION_MAX = 32768
 LAYERS_MAX = 32
-"""How many layers a filter may have."""
+"""The maximum number of layers in a filter."""
 
 _FILTER_BYTES = 56
-"""What Redis's structures around the buckets take: part of what CF.INFO tells."""
+"""The size of RedisBloom's structs, which CF.INFO includes in the size."""
 _MIX = 0x5BD1E995
 _COUNT_MAX = (1 << 63) - 1
 
 _LEGACY_MAGIC = b"HSCF1"
 _LEGACY_HEADER = Struct("<HIIQQI")
 _LEGACY_LAYER = Struct("<Q")
-"""Of a dump of an old one."""
+"""The dump header formats of a legacy filter."""
 
 _HEADER = Struct("<QQQQHHH")
 
 
 def _round_up_to_power_of_two(number: int) -> int:
-    """The next power of two that is not below `number`."""
+    """Return the smallest power of two that is at least `number`."""
     return 1 << max(number - 1, 0).bit_length()
 
 
 class Cuckoo:
-    """A filter. Bucket size and expansion as in CF.RESERVE; expansion 0: it never grows.
+    """A cuckoo filter. The parameters are those of CF.RESERVE; with an `expansion` of 0 it never grows.
 
-    FilterTooLarge when it would take too much memory; nothing has been allocated then.
+    Raises: FilterTooLarge, before allocating anything, if the filter would take too much memory.
     """
 
     __slots__ = ("bucket_size", "deleted", "expansion", "items", "layers", "legacy", "max_iterations")
@@ -67,45 +67,48 @@ class Cuckoo:
         self.deleted = 0
         self.legacy = False
         self.layers = [bytearray(buckets * bucket_size)]
-        """Each layer's buckets, one behind the other; 0 is an empty place."""
+        """The buckets of each layer, concatenated. A zero byte is an empty entry."""
 
     def _find_buckets(self, layer: bytearray, item: bytes) -> tuple[int, int, int]:
-        """The fingerprint of an item, and where its two buckets start in a layer."""
+        """Return the fingerprint of `item` and the offsets of its two buckets in `layer`."""
         if self.legacy:
             first, second = compute_legacy_hashes(item)
         else:
             first = second = murmur64(item, 0)
-        mark = second % 255 + 1
+        fingerprint = second % 255 + 1
         mask = len(layer) // self.bucket_size - 1
-        return mark, (first & mask) * self.bucket_size, ((first ^ mark * _MIX) & mask) * self.bucket_size
+        return fingerprint, (first & mask) * self.bucket_size, ((first ^ fingerprint * _MIX) & mask) * self.bucket_size
 
     def count(self, item: bytes) -> int:
-        """How often the item seems to be in here."""
+        """Return the estimated number of times that `item` is in the filter."""
         size = self.bucket_size
         total = 0
         for layer in self.layers:
-            mark, one, other = self._find_buckets(layer, item)
-            total += layer.count(mark, one, one + size)
-            if other != one:
-                total += layer.count(mark, other, other + size)
+            fingerprint, first_bucket, second_bucket = self._find_buckets(layer, item)
+            total += layer.count(fingerprint, first_bucket, first_bucket + size)
+            if second_bucket != first_bucket:
+                total += layer.count(fingerprint, second_bucket, second_bucket + size)
         return total
 
     def __contains__(self, item: bytes) -> bool:
         return self._find_fingerprint(item) is not None
 
     def _find_fingerprint(self, item: bytes) -> tuple[bytearray, int] | None:
-        """Where an item seems to be: the layer and the place in it."""
+        """Return the layer and offset at which the fingerprint of `item` is stored, or None."""
         size = self.bucket_size
         for layer in reversed(self.layers):
-            mark, one, other = self._find_buckets(layer, item)
-            for start in (one, other):
-                at = layer.find(mark, start, start + size)
-                if at >= 0:
-                    return layer, at
+            fingerprint, first_bucket, second_bucket = self._find_buckets(layer, item)
+            for start in (first_bucket, second_bucket):
+                index = layer.find(fingerprint, start, start + size)
+                if index >= 0:
+                    return layer, index
         return None
 
     def add(self, item: bytes) -> None:
-        """Add an item, once more if it is in here. FilterFull, FilterTooLarge: it could not be added."""
+        """Add `item`, even if it is already present.
+
+        Raises: FilterFull or FilterTooLarge if a new layer is needed and cannot be added.
+        """
         if not any(self._insert_if_free(layer, item) for layer in reversed(self.layers)) and not self._insert_by_relocation(
             item
         ):
@@ -113,45 +116,54 @@ class Cuckoo:
         self.items += 1
 
     def delete(self, item: bytes) -> bool:
-        """Delete an item once. False when it does not seem to be in here."""
-        place = self._find_fingerprint(item)
-        if place is None:
+        """Delete one occurrence of `item`. Return False if it was not found."""
+        location = self._find_fingerprint(item)
+        if location is None:
             return False
-        layer, at = place
-        layer[at] = 0
-        self.items = max(self.items - 1, 0)  # a loaded header may have told fewer than there are
+        layer, index = location
+        layer[index] = 0
+        self.items = max(self.items - 1, 0)  # A loaded header may understate the number of items.
         self.deleted = min(self.deleted + 1, _COUNT_MAX)
         return True
 
     def _insert_if_free(self, layer: bytearray, item: bytes) -> bool:
-        mark, one, other = self._find_buckets(layer, item)
-        for start in (one, other):
-            at = layer.find(0, start, start + self.bucket_size)
-            if at >= 0:
-                layer[at] = mark
+        """Store the fingerprint of `item` in a free entry of one of its buckets in `layer`. Return False
+        if both are full.
+        """
+        fingerprint, first_bucket, second_bucket = self._find_buckets(layer, item)
+        for start in (first_bucket, second_bucket):
+            index = layer.find(0, start, start + self.bucket_size)
+            if index >= 0:
+                layer[index] = fingerprint
                 return True
         return False
 
     def _insert_by_relocation(self, item: bytes) -> bool:
-        """Make place in the newest layer by moving others. False when that was in vain; then all is as it was."""
+        """Insert `item` in the newest layer by relocating other fingerprints. On failure, undo the moves
+        and return False.
+        """
         layer, size = self.layers[-1], self.bucket_size
         mask = len(layer) // size - 1
-        mark, start, _ = self._find_buckets(layer, item)
+        fingerprint, start, _ = self._find_buckets(layer, item)
         moves: list[tuple[int, int]] = []
-        for turn in range(self.max_iterations):
-            at = start + turn % size
-            moves.append((at, layer[at]))
-            layer[at], mark = mark, layer[at]
-            start = ((start // size ^ mark * _MIX) & mask) * size
+        for iteration in range(self.max_iterations):
+            index = start + iteration % size
+            moves.append((index, layer[index]))
+            layer[index], fingerprint = fingerprint, layer[index]
+            start = ((start // size ^ fingerprint * _MIX) & mask) * size
             free = layer.find(0, start, start + size)
             if free >= 0:
-                layer[free] = mark
+                layer[free] = fingerprint
                 return True
-        for at, before in reversed(moves):
-            layer[at] = before
+        for index, before in reversed(moves):
+            layer[index] = before
         return False
 
     def _grow(self) -> bytearray:
+        """Append and return a new empty layer.
+
+        Raises: FilterFull if the filter does not scale, FilterTooLarge if it would exceed the limits.
+        """
         if not self.expansion:
             raise FilterFull
         size = len(self.layers[-1]) * self.expansion
@@ -163,48 +175,51 @@ class Cuckoo:
 
     @property
     def bucket_bytes(self) -> int:
-        """What all layers take."""
+        """The total size of all layers, in bytes."""
         return sum(map(len, self.layers))
 
     @property
     def buckets(self) -> int:
-        """How many buckets the first layer has."""
+        """The number of buckets in the first layer."""
         return len(self.layers[0]) // self.bucket_size
 
     @property
     def memory(self) -> int:
-        """What CF.INFO calls the size."""
+        """The size that CF.INFO reports."""
         return _FILTER_BYTES + self.bucket_bytes
 
     def copy(self) -> Cuckoo:
-        """An equal filter that shares nothing."""
-        twin = Cuckoo.__new__(Cuckoo)
-        twin.bucket_size, twin.max_iterations, twin.expansion = self.bucket_size, self.max_iterations, self.expansion
-        twin.items, twin.deleted, twin.legacy = self.items, self.deleted, self.legacy
-        twin.layers = [layer[:] for layer in self.layers]
-        return twin
+        """Return an independent copy."""
+        clone = Cuckoo.__new__(Cuckoo)
+        clone.bucket_size, clone.max_iterations, clone.expansion = self.bucket_size, self.max_iterations, self.expansion
+        clone.items, clone.deleted, clone.legacy = self.items, self.deleted, self.legacy
+        clone.layers = [layer[:] for layer in self.layers]
+        return clone
 
-    # Dumping ----------------------------------------------------------------------------------------------------------
+    # CF.SCANDUMP and CF.LOADCHUNK -------------------------------------------------------------------------------------
 
     def dump_header(self) -> bytes:
-        """The first chunk of a dump: everything but the buckets."""
+        """Return the first CF.SCANDUMP chunk, which holds everything except the buckets."""
         if not self.legacy:
-            about = (self.bucket_size, self.max_iterations, self.expansion)
-            return _HEADER.pack(self.items, self.buckets, self.deleted, len(self.layers), *about)
+            parameters = (self.bucket_size, self.max_iterations, self.expansion)
+            return _HEADER.pack(self.items, self.buckets, self.deleted, len(self.layers), *parameters)
         numbers = (self.bucket_size, self.max_iterations, self.expansion, self.items, self.deleted, len(self.layers))
         sizes = b"".join([_LEGACY_LAYER.pack(len(layer)) for layer in self.layers])
         return _LEGACY_MAGIC + _LEGACY_HEADER.pack(*numbers) + sizes
 
     @classmethod
     def from_header(cls, text: bytes) -> tuple[Cuckoo, list[int]]:
-        """A filter without layers from its header, and the layers' sizes in bytes. BadDump, FilterTooLarge."""
+        """Parse the dump header `text`. Return a filter without layers, and the size of each layer in bytes.
+
+        Raises: BadDump if the header is invalid, FilterTooLarge if the filter exceeds the size limit.
+        """
         if not text.startswith(_LEGACY_MAGIC):
-            if len(text) not in (_HEADER.size, _HEADER.size + 8):  # Some versions add a pointer.
+            if len(text) not in (_HEADER.size, _HEADER.size + 8):  # Some RedisBloom versions append a pointer.
                 raise BadDump
             items, buckets, deleted, count, bucket_size, max_iterations, expansion = _HEADER.unpack_from(text)
             if not 1 <= count <= LAYERS_MAX:
                 raise BadDump
-            sizes = [buckets * bucket_size * expansion**at for at in range(count)]
+            sizes = [buckets * bucket_size * expansion**index for index in range(count)]
             return cls.from_parameters(bucket_size, max_iterations, expansion, items, deleted, sizes), sizes
         start = len(_LEGACY_MAGIC) + _LEGACY_HEADER.size
         try:
@@ -216,16 +231,18 @@ class Cuckoo:
             raise BadDump from None
         if count != len(sizes):
             raise BadDump
-        found = cls.from_parameters(bucket_size, max_iterations, expansion, items, deleted, sizes)
-        found.legacy = True
-        return found, sizes
+        cuckoo = cls.from_parameters(bucket_size, max_iterations, expansion, items, deleted, sizes)
+        cuckoo.legacy = True
+        return cuckoo, sizes
 
     @classmethod
     def from_parameters(
         cls, bucket_size: int, max_iterations: int, expansion: int, items: int, deleted: int, sizes: list[int]
     ) -> Cuckoo:
-        """A filter without layers, of numbers that came from outside. sizes: of the layers, in bytes. BadDump,
-        FilterTooLarge."""
+        """Build a filter without layers from untrusted header fields. `sizes` are the layer sizes in bytes.
+
+        Raises: BadDump if a field is invalid, FilterTooLarge if the layers exceed the size limit.
+        """
         if not 1 <= len(sizes) <= LAYERS_MAX or not expansion <= EXPANSION_MAX:
             raise BadDump
         if not 1 <= bucket_size <= BUCKET_SIZE_MAX or not 1 <= max_iterations <= MAX_ITERATIONS_MAX:
@@ -236,28 +253,31 @@ class Cuckoo:
             raise FilterTooLarge
         if items > sum(sizes) or deleted > _COUNT_MAX or expansion & (expansion - 1):
             raise BadDump
-        found = cls.__new__(cls)
-        found.legacy = False
-        found.bucket_size, found.max_iterations, found.expansion = bucket_size, max_iterations, expansion
-        found.items, found.deleted, found.layers = items, deleted, []
-        return found
+        cuckoo = cls.__new__(cls)
+        cuckoo.legacy = False
+        cuckoo.bucket_size, cuckoo.max_iterations, cuckoo.expansion = bucket_size, max_iterations, expansion
+        cuckoo.items, cuckoo.deleted, cuckoo.layers = items, deleted, []
+        return cuckoo
 
-    def dump_chunk(self, number: int) -> tuple[int, bytes]:
-        """The chunk behind the one of this number (1 is the header's): its number and bytes; (0, b"") at the end."""
-        offset = number - 1
+    def dump_chunk(self, cursor: int) -> tuple[int, bytes]:
+        """Return the next cursor and the CF.SCANDUMP chunk at `cursor` (1 after the header), or (0, b"") at the end."""
+        offset = cursor - 1
         for layer in self.layers:
             if 0 <= offset < len(layer):
-                piece = bytes(layer[offset : offset + CHUNK_BYTES])
-                return number + len(piece), piece
+                data = bytes(layer[offset : offset + CHUNK_BYTES])
+                return cursor + len(data), data
             offset -= len(layer)
         return 0, b""
 
-    def load_chunk(self, number: int, piece: bytes) -> None:
-        """Put the bytes of a chunk where they belong. BadDump when that is nowhere."""
-        offset = number - 1 - len(piece)
+    def load_chunk(self, cursor: int, data: bytes) -> None:
+        """Store a chunk that `dump_chunk` returned together with `cursor` (CF.LOADCHUNK).
+
+        Raises: BadDump if it does not fit inside one layer.
+        """
+        offset = cursor - 1 - len(data)
         for layer in self.layers:
-            if offset >= 0 and piece and offset + len(piece) <= len(layer):
-                layer[offset : offset + len(piece)] = piece
+            if offset >= 0 and data and offset + len(data) <= len(layer):
+                layer[offset : offset + len(data)] = data
                 return
             offset -= len(layer)
         raise BadDump

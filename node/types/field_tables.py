@@ -1,7 +1,7 @@
-"""What big hashes and sets are held in: a dict, or a table of the native engine, which behaves as one.
+"""The tables that hold large hashes and sets: dicts, or native tables with the same interface.
 
-Such a table takes a quarter of the memory, and C code works on it. Its order is that of hashes, and it can be drawn from and
-gone through in pages as it is.
+A native table takes a quarter of the memory and is accessible from C. It is ordered by hash value, and supports random
+sampling and cursor scans directly.
 """
 
 from __future__ import annotations
@@ -15,22 +15,22 @@ if TYPE_CHECKING:
 AnyFieldTable: TypeAlias = "dict[bytes, Any] | FieldTable"
 
 _PACKABLE_MAX = 512
-"""What has no more entries may end up packed, in the order in which they came."""
+"""A collection with at most this many entries may end up packed, which requires insertion order."""
 
 _table_class: Callable[[AnyFieldTable], AnyFieldTable] = dict
 
 
-def set_table_class(kind: Callable[[AnyFieldTable], AnyFieldTable]) -> None:
-    """Hold what becomes big from now on in these."""
+def set_table_class(table_class: Callable[[AnyFieldTable], AnyFieldTable]) -> None:
+    """Use `table_class` for all large hashes and sets created afterwards."""
     global _table_class
-    _table_class = kind
+    _table_class = table_class
 
 
 def to_table(entries: AnyFieldTable) -> AnyFieldTable:
-    """These in what big collections are held in: itself, where they are already, else a copy."""
+    """Return `entries` as the table class in use for large collections, copying them only if the class differs."""
     return entries if type(entries) is _table_class else _table_class(entries)
 
 
 def create_table(count: int) -> AnyFieldTable:
-    """An empty one, for so many entries."""
+    """Return an empty table suitable for `count` entries: a dict if they are few, otherwise the large-table class."""
     return to_table({}) if count > _PACKABLE_MAX else {}

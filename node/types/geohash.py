@@ -1,9 +1,10 @@
-"""Places on earth as 52-bit numbers, and which of them lie within a shape: pure arithmetic, bit for bit that of Redis.
+"""52-bit geohashes and shape searches, bit for bit as in Redis. No I/O.
 
-A place is a cell of a grid of 2^26 by 2^26 over -180..180 degrees of longitude and -85.05..85.05 of latitude (what Web
-Mercator shows); its number interleaves the bits of column and row, so that what shares a prefix is near. As scores of
-a sorted set such numbers make every cell of a coarser grid a range of scores. `geohash.c`, `geohash_helper.c` and
-`geo.c` of Redis 7.2 define which cells a search visits and in which order, and with it the order of its results.
+A point is a cell in a grid of 2^26 by 2^26 that spans longitudes -180..180 and latitudes -85.05..85.05 (the range of
+Web Mercator). Its geohash interleaves the bits of column and row, so points with a common prefix are close together.
+With geohashes as sorted set scores, each cell of a coarser grid is a score range. Redis 7.2's `geohash.c`,
+`geohash_helper.c` and `geo.c` define which cells a search visits and in what order, and therefore the order of its
+results.
 """
 
 from __future__ import annotations
@@ -17,7 +18,7 @@ from msgspec import Struct
 LONGITUDE_MAX = 180.0
 LATITUDE_MAX = 85.05112878
 STEP_MAX = 26
-"""Bits of a column or row in the finest grid."""
+"""The number of bits of a column or row in the finest grid."""
 
 _EARTH_RADIUS_M = 6372797.560856
 _MERCATOR_MAX_M = 20037726.37
@@ -26,25 +27,25 @@ _ALPHABET = "0123456789bcdefghjkmnpqrstuvwxyz"
 _TEXT_LENGTH = 11
 _WORD = (1 << 64) - 1
 _OUT_OF_RANGE = 1 << 63
-"""What a C program on x86 makes of a double that is no 64-bit integer."""
+"""The result in C on x86 of converting an out-of-range double to a 64-bit integer."""
 
 
 class GeoPoint(NamedTuple):
-    """Degrees, east and north positive."""
+    """A position in degrees. East and north are positive."""
 
     longitude: float
     latitude: float
 
 
 class Cell(NamedTuple):
-    """A cell of the grid of 2^step columns and rows; `bits` interleaves them, the row in the even bits."""
+    """A cell in the grid of 2^step columns and rows. `bits` interleaves them, with the row in the even bits."""
 
     bits: int
     step: int
 
 
 class _Area(NamedTuple):
-    """The edges of a cell, in degrees."""
+    """A rectangle, given by its edges in degrees."""
 
     west: float
     east: float
@@ -52,11 +53,11 @@ class _Area(NamedTuple):
     north: float
 
 
-# Numbers and places ---------------------------------------------------------------------------------------------------
+# Encoding and decoding ------------------------------------------------------------------------------------------------
 
 
 def _spread_bits(value: int) -> int:
-    """The 32 bits of a number with a zero before each."""
+    """Move each of the 32 bits of `value` to an even bit position, with zeros in between."""
     value = (value | value << 16) & 0x0000FFFF0000FFFF
     value = (value | value << 8) & 0x00FF00FF00FF00FF
     value = (value | value << 4) & 0x0F0F0F0F0F0F0F0F
@@ -65,7 +66,7 @@ def _spread_bits(value: int) -> int:
 
 
 def _gather_bits(value: int) -> int:
-    """Every second bit of 64, from the lowest on: the inverse of `_spread`."""
+    """Collect the even bits of a 64-bit `value` into 32 bits. This is the inverse of `_spread_bits`."""
     value &= 0x5555555555555555
     value = (value | value >> 1) & 0x3333333333333333
     value = (value | value >> 2) & 0x0F0F0F0F0F0F0F0F
@@ -75,10 +76,12 @@ def _gather_bits(value: int) -> int:
 
 
 def _deinterleave(bits: int) -> tuple[int, int]:
+    """Split a geohash into its column and row."""
     return _gather_bits(bits >> 1), _gather_bits(bits)
 
 
 def _find_cell(longitude: float, latitude: float, step: int, latitude_max: float = LATITUDE_MAX) -> Cell:
+    """Return the cell that contains a position in the grid of 2^step columns and rows."""
     cells = 1 << step
     column = int((longitude + LONGITUDE_MAX) / (2 * LONGITUDE_MAX) * cells)
     row = int((latitude + latitude_max) / (2 * latitude_max) * cells)
@@ -86,6 +89,7 @@ def _find_cell(longitude: float, latitude: float, step: int, latitude_max: float
 
 
 def _compute_cell_area(cell: Cell) -> _Area:
+    """Return the edges of `cell` in degrees."""
     column, row = _deinterleave(cell.bits)
     cells = float(1 << cell.step)
     width, height = 2 * LONGITUDE_MAX, 2 * LATITUDE_MAX
@@ -97,25 +101,25 @@ def _compute_cell_area(cell: Cell) -> _Area:
     )
 
 
-def is_valid_point(place: GeoPoint) -> bool:
-    """Whether a place can be stored."""
-    return abs(place.longitude) <= LONGITUDE_MAX and abs(place.latitude) <= LATITUDE_MAX
+def is_valid_point(point: GeoPoint) -> bool:
+    """Return whether `point` is within the range of coordinates that can be stored."""
+    return abs(point.longitude) <= LONGITUDE_MAX and abs(point.latitude) <= LATITUDE_MAX
 
 
-def encode(place: GeoPoint) -> int:
-    """The 52-bit number of a place, its score."""
-    return _find_cell(place.longitude, place.latitude, STEP_MAX).bits
+def encode(point: GeoPoint) -> int:
+    """Return the 52-bit geohash of `point`, which is its score in the sorted set."""
+    return _find_cell(point.longitude, point.latitude, STEP_MAX).bits
 
 
 def _cast_score_to_bits(score: float) -> int:
-    """A score as the bits of a cell; scores that GEOADD did not make are read as C reads them."""
+    """Convert a score to geohash bits. Scores that GEOADD did not produce are converted as C would."""
     if not -_OUT_OF_RANGE <= score < 2 * _OUT_OF_RANGE:
         return _OUT_OF_RANGE
     return int(score) & _WORD
 
 
 def decode(score: float) -> GeoPoint:
-    """The middle of the cell that a score stands for."""
+    """Return the center of the cell that `score` encodes."""
     area = _compute_cell_area(Cell(_cast_score_to_bits(score), STEP_MAX))
     longitude = (area.west + area.east) / 2
     latitude = (area.south + area.north) / 2
@@ -123,36 +127,39 @@ def decode(score: float) -> GeoPoint:
 
 
 def format_geohash(score: float) -> bytes:
-    """The 11 letters of GEOHASH, which everybody's geohash has: over all latitudes, and its last letter is always 0."""
-    place = decode(score)
-    bits = _find_cell(place.longitude, place.latitude, STEP_MAX, 90.0).bits
-    letters = [_ALPHABET[bits >> (52 - 5 * (at + 1)) & 31] for at in range(_TEXT_LENGTH - 1)]
+    """Return the standard 11-character geohash for GEOHASH, which spans latitudes -90..90. The last
+    character is always 0.
+    """
+    point = decode(score)
+    bits = _find_cell(point.longitude, point.latitude, STEP_MAX, 90.0).bits
+    letters = [_ALPHABET[bits >> (52 - 5 * (index + 1)) & 31] for index in range(_TEXT_LENGTH - 1)]
     return "".join([*letters, "0"]).encode()
 
 
 # Distances ------------------------------------------------------------------------------------------------------------
 
 
-def _latitude_distance_m(one: float, other: float) -> float:
-    return _EARTH_RADIUS_M * abs(other * _RADIANS - one * _RADIANS)
+def _latitude_distance_m(first: float, second: float) -> float:
+    """Return the distance in metres between two latitudes along a meridian."""
+    return _EARTH_RADIUS_M * abs(second * _RADIANS - first * _RADIANS)
 
 
-def distance_m(one: GeoPoint, other: GeoPoint) -> float:
-    """Metres between two places on a sphere (haversine)."""
-    across = math.sin((other.longitude * _RADIANS - one.longitude * _RADIANS) / 2)
-    if across == 0.0:
-        return _latitude_distance_m(one.latitude, other.latitude)
-    south, north = one.latitude * _RADIANS, other.latitude * _RADIANS
-    along = math.sin((north - south) / 2)
-    share = along * along + math.cos(south) * math.cos(north) * across * across
-    return 2.0 * _EARTH_RADIUS_M * math.asin(math.sqrt(min(share, 1.0)))
+def distance_m(first: GeoPoint, second: GeoPoint) -> float:
+    """Return the great-circle distance between two points in metres (haversine formula)."""
+    longitude_sine = math.sin((second.longitude * _RADIANS - first.longitude * _RADIANS) / 2)
+    if longitude_sine == 0.0:
+        return _latitude_distance_m(first.latitude, second.latitude)
+    south, north = first.latitude * _RADIANS, second.latitude * _RADIANS
+    latitude_sine = math.sin((north - south) / 2)
+    haversine = latitude_sine * latitude_sine + math.cos(south) * math.cos(north) * longitude_sine * longitude_sine
+    return 2.0 * _EARTH_RADIUS_M * math.asin(math.sqrt(min(haversine, 1.0)))
 
 
 # Shapes ---------------------------------------------------------------------------------------------------------------
 
 
 class Circle(Struct, frozen=True):
-    """All places within `radius` units of the center; unit_m: metres in a unit."""
+    """All points within `radius` units of `center`. `unit_m` is the number of metres per unit."""
 
     center: GeoPoint
     radius: float
@@ -160,22 +167,22 @@ class Circle(Struct, frozen=True):
 
     @property
     def half_size_m(self) -> tuple[float, float]:
-        """Half of width and height."""
+        """Half of the width and half of the height, in metres."""
         return self.radius * self.unit_m, self.radius * self.unit_m
 
     @property
     def reach_m(self) -> float:
-        """How far from the center it goes."""
+        """The greatest distance from the center, in metres."""
         return self.radius * self.unit_m
 
-    def distance_m(self, place: GeoPoint) -> float | None:
-        """Metres from the center; None for a place outside."""
-        distance = distance_m(self.center, place)
+    def distance_m(self, point: GeoPoint) -> float | None:
+        """Return the distance of `point` from the center in metres, or None if it is outside the circle."""
+        distance = distance_m(self.center, point)
         return distance if distance <= self.radius * self.unit_m else None
 
 
 class Box(Struct, frozen=True):
-    """All places at most half of `width` units to the side of the center and half of `height` above or below it."""
+    """A rectangle of `width` by `height` units around `center`. `unit_m` is the number of metres per unit."""
 
     center: GeoPoint
     width: float
@@ -184,36 +191,35 @@ class Box(Struct, frozen=True):
 
     @property
     def half_size_m(self) -> tuple[float, float]:
-        """Half of width and height."""
+        """Half of the width and half of the height, in metres."""
         return self.unit_m * (self.width / 2), self.unit_m * (self.height / 2)
 
     @property
     def reach_m(self) -> float:
-        """How far from the center it goes: to its corners."""
+        """The distance from the center to a corner, in metres."""
         half_width, half_height = self.width / 2, self.height / 2
         return math.sqrt(half_width * half_width + half_height * half_height) * self.unit_m
 
-    def distance_m(self, place: GeoPoint) -> float | None:
-        """Metres from the center; None for a place outside."""
+    def distance_m(self, point: GeoPoint) -> float | None:
+        """Return the distance of `point` from the center in metres, or None if it is outside the box."""
         center = self.center
-        if _latitude_distance_m(place.latitude, center.latitude) > self.height * self.unit_m / 2:
+        if _latitude_distance_m(point.latitude, center.latitude) > self.height * self.unit_m / 2:
             return None
-        beside = GeoPoint(center.longitude, place.latitude)
-        if distance_m(place, beside) > self.width * self.unit_m / 2:
+        beside = GeoPoint(center.longitude, point.latitude)
+        if distance_m(point, beside) > self.width * self.unit_m / 2:
             return None
-        return distance_m(center, place)
+        return distance_m(center, point)
 
 
 class Polygon(Struct, frozen=True):
-    """All places within the lines that join these vertices, the last one with the first; the lines are straight on a map
-    of degrees, and none crosses the date line."""
+    """A closed polygon. Its edges are straight lines in longitude and latitude, and none crosses the date line."""
 
     vertices: tuple[GeoPoint, ...]
     center: GeoPoint
 
     @staticmethod
     def from_vertices(vertices: tuple[GeoPoint, ...]) -> Polygon:
-        """A polygon, whose center is that of its vertices on the sphere."""
+        """Build a polygon whose center is the spherical centroid of its `vertices`."""
         x = y = z = 0.0
         for longitude, latitude in vertices:
             east, north = longitude * _RADIANS, latitude * _RADIANS
@@ -225,55 +231,61 @@ class Polygon(Struct, frozen=True):
 
     @property
     def area(self) -> _Area:
-        """The edges of the rectangle around it."""
+        """The bounding rectangle."""
         longitudes, latitudes = zip(*self.vertices, strict=True)
         return _Area(min(longitudes), max(longitudes), min(latitudes), max(latitudes))
 
     @property
     def reach_m(self) -> float:
-        """How far from the center it goes: to the farthest corner of the rectangle around it."""
+        """The distance from the center to the farthest corner of the bounding rectangle, in metres."""
         area = self.area
         corners = [GeoPoint(x, y) for x in (area.west, area.east) for y in (area.south, area.north)]
         return max(distance_m(self.center, corner) for corner in corners)
 
-    def distance_m(self, place: GeoPoint) -> float | None:
-        """Metres from the center; None for a place outside. O(number of vertices)."""
-        longitude, latitude = place
+    def distance_m(self, point: GeoPoint) -> float | None:
+        """Return the distance of `point` from the center in metres, or None if it is outside the polygon. Takes
+        O(vertices).
+        """
+        longitude, latitude = point
         inside = False
-        before = self.vertices[-1]
+        previous = self.vertices[-1]
         for vertex in self.vertices:
-            # A line to the east leaves the polygon as often as it enters it, and once more from within.
-            if (vertex.latitude > latitude) != (before.latitude > latitude):
-                share = (before.longitude - vertex.longitude) * (latitude - vertex.latitude)
-                if longitude < share / (before.latitude - vertex.latitude) + vertex.longitude:
+            # Ray casting: a ray to the east crosses an odd number of edges if the point is inside.
+            if (vertex.latitude > latitude) != (previous.latitude > latitude):
+                product = (previous.longitude - vertex.longitude) * (latitude - vertex.latitude)
+                if longitude < product / (previous.latitude - vertex.latitude) + vertex.longitude:
                     inside = not inside
-            before = vertex
-        return distance_m(self.center, place) if inside else None
+            previous = vertex
+        return distance_m(self.center, point) if inside else None
 
 
 Shape = Circle | Box | Polygon
 
 
 def _compute_bounding_box(shape: Shape) -> _Area:
-    """A rectangle in degrees around a shape: wider than at its center, where it is farther from the equator."""
+    """Return a rectangle in degrees that contains `shape`. Its width is computed at the edge farther from the equator."""
     if isinstance(shape, Polygon):
         return shape.area
     longitude, latitude = shape.center
     width, height = shape.half_size_m
-    up = height / _EARTH_RADIUS_M / _RADIANS
-    edge = latitude - up if latitude < 0 else latitude + up
+    latitude_delta = height / _EARTH_RADIUS_M / _RADIANS
+    edge = latitude - latitude_delta if latitude < 0 else latitude + latitude_delta
     narrowing = math.cos(edge * _RADIANS) if math.isfinite(edge) else math.nan
-    aside = width / _EARTH_RADIUS_M / narrowing / _RADIANS
-    return _Area(longitude - aside, longitude + aside, latitude - up, latitude + up)
+    longitude_delta = width / _EARTH_RADIUS_M / narrowing / _RADIANS
+    return _Area(
+        longitude - longitude_delta, longitude + longitude_delta, latitude - latitude_delta, latitude + latitude_delta
+    )
 
 
-def _estimate_step(reach_m: float, latitude: float) -> int:
-    """How fine a grid may be so that nine of its cells hold the shape."""
-    if reach_m == 0:
+def _estimate_step(radius_m: float, latitude: float) -> int:
+    """Return the finest grid step at which 3 by 3 cells cover a shape that extends `radius_m` from a
+    center at `latitude`.
+    """
+    if radius_m == 0:
         return STEP_MAX
     step = 1
-    while reach_m < _MERCATOR_MAX_M:
-        reach_m *= 2
+    while radius_m < _MERCATOR_MAX_M:
+        radius_m *= 2
         step += 1
     step -= 2
     if abs(latitude) > 66:
@@ -282,9 +294,10 @@ def _estimate_step(reach_m: float, latitude: float) -> int:
 
 
 def _find_neighbour(cell: Cell, east: int, north: int) -> Cell:
+    """Return the cell that is `east` columns and `north` rows away from `cell`, wrapping around the grid."""
     column, row = _deinterleave(cell.bits)
     mask = (1 << cell.step) - 1
-    # On the very edge of the map a cell lies outside of the grid, and comes back only in the direction of a step.
+    # A cell on the very edge of the map lies outside the grid. It wraps only in a direction in which it moves.
     if east:
         column = column + east & mask
     if north:
@@ -293,11 +306,11 @@ def _find_neighbour(cell: Cell, east: int, north: int) -> Cell:
 
 
 _NEIGHBOUR_OFFSETS = ((0, 0), (0, 1), (0, -1), (1, 0), (-1, 0), (1, 1), (-1, 1), (1, -1), (-1, -1))
-"""East and north of the middle cell, in the order in which cells are visited."""
+"""The (east, north) offsets from the center cell, in the order in which cells are visited."""
 
 
 def _neighbours_cover(cell: Cell, bounds: _Area) -> bool:
-    """Whether the cells around this one reach the bounds in each direction (NaN, no bound, is reached)."""
+    """Return whether the neighbours of `cell` reach `bounds` in every direction. A NaN bound counts as reached."""
     return not (
         _compute_cell_area(_find_neighbour(cell, 0, 1)).north < bounds.north
         or _compute_cell_area(_find_neighbour(cell, 0, -1)).south > bounds.south
@@ -307,7 +320,7 @@ def _neighbours_cover(cell: Cell, bounds: _Area) -> bool:
 
 
 def iter_score_ranges(shape: Shape) -> Iterator[tuple[int, int]]:
-    """The scores (from, up to but without) among which all places of a shape are, in the order of the search."""
+    """Yield the half-open score ranges that contain all points of `shape`, in Redis's search order."""
     longitude, latitude = shape.center
     bounds = _compute_bounding_box(shape)
     middle = _find_cell(longitude, latitude, _estimate_step(shape.reach_m, latitude))

@@ -1,9 +1,10 @@
-"""Hashes: fields and values, both bytes, in order of insertion, kept in one of two forms.
+"""The hash type: a mapping from bytes to bytes, in one of two representations.
 
-A small one, which Redis would hold as a listpack, is packed: one `bytes` with a mark before each field, another before
-each value, and the first once more behind all. That is as small as in Redis (Python objects for each text would take
-five times that), and looking for a field is one search at the speed of C. The marks are bytes that UTF-8 never has;
-in texts that have them all the same they are escaped. Whatever is bigger is a table (fields.py).
+A small hash, which Redis would store as a listpack, is packed in insertion order into one `bytes` object. One marker
+byte precedes each field, another precedes each value, and a final field marker ends it. This is as small as in Redis (a
+Python object per string would take five times as much), and a field lookup is a single substring search in C. The
+markers never occur in UTF-8, and are escaped in strings that contain them. A larger hash is a table
+(`field_tables.py`).
 """
 
 from __future__ import annotations
@@ -17,19 +18,19 @@ from hashslot.node.types.field_tables import AnyFieldTable, to_table
 from hashslot.node.types.random_members import RandomSampling, shuffle_front
 
 _FIELD, _VALUE, _ESCAPE = b"\xc1", b"\xc0", b"\xff"
-_FIELD_BYTE = ord(_FIELD)  # Faster to look for than bytes are.
+_FIELD_BYTE = ord(_FIELD)  # Searching for an int is faster than searching for bytes.
 _ESCAPED = ((_ESCAPE, b"\xff\3"), (_FIELD, b"\xff\2"), (_VALUE, b"\xff\1"))
 _EMPTY_PACK = _FIELD
 _PACKED_FIELDS_MAX = 512
 _PACKED_BYTES_MAX = 32 * 1024
 _INCREMENTAL_PUT_MAX = 8
-"""So many pairs of one request are put into a packed hash one by one; for more it is packed anew."""
+"""Up to this many pairs of one request are inserted into a packed hash one by one; with more, it is repacked."""
 
 Store: TypeAlias = "bytes | AnyFieldTable"
 
 
 class HashLimits(Protocol):
-    """The settings of the same names: up to and including these a hash is a listpack."""
+    """The settings up to which (inclusive) a hash is a listpack."""
 
     @property
     def hash_max_listpack_entries(self) -> int: ...
@@ -39,10 +40,11 @@ class HashLimits(Protocol):
 
 
 class FieldExpiries:
-    """When fields of one hash expire. Times are unix ms.
+    """The expiry times of the fields of one hash, in Unix milliseconds.
 
-    by_field: the fields that expire at all. announced_ms: the time at which the database is going to ask what is due;
-    None when it has not been told to (`Database.track_fields`).
+    Attributes:
+        by_field: the expiry time of each field that has one.
+        scheduled_ms: when the database will next check this hash for expired fields; None if no check is scheduled.
     """
 
     __slots__ = ("_queue", "by_field", "scheduled_ms")
@@ -50,55 +52,59 @@ class FieldExpiries:
     def __init__(self, by_field: dict[bytes, int]) -> None:
         self.by_field = by_field
         self.scheduled_ms: int | None = None
-        self._queue = [(deadline_ms, field) for field, deadline_ms in by_field.items()]
+        self._queue = [(expiry_ms, field) for field, expiry_ms in by_field.items()]
         heapify(self._queue)
 
-    def set(self, field: bytes, deadline_ms: int) -> None:
-        """Let a field of the hash expire at this time. O(log n), amortized."""
-        self.by_field[field] = deadline_ms
-        heappush(self._queue, (deadline_ms, field))
+    def set(self, field: bytes, expiry_ms: int) -> None:
+        """Set the expiry time of `field`. Takes amortized O(log n)."""
+        self.by_field[field] = expiry_ms
+        heappush(self._queue, (expiry_ms, field))
         if len(self._queue) > 2 * len(self.by_field) + 64:
-            self._queue = [(deadline, name) for name, deadline in self.by_field.items()]
+            self._queue = [(time_ms, name) for name, time_ms in self.by_field.items()]
             heapify(self._queue)
 
     def find_next_expiry_ms(self) -> int | None:
-        """When the next field expires; None when none does."""
+        """Return the earliest expiry time, or None if no field has one."""
         queue, by_field = self._queue, self.by_field
         while queue and by_field.get(queue[0][1]) != queue[0][0]:
             heappop(queue)
         return queue[0][0] if queue else None
 
     def group_by_time(self, count: int) -> Iterator[tuple[int, list[bytes]]]:
-        """Each deadline with the fields that have it, at most `count` at a time."""
+        """Yield each expiry time with the fields that have it, in batches of at most `count` fields."""
         fields_at: dict[int, list[bytes]] = {}
-        for field, deadline_ms in self.by_field.items():
-            fields_at.setdefault(deadline_ms, []).append(field)
-        for deadline_ms, fields in fields_at.items():
-            for at in range(0, len(fields), count):
-                yield deadline_ms, fields[at : at + count]
+        for field, expiry_ms in self.by_field.items():
+            fields_at.setdefault(expiry_ms, []).append(field)
+        for expiry_ms, fields in fields_at.items():
+            for pos in range(0, len(fields), count):
+                yield expiry_ms, fields[pos : pos + count]
 
     def pop_expired(self, now_ms: int, count: int) -> list[bytes]:
-        """At most `count` fields whose time has come, the earliest first. They are forgotten here."""
-        found: list[bytes] = []
-        while len(found) < count and (next_ms := self.find_next_expiry_ms()) is not None and next_ms <= now_ms:
+        """Remove the expiry times of up to `count` fields that are due at `now_ms`, and return those fields, earliest
+        first.
+        """
+        expired: list[bytes] = []
+        while len(expired) < count and (next_ms := self.find_next_expiry_ms()) is not None and next_ms <= now_ms:
             field = heappop(self._queue)[1]
             del self.by_field[field]
-            found.append(field)
-        return found
+            expired.append(field)
+        return expired
 
 
 class Hash(RandomSampling):
     """The value of a hash key.
 
-    store: see above; never empty while the key exists. deadlines: None until a field was given one. table: whether
-    Redis would hold it as a hash table, so that `store` is a table; it never goes back to a listpack. None for a hash as
-    loaded, until somebody asks.
+    Attributes:
+        store: the packed bytes or the table; never empty while the key exists.
+        expiries: None until a field is given an expiry time.
+        table: whether Redis would use the hashtable encoding, which never reverts to a listpack. None for a hash that
+            was just loaded, until `is_hashtable` decides.
     """
 
     __slots__ = ("expiries", "store", "table")
 
     def __init__(self, fields: AnyFieldTable) -> None:
-        """A hash of these fields, as it comes from a file. It keeps what it is given."""
+        """Create a hash of `fields`, such as one loaded from a file. It takes ownership of the mapping."""
         self._sampling_index = None
         self.expiries: FieldExpiries | None = None
         self.table: bool | None = None if fields else False
@@ -116,68 +122,71 @@ class Hash(RandomSampling):
 
     @property
     def is_empty(self) -> bool:
-        """Whether nothing is left, without counting."""
+        """Whether the hash has no fields. This is faster than `len`."""
         store = self.store
         return len(store) == 1 if isinstance(store, bytes) else not store
 
     def copy(self) -> Hash:
-        """An equal hash that shares nothing that changes with this one."""
-        twin = Hash({})
+        """Return an independent copy."""
+        clone = Hash({})
         store = self.store
-        twin.store = store.copy() if not isinstance(store, bytes) else store
-        twin.table = self.table
+        clone.store = store.copy() if not isinstance(store, bytes) else store
+        clone.table = self.table
         if self.expiries is not None:
-            twin.expiries = FieldExpiries(self.expiries.by_field.copy())
-        return twin
+            clone.expiries = FieldExpiries(self.expiries.by_field.copy())
+        return clone
 
     # Reading ------------------------------------------------------------------------------------------------------
 
     def get(self, field: bytes) -> bytes | None:
-        """The value of a field; None when there is none such."""
+        """Return the value of `field`, or None if it does not exist."""
         store = self.store
         if not isinstance(store, bytes):
             return store.get(field)
-        mark = b"\xc1%b\xc0" % (field if field.isascii() else _escape(field))
-        at = store.rfind(mark)
-        if at < 0:
+        needle = b"\xc1%b\xc0" % (field if field.isascii() else _escape(field))
+        pos = store.rfind(needle)
+        if pos < 0:
             return None
-        at += len(mark)
-        text: bytes = store[at : store.index(_FIELD_BYTE, at)]
-        return text if text.isascii() else _unescape(text)
+        pos += len(needle)
+        value: bytes = store[pos : store.index(_FIELD_BYTE, pos)]
+        return value if value.isascii() else _unescape(value)
 
     def flatten(self) -> list[bytes]:
-        """Fields and values in turn."""
+        """Return all fields and values as one list: field, value, field, value, and so on."""
         store = self.store
         if isinstance(store, bytes):
-            texts = store.replace(_VALUE, _FIELD).split(_FIELD)[1:-1]
-            return texts if _ESCAPE not in store else [_unescape(text) for text in texts]
-        texts = [b""] * (2 * len(store))
-        texts[::2] = store
-        texts[1::2] = store.values()
-        return texts
+            items = store.replace(_VALUE, _FIELD).split(_FIELD)[1:-1]
+            return items if _ESCAPE not in store else [_unescape(item) for item in items]
+        items = [b""] * (2 * len(store))
+        items[::2] = store
+        items[1::2] = store.values()
+        return items
 
     def list_fields(self) -> list[bytes]:
-        """All fields."""
+        """Return all field names."""
         store = self.store
         return list(store) if not isinstance(store, bytes) else self.flatten()[::2]
 
     def values(self) -> list[bytes]:
-        """All values, in the order of their fields."""
+        """Return all values, in the same order as `list_fields`."""
         store = self.store
         return list(store.values()) if not isinstance(store, bytes) else self.flatten()[1::2]
 
     def as_mapping(self) -> AnyFieldTable:
-        """Values by field. Not to be changed."""
+        """Return a mapping from fields to values. The caller must not modify it."""
         store = self.store
         if not isinstance(store, bytes):
             return store
-        texts = self.flatten()
-        return dict(zip(texts[::2], texts[1::2], strict=True))
+        items = self.flatten()
+        return dict(zip(items[::2], items[1::2], strict=True))
 
     # Encoding -----------------------------------------------------------------------------------------------------
 
     def is_hashtable(self, limits: HashLimits) -> bool:
-        """Whether OBJECT ENCODING is hashtable. A hash as loaded takes the form for it."""
+        """Return whether the encoding is hashtable.
+
+        For a hash that was just loaded, first choose the encoding from `limits`.
+        """
         if self.table is None:
             self.table = not fits_listpack(self.as_mapping(), limits)
             if self.table:
@@ -185,84 +194,89 @@ class Hash(RandomSampling):
         return self.table
 
     def encoding(self, limits: HashLimits) -> str:
-        """What OBJECT ENCODING calls it."""
+        """Return the name that OBJECT ENCODING reports."""
         if self.is_hashtable(limits):
             return "hashtable"
         return "listpack" if self.expiries is None else "listpackex"
 
     def _convert_to_table(self) -> AnyFieldTable:
-        """Be a table from now on."""
+        """Convert `store` to a table and return it."""
         store = self.store = to_table(self.as_mapping())
         return store
 
-    # Changing -----------------------------------------------------------------------------------------------------
+    # Writing ----------------------------------------------------------------------------------------------------------
 
-    def put(self, field: bytes, text: bytes, limits: HashLimits) -> bool:
-        """Set one field. True when it is new."""
+    def put(self, field: bytes, value: bytes, limits: HashLimits) -> bool:
+        """Set `field` to `value`, converting the encoding if `limits` require it. Return True if the field is new."""
         store = self.store
-        longest = limits.hash_max_listpack_value
+        length_max = limits.hash_max_listpack_value
         if isinstance(store, bytes):
-            if self.table is False and len(field) <= longest and len(text) <= longest:
-                return self._put_packed(store, field, text, limits)
-            if self.is_hashtable(limits) or len(field) > longest or len(text) > longest:
+            if self.table is False and len(field) <= length_max and len(value) <= length_max:
+                return self._put_packed(store, field, value, limits)
+            if self.is_hashtable(limits) or len(field) > length_max or len(value) > length_max:
                 self.table = True
                 store = self._convert_to_table()
             else:
-                return self.put(field, text, limits)
+                return self.put(field, value, limits)
         before = len(store)
-        store[field] = text
+        store[field] = value
         size = len(store)
         if not self.table:
             self.is_hashtable(limits)
-            self.table = self.table or max(len(field), len(text)) > longest or size > limits.hash_max_listpack_entries
+            self.table = self.table or max(len(field), len(value)) > length_max or size > limits.hash_max_listpack_entries
         if size == before:
             return False
         if self._sampling_index is not None:
             self.on_added(field)
         return True
 
-    def _put_packed(self, store: bytes, field: bytes, text: bytes, limits: HashLimits) -> bool:
-        mark = b"\xc1%b\xc0" % (field if field.isascii() else _escape(field))
-        kept = text if text.isascii() else _escape(text)
-        at = store.rfind(mark)
-        if at < 0:
-            store = b"%b%b%b\xc1" % (store[:-1], mark, kept)
+    def _put_packed(self, store: bytes, field: bytes, value: bytes, limits: HashLimits) -> bool:
+        """Set `field` in the packed `store`, and convert to a table if it grows too large. Return True
+        if the field is new.
+        """
+        needle = b"\xc1%b\xc0" % (field if field.isascii() else _escape(field))
+        escaped = value if value.isascii() else _escape(value)
+        pos = store.rfind(needle)
+        if pos < 0:
+            store = b"%b%b%b\xc1" % (store[:-1], needle, escaped)
         else:
-            start = at + len(mark)
-            store = store[:start] + kept + store[store.index(_FIELD_BYTE, start) :]
+            start = pos + len(needle)
+            store = store[:start] + escaped + store[store.index(_FIELD_BYTE, start) :]
         self.store = store
         entries_max = limits.hash_max_listpack_entries
-        if len(store) > 2 * min(entries_max, _PACKED_FIELDS_MAX):  # so many may be in there: two marks are one
+        # Each field takes at least two bytes, so a shorter store cannot exceed the limit.
+        if len(store) > 2 * min(entries_max, _PACKED_FIELDS_MAX):
             size = store.count(_VALUE)
             self.table = size > entries_max
             if self.table or size > _PACKED_FIELDS_MAX or len(store) > _PACKED_BYTES_MAX:
                 self._convert_to_table()
-        return at < 0
+        return pos < 0
 
-    def put_all(self, texts: Sequence[bytes], limits: HashLimits) -> int:
-        """Set the fields of one request, fields and values in turn. Returns how many are new.
+    def put_all(self, items: Sequence[bytes], limits: HashLimits) -> int:
+        """Set several fields from `items`, which alternates fields and values. Return the number of new fields.
 
-        As in Redis 7.2 more pairs in one request than a listpack takes make a table, whether or not fields repeat.
+        As in Redis 7.2, a request with more pairs than a listpack holds converts the hash to a table, even if fields
+        repeat.
         """
         self.is_hashtable(limits)
-        count = len(texts) // 2
+        count = len(items) // 2
         if not self.table and (
-            count > limits.hash_max_listpack_entries or max(map(len, texts), default=0) > limits.hash_max_listpack_value
+            count > limits.hash_max_listpack_entries or max(map(len, items), default=0) > limits.hash_max_listpack_value
         ):
             self.table = True
             self._convert_to_table()
         if self._sampling_index is not None or (count <= _INCREMENTAL_PUT_MAX and not self.table):
-            return sum([self.put(texts[at], texts[at + 1], limits) for at in range(0, len(texts), 2)])
+            return sum([self.put(items[pos], items[pos + 1], limits) for pos in range(0, len(items), 2)])
         fields = self.as_mapping()
         before = len(fields)
-        fields.update(zip(texts[::2], texts[1::2], strict=True))
+        fields.update(zip(items[::2], items[1::2], strict=True))
         if not self.table:
             self.table = len(fields) > limits.hash_max_listpack_entries
             self.store = to_table(fields) if self.table else _pack_fields(fields)
         return len(fields) - before
 
     def remove(self, field: bytes) -> bool:
-        """Remove a field; False when there is none such."""
+        """Remove `field` and its expiry time. Return False if it does not exist."""
         store = self.store
         if not isinstance(store, bytes):
             if field not in store:
@@ -271,60 +285,65 @@ class Hash(RandomSampling):
             if self._sampling_index is not None:
                 self.on_removed(field)
         else:
-            mark = b"\xc1%b\xc0" % (field if field.isascii() else _escape(field))
-            at = store.rfind(mark)
-            if at < 0:
+            needle = b"\xc1%b\xc0" % (field if field.isascii() else _escape(field))
+            pos = store.rfind(needle)
+            if pos < 0:
                 return False
-            self.store = store[:at] + store[store.index(_FIELD, at + 1) :]
+            self.store = store[:pos] + store[store.index(_FIELD, pos + 1) :]
         if self.expiries is not None:
             self.expiries.by_field.pop(field, None)
         return True
 
-    # Expiry of fields ---------------------------------------------------------------------------------------------
+    # Field expiry -----------------------------------------------------------------------------------------------------
 
     def get_expiry_ms(self, field: bytes) -> int | None:
-        """When a field expires, in unix ms; None when it does not."""
+        """Return the expiry time of `field` in Unix milliseconds, or None if it has none."""
         return None if self.expiries is None else self.expiries.by_field.get(field)
 
-    def expire_at(self, field: bytes, deadline_ms: int) -> None:
-        """Let a field that is there expire. Whoever calls this tells the database (`Database.track_fields`)."""
+    def expire_at(self, field: bytes, expiry_ms: int) -> None:
+        """Set the expiry time of an existing field.
+
+        The caller must then have the database track this hash's expiring fields.
+        """
         if self.expiries is None:
             self.expiries = FieldExpiries({})
-        self.expiries.set(field, deadline_ms)
+        self.expiries.set(field, expiry_ms)
 
     def persist(self, fields: Iterable[bytes]) -> None:
-        """Let these fields never expire."""
+        """Remove the expiry times of `fields`."""
         if self.expiries is not None and self.expiries.by_field:
             for field in fields:
                 self.expiries.by_field.pop(field, None)
 
     def is_expired(self, field: bytes, now_ms: int) -> bool:
-        """Whether a field's time has come."""
-        deadline_ms = self.get_expiry_ms(field)
-        return deadline_ms is not None and deadline_ms <= now_ms
+        """Return whether `field` has an expiry time that is at or before `now_ms`."""
+        expiry_ms = self.get_expiry_ms(field)
+        return expiry_ms is not None and expiry_ms <= now_ms
 
     def without_expired(self, now_ms: int) -> Hash:
-        """What is to be seen of it: itself, or a copy when the time of a field has come."""
+        """Return the hash as clients see it at `now_ms`: itself if no field has expired, otherwise a copy without those
+        fields.
+        """
         next_ms = None if self.expiries is None else self.expiries.find_next_expiry_ms()
         if next_ms is None or next_ms > now_ms:
             return self
-        twin = self.copy()
-        twin.remove_expired(now_ms, len(twin))
-        return twin
+        clone = self.copy()
+        clone.remove_expired(now_ms, len(clone))
+        return clone
 
     def remove_expired(self, now_ms: int, count: int) -> list[bytes]:
-        """Remove at most `count` fields whose time has come, and return them."""
+        """Remove up to `count` fields that have expired at `now_ms`, and return them."""
         if self.expiries is None:
             return []
-        found = self.expiries.pop_expired(now_ms, count)
-        for field in found:
+        expired = self.expiries.pop_expired(now_ms, count)
+        for field in expired:
             self.remove(field)
-        return found
+        return expired
 
-    # Drawing ------------------------------------------------------------------------------------------------------
+    # Random sampling --------------------------------------------------------------------------------------------------
 
     def sample_fields(self, count: int, random: RandomSource) -> list[bytes]:
-        """`count` fields drawn one by one, so that a field may come again. O(1) each, but for the first of many."""
+        """Return `count` random fields, possibly with repeats. Takes O(1) each once a large hash has its sampling index."""
         store = self.store
         if not isinstance(store, bytes):
             return self._sample(store, count, random)
@@ -333,7 +352,7 @@ class Hash(RandomSampling):
         return [names[random.randrange(size)] for _ in range(count)]
 
     def sample_distinct_fields(self, count: int, random: RandomSource) -> list[bytes]:
-        """`count` different fields in any order; all of them, in their order, when there are no more."""
+        """Return `count` distinct random fields, or all fields in order if there are no more than `count`."""
         store = self.store
         if not isinstance(store, bytes):
             return self._sample_distinct(store, count, random)
@@ -343,38 +362,38 @@ class Hash(RandomSampling):
         return names[:count]
 
 
-def _escape(text: bytes) -> bytes:
-    """A text as it stands in a packed hash."""
+def _escape(value: bytes) -> bytes:
+    """Escape the marker bytes in `value`, so that it can be stored in a packed hash."""
     for plain, escape in _ESCAPED:
-        text = text.replace(plain, escape)
-    return text
+        value = value.replace(plain, escape)
+    return value
 
 
-def _unescape(text: bytes) -> bytes:
-    """The opposite."""
-    if _ESCAPE in text:
+def _unescape(value: bytes) -> bytes:
+    """Restore the marker bytes in `value`, which was read from a packed hash."""
+    if _ESCAPE in value:
         for plain, escape in reversed(_ESCAPED):
-            text = text.replace(escape, plain)
-    return text
+            value = value.replace(escape, plain)
+    return value
 
 
 def _pack_fields(fields: AnyFieldTable) -> Store:
-    """The packed form; a table when that would be too big."""
+    """Return `fields` in the packed representation, or as a table if they are too large for it."""
     if len(fields) > _PACKED_FIELDS_MAX:
         return to_table(fields)
-    texts = [b"%b\xc0%b" % pair for pair in fields.items()]
-    packed = b"\xc1".join((b"", *texts, b""))
+    items = [b"%b\xc0%b" % pair for pair in fields.items()]
+    packed = b"\xc1".join((b"", *items, b""))
     if len(packed) > _PACKED_BYTES_MAX:
         return to_table(fields)
     if packed.count(_FIELD) == packed.count(_VALUE) + 1 == len(fields) + 1 and _ESCAPE not in packed:
         return packed
-    texts = [b"%b\xc0%b" % (_escape(field), _escape(text)) for field, text in fields.items()]
-    return b"\xc1".join((b"", *texts, b""))
+    items = [b"%b\xc0%b" % (_escape(field), _escape(value)) for field, value in fields.items()]
+    return b"\xc1".join((b"", *items, b""))
 
 
 def fits_listpack(fields: AnyFieldTable, limits: HashLimits) -> bool:
-    """Whether Redis would hold a hash of these fields as a listpack."""
+    """Return whether Redis would store a hash of these `fields` as a listpack."""
     if len(fields) > limits.hash_max_listpack_entries:
         return False
-    longest = limits.hash_max_listpack_value
-    return max(map(len, fields), default=0) <= longest and max(map(len, fields.values()), default=0) <= longest
+    length_max = limits.hash_max_listpack_value
+    return max(map(len, fields), default=0) <= length_max and max(map(len, fields.values()), default=0) <= length_max

@@ -1,9 +1,9 @@
-"""JSON documents: Python's own values, parsed and written by orjson, which is loaded when the first document is met.
+"""JSON documents, stored as Python values. orjson parses and serializes them, and is imported on first use.
 
-Numbers keep their kind: 3 is an integer and 3.0 is not. Integers have 64 bits, signed or not; what is beyond that is a
-float, as in RedisJSON. A text may nest 128 deep, which is RedisJSON's limit
-(https://redis.io/docs/latest/develop/data-types/json/), and a document that grows by insertion `DOCUMENT_DEPTH_MAX`,
-which is what orjson still writes.
+Numbers keep their type: 3 is an integer and 3.0 is not. Integers have 64 bits, signed or unsigned; larger ones become
+floats, as in RedisJSON. Input may nest 128 levels deep, which is RedisJSON's limit
+(https://redis.io/docs/latest/develop/data-types/json/). Insertions may deepen a document up to `DOCUMENT_DEPTH_MAX`,
+which orjson can still serialize.
 """
 
 from __future__ import annotations
@@ -17,10 +17,10 @@ from typing import Any
 from hashslot.node.text.numbers import LLONG_MAX, LLONG_MIN
 
 TEXT_DEPTH_MAX = 128
-"""How deep arrays and objects may nest in a text that a client sends."""
+"""The maximum nesting of arrays and objects in JSON that a client sends."""
 
 DOCUMENT_DEPTH_MAX = 240
-"""How deep a document may get. orjson writes 254 levels; a reply may put two more around a document."""
+"""The maximum nesting of a stored document. orjson serializes 254 levels, and a reply may add two."""
 
 TOO_DEEP = "recursion limit exceeded"
 
@@ -38,13 +38,13 @@ _CHUNK_VALUES = 256
 _SHALLOW_MAX = 64
 
 _POINTER_BYTES = 8
-"""Bytes of a pointer, in which RedisJSON's containers are counted."""
+"""The size of a pointer, the unit in which RedisJSON's containers are measured."""
 _SMALL_LOW, _SMALL_HIGH = -128, 383
 _MEDIUM_MAX = 1 << 23
 
 
 class JsonError(Exception):
-    """A text that is no JSON, or a value that cannot be what was asked: what RedisJSON says, without a code."""
+    """Invalid JSON, or an operation that the value does not allow. `text` is RedisJSON's message, without an error code."""
 
     def __init__(self, text: str) -> None:
         super().__init__(text)
@@ -52,7 +52,7 @@ class JsonError(Exception):
 
 
 class Json:
-    """One document: `root` is None, bool, int, float, str, list or dict of them, with str as names."""
+    """The value of a JSON key. `root` is None, a bool, int, float or str, or a list or str-keyed dict of those."""
 
     __slots__ = ("root",)
 
@@ -60,27 +60,31 @@ class Json:
         self.root = root
 
     def encoding(self, limits: object) -> str:
-        """What OBJECT ENCODING calls it: that of every module's type."""
+        """Return the name that OBJECT ENCODING reports, which is "raw" for every module type."""
         return "raw"
 
     def copy(self) -> Json:
-        """An equal document that shares nothing that changes with this one."""
+        """Return an independent copy."""
         return Json(deep_copy(self.root))
 
     def count_values(self) -> int:
-        """How many values there are in it, containers included."""
+        """Return the number of values in the document, including containers."""
         return count_values(self.root)
 
 
 @cache
 def _import_orjson() -> ModuleType:
+    """Import and return orjson. The import is deferred to keep startup fast."""
     import orjson
 
     return orjson
 
 
 def parse(text: bytes, depth_max: int = TEXT_DEPTH_MAX) -> Any:
-    """The value that a text says. JsonError when it is no JSON, not UTF-8, or nests deeper than `depth_max`."""
+    """Parse JSON `text` to a Python value.
+
+    Raises: JsonError if it is not valid JSON or UTF-8, or nests deeper than `depth_max`.
+    """
     orjson = _import_orjson()
     try:
         value = orjson.loads(text)
@@ -94,152 +98,166 @@ def parse(text: bytes, depth_max: int = TEXT_DEPTH_MAX) -> Any:
 
 
 def serialize(value: Any) -> bytes:
-    """The value in JSON without spaces."""
+    """Return `value` as compact JSON."""
     text: bytes = _import_orjson().dumps(value)
     return text
 
 
 def serialize_pretty(value: Any, indent: bytes, newline: bytes, space: bytes) -> bytes:
-    """The value in JSON with these strings before each element, behind each line, and behind each colon."""
+    """Return `value` as JSON formatted with the INDENT, NEWLINE and SPACE strings of JSON.GET."""
     return _serialize_indented(value, newline, indent, space)
 
 
-def _serialize_indented(value: Any, start: bytes, indent: bytes, space: bytes) -> bytes:
-    """`start`: what begins a line at the level of this value."""
+def _serialize_indented(value: Any, line_start: bytes, indent: bytes, space: bytes) -> bytes:
+    """Serialize `value` recursively for `serialize_pretty`. `line_start` is the newline and indentation of its level."""
     kind = type(value)
     if kind not in _CONTAINERS or not value:
         return serialize(value)
-    inner = start + indent
+    inner = line_start + indent
     if kind is list:
-        return b"[%b%b]" % (b",".join([inner + _serialize_indented(one, inner, indent, space) for one in value]), start)
+        return b"[%b%b]" % (
+            b",".join([inner + _serialize_indented(item, inner, indent, space) for item in value]),
+            line_start,
+        )
     members = [
-        b"%b%b:%b%b" % (inner, serialize(name), space, _serialize_indented(one, inner, indent, space))
-        for name, one in value.items()
+        b"%b%b:%b%b" % (inner, serialize(name), space, _serialize_indented(item, inner, indent, space))
+        for name, item in value.items()
     ]
-    return b"{%b%b}" % (b",".join(members), start)
+    return b"{%b%b}" % (b",".join(members), line_start)
 
 
 def get_type_name(value: Any) -> str:
-    """What JSON.TYPE calls it: null, boolean, integer, number, string, array or object."""
+    """Return the name that JSON.TYPE reports: null, boolean, integer, number, string, array or object."""
     return _TYPE_NAMES[type(value)]
 
 
 def get_children(container: Any) -> Any:
-    """The values in an array or object."""
+    """Return the elements of an array or the member values of an object."""
     return container.values() if type(container) is dict else container
 
 
 def measure_depth(value: Any) -> int:
-    """How deep arrays and objects nest: 0 for anything else."""
+    """Return how deeply arrays and objects nest in `value`, which is 0 for a scalar."""
     depth = 0
     level = [value] if type(value) in _CONTAINERS else []
     while level:
         depth += 1
-        level = [part for one in level for part in get_children(one) if type(part) in _CONTAINERS]
+        level = [child for item in level for child in get_children(item) if type(child) in _CONTAINERS]
     return depth
 
 
 def count_values(value: Any) -> int:
-    """How many values there are in a value, itself included."""
+    """Return the number of values in `value`, including itself and all descendants."""
     count, level = 1, [value]
     while level:
-        level = [part for one in level if type(one) in _CONTAINERS for part in get_children(one)]
+        level = [child for item in level if type(item) in _CONTAINERS for child in get_children(item)]
         count += len(level)
     return count
 
 
-def count_values_up_to(value: Any, most: int) -> int:
-    """How many values there are in a value; more than `most` for one that has more, or nests deep. O(most)."""
+def count_values_up_to(value: Any, limit: int) -> int:
+    """Count the values in `value`, stopping early. The result exceeds `limit` if there are more, or if it nests deeply.
+
+    Takes O(limit).
+    """
     level, count = [value], 1
     for _ in range(_SHALLOW_MAX):
-        level = [one for one in level if type(one) in _CONTAINERS]
+        level = [item for item in level if type(item) in _CONTAINERS]
         count += sum(map(len, level))
-        if not level or count > most:
+        if not level or count > limit:
             return count
-        level = [part for one in level for part in get_children(one)]
-    return most + 1
+        level = [child for item in level for child in get_children(item)]
+    return limit + 1
 
 
 def serialize_chunks(value: Any) -> Iterator[bytes]:
-    """The text of `to_text` in pieces, each of them quickly made. The value must not change until the last was taken."""
+    """Yield the output of `serialize` in chunks that are each quick to produce. `value` must not change meanwhile."""
     if count_values_up_to(value, _CHUNK_VALUES) <= _CHUNK_VALUES:
         yield serialize(value)
         return
     is_object = type(value) is dict
-    comma = b"{" if is_object else b"["
-    for some, big in _group_children(value):
-        if some:
-            yield comma + serialize(some)[1:-1]
-            comma = b","
-        for name, part in big:
-            yield comma + (serialize(name) + b":" if is_object else b"")
-            yield from serialize_chunks(part)
-            comma = b","
+    separator = b"{" if is_object else b"["
+    for batch, big in _group_children(value):
+        if batch:
+            yield separator + serialize(batch)[1:-1]
+            separator = b","
+        for name, child in big:
+            yield separator + (serialize(name) + b":" if is_object else b"")
+            yield from serialize_chunks(child)
+            separator = b","
     yield b"}" if is_object else b"]"
 
 
 def _group_children(value: Any) -> Iterator[tuple[Any, list[tuple[Any, Any]]]]:
-    """The parts of a container in order, in containers of some small ones, each followed by a big one or none."""
+    """Split a container's children, in order, into batches for `serialize_chunks`.
+
+    Yields: a container of small children, and a list that is empty or holds the (key, value) of the large child after
+        them.
+    """
     is_object = type(value) is dict
-    some: Any = {} if is_object else []
+    batch: Any = {} if is_object else []
     size = 0
-    for name, part in value.items() if is_object else enumerate(value):
-        count = count_values_up_to(part, _CHUNK_VALUES) if type(part) in _CONTAINERS else 1
+    for name, child in value.items() if is_object else enumerate(value):
+        count = count_values_up_to(child, _CHUNK_VALUES) if type(child) in _CONTAINERS else 1
         if count > _CHUNK_VALUES:
-            yield some, [(name, part)]
-            some, size = type(some)(), 0
+            yield batch, [(name, child)]
+            batch, size = type(batch)(), 0
             continue
         if is_object:
-            some[name] = part
+            batch[name] = child
         else:
-            some.append(part)
+            batch.append(child)
         size += count
         if size >= _CHUNK_VALUES:
-            yield some, []
-            some, size = type(some)(), 0
-    yield some, []
+            yield batch, []
+            batch, size = type(batch)(), 0
+    yield batch, []
 
 
 def deep_copy(value: Any) -> Any:
-    """An equal value that shares nothing that changes with this one."""
+    """Return a deep copy of the JSON `value`."""
     return _import_orjson().loads(serialize(value)) if type(value) in _CONTAINERS else value
 
 
-def is_equal(one: Any, other: Any) -> bool:
-    """Whether two values are equal. 3 and 3.0 are not, and neither are 1 and true."""
-    kind = type(one)
-    if kind is not type(other):
+def is_equal(left: Any, right: Any) -> bool:
+    """Return whether two JSON values are equal and of the same types: 3 differs from 3.0, and 1 from true."""
+    kind = type(left)
+    if kind is not type(right):
         return False
     if kind is list:
-        return len(one) == len(other) and all(map(is_equal, one, other))
+        return len(left) == len(right) and all(map(is_equal, left, right))
     if kind is dict:
-        return len(one) == len(other) and all(name in other and is_equal(part, other[name]) for name, part in one.items())
-    return bool(one == other)
+        return len(left) == len(right) and all(
+            name in right and is_equal(child, right[name]) for name, child in left.items()
+        )
+    return bool(left == right)
 
 
 def apply_merge_patch(value: Any, patch: Any) -> Any:
-    """What a merge patch (RFC 7396) makes of a value. Both may be changed and live on in the result."""
+    """Apply a JSON merge patch (RFC 7396) to `value` and return the result, which may modify and reuse both arguments."""
     if type(patch) is not dict:
         return patch
     if type(value) is not dict:
         value = {}
-    for name, part in patch.items():
-        if part is None:
+    for name, child in patch.items():
+        if child is None:
             value.pop(name, None)
         else:
-            value[name] = apply_merge_patch(value.get(name), part)
+            value[name] = apply_merge_patch(value.get(name), child)
     return value
 
 
 def is_number(value: Any) -> bool:
-    """Whether it is an integer or a float, and no boolean."""
+    """Return whether `value` is an integer or a float, but not a boolean."""
     return type(value) is int or type(value) is float
 
 
 def add_or_multiply(value: int | float, operand: int | float, multiplies: bool) -> int | float:
-    """The sum or product of two numbers: an integer if both are integers of 64 bits with a sign, else a float.
+    """Return the product of two numbers if `multiplies`, otherwise their sum.
 
-    JsonError when an integer does not fit 64 bits, or when the float is no finite number.
+    The result is an integer if both are signed 64-bit integers, otherwise a float.
+
+    Raises: JsonError if an integer result overflows 64 bits, or a float result is not finite.
     """
     result: int | float
     if type(value) is type(operand) is int and LLONG_MIN <= value <= LLONG_MAX and LLONG_MIN <= operand <= LLONG_MAX:
@@ -254,15 +272,16 @@ def add_or_multiply(value: int | float, operand: int | float, multiplies: bool) 
 
 
 def estimate_memory(value: Any) -> int:
-    """What JSON.DEBUG MEMORY reports: the bytes that RedisJSON would hold the value in, without room to grow."""
+    """Return the bytes that RedisJSON would use for `value`, without spare capacity (JSON.DEBUG MEMORY)."""
     total, level = 0, [value]
     while level:
         total += sum(map(_estimate_own_memory, level))
-        level = [part for one in level if type(one) in _CONTAINERS for part in get_children(one)]
+        level = [child for item in level if type(item) in _CONTAINERS for child in get_children(item)]
     return total
 
 
 def _estimate_own_memory(value: Any) -> int:
+    """Return the bytes that RedisJSON would use for `value` itself, excluding its children."""
     kind = type(value)
     if kind is str:
         return _POINTER_BYTES + len(value.encode())

@@ -1,4 +1,4 @@
-"""Arrays of floats of a narrower type (FPHA of JSON.SET): what their numbers are when they have been kept in it."""
+"""The FPHA option of JSON.SET: rounds arrays of numbers to a narrower floating-point type."""
 
 from __future__ import annotations
 
@@ -7,11 +7,14 @@ from struct import pack, unpack
 from typing import Any
 
 FloatEncoder = Callable[[float], bytes]
-"""The nearest number of a type as its bytes. OverflowError when it is beyond the type's greatest."""
+"""Encodes a number as the nearest value of a float type. Raises OverflowError if it is out of range."""
 
 
 def _encode_bfloat16(number: float) -> bytes:
-    """The upper half of a float of 32 bits, rounded to even."""
+    """Encode `number` as a bfloat16: the upper half of a 32-bit float, rounded to even.
+
+    Raises: OverflowError if it is out of range.
+    """
     bits = unpack("<I", pack("<f", number))[0]
     rounded = bits + 0x7FFF + (bits >> 16 & 1) >> 16
     if rounded & 0x7F80 == 0x7F80:
@@ -25,31 +28,34 @@ TYPES: dict[bytes, tuple[FloatEncoder, int]] = {
     b"FP32": (lambda number: pack("<f", number), 9),
     b"FP64": (lambda number: pack("<d", number), 17),
 }
-"""By name: the type, and with how many digits any of its numbers can be told from the others."""
+"""For each type name, its encoder and the number of decimal digits that identifies any of its values."""
 
 
 def narrow_floats(value: Any, name: bytes) -> Any:
-    """The value with all arrays of numbers alone in it as floats of this type. OverflowError when one does not fit."""
+    """Return `value` with every array that holds only numbers rounded to the float type called `name`.
+
+    Raises: OverflowError if a number is out of range for that type.
+    """
     if type(value) is dict:
-        return {key: narrow_floats(part, name) for key, part in value.items()}
+        return {key: narrow_floats(child, name) for key, child in value.items()}
     if type(value) is not list:
         return value
-    if value and all(type(part) in (int, float) for part in value):
-        packed, digits = TYPES[name]
-        return [_find_shortest_equivalent(float(part), packed, digits) for part in value]
-    return [narrow_floats(part, name) for part in value]
+    if value and all(type(child) in (int, float) for child in value):
+        encode, digits = TYPES[name]
+        return [_find_shortest_equivalent(float(child), encode, digits) for child in value]
+    return [narrow_floats(child, name) for child in value]
 
 
-def _find_shortest_equivalent(number: float, packed: FloatEncoder, digits_max: int) -> float:
-    """The number with the fewest digits that is the same one in the type."""
-    kept = packed(number)
+def _find_shortest_equivalent(number: float, encode: FloatEncoder, digits_max: int) -> float:
+    """Return the float with the fewest decimal digits that `encode` maps to the same bytes as `number`."""
+    encoded = encode(number)
     if digits_max == 17:
         return number
     for digits in range(1, digits_max):
         shorter = float(f"{number:.{digits}g}")
         try:
-            if packed(shorter) == kept:
+            if encode(shorter) == encoded:
                 return shorter
         except OverflowError:
-            continue  # It was rounded up, beyond the greatest.
+            continue  # It was rounded up beyond the type's maximum.
     return float(f"{number:.{digits_max}g}")

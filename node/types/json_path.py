@@ -1,13 +1,14 @@
-"""JSONPath as RedisJSON speaks it (https://redis.io/docs/latest/develop/data-types/json/path/), and its older paths.
+"""Evaluates RedisJSON's JSONPath dialect and its legacy paths.
 
-Own code and not a library: this is a dialect. Names may hold `$ - # / :` without quotes, `=~` searches a regular
-expression, a path in a filter counts only if it finds exactly one value, an index before the first element is the
-first, and paths without `$` (".a.b") are another mode with other replies. And commands that write need to know where a
-value lies. Regular expressions are RE2's, which like RedisJSON's take linear time whatever the pattern; `re2` is loaded
-when the first filter with one runs, and need not be there before.
+See https://redis.io/docs/latest/develop/data-types/json/path/. No library implements this dialect: unquoted names may
+contain `$ - # / :`, `=~` searches with a regular expression, a path in a filter counts only if it finds exactly one
+value, an index before the first element means the first element, and paths without `$` (".a.b") are a legacy mode with
+different replies. Write commands also need the location of each value. Regular expressions use RE2, which like
+RedisJSON's engine takes linear time for any pattern. `re2` is imported when a filter first needs it, and need not be
+installed until then.
 
-A path runs step by step over all matches so far, which gives RedisJSON's order and needs no recursion: neither a long
-path nor a deep document can exhaust the stack. What one path may visit is bounded by `VISITS_MAX`.
+Each step of a path is applied to all matches so far. This gives RedisJSON's result order and needs no recursion, so
+neither a long path nor a deep document can exhaust the stack. `VISITS_MAX` bounds the work of one evaluation.
 """
 
 from __future__ import annotations
@@ -21,19 +22,21 @@ from msgspec import Struct
 from hashslot.node.types.json import is_equal
 
 VISITS_MAX = 8_000_000
-"""How many values one path may look at: `$..*..*..*` of a deep document is refused, not served for minutes."""
+"""The maximum number of values that one evaluation may visit, so that `$..*..*..*` on a deep document fails instead of
+running for minutes.
+"""
 
 _CACHED_LENGTH_MAX = 1000
-"""Compiled paths are kept, but not those that are long."""
+"""Paths longer than this are not cached."""
 
 _CONTAINERS = frozenset((dict, list))
 
 NOTHING: Any = object()
-"""What a term in a filter is that found no value, or several."""
+"""The value of a filter term that found no value, or several."""
 
 
 class PathError(Exception):
-    """A path that is none, or that leads too far."""
+    """The path is invalid, or visits too many values."""
 
     def __init__(self, text: str) -> None:
         super().__init__(text)
@@ -41,11 +44,11 @@ class PathError(Exception):
 
 
 class MissingLibrary(PathError):
-    """What a path asks for is not installed."""
+    """The path needs an optional library that is not installed."""
 
 
 class JsonMatch:
-    """A value that a path found: `key` is its name or index in the value of `parent`, which is None for the root."""
+    """A value that a path found. `key` is its name or index in `parent.value`; `parent` is None for the root."""
 
     __slots__ = ("key", "parent", "value")
 
@@ -55,17 +58,17 @@ class JsonMatch:
         self.parent = parent
 
     def location(self) -> tuple[str | int, ...]:
-        """Names and indices from the root to the value."""
+        """Return the names and indexes that lead from the root to this value."""
         keys = []
-        at = self
-        while at.parent is not None:
-            keys.append(at.key)
-            at = at.parent
+        match = self
+        while match.parent is not None:
+            keys.append(match.key)
+            match = match.parent
         return tuple(reversed(keys))
 
 
 class PathEvaluation:
-    """One evaluation: the document, what may still be visited, and what paths from the root in filters found."""
+    """The state of one evaluation: the document, the remaining visit budget, and cached results of `$` paths in filters."""
 
     __slots__ = ("_root", "_root_results", "_visits_left")
 
@@ -75,30 +78,35 @@ class PathEvaluation:
         self._root_results: dict[int, Any] = {}
 
     def count_visits(self, visits: int) -> None:
-        """Count values looked at. PathError when they are too many."""
+        """Deduct `visits` from the budget of values that this evaluation may visit.
+
+        Raises: PathError if the budget is exhausted.
+        """
         self._visits_left -= visits
         if self._visits_left < 0:
             raise PathError(f"the path visits more than {VISITS_MAX} values")
 
     def find_matches(self, steps: tuple[Step, ...], value: Any) -> list[JsonMatch]:
-        """What the steps find from `value` on."""
-        found = [JsonMatch(value, "", None)]
+        """Return the matches of `steps`, starting from `value`."""
+        results = [JsonMatch(value, "", None)]
         for step in steps:
-            found = step(found, self)
-            self.count_visits(len(found) + 1)
-        return found
+            results = step(results, self)
+            self.count_visits(len(results) + 1)
+        return results
 
     def find_single(self, steps: tuple[Step, ...], value: Any) -> Any:
-        """The value if the steps find exactly one, else NOTHING."""
-        found = self.find_matches(steps, value)
-        return found[0].value if len(found) == 1 else NOTHING
+        """Return the value that `steps` find starting from `value`, or `NOTHING` unless there is exactly one."""
+        results = self.find_matches(steps, value)
+        return results[0].value if len(results) == 1 else NOTHING
 
     def find_single_from_root(self, steps: tuple[Step, ...]) -> Any:
-        """Like `only` for the document, which does not change while the path runs: looked up once."""
-        number = id(steps)
-        if number not in self._root_results:
-            self._root_results[number] = self.find_single(steps, self._root)
-        return self._root_results[number]
+        """Return `find_single` for the document's root. The result is cached, since the document does
+        not change meanwhile.
+        """
+        cache_key = id(steps)
+        if cache_key not in self._root_results:
+            self._root_results[cache_key] = self.find_single(steps, self._root)
+        return self._root_results[cache_key]
 
 
 Step = Callable[[list[JsonMatch], PathEvaluation], list[JsonMatch]]
@@ -107,13 +115,16 @@ Term = Callable[[Any, PathEvaluation], Any]
 
 
 class CompiledPath(Struct, frozen=True):
-    """A compiled path. `fixed`: the names and indices, if each step is one; None when it may find several values."""
+    """A compiled path. `fixed_keys` holds its names and indexes if each step is a single one, otherwise None."""
 
     steps: tuple[Step, ...]
     fixed_keys: tuple[str | int, ...] | None
 
     def find_matches(self, root: Any) -> list[JsonMatch]:
-        """All values found, in order. PathError when the path leads too far."""
+        """Return all matches in the document `root`, in order.
+
+        Raises: PathError if the path visits too many values.
+        """
         return (
             PathEvaluation(root).find_matches(self.steps, root)
             if self.fixed_keys is None
@@ -122,7 +133,7 @@ class CompiledPath(Struct, frozen=True):
 
     @staticmethod
     def _follow_keys(root: Any, keys: tuple[str | int, ...]) -> list[JsonMatch]:
-        """The usual path, which says one place, without running steps."""
+        """Follow a fixed sequence of names and indexes from `root`, and return a list of at most one match (fast path)."""
         match = JsonMatch(root, "", None)
         for key in keys:
             value = match.value
@@ -139,16 +150,20 @@ class CompiledPath(Struct, frozen=True):
         return [match]
 
     def find_values(self, root: Any) -> list[Any]:
-        """Likewise, without their places."""
+        """Return the values that the path finds in the document `root`, without their locations."""
         return [match.value for match in self.find_matches(root)]
 
     def without_last_step(self) -> CompiledPath:
-        """The path without its last step."""
+        """Return the path to the parent of what this path selects."""
         return CompiledPath(self.steps[:-1], None if self.fixed_keys is None else self.fixed_keys[:-1])
 
 
 class JsonPath(Struct, frozen=True):
-    """A path as a client sent it. `text` begins with `$`; `legacy`: the client's did not, and gets other replies."""
+    """A path argument.
+
+    `original` is what the client sent, and `text` the equivalent that starts with `$`. `legacy` says that the client
+    used the legacy syntax, which gets different replies.
+    """
 
     original: str
     text: str
@@ -156,24 +171,34 @@ class JsonPath(Struct, frozen=True):
 
     @property
     def is_root(self) -> bool:
-        """Whether it is the whole document, said in the shortest way."""
+        """Whether the path is exactly the root (`$` or `.`)."""
         return self.text == "$"
 
     def compile(self) -> CompiledPath:
-        """The path compiled. PathError when it is none."""
+        """Return the compiled path, from the cache if it is short.
+
+        Raises: PathError if the syntax is invalid.
+        """
         return _compile_path_cached(self.text) if len(self.text) <= _CACHED_LENGTH_MAX else compile_path(self.text)
 
 
 ROOT = JsonPath(".", "$", legacy=True)
-"""What a command without a path means."""
+"""The default for commands whose path is optional."""
 
 
 def parse_path_argument(argument: bytes) -> JsonPath:
-    """The path that a client sent. PathError when it is not UTF-8; whether it is a path, compiling it says."""
+    """Convert a command argument to a `JsonPath`. Its syntax is checked only when it is compiled.
+
+    Raises: PathError if it is not valid UTF-8.
+    """
     return _normalize_path_cached(argument) if len(argument) <= _CACHED_LENGTH_MAX else _normalize_path(argument)
 
 
 def _normalize_path(argument: bytes) -> JsonPath:
+    """Decode `argument` to a `JsonPath`, rewriting a legacy path so that it starts with `$`.
+
+    Raises: PathError if it is not valid UTF-8.
+    """
     try:
         text = argument.decode()
     except UnicodeDecodeError:
@@ -189,7 +214,10 @@ _normalize_path_cached = lru_cache(maxsize=256)(_normalize_path)
 
 
 def compile_path(text: str) -> CompiledPath:
-    """Compile a path that begins with `$`. PathError, with the place of the mistake, when it is none."""
+    """Compile a path that starts with `$`.
+
+    Raises: PathError, with the position of the error, if the syntax is invalid.
+    """
     from hashslot.node.types.json_path_syntax import JsonPathParser
 
     return JsonPathParser(text).parse()
@@ -202,99 +230,100 @@ _compile_path_cached = lru_cache(maxsize=256)(compile_path)
 
 
 def make_keys_step(keys: tuple[str | int, ...]) -> Step:
-    """`.name`, `[2]` and `["a", "b"]`: names in objects, indices in arrays. Negative indices count from the end."""
+    """Return the step for `.name`, `[2]` or `["a", "b"]`. Negative indexes count from the end."""
 
-    def step(matches: list[JsonMatch], run: PathEvaluation) -> list[JsonMatch]:
-        found = []
+    def step(matches: list[JsonMatch], evaluation: PathEvaluation) -> list[JsonMatch]:
+        results = []
         for match in matches:
             value = match.value
             kind = type(value)
             for key in keys:
                 if type(key) is str:
                     if kind is dict and key in value:
-                        found.append(JsonMatch(value[key], key, match))
+                        results.append(JsonMatch(value[key], key, match))
                 elif kind is list:
                     index = _clamp_index(key, len(value))  # type: ignore[arg-type]
                     if index < len(value):
-                        found.append(JsonMatch(value[index], index, match))
-        return found
+                        results.append(JsonMatch(value[index], index, match))
+        return results
 
     return step
 
 
 def _clamp_index(number: int, count: int) -> int:
-    """An index from the start, at most `count`; what lies before the first element is the first."""
+    """Convert the possibly negative index `number` to one between 0 and the array length `count`, inclusive."""
     return min(number, count) if number >= 0 else max(0, count + number)
 
 
 def make_slice_step(start: int | None, stop: int | None, stride: int) -> Step:
-    """`[1:3]`, `[:-1]`, `[::2]`: elements of arrays."""
+    """Return the step for an array slice such as `[1:3]`, `[:-1]` or `[::2]`."""
 
-    def step(matches: list[JsonMatch], run: PathEvaluation) -> list[JsonMatch]:
-        found = []
+    def step(matches: list[JsonMatch], evaluation: PathEvaluation) -> list[JsonMatch]:
+        results = []
         for match in matches:
             value = match.value
             if type(value) is list:
                 count = len(value)
                 first = 0 if start is None else _clamp_index(start, count)
                 last = count if stop is None else _clamp_index(stop, count)
-                found += [JsonMatch(value[at], at, match) for at in range(first, last, stride)]
-        return found
+                results += [JsonMatch(value[index], index, match) for index in range(first, last, stride)]
+        return results
 
     return step
 
 
 def _iter_children(match: JsonMatch) -> Iterator[JsonMatch]:
+    """Yield a match for each member or element of the matched value."""
     value = match.value
     if type(value) is dict:
-        for name, part in value.items():
-            yield JsonMatch(part, name, match)
+        for name, child in value.items():
+            yield JsonMatch(child, name, match)
     elif type(value) is list:
-        for at, part in enumerate(value):
-            yield JsonMatch(part, at, match)
+        for index, child in enumerate(value):
+            yield JsonMatch(child, index, match)
 
 
-def select_children(matches: list[JsonMatch], run: PathEvaluation) -> list[JsonMatch]:
-    """`*`: all members and elements."""
-    found: list[JsonMatch] = []
+def select_children(matches: list[JsonMatch], evaluation: PathEvaluation) -> list[JsonMatch]:
+    """Apply the `*` step: return all members and elements of `matches`."""
+    results: list[JsonMatch] = []
     for match in matches:
         if type(match.value) in _CONTAINERS:
-            run.count_visits(len(match.value))
-            found += _iter_children(match)
-    return found
+            evaluation.count_visits(len(match.value))
+            results += _iter_children(match)
+    return results
 
 
-def select_descendants(matches: list[JsonMatch], run: PathEvaluation) -> list[JsonMatch]:
-    """`..`: each value and all arrays and objects below it, a container before what is in it."""
-    found = []
+def select_descendants(matches: list[JsonMatch], evaluation: PathEvaluation) -> list[JsonMatch]:
+    """Apply the `..` step: return each match and all arrays and objects below it, parents before children."""
+    results = []
     for match in matches:
-        waiting = [match]
-        while waiting:
-            at = waiting.pop()
-            found.append(at)
-            value = at.value
+        stack = [match]
+        while stack:
+            current = stack.pop()
+            results.append(current)
+            value = current.value
             if type(value) not in _CONTAINERS:
                 continue
-            run.count_visits(len(value))
+            evaluation.count_visits(len(value))
             pairs = value.items() if type(value) is dict else enumerate(value)
-            below = [JsonMatch(part, key, at) for key, part in pairs if type(part) in _CONTAINERS]
-            below.reverse()
-            waiting += below
-    return found
+            children = [JsonMatch(child, key, current) for key, child in pairs if type(child) in _CONTAINERS]
+            children.reverse()
+            stack += children
+    return results
 
 
 def make_filter_step(test: Predicate) -> Step:
-    """`[?(...)]`: members and elements that pass; of a value that has none, the value itself."""
+    """Return the step for `[?(...)]`, which selects the children that pass `test`. A scalar is tested itself."""
 
-    def step(matches: list[JsonMatch], run: PathEvaluation) -> list[JsonMatch]:
-        found = []
+    def step(matches: list[JsonMatch], evaluation: PathEvaluation) -> list[JsonMatch]:
+        results = []
         for match in matches:
             if type(match.value) in _CONTAINERS:
-                run.count_visits(len(match.value))
-                found += [part for part in _iter_children(match) if test(part.value, run)]
-            elif test(match.value, run):
-                found.append(match)
-        return found
+                evaluation.count_visits(len(match.value))
+                results += [child for child in _iter_children(match) if test(child.value, evaluation)]
+            elif test(match.value, evaluation):
+                results.append(match)
+        return results
 
     return step
 
@@ -303,65 +332,70 @@ def make_filter_step(test: Predicate) -> Step:
 
 
 def make_relative_term(steps: tuple[Step, ...]) -> Term:
-    """`@` and what follows it."""
+    """Return the filter term for `@` followed by `steps`: a path relative to the value being tested."""
     if not steps:
-        return lambda value, run: value
-    return lambda value, run: run.find_single(steps, value)
+        return lambda value, evaluation: value
+    return lambda value, evaluation: evaluation.find_single(steps, value)
 
 
 def make_absolute_term(steps: tuple[Step, ...]) -> Term:
-    """`$` and what follows it, in a filter."""
-    return lambda value, run: run.find_single_from_root(steps)
+    """Return the filter term for `$` followed by `steps`: a path from the document's root."""
+    return lambda value, evaluation: evaluation.find_single_from_root(steps)
 
 
 def make_literal_term(literal: Any) -> Term:
-    """A value written in the filter."""
-    return lambda value, run: literal
+    """Return a filter term that always evaluates to `literal`."""
+    return lambda value, evaluation: literal
 
 
 def make_exists_test(term: Term) -> Predicate:
-    """A term alone: it found one value, whatever that is."""
-    return lambda value, run: term(value, run) is not NOTHING
+    """Return the test for a term without an operator, which passes if `term` finds exactly one value."""
+    return lambda value, evaluation: term(value, evaluation) is not NOTHING
 
 
 def make_and_test(tests: list[Predicate]) -> Predicate:
-    """`&&`."""
-    return tests[0] if len(tests) == 1 else lambda value, run: all(test(value, run) for test in tests)
+    """Return the test for `&&`, which passes if all `tests` pass."""
+    return tests[0] if len(tests) == 1 else lambda value, evaluation: all(test(value, evaluation) for test in tests)
 
 
 def make_or_test(tests: list[Predicate]) -> Predicate:
-    """`||`."""
-    return tests[0] if len(tests) == 1 else lambda value, run: any(test(value, run) for test in tests)
+    """Return the test for `||`, which passes if any of `tests` passes."""
+    return tests[0] if len(tests) == 1 else lambda value, evaluation: any(test(value, evaluation) for test in tests)
 
 
 def make_not_test(test: Predicate) -> Predicate:
-    """`!`."""
-    return lambda value, run: not test(value, run)
+    """Return the test for `!`, which passes if `test` fails."""
+    return lambda value, evaluation: not test(value, evaluation)
 
 
-def _compare(one: Any, other: Any) -> int | None:
-    """-1, 0 or 1 for values that can be compared: two numbers, strings or booleans, or two nulls. None for others."""
-    kind, kind2 = type(one), type(other)
-    if kind is not kind2 and not (kind in (int, float) and kind2 in (int, float)):
+def _compare(left: Any, right: Any) -> int | None:
+    """Compare two numbers, strings, booleans or nulls, and return -1, 0 or 1. Return None for any other pair."""
+    left_type, right_type = type(left), type(right)
+    if left_type is not right_type and not (left_type in (int, float) and right_type in (int, float)):
         return None
-    if one is None:
+    if left is None:
         return 0
-    if kind not in (int, float, str, bool):
+    if left_type not in (int, float, str, bool):
         return None
-    return 1 if one > other else -1 if one < other else 0
+    return 1 if left > right else -1 if left < right else 0
 
 
-def is_loosely_equal(one: Any, other: Any) -> bool:
-    """`==`: numbers by value, containers by all that is in them."""
-    return _compare(one, other) == 0 or (type(one) in _CONTAINERS and is_equal(one, other))
+def is_loosely_equal(left: Any, right: Any) -> bool:
+    """Implement the filter operator `==`: numbers are compared by value (3 equals 3.0), and containers by their contents."""
+    return _compare(left, right) == 0 or (type(left) in _CONTAINERS and is_equal(left, right))
 
 
-def _is_in(one: Any, other: Any) -> bool:
-    return type(other) is list and any(is_loosely_equal(one, part) for part in other)
+def _is_in(left: Any, right: Any) -> bool:
+    """Implement the filter operator `in`: return whether `right` is an array that contains `left`."""
+    return type(right) is list and any(is_loosely_equal(left, child) for child in right)
 
 
 @lru_cache(maxsize=128)
 def _compile_regex(pattern: str) -> Any | None:
+    """Compile `pattern` with RE2. Return None if it is invalid.
+
+    Raises: MissingLibrary if RE2 is not installed.
+    """
     try:
         import re2
     except ImportError:
@@ -375,12 +409,15 @@ def _compile_regex(pattern: str) -> Any | None:
         return None
 
 
-def _matches_regex(one: Any, other: Any) -> bool:
-    """`=~`: whether a string has a part that fits. A pattern that is none fits nothing."""
-    if type(one) is not str or type(other) is not str:
+def _matches_regex(left: Any, right: Any) -> bool:
+    """Implement `=~`: return whether the string `left` contains a match of the pattern `right`.
+
+    An invalid pattern never matches.
+    """
+    if type(left) is not str or type(right) is not str:
         return False
-    expression = _compile_regex(other)
-    return expression is not None and expression.search(one) is not None
+    expression = _compile_regex(right)
+    return expression is not None and expression.search(left) is not None
 
 
 OPERATORS: dict[str, Callable[[Any, Any], bool]] = {
@@ -394,10 +431,10 @@ OPERATORS: dict[str, Callable[[Any, Any], bool]] = {
     "in": _is_in,
     "nin": lambda one, other: type(other) is list and not _is_in(one, other),
 }
-"""What stands between two terms. NOTHING is unequal to all and not to be compared."""
+"""The comparison operators of filters. `NOTHING` is unequal to everything and has no order."""
 
 
-def make_comparison_test(one: Term, operator: str, other: Term) -> Predicate:
-    """Two terms and what stands between them."""
+def make_comparison_test(left: Term, operator: str, right: Term) -> Predicate:
+    """Return a test that compares the values of two terms with `operator`."""
     compare = OPERATORS[operator]
-    return lambda value, run: compare(one(value, run), other(value, run))
+    return lambda value, evaluation: compare(left(value, evaluation), right(value, evaluation))

@@ -1,12 +1,12 @@
-"""The grammar of JSONPath: from a text to the steps of `node.types.json_path`. Loaded when the first path is met.
+"""The JSONPath parser, which turns text into the steps of `json_path.py`. It is imported on first use.
 
-path    = "$" step*
-step    = "." name | "." "*" | ".." (name | "*" | "[" choice "]") | ["."] "[" choice "]"
-choice  = "*" | slice | (index | string) ("," (index | string))* | "?" filter
-filter  = and ("||" and)*;  and = unary ("&&" unary)*;  unary = "!" unary | "(" filter ")" | term [operator term]
-term    = ("@" | "$") step* | number | string | true | false | null | array | object
+    path    = "$" step*
+    step    = "." name | "." "*" | ".." (name | "*" | "[" choice "]") | ["."] "[" choice "]"
+    choice  = "*" | slice | (index | string) ("," (index | string))* | "?" filter
+    filter  = and ("||" and)*;  and = unary ("&&" unary)*;  unary = "!" unary | "(" filter ")" | term [operator term]
+    term    = ("@" | "$") step* | number | string | true | false | null | array | object
 
-Spaces may stand between any two of these.
+Spaces are allowed between any two tokens.
 """
 
 from __future__ import annotations
@@ -27,11 +27,11 @@ _ESCAPED = re.compile(r"\\([\\'\"])")
 _STRINGS = {'"': re.compile(r'"((?:[^"\\]|\\.)*)"', re.DOTALL), "'": re.compile(r"'((?:[^'\\]|\\.)*)'", re.DOTALL)}
 
 _NESTING_MAX = 64
-"""How deep parentheses, filters in filters and literals may nest."""
+"""The maximum nesting of parentheses, filters and literals."""
 
 
 class JsonPathParser:
-    """Reads one path. Every method reads from `at` on, and raises PathError."""
+    """A recursive-descent parser for one path. Its methods read from `position` and raise PathError on a syntax error."""
 
     def __init__(self, text: str) -> None:
         self.text = text
@@ -39,57 +39,63 @@ class JsonPathParser:
         self._nesting = 0
 
     def parse(self) -> CompiledPath:
-        """The whole text as a path."""
+        """Parse the whole text and return the compiled path."""
         self._expect("$")
         steps, fixed = self._parse_steps()
         if self.position < len(self.text):
             self._fail("a step")
         return CompiledPath(steps, fixed)
 
-    # Reading ----------------------------------------------------------------------------------------------------------
+    # Tokens -----------------------------------------------------------------------------------------------------------
 
     def _fail(self, expected: str) -> NoReturn:
-        at, text = self.position, self.text
-        shown = f"{text} <<<<----" if at >= len(text) else f"{text[:at]} ---->>>> {text[at:]}"
-        raise PathError(f'Error occurred on position {at}, "{shown}", expected {expected}.')
+        """Raise a PathError in RedisJSON's format that marks the current position and says what was `expected`."""
+        pos, text = self.position, self.text
+        marked = f"{text} <<<<----" if pos >= len(text) else f"{text[:pos]} ---->>>> {text[pos:]}"
+        raise PathError(f'Error occurred on position {pos}, "{marked}", expected {expected}.')
 
     def _peek(self) -> str:
-        """The next character behind spaces; "" at the end."""
-        text, at = self.text, self.position
-        while text[at : at + 1] == " ":
-            at += 1
-        self.position = at
-        return text[at : at + 1]
+        """Skip spaces and return the next character without consuming it, or "" at the end."""
+        text, pos = self.text, self.position
+        while text[pos : pos + 1] == " ":
+            pos += 1
+        self.position = pos
+        return text[pos : pos + 1]
 
-    def _accept(self, word: str) -> bool:
-        """Whether `word` comes next; it is read then."""
+    def _accept(self, token: str) -> bool:
+        """Consume `token` if it comes next, and return whether it did."""
         self._peek()
-        if not self.text.startswith(word, self.position):
+        if not self.text.startswith(token, self.position):
             return False
-        self.position += len(word)
+        self.position += len(token)
         return True
 
-    def _expect(self, word: str) -> None:
-        if not self._accept(word):
-            self._fail(f"'{word}'")
+    def _expect(self, token: str) -> None:
+        """Consume `token`, or raise PathError if something else comes next."""
+        if not self._accept(token):
+            self._fail(f"'{token}'")
 
     def _read_token(self, pattern: re.Pattern[str], expected: str) -> str:
+        """Consume and return the text that matches `pattern`, or raise a PathError that says what was `expected`."""
         self._peek()
-        found = pattern.match(self.text, self.position)
-        if found is None:
+        match = pattern.match(self.text, self.position)
+        if match is None:
             self._fail(expected)
-        self.position = found.end()
-        return found.group()
+        self.position = match.end()
+        return match.group()
 
-    def _adjust_nesting(self, by: int) -> None:
-        self._nesting += by
+    def _adjust_nesting(self, delta: int) -> None:
+        """Add `delta` to the nesting depth, and raise PathError if it exceeds the limit."""
+        self._nesting += delta
         if self._nesting > _NESTING_MAX:
             self._fail("less nesting")
 
     # Steps ------------------------------------------------------------------------------------------------------------
 
     def _parse_steps(self) -> tuple[tuple[Step, ...], tuple[str | int, ...] | None]:
-        """All steps that come next, and the keys that they are if each is one key."""
+        """Parse all following steps. Return them, and their keys if every step is a single name or index
+        (otherwise None).
+        """
         steps: list[Step] = []
         fixed: list[str | int] | None = []
         while True:
@@ -111,13 +117,14 @@ class JsonPathParser:
                 fixed += keys
 
     def _parse_name_step(self) -> tuple[Step, tuple[str | int, ...] | None]:
+        """Parse the name or `*` after a dot. Return the step and its keys (None for `*`)."""
         if self._accept("*"):
             return json_path.select_children, None
         keys = (self._read_token(_NAME, "a name, '*' or '['"),)
         return json_path.make_keys_step(keys), keys
 
     def _parse_bracket_step(self) -> tuple[Step, tuple[str | int, ...] | None]:
-        """What stands in brackets, the first of them read, and the second."""
+        """Parse a bracketed step, from after its `[` through its `]`. Return the step and its keys, if it selects by key."""
         keys: tuple[str | int, ...] | None = None
         step: Step
         if self._accept("*"):
@@ -133,21 +140,22 @@ class JsonPathParser:
             if type(first) is int and self._peek() == ":":
                 step = self._parse_slice(first)
             else:
-                found = [first]
+                parsed_keys = [first]
                 while self._accept(","):
-                    found.append(self._parse_key())
-                keys = tuple(found)
+                    parsed_keys.append(self._parse_key())
+                keys = tuple(parsed_keys)
                 step = json_path.make_keys_step(keys)
         self._expect("]")
         return step, keys
 
     def _parse_key(self) -> str | int:
+        """Parse a quoted member name or an array index."""
         if self._peek() in _STRINGS:
             return self._parse_string()
         return int(self._read_token(_INTEGER, "an index, a slice, a quoted name, '*' or '?'"))
 
     def _parse_slice(self, start: int | None) -> Step:
-        """The rest of a slice, from its first colon on."""
+        """Parse the rest of an array slice from its first colon. `start` is the index before the colon, if there was one."""
         self._expect(":")
         stop = None if self._peek() in (":", "]") else int(self._read_token(_INTEGER, "an index"))
         stride = 1
@@ -162,18 +170,21 @@ class JsonPathParser:
     # Filters ----------------------------------------------------------------------------------------------------------
 
     def _parse_filter(self) -> Predicate:
+        """Parse a filter expression: one or more conjunctions joined by `||`."""
         tests = [self._parse_conjunction()]
         while self._accept("||"):
             tests.append(self._parse_conjunction())
         return json_path.make_or_test(tests)
 
     def _parse_conjunction(self) -> Predicate:
+        """Parse one or more unary expressions joined by `&&`."""
         tests = [self._parse_unary()]
         while self._accept("&&"):
             tests.append(self._parse_unary())
         return json_path.make_and_test(tests)
 
     def _parse_unary(self) -> Predicate:
+        """Parse a negation, a parenthesized filter or a comparison."""
         self._adjust_nesting(1)
         if self._accept("!"):
             test = json_path.make_not_test(self._parse_unary())
@@ -186,15 +197,17 @@ class JsonPathParser:
         return test
 
     def _parse_comparison(self) -> Predicate:
+        """Parse two terms with an operator between them, or a single term as an existence test."""
         term = self._parse_term()
         self._peek()
-        found = _OPERATOR.match(self.text, self.position)
-        if found is None:
+        match = _OPERATOR.match(self.text, self.position)
+        if match is None:
             return json_path.make_exists_test(term)
-        self.position = found.end()
-        return json_path.make_comparison_test(term, found.group(), self._parse_term())
+        self.position = match.end()
+        return json_path.make_comparison_test(term, match.group(), self._parse_term())
 
     def _parse_term(self) -> Term:
+        """Parse a filter operand: a path that starts with `@` or `$`, or a literal."""
         if self._accept("@"):
             return json_path.make_relative_term(self._parse_steps()[0])
         if self._accept("$"):
@@ -202,7 +215,7 @@ class JsonPathParser:
         return json_path.make_literal_term(self._parse_literal())
 
     def _parse_literal(self) -> Any:
-        """A JSON value, its strings in either kind of quotes."""
+        """Parse a JSON literal, whose strings may use single or double quotes."""
         start = self._peek()
         if start in _STRINGS:
             return self._parse_string()
@@ -216,34 +229,36 @@ class JsonPathParser:
         return float(text) if set(text) & set(".eE") or len(text) > 19 else int(text)
 
     def _parse_array(self) -> list[Any]:
+        """Parse an array literal."""
         self._expect("[")
         self._adjust_nesting(1)
-        found: list[Any] = []
+        elements: list[Any] = []
         while self._peek() != "]":
-            if found:
+            if elements:
                 self._expect(",")
-            found.append(self._parse_literal())
+            elements.append(self._parse_literal())
         self._expect("]")
         self._adjust_nesting(-1)
-        return found
+        return elements
 
     def _parse_object(self) -> dict[str, Any]:
+        """Parse an object literal."""
         self._expect("{")
         self._adjust_nesting(1)
-        found: dict[str, Any] = {}
+        members: dict[str, Any] = {}
         while self._peek() != "}":
-            if found:
+            if members:
                 self._expect(",")
             if self._peek() not in _STRINGS:
                 self._fail("a quoted name")
             name = self._parse_string()
             self._expect(":")
-            found[name] = self._parse_literal()
+            members[name] = self._parse_literal()
         self._expect("}")
         self._adjust_nesting(-1)
-        return found
+        return members
 
     def _parse_string(self) -> str:
-        """A quoted string. A backslash stands before a quote or a backslash; before anything else it is itself."""
+        """Parse a quoted string. A backslash escapes a quote or a backslash, and is literal before anything else."""
         quoted = self._read_token(_STRINGS[self._peek()], "the end of a string")
         return _ESCAPED.sub(r"\1", quoted[1:-1])

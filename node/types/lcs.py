@@ -1,8 +1,8 @@
-"""The longest common subsequence of two strings, bit-parallel: a row of the table is one Python integer.
+"""The longest common subsequence of two strings, computed bit-parallel with one Python integer per table row.
 
-Row i of Redis's table grows by 0 or 1 from each column to the next; the integer holds where it does not (Hyyro's bit
-vector). That makes the table N * M / 8 bytes and its filling N additions of M bits, where a plain loop in Python would
-hold up the node for minutes at sizes that Redis takes.
+Each row of Redis's dynamic-programming table increases by 0 or 1 from one column to the next. The integer has a bit set
+where it does not increase (Hyyro's bit vector). The table therefore takes N * M / 8 bytes and N additions of M bits. A
+plain Python loop would block the node for minutes at the sizes that Redis accepts.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from typing import NamedTuple
 
 
 class LcsMatch(NamedTuple):
-    """One run of equal bytes: first and last positions in either string."""
+    """One run of matching bytes: its first and last positions in each string."""
 
     first_start: int
     first_end: int
@@ -25,7 +25,7 @@ class LcsMatch(NamedTuple):
 
 
 def compute_length(first: bytes, second: bytes) -> int:
-    """How long the longest common subsequence is."""
+    """Return the length of the longest common subsequence of `first` and `second`."""
     if len(first) > len(second):
         first, second = second, first
     flat = (1 << len(second)) - 1
@@ -35,17 +35,17 @@ def compute_length(first: bytes, second: bytes) -> int:
 
 
 def find_subsequence(first: bytes, second: bytes) -> tuple[bytes, list[LcsMatch]]:
-    """The subsequence that Redis finds among the longest ones, and its runs from the last to the first."""
+    """Return the same longest common subsequence that Redis chooses, and its matching runs from last to first."""
     rows = list(_iter_rows(first, second))
     width = len(second) // 8 + 1
-    found = bytearray()
+    subsequence = bytearray()
     matches: list[LcsMatch] = []
     run: list[int] | None = None
     i, j = len(first), len(second)
     row = rows[i - 1].to_bytes(width, "little") if i and j else b""
     while i and j:
         if first[i - 1] == second[j - 1]:
-            found.append(first[i - 1])
+            subsequence.append(first[i - 1])
             i -= 1
             j -= 1
             if run is None:
@@ -57,7 +57,7 @@ def find_subsequence(first: bytes, second: bytes) -> tuple[bytes, list[LcsMatch]
             if run is not None:
                 matches.append(LcsMatch(*run))
                 run = None
-            # Redis goes up where the row above is longer than this row one column back: where this row grows here.
+            # Redis moves up if the cell above is greater than the cell to the left, which is where this row increases.
             moved = not row[(j - 1) >> 3] >> ((j - 1) & 7) & 1
             if moved:
                 i -= 1
@@ -67,20 +67,20 @@ def find_subsequence(first: bytes, second: bytes) -> tuple[bytes, list[LcsMatch]
             row = rows[i - 1].to_bytes(width, "little")
     if run is not None:
         matches.append(LcsMatch(*run))
-    found.reverse()
-    return bytes(found), matches
+    subsequence.reverse()
+    return bytes(subsequence), matches
 
 
 def _iter_rows(first: bytes, second: bytes) -> Iterator[int]:
-    """One row after each byte of `first`: bit j is 0 where the subsequence grows with byte j of `second`."""
+    """Yield the table row for each byte of `first`. Bit j is 0 if the subsequence length increases at byte j of `second`."""
     backwards = second[::-1]
     mask = (1 << len(second)) - 1
-    places: dict[int, int] = {}
+    positions: dict[int, int] = {}
     for byte in set(first):
         digits = bytes(49 if other == byte else 48 for other in range(256))
-        places[byte] = int(backwards.translate(digits) or b"0", 2)
+        positions[byte] = int(backwards.translate(digits) or b"0", 2)
     row = mask
     for byte in first:
-        both = row & places[byte]
+        both = row & positions[byte]
         row = ((row + both) | (row - both)) & mask
         yield row

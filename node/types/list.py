@@ -1,13 +1,13 @@
-"""Lists: elements are bytes, in blocks that are the nodes of Redis's quicklist, or packed while they are few.
+"""The list type: bytes elements, stored packed while they are few and otherwise in blocks like Redis's quicklist nodes.
 
-A list that Redis would hold as one listpack is packed: a zero byte, then each element with a zero byte behind it, in
-one bytes object (a Python object for each element would take three times that). A list with a zero byte in an element,
-or above some kilobytes, is one block. Everything longer is a list of blocks: both ends change in O(1), a place in the
-middle is found by bisection over the blocks, and what is inserted or removed there moves one block. Blocks that are not
-near an end are sealed, all but the one that was changed last.
+A list that Redis would store as one listpack is packed into one bytes object: a zero byte, then each element followed
+by a zero byte. A Python object per element would take three times as much. If an element contains a zero byte, or the
+list exceeds a few kilobytes, it is a single block instead. A longer list is a list of blocks: both ends change in O(1),
+an index in the middle is found by binary search over the blocks, and an insertion or removal there shifts only one
+block. Blocks away from the ends are sealed, except the one that was modified last.
 
-Where blocks begin and end, and when a list is a listpack or a quicklist, follows `quicklist.c` and `t_list.c` of Redis
-7.2, so that OBJECT ENCODING is the same and the bytes of DUMP are.
+Block boundaries and the conversions between listpack and quicklist follow Redis 7.2's `quicklist.c` and `t_list.c`, so
+OBJECT ENCODING and the bytes of DUMP are the same as in Redis.
 """
 
 from __future__ import annotations
@@ -36,15 +36,19 @@ from hashslot.node.types.list_blocks import (
 
 _EMPTY_PACK = b"\0"
 OPEN_END_BLOCKS = 2
-"""How many blocks stay open at either end: so none is sealed and opened again by pushing and popping around its edge."""
+"""The number of blocks that stay open at each end, so that pushing and popping across a block boundary does not seal
+and unseal a block each time.
+"""
 
 
 class List:
-    """The value of a list key; never empty while the key exists.
+    """The value of a list key. It is never empty while the key exists.
 
-    fill: None for a listpack; for a quicklist the setting when it was made, which its nodes go by. packed: the elements
-    of a small listpack; None when they are in `blocks`. size: of a listpack, its bytes. loaded: it comes from a file
-    and is to be put in the form that the settings ask for before it changes.
+    Attributes:
+        fill: None for a listpack. For a quicklist, the `list-max-listpack-size` at its creation, which limits its nodes.
+        packed: the elements of a small listpack, or None if they are in `blocks`.
+        size: the size in bytes of a listpack.
+        loaded: whether it was loaded from a file and needs `normalize_encoding` before it is modified.
     """
 
     __slots__ = ("_block_ends", "_open_inner_block", "_version_token", "blocks", "count", "fill", "loaded", "packed", "size")
@@ -58,24 +62,26 @@ class List:
         self.loaded = False
         self._block_ends: list[int] | None = None
         self._open_inner_block: ListBlock | None = None
-        """The block away from the ends that was opened last."""
+        """The block away from the ends that was unsealed last."""
         self._version_token: bytes | None = None
 
     @staticmethod
     def from_nodes(nodes: list[ListBlock], *, stays_quicklist: bool = False) -> List:
-        """A list as loaded from a file: its nodes, none of them empty. One node is a listpack, where that may be."""
-        made = List()
-        made.count = sum(map(len, nodes))
-        made.loaded = True
-        made.packed = None
-        made.blocks = nodes
+        """Build a list from the non-empty `nodes` of an RDB file. A single node becomes a listpack unless
+        `stays_quicklist`.
+        """
+        result = List()
+        result.count = sum(map(len, nodes))
+        result.loaded = True
+        result.packed = None
+        result.blocks = nodes
         for node in nodes[OPEN_END_BLOCKS:-OPEN_END_BLOCKS]:
             node.seal()
         if len(nodes) == 1 and nodes[0].size != PLAIN and not stays_quicklist:
-            made._convert_to_listpack()
+            result._convert_to_listpack()
         else:
-            made.fill = -2
-        return made
+            result.fill = -2
+        return result
 
     def __len__(self) -> int:
         return self.count
@@ -84,7 +90,7 @@ class List:
         return iter(self.elements()) if self.packed is not None else chain.from_iterable(self.blocks)
 
     def get_version_token(self) -> bytes:
-        """An object that is the same for as long as the elements are."""
+        """Return an object whose identity stays the same until the elements change, for validating cached replies."""
         if self.packed is not None:
             return self.packed
         if self._version_token is None:
@@ -92,35 +98,35 @@ class List:
         return self._version_token
 
     def elements(self) -> list[bytes]:
-        """All elements from head to tail, in a list of the caller's own."""
+        """Return a new list of all elements, from head to tail."""
         packed = self.packed
         if packed is None:
             return list(chain.from_iterable(self.blocks))
         return packed[1:-1].split(b"\0") if self.count else []
 
     def nodes(self) -> list[ListBlock]:
-        """The nodes that Redis would have. Not to be changed."""
+        """Return the list as Redis's quicklist nodes. The caller must not modify them."""
         return [ListBlock(self.elements(), self.size)] if self.packed is not None else self.blocks
 
     def copy(self) -> List:
-        """An equal list that shares nothing with this one."""
-        twin = List()
-        twin.packed, twin.count, twin.size = self.packed, self.count, self.size
-        twin.fill, twin.loaded = self.fill, self.loaded
+        """Return an independent copy."""
+        clone = List()
+        clone.packed, clone.count, clone.size = self.packed, self.count, self.size
+        clone.fill, clone.loaded = self.fill, self.loaded
         if self.packed is None:
-            twin.blocks = [block.copy() for block in self.blocks]
-        return twin
+            clone.blocks = [block.copy() for block in self.blocks]
+        return clone
 
     # Encoding -----------------------------------------------------------------------------------------------------
 
     def encoding(self, limits: ListLimits) -> str:
-        """What OBJECT ENCODING calls it."""
+        """Return the name that OBJECT ENCODING reports."""
         if self.loaded:
             self.normalize_encoding(limits)
         return "listpack" if self.fill is None else "quicklist"
 
     def normalize_encoding(self, limits: ListLimits) -> None:
-        """Bring a list as loaded into the form that Redis would have given it while loading."""
+        """Give a list that was loaded from a file the encoding that Redis would have chosen under `limits`."""
         self.loaded = False
         fill = limits.list_max_listpack_size
         if self.fill is not None:
@@ -129,7 +135,7 @@ class List:
             self._convert_to_quicklist(fill)
 
     def prepare_to_add(self, values: list[bytes], limits: ListLimits) -> None:
-        """These values are about to be added: become a quicklist first when a listpack would not hold them."""
+        """Convert a listpack to a quicklist if adding `values` would exceed `limits`. Call this before adding them."""
         if self.loaded:
             self.normalize_encoding(limits)
         if self.fill is None:
@@ -138,6 +144,7 @@ class List:
                 self._convert_to_quicklist(fill)
 
     def _convert_to_quicklist(self, fill: int) -> None:
+        """Convert a listpack to a quicklist whose nodes are limited by `fill` (`list-max-listpack-size`)."""
         if self.packed is not None:
             self.blocks = [ListBlock(self.elements(), self.size)] if self.count else []
             self.packed = self._version_token = None
@@ -146,6 +153,7 @@ class List:
         self.fill = fill
 
     def _convert_to_listpack(self) -> None:
+        """Convert a quicklist that has exactly one block to a listpack."""
         block = self.blocks[0]
         self.fill = None
         self.size = block.size
@@ -155,7 +163,10 @@ class List:
             self.blocks = _NO_BLOCKS
 
     def try_convert_to_listpack(self, limits: ListLimits) -> None:
-        """Something was removed: become a listpack when one node is left, of half the size that a listpack may have."""
+        """Convert to a listpack if a single node remains and it is within half of `limits`.
+
+        Call this after removing elements.
+        """
         if self.fill is None or len(self.blocks) != 1:
             return
         size_max, count_max = get_node_limits(limits.list_max_listpack_size)
@@ -163,23 +174,23 @@ class List:
             self._convert_to_listpack()
 
     def _edit_listpack(self) -> list[bytes]:
-        """The elements of a listpack, to be changed and given to `_keep`."""
+        """Return the elements of a listpack as a mutable list. Pass it to `_store_listpack` after modifying it."""
         return self.elements() if self.packed is not None else self.blocks[0].unseal()
 
-    def _store_listpack(self, elements: list[bytes], grown: int) -> None:
-        """Be a listpack of these elements, which take so many bytes more than the list did."""
+    def _store_listpack(self, elements: list[bytes], size_delta: int) -> None:
+        """Store `elements` as the listpack's contents. `size_delta` is the change in its size in bytes."""
         self.count = len(elements)
-        self.size += grown
+        self.size += size_delta
         self._version_token = None
         if self.packed is not None:
             self.packed = pack_elements(elements)
             if self.packed is None:
                 self.blocks = [ListBlock(elements, self.size)]
 
-    # Both ends ----------------------------------------------------------------------------------------------------
+    # Operations at the ends -------------------------------------------------------------------------------------------
 
     def push(self, values: list[bytes], head: bool, limits: ListLimits) -> None:
-        """Add values one after the other at the head or the tail. O(1) each."""
+        """Add `values` one by one at the head if `head` is true, otherwise at the tail. Takes O(1) each."""
         if self.fill is None or self.loaded:
             self.prepare_to_add(values, limits)
             if self.fill is None:
@@ -197,14 +208,14 @@ class List:
                 block = self._add_end_block(head)
                 items = block.items = []
             if head and not block.backwards:
-                items[:0] = (value,)  # half the time of `insert`
+                items[:0] = (value,)  # Twice as fast as `insert`.
             else:
                 items.append(value)
-            # the usual text, for which a call would cost more than all the rest
+            # Inlined for short non-numeric strings, where the call would cost more than everything else.
             block.size += size + 2 if size < 64 and value >= ABOVE_INTEGERS else compute_entry_size(value)
 
     def _add_end_block(self, head: bool) -> ListBlock:
-        """A new block at an end; one that is no longer near it is sealed."""
+        """Add and return an empty block at the head or the tail, and seal the block that is now far enough from that end."""
         block = ListBlock(size=LISTPACK_OVERHEAD, backwards=head)
         blocks = self.blocks
         blocks.insert(0 if head else len(blocks), block)
@@ -212,17 +223,18 @@ class List:
             blocks[OPEN_END_BLOCKS if head else -1 - OPEN_END_BLOCKS].seal()
         return block
 
-    def _unseal_block(self, at: int) -> list[bytes]:
-        """The elements of a block, to be changed; the one that was opened before it is sealed."""
-        block = self.blocks[at]
-        before = self._open_inner_block
-        if before is not block and OPEN_END_BLOCKS <= at < len(self.blocks) - OPEN_END_BLOCKS:
-            if before is not None:
-                before.seal()
+    def _unseal_block(self, block_index: int) -> list[bytes]:
+        """Return the mutable elements of the block at `block_index`, sealing the inner block that was unsealed before."""
+        block = self.blocks[block_index]
+        previous = self._open_inner_block
+        if previous is not block and OPEN_END_BLOCKS <= block_index < len(self.blocks) - OPEN_END_BLOCKS:
+            if previous is not None:
+                previous.seal()
             self._open_inner_block = block
         return block.unseal()
 
     def _push_to_listpack(self, values: list[bytes], head: bool) -> None:
+        """Add `values` one by one at the head or the tail of a list in the listpack encoding."""
         packed = self.packed
         self.count += len(values)
         self.size += compute_entry_size(values[0]) if len(values) == 1 else sum(map(compute_entry_size, values))
@@ -234,37 +246,40 @@ class List:
             else:
                 block += values
             return
-        for at, value in enumerate(values):
+        for index, value in enumerate(values):
             if b"\0" in value or len(packed) + len(value) >= PACKED_MAX:
-                done = packed[1:-1].split(b"\0") if len(packed) > 1 else []
-                rest = values[at:]
+                existing = packed[1:-1].split(b"\0") if len(packed) > 1 else []
+                rest = values[index:]
                 self.packed = None
-                self.blocks = [ListBlock(rest[::-1] + done if head else done + rest, self.size)]
+                self.blocks = [ListBlock(rest[::-1] + existing if head else existing + rest, self.size)]
                 return
             packed = b"\0%b%b" % (value, packed) if head else b"%b%b\0" % (packed, value)
         self.packed = packed
 
     def pop(self, head: bool, limits: ListLimits) -> bytes:
-        """Remove and return the first or the last element; `shrink` is the caller's to ask for afterwards. O(1)."""
+        """Remove and return the first element if `head` is true, otherwise the last. Takes O(1).
+
+        The caller must call `try_convert_to_listpack` afterwards.
+        """
         if self.loaded:
             self.normalize_encoding(limits)
         packed = self.packed
         self.count -= 1
         if packed is not None:
             if head:
-                at = packed.index(0, 1)
-                value = packed[1:at]
-                self.packed = packed[at:]
+                index = packed.index(0, 1)
+                value = packed[1:index]
+                self.packed = packed[index:]
             else:
-                at = packed.rindex(0, 0, -1)
-                value = packed[at + 1 : -1]
-                self.packed = packed[: at + 1]
+                index = packed.rindex(0, 0, -1)
+                value = packed[index + 1 : -1]
+                self.packed = packed[: index + 1]
             self.size -= compute_entry_size(value)
             return value
-        at = 0 if head else -1
-        block = self.blocks[at]
+        index = 0 if head else -1
+        block = self.blocks[index]
         items = block.items if block.items and (head or not block.backwards) else block.unseal()
-        value = items.pop(-1 if block.backwards else at)
+        value = items.pop(-1 if block.backwards else index)
         self._version_token = None
         size = len(value)
         size = size + 2 if size < 64 and value >= ABOVE_INTEGERS else compute_entry_size(value)
@@ -275,59 +290,61 @@ class List:
         if items:
             block.size -= size
         else:
-            del self.blocks[at]
+            del self.blocks[index]
         return value
 
     def pop_many(self, count: int, head: bool, limits: ListLimits) -> list[bytes]:
-        """Remove up to `count` elements at one end. Returns them in the order in which they left."""
+        """Remove up to `count` elements from the head or the tail, and return them in the order in which
+        they were popped.
+        """
         if self.loaded:
             self.normalize_encoding(limits)
         count = min(count, self.count)
-        taken = self.range(0, count - 1) if head else self.range(self.count - count, self.count - 1)[::-1]
+        popped = self.range(0, count - 1) if head else self.range(self.count - count, self.count - 1)[::-1]
         self._remove_from_end(count, head)
         self.try_convert_to_listpack(limits)
-        return taken
+        return popped
 
-    def trim(self, before: int, behind: int, limits: ListLimits) -> None:
-        """Remove so many elements at the head and so many at the tail; not more than there are."""
+    def trim(self, from_head: int, from_tail: int, limits: ListLimits) -> None:
+        """Remove `from_head` elements at the head and `from_tail` at the tail. The list must have at least that many."""
         if self.loaded:
             self.normalize_encoding(limits)
-        self._remove_from_end(before, True)
-        self._remove_from_end(behind, False)
+        self._remove_from_end(from_head, True)
+        self._remove_from_end(from_tail, False)
         self.try_convert_to_listpack(limits)
 
     def _remove_from_end(self, count: int, head: bool) -> None:
-        """Remove `count` elements at one end."""
+        """Remove `count` elements from the head if `head` is true, otherwise from the tail."""
         if not count:
             return
         if self.fill is None:
             elements = self._edit_listpack()
-            part = slice(0, count) if head else slice(len(elements) - count, None)
-            shrunk = sum(map(compute_entry_size, elements[part]))
-            del elements[part]
-            self._store_listpack(elements, -shrunk)
+            span = slice(0, count) if head else slice(len(elements) - count, None)
+            removed_bytes = sum(map(compute_entry_size, elements[span]))
+            del elements[span]
+            self._store_listpack(elements, -removed_bytes)
             return
         self._block_ends = self._version_token = None
         self.count -= count
         blocks = self.blocks
-        whole = 0
-        while count and len(blocks[whole if head else -1 - whole]) <= count:
-            count -= len(blocks[whole if head else -1 - whole])
-            whole += 1
-            if whole == len(blocks):
+        whole_blocks = 0
+        while count and len(blocks[whole_blocks if head else -1 - whole_blocks]) <= count:
+            count -= len(blocks[whole_blocks if head else -1 - whole_blocks])
+            whole_blocks += 1
+            if whole_blocks == len(blocks):
                 break
-        del blocks[slice(0, whole) if head else slice(len(blocks) - whole, None)]
+        del blocks[slice(0, whole_blocks) if head else slice(len(blocks) - whole_blocks, None)]
         if count:
             block = blocks[0 if head else -1]
             items = block.unseal()
-            part = slice(0, count) if head else slice(len(items) - count, None)
-            block.size -= sum(map(compute_entry_size, items[part]))
-            del items[part]
+            span = slice(0, count) if head else slice(len(items) - count, None)
+            block.size -= sum(map(compute_entry_size, items[span]))
+            del items[span]
 
-    # Anywhere -----------------------------------------------------------------------------------------------------
+    # Operations at any index ------------------------------------------------------------------------------------------
 
     def _locate(self, index: int) -> tuple[int, int]:
-        """The block of the element at `index` (0 to count - 1), and its place in it."""
+        """Return the block index and the offset in that block of the element at `index` (0 to count - 1)."""
         blocks = self.blocks
         if index < len(blocks[0]):
             return 0, index
@@ -337,56 +354,59 @@ class List:
         ends = self._block_ends
         if ends is None:
             ends = self._block_ends = list(accumulate(map(len, blocks)))
-        at = bisect_right(ends, index)
-        return at, index - ends[at - 1]
+        block_index = bisect_right(ends, index)
+        return block_index, index - ends[block_index - 1]
 
     def get_element(self, index: int) -> bytes:
-        """The element at `index`, 0 to count - 1."""
+        """Return the element at `index` (0 to count - 1)."""
         if self.packed is not None:
             return self.range(index, index)[0]
-        at, offset = self._locate(index)
-        block = self.blocks[at]
+        block_index, offset = self._locate(index)
+        block = self.blocks[block_index]
         return block.get_slice(offset, offset + 1)[0]
 
     def range(self, start: int, stop: int) -> list[bytes]:
-        """The elements from `start` to `stop`, both included and in 0 to count - 1; [] when stop is before start."""
+        """Return the elements from index `start` to `stop` inclusive (both 0 to count - 1), or [] if `stop` < `start`."""
         if stop < start:
             return []
         packed = self.packed
         if packed is not None:
             return slice_packed(packed, self.count, start, stop + 1)
-        at, offset = self._locate(start)
+        block_index, offset = self._locate(start)
         blocks = self.blocks
         wanted = stop + 1 - start
-        found = blocks[at].get_slice(offset, offset + wanted)
-        while len(found) < wanted:
-            at += 1
-            block = blocks[at]
-            missing = wanted - len(found)
-            found += block.elements() if len(block) <= missing else block.get_slice(0, missing)
-        return found
+        elements = blocks[block_index].get_slice(offset, offset + wanted)
+        while len(elements) < wanted:
+            block_index += 1
+            block = blocks[block_index]
+            missing = wanted - len(elements)
+            elements += block.elements() if len(block) <= missing else block.get_slice(0, missing)
+        return elements
 
     def replace(self, index: int, value: bytes, limits: ListLimits) -> None:
-        """Put `value` in place of the element at `index`, 0 to count - 1. `grow` was asked before."""
+        """Replace the element at `index` (0 to count - 1) with `value`. Call `prepare_to_add` first."""
         if self.fill is None:
             elements = self._edit_listpack()
-            grown = compute_entry_size(value) - compute_entry_size(elements[index])
+            size_delta = compute_entry_size(value) - compute_entry_size(elements[index])
             elements[index] = value
-            self._store_listpack(elements, grown)
+            self._store_listpack(elements, size_delta)
             return
         self._version_token = None
-        at, offset = self._locate(index)
-        block = self.blocks[at]
+        block_index, offset = self._locate(index)
+        block = self.blocks[block_index]
         if block.size == PLAIN:
-            self.blocks[at] = ListBlock([value])
+            self.blocks[block_index] = ListBlock([value])
         else:
-            items = self._unseal_block(at)
+            items = self._unseal_block(block_index)
             block.size += compute_entry_size(value) - compute_entry_size(items[offset])
             items[offset] = value
         self.try_convert_to_listpack(limits)
 
     def insert(self, pivot: bytes, value: bytes, after: bool) -> bool:
-        """Put `value` beside the first `pivot`; False when there is none. `grow` was asked before. O(N)."""
+        """Insert `value` before or `after` the first occurrence of `pivot`. Return False if there is none. Takes O(N).
+
+        Call `prepare_to_add` first.
+        """
         if self.fill is None:
             elements = self._edit_listpack()
             if pivot not in elements:
@@ -394,18 +414,21 @@ class List:
             elements.insert(elements.index(pivot) + after, value)
             self._store_listpack(elements, compute_entry_size(value))
             return True
-        for at, block in enumerate(self.blocks):
+        for block_index, block in enumerate(self.blocks):
             if pivot in block:
                 self.count += 1
                 self._block_ends = self._version_token = None
-                self._insert_at(at, self._unseal_block(at).index(pivot), value, after)
+                self._insert_at(block_index, self._unseal_block(block_index).index(pivot), value, after)
                 return True
         return False
 
-    def _insert_at(self, at: int, offset: int, value: bytes, after: bool) -> None:
-        """Insert beside a place in a block: `_quicklistInsert`."""
+    def _insert_at(self, block_index: int, offset: int, value: bytes, after: bool) -> None:
+        """Insert `value` before or `after` the element at `offset` in a block, splitting the block if it is full.
+
+        This follows Redis's `_quicklistInsert`.
+        """
         blocks = self.blocks
-        block = blocks[at]
+        block = blocks[block_index]
         items = block.unseal()
         fill = self.fill
         assert fill is not None
@@ -415,23 +438,25 @@ class List:
             block.size += size
             return
         at_edge = offset == (len(block) - 1 if after else 0)
-        beside = at + 1 if after else at - 1
-        if at_edge and 0 <= beside < len(blocks) and blocks[beside].can_insert(value, fill):
-            self._unseal_block(beside).insert(0 if after else len(blocks[beside]), value)
-            blocks[beside].size += size
+        neighbour = block_index + 1 if after else block_index - 1
+        if at_edge and 0 <= neighbour < len(blocks) and blocks[neighbour].can_insert(value, fill):
+            self._unseal_block(neighbour).insert(0 if after else len(blocks[neighbour]), value)
+            blocks[neighbour].size += size
         elif at_edge:
-            blocks.insert(at + after, ListBlock([value]))
+            blocks.insert(block_index + after, ListBlock([value]))
         else:
-            part = slice(offset + 1, None) if after else slice(0, offset)
-            moved = items[part]
-            del items[part]
-            made = ListBlock([value, *moved] if after else [*moved, value])
-            block.size -= made.size - size - LISTPACK_OVERHEAD
-            blocks.insert(at + after, made)
-            self._merge_around(at if after else at + 1)
+            span = slice(offset + 1, None) if after else slice(0, offset)
+            moved = items[span]
+            del items[span]
+            new_block = ListBlock([value, *moved] if after else [*moved, value])
+            block.size -= new_block.size - size - LISTPACK_OVERHEAD
+            blocks.insert(block_index + after, new_block)
+            self._merge_around(block_index if after else block_index + 1)
 
     def _merge_around(self, center: int) -> None:
-        """Merge neighbours that fit one node, in the order of `_quicklistMergeNodes`."""
+        """Merge the blocks around index `center` where they fit in one node, in the order of Redis's
+        `_quicklistMergeNodes`.
+        """
         if center >= 2 and self._merge(center - 2):
             center -= 1
         self._merge(center + 1)
@@ -439,62 +464,70 @@ class List:
             center -= 1
         self._merge(center)
 
-    def _merge(self, at: int) -> bool:
-        """Merge the blocks at `at` and behind it, if they are there and fit one node."""
+    def _merge(self, block_index: int) -> bool:
+        """Merge the block at `block_index` with the next one if both exist and fit in one node.
+
+        Return whether they were merged.
+        """
         blocks = self.blocks
         assert self.fill is not None
-        if at + 1 >= len(blocks):
+        if block_index + 1 >= len(blocks):
             return False
-        one, other = blocks[at], blocks[at + 1]
-        size = one.size + other.size - LISTPACK_OVERHEAD
-        if PLAIN in (one.size, other.size) or exceeds_node_limit(self.fill, size, len(one) + len(other)):
+        first, second = blocks[block_index], blocks[block_index + 1]
+        size = first.size + second.size - LISTPACK_OVERHEAD
+        if PLAIN in (first.size, second.size) or exceeds_node_limit(self.fill, size, len(first) + len(second)):
             return False
-        self._unseal_block(at).extend(other.elements())
-        one.size = size
-        del blocks[at + 1]
+        self._unseal_block(block_index).extend(second.elements())
+        first.size = size
+        del blocks[block_index + 1]
         return True
 
     def remove(self, value: bytes, count: int, limits: ListLimits) -> int:
-        """Remove elements that are `value`: `count` from the head, -count from the tail, all for 0. How many went."""
+        """Remove occurrences of `value` and return how many were removed (LREM).
+
+        A positive `count` removes that many from the head, a negative one from the tail, and 0 removes all.
+        """
         if self.loaded:
             self.normalize_encoding(limits)
-        left = abs(count) or self.count
+        limit = abs(count) or self.count
         size = compute_entry_size(value)
-        gone = 0
+        removed_count = 0
         if self.fill is None:
             elements = self._edit_listpack()
             if value in elements:
-                gone = remove_matches(elements, value, left, count < 0)
-                self._store_listpack(elements, -gone * size)
-            return gone
-        places = range(len(self.blocks) - 1, -1, -1) if count < 0 else range(len(self.blocks))
-        for at in places:
-            block = self.blocks[at]
+                removed_count = remove_matches(elements, value, limit, count < 0)
+                self._store_listpack(elements, -removed_count * size)
+            return removed_count
+        block_indexes = range(len(self.blocks) - 1, -1, -1) if count < 0 else range(len(self.blocks))
+        for block_index in block_indexes:
+            block = self.blocks[block_index]
             if value in block:
-                removed = remove_matches(self._unseal_block(at), value, left - gone, count < 0)
+                removed = remove_matches(self._unseal_block(block_index), value, limit - removed_count, count < 0)
                 block.size -= removed * size
-                gone += removed
-                if gone == left:
+                removed_count += removed
+                if removed_count == limit:
                     break
-        if gone:
+        if removed_count:
             self.blocks[:] = [block for block in self.blocks if len(block)]
-            self.count -= gone
+            self.count -= removed_count
             self._block_ends = self._version_token = None
             self.try_convert_to_listpack(limits)
-        return gone
+        return removed_count
 
     def find_positions(self, value: bytes, rank: int, count: int, compared_max: int) -> list[int]:
-        """Indices of elements that are `value` (LPOS).
+        """Return the indexes at which `value` occurs (LPOS).
 
-        rank: 1 for the first match and those behind it, -1 for the last and those before it, never 0. count: so many
-        matches, 0 for all. compared_max: look at so many elements only, 0 for all.
+        Args:
+            rank: the match to start from: 1 for the first, -1 for the last (searching backwards). Never 0.
+            count: the maximum number of matches, or 0 for all.
+            compared_max: the maximum number of elements to compare, or 0 for all.
         """
         skipped = abs(rank) - 1
         limit = skipped + count if count else self.count
-        looked_at = min(compared_max or self.count, self.count)
-        found = list(islice(find_matches(self.nodes(), self.count, value, rank < 0, looked_at), limit))
-        return found[skipped:]
+        max_compared = min(compared_max or self.count, self.count)
+        indexes = list(islice(find_matches(self.nodes(), self.count, value, rank < 0, max_compared), limit))
+        return indexes[skipped:]
 
 
 _NO_BLOCKS: list[ListBlock] = []
-"""What `blocks` is while a list is packed: never changed."""
+"""The shared value of `blocks` while a list is packed. It is never modified."""

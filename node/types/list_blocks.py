@@ -1,7 +1,8 @@
-"""The nodes of a list: what they hold, what that would take as a listpack, and when one is full (`quicklist.c`).
+"""The blocks of a list, which correspond to Redis's quicklist nodes: their contents, listpack size and limits.
 
-A block is open, a list of its elements, or sealed: all of them in one bytes object, in which each takes a byte more than
-it has (as an object of its own, 40). What is looked for in a sealed block is found without opening it.
+A block is either open (a Python list of elements) or sealed (all elements in one bytes object). A sealed element has 1
+byte of overhead instead of about 40. A sealed block can be searched without unsealing it. The size rules are those of
+Redis's `quicklist.c`.
 """
 
 from __future__ import annotations
@@ -13,11 +14,11 @@ from hashslot.node.text.numbers import parse_int
 
 LISTPACK_OVERHEAD = 7
 PLAIN = 1 << 62
-"""`Block.size` of a node that holds one element without a listpack around it."""
+"""The `ListBlock.size` of a plain node, which holds one element without a listpack."""
 
 PACKED_MAX = 8192
 ENTRY_OVERHEAD_ESTIMATE = 8
-"""What Redis adds to an element's length when it asks whether a node has room for it."""
+"""The overhead that Redis adds to an element's length when it checks whether a node has space for it."""
 _SIZE_LIMITS = (4096, 8192, 16384, 32768, 65536)
 _SAFE_SIZE = 8192
 _NO_LIMIT = 1 << 62
@@ -26,39 +27,40 @@ ABOVE_INTEGERS = b":"
 
 
 class ListLimits(Protocol):
-    """The setting of the same name: a number of elements, or from -1 to -5 a size of 4 to 64 KiB."""
+    """The `list-max-listpack-size` setting: a number of elements, or -1 to -5 for a size of 4 to 64 KiB."""
 
     @property
     def list_max_listpack_size(self) -> int: ...
 
 
 def get_node_limits(fill: int) -> tuple[int, int]:
-    """The bytes and the elements that a node may have by this setting."""
+    """Return the maximum bytes and elements of a node when `list-max-listpack-size` is `fill`."""
     if fill >= 0:
         return _NO_LIMIT, max(fill, 1)
     return _SIZE_LIMITS[min(-fill, len(_SIZE_LIMITS)) - 1], _NO_LIMIT
 
 
 class _CapacityTable(dict[int, tuple[int, int]]):
-    """By setting: the bytes and the elements beyond which nothing is added to a node."""
+    """Caches, for each `list-max-listpack-size`, the bytes and elements beyond which nothing is added to a node."""
 
     def __missing__(self, fill: int) -> tuple[int, int]:
+        """Compute and cache the capacity for `fill`. An element-count limit also implies Redis's 8 KiB safety limit."""
         size_max, count_max = get_node_limits(fill)
-        room = self[fill] = min(size_max, _SAFE_SIZE) if fill >= 0 else size_max, count_max
-        return room
+        capacity = self[fill] = min(size_max, _SAFE_SIZE) if fill >= 0 else size_max, count_max
+        return capacity
 
 
 NODE_CAPACITY = _CapacityTable()
 
 
 def exceeds_node_limit(fill: int, size: int, count: int) -> bool:
-    """Whether a node of so many bytes and elements is beyond this setting."""
+    """Return whether a node of `size` bytes and `count` elements is too large when `list-max-listpack-size` is `fill`."""
     size_max, count_max = NODE_CAPACITY[fill]
     return size > size_max or count > count_max
 
 
 def compute_entry_size(element: bytes) -> int:
-    """The bytes that an element takes in a listpack."""
+    """Return the number of bytes that `element` takes in a listpack."""
     size = len(element)
     if size <= _INTEGER_DIGITS_MAX and element < ABOVE_INTEGERS:
         number = parse_int(element)
@@ -75,6 +77,7 @@ def compute_entry_size(element: bytes) -> int:
 
 
 def _compute_integer_size(number: int) -> int:
+    """Return the number of bytes that the integer `number` takes in a listpack."""
     if 0 <= number <= 127:
         return 2
     if -4096 <= number <= 4095:
@@ -86,10 +89,13 @@ def _compute_integer_size(number: int) -> int:
 
 
 class ListBlock:
-    """Some neighbouring elements. size: their bytes as a listpack, or PLAIN.
+    """A run of consecutive list elements.
 
-    items: the elements of an open block, None for a sealed one; packed: those of a sealed one, as `packed_form` has them.
-    backwards: an open block in which the last element stands first, so that the head of a list grows without moving others.
+    Attributes:
+        size: the bytes that the elements would take as a listpack, or `PLAIN`.
+        items: the elements of an open block; None if it is sealed.
+        packed: the elements of a sealed block, in the format of `pack_elements`.
+        backwards: whether `items` is reversed, so that pushing at the head of a list does not move other elements.
     """
 
     __slots__ = ("_count", "backwards", "items", "packed", "size")
@@ -109,14 +115,16 @@ class ListBlock:
         return iter(self.elements())
 
     def elements(self) -> list[bytes]:
-        """All elements, not to be changed."""
+        """Return all elements in order. The caller must not modify the list."""
         items = self.items
         if items is None:
             return self.packed[1:-1].split(b"\0")
         return items[::-1] if self.backwards else items
 
     def unseal(self) -> list[bytes]:
-        """The elements of this block, open from now on, to be changed. `size` is the caller's to change with them."""
+        """Open the block and return its elements as a mutable list in forward order. The caller must keep `size` up to
+        date.
+        """
         items = self.items
         if items is None:
             items = self.items = self.elements()
@@ -127,7 +135,7 @@ class ListBlock:
         return items
 
     def seal(self) -> None:
-        """Take little memory, if the elements allow it."""
+        """Pack the elements into one bytes object to save memory, unless the node is plain or an element has a zero byte."""
         items = self.elements() if self.items else None
         if items and self.size != PLAIN:
             packed = b"\0".join((b"", *items, b""))
@@ -135,10 +143,10 @@ class ListBlock:
                 self.packed, self._count, self.items, self.backwards = packed, len(items), None, False
 
     def copy(self) -> ListBlock:
-        twin = ListBlock(self.items or (), self.size, backwards=self.backwards)
+        clone = ListBlock(self.items or (), self.size, backwards=self.backwards)
         if self.items is None:
-            twin.packed, twin._count, twin.items = self.packed, self._count, None
-        return twin
+            clone.packed, clone._count, clone.items = self.packed, self._count, None
+        return clone
 
     def __contains__(self, element: bytes) -> bool:
         items = self.items
@@ -147,7 +155,7 @@ class ListBlock:
         return b"\0" not in element and b"\0%b\0" % element in self.packed
 
     def get_slice(self, start: int, stop: int) -> list[bytes]:
-        """The elements from index `start` to before `stop`, in a list of the caller's own."""
+        """Return a new list of the elements from index `start` up to but not including `stop`."""
         items = self.items
         if items is not None and self.backwards:
             count = len(items)
@@ -157,62 +165,72 @@ class ListBlock:
         return slice_packed(self.packed, self._count, start, min(stop, self._count))
 
     def can_insert(self, element: bytes, fill: int) -> bool:
-        """Whether Redis would put one more element into this node."""
+        """Return whether Redis would add `element` to this node when `list-max-listpack-size` is `fill`."""
         return not exceeds_node_limit(fill, self.size + len(element) + ENTRY_OVERHEAD_ESTIMATE, len(self) + 1)
 
 
 def slice_packed(packed: bytes, count: int, start: int, stop: int) -> list[bytes]:
-    """The elements from index `start` to before `stop` of a packed form with `count` elements; start is before stop."""
+    """Return elements `start` up to but not including `stop` of `packed`, which has `count` elements. Requires start <
+    stop.
+    """
     if stop <= count >> 1:
         return packed.split(b"\0", stop + 1)[start + 1 : stop + 1]
     return packed.rsplit(b"\0", count + 1 - start)[1 : stop - count - 1]
 
 
 def pack_elements(elements: list[bytes]) -> bytes | None:
-    """The packed form; None when there is none."""
+    """Join `elements` with a zero byte before, between and after them.
+
+    Return None if one has a zero byte or the result is too long.
+    """
     packed = b"\0".join((b"", *elements, b""))
     return packed if len(packed) <= PACKED_MAX and packed.count(b"\0") == len(elements) + 1 else None
 
 
 def remove_matches(block: list[bytes], value: bytes, count: int, from_tail: bool) -> int:
-    """Remove up to `count` elements that are `value`, of which there is one at least. How many went."""
+    """Remove up to `count` occurrences of `value` from `block`, which must have at least one. Return how
+    many were removed.
+    """
     if count == 1 and not from_tail:
         del block[block.index(value)]
         return 1
-    places = [at for at, element in enumerate(block) if element == value]
-    chosen = places[-count:] if from_tail else places[:count]
+    indexes = [index for index, element in enumerate(block) if element == value]
+    chosen = indexes[-count:] if from_tail else indexes[:count]
     if len(chosen) == 1:
         del block[chosen[0]]
     else:
-        gone = set(chosen)
-        block[:] = [element for at, element in enumerate(block) if at not in gone]
+        removed = set(chosen)
+        block[:] = [element for index, element in enumerate(block) if index not in removed]
     return len(chosen)
 
 
-def find_matches(blocks: Sequence[ListBlock], count: int, value: bytes, backwards: bool, looked_at: int) -> Iterator[int]:
-    """Indices of elements that are `value`, among the first (or the last) `looked_at` of the `count` in these blocks."""
+def find_matches(blocks: Sequence[ListBlock], count: int, value: bytes, backwards: bool, max_compared: int) -> Iterator[int]:
+    """Yield the list indexes at which `value` occurs in `blocks`, which hold `count` elements in total.
+
+    Only the first `max_compared` elements are searched, or the last ones if `backwards`.
+    """
     if backwards:
         base = count
         for block in reversed(blocks):
             base -= len(block)
             if value in block:
                 elements = block.elements()
-                for at in range(len(elements) - 1, -1, -1):
-                    if count - base - at > looked_at:
+                for offset in range(len(elements) - 1, -1, -1):
+                    if count - base - offset > max_compared:
                         return
-                    if elements[at] == value:
-                        yield base + at
-            if count - base >= looked_at:
+                    if elements[offset] == value:
+                        yield base + offset
+            if count - base >= max_compared:
                 return
         return
     base = 0
     for block in blocks:
         if value in block:
-            for at, element in enumerate(block):
-                if base + at >= looked_at:
+            for offset, element in enumerate(block):
+                if base + offset >= max_compared:
                     return
                 if element == value:
-                    yield base + at
+                    yield base + offset
         base += len(block)
-        if base >= looked_at:
+        if base >= max_compared:
             return

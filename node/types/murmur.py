@@ -1,5 +1,8 @@
-"""The hashes under the probabilistic types. They must be the same on every node, since filters are replicated as bits: so
-these are RedisBloom's, which other servers with that module compute too. The native engine has them in C (`use`)."""
+"""The hash functions of the probabilistic types.
+
+They must be the same on every node, because filters are replicated as raw bits, so they are the ones that RedisBloom
+uses. The native engine installs C versions with `set_implementations`.
+"""
 
 from __future__ import annotations
 
@@ -12,59 +15,62 @@ _MASK_64, _MASK_32 = (1 << 64) - 1, (1 << 32) - 1
 _MULTIPLIER_64, _MULTIPLIER_32 = 0xC6A4A7935BD1E995, 0x5BD1E995
 
 VALUE_BYTES_MAX = 512 * 1024 * 1024
-"""No probabilistic value may take more: as much as the longest string."""
+"""The size limit of a probabilistic value, which equals that of a string."""
 
 HashFunction = Callable[[bytes, int], int]
 
 
 def _murmur64(text: bytes, seed: int) -> int:
-    """MurmurHash64A, by Austin Appleby."""
+    """Compute Austin Appleby's MurmurHash64A in pure Python."""
     size = len(text)
-    number = seed ^ (size * _MULTIPLIER_64 & _MASK_64)
+    state = seed ^ (size * _MULTIPLIER_64 & _MASK_64)
     for word in unpack_from(f"<{size >> 3}Q", text):
         word = word * _MULTIPLIER_64 & _MASK_64
         word = (word ^ word >> 47) * _MULTIPLIER_64 & _MASK_64
-        number = (number ^ word) * _MULTIPLIER_64 & _MASK_64
+        state = (state ^ word) * _MULTIPLIER_64 & _MASK_64
     if size & 7:
-        number = (number ^ int.from_bytes(text[size & ~7 :], "little")) * _MULTIPLIER_64 & _MASK_64
-    number = (number ^ number >> 47) * _MULTIPLIER_64 & _MASK_64
-    return number ^ number >> 47
+        state = (state ^ int.from_bytes(text[size & ~7 :], "little")) * _MULTIPLIER_64 & _MASK_64
+    state = (state ^ state >> 47) * _MULTIPLIER_64 & _MASK_64
+    return state ^ state >> 47
 
 
 def _murmur32(text: bytes, seed: int) -> int:
-    """MurmurHash2, by the same."""
+    """Compute Austin Appleby's 32-bit MurmurHash2 in pure Python."""
     size = len(text)
-    number = (seed ^ size) & _MASK_32
+    state = (seed ^ size) & _MASK_32
     for word in unpack_from(f"<{size >> 2}I", text):
         word = word * _MULTIPLIER_32 & _MASK_32
         word = (word ^ word >> 24) * _MULTIPLIER_32 & _MASK_32
-        number = number * _MULTIPLIER_32 & _MASK_32 ^ word
+        state = state * _MULTIPLIER_32 & _MASK_32 ^ word
     if size & 3:
-        number = (number ^ int.from_bytes(text[size & ~3 :], "little")) * _MULTIPLIER_32 & _MASK_32
-    number = (number ^ number >> 13) * _MULTIPLIER_32 & _MASK_32
-    return number ^ number >> 15
+        state = (state ^ int.from_bytes(text[size & ~3 :], "little")) * _MULTIPLIER_32 & _MASK_32
+    state = (state ^ state >> 13) * _MULTIPLIER_32 & _MASK_32
+    return state ^ state >> 15
 
 
 _implementations: list[HashFunction] = [_murmur64, _murmur32]
 
 
 def set_implementations(murmur64: HashFunction, murmur32: HashFunction) -> None:
-    """Compute them with these from now on."""
+    """Replace the pure Python hash functions with faster equivalents."""
     _implementations[:] = murmur64, murmur32
 
 
 def murmur64(text: bytes, seed: int) -> int:
-    """MurmurHash64A: 64 bits, as is the seed."""
+    """Return the MurmurHash64A of `text` with a 64-bit `seed`."""
     return _implementations[0](text, seed)
 
 
 def murmur32(text: bytes, seed: int) -> int:
-    """MurmurHash2: 32 bits, as is the seed."""
+    """Return the 32-bit MurmurHash2 of `text` with a 32-bit `seed`."""
     return _implementations[1](text, seed)
 
 
 def compute_legacy_hashes(item: bytes) -> tuple[int, int]:
-    """Two independent numbers of 64 bits, the second odd: what values go by that were made before these hashes were
-    RedisBloom's (`old`). They keep their bits, and so their hash."""
+    """Return the two independent 64-bit hashes (the second is odd) that `legacy` filters and sketches use for `item`.
+
+    Those values were created before hashslot used RedisBloom's hash functions, and their stored bits depend on this
+    one.
+    """
     first, second = _PAIR.unpack(blake2b(item, digest_size=16).digest())
     return first, second | 1

@@ -1,8 +1,8 @@
-"""How small collections lie in the entries of the native table: each is one text there, and no Python object.
+"""Converts small collections to and from the bytes that the native keyspace stores inline, without a Python object.
 
-`native/packed.h` says what the bytes are. For each type there is a function that makes them, or None while there is more to
-a value than that (fields that expire, readers' groups, a form for big ones), and one that makes the value of them. What was
-loaded from a file is first put in the form that the settings ask for.
+`node/engine/native/store/packed.h` defines the formats. Each type has a `pack_*` function and an `unpack_*` function. Packing returns
+None if the value needs more than the inline format can hold, such as field expiry times, consumer groups or a large
+encoding. A value loaded from a file is first converted to the encoding that the settings require.
 """
 
 from __future__ import annotations
@@ -22,19 +22,19 @@ from hashslot.node.types.stream_node import StreamNode
 from hashslot.node.types.zset import ZSet, ZSetLimits
 
 _LIST_HEAD = Struct("=II")
-"""How many elements, and their size as a listpack."""
+"""The number of elements, and their size as a listpack."""
 _ZSET_HEAD = Struct("=I")
-"""How many members, with this bit set where each score has four bytes."""
+"""The number of members, with `_FLOAT32_FLAG` set if the scores are stored as 32-bit floats."""
 _FLOAT32_FLAG = 1 << 31
 _SCORE_BYTES = 8
 _STREAM_HEAD = Struct("=9Q6I")
-"""What `native/streams.c` calls Packed: four ids, numbers of entries, sizes."""
+"""The `Packed` struct of `node/engine/native/commands/streams.c`: four IDs, entry counts and sizes."""
 _STREAM_MAX = 8192
-"""Bytes that a stream may take in an entry: adding to it copies them."""
+"""The maximum size of an inline stream, because every append copies it."""
 
 
 def pack_hash(value: Hash, limits: HashLimits) -> bytes | None:
-    """A small hash as the bytes of its entry."""
+    """Return the inline bytes of a small hash, or None if it cannot be stored inline."""
     store = value.store
     if type(store) is bytes and value.expiries is None and not value.is_hashtable(limits):
         return store
@@ -42,14 +42,14 @@ def pack_hash(value: Hash, limits: HashLimits) -> bytes | None:
 
 
 def unpack_hash(data: bytes) -> Hash:
-    """The opposite."""
+    """Build a hash from its inline bytes."""
     value = Hash({})
     value.store = data
     return value
 
 
 def pack_set(value: Set, limits: SetLimits) -> bytes | None:
-    """A small set as the bytes of its entry."""
+    """Return the inline bytes of a small set, or None if it cannot be stored inline."""
     if value.loaded:
         value.normalize_encoding(limits)
     store = value.store
@@ -59,12 +59,12 @@ def pack_set(value: Set, limits: SetLimits) -> bytes | None:
 
 
 def unpack_set(data: bytes) -> Set:
-    """The opposite. A listpack begins with a zero byte, an intset with the code of its width."""
+    """Build a set from its inline bytes. A listpack starts with a zero byte, and an intset with its array typecode."""
     return Set(array(chr(data[0]), data[1:]) if data[0] else data)
 
 
 def pack_list(value: List, limits: ListLimits) -> bytes | None:
-    """A small list as the bytes of its entry."""
+    """Return the inline bytes of a small list, or None if it cannot be stored inline."""
     if value.loaded:
         value.normalize_encoding(limits)
     if value.packed is None or value.fill is not None:
@@ -73,7 +73,7 @@ def pack_list(value: List, limits: ListLimits) -> bytes | None:
 
 
 def unpack_list(data: bytes) -> List:
-    """The opposite."""
+    """Build a list from its inline bytes."""
     value = List()
     value.count, value.size = _LIST_HEAD.unpack_from(data)
     value.packed = data[_LIST_HEAD.size :]
@@ -81,7 +81,7 @@ def unpack_list(data: bytes) -> List:
 
 
 def pack_zset(value: ZSet, limits: ZSetLimits) -> bytes | None:
-    """A small sorted set as the bytes of its entry."""
+    """Return the inline bytes of a small sorted set, or None if it cannot be stored inline."""
     value.normalize_encoding(limits)
     packed = value.packed
     if packed is None or value.skiplist:
@@ -95,7 +95,7 @@ def pack_zset(value: ZSet, limits: ZSetLimits) -> bytes | None:
 
 
 def unpack_zset(data: bytes) -> ZSet:
-    """The opposite."""
+    """Build a sorted set from its inline bytes."""
     value = ZSet()
     (count,) = _ZSET_HEAD.unpack_from(data)
     packed = data[_ZSET_HEAD.size :]
@@ -108,25 +108,27 @@ def unpack_zset(data: bytes) -> ZSet:
 
 
 def pack_stream(value: Stream, limits: StreamLimits) -> bytes | None:
-    """A small stream as the bytes of its entry: one node, no groups, no producers to remember."""
+    """Return the inline bytes of a stream, or None unless it is one small node without groups or idempotent producers."""
     if value.groups or value.producers is not None or value.node_count() != 1:
         return None
     node = value.nodes()[0]
     ids = node.first, value.last_id, value.first_id, value.max_deleted_id
-    halves = [half for number in ids for half in (number & SEQUENCE_MASK, number >> MS_SHIFT)]
+    halves = [half for entry_id in ids for half in (entry_id & SEQUENCE_MASK, entry_id >> MS_SHIFT)]
     sizes = node.count, node.deleted, node.start, len(node), len(node.head), len(node.body)
     data = b"".join((_STREAM_HEAD.pack(*halves, value.entries_added, *sizes), node.head, node.body, node.offsets.tobytes()))
     return data if len(data) <= _STREAM_MAX else None
 
 
 def unpack_stream(data: bytes) -> Stream:
-    """The opposite."""
+    """Build a stream from its inline bytes."""
     value = Stream()
     *halves, value.entries_added, count, deleted, start, _, head, body = _STREAM_HEAD.unpack_from(data)
     ids = [high << MS_SHIFT | low for low, high in zip(halves[::2], halves[1::2], strict=True)]
     first, value.last_id, value.first_id, value.max_deleted_id = ids
-    at = _STREAM_HEAD.size + head
-    node = StreamNode.from_parts(first, data[_STREAM_HEAD.size : at], data[at : at + body], data[at + body :])
+    offset = _STREAM_HEAD.size + head
+    node = StreamNode.from_parts(
+        first, data[_STREAM_HEAD.size : offset], data[offset : offset + body], data[offset + body :]
+    )
     node.count, node.deleted, node.start = count, deleted, start
     value.load_node(node)
     value.length = count
@@ -134,7 +136,7 @@ def unpack_stream(data: bytes) -> Stream:
 
 
 def register() -> None:
-    """Tell the native engine, hold big hashes and sets in its tables, and let it compute hashes."""
+    """Register the pack and unpack functions with the native engine, and switch to its tables, hashes and vector code."""
     field_tables.set_table_class(core.FieldTable)
     murmur.set_implementations(core.murmur64, core.murmur32)
     vector_set.set_implementations(core.NativeVectorGraph, core.encode_vector, core.project_vector)

@@ -1,8 +1,8 @@
-"""Random members of big collections in O(1): what SPOP, SRANDMEMBER, HRANDFIELD and their kin draw from.
+"""O(1) random sampling from large collections, for SPOP, SRANDMEMBER and HRANDFIELD.
 
-A dict keeps its entries in a row but lets nobody ask for the n-th. So the first draw from a big one lists its names,
-and the listing is kept up to date from then on: names that come are appended, names that go are marked, and a listing
-of which half is gone is dropped. A collection that nobody draws from pays one test for a change.
+A dict cannot be indexed by position. So the first sample from a large dict copies its keys to a list, which is then
+kept up to date: new keys are appended, removed keys are marked, and the list is dropped once half of it is marked. A
+collection that is never sampled pays only one check per change.
 """
 
 from __future__ import annotations
@@ -17,9 +17,10 @@ _SAMPLING_INDEX_ABOVE = 128
 
 
 class _SamplingIndex:
-    """The names of a big collection: a list of them, and those in it that are gone from the collection.
+    """The keys of a large collection as a list, plus the set of those that have since been removed.
 
-    A place is drawn as a fraction of the list: half the time of `randrange`, and no less even for what fits in memory.
+    A position is drawn by scaling a random fraction. That takes half the time of `randrange` and is just as uniform for
+    any list that fits in memory.
     """
 
     __slots__ = ("names", "removed")
@@ -29,37 +30,41 @@ class _SamplingIndex:
         self.removed: set[bytes] = set()
 
     def add(self, name: bytes) -> None:
+        """Add `name`, or unmark it if it is still in the list."""
         if name in self.removed:
             self.removed.discard(name)
         else:
             self.names.append(name)
 
     def sample(self, random: RandomSource) -> bytes:
-        """Each name equally likely. At most half of the list is gone, so two draws do on average."""
-        names, gone = self.names, self.removed
+        """Return a uniformly random key. At most half of the list is marked as removed, so this takes
+        two tries on average.
+        """
+        names, removed = self.names, self.removed
         while True:
             name = names[int(random.random() * len(names))]
-            if name not in gone:
+            if name not in removed:
                 return name
 
     def pop_random(self, random: RandomSource) -> bytes:
-        """Like `draw`, and the name is in the urn no longer: its place goes to the last one."""
-        names, gone = self.names, self.removed
+        """Remove a uniformly random key from the index and return it."""
+        names, removed = self.names, self.removed
         while True:
-            at = int(random.random() * len(names))
-            name = names[at]
-            names[at] = names[-1]
+            position = int(random.random() * len(names))
+            name = names[position]
+            names[position] = names[-1]
             del names[-1]
-            if not gone or name not in gone:
+            if not removed or name not in removed:
                 return name
-            gone.discard(name)
+            removed.discard(name)
 
 
 class RandomSampling:
-    """What a collection of names inherits to be drawn from. It says when a name came or went while `is_drawn_from`.
+    """A base class that adds random sampling to a collection of keys.
 
-    What holds the names is passed to each call, since collections change from one form to another. A table of the native
-    engine is drawn from as it is.
+    While `has_sampling_index` is true, the subclass must call `on_added` and `on_removed`. The table of keys is passed
+    to each call, because collections change their representation. A native table can be indexed by position and needs
+    no sampling index.
     """
 
     __slots__ = ("_sampling_index",)
@@ -69,30 +74,31 @@ class RandomSampling:
 
     @property
     def has_sampling_index(self) -> bool:
-        """Whether `added` and `removed` want to know of changes."""
+        """Whether there is a sampling index, which `on_added` and `on_removed` must keep up to date."""
         return self._sampling_index is not None
 
     def on_added(self, name: bytes) -> None:
-        """This name is new."""
+        """Update the sampling index after `name` was added to the collection."""
         if self._sampling_index is not None:
             self._sampling_index.add(name)
 
     def on_removed(self, name: bytes) -> None:
-        """This name was there and is gone."""
-        urn = self._sampling_index
-        if urn is not None:
-            urn.removed.add(name)
-            if len(urn.removed) * 2 > len(urn.names):
+        """Update the sampling index after `name` was removed, and drop the index if more than half of it is stale."""
+        index = self._sampling_index
+        if index is not None:
+            index.removed.add(name)
+            if len(index.removed) * 2 > len(index.names):
                 self._sampling_index = None
 
     def _ensure_sampling_index(self, entries: dict[bytes, Any]) -> _SamplingIndex:
-        urn = self._sampling_index
-        if urn is None:
-            urn = self._sampling_index = _SamplingIndex(entries)
-        return urn
+        """Return the sampling index, building it from `entries` if there is none."""
+        index = self._sampling_index
+        if index is None:
+            index = self._sampling_index = _SamplingIndex(entries)
+        return index
 
     def _sample(self, entries: AnyFieldTable, count: int, random: RandomSource) -> list[bytes]:
-        """`count` names drawn one by one, so that one may come again. O(1) each, but for the first of many."""
+        """Return `count` random keys of `entries`, possibly with repeats. Takes O(1) each once the index is built."""
         if not isinstance(entries, dict):
             size = len(entries)
             return [entries.get_key_at(int(random.random() * size)) for _ in range(count)]
@@ -101,25 +107,25 @@ class RandomSampling:
             size = len(names)
             randrange = random.randrange
             return [names[randrange(size)] for _ in range(count)]
-        urn = self._ensure_sampling_index(entries)
-        return [urn.sample(random) for _ in range(count)]
+        index = self._ensure_sampling_index(entries)
+        return [index.sample(random) for _ in range(count)]
 
     def _sample_distinct(self, entries: AnyFieldTable, count: int, random: RandomSource) -> list[bytes]:
-        """`count` different names in any order; all of them, in their order, when there are no more."""
+        """Return `count` distinct random keys of `entries`, or all keys in order if there are no more than `count`."""
         size = len(entries)
         if count >= size:
             return list(entries)
         if count * 3 < size and size > _SAMPLING_INDEX_ABOVE:
-            drawn: dict[bytes, None] = {}
-            while len(drawn) < count:
-                drawn.update(dict.fromkeys(self._sample(entries, count - len(drawn), random)))
-            return list(drawn)
+            sampled: dict[bytes, None] = {}
+            while len(sampled) < count:
+                sampled.update(dict.fromkeys(self._sample(entries, count - len(sampled), random)))
+            return list(sampled)
         names = list(entries)
         shuffle_front(names, count, random)
         return names[:count]
 
     def _pop_random(self, entries: AnyFieldTable, random: RandomSource) -> bytes:
-        """Remove one name from `entries`, each equally likely, and return it."""
+        """Remove a uniformly random key from `entries` and return it."""
         if not isinstance(entries, dict):
             name = entries.get_key_at(int(random.random() * len(entries)))
         elif len(entries) <= _SAMPLING_INDEX_ABOVE and self._sampling_index is None:
@@ -132,9 +138,9 @@ class RandomSampling:
 
 
 def shuffle_front(items: list[Any], count: int, random: RandomSource) -> None:
-    """Make the first `count` items a random choice of all, in random order. `count` is at most their number."""
+    """Move a random selection of `count` items, in random order, to the front of `items`. Requires count <= len(items)."""
     size = len(items)
     fraction = random.random
-    for at in range(count):
-        other = at + int(fraction() * (size - at))
-        items[at], items[other] = items[other], items[at]
+    for position in range(count):
+        other = position + int(fraction() * (size - position))
+        items[position], items[other] = items[other], items[position]

@@ -1,11 +1,12 @@
-"""Sets: members are bytes, kept in one of three forms, which are Redis's encodings in other words.
+"""The set type: bytes members, in one of three representations that correspond to Redis's encodings.
 
-- `array`: an intset. Integers, ascending, in the narrowest of 16, 32 and 64 bits that held all that were ever in it.
-- `bytes`: a listpack. Members in order of insertion, with a zero byte before, between and behind them.
-- a table (fields.py): a hashtable. A listpack that has a member with a zero byte in it is a dict.
+- `array`: an intset. Ascending integers, in the narrowest of 16, 32 and 64 bits that fits every member it has ever
+  held.
+- `bytes`: a listpack. Members in insertion order, with a zero byte before, between and after them.
+- A table (`field_tables.py`): a hashtable. A listpack with a member that contains a zero byte is stored as a dict.
 
-The packed form makes a small set as small as in Redis (a Python object for each member would be three times that), and
-looking for a member is one search at the speed of C. When forms change is defined by `t_set.c` of Redis 7.2.
+The packed form makes a small set as small as in Redis (a Python object per member would take three times as much), and
+a membership test is a single substring search in C. Conversions follow Redis 7.2's `t_set.c`.
 """
 
 from __future__ import annotations
@@ -29,7 +30,7 @@ Store: TypeAlias = "array[int] | bytes | AnyFieldTable"
 
 
 class SetLimits(Protocol):
-    """The settings of the same names: up to and including these a set is compact."""
+    """The settings up to which (inclusive) a set is an intset or a listpack."""
 
     @property
     def set_max_intset_entries(self) -> int: ...
@@ -44,8 +45,10 @@ class SetLimits(Protocol):
 class Set(RandomSampling):
     """The value of a set key.
 
-    store: see above; never empty while the key exists. table: whether Redis would hold it as a hash table. loaded: it
-    comes from a file and is to be put in the form that the settings ask for before it changes.
+    Attributes:
+        store: the array, packed bytes or table; never empty while the key exists.
+        table: whether Redis would use the hashtable encoding.
+        loaded: whether it was loaded from a file and needs `normalize_encoding` before it is modified.
     """
 
     __slots__ = ("loaded", "store", "table")
@@ -58,7 +61,9 @@ class Set(RandomSampling):
 
     @staticmethod
     def create_for(member: bytes, count: int, limits: SetLimits) -> Set:
-        """An empty set, in the form for a request that adds `count` members of which this is the first."""
+        """Return an empty set in the right encoding for a request that adds `count` members, the first of which is
+        `member`.
+        """
         if count <= limits.set_max_intset_entries and parse_int(member) is not None:
             return Set(array("h"))
         if count <= limits.set_max_listpack_entries:
@@ -67,17 +72,17 @@ class Set(RandomSampling):
 
     @staticmethod
     def empty(*, integers: bool) -> Set:
-        """An empty set that begins as an intset, or as a listpack."""
+        """Return an empty set: an intset if `integers` is true, otherwise a listpack."""
         return Set(array("h") if integers else _EMPTY_PACK)
 
     @staticmethod
     def from_listpack(members: list[bytes], *, loaded: bool = False) -> Set:
-        """A listpack of these members, which differ."""
-        made = Set(_EMPTY_PACK, loaded=loaded)
-        made._pack(members)
-        return made
+        """Return a set in the listpack encoding with these distinct `members`."""
+        result = Set(_EMPTY_PACK, loaded=loaded)
+        result._pack(members)
+        return result
 
-    # Looking ------------------------------------------------------------------------------------------------------
+    # Reading ----------------------------------------------------------------------------------------------------------
 
     def __len__(self) -> int:
         store = self.store
@@ -94,24 +99,24 @@ class Set(RandomSampling):
 
     @property
     def is_empty(self) -> bool:
-        """Whether nothing is left, without counting."""
+        """Whether the set has no members. This is faster than `len`."""
         store = self.store
         return len(store) == 1 if isinstance(store, bytes) else not store
 
     def members(self) -> list[bytes]:
-        """All members: of an intset ascending, else in order of insertion."""
+        """Return all members: in ascending order for an intset, otherwise in the order in which they are stored."""
         store = self.store
         if isinstance(store, bytes):
             return store[1:-1].split(b"\0") if len(store) > 1 else []
         return [b"%d" % number for number in store] if isinstance(store, array) else list(store)
 
     def as_mapping(self) -> AnyFieldTable:
-        """The members as keys, to test many for membership. Not to be changed."""
+        """Return a mapping whose keys are the members, for repeated membership tests. The caller must not modify it."""
         store = self.store
         return dict.fromkeys(self.members()) if isinstance(store, (bytes, array)) else store
 
     def copy(self) -> Set:
-        """An equal set that shares nothing with this one."""
+        """Return an independent copy."""
         store = self.store
         if isinstance(store, array):
             store = store[:]
@@ -123,19 +128,19 @@ class Set(RandomSampling):
 
     @property
     def current_encoding(self) -> str:
-        """OBJECT ENCODING of the set as it is, settled or not."""
+        """The OBJECT ENCODING name of the set as it is stored, without normalizing a loaded set first."""
         if self.table:
             return "hashtable"
         return "intset" if isinstance(self.store, array) else "listpack"
 
     def encoding(self, limits: SetLimits) -> str:
-        """What OBJECT ENCODING calls it."""
+        """Return the name that OBJECT ENCODING reports."""
         if self.loaded:
             self.normalize_encoding(limits)
         return self.current_encoding
 
     def normalize_encoding(self, limits: SetLimits) -> None:
-        """Bring a set as loaded into the form that Redis would have given it while loading."""
+        """Give a set that was loaded from a file the encoding that Redis would have chosen under `limits`."""
         self.loaded = False
         size = len(self)
         if isinstance(self.store, array):
@@ -152,7 +157,9 @@ class Set(RandomSampling):
             self.store = to_table(self.store)
 
     def prepare_to_add(self, count: int, limits: SetLimits) -> None:
-        """A request is about to add `count` members: be a table at once when a compact form would not hold them."""
+        """Convert to a hashtable at once if a request is about to add `count` members and the compact encoding cannot
+        hold that many.
+        """
         if self.loaded:
             self.normalize_encoding(limits)
         if not self.table:
@@ -161,39 +168,40 @@ class Set(RandomSampling):
                 self._convert_to_table()
 
     def try_convert_to_intset(self, limits: SetLimits) -> None:
-        """All members are integers: be an intset, unless there are too many of them."""
+        """Convert a set whose members are all integers to an intset, unless it has too many."""
         if isinstance(self.store, array) or len(self) > min(limits.set_max_intset_entries, _INTSET_ENTRIES_MAX):
             return
         numbers = sorted(map(int, self.members()))
         self.store, self.table = make_narrowest_array(numbers), False
 
     def _convert_to_table(self) -> AnyFieldTable:
+        """Convert to the hashtable encoding and return the table."""
         members = self.store = to_table(self.as_mapping())
         self.table = True
         return members
 
     def _pack(self, members: Iterable[bytes]) -> None:
-        """Be a listpack of these members."""
+        """Store `members` as a listpack: packed, or as a dict if one contains a zero byte."""
         packed = b"\0".join((b"", *members, b""))
         members = list(members)
         fits = packed.count(b"\0") == len(members) + 1
         self.store = packed if fits else dict.fromkeys(members)
 
-    # Changing -----------------------------------------------------------------------------------------------------
+    # Writing ----------------------------------------------------------------------------------------------------------
 
     def update(self, members: list[bytes], limits: SetLimits) -> int:
-        """Add members one after the other. Returns how many are new."""
+        """Add `members` in order, and return how many were new."""
         if self.loaded:
             self.normalize_encoding(limits)
         added = 0
-        for at, member in enumerate(members):
+        for index, member in enumerate(members):
             if self.table:
-                return added + self._add_to_table(members[at:] if at else members)
+                return added + self._add_to_table(members[index:] if index else members)
             added += self.add(member, limits)
         return added
 
     def _add_to_table(self, members: list[bytes]) -> int:
-        """Add members to a table."""
+        """Add `members` to a set in the hashtable encoding, and return how many were new."""
         store = self.store
         assert not isinstance(store, (bytes, array))
         before = len(store)
@@ -207,7 +215,7 @@ class Set(RandomSampling):
         return len(store) - before
 
     def add(self, member: bytes, limits: SetLimits) -> bool:
-        """Add one member. False when it is there already."""
+        """Add `member`, converting the encoding if `limits` require it. Return False if it was already present."""
         if self.loaded:
             self.normalize_encoding(limits)
         store = self.store
@@ -232,6 +240,7 @@ class Set(RandomSampling):
         return True
 
     def _add_to_listpack(self, member: bytes) -> None:
+        """Append the new `member` to a listpack, switching to a dict if it contains a zero byte."""
         store = self.store
         if isinstance(store, bytes):
             if b"\0" not in member:
@@ -242,33 +251,37 @@ class Set(RandomSampling):
         store[member] = None
 
     def _add_to_intset(self, member: bytes, limits: SetLimits) -> bool:
+        """Add `member` to an intset, converting the encoding if it is not an integer or does not fit.
+
+        Return whether it was new.
+        """
         number = parse_int(member)
         store = self.store
         assert isinstance(store, array)
         size = len(store)
         if number is not None:
-            at = bisect_left(store, number)
-            if at < size and store[at] == number:
+            index = bisect_left(store, number)
+            if index < size and store[index] == number:
                 return False
-            self._insert_integer(at, number)
+            self._insert_integer(index, number)
             if size >= min(limits.set_max_intset_entries, _INTSET_ENTRIES_MAX):
                 self._convert_to_table()
             return True
-        longest = limits.set_max_listpack_value
+        length_max = limits.set_max_listpack_value
         digits = max(len(str(store[0])), len(str(store[-1]))) if size else 0
-        if size < limits.set_max_listpack_entries and max(len(member), digits) <= longest:
+        if size < limits.set_max_listpack_entries and max(len(member), digits) <= length_max:
             self._pack([*self.members(), member])
         else:
             self._convert_to_table()[member] = None
         return True
 
-    def _insert_integer(self, at: int, number: int) -> None:
-        """Put a number into the array, which may have to become wider: it never gets narrower, as in Redis."""
+    def _insert_integer(self, index: int, number: int) -> None:
+        """Insert `number` at `index` in the intset, widening the array if necessary. As in Redis, it never narrows again."""
         store = self.store
         assert isinstance(store, array)
         while True:
             try:
-                store.insert(at, number)
+                store.insert(index, number)
             except OverflowError:
                 store = array(_WIDER[store.typecode], store)
             else:
@@ -276,14 +289,14 @@ class Set(RandomSampling):
                 return
 
     def _find_integer(self, number: int) -> int | None:
-        """Where a number stands in the array; None when it does not."""
+        """Return the index of `number` in the intset, or None if it is absent."""
         store = self.store
         assert isinstance(store, array)
-        at = bisect_left(store, number)
-        return at if at < len(store) and store[at] == number else None
+        index = bisect_left(store, number)
+        return index if index < len(store) and store[index] == number else None
 
     def remove(self, member: bytes, limits: SetLimits) -> bool:
-        """Remove one member. False when it is not there."""
+        """Remove `member`. Return False if it was not present."""
         if self.loaded:
             self.normalize_encoding(limits)
         store = self.store
@@ -300,16 +313,16 @@ class Set(RandomSampling):
             self.store = store.replace(b"\0%b\0" % member, b"\0", 1)
             return True
         number = parse_int(member)
-        at = None if number is None else self._find_integer(number)
-        if at is None:
+        index = None if number is None else self._find_integer(number)
+        if index is None:
             return False
-        del store[at]
+        del store[index]
         return True
 
-    # Drawing ------------------------------------------------------------------------------------------------------
+    # Random sampling --------------------------------------------------------------------------------------------------
 
     def sample_members(self, count: int, random: RandomSource) -> list[bytes]:
-        """`count` members drawn one by one, so that one may come again. O(1) each, but for the first of many."""
+        """Return `count` random members, possibly with repeats. Takes O(1) each once a large set has its sampling index."""
         store = self.store
         if not isinstance(store, (bytes, array)):
             return self._sample(store, count, random)
@@ -318,7 +331,7 @@ class Set(RandomSampling):
         return [members[random.randrange(size)] for _ in range(count)]
 
     def sample_distinct_members(self, count: int, random: RandomSource) -> list[bytes]:
-        """`count` different members in any order; all of them when there are no more."""
+        """Return `count` distinct random members, or all members if there are no more than `count`."""
         store = self.store
         if not isinstance(store, (bytes, array)):
             return self._sample_distinct(store, count, random)
@@ -328,15 +341,15 @@ class Set(RandomSampling):
         return members[:count]
 
     def pop_random(self, random: RandomSource, limits: SetLimits) -> bytes:
-        """Remove one member, each equally likely, and return it. O(1), but for the first of many."""
+        """Remove and return a uniformly random member. Takes O(1) once a large set has its sampling index."""
         if self.loaded:
             self.normalize_encoding(limits)
         store = self.store
         if not isinstance(store, (bytes, array)):
-            urn = self._sampling_index
-            if urn is None:
+            sampling_index = self._sampling_index
+            if sampling_index is None:
                 return self._pop_random(store, random)
-            name = urn.pop_random(random)
+            name = sampling_index.pop_random(random)
             del store[name]
             return name
         member = self.sample_members(1, random)[0]
@@ -344,7 +357,7 @@ class Set(RandomSampling):
         return member
 
     def pop_random_many(self, count: int, random: RandomSource, limits: SetLimits) -> list[bytes]:
-        """Remove `count` members (fewer than there are) and return them. O(count), or O(N) when few are left."""
+        """Remove and return `count` random members, which must be fewer than all. Takes O(count), or O(N) if few remain."""
         if self.loaded:
             self.normalize_encoding(limits)
         store = self.store
@@ -353,19 +366,24 @@ class Set(RandomSampling):
         members = self.members()
         if count * 2 <= len(members):
             shuffle_front(members, count, random)
-            taken, kept = members[:count], None
+            removed, remaining = members[:count], None
         else:
-            kept_count = len(members) - count
-            shuffle_front(members, kept_count, random)
-            taken, kept = members[kept_count:], set(members[:kept_count])
-        self._remove_members(taken, kept)
-        return taken
+            remaining_count = len(members) - count
+            shuffle_front(members, remaining_count, random)
+            removed, remaining = members[remaining_count:], set(members[:remaining_count])
+        self._remove_members(removed, remaining)
+        return removed
 
-    def _remove_members(self, taken: list[bytes], kept: set[bytes] | None) -> None:
-        """Remove these members; `kept`: the others, where they are fewer. What is kept stays in its order."""
+    def _remove_members(self, removed: list[bytes], remaining: set[bytes] | None) -> None:
+        """Rebuild the set without the members in `removed`, preserving the order of the others.
+
+        `remaining`, if given, holds the other members and is used instead because it is smaller.
+        """
         store = self.store
-        gone = set(taken)
-        rest = [one for one in self.members() if (one not in gone if kept is None else one in kept)]
+        removed_set = set(removed)
+        rest = [
+            member for member in self.members() if (member not in removed_set if remaining is None else member in remaining)
+        ]
         if isinstance(store, array):
             self.store = array(store.typecode, map(int, rest))
         elif isinstance(store, bytes):
@@ -376,7 +394,7 @@ class Set(RandomSampling):
 
 
 def make_narrowest_array(numbers: list[int]) -> array[int]:
-    """An array of these ascending numbers in the narrowest width."""
+    """Return the ascending `numbers` as an array of the narrowest integer width that fits them."""
     for code in "hi":
         try:
             return array(code, numbers)
@@ -386,36 +404,36 @@ def make_narrowest_array(numbers: list[int]) -> array[int]:
 
 
 def intersection(sets: list[Set], limit: int = 0) -> list[bytes]:
-    """The members that all of these sets have, in the order of the smallest; at most `limit` of them unless it is 0."""
+    """Return the members common to all `sets`, in the order of the smallest set. A nonzero `limit` caps their number."""
     smallest, *others = sorted(sets, key=len)
     common = smallest.members()
     for other in others:
         if other is not smallest:
-            lookup = other.as_mapping()
+            mapping = other.as_mapping()
             if limit and other is others[-1]:
-                return list(islice((member for member in common if member in lookup), limit))
-            common = [member for member in common if member in lookup]
+                return list(islice((member for member in common if member in mapping), limit))
+            common = [member for member in common if member in mapping]
     return common[:limit] if limit else common
 
 
 def union(sets: list[Set]) -> list[bytes]:
-    """The members that any of these sets has: ascending when all are intsets, else in order of first appearance."""
+    """Return the members of any of `sets`: ascending if all are intsets, otherwise in order of first appearance."""
     if len(sets) == 1:
         return sets[0].members()
     members: dict[bytes, Any] = {}
-    for one in sets:
-        members.update(one.as_mapping())
-    if all(isinstance(one.store, array) for one in sets):
+    for source in sets:
+        members.update(source.as_mapping())
+    if all(isinstance(source.store, array) for source in sets):
         return [b"%d" % number for number in sorted(map(int, members))]
     return list(members)
 
 
 def difference(first: Set, others: list[Set]) -> list[bytes]:
-    """The members of the first set that none of the others has, in its order."""
+    """Return the members of `first` that are in none of `others`, in the order of `first`."""
     if any(other is first for other in others):
         return []
     members = first.members()
     for other in sorted(others, key=len, reverse=True):
-        lookup = other.as_mapping()
-        members = [member for member in members if member not in lookup]
+        mapping = other.as_mapping()
+        members = [member for member in members if member not in mapping]
     return members

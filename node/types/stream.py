@@ -1,8 +1,8 @@
-"""Streams: entries in order of their ids, in nodes as Redis cuts them, and the consumer groups that read them.
+"""The stream type: entries ordered by ID, in nodes with the same boundaries as in Redis, and their consumer groups.
 
-Both ends are O(1) amortized, seeking an id is O(log N). An entry that is deleted stays in its node as a mark; the node
-goes when its last valid entry does. `length`, `entries_added`, `max_deleted_id` and the two edges are what XINFO shows
-and what a group's lag is calculated from.
+Operations at either end take amortized O(1), and seeking to an ID takes O(log N). A deleted entry stays in its node as
+a tombstone, and the node is removed with its last live entry. `length`, `entries_added`, `max_deleted_id`, `first_id`
+and `last_id` are what XINFO reports, and a group's lag is computed from them.
 """
 
 from __future__ import annotations
@@ -19,15 +19,15 @@ from hashslot.node.types.stream_producers import Producers
 from hashslot.node.types.stream_radix import RadixNodeCounter
 
 NODE_BYTES_MAX = 1 << 30
-"""Redis's bound of a node, and of the fields and values of one entry together."""
+"""Redis's limit on the size of a node, and on the total size of one entry's fields and values."""
 
 _SEQUENCES_MAX = 1024
-_SEQUENCES = [b"%d" % number for number in range(_SEQUENCES_MAX)]
-"""Sticking two texts together is faster than formatting two numbers of which one is beyond 64 bits."""
+_SEQUENCES = [b"%d" % entry_id for entry_id in range(_SEQUENCES_MAX)]
+"""Preformatted sequence numbers. Concatenating two strings is faster than formatting an ID that exceeds 64 bits."""
 _NO_ID_CACHE = (-1, 0, b"")
 
 _COUNTERS_MAX = 40
-"""More than a node's listpack takes beside its head and body."""
+"""An upper bound on the bytes that a node's listpack needs in addition to its head and body."""
 
 _first = attrgetter("first")
 _REMOVED_NODE = StreamNode(0, [])
@@ -35,7 +35,7 @@ _CACHED_NODES_MAX = 2
 
 
 class StreamLimits(Protocol):
-    """The settings of the same names; 0 is no limit."""
+    """The settings that limit the size of a stream node. 0 means no limit."""
 
     @property
     def stream_node_max_entries(self) -> int: ...
@@ -45,13 +45,14 @@ class StreamLimits(Protocol):
 
 
 def _get_node_bytes_limit(setting: int) -> int:
+    """Return the effective size limit of a node for the `stream-node-max-bytes` value `setting`."""
     return setting if 0 < setting <= NODE_BYTES_MAX else NODE_BYTES_MAX
 
 
 class Stream:
-    """The value of a stream key; it may be empty.
+    """The value of a stream key, which may be empty.
 
-    last_id: the highest id ever given or set. first_id: that of the first entry, 0 when there is none.
+    `last_id` is the highest ID ever added or set. `first_id` is the ID of the first live entry, or 0 if there is none.
     """
 
     __slots__ = (
@@ -72,13 +73,13 @@ class Stream:
     def __init__(self) -> None:
         self._nodes: list[StreamNode] = []
         self._start = 0
-        """Nodes before this place are gone."""
+        """The nodes before this index have been removed."""
         self._radix: RadixNodeCounter | None = None
-        """None until somebody asks."""
+        """Created when XINFO first needs it."""
         self._id_cache = _NO_ID_CACHE
-        """The millisecond in which ids were given last, its first id, and how the texts of its ids begin."""
+        """The last millisecond in which an ID was generated, its first ID, and the text prefix of its IDs."""
         self._cached_nodes: list[StreamNode] = []
-        """Nodes that keep what readers were shown."""
+        """The nodes that currently cache their rendered entries."""
         self.length = 0
         self.last_id = 0
         self.first_id = 0
@@ -86,71 +87,79 @@ class Stream:
         self.entries_added = 0
         self.groups: dict[bytes, ConsumerGroup] = {}
         self.producers: Producers | None = None
-        """None until one gives its name."""
+        """The state for idempotent XADD; None until it is first used."""
 
     def __len__(self) -> int:
         return self.length
 
     def copy(self) -> Stream:
-        """An equal stream that shares nothing that changes with this one."""
-        twin = Stream()
-        twin._nodes = [node.copy() for node in self.nodes()]
-        twin.length, twin.last_id, twin.first_id = self.length, self.last_id, self.first_id
-        twin.max_deleted_id, twin.entries_added = self.max_deleted_id, self.entries_added
-        twin.groups = {name: group.copy() for name, group in self.groups.items()}
-        twin.producers = None if self.producers is None else self.producers.copy()
-        return twin
+        """Return an independent copy."""
+        clone = Stream()
+        clone._nodes = [node.copy() for node in self.nodes()]
+        clone.length, clone.last_id, clone.first_id = self.length, self.last_id, self.first_id
+        clone.max_deleted_id, clone.entries_added = self.max_deleted_id, self.entries_added
+        clone.groups = {name: group.copy() for name, group in self.groups.items()}
+        clone.producers = None if self.producers is None else self.producers.copy()
+        return clone
 
     def encoding(self, limits: StreamLimits) -> str:
-        """What OBJECT ENCODING calls it."""
+        """Return the name that OBJECT ENCODING reports."""
         return "stream"
 
     def count_allocations(self) -> int:
-        """What freeing it takes apart."""
+        """Return the number of nodes plus pending entries, as an estimate of the cost of freeing the stream."""
         return len(self._nodes) + sum(len(group) for group in self.groups.values())
 
     # Nodes --------------------------------------------------------------------------------------------------------
 
     def nodes(self) -> list[StreamNode]:
-        """The nodes in order."""
+        """Return the nodes in order."""
         return self._nodes[self._start :]
 
     def node_count(self) -> int:
-        """How many nodes there are."""
+        """Return the number of nodes."""
         return len(self._nodes) - self._start
 
     def load_node(self, node: StreamNode) -> None:
-        """Add a node behind all others, without counting its entries."""
+        """Append a loaded `node`. The caller must update `length` and the other counters."""
         self._radix = None
         self._nodes.append(node)
 
     def _remove_front(self, count: int) -> None:
+        """Remove the first `count` nodes. The list is compacted once half of it is unused, so this takes amortized
+        O(count).
+        """
         start = self._start
         if self._radix is not None:
-            firsts = self._get_first_ids(start - 1, start + count + 2)
-            self._radix.replace_keys(firsts, [None, *firsts[-2:]])
+            first_ids = self._get_first_ids(start - 1, start + count + 2)
+            self._radix.replace_keys(first_ids, [None, *first_ids[-2:]])
         self._nodes[start : start + count] = [_REMOVED_NODE] * count
         self._start = start = start + count
         if start * 2 >= len(self._nodes):
             del self._nodes[:start]
             self._start = 0
 
-    def _remove_node(self, at: int) -> None:
-        if at == self._start:
+    def _remove_node(self, node_index: int) -> None:
+        """Remove the node at `node_index`."""
+        if node_index == self._start:
             self._remove_front(1)
             return
         if self._radix is not None:
-            firsts = self._get_first_ids(at - 2, at + 3)
-            self._radix.replace_keys(firsts, [*firsts[:2], *firsts[3:]])
-        del self._nodes[at]
+            first_ids = self._get_first_ids(node_index - 2, node_index + 3)
+            self._radix.replace_keys(first_ids, [*first_ids[:2], *first_ids[3:]])
+        del self._nodes[node_index]
 
     def _get_first_ids(self, begin: int, end: int) -> list[int | None]:
-        """The first ids of the nodes at these places; None where there is none."""
+        """Return the first ID of each node from index `begin` up to `end`, with None where there is no node."""
         nodes = self._nodes
-        return [nodes[at].first if self._start <= at < len(nodes) else None for at in range(begin, end)]
+        return [
+            nodes[node_index].first if self._start <= node_index < len(nodes) else None for node_index in range(begin, end)
+        ]
 
     def count_radix_nodes(self) -> int:
-        """How many nodes Redis's radix tree has over the listpacks' 16-byte keys. O(1) but for the first time."""
+        """Return the number of nodes in Redis's radix tree for this stream (XINFO STREAM). Takes O(1)
+        after the first call.
+        """
         if self._radix is None:
             self._radix = RadixNodeCounter([node.first for node in self.nodes()])
         return len(self._radix)
@@ -158,281 +167,305 @@ class Stream:
     # Adding -------------------------------------------------------------------------------------------------------
 
     def next_id(self, now_ms: int) -> tuple[int, bytes]:
-        """The id that XADD * gives at this time, also as text. Not to be asked once last_id is the highest id."""
+        """Return the ID that `XADD *` generates at `now_ms`, as an integer and as text. `last_id` must be below `ID_MAX`."""
         ms, first, text = self._id_cache
-        number = self.last_id + 1
+        entry_id = self.last_id + 1
         if ms != now_ms:
             first = now_ms << MS_SHIFT
-            if first < number:
-                return number, format_id(number)
+            if first < entry_id:
+                return entry_id, format_id(entry_id)
             text = b"%d-" % now_ms
             self._id_cache = now_ms, first, text
-            number = first
-        sequence = number - first
-        if sequence < 0:  # XSETID went back
-            number, sequence = first, 0
-        return number, text + _SEQUENCES[sequence] if sequence < _SEQUENCES_MAX else format_id(number)
+            entry_id = first
+        sequence = entry_id - first
+        if sequence < 0:  # XSETID moved `last_id` backwards.
+            entry_id, sequence = first, 0
+        return entry_id, text + _SEQUENCES[sequence] if sequence < _SEQUENCES_MAX else format_id(entry_id)
 
-    def append(self, number: int, fields: list[bytes], values: list[bytes], size: int, limits: StreamLimits) -> None:
-        """Add an entry. Its id must be above last_id; size: bytes of fields and values, at most NODE_BYTES_MAX."""
+    def append(self, entry_id: int, fields: list[bytes], values: list[bytes], size: int, limits: StreamLimits) -> None:
+        """Append an entry whose `entry_id` is greater than `last_id`, starting a new node if the last one is full.
+
+        `size` is the total length of `fields` and `values`, which must not exceed `NODE_BYTES_MAX`.
+        """
         nodes = self._nodes
         if nodes:
             node = nodes[-1]
-            most = limits.stream_node_max_entries
-            if (most and len(node.offsets) >= most) or (
+            entries_max = limits.stream_node_max_entries
+            if (entries_max and len(node.offsets) >= entries_max) or (
                 len(node.body) + len(node.head) + size + _COUNTERS_MAX >= limits.stream_node_max_bytes
                 and node.size() + size >= _get_node_bytes_limit(limits.stream_node_max_bytes)
             ):
                 node = self._append_node(
-                    StreamNode(number, node.fields, node.head) if node.fields == fields else StreamNode(number, fields)
+                    StreamNode(entry_id, node.fields, node.head) if node.fields == fields else StreamNode(entry_id, fields)
                 )
         else:
-            node = self._append_node(StreamNode(number, fields))
-        node.append(number, fields, values)
+            node = self._append_node(StreamNode(entry_id, fields))
+        node.append(entry_id, fields, values)
         self.entries_added += 1
-        self.last_id = number
+        self.last_id = entry_id
         self.length = length = self.length + 1
         if length == 1:
-            self.first_id = number
+            self.first_id = entry_id
 
     def _append_node(self, node: StreamNode) -> StreamNode:
+        """Append the new `node`, update the radix node count, and return the node."""
         self._nodes.append(node)
         if self._radix is not None:
-            firsts = self._get_first_ids(len(self._nodes) - 3, len(self._nodes) + 1)
-            self._radix.replace_keys([*firsts[:2], None], firsts)
+            first_ids = self._get_first_ids(len(self._nodes) - 3, len(self._nodes) + 1)
+            self._radix.replace_keys([*first_ids[:2], None], first_ids)
         return node
 
     # Removing -----------------------------------------------------------------------------------------------------
 
-    def _find(self, number: int) -> tuple[int, int] | None:
-        """Where a valid entry is: its node's place and its index there."""
-        at = bisect_right(self._nodes, number, self._start, key=_first) - 1
-        if at < self._start:
+    def _find(self, entry_id: int) -> tuple[int, int] | None:
+        """Return the node index of the live entry `entry_id` and its index within that node, or None if there is no
+        such entry.
+        """
+        node_index = bisect_right(self._nodes, entry_id, self._start, key=_first) - 1
+        if node_index < self._start:
             return None
-        node = self._nodes[at]
-        index = node.find_first_at_or_after(number)
-        if index == len(node) or node.get_id(index) != number or node.is_deleted(index):
+        node = self._nodes[node_index]
+        index = node.find_first_at_or_after(entry_id)
+        if index == len(node) or node.get_id(index) != entry_id or node.is_deleted(index):
             return None
-        return at, index
+        return node_index, index
 
-    def delete(self, number: int) -> bool:
-        """Remove an entry (XDEL). False when there is none with this id."""
-        found = self._find(number)
-        if found is None:
+    def delete(self, entry_id: int) -> bool:
+        """Delete an entry (XDEL). Return False if there is no entry with this ID."""
+        location = self._find(entry_id)
+        if location is None:
             return False
-        at, index = found
-        node = self._nodes[at]
+        node_index, index = location
+        node = self._nodes[node_index]
         if node.count == 1:
-            self._remove_node(at)
+            self._remove_node(node_index)
         else:
             node.mark_deleted(index)
         self.length -= 1
-        self.max_deleted_id = max(self.max_deleted_id, number)
-        if number == self.first_id:
+        self.max_deleted_id = max(self.max_deleted_id, entry_id)
+        if entry_id == self.first_id:
             self.first_id = self.first_valid_id()
         return True
 
-    def is_within_maxlen(self, most: int, whole_nodes: bool) -> bool:
-        """Whether trimming to this length would find nothing to remove: the usual answer, in O(1)."""
+    def is_within_maxlen(self, max_length: int, whole_nodes: bool) -> bool:
+        """Return whether trimming to `max_length` would remove nothing, in O(1). `whole_nodes` means
+        approximate trimming.
+        """
         length = self.length
-        return length <= most or (whole_nodes and length - self._nodes[self._start].count < most)
+        return length <= max_length or (whole_nodes and length - self._nodes[self._start].count < max_length)
 
-    def trim_to_length(self, most: int, whole_nodes: bool, limit: int) -> int:
-        """Remove the oldest entries until `most` are left. Returns how many went.
+    def trim_to_length(self, max_length: int, whole_nodes: bool, limit: int) -> int:
+        """Remove the oldest entries until `max_length` remain (MAXLEN), and return how many were removed.
 
-        whole_nodes: only as many whole nodes as that takes. limit: at most so many entries; 0 for no limit.
+        With `whole_nodes`, only whole nodes are removed (the `~` option). `limit` caps the number of entries removed; 0
+        means no cap.
         """
         removed = nodes = 0
-        if self.is_within_maxlen(most, whole_nodes):
+        if self.is_within_maxlen(max_length, whole_nodes):
             return 0
         for node in self._iter_nodes():
-            if self.length - removed <= most or (limit and removed + node.count > limit):
+            if self.length - removed <= max_length or (limit and removed + node.count > limit):
                 break
-            if self.length - removed - node.count < most:
+            if self.length - removed - node.count < max_length:
                 if not whole_nodes:
-                    removed += self._delete_first_entries(node, self.length - removed - most)
+                    removed += self._delete_first_entries(node, self.length - removed - max_length)
                 break
             removed += node.count
             nodes += 1
         return self._finish_trim(nodes, removed)
 
-    def trim_before(self, lowest: int, whole_nodes: bool, limit: int) -> int:
-        """Remove the entries whose ids are below `lowest`; the rest is as in `trim_to_length`."""
+    def trim_before(self, min_id: int, whole_nodes: bool, limit: int) -> int:
+        """Remove the entries whose IDs are below `min_id` (MINID), and return how many were removed.
+
+        `whole_nodes` and `limit` are as in `trim_to_length`.
+        """
         removed = nodes = 0
         for node in self._iter_nodes():
             if limit and removed + node.count > limit:
                 break
-            if node.get_id(-1) >= lowest:
+            if node.get_id(-1) >= min_id:
                 if not whole_nodes:
-                    stop = node.find_first_at_or_after(lowest)
-                    removed += self._delete_first_entries(node, sum(not node.is_deleted(at) for at in range(stop)))
+                    stop = node.find_first_at_or_after(min_id)
+                    removed += self._delete_first_entries(node, sum(not node.is_deleted(index) for index in range(stop)))
                 break
             removed += node.count
             nodes += 1
         return self._finish_trim(nodes, removed)
 
-    def find_trimmable_ids(self, most: int | None, lowest: int, limit: int, keep: Callable[[int], bool]) -> list[int]:
-        """The ids of the entries that trimming would remove if it looked at each, and passed over those to keep.
+    def find_trimmable_ids(self, max_length: int | None, min_id: int, limit: int, keep: Callable[[int], bool]) -> list[int]:
+        """Return the IDs that trimming would remove, skipping entries for which `keep` is true. Nothing is removed.
 
-        most: how many entries may be left; None to take what is below `lowest`. The rest is as in `trim_to_length`.
+        Trims to `max_length` entries, or to `min_id` if `max_length` is None. `limit` is as in `trim_to_length`.
         """
-        found: list[int] = []
+        ids: list[int] = []
         for node in self._iter_nodes():
-            left = self.length - len(found)
-            if (most is not None and left <= most) or (limit and len(found) + node.count > limit):
+            remaining = self.length - len(ids)
+            if (max_length is not None and remaining <= max_length) or (limit and len(ids) + node.count > limit):
                 break
             for index in range(len(node)):
                 if node.is_deleted(index):
                     continue
-                number = node.get_id(index)
-                if number >= lowest if most is None else self.length - len(found) <= most:
-                    return found
-                if not keep(number):
-                    found.append(number)
-        return found
+                entry_id = node.get_id(index)
+                if entry_id >= min_id if max_length is None else self.length - len(ids) <= max_length:
+                    return ids
+                if not keep(entry_id):
+                    ids.append(entry_id)
+        return ids
 
-    def is_referenced(self, number: int) -> bool:
-        """Whether a group was not given this entry yet, or has it pending. O(number of groups)."""
-        return any(number > group.last_id or number in group.pending.entries for group in self.groups.values())
+    def is_referenced(self, entry_id: int) -> bool:
+        """Return whether any consumer group has not yet read the entry or has it pending. Takes O(number of groups)."""
+        return any(entry_id > group.last_id or entry_id in group.pending.entries for group in self.groups.values())
 
     def _iter_nodes(self) -> Iterator[StreamNode]:
-        for at in range(self._start, len(self._nodes)):
-            yield self._nodes[at]
+        """Yield the nodes from oldest to newest, without copying the list."""
+        for node_index in range(self._start, len(self._nodes)):
+            yield self._nodes[node_index]
 
     @staticmethod
     def _delete_first_entries(node: StreamNode, count: int) -> int:
-        """Mark the first `count` valid entries of a node as deleted."""
+        """Mark the first `count` live entries of `node` as deleted, and return `count`."""
         for _ in range(count):
             node.mark_deleted(node.start)
         return count
 
-    def _finish_trim(self, nodes: int, removed: int) -> int:
-        if nodes:
-            self._remove_front(nodes)
+    def _finish_trim(self, node_count: int, removed: int) -> int:
+        """Drop the first `node_count` nodes, update `length` and `first_id` for the `removed` entries, and return
+        `removed`.
+        """
+        if node_count:
+            self._remove_front(node_count)
         if removed:
             self.length -= removed
             self.first_id = self.first_valid_id()
         return removed
 
     def first_valid_id(self) -> int:
-        """The id of the first valid entry, 0 when there is none."""
+        """Return the ID of the first live entry, or 0 if there is none."""
         for node in self._iter_nodes():
             if node.count:
                 return node.get_id(node.start)
         return 0
 
     def first_stored_id(self) -> int:
-        """The id of the first entry, deleted or not; the highest id there is when there is none."""
+        """Return the ID of the first entry, including tombstones, or `ID_MAX` if there is none."""
         node = next(self._iter_nodes(), None)
         return ID_MAX if node is None else node.get_id(0)
 
     def last_stored_id(self) -> int:
-        """The id of the last entry, deleted or not; -1 when there is none."""
+        """Return the ID of the last entry, including tombstones, or -1 if there is none."""
         return self._nodes[-1].get_id(-1) if self._nodes else -1
 
     # Reading ------------------------------------------------------------------------------------------------------
 
     def last_valid_id(self) -> int:
-        """The id of the last entry, 0 when there is none."""
-        for place in range(len(self._nodes) - 1, self._start - 1, -1):
-            node = self._nodes[place]
+        """Return the ID of the last live entry, or 0 if there is none."""
+        for node_index in range(len(self._nodes) - 1, self._start - 1, -1):
+            node = self._nodes[node_index]
             if node.count:
-                return node.get_id(next(at for at in range(len(node) - 1, -1, -1) if not node.is_deleted(at)))
+                return node.get_id(next(index for index in range(len(node) - 1, -1, -1) if not node.is_deleted(index)))
         return 0
 
-    def __contains__(self, number: int) -> bool:
-        return self._find(number) is not None
+    def __contains__(self, entry_id: int) -> bool:
+        return self._find(entry_id) is not None
 
     def iter_spans(self, low: int, high: int, reverse: bool = False) -> Iterator[tuple[StreamNode, int, int]]:
-        """Nodes, and from and to before which index their entries have ids from `low` to `high`, both included."""
+        """Yield (node, start, stop) for each node whose entries `start` up to `stop` have IDs from `low` to `high`
+        inclusive.
+        """
         nodes = self._nodes
         begin = max(bisect_right(nodes, low, self._start, key=_first) - 1, self._start)
         end = bisect_right(nodes, high, begin, key=_first)
-        places = range(end - 1, begin - 1, -1) if reverse else range(begin, end)
-        for place in places:
-            node = nodes[place]
-            start = node.find_first_at_or_after(low) if place == begin else 0
-            stop = len(node) if place < end - 1 or node.get_id(-1) <= high else node.find_first_at_or_after(high + 1)
+        node_indexes = range(end - 1, begin - 1, -1) if reverse else range(begin, end)
+        for node_index in node_indexes:
+            node = nodes[node_index]
+            start = node.find_first_at_or_after(low) if node_index == begin else 0
+            stop = len(node) if node_index < end - 1 or node.get_id(-1) <= high else node.find_first_at_or_after(high + 1)
             if start < stop:
                 yield node, start, stop
 
     def render_range(self, low: int, high: int, count: int, render: Render, reverse: bool = False) -> list[bytes]:
-        """What `render` makes of the entries from `low` to `high`, `count` of them at most; 0 for no limit."""
-        found: list[bytes] = []
+        """Return `render` applied to each live entry with an ID from `low` to `high` inclusive, at most `count` (0 for
+        all).
+        """
+        rendered: list[bytes] = []
         for node, start, stop in self.iter_spans(low, high, reverse):
             if node.rendered is None:
                 self._track_cached_node(node)
             while start < stop:
-                some = stop - start if not count else min(count - len(found), stop - start)
+                batch_size = stop - start if not count else min(count - len(rendered), stop - start)
                 if reverse:
-                    found += node.render_range(stop - some, stop, render)[::-1]
-                    stop -= some
+                    rendered += node.render_range(stop - batch_size, stop, render)[::-1]
+                    stop -= batch_size
                 else:
-                    found += node.render_range(start, start + some, render)
-                    start += some
-                if count and len(found) >= count:
-                    return found
-        return found
+                    rendered += node.render_range(start, start + batch_size, render)
+                    start += batch_size
+                if count and len(rendered) >= count:
+                    return rendered
+        return rendered
 
     def _track_cached_node(self, node: StreamNode) -> None:
-        """This node keeps what it shows from now on, the one before last does not any more."""
+        """Record that `node` caches its rendered entries, and clear the oldest cache if too many nodes have one."""
         self._cached_nodes.append(node)
         if len(self._cached_nodes) > _CACHED_NODES_MAX:
             self._cached_nodes.pop(0).rendered = None
 
-    def render_entry(self, number: int, render: Render) -> bytes | None:
-        """What `render` makes of the entry with this id; None when there is none."""
-        found = self.render_range(number, number, 1, render)
-        return found[0] if found else None
+    def render_entry(self, entry_id: int, render: Render) -> bytes | None:
+        """Return `render` applied to the entry `entry_id`, or None if there is no such entry."""
+        rendered = self.render_range(entry_id, entry_id, 1, render)
+        return rendered[0] if rendered else None
 
     def list_ids(self, low: int, high: int, count: int) -> list[int]:
-        """The ids of the entries that `show` shows."""
-        found: list[int] = []
+        """Return the IDs of the live entries from `low` to `high` inclusive, at most `count` (0 for all)."""
+        ids: list[int] = []
         for node, start, stop in self.iter_spans(low, high):
             for index in range(start, stop):
                 if not node.deleted or not node.is_deleted(index):
-                    found.append(node.get_id(index))
-                    if len(found) == count:
-                        return found
-        return found
+                    ids.append(node.get_id(index))
+                    if len(ids) == count:
+                        return ids
+        return ids
 
     def entries(self) -> Iterator[tuple[int, list[bytes]]]:
-        """All entries: id, and fields and values in turn."""
+        """Yield each live entry as its ID and a list that alternates fields and values."""
         for node in self.nodes():
             yield from node.entries(0, len(node))
 
-    # Progress of groups -------------------------------------------------------------------------------------------
+    # Consumer group progress ------------------------------------------------------------------------------------------
 
     def has_tombstones_from(self, start: int) -> bool:
-        """Whether a gap among the entries lies behind `start`, so that what follows can not be counted."""
+        """Return whether an entry with the ID `start` or later was deleted, so that entries after `start` cannot be
+        counted.
+        """
         deleted = self.max_deleted_id
         return bool(self.length and deleted and start <= deleted)
 
-    def estimate_entries_read(self, number: int) -> int:
-        """How many entries were added up to this id, or UNKNOWN."""
+    def estimate_entries_read(self, entry_id: int) -> int:
+        """Return how many entries were ever added up to and including `entry_id`, or `UNKNOWN` if that cannot be
+        determined.
+        """
         if not self.entries_added:
             return 0
-        if number == self.last_id or (not self.length and number < self.last_id):
+        if entry_id == self.last_id or (not self.length and entry_id < self.last_id):
             return self.entries_added
-        if number > self.last_id or 0 < number < self.max_deleted_id:
+        if entry_id > self.last_id or 0 < entry_id < self.max_deleted_id:
             return UNKNOWN
         if not self.max_deleted_id or self.max_deleted_id < self.first_id:
-            if number < self.first_id:
+            if entry_id < self.first_id:
                 return self.entries_added - self.length
-            if number == self.first_id:
+            if entry_id == self.first_id:
                 return self.entries_added - self.length + 1
         return UNKNOWN
 
-    def advance_group(self, group: ConsumerGroup, number: int) -> None:
-        """A group was given the entry with this id, which is above the last that it was given."""
+    def advance_group(self, group: ConsumerGroup, entry_id: int) -> None:
+        """Update the `last_id` and `entries_read` of `group` after the new entry `entry_id` was delivered to it."""
         if group.entries_read != UNKNOWN and group.last_id >= self.first_id and not self.has_tombstones_from(group.last_id):
             group.entries_read += 1
         elif self.entries_added:
-            group.entries_read = self.estimate_entries_read(number)
-        group.last_id = number
+            group.entries_read = self.estimate_entries_read(entry_id)
+        group.last_id = entry_id
 
     def compute_lag(self, group: ConsumerGroup) -> int | None:
-        """How many entries the group was not given yet; None when that can not be told."""
+        """Return the number of entries not yet delivered to `group`, or None if that cannot be determined."""
         if not self.entries_added:
             return 0
         if group.entries_read != UNKNOWN and not self.has_tombstones_from(group.last_id):

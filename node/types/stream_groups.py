@@ -1,4 +1,4 @@
-"""Consumer groups of a stream: who was given which entry, and which of them are not acknowledged yet."""
+"""Consumer groups of a stream: their consumers and pending entries lists."""
 
 from __future__ import annotations
 
@@ -7,22 +7,22 @@ from collections.abc import Callable, Iterator
 from heapq import heapify, heappop, heappush
 
 NEVER = -1
-"""A consumer's `active_ms` before it was given anything."""
+"""The `active_ms` of a consumer that has never received an entry."""
 UNKNOWN = -1
-"""A group's `entries_read` when it cannot be told."""
+"""The `entries_read` of a group when it cannot be determined."""
 
 DELIVERIES_MAX = (1 << 63) - 1
-"""No entry counts as delivered more often than this: an entry that is said to be bad is, at once."""
+"""The maximum delivery count. An entry that a consumer rejects as fatal is given this count at once."""
 
 _CHUNK = 128
 _NACKED_BASE_MS = -(1 << 62)
 
 
 class Delivery:
-    """One entry that waits for an acknowledgement: whose it is, when it was delivered (unix ms), how many times.
+    """A pending entry: its consumer, its last delivery time in Unix milliseconds, and its delivery count.
 
-    What a consumer has given back is nobody's, and first in line for whoever claims by time: its time is below 0, and the
-    higher the later that was.
+    An entry released with XNACK has no owner and is the first to be claimed by idle time. Its `time_ms` is negative,
+    and increases with the order of release.
     """
 
     __slots__ = ("consumer", "count", "time_ms")
@@ -34,19 +34,20 @@ class Delivery:
 
     @property
     def is_nacked(self) -> bool:
-        """Whether nobody has the entry."""
+        """Whether the entry was released with XNACK and has no owner."""
         return self.time_ms < 0
 
     @property
     def reported_ms(self) -> int:
-        """The time of delivery as users and files have it: 0 when the entry was given back."""
+        """The delivery time as it appears in replies and RDB files, which is 0 for an entry released with XNACK."""
         return max(0, self.time_ms)
 
 
 class PendingEntries:
-    """Deliveries by entry id, in order of ids. Adding at the end, finding and removing are O(1), seeking is O(log N).
+    """A pending entries list: deliveries keyed and ordered by entry ID.
 
-    The sorted ids keep those that were removed until they are half of all.
+    Appending, lookup and removal take O(1), and seeking takes O(log N). Removed IDs stay in the sorted list until they
+    make up half of it.
     """
 
     __slots__ = ("_sorted_ids", "_start", "entries")
@@ -55,67 +56,73 @@ class PendingEntries:
         self.entries: dict[int, Delivery] = {}
         self._sorted_ids: list[int] = []
         self._start = 0
-        """Ids before this place were removed."""
+        """All IDs before this index have been removed."""
 
     def __len__(self) -> int:
         return len(self.entries)
 
-    def get(self, number: int) -> Delivery | None:
-        """The delivery of this entry, if it is pending."""
-        return self.entries.get(number)
+    def get(self, entry_id: int) -> Delivery | None:
+        """Return the delivery of the entry, or None if it is not pending."""
+        return self.entries.get(entry_id)
 
-    def add(self, number: int, delivery: Delivery) -> None:
-        """Enter a delivery, in place of one of the same entry."""
-        order = self._sorted_ids
-        if not order or number > order[-1]:
-            order.append(number)
-        elif number not in self.entries:
-            at = bisect_left(order, number)
-            if order[at] != number:
-                order.insert(at, number)
-            self._start = min(self._start, at)
-        self.entries[number] = delivery
+    def add(self, entry_id: int, delivery: Delivery) -> None:
+        """Store `delivery` for `entry_id`, replacing any existing one."""
+        sorted_ids = self._sorted_ids
+        if not sorted_ids or entry_id > sorted_ids[-1]:
+            sorted_ids.append(entry_id)
+        elif entry_id not in self.entries:
+            index = bisect_left(sorted_ids, entry_id)
+            if sorted_ids[index] != entry_id:
+                sorted_ids.insert(index, entry_id)
+            self._start = min(self._start, index)
+        self.entries[entry_id] = delivery
 
-    def remove(self, number: int) -> None:
-        """Remove a delivery that is there."""
-        del self.entries[number]
-        order, entries = self._sorted_ids, self.entries
+    def remove(self, entry_id: int) -> None:
+        """Remove the delivery of `entry_id`, which must be pending."""
+        del self.entries[entry_id]
+        sorted_ids, entries = self._sorted_ids, self.entries
         start = self._start
-        if order[start] == number:
-            while start < len(order) and order[start] not in entries:
+        if sorted_ids[start] == entry_id:
+            while start < len(sorted_ids) and sorted_ids[start] not in entries:
                 start += 1
             self._start = start
-        if len(order) > 32 and len(order) > 2 * len(entries):
-            self._sorted_ids = [one for one in order if one in entries]
+        if len(sorted_ids) > 32 and len(sorted_ids) > 2 * len(entries):
+            self._sorted_ids = [pending_id for pending_id in sorted_ids if pending_id in entries]
             self._start = 0
 
     def iter_ids_from(self, start: int) -> Iterator[int]:
-        """The ids from `start` on, in order. Those that were yielded may be removed meanwhile."""
+        """Yield the pending IDs from `start` onwards, in order. The caller may remove the IDs that have been yielded."""
         while True:
-            order, entries = self._sorted_ids, self.entries
-            at = bisect_left(order, start, self._start)
-            chunk = order[at : at + _CHUNK]
-            for number in chunk:
-                if number in entries:
-                    yield number
+            sorted_ids, entries = self._sorted_ids, self.entries
+            index = bisect_left(sorted_ids, start, self._start)
+            chunk = sorted_ids[index : index + _CHUNK]
+            for entry_id in chunk:
+                if entry_id in entries:
+                    yield entry_id
             if len(chunk) < _CHUNK:
                 return
             start = chunk[-1] + 1
 
     def first_id(self) -> int:
-        """The lowest id. StopIteration when there is none."""
+        """Return the lowest pending ID.
+
+        Raises: StopIteration if there is none.
+        """
         return next(self.iter_ids_from(0))
 
     def last_id(self) -> int:
-        """The highest id. IndexError when there is none."""
-        order, entries = self._sorted_ids, self.entries
-        while order[-1] not in entries:
-            order.pop()
-        return order[-1]
+        """Return the highest pending ID.
+
+        Raises: IndexError if there is none.
+        """
+        sorted_ids, entries = self._sorted_ids, self.entries
+        while sorted_ids[-1] not in entries:
+            sorted_ids.pop()
+        return sorted_ids[-1]
 
 
 class Consumer:
-    """One consumer of a group. seen_ms: when it last asked; active_ms: when it last was given something, or NEVER."""
+    """A consumer in a group. `seen_ms` is the time of its last request, and `active_ms` of its last delivery, or `NEVER`."""
 
     __slots__ = ("active_ms", "name", "pending", "seen_ms")
 
@@ -127,9 +134,12 @@ class Consumer:
 
 
 class ConsumerGroup:
-    """One group. last_id: up to where it was delivered; entries_read: how many entries that is, or UNKNOWN.
+    """A consumer group.
 
-    nobody: who stands for a consumer of entries that were given back.
+    Attributes:
+        last_id: the ID of the last entry delivered to the group.
+        entries_read: the number of entries up to `last_id`, or `UNKNOWN`.
+        nack_consumer: a placeholder that owns the entries released with XNACK.
     """
 
     __slots__ = ("_idle_heap", "_nack_count", "consumers", "entries_read", "last_id", "nack_consumer", "pending")
@@ -142,96 +152,98 @@ class ConsumerGroup:
         self.nack_consumer = Consumer(b"", 0)
         self._nack_count = 0
         self._idle_heap: list[tuple[int, int]] | None = None
-        """A heap of the deliveries' times and ids, outdated ones among them; None until somebody claims by time."""
+        """A heap of (delivery time, ID) that may hold stale items. None until entries are first claimed by idle time."""
 
     def copy(self) -> ConsumerGroup:
-        """An equal group that shares nothing with this one."""
-        twin = ConsumerGroup(self.last_id, self.entries_read)
+        """Return an independent copy."""
+        clone = ConsumerGroup(self.last_id, self.entries_read)
         for name, consumer in self.consumers.items():
-            twin.consumers[name] = Consumer(name, consumer.seen_ms, consumer.active_ms)
-        for number in self.pending.iter_ids_from(0):
-            delivery = self.pending.entries[number]
-            consumer = twin.nack_consumer if delivery.is_nacked else twin.consumers[delivery.consumer.name]
-            twin.assign(number, consumer, delivery.time_ms, delivery.count)
-        twin._nack_count = self._nack_count
-        return twin
+            clone.consumers[name] = Consumer(name, consumer.seen_ms, consumer.active_ms)
+        for entry_id in self.pending.iter_ids_from(0):
+            delivery = self.pending.entries[entry_id]
+            consumer = clone.nack_consumer if delivery.is_nacked else clone.consumers[delivery.consumer.name]
+            clone.assign(entry_id, consumer, delivery.time_ms, delivery.count)
+        clone._nack_count = self._nack_count
+        return clone
 
-    def nack(self, number: int, count: int) -> Delivery:
-        """The entry is nobody's from now on, and counts as delivered so many times."""
+    def nack(self, entry_id: int, count: int) -> Delivery:
+        """Release a pending entry from its consumer (XNACK), set its delivery `count`, and return the delivery."""
         self._nack_count += 1
-        return self.assign(number, self.nack_consumer, _NACKED_BASE_MS + self._nack_count, count)
+        return self.assign(entry_id, self.nack_consumer, _NACKED_BASE_MS + self._nack_count, count)
 
     def list_nacked_ids(self) -> list[int]:
-        """The entries that are nobody's, first those that were given back first."""
+        """Return the IDs of the entries released with XNACK, in the order of release."""
         entries = self.nack_consumer.pending.entries
-        return sorted(entries, key=lambda number: entries[number].time_ms)
+        return sorted(entries, key=lambda entry_id: entries[entry_id].time_ms)
 
-    def assign(self, number: int, consumer: Consumer, time_ms: int, count: int) -> Delivery:
-        """Give an entry to a consumer, taking it from the one that has it."""
-        delivery = self.pending.get(number)
+    def assign(self, entry_id: int, consumer: Consumer, time_ms: int, count: int) -> Delivery:
+        """Make the entry pending for `consumer` with this delivery time and count, taking it from its previous owner."""
+        delivery = self.pending.get(entry_id)
         if delivery is None:
             delivery = Delivery(consumer, time_ms, count)
-            self.pending.add(number, delivery)
-            consumer.pending.add(number, delivery)
+            self.pending.add(entry_id, delivery)
+            consumer.pending.add(entry_id, delivery)
             if self._idle_heap is not None:
-                heappush(self._idle_heap, (time_ms, number))
+                heappush(self._idle_heap, (time_ms, entry_id))
             return delivery
         if delivery.consumer is not consumer:
-            delivery.consumer.pending.remove(number)
+            delivery.consumer.pending.remove(entry_id)
             delivery.consumer = consumer
-            consumer.pending.add(number, delivery)
+            consumer.pending.add(entry_id, delivery)
         delivery.time_ms = time_ms
         delivery.count = min(count, DELIVERIES_MAX)
         if self._idle_heap is not None:
-            heappush(self._idle_heap, (time_ms, number))
+            heappush(self._idle_heap, (time_ms, entry_id))
         return delivery
 
-    def pop_longest_idle(self, latest_ms: int, count: int, there: Callable[[int], bool]) -> list[int]:
-        """The pending entries that were delivered at `latest_ms` or before, the longest ago first; 0 for no limit.
+    def pop_longest_idle(self, latest_ms: int, count: int, exists: Callable[[int], bool]) -> list[int]:
+        """Return up to `count` (0 for all) pending IDs that were delivered at or before `latest_ms`, longest idle first.
 
-        there: whether an entry is still in the stream; others do not count. O(log N) each, but for the first time.
-        They are to be assigned anew: the next time they are not found under the time that they had.
+        Entries for which `exists` is false have left the stream and are skipped. The returned IDs are removed from the
+        idle heap, so the caller must `assign` them again. Takes O(log N) each once the heap is built.
         """
-        found: list[int] = []
+        ids: list[int] = []
         while (
-            (due := self.peek_longest_idle(there)) is not None and due[0] <= latest_ms and (not count or len(found) < count)
+            (oldest := self.peek_longest_idle(exists)) is not None
+            and oldest[0] <= latest_ms
+            and (not count or len(ids) < count)
         ):
             assert self._idle_heap is not None
-            _, number = heappop(self._idle_heap)
-            if not found or found[-1] != number:  # one that was assigned twice within a millisecond
-                found.append(number)
-        return found
+            _, entry_id = heappop(self._idle_heap)
+            if not ids or ids[-1] != entry_id:  # An entry assigned twice in one millisecond appears twice.
+                ids.append(entry_id)
+        return ids
 
-    def peek_longest_idle(self, there: Callable[[int], bool]) -> tuple[int, int] | None:
-        """Time of delivery and id of the entry that has been idle for the longest; None when none is pending."""
-        by_time = self._idle_heap
-        if by_time is None or len(by_time) > 2 * len(self.pending) + _CHUNK:
-            by_time = self._idle_heap = [(one.time_ms, number) for number, one in self.pending.entries.items()]
-            heapify(by_time)
-        while by_time:
-            time_ms, number = by_time[0]
-            delivery = self.pending.get(number)
-            if delivery is not None and delivery.time_ms == time_ms and there(number):
-                return by_time[0]
-            heappop(by_time)
+    def peek_longest_idle(self, exists: Callable[[int], bool]) -> tuple[int, int] | None:
+        """Return the delivery time and ID of the longest-idle pending entry for which `exists` is true, or None."""
+        heap = self._idle_heap
+        if heap is None or len(heap) > 2 * len(self.pending) + _CHUNK:
+            heap = self._idle_heap = [(pending.time_ms, entry_id) for entry_id, pending in self.pending.entries.items()]
+            heapify(heap)
+        while heap:
+            time_ms, entry_id = heap[0]
+            delivery = self.pending.get(entry_id)
+            if delivery is not None and delivery.time_ms == time_ms and exists(entry_id):
+                return heap[0]
+            heappop(heap)
         return None
 
-    def remove_pending(self, number: int) -> bool:
-        """The entry is not pending any more. False when it was not."""
-        delivery = self.pending.get(number)
+    def remove_pending(self, entry_id: int) -> bool:
+        """Remove the entry from the pending lists of the group and its consumer. Return False if it was not pending."""
+        delivery = self.pending.get(entry_id)
         if delivery is None:
             return False
-        self.pending.remove(number)
-        delivery.consumer.pending.remove(number)
+        self.pending.remove(entry_id)
+        delivery.consumer.pending.remove(entry_id)
         return True
 
     def drop_consumer(self, name: bytes) -> int:
-        """Remove a consumer with what it has pending. Returns how many entries that were."""
+        """Remove the consumer `name` and its pending entries, and return how many it had."""
         consumer = self.consumers.pop(name, None)
         if consumer is None:
             return 0
-        for number in consumer.pending.entries:
-            self.pending.remove(number)
+        for entry_id in consumer.pending.entries:
+            self.pending.remove(entry_id)
         return len(consumer.pending)
 
     def __len__(self) -> int:

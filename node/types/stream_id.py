@@ -1,6 +1,6 @@
-"""Stream ids: a time in ms and a sequence number, here one integer, ms * 2^64 + sequence, so that order is order.
+"""Stream IDs. An ID is stored as one integer, ms * 2^64 + sequence, so that IDs compare as integers.
 
-Defined at https://redis.io/docs/data-types/streams/#entry-ids; what is odd about their parsing is Redis's `string2ull`.
+See https://redis.io/docs/data-types/streams/#entry-ids. The parsing quirks are those of Redis's `string2ull`.
 """
 
 from __future__ import annotations
@@ -17,29 +17,32 @@ _TEXT_MAX = 127
 _LENIENT = re.compile(rb"[ \t\n\v\f\r]*([+-]?)(\d+)\Z")
 
 
-def format_id(number: int) -> bytes:
-    """An id as clients see it: "1526919030474-55"."""
-    return b"%d-%d" % (number >> MS_SHIFT, number & SEQUENCE_MASK)
+def format_id(entry_id: int) -> bytes:
+    """Format an ID as clients see it, such as "1526919030474-55"."""
+    return b"%d-%d" % (entry_id >> MS_SHIFT, entry_id & SEQUENCE_MASK)
 
 
 def _parse_unsigned(text: bytes) -> int | None:
-    """An unsigned 64-bit number: what C's `strtoull` takes as a whole, but no canonical negative number."""
+    """Parse an unsigned 64-bit number like Redis's `string2ull`, or return None.
+
+    It accepts whatever C's `strtoull` consumes entirely, except a negative number in canonical form.
+    """
     if text.isdigit() and len(text) < 20:
         return int(text)
     strict = parse_int(text)
     if strict is not None and strict < 0:
         return None
-    found = _LENIENT.match(text)
-    if found is None:
+    match = _LENIENT.match(text)
+    if match is None:
         return None
-    number = int(found.group(2))
+    number = int(match.group(2))
     if number > ULLONG_MAX:
         return None
-    return -number & ULLONG_MAX if found.group(1) == b"-" else number
+    return -number & ULLONG_MAX if match.group(1) == b"-" else number
 
 
 def parse_id(text: bytes, missing_sequence: int = 0) -> int | None:
-    """The id in `text`, which may leave out the sequence number; None when it is none."""
+    """Parse a stream ID, using `missing_sequence` if `text` has no sequence number. Return None if it is invalid."""
     if len(text) > _TEXT_MAX:
         return None
     first, dash, second = text.partition(b"\0")[0].partition(b"-")
@@ -51,7 +54,7 @@ def parse_id(text: bytes, missing_sequence: int = 0) -> int | None:
 
 
 def parse_bound(text: bytes, missing_sequence: int = 0) -> int | None:
-    """Like `parse_id`, and "-" is the lowest and "+" the highest id."""
+    """Parse a range bound: "-" for the lowest ID, "+" for the highest, otherwise as `parse_id`."""
     if text == b"-":
         return 0
     if text == b"+":

@@ -1,10 +1,12 @@
-"""A node of a stream: up to `stream-node-max-entries` entries in one listpack, kept in the bytes of that listpack.
+"""A stream node: up to `stream-node-max-entries` entries, stored in the bytes of Redis's listpack for that node.
 
-Approximate trimming removes whole nodes, and DUMP shows them, so their borders have to be Redis's. Its layout
-(`t_stream.c`): a master entry (how many entries are valid, how many deleted, how many fields, the fields, 0), then each
-entry: flags, ms and sequence relative to the node's first id, fields and values (values only when the fields are the
-master's), and how many elements that were. `body` is the entries, `head` the master entry without its two counters,
-which change and are kept as numbers.
+Approximate trimming removes whole nodes and DUMP exposes them, so their boundaries must match Redis's. The layout
+(`t_stream.c`) starts with a master entry: the live count, the deleted count, the number of fields, the fields, and 0.
+Each entry follows with its flags, its ms and sequence relative to the node's first ID, its fields and values (only
+values if the fields equal the master entry's), and its number of listpack elements.
+
+`body` holds the entries. `head` holds the master entry without its two counters, which change and are stored as
+attributes.
 """
 
 from __future__ import annotations
@@ -25,7 +27,7 @@ from hashslot.node.persistence.listpack import (
 from hashslot.node.types.stream_id import MS_SHIFT, SEQUENCE_MASK
 
 Render = Callable[[int, list[bytes]], bytes]
-"""What an entry looks like to a reader: of its id, and its fields and values in turn. Never empty."""
+"""Formats an entry for a reply, given its ID and its alternating fields and values. The result is never empty."""
 
 DELETED = 1
 SAME_FIELDS = 2
@@ -33,62 +35,69 @@ SAME_FIELDS = 2
 _INTS_MAX = 1024
 _INTS = [encode_int_entry(number) for number in range(_INTS_MAX)]
 _ENTRY_HEADS = [b"\x02\x01\x00\x01" + entry for entry in _INTS[:128]]
-"""How an entry begins that has the node's fields, and its millisecond."""
+"""The leading bytes of an entry that has the node's fields and millisecond, indexed by sequence offset."""
 _SHORT_TAILS = [tail + b"\x04\x01" for tail in SHORT_TAILS]
-"""What stands behind the only value of an entry, by the value's length."""
+"""The bytes after the value of a single-field entry, indexed by the value's length."""
 _ABOVE_NUMBERS = b":"
-"""Texts behind this one are no numbers."""
+"""A string that sorts after this cannot be a number."""
 _LISTPACK_OVERHEAD = 7
-"""Bytes of a listpack beside its elements."""
+"""The size of a listpack's header and terminator."""
 _SMALL_NODE_OVERHEAD = _LISTPACK_OVERHEAD + 4
-"""The same with both counters, while they are small."""
+"""The listpack overhead plus both counters, while they are below 128."""
 _SIGN = 1 << 63
 
 
 def _to_signed(difference: int) -> int:
-    """A difference of two unsigned 64-bit numbers as C stores it in a signed one."""
+    """Wrap the difference of two unsigned 64-bit numbers to a signed 64-bit integer, as C does."""
     return ((difference + _SIGN) & SEQUENCE_MASK) - _SIGN
 
 
-def read_int(data: bytes | bytearray, at: int) -> tuple[int, int]:
-    """The integer element at `at`, and where the next one starts. RdbError when it is a string."""
-    head = data[at]
+def read_int(data: bytes | bytearray, pos: int) -> tuple[int, int]:
+    """Decode the listpack integer at offset `pos`. Return it and the offset of the next element.
+
+    Raises: RdbError if the element is a string.
+    """
+    head = data[pos]
     if head < 128:
-        return head, at + 2
+        return head, pos + 2
     if 0xC0 <= head < 0xE0:
-        number = (head & 31) << 8 | data[at + 1]
-        return number - 8192 if number > 4095 else number, at + 3
+        number = (head & 31) << 8 | data[pos + 1]
+        return number - 8192 if number > 4095 else number, pos + 3
     size = {0xF1: 2, 0xF2: 3, 0xF3: 4, 0xF4: 8}.get(head)
     if size is None:
         raise RdbError("stream: a number was expected")
-    return int.from_bytes(data[at + 1 : at + 1 + size], "little", signed=True), at + 2 + size
+    return int.from_bytes(data[pos + 1 : pos + 1 + size], "little", signed=True), pos + 2 + size
 
 
-def read_text(data: bytes, at: int) -> tuple[bytes, int]:
-    """The element at `at` as bytes, and where the next one starts."""
-    head = data[at]
+def read_text(data: bytes, pos: int) -> tuple[bytes, int]:
+    """Decode the listpack element at offset `pos` as bytes. Return it and the offset of the next element."""
+    head = data[pos]
     if head < 128:
-        return b"%d" % head, at + 2
+        return b"%d" % head, pos + 2
     if head < 0xC0:
-        stop = at + 1 + (head & 63)
-        return data[at + 1 : stop], stop + 1
+        stop = pos + 1 + (head & 63)
+        return data[pos + 1 : stop], stop + 1
     if 0xE0 <= head < 0xF0:
-        start = at + 2
-        stop = start + ((head & 15) << 8 | data[at + 1])
-        return data[start:stop], stop + backlen_size(stop - at)
+        start = pos + 2
+        stop = start + ((head & 15) << 8 | data[pos + 1])
+        return data[start:stop], stop + backlen_size(stop - pos)
     if head == 0xF0:
-        start = at + 5
-        stop = start + int.from_bytes(data[at + 1 : start], "little")
-        return data[start:stop], stop + backlen_size(stop - at)
-    number, stop = read_int(data, at)
+        start = pos + 5
+        stop = start + int.from_bytes(data[pos + 1 : start], "little")
+        return data[start:stop], stop + backlen_size(stop - pos)
+    number, stop = read_int(data, pos)
     return b"%d" % number, stop
 
 
 class StreamNode:
-    """`first`: the id that the others are relative to, that of its first entry when it was made.
+    """One node of a stream.
 
-    fields: the master's. count, deleted: valid entries and those that are only marked. offsets: where each entry, valid
-    or not, starts in `body`.
+    Attributes:
+        first: the ID of the entry that the node was created with. Entry IDs are stored relative to it.
+        fields: the field names of the master entry.
+        count: the number of live entries.
+        deleted: the number of tombstones.
+        offsets: where each entry, live or deleted, starts in `body`.
     """
 
     __slots__ = ("_entry_head_limit", "body", "count", "deleted", "fields", "first", "head", "offsets", "rendered", "start")
@@ -96,25 +105,25 @@ class StreamNode:
     def __init__(self, first: int, fields: list[bytes], head: bytes = b"") -> None:
         self.first = first
         self._entry_head_limit = min(len(_ENTRY_HEADS), SEQUENCE_MASK + 1 - (first & SEQUENCE_MASK))
-        """An id that is less than this beyond `first` has its millisecond, and a head in the table."""
+        """An ID less than this far above `first` has the same millisecond, and its leading bytes are in `_ENTRY_HEADS`."""
         self.fields = fields
         self.head = head or b"%b%b\x00\x01" % (encode_int_entry(len(fields)), b"".join(map(encode_entry, fields)))
         self.count = 0
         self.deleted = 0
         self.start = 0
-        """Index of the first valid entry; that of no entry when there is none."""
+        """The index of the first live entry, or the number of entries if none is live."""
         self.body = bytearray()
         self.offsets = array("I")
         self.rendered: list[bytes | None] | None = None
-        """What readers were shown of each entry, so that a stream that many read is decoded once; b"" if deleted."""
+        """A cache of each entry's rendered reply, so that many readers decode it only once. b"" marks a deleted entry."""
 
     @classmethod
     def from_parts(cls, first: int, head: bytes, body: bytes, offsets: bytes) -> StreamNode:
-        """A node of its own bytes; how many of its entries are valid is the caller's to say."""
+        """Build a node from the raw bytes of its `head`, `body` and `offsets`. The caller must set the entry counters."""
         fields = []
-        size, at = read_int(head, 0)
+        size, pos = read_int(head, 0)
         for _ in range(size):
-            field, at = read_text(head, at)
+            field, pos = read_text(head, pos)
             fields.append(field)
         node = cls(first, fields, head)
         node.body = bytearray(body)
@@ -122,41 +131,42 @@ class StreamNode:
         return node
 
     def __len__(self) -> int:
-        """Number of entries, deleted ones included."""
+        """Return the number of entries, including deleted ones."""
         return len(self.offsets)
 
     def size(self) -> int:
-        """Bytes of the listpack."""
+        """Return the size of the node's listpack in bytes."""
         if len(self.offsets) < 128:
             return _SMALL_NODE_OVERHEAD + len(self.head) + len(self.body)
         return _LISTPACK_OVERHEAD + len(self._encode_counters()) + len(self.head) + len(self.body)
 
     def _encode_counters(self) -> bytes:
+        """Return the live and deleted counts as two listpack elements."""
         return encode_int_entry(self.count) + encode_int_entry(self.deleted)
 
     def copy(self) -> StreamNode:
-        """An equal node that shares nothing that changes with this one."""
-        twin = StreamNode(self.first, self.fields, self.head)
-        twin.count, twin.deleted, twin.start = self.count, self.deleted, self.start
-        twin.body, twin.offsets = self.body[:], self.offsets[:]
-        return twin
+        """Return an independent copy."""
+        clone = StreamNode(self.first, self.fields, self.head)
+        clone.count, clone.deleted, clone.start = self.count, self.deleted, self.start
+        clone.body, clone.offsets = self.body[:], self.offsets[:]
+        return clone
 
     # Writing ------------------------------------------------------------------------------------------------------
 
-    def append(self, number: int, fields: list[bytes], values: list[bytes]) -> None:
-        """Add an entry behind all others."""
+    def append(self, entry_id: int, fields: list[bytes], values: list[bytes]) -> None:
+        """Append an entry to the node."""
         body = self.body
         self.offsets.append(len(body))
         self.count += 1
         if self.rendered is not None:
             self.rendered.append(None)
-        place = number - self.first
-        if 0 <= place < self._entry_head_limit:
-            head = _ENTRY_HEADS[place]
+        delta = entry_id - self.first
+        if 0 <= delta < self._entry_head_limit:
+            head = _ENTRY_HEADS[delta]
         else:
             first = self.first
-            ms = (number >> MS_SHIFT) - (first >> MS_SHIFT)
-            sequence = (number & SEQUENCE_MASK) - (first & SEQUENCE_MASK)
+            ms = (entry_id >> MS_SHIFT) - (first >> MS_SHIFT)
+            sequence = (entry_id & SEQUENCE_MASK) - (first & SEQUENCE_MASK)
             if 0 <= ms < _INTS_MAX and 0 <= sequence < _INTS_MAX:
                 head = b"\x02\x01%b%b" % (_INTS[ms], _INTS[sequence])
             else:
@@ -182,7 +192,7 @@ class StreamNode:
             body += b"".join(parts)
 
     def mark_deleted(self, index: int) -> None:
-        """Mark a valid entry as deleted; its bytes stay until the node goes."""
+        """Mark the live entry at `index` as deleted. Its bytes stay until the node is removed."""
         self.body[self.offsets[index]] |= DELETED
         self.count -= 1
         self.deleted += 1
@@ -192,7 +202,9 @@ class StreamNode:
             self._skip_deleted()
 
     def _skip_deleted(self) -> None:
-        """Each mark is passed once, so that trimming entry by entry is O(1) amortized."""
+        """Advance `start` past deleted entries. Each is passed only once, so trimming one entry at a time is amortized
+        O(1).
+        """
         start = self.start
         while start < len(self.offsets) and self.is_deleted(start):
             start += 1
@@ -201,145 +213,156 @@ class StreamNode:
     # Reading ------------------------------------------------------------------------------------------------------
 
     def is_deleted(self, index: int) -> bool:
-        """Whether this entry is only there for its place."""
+        """Return whether the entry at `index` is a tombstone."""
         return bool(self.body[self.offsets[index]] & DELETED)
 
     def get_id(self, index: int) -> int:
-        """The id of an entry, deleted or not."""
-        ms, at = read_int(self.body, self.offsets[index] + 2)
-        sequence, _ = read_int(self.body, at)
+        """Return the ID of the entry at `index`, even if it is deleted."""
+        ms, pos = read_int(self.body, self.offsets[index] + 2)
+        sequence, _ = read_int(self.body, pos)
         return self._resolve_id(ms, sequence)
 
     def _resolve_id(self, ms: int, sequence: int) -> int:
+        """Return the absolute ID for `ms` and `sequence` deltas, which are relative to `first`."""
         first = self.first
         ms = (first >> MS_SHIFT) + ms & SEQUENCE_MASK
         return ms << MS_SHIFT | (first & SEQUENCE_MASK) + sequence & SEQUENCE_MASK
 
-    def find_first_at_or_after(self, number: int) -> int:
-        """Index of the first entry whose id is not below `number`."""
+    def find_first_at_or_after(self, entry_id: int) -> int:
+        """Return the index of the first entry, live or deleted, whose ID is at least `entry_id`, or the
+        number of entries.
+        """
         low, high = 0, len(self.offsets)
         while low < high:
             middle = (low + high) // 2
-            if self.get_id(middle) < number:
+            if self.get_id(middle) < entry_id:
                 low = middle + 1
             else:
                 high = middle
         return low
 
     def entries(self, start: int, stop: int) -> list[tuple[int, list[bytes]]]:
-        """The valid entries from index `start` to before `stop`: ids, and fields and values in turn."""
+        """Return the live entries from index `start` up to `stop`, each as its ID and its alternating fields and values."""
         if start >= stop:
             return []
         base = self.offsets[start]
         data = bytes(self.body[base : self.offsets[stop] if stop < len(self.offsets) else len(self.body)])
-        found = []
+        entries = []
         for index in range(start, stop):
-            flags, number, items = self._decode_entry(data, self.offsets[index] - base)
+            flags, entry_id, items = self._decode_entry(data, self.offsets[index] - base)
             if not flags & DELETED:
-                found.append((number, items))
-        return found
+                entries.append((entry_id, items))
+        return entries
 
-    def _decode_entry(self, data: bytes, at: int) -> tuple[int, int, list[bytes]]:
-        flags = data[at]
-        ms, at = read_int(data, at + 2)
-        sequence, at = read_int(data, at)
+    def _decode_entry(self, data: bytes, pos: int) -> tuple[int, int, list[bytes]]:
+        """Decode the entry at offset `pos` of `data`. Return its flags, its ID, and its alternating fields and values."""
+        flags = data[pos]
+        ms, pos = read_int(data, pos + 2)
+        sequence, pos = read_int(data, pos)
         items: list[bytes] = []
         if flags & SAME_FIELDS:
             for field in self.fields:
-                value, at = read_text(data, at)
+                value, pos = read_text(data, pos)
                 items += (field, value)
         else:
-            size, at = read_int(data, at)
+            size, pos = read_int(data, pos)
             for _ in range(size * 2):
-                item, at = read_text(data, at)
+                item, pos = read_text(data, pos)
                 items.append(item)
         return flags, self._resolve_id(ms, sequence), items
 
     def render_range(self, start: int, stop: int, render: Render) -> list[bytes]:
-        """What `render` makes of the valid entries from index `start` to before `stop`; kept for the next time."""
-        shown = self.rendered
-        if shown is None:
-            shown = self.rendered = [None] * len(self.offsets)
-        if None in shown[start:stop]:
+        """Return `render` applied to each live entry from index `start` up to `stop`, caching the results."""
+        rendered = self.rendered
+        if rendered is None:
+            rendered = self.rendered = [None] * len(self.offsets)
+        if None in rendered[start:stop]:
             base = self.offsets[start]
             data = bytes(self.body[base : self.offsets[stop] if stop < len(self.offsets) else len(self.body)])
             for index in range(start, stop):
-                if shown[index] is None:
-                    flags, number, items = self._decode_entry(data, self.offsets[index] - base)
-                    shown[index] = b"" if flags & DELETED else render(number, items)
-        return [text for text in shown[start:stop] if text]
+                if rendered[index] is None:
+                    flags, entry_id, items = self._decode_entry(data, self.offsets[index] - base)
+                    rendered[index] = b"" if flags & DELETED else render(entry_id, items)
+        return [text for text in rendered[start:stop] if text]
 
     # Listpack -----------------------------------------------------------------------------------------------------
 
     def to_listpack(self) -> bytes:
-        """The node as Redis holds it."""
+        """Return the node as the listpack that Redis would store."""
         elements = b"".join((self._encode_counters(), self.head, self.body))
-        every = 4 + len(self.fields) + sum(self._count_elements(offset) for offset in self.offsets)
+        element_count = 4 + len(self.fields) + sum(self._count_elements(offset) for offset in self.offsets)
         return b"%b%b%b\xff" % (
             (len(elements) + _LISTPACK_OVERHEAD).to_bytes(4, "little"),
-            min(every, 0xFFFF).to_bytes(2, "little"),
+            min(element_count, 0xFFFF).to_bytes(2, "little"),
             elements,
         )
 
     def _count_elements(self, offset: int) -> int:
+        """Return the number of listpack elements of the entry at `offset` in `body`."""
         if self.body[offset] & SAME_FIELDS:
             return len(self.fields) + 4
-        at = read_int(self.body, read_int(self.body, offset + 2)[1])[1]
-        return read_int(self.body, at)[0] * 2 + 5
+        pos = read_int(self.body, read_int(self.body, offset + 2)[1])[1]
+        return read_int(self.body, pos)[0] * 2 + 5
 
     @classmethod
     def from_listpack(cls, first: int, data: bytes) -> StreamNode:
-        """The node that a listpack holds. RdbError unless it is whole and its counters and ids are right."""
+        """Build a node from the listpack `data` and its master ID `first`.
+
+        Raises: RdbError if the listpack is truncated, or its counters or IDs are invalid.
+        """
         decode(data)
-        count, at = read_int(data, 6)
-        deleted, at = read_int(data, at)
-        head = at
-        size, at = read_int(data, at)
+        count, pos = read_int(data, 6)
+        deleted, pos = read_int(data, pos)
+        head = pos
+        size, pos = read_int(data, pos)
         if count < 0 or deleted < 0 or count + deleted < 1 or size < 1:
             raise RdbError("stream: a node's counters make no sense")
         last = len(data) - 1
         fields = []
         for _ in range(size):
-            if at >= last:
+            if pos >= last:
                 raise RdbError("stream: a node ends within its fields")
-            field, at = read_text(data, at)
+            field, pos = read_text(data, pos)
             fields.append(field)
-        end, at = _read_int_checked(data, at, last)
+        end, pos = _read_int_checked(data, pos, last)
         if end != 0:
             raise RdbError("stream: a node's fields do not end with 0")
-        node = cls(first, fields, data[head:at])
-        node.body = bytearray(data[at:last])
+        node = cls(first, fields, data[head:pos])
+        node.body = bytearray(data[pos:last])
         node._index_entries(count, deleted)
         return node
 
     def _index_entries(self, count: int, deleted: int) -> None:
-        """Find where the entries start. RdbError when they are not well-formed, in order and as many as announced."""
+        """Validate the entries in `body` and record their offsets. `count` and `deleted` are the counters from the header.
+
+        Raises: RdbError if the entries are malformed, out of order or do not match the counters.
+        """
         data = bytes(self.body)
         last = len(data)
-        at = 0
-        before = -1
-        while at < last:
-            start = at
-            flags, at = _read_int_checked(data, at, last)
-            ms, at = _read_int_checked(data, at, last)
-            sequence, at = _read_int_checked(data, at, last)
+        pos = 0
+        previous_id = -1
+        while pos < last:
+            start = pos
+            flags, pos = _read_int_checked(data, pos, last)
+            ms, pos = _read_int_checked(data, pos, last)
+            sequence, pos = _read_int_checked(data, pos, last)
             if not 0 <= flags <= 3 or data[start] != flags or len(self.offsets) >= count + deleted:
                 raise RdbError("stream: an entry's flags make no sense")
             size, elements = len(self.fields), len(self.fields) + 3
             if not flags & SAME_FIELDS:
-                size, at = _read_int_checked(data, at, last)
+                size, pos = _read_int_checked(data, pos, last)
                 size, elements = size * 2, size * 2 + 4
             if size < 1:
                 raise RdbError("stream: an entry without fields")
             for _ in range(size):
-                if at >= last:
+                if pos >= last:
                     raise RdbError("stream: an entry is cut off")
-                _, at = read_text(data, at)
-            announced, at = _read_int_checked(data, at, last)
-            number = self._resolve_id(ms, sequence)
-            if announced != elements or number <= before or number < self.first:
+                _, pos = read_text(data, pos)
+            announced, pos = _read_int_checked(data, pos, last)
+            entry_id = self._resolve_id(ms, sequence)
+            if announced != elements or entry_id <= previous_id or entry_id < self.first:
                 raise RdbError("stream: an entry's length or id is wrong")
-            before = number
+            previous_id = entry_id
             self.offsets.append(start)
             self.deleted += flags & DELETED
         self.count = len(self.offsets) - self.deleted
@@ -348,7 +371,10 @@ class StreamNode:
             raise RdbError("stream: a node's counters are wrong")
 
 
-def _read_int_checked(data: bytes, at: int, last: int) -> tuple[int, int]:
-    if at >= last:
+def _read_int_checked(data: bytes, pos: int, last: int) -> tuple[int, int]:
+    """Decode the listpack integer at `pos` like `read_int`, but raise RdbError if `pos` is not before the end offset
+    `last`.
+    """
+    if pos >= last:
         raise RdbError("stream: an entry is cut off")
-    return read_int(data, at)
+    return read_int(data, pos)

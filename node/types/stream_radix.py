@@ -1,8 +1,9 @@
-"""How many nodes Redis's radix tree has over the first ids of a stream's nodes, which XINFO STREAM tells: kept up to date.
+"""Incrementally counts the nodes of the radix tree that Redis would build over a stream's node IDs, for XINFO STREAM.
 
-A key is 16 bytes. Below the last branching a key is a node of its own, and another one for its compressed rest. Two
-neighbours branch where they first differ; every such place is one node, and has a compressed one above it unless it
-comes right behind another branching. So all depends on neighbours, and a change at either end is O(1).
+A key is 16 bytes. Below its last branch, a key has one node of its own and another for its compressed suffix. Two
+adjacent keys branch at the first byte in which they differ. Each branch is one node, with a compressed node above it
+unless it directly follows another branch. The count therefore depends only on adjacent keys, and a change at either end
+takes O(1).
 """
 
 from __future__ import annotations
@@ -13,28 +14,29 @@ _BITS = 128
 _LAST_DEPTH = 15
 
 Branch = tuple[int, int]
-"""Depth in bytes, and the bytes above it as a number."""
+"""A position in the tree: its depth in bytes, and the key prefix of that length as an integer."""
 
 
-def _count_common_bytes(one: int | None, other: int | None) -> int:
-    """How many bytes two keys have in common; -1 when one is missing."""
-    return -1 if one is None or other is None else (_BITS - (one ^ other).bit_length()) // 8
+def _count_common_bytes(first: int | None, second: int | None) -> int:
+    """Return the length in bytes of the common prefix of two keys, or -1 if either is None."""
+    return -1 if first is None or second is None else (_BITS - (first ^ second).bit_length()) // 8
 
 
 def _make_branch(key: int, depth: int) -> Branch:
+    """Return the tree position that is `depth` bytes along `key`."""
     return depth, key >> _BITS - 8 * depth
 
 
 class RadixNodeCounter:
-    """The number of nodes over these keys, in order. None in `change` stands for what is not there."""
+    """Counts the nodes of a radix tree over the sorted `keys`. `len` returns the count."""
 
     __slots__ = ("_branches", "_child_branches", "_count")
 
     def __init__(self, keys: Sequence[int]) -> None:
         self._branches: dict[Branch, int] = {}
-        """Where keys branch, and how many neighbours do so there."""
+        """For each branch, the number of adjacent key pairs that diverge there."""
         self._child_branches: dict[Branch, int] = {}
-        """How many branchings come right behind this place."""
+        """For each position, the number of branches exactly one byte below it."""
         self._count = 0
         self.replace_keys([None, None], [None, *keys, None])
 
@@ -42,31 +44,35 @@ class RadixNodeCounter:
         return self._count or 1
 
     def replace_keys(self, before: Sequence[int | None], after: Sequence[int | None]) -> None:
-        """These neighbours took the place of those; the first and the last of both are the same and do not count."""
+        """Update the count after the run of adjacent keys `before` was replaced by `after`.
+
+        The first and last items of both are unchanged neighbours that only give context. None stands for a missing key.
+        """
         self._count_keys(before, -1)
         self._count_keys(after, 1)
 
     def _count_keys(self, keys: Sequence[int | None], sign: int) -> None:
-        for at in range(1, len(keys) - 1):
-            key = keys[at]
+        """Add (`sign` 1) or subtract (`sign` -1) the nodes due to `keys`, whose first and last items only give context."""
+        for index in range(1, len(keys) - 1):
+            key = keys[index]
             if key is None:
                 continue
-            behind = _count_common_bytes(key, keys[at + 1])
-            self._count += sign * (1 + (max(_count_common_bytes(keys[at - 1], key), behind) < _LAST_DEPTH))
-            if behind >= 0 and at < len(keys) - 2:
-                self._count_branch(_make_branch(key, behind), sign)
+            common_with_next = _count_common_bytes(key, keys[index + 1])
+            self._count += sign * (1 + (max(_count_common_bytes(keys[index - 1], key), common_with_next) < _LAST_DEPTH))
+            if common_with_next >= 0 and index < len(keys) - 2:
+                self._count_branch(_make_branch(key, common_with_next), sign)
 
-    def _count_branch(self, place: Branch, sign: int) -> None:
-        """Two more neighbours, or two fewer, branch at this place."""
-        had = self._branches.get(place, 0)
-        self._branches[place] = had + sign
-        if had + sign and had:
+    def _count_branch(self, branch: Branch, sign: int) -> None:
+        """Add (`sign` 1) or remove (`sign` -1) one pair of adjacent keys that diverge at `branch`, and update the count."""
+        pairs = self._branches.get(branch, 0)
+        self._branches[branch] = pairs + sign
+        if pairs + sign and pairs:
             return
-        if not had + sign:
-            del self._branches[place]
-        depth, above = place
-        parent = depth - 1, above >> 8
-        self._count += sign * (1 - self._child_branches.get(place, 0))
+        if not pairs + sign:
+            del self._branches[branch]
+        depth, prefix = branch
+        parent = depth - 1, prefix >> 8
+        self._count += sign * (1 - self._child_branches.get(branch, 0))
         if depth:
             self._count += sign * (parent not in self._branches)
             self._child_branches[parent] = self._child_branches.get(parent, 0) + sign

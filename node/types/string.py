@@ -1,6 +1,6 @@
-"""Strings: `bytes`, `int` when that is the canonical decimal form of 64 bits, `bytearray` once changed in place.
+"""The string type: `bytes`, `int` for a canonical 64-bit decimal, or `bytearray` once it has been modified in place.
 
-The three are the encodings of Redis in other words (embstr and raw, int, raw), and OBJECT ENCODING answers so.
+These correspond to Redis's encodings: embstr or raw, int, and raw.
 """
 
 from __future__ import annotations
@@ -10,16 +10,18 @@ from hashslot.node.text.numbers import parse_int
 StringValue = bytes | int | bytearray
 
 STRING_TYPES = frozenset((bytes, int, bytearray))
-"""`type(value) in STRING_TYPES`: whether the value of a key is a string."""
+"""`type(value) in STRING_TYPES` tests whether a key's value is a string."""
 
 _EMBEDDED_MAX = 44
 _INTEGER_DIGITS_MAX = 20
 ABOVE_DIGITS = b":"
-"""A text that is greater begins with no digit and no minus sign: the quickest way to see that it is no number."""
+"""A string that sorts after this cannot start with a digit or a minus sign, which is the fastest way to
+rule out a number.
+"""
 
 
 def compact(text: bytes) -> bytes | int:
-    """A string as it is stored when it is set whole."""
+    """Return the stored form of `text`: an `int` if it is a canonical 64-bit integer, otherwise the bytes."""
     if len(text) <= _INTEGER_DIGITS_MAX and text < ABOVE_DIGITS:
         number = parse_int(text)
         return text if number is None else number
@@ -27,36 +29,36 @@ def compact(text: bytes) -> bytes | int:
 
 
 def to_bytes(value: StringValue) -> bytes:
-    """The string's bytes, never shared with a value that changes in place."""
+    """Return the string as immutable bytes, which later in-place changes do not affect."""
     return b"%d" % value if type(value) is int else bytes(value)
 
 
 def to_buffer(value: StringValue) -> bytearray:
-    """The string to change in place: itself if it is one already."""
+    """Return the string as a `bytearray` to modify in place. It is `value` itself if that already is one."""
     if type(value) is bytearray:
         return value
     return bytearray(to_bytes(value))
 
 
 def get_length(value: StringValue) -> int:
-    """The string's length in bytes."""
+    """Return the string's length in bytes."""
     return len(str(value)) if type(value) is int else len(value)  # type: ignore[arg-type]
 
 
 def to_integer(value: StringValue) -> int | None:
-    """The string as a signed 64-bit integer; None when it is not the canonical form of one."""
+    """Return the string as a signed 64-bit integer, or None if it is not the canonical form of one."""
     if type(value) is int:
         return value
     return parse_int(bytes(value)) if len(value) <= _INTEGER_DIGITS_MAX else None  # type: ignore[arg-type]
 
 
 def encoding(value: StringValue) -> str:
-    """What OBJECT ENCODING calls it."""
+    """Return the name that OBJECT ENCODING reports."""
     if type(value) is int:
         return "int"
     return "embstr" if type(value) is bytes and len(value) <= _EMBEDDED_MAX else "raw"
 
 
 def copy(value: StringValue) -> StringValue:
-    """An equal string that does not change with this one."""
+    """Return an independent copy. Immutable values are returned as they are."""
     return bytearray(value) if type(value) is bytearray else value

@@ -1,7 +1,7 @@
-"""Long strings that are read piece by piece, as they were when that began, while commands change them in place.
+"""Copy-on-write snapshots of long strings, which are read in chunks while commands modify the strings in place.
 
-Who is about to overwrite a part of a `bytearray` says so (`will_change`): only that part is copied then, and only where
-somebody has still to read it. What is put behind its end changes nothing of what was there.
+Code that overwrites part of a `bytearray` must call `before_overwrite` first. Only the affected chunks are copied, and
+only for snapshots that have not read them yet. Appending needs no call, because it does not change existing bytes.
 """
 
 from __future__ import annotations
@@ -9,15 +9,15 @@ from __future__ import annotations
 from weakref import ref
 
 LONG_STRING_BYTES = 1 << 19
-"""Longer strings are read in pieces. The native engine keeps them as `bytearray`s from the start (TEXT_MAX in table.h)."""
+"""Longer strings are read in chunks. The native engine always stores them as `bytearray` (TEXT_MAX in table.h)."""
 CHUNK_BYTES = 1 << 16
 
 _snapshots: dict[int, list[ref[StringSnapshot]]] = {}
-"""By the id of the `bytearray` that they read."""
+"""The live snapshots, keyed by the `id` of the `bytearray` that they read."""
 
 
 class StringSnapshot:
-    """The bytes that a string has now, piece by piece."""
+    """The contents of a string at one moment, to be read in chunks."""
 
     __slots__ = ("__weakref__", "_position", "_saved_chunks", "_size", "_text")
 
@@ -26,40 +26,41 @@ class StringSnapshot:
         self._size = len(text)
         self._position = 0
         self._saved_chunks: dict[int, bytes] = {}
-        """Pieces that were about to change, by where they begin."""
+        """Unread chunks that were copied before being overwritten, keyed by offset."""
         if type(text) is bytearray:
-            place = id(text)
+            key = id(text)
 
-            def forget(gone: ref[StringSnapshot]) -> None:
-                _snapshots[place].remove(gone)
-                if not _snapshots[place]:
-                    del _snapshots[place]
+            def unregister(reference: ref[StringSnapshot]) -> None:
+                _snapshots[key].remove(reference)
+                if not _snapshots[key]:
+                    del _snapshots[key]
 
-            _snapshots.setdefault(place, []).append(ref(self, forget))
+            _snapshots.setdefault(key, []).append(ref(self, unregister))
 
     def __len__(self) -> int:
         return self._size
 
     def read_chunk(self) -> bytes:
-        """The next piece; b"" at the end."""
-        at, self._position = self._position, min(self._position + CHUNK_BYTES, self._size)
-        kept = self._saved_chunks.pop(at, None)
-        return self._copy_chunk(at) if kept is None else kept
+        """Return the next chunk, or b"" at the end."""
+        offset, self._position = self._position, min(self._position + CHUNK_BYTES, self._size)
+        saved = self._saved_chunks.pop(offset, None)
+        return self._copy_chunk(offset) if saved is None else saved
 
-    def save_range(self, first: int, end: int) -> None:
-        """Bytes from `first` up to `end` are about to change."""
-        for at in range(max(first // CHUNK_BYTES * CHUNK_BYTES, self._position), min(end, self._size), CHUNK_BYTES):
-            if at not in self._saved_chunks:
-                self._saved_chunks[at] = self._copy_chunk(at)
+    def save_range(self, start: int, end: int) -> None:
+        """Copy the unread chunks that overlap bytes `start` up to `end`, which are about to be overwritten."""
+        for offset in range(max(start // CHUNK_BYTES * CHUNK_BYTES, self._position), min(end, self._size), CHUNK_BYTES):
+            if offset not in self._saved_chunks:
+                self._saved_chunks[offset] = self._copy_chunk(offset)
 
-    def _copy_chunk(self, at: int) -> bytes:
+    def _copy_chunk(self, offset: int) -> bytes:
+        """Return a copy of the string's current chunk at `offset`."""
         with memoryview(self._text) as view:
-            return bytes(view[at : min(at + CHUNK_BYTES, self._size)])
+            return bytes(view[offset : min(offset + CHUNK_BYTES, self._size)])
 
 
-def before_overwrite(text: bytearray, first: int, end: int) -> None:
-    """Bytes from `first` up to `end` of a string are about to be overwritten."""
-    for reading in _snapshots.get(id(text), ()) if _snapshots else ():
-        found = reading()
-        if found is not None:
-            found.save_range(first, end)
+def before_overwrite(text: bytearray, start: int, end: int) -> None:
+    """Let all snapshots of `text` save bytes `start` up to `end`. Call this before overwriting them."""
+    for reference in _snapshots.get(id(text), ()) if _snapshots else ():
+        snapshot = reference()
+        if snapshot is not None:
+            snapshot.save_range(start, end)

@@ -1,12 +1,12 @@
-"""T-digests: the distribution of numbers, exact at its ends, as centroids of which those in the middle weigh most.
+"""T-digests: a distribution summarized as centroids, which are small at the tails and largest in the middle.
 
-The merging digest of Dunning and Ertl ("Computing Extremely Accurate Quantiles Using t-Digests", 2019): numbers are
-gathered, and now and then sorted and joined with their neighbours as far as the scale function k1 allows, which is
-d / (2 pi) * asin(2 q - 1) for compression d and quantile q. A centroid of weight 1 is a number that was observed, and
-is treated as exact.
+This is the merging digest of Dunning and Ertl ("Computing Extremely Accurate Quantiles Using t-Digests", 2019).
+Observations are buffered, then periodically sorted and merged with their neighbours as far as the scale function k1
+allows. For compression d and quantile q, k1 is d / (2 pi) * asin(2 q - 1). A centroid of weight 1 is a single
+observation and is treated as exact.
 
-Reading changes nothing that is saved or copied: what was gathered is joined for the reader and kept aside, so that a
-replica, which is not read as its primary is, joins at the same points of its history.
+Reads do not change any state that is saved or copied: they merge the buffer into a separate cached view. A replica
+therefore merges at the same points in its history as its primary, even though it serves different reads.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ COMPRESSION_MAX = 1 << 22
 WEIGHT_MAX = (1 << 63) - 1
 
 _HEAD_BYTES, _NODE_BYTES = 112, 16
-"""What Redis's structure takes, and each node of its capacity: what TDIGEST.INFO calls memory usage."""
+"""The sizes of Redis's struct and of each node of its capacity, from which TDIGEST.INFO computes memory usage."""
 
 
 class DigestTooLarge(Exception):
@@ -29,13 +29,14 @@ class DigestTooLarge(Exception):
 
 
 class DigestOverflow(Exception):
-    """There would be more observations than can be counted."""
+    """The total number of observations would overflow."""
 
 
 class DigestView:
-    """The centroids of a digest at one moment, to ask questions of.
+    """The merged centroids of a digest at one moment, for queries.
 
-    below: how much weight lies below each centroid. centres: below, and half the centroid's own weight.
+    `weight_below` holds the total weight before each centroid, and `centres` that plus half of the centroid's own
+    weight.
     """
 
     __slots__ = ("centres", "high", "low", "means", "total", "weight_below", "weights")
@@ -50,7 +51,7 @@ class DigestView:
         self.centres = [start + weight / 2 for start, weight in zip(self.weight_below, weights, strict=False)]
 
     def rank(self, value: float) -> float:
-        """How many observations are below `value`, those that are equal counted by half. Not for an empty digest."""
+        """Estimate the number of observations below `value`, counting equal ones as half. The digest must not be empty."""
         if value < self.low:
             return 0.0
         if value > self.high:
@@ -67,77 +68,79 @@ class DigestView:
         end = centres[first] - (0.5 if weights[first] == 1 else 0.0)
         return _interpolate(value, means[first - 1], means[first], start, end)
 
-    def value_at_rank(self, place: float) -> float:
-        """The observation that has `place` others below it. Not for an empty digest."""
+    def value_at_rank(self, rank: float) -> float:
+        """Estimate the observation that has `rank` others below it. The digest must not be empty."""
         means, weights, centres, total = self.means, self.weights, self.centres, self.total
-        if place < 1:
+        if rank < 1:
             return self.low
-        if place > total - 1:
+        if rank > total - 1:
             return self.high
-        if place < centres[0]:
-            return _interpolate(place, 1.0, centres[0], self.low, means[0])
-        if place >= centres[-1]:
-            return _interpolate(place, centres[-1], total - 1.0, means[-1], self.high)
-        at = bisect_right(centres, place) - 1
-        start, end = centres[at], centres[at + 1]
-        if weights[at] == 1:
+        if rank < centres[0]:
+            return _interpolate(rank, 1.0, centres[0], self.low, means[0])
+        if rank >= centres[-1]:
+            return _interpolate(rank, centres[-1], total - 1.0, means[-1], self.high)
+        index = bisect_right(centres, rank) - 1
+        start, end = centres[index], centres[index + 1]
+        if weights[index] == 1:
             start += 0.5
-            if place < start:
-                return means[at]
-        if weights[at + 1] == 1:
+            if rank < start:
+                return means[index]
+        if weights[index + 1] == 1:
             end -= 0.5
-            if place >= end:
-                return means[at + 1]
-        return _interpolate(place, start, end, means[at], means[at + 1])
+            if rank >= end:
+                return means[index + 1]
+        return _interpolate(rank, start, end, means[index], means[index + 1])
 
     def trimmed_mean(self, low: float, high: float) -> float:
-        """The mean of the observations between two quantiles; NaN when there are none."""
+        """Return the mean of the observations between the quantiles `low` and `high`, or NaN if there are none."""
         start, end = math.floor(self.total * low), math.ceil(self.total * high)
         count = 0
         total = 0.0
         for mean, below, weight in zip(self.means, self.weight_below, self.weights, strict=False):
-            part = min(below + weight, end) - max(below, start)
-            if part > 0:
-                count += part
-                total += mean * part
+            overlap = min(below + weight, end) - max(below, start)
+            if overlap > 0:
+                count += overlap
+                total += mean * overlap
         return total / count if count else math.nan
 
 
 def _interpolate(value: float, low: float, high: float, start: float, end: float) -> float:
-    """Where between `start` and `end` the value is that lies so far from `low` to `high`."""
+    """Map `value` linearly from the interval `low`..`high` to the interval `start`..`end`."""
     span = high - low
     if not span > 0:
         return start
-    part = value / span - low / span if math.isfinite(span) else (value / 2 - low / 2) / (high / 2 - low / 2)
-    return _lerp(start, end, part)
+    fraction = value / span - low / span if math.isfinite(span) else (value / 2 - low / 2) / (high / 2 - low / 2)
+    return _lerp(start, end, fraction)
 
 
-def _lerp(start: float, end: float, part: float) -> float:
-    """Such a part of the way from `start` to `end`, which is not less; never outside of them."""
-    way = end - start
-    place = start + way * part if math.isfinite(way) else start * (1 - part) + end * part
-    return min(max(place, start), end)
+def _lerp(start: float, end: float, fraction: float) -> float:
+    """Return the point at `fraction` of the way from `start` to `end`, clamped to that interval. Requires start <= end."""
+    distance = end - start
+    point = start + distance * fraction if math.isfinite(distance) else start * (1 - fraction) + end * fraction
+    return min(max(point, start), end)
 
 
 def merge_centroids(means: list[float], weights: list[int], compression: int) -> tuple[array[float], array[int]]:
-    """Centroids in ascending order, joined with their neighbours as far as the compression allows."""
+    """Merge adjacent centroids, given in ascending order, as far as `compression` allows. Return the new
+    means and weights.
+    """
     total = sum(weights)
     scale = compression / (2 * math.pi)
     new_means: array[float] = array("d")
     new_weights: array[int] = array("q")
-    done = 0
+    weight_so_far = 0
     mean, weight = means[0], weights[0]
     limit = _compute_quantile_limit(0.0, scale)
     for next_mean, next_weight in zip(means[1:], weights[1:], strict=True):
-        both = weight + next_weight
-        if (done + both) / total <= limit:
-            mean = _lerp(mean, next_mean, next_weight / both)
-            weight = both
+        combined_weight = weight + next_weight
+        if (weight_so_far + combined_weight) / total <= limit:
+            mean = _lerp(mean, next_mean, next_weight / combined_weight)
+            weight = combined_weight
             continue
         new_means.append(mean)
         new_weights.append(weight)
-        done += weight
-        limit = _compute_quantile_limit(done / total, scale)
+        weight_so_far += weight
+        limit = _compute_quantile_limit(weight_so_far / total, scale)
         mean, weight = next_mean, next_weight
     new_means.append(mean)
     new_weights.append(weight)
@@ -145,13 +148,19 @@ def merge_centroids(means: list[float], weights: list[int], compression: int) ->
 
 
 def _compute_quantile_limit(quantile: float, scale: float) -> float:
-    """Up to which quantile a centroid that begins at this one may reach."""
+    """Return the highest quantile that a centroid starting at `quantile` may extend to (one unit of the k1 scale)."""
     k = scale * math.asin(2 * quantile - 1) + 1
     return 1.0 if k >= scale * math.pi / 2 else (math.sin(k / scale) + 1) / 2
 
 
 class TDigest:
-    """A digest. total: of observations. low and high: the least and greatest, infinite without any. DigestTooLarge."""
+    """A t-digest.
+
+    `total` is the number of observations. `low` and `high` are the minimum and maximum, and are infinite while it is
+    empty.
+
+    Raises: DigestTooLarge if `compression` exceeds `COMPRESSION_MAX`.
+    """
 
     __slots__ = (
         "_view",
@@ -173,7 +182,7 @@ class TDigest:
         self.reset()
 
     def reset(self) -> None:
-        """Forget all observations."""
+        """Discard all observations."""
         self.means: array[float] = array("d")
         self.weights: array[int] = array("q")
         self.unmerged: array[float] = array("d")
@@ -185,16 +194,19 @@ class TDigest:
 
     @property
     def capacity(self) -> int:
-        """How many centroids there may be, those that wait to be joined included."""
+        """The maximum number of centroids, including unmerged ones."""
         return 6 * self.compression + 10
 
     @property
     def memory(self) -> int:
-        """What TDIGEST.INFO calls memory usage."""
+        """The memory usage that TDIGEST.INFO reports."""
         return _HEAD_BYTES + self.capacity * _NODE_BYTES
 
     def add(self, value: float, weight: int = 1) -> None:
-        """Observe a finite number so many times. DigestOverflow, with nothing changed."""
+        """Add `weight` observations of the finite number `value`.
+
+        Raises: DigestOverflow, without changing anything, if the total would overflow.
+        """
         if self.total + weight > WEIGHT_MAX:
             raise DigestOverflow
         if len(self.means) + len(self.unmerged) >= self.capacity:
@@ -207,7 +219,10 @@ class TDigest:
         self.high = max(self.high, value)
 
     def merge(self, other: TDigest) -> None:
-        """Observe what another digest has observed. DigestOverflow, with nothing changed."""
+        """Add all observations of the digest `other`.
+
+        Raises: DigestOverflow, without changing anything, if the total would overflow.
+        """
         if self.total + other.total > WEIGHT_MAX:
             raise DigestOverflow
         low, high = min(self.low, other.low), max(self.high, other.high)
@@ -217,28 +232,32 @@ class TDigest:
         self.low, self.high = low, high
 
     def _merge_centroids(self) -> tuple[array[float], array[int]]:
+        """Return the means and weights after merging the buffered observations, without modifying the digest."""
         pairs = self.centroids()
         return merge_centroids([pair[0] for pair in pairs], [pair[1] for pair in pairs], self.compression)
 
     def _compress(self) -> None:
+        """Merge the buffered observations into the centroids, and count the compression."""
         self.means, self.weights = self._merge_centroids()
         self.unmerged, self.unmerged_weights = array("d"), array("q")
         self.compressions = min(self.compressions + 1, WEIGHT_MAX)
 
     def view(self) -> DigestView | None:
-        """The distribution as it is now; None when there are no observations."""
+        """Return a cached view for querying the current distribution, or None if there are no observations."""
         if self._view is None and (self.means or self.unmerged):
             self._view = DigestView(*self._merge_centroids(), self.low, self.high)
         return self._view
 
     def centroids(self) -> list[tuple[float, int]]:
-        """All of them in order, joined or not: a digest that begins with these goes on as this one does."""
+        """Return all merged and unmerged centroids as sorted (mean, weight) pairs, from which an equivalent digest can
+        be built.
+        """
         return sorted(zip([*self.means, *self.unmerged], [*self.weights, *self.unmerged_weights], strict=True))
 
     def copy(self) -> TDigest:
-        """An equal digest that shares nothing."""
-        twin = TDigest(self.compression)
-        twin.means, twin.weights = self.means[:], self.weights[:]
-        twin.unmerged, twin.unmerged_weights = self.unmerged[:], self.unmerged_weights[:]
-        twin.low, twin.high, twin.total, twin.compressions = self.low, self.high, self.total, self.compressions
-        return twin
+        """Return an independent copy."""
+        clone = TDigest(self.compression)
+        clone.means, clone.weights = self.means[:], self.weights[:]
+        clone.unmerged, clone.unmerged_weights = self.unmerged[:], self.unmerged_weights[:]
+        clone.low, clone.high, clone.total, clone.compressions = self.low, self.high, self.total, self.compressions
+        return clone

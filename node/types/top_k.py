@@ -1,12 +1,13 @@
-"""The k most frequent items of a stream: HeavyKeeper (Gong et al., "HeavyKeeper: An Accurate Algorithm for Finding
-Top-k Elephant Flows", 2018).
+"""Top-k sketches, using HeavyKeeper.
 
-Rows of buckets hold a fingerprint and a count each. An item that meets another's fingerprint lowers its count with a
-probability of decay^count, and takes the bucket over when nothing is left: frequent items stay, rare ones go. The k
-items with the highest counts are kept by name. The dice are part of the value, so that a replica rolls the same.
+See Gong et al., "HeavyKeeper: An Accurate Algorithm for Finding Top-k Elephant Flows", 2018. Each bucket holds a
+fingerprint and a count. An item that collides with another fingerprint decrements the count with probability
+decay^count, and takes over the bucket when it reaches zero, so frequent items stay and rare ones are displaced. The k
+items with the highest counts are stored by name. The random generator's state is part of the value, so a replica makes
+the same choices.
 
-Buckets and fingerprints are RedisBloom's, so that servers with that module read these sketches; one that is `old` was made
-before that was so.
+Buckets and fingerprints match RedisBloom, so servers with that module can read these sketches. A `legacy` sketch was
+created by a hashslot version that used a different hash function.
 """
 
 from __future__ import annotations
@@ -29,7 +30,7 @@ _MASK = (1 << 64) - 1
 INITIAL_RNG_STATE = 0x9E3779B97F4A7C15
 _FINGERPRINT_SEED = 1919
 _CHANCE_MIN = 1e-15
-"""What is less likely than this does not happen."""
+"""A decay with a lower probability than this is never applied."""
 
 
 class TopKTooLarge(Exception):
@@ -37,7 +38,10 @@ class TopKTooLarge(Exception):
 
 
 class TopK:
-    """A sketch and the items on top. SketchTooLarge."""
+    """A HeavyKeeper sketch and its current top `k` items.
+
+    Raises: TopKTooLarge if `k` or `width * depth` exceeds its limit.
+    """
 
     __slots__ = ("counts", "decay", "depth", "fingerprints", "heap", "k", "legacy", "rng_state", "top", "width")
 
@@ -50,76 +54,84 @@ class TopK:
         self.decay = decay
         self.fingerprints = array("I", bytes(width * depth * 4))
         self.counts = array("I", bytes(width * depth * 4))
-        """The buckets, row by row: fingerprints, and counts of which 0 means an empty bucket."""
+        """The buckets, row by row: their fingerprints and their counts. A count of 0 is an empty bucket."""
         self.top: dict[bytes, int] = {}
         self.heap: list[tuple[int, bytes]] = []
-        """Each item of `top` once, with a count that it had at some time: never more than it has now."""
+        """A min-heap with each item of `top` once. Its counts may be stale, but are never too high."""
         self.rng_state = INITIAL_RNG_STATE
         self.legacy = False
 
     def set_top(self, top: dict[bytes, int]) -> None:
-        """Replace the items on top."""
+        """Replace the top items and their counts with `top`."""
         self.top = top
         self.heap = [(count, item) for item, count in top.items()]
         heapify(self.heap)
 
     def _next_random(self) -> float:
-        """A number above 0 and at most 1 (xorshift64*, Vigna 2016)."""
-        dice = self.rng_state
-        dice ^= dice >> 12
-        dice = (dice ^ dice << 25) & _MASK
-        dice ^= dice >> 27
-        self.rng_state = dice
-        return ((dice * 0x2545F4914F6CDD1D & _MASK) >> 11) * 2.0**-53 + 2.0**-53
+        """Return the next pseudo-random number in (0, 1], using xorshift64* (Vigna, 2016)."""
+        state = self.rng_state
+        state ^= state >> 12
+        state = (state ^ state << 25) & _MASK
+        state ^= state >> 27
+        self.rng_state = state
+        return ((state * 0x2545F4914F6CDD1D & _MASK) >> 11) * 2.0**-53 + 2.0**-53
 
     @staticmethod
     def compute_fingerprint(item: bytes) -> int:
-        """An item's fingerprint, where the sketch is not old."""
+        """Return the fingerprint of `item` in a sketch that is not `legacy`."""
         return murmur32(item, _FINGERPRINT_SEED)
 
     def _find_buckets(self, item: bytes) -> tuple[int, list[int]]:
+        """Return the fingerprint of `item` and the index of its bucket in each row."""
         width = self.width
         if not self.legacy:
-            places = [row * width + murmur32(item, row) % width for row in range(self.depth)]
-            return self.compute_fingerprint(item), places
+            buckets = [row * width + murmur32(item, row) % width for row in range(self.depth)]
+            return self.compute_fingerprint(item), buckets
         start, step = compute_legacy_hashes(item)
         return start >> 32, [row * width + (start + row * step) % width for row in range(self.depth)]
 
     def add(self, item: bytes, count: int = 1) -> bytes | None:
-        """Count an item so many times more (1 or more). Returns the item that had to leave the top for it, or None."""
-        mark, places = self._find_buckets(item)
-        marks, counts = self.fingerprints, self.counts
+        """Increase the count of `item` by `count` (at least 1). Return the item that it displaced from
+        the top k, or None.
+        """
+        fingerprint, buckets = self._find_buckets(item)
+        fingerprints, counts = self.fingerprints, self.counts
         highest = 0
-        for place in places:
-            held = counts[place]
-            mine = self._decay_bucket(place, count) if held and marks[place] != mark else held + count
-            if mine:
-                marks[place] = mark
-                counts[place] = min(mine, COUNT_MAX)
-                highest = max(highest, counts[place])
+        for bucket in buckets:
+            current = counts[bucket]
+            new_count = (
+                self._decay_bucket(bucket, count) if current and fingerprints[bucket] != fingerprint else current + count
+            )
+            if new_count:
+                fingerprints[bucket] = fingerprint
+                counts[bucket] = min(new_count, COUNT_MAX)
+                highest = max(highest, counts[bucket])
         return self._update_top(item, highest) if highest else None
 
-    def _decay_bucket(self, place: int, count: int) -> int:
-        """Let an item met `count` times lower another's bucket. Returns the count left to it that won, 0 if it did not.
+    def _decay_bucket(self, bucket: int, count: int) -> int:
+        """Apply `count` collisions to a `bucket` that another item holds, each of which may decrement the bucket's count.
 
-        How many meetings one step down takes is drawn at once, from the geometric distribution.
+        The number of collisions until the next decrement is drawn at once from the geometric distribution.
+
+        Returns: the colliding item's count if it takes over the bucket, otherwise 0.
         """
-        held = self.counts[place]
-        while held:
-            chance = self.decay**held
+        current = self.counts[bucket]
+        while current:
+            chance = self.decay**current
             if chance < _CHANCE_MIN:
                 break
-            meetings = 1 if chance == 1 else 1 + int(math.log(self._next_random()) / math.log1p(-chance))
-            if meetings > count:
+            collisions = 1 if chance == 1 else 1 + int(math.log(self._next_random()) / math.log1p(-chance))
+            if collisions > count:
                 break
-            count -= meetings
-            held -= 1
-            if not held:
+            count -= collisions
+            current -= 1
+            if not current:
                 return count + 1
-        self.counts[place] = held
+        self.counts[bucket] = current
         return 0
 
     def _update_top(self, item: bytes, count: int) -> bytes | None:
+        """Enter `item` in the top k with `count` if it qualifies. Return the item that it displaced, or None."""
         top, heap = self.top, self.heap
         if item in top:
             top[item] = max(top[item], count)
@@ -129,8 +141,8 @@ class TopK:
             heappush(heap, (count, item))
             return None
         while top[heap[0][1]] != heap[0][0]:
-            least = heap[0][1]
-            heapreplace(heap, (top[least], least))
+            smallest = heap[0][1]
+            heapreplace(heap, (top[smallest], smallest))
         if count < heap[0][0]:
             return None
         expelled = heapreplace(heap, (count, item))[1]
@@ -139,24 +151,24 @@ class TopK:
         return expelled
 
     def query(self, item: bytes) -> int:
-        """How often an item was counted, about, as far as the sketch knows."""
-        mark, places = self._find_buckets(item)
-        return max([self.counts[place] for place in places if self.fingerprints[place] == mark], default=0)
+        """Return the estimated count of `item`."""
+        fingerprint, buckets = self._find_buckets(item)
+        return max([self.counts[bucket] for bucket in buckets if self.fingerprints[bucket] == fingerprint], default=0)
 
     def ranking(self) -> list[tuple[bytes, int]]:
-        """The items on top and their counts, the most frequent first."""
+        """Return the top items and their counts, most frequent first."""
         return sorted(self.top.items(), key=lambda pair: (-pair[1], pair[0]))
 
     def copy(self) -> TopK:
-        """An equal sketch that shares nothing."""
-        twin = TopK.__new__(TopK)
-        twin.k, twin.width, twin.depth, twin.decay, twin.rng_state = (
+        """Return an independent copy."""
+        clone = TopK.__new__(TopK)
+        clone.k, clone.width, clone.depth, clone.decay, clone.rng_state = (
             self.k,
             self.width,
             self.depth,
             self.decay,
             self.rng_state,
         )
-        twin.fingerprints, twin.counts = self.fingerprints[:], self.counts[:]
-        twin.top, twin.heap, twin.legacy = dict(self.top), list(self.heap), self.legacy
-        return twin
+        clone.fingerprints, clone.counts = self.fingerprints[:], self.counts[:]
+        clone.top, clone.heap, clone.legacy = dict(self.top), list(self.heap), self.legacy
+        return clone

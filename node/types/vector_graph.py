@@ -1,12 +1,13 @@
-"""Who is near whom among vectors, each of which has a number.
+"""An HNSW graph for approximate nearest-neighbour search over vectors with integer IDs.
 
-That is kept as links, in layers: every vector is in the lowest one, and a quarter of those in a layer are in the next one
-too. A search goes from link to link, always nearer, from the top layer down (Malkov and Yashunin, "Efficient and robust
-approximate nearest neighbor search using Hierarchical Navigable Small World graphs", 2016). Links go both ways.
+Vectors are linked in layers: every vector is in the lowest layer, and a quarter of those in each layer are also in the
+next. A search follows links towards the query, from the top layer down (Malkov and Yashunin, "Efficient and robust
+approximate nearest neighbor search using Hierarchical Navigable Small World graphs", 2016). Links are bidirectional.
 
-Distances are those of directions: 0 for the same, 1 for a right angle, 2 for the opposite. Vectors are brought to the length
-1 and kept as floats, as bytes (each number as so many 127ths of the largest, which stands behind them) or as bits (whether a
-number is above 0). What is here defines the graph; the native engine does the same in C (`native/graph.h`).
+Distances are cosine distances: 0 for the same direction, 1 for a right angle and 2 for the opposite. Vectors are
+normalized to length 1 and stored as floats, as signed bytes (multiples of 1/127 of the largest component, which is
+stored after them), or as bits (whether each component is positive). This module is the reference implementation;
+`node/engine/native/algorithms/hnsw.h` does the same in C.
 """
 
 from __future__ import annotations
@@ -19,62 +20,62 @@ from operator import mul
 from struct import Struct
 
 FLOATS, BYTES, BITS = range(3)
-"""How vectors are kept, as numbered in a dump."""
+"""The quantization types, numbered as in a dump."""
 
 CANDIDATE_FACTOR = 3
-"""Among so many times as many as it needs, a new vector chooses whom to link with."""
+"""A new vector chooses its links among this many times `max_links` candidates."""
 INT8_MAX = 127
 _FLOAT32 = Struct("=f")
 
 Neighbour = tuple[float, int]
-"""A distance, and the number of the vector that is that far away."""
+"""A distance, and the ID of the vector at that distance."""
 IdFilter = Callable[[int], bool]
-"""Whether the vector of this number may be found."""
+"""Returns whether the vector with this ID may appear in the results."""
 
 
 # Vectors --------------------------------------------------------------------------------------------------------------
 
 
 def round_to_float32(number: float) -> float:
-    """What is left of it in 32 bits."""
+    """Round `number` to the nearest 32-bit float, or to infinity if it is out of range."""
     try:
-        found: float = _FLOAT32.unpack(_FLOAT32.pack(number))[0]
+        rounded: float = _FLOAT32.unpack(_FLOAT32.pack(number))[0]
     except OverflowError:
         return math.copysign(math.inf, number)
-    return found
+    return rounded
 
 
 def decode_floats(data: bytes) -> array[float]:
-    """The numbers in these bytes."""
-    found = array("f")
-    found.frombytes(data)
-    return found
+    """Decode `data` as an array of 32-bit floats."""
+    values = array("f")
+    values.frombytes(data)
+    return values
 
 
-def compute_vector_size(kind: int, dimensions: int) -> int:
-    """How many bytes a vector takes."""
-    if kind == BITS:
+def compute_vector_size(quantization: int, dimensions: int) -> int:
+    """Return the number of bytes that a stored vector takes."""
+    if quantization == BITS:
         return (dimensions + 63) // 64 * 8
-    return dimensions * 4 if kind == FLOATS else dimensions + 4
+    return dimensions * 4 if quantization == FLOATS else dimensions + 4
 
 
 def read_int8_range(vector: bytes, dimensions: int) -> float:
-    """What 127 stands for in a vector that is kept as bytes."""
-    found: float = _FLOAT32.unpack_from(vector, dimensions)[0]
-    return found
+    """Return the magnitude that 127 represents in an int8-quantized `vector`."""
+    magnitude: float = _FLOAT32.unpack_from(vector, dimensions)[0]
+    return magnitude
 
 
-def compute_distances(kind: int, dimensions: int, one: bytes, others: list[bytes]) -> list[float]:
-    """How far vectors are from one."""
-    if kind == BITS:
-        bits = int.from_bytes(one, "little")
+def compute_distances(quantization: int, dimensions: int, query: bytes, others: list[bytes]) -> list[float]:
+    """Return the cosine distance from the stored vector `query` to each of `others`."""
+    if quantization == BITS:
+        bits = int.from_bytes(query, "little")
         return [round_to_float32((bits ^ int.from_bytes(other, "little")).bit_count() * 2 / dimensions) for other in others]
-    if kind == FLOATS:
-        numbers = decode_floats(one)
+    if quantization == FLOATS:
+        numbers = decode_floats(query)
         products = [sum(map(mul, numbers, decode_floats(other))) for other in others]
     else:
-        signed = memoryview(one)[:dimensions].cast("b")
-        step = round_to_float32(read_int8_range(one, dimensions) / INT8_MAX)
+        signed = memoryview(query)[:dimensions].cast("b")
+        step = round_to_float32(read_int8_range(query, dimensions) / INT8_MAX)
         products = [
             sum(map(mul, signed, memoryview(other)[:dimensions].cast("b")))
             * round_to_float32(step * round_to_float32(read_int8_range(other, dimensions) / INT8_MAX))
@@ -83,92 +84,101 @@ def compute_distances(kind: int, dimensions: int, one: bytes, others: list[bytes
     return [min(max(round_to_float32(1 - round_to_float32(product)), 0.0), 2.0) for product in products]
 
 
-def quantize_vector(kind: int, given: bytes, size: int) -> tuple[bytes, float]:
-    """Floats as they are kept, in so many bytes, and the length that they had."""
-    numbers = decode_floats(given)
+def quantize_vector(quantization: int, raw: bytes, size: int) -> tuple[bytes, float]:
+    """Normalize and quantize the 32-bit floats in `raw`. Return the stored vector of `size` bytes and the original norm."""
+    numbers = decode_floats(raw)
     total = round_to_float32(sum(map(mul, numbers, numbers)))
-    length = round_to_float32(math.sqrt(total)) if total > 0 else 1.0
-    if kind == BITS:
-        return sum((number > 0) << at for at, number in enumerate(numbers)).to_bytes(size, "little"), length
-    shares = array("f", [number / length for number in numbers])
-    if kind == FLOATS:
-        return shares.tobytes(), length
-    most = max([abs(share) for share in shares if share == share], default=0.0)
-    scale = round_to_float32(INT8_MAX / most) if most else 0.0
-    steps = [round_to_float32(share * scale) if abs(share) <= most else 0.0 for share in shares]
+    norm = round_to_float32(math.sqrt(total)) if total > 0 else 1.0
+    if quantization == BITS:
+        return sum((number > 0) << index for index, number in enumerate(numbers)).to_bytes(size, "little"), norm
+    components = array("f", [number / norm for number in numbers])
+    if quantization == FLOATS:
+        return components.tobytes(), norm
+    magnitude = max([abs(component) for component in components if component == component], default=0.0)
+    scale = round_to_float32(INT8_MAX / magnitude) if magnitude else 0.0
+    steps = [round_to_float32(component * scale) if abs(component) <= magnitude else 0.0 for component in components]
     rounded = array("b", [int(step + math.copysign(0.5, step)) for step in steps])
-    return rounded.tobytes() + _FLOAT32.pack(most), length
+    return rounded.tobytes() + _FLOAT32.pack(magnitude), norm
 
 
-def project_vector(matrix: bytes, given: bytes) -> bytes:
-    """The product of a matrix, row by row, and a vector."""
-    numbers, rows = decode_floats(given), decode_floats(matrix)
-    width = len(numbers)
-    return array("f", [sum(map(mul, numbers, rows[at : at + width])) for at in range(0, len(rows), width)]).tobytes()
+def project_vector(matrix: bytes, raw: bytes) -> bytes:
+    """Multiply the row-major `matrix` by the vector `raw`. All are 32-bit floats."""
+    numbers, rows = decode_floats(raw), decode_floats(matrix)
+    columns = len(numbers)
+    return array(
+        "f", [sum(map(mul, numbers, rows[start : start + columns])) for start in range(0, len(rows), columns)]
+    ).tobytes()
 
 
 # The graph ------------------------------------------------------------------------------------------------------------
 
 
 class HnswGraph:
-    """Vectors by number, and their links. width: how many links one gets in a layer; the lowest has room for twice that."""
+    """Vectors by ID, and the links between them. A vector has up to `max_links` links per layer, and
+    twice that in layer 0.
+    """
 
     __slots__ = ("_dimensions", "_links", "_max_links", "_quantization", "_vectors", "entry")
 
-    def __init__(self, kind: int, dimensions: int, width: int) -> None:
-        self._quantization = kind
+    def __init__(self, quantization: int, dimensions: int, max_links: int) -> None:
+        self._quantization = quantization
         self._dimensions = dimensions
-        self._max_links = width
+        self._max_links = max_links
         self._vectors: dict[int, bytes] = {}
         self._links: dict[int, list[list[int]]] = {}
-        """Whom each is linked with, layer by layer from the lowest."""
+        """For each vector, the IDs of its neighbours in each layer, lowest layer first."""
         self.entry = 0
-        """Who is in the top layer: there every search begins. 0: there is nobody."""
+        """The ID of a vector in the top layer, where every search starts. 0 if the graph is empty."""
 
     def __len__(self) -> int:
         return len(self._vectors)
 
     def copy(self) -> HnswGraph:
-        """An equal one."""
-        copied = HnswGraph(self._quantization, self._dimensions, self._max_links)
-        copied._vectors = dict(self._vectors)
-        copied._links = {number: self.links(number) for number in self._links}
-        copied.entry = self.entry
-        return copied
+        """Return an independent copy."""
+        clone = HnswGraph(self._quantization, self._dimensions, self._max_links)
+        clone._vectors = dict(self._vectors)
+        clone._links = {vector_id: self.links(vector_id) for vector_id in self._links}
+        clone.entry = self.entry
+        return clone
 
-    def vector(self, number: int) -> bytes:
-        """The vector of this number."""
-        return self._vectors[number]
+    def vector(self, vector_id: int) -> bytes:
+        """Return the stored vector with this ID."""
+        return self._vectors[vector_id]
 
-    def links(self, number: int) -> list[list[int]]:
-        """Whom it is linked with, layer by layer from the lowest."""
-        return [list(links) for links in self._links[number]]
+    def links(self, vector_id: int) -> list[list[int]]:
+        """Return a copy of the vector's neighbour IDs in each layer, lowest layer first."""
+        return [list(links) for links in self._links[vector_id]]
 
-    def distances(self, vector: bytes, numbers: Iterable[int]) -> list[float]:
-        """How far these are from a vector."""
+    def distances(self, vector: bytes, ids: Iterable[int]) -> list[float]:
+        """Return the distance from `vector` to each of the vectors in `ids`."""
         vectors = self._vectors
-        return compute_distances(self._quantization, self._dimensions, vector, [vectors[one] for one in numbers])
+        return compute_distances(self._quantization, self._dimensions, vector, [vectors[vector_id] for vector_id in ids])
 
     # Searching ----------------------------------------------------------------------------------------------------
 
     def search_exact(self, vector: bytes, count: int, level: int = 0) -> list[Neighbour]:
-        """The nearest in a layer, the nearest first, found by comparing with all."""
-        found = zip(self.distances(vector, self._vectors), self._vectors, strict=True)
-        return nsmallest(count, (one for one in found if len(self._links[one[1]]) > level) if level else found)
+        """Return the `count` nearest vectors in layer `level`, nearest first, by comparing `vector` with all of them."""
+        candidates = zip(self.distances(vector, self._vectors), self._vectors, strict=True)
+        return nsmallest(
+            count, (candidate for candidate in candidates if len(self._links[candidate[1]]) > level) if level else candidates
+        )
 
     def search(self, vector: bytes, effort: int, accepts: IdFilter | None = None, tries: int = 0) -> list[Neighbour]:
-        """Up to `effort` that are near a vector, the nearest first, found by links.
+        """Return up to `effort` approximate nearest neighbours of `vector`, nearest first, by following links.
 
-        accepts: which may be found; it goes on until about `tries` were looked at.
+        If `accepts` is given, only IDs that pass it are returned, and the search stops after visiting about `tries`
+        vectors.
         """
         return self._search_layer(vector, self._descend(vector, 0), 0, effort, accepts, tries)
 
     def _descend(self, vector: bytes, level: int) -> list[Neighbour]:
-        """The nearest in the layer above this one, from where to go on in it."""
-        found = [(self.distances(vector, [self.entry])[0], self.entry)]
-        for above in range(len(self._links[self.entry]) - 1, level, -1):
-            found = self._search_layer(vector, found, above, 1)
-        return found
+        """Search greedily through the layers above `level`, and return the nearest vector found as the starting point
+        for it.
+        """
+        nearest = [(self.distances(vector, [self.entry])[0], self.entry)]
+        for upper_level in range(len(self._links[self.entry]) - 1, level, -1):
+            nearest = self._search_layer(vector, nearest, upper_level, 1)
+        return nearest
 
     def _search_layer(
         self,
@@ -179,136 +189,165 @@ class HnswGraph:
         accepts: IdFilter | None = None,
         tries: int = 0,
     ) -> list[Neighbour]:
-        """The nearest in a layer, in order, found from `start` on: up to `effort`."""
-        seen = {one for _, one in start}
-        waiting = list(start)
-        best = [(-distance, -one) for distance, one in start if accepts is None or accepts(one)]
+        """Return up to `effort` nearest neighbours of `vector` in layer `level`, by best-first search from `start`.
+
+        `accepts` and `tries` are as in `search`.
+        """
+        seen = {candidate for _, candidate in start}
+        frontier = list(start)
+        best = [(-distance, -candidate) for distance, candidate in start if accepts is None or accepts(candidate)]
         heapify(best)
-        while waiting:
-            distance, at = heappop(waiting)
+        while frontier:
+            distance, current = heappop(frontier)
             if len(best) >= effort and distance > -best[0][0]:
                 break
-            fresh = [one for one in self._links[at][level] if one not in seen]
-            if not fresh:
+            unvisited = [candidate for candidate in self._links[current][level] if candidate not in seen]
+            if not unvisited:
                 continue
-            seen.update(fresh)
-            for distance, one in zip(self.distances(vector, fresh), fresh, strict=True):
+            seen.update(unvisited)
+            for distance, candidate in zip(self.distances(vector, unvisited), unvisited, strict=True):
                 if len(best) >= effort and distance >= -best[0][0]:
                     continue
-                heappush(waiting, (distance, one))
-                if accepts is not None and not accepts(one):
+                heappush(frontier, (distance, candidate))
+                if accepts is not None and not accepts(candidate):
                     continue
                 if len(best) < effort:
-                    heappush(best, (-distance, -one))
+                    heappush(best, (-distance, -candidate))
                 else:
-                    heapreplace(best, (-distance, -one))
+                    heapreplace(best, (-distance, -candidate))
             if accepts is not None and len(seen) >= tries:
                 break
-        return sorted((-distance, -one) for distance, one in best)
+        return sorted((-distance, -candidate) for distance, candidate in best)
 
-    # Changing -----------------------------------------------------------------------------------------------------
+    # Writing ----------------------------------------------------------------------------------------------------------
 
-    def add_unlinked(self, number: int, vector: bytes, layers: int) -> None:
-        """Add one without links, for `tie_as` to link it."""
-        self._vectors[number], self._links[number] = vector, [[] for _ in range(layers)]
+    def add_unlinked(self, vector_id: int, vector: bytes, layers: int) -> None:
+        """Add a vector to the lowest `layers` layers without linking it. When loading a dump, `set_links` follows."""
+        self._vectors[vector_id], self._links[vector_id] = vector, [[] for _ in range(layers)]
         if not self.entry or layers > len(self._links[self.entry]):
-            self.entry = number
+            self.entry = vector_id
 
-    def set_links(self, number: int, links: list[list[int]]) -> None:
-        """Its links are these. The others are there, and will be told the same of theirs."""
-        self._links[number] = links
+    def set_links(self, vector_id: int, links: list[list[int]]) -> None:
+        """Set the vector's links in each layer. The caller must set the reverse links too."""
+        self._links[vector_id] = links
 
     def has_symmetric_links(self) -> bool:
-        """Whether each link is there once from both sides."""
+        """Return whether every link joins two different vectors and appears exactly once in the reverse direction."""
         links = self._links
         return all(
-            other != one and len(links[other]) > level and links[other][level].count(one) == 1
-            for one, layers in links.items()
+            other != vector_id and len(links[other]) > level and links[other][level].count(vector_id) == 1
+            for vector_id, layers in links.items()
             for level, others in enumerate(layers)
             for other in others
         )
 
-    def add(self, number: int, vector: bytes, layers: int, effort: int, compares: bool) -> None:
-        """Add one that is in so many layers, and link it with some that are near. compares: with all, to find them."""
+    def add(self, vector_id: int, vector: bytes, layers: int, effort: int, exact: bool) -> None:
+        """Add a vector to the lowest `layers` layers and link it to near neighbours.
+
+        Neighbours are found by comparing with all vectors if `exact`, otherwise by a search that keeps `effort`
+        candidates.
+        """
         links = self._links
         highest = min(len(links[self.entry]), layers) - 1 if self.entry else -1
-        found = self._descend(vector, highest) if highest >= 0 and not compares else []
+        nearest = self._descend(vector, highest) if highest >= 0 and not exact else []
         levels: list[tuple[int, list[Neighbour]]] = []
         for level in range(highest, -1, -1):
-            if compares:
-                found = self.search_exact(vector, CANDIDATE_FACTOR * self._max_links, level)
+            if exact:
+                nearest = self.search_exact(vector, CANDIDATE_FACTOR * self._max_links, level)
             else:
-                found = self._search_layer(vector, found, level, effort)
-            levels.append((level, found[: CANDIDATE_FACTOR * self._max_links]))
-        self.add_unlinked(number, vector, layers)
-        for level, some in levels:
-            self._link_new_vector(number, level, some)
+                nearest = self._search_layer(vector, nearest, level, effort)
+            levels.append((level, nearest[: CANDIDATE_FACTOR * self._max_links]))
+        self.add_unlinked(vector_id, vector, layers)
+        for level, candidates in levels:
+            self._link_new_vector(vector_id, level, candidates)
 
     def _get_link_capacity(self, level: int) -> int:
+        """Return the maximum number of links that a vector may have in layer `level`."""
         return self._max_links if level else 2 * self._max_links
 
-    def _link_new_vector(self, number: int, level: int, found: list[Neighbour]) -> None:
-        """Link a new one with some who are near: rather with such that lie in different directions."""
+    def _link_new_vector(self, vector_id: int, level: int, candidates: list[Neighbour]) -> None:
+        """Link a new vector to some of the `candidates` in layer `level`, preferring ones that lie in
+        different directions.
+        """
         chosen: list[int] = []
         others: list[Neighbour] = []
-        for distance, one in found:
+        for distance, candidate in candidates:
             if len(chosen) == self._max_links:
                 return
-            if chosen and min(self.distances(self._vectors[one], chosen)) < distance:
-                others.append((distance, one))
-            elif self._try_link(number, one, distance, level):
-                chosen.append(one)
-        for distance, one in others:
+            if chosen and min(self.distances(self._vectors[candidate], chosen)) < distance:
+                others.append((distance, candidate))
+            elif self._try_link(vector_id, candidate, distance, level):
+                chosen.append(candidate)
+        for distance, candidate in others:
             if len(chosen) >= self._max_links // 2:
                 return
-            if self._try_link(number, one, distance, level):
-                chosen.append(one)
-        if not chosen and found:
-            self._add_link(number, found[0][1], level)
+            if self._try_link(vector_id, candidate, distance, level):
+                chosen.append(candidate)
+        if not chosen and candidates:
+            self._add_link(vector_id, candidates[0][1], level)
 
-    def _try_link(self, number: int, other: int, distance: float, level: int) -> bool:
-        """Link two, if the other has room or can do without the farthest link that it has."""
+    def _try_link(self, vector_id: int, other: int, distance: float, level: int) -> bool:
+        """Link two vectors that are `distance` apart, if `other` has spare capacity or can drop a longer link.
+
+        Returns: whether they were linked.
+        """
         links = self._links[other][level]
         if len(links) >= self._get_link_capacity(level):
-            away, farthest = max(zip(self.distances(self._vectors[other], links), links, strict=True))
-            left = self._links[farthest][level]
-            if away <= distance or len(left) <= self._max_links // 2:
+            farthest_distance, farthest = max(zip(self.distances(self._vectors[other], links), links, strict=True))
+            farthest_links = self._links[farthest][level]
+            if farthest_distance <= distance or len(farthest_links) <= self._max_links // 2:
                 return False
             links.remove(farthest)
-            left.remove(other)
-        self._add_link(number, other, level)
+            farthest_links.remove(other)
+        self._add_link(vector_id, other, level)
         return True
 
-    def _add_link(self, one: int, other: int, level: int) -> None:
-        self._links[one][level].append(other)
-        self._links[other][level].append(one)
+    def _add_link(self, first: int, second: int, level: int) -> None:
+        """Add a bidirectional link between two vectors in layer `level`."""
+        self._links[first][level].append(second)
+        self._links[second][level].append(first)
 
-    def remove(self, number: int) -> None:
-        """Take one out, and link those around it with each other."""
-        gone = self._links.pop(number)
-        del self._vectors[number]
-        for level, links in enumerate(gone):
-            for one in links:
-                self._links[one][level].remove(number)
-            for one in links:
-                self._replace_lost_link(one, level, links)
-        if number == self.entry:
-            self.entry = self._choose_entry_point(gone)
+    def remove(self, vector_id: int) -> None:
+        """Remove a vector, and link its former neighbours to each other."""
+        removed_links = self._links.pop(vector_id)
+        del self._vectors[vector_id]
+        for level, links in enumerate(removed_links):
+            for neighbour in links:
+                self._links[neighbour][level].remove(vector_id)
+            for neighbour in links:
+                self._replace_lost_link(neighbour, level, links)
+        if vector_id == self.entry:
+            self.entry = self._choose_entry_point(removed_links)
 
-    def _choose_entry_point(self, around: list[list[int]]) -> int:
-        """One of the top layer, rather of those around the one that has gone; 0 when nobody is left."""
+    def _choose_entry_point(self, removed_links: list[list[int]]) -> int:
+        """Return the ID of a top-layer vector to replace the removed entry point, or 0 if the graph is empty.
+
+        A former neighbour of the entry point (in `removed_links`, by layer) is preferred.
+        """
         layers = max(map(len, self._links.values()), default=0)
         if not layers:
             return 0
-        beside = around[layers - 1]
-        return beside[0] if beside else min(one for one, links in self._links.items() if len(links) == layers)
+        neighbours = removed_links[layers - 1]
+        return (
+            neighbours[0]
+            if neighbours
+            else min(candidate for candidate, links in self._links.items() if len(links) == layers)
+        )
 
-    def _replace_lost_link(self, number: int, level: int, around: Collection[int]) -> None:
-        """Link who has lost a neighbour with the nearest that has lost the same."""
-        mine, room = self._links[number][level], self._get_link_capacity(level)
-        if len(mine) >= room:
+    def _replace_lost_link(self, vector_id: int, level: int, candidates: Collection[int]) -> None:
+        """Link a vector that lost a neighbour to the nearest of `candidates`, which lost the same one, if both have
+        capacity.
+        """
+        links, capacity = self._links[vector_id][level], self._get_link_capacity(level)
+        if len(links) >= capacity:
             return
-        known = {number, *mine}
-        others = [one for one in around if one not in known and len(self._links[one][level]) < room]
+        linked = {vector_id, *links}
+        others = [
+            candidate
+            for candidate in candidates
+            if candidate not in linked and len(self._links[candidate][level]) < capacity
+        ]
         if others:
-            self._add_link(number, min(zip(self.distances(self._vectors[number], others), others, strict=True))[1], level)
+            self._add_link(
+                vector_id, min(zip(self.distances(self._vectors[vector_id], others), others, strict=True))[1], level
+            )

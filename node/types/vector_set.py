@@ -1,6 +1,6 @@
-"""Vector sets: names with a vector each, found by how near they are to another vector.
+"""The vector set type: named elements with a vector each, searched by similarity.
 
-Few names are all compared: that takes less time than a search by links (`vector_graph.py`), and misses nobody.
+A small set is searched exhaustively, which is faster than the HNSW search (`vector_graph.py`) and exact.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ from hashslot.node.types.vector_graph import (
 )
 
 QUANTIZATION_NAMES = ("f32", "int8", "bin")
-"""By how vectors are kept."""
+"""The name of each quantization type, as VINFO reports it."""
 
 DIMENSIONS_MAX = 1 << 16
 WIDTH_MIN, WIDTH_MAX = 4, 4096
@@ -34,12 +34,12 @@ DEFAULT_EFFORT = 200
 
 _EXACT_SEARCH_BYTES = 1 << 20
 _ELEMENT_OVERHEAD = 100
-"""A search compares with all names while their vectors take no more, each with so many bytes that are looked at with it."""
+"""A search is exhaustive while the vectors, plus this overhead per element, take at most `_EXACT_SEARCH_BYTES`."""
 _set_ids = counted()
 
 
 def _compute_layer_count(name: bytes) -> int:
-    """In how many layers a name is: as if by chance, and the same on each node that holds it."""
+    """Return the number of HNSW layers for the element `name`. It is pseudo-random, but the same on every node."""
     mixed = crc32(name) * 0x9E3779B1 & 0xFFFFFFFF
     return (32 - mixed.bit_length()) // 2 + 1
 
@@ -54,35 +54,41 @@ _implementations: tuple[type[HnswGraph], Quantizer, Projector] = (
 )
 
 
-def set_implementations(graph: type[HnswGraph], stored: Quantizer, projected: Projector) -> None:
-    """Compute with these from now on."""
+def set_implementations(graph: type[HnswGraph], quantize: Quantizer, project: Projector) -> None:
+    """Replace the pure Python graph, quantization and projection code with faster equivalents."""
     global _implementations
-    _implementations = graph, stored, projected
+    _implementations = graph, quantize, project
 
 
 def build_projection_matrix(rows: int, columns: int) -> bytes:
-    """The matrix that brings vectors from `columns` numbers to `rows`: the first Walsh functions, so the same everywhere."""
+    """Return the matrix that reduces vectors from `columns` dimensions to `rows`.
+
+    It consists of the first Walsh functions, so it is the same on every node.
+    """
     scale = 1 / math.sqrt(columns)
     signs = (-1 if (row & column).bit_count() & 1 else 1 for row in range(rows) for column in range(columns))
     return array("f", [sign * scale for sign in signs]).tobytes()
 
 
 class VectorElement:
-    """A name. length: that of its vector as given. It does not change: what is said of the name anew is another one."""
+    """An element of a vector set. `norm` is the length of its original vector. It is immutable: an update replaces it."""
 
     __slots__ = ("attributes", "id", "name", "norm")
 
-    def __init__(self, number: int, name: bytes, length: float, attributes: bytes = b"") -> None:
-        self.id = number
+    def __init__(self, element_id: int, name: bytes, norm: float, attributes: bytes = b"") -> None:
+        self.id = element_id
         self.name = name
-        self.norm = length
+        self.norm = norm
         self.attributes = attributes
 
 
 class VectorSet:
-    """Names with a vector each. kind: how vectors are kept. width: how many links a name gets in each layer.
+    """The value of a vector set key.
 
-    matrix: what vectors are multiplied with before, b"" for nothing.
+    Attributes:
+        quantization: how vectors are stored: `FLOATS`, `BYTES` or `BITS`.
+        max_links: the number of links per element in each layer (the M option).
+        matrix: the projection applied to incoming vectors (REDUCE), or b"" for none.
     """
 
     __slots__ = (
@@ -98,16 +104,16 @@ class VectorSet:
         "uid",
     )
 
-    def __init__(self, kind: int, dimensions: int, width: int = DEFAULT_WIDTH, matrix: bytes = b"") -> None:
-        self.quantization = kind
+    def __init__(self, quantization: int, dimensions: int, max_links: int = DEFAULT_WIDTH, matrix: bytes = b"") -> None:
+        self.quantization = quantization
         self.dimensions = dimensions
-        self.max_links = width
+        self.max_links = max_links
         self.matrix = matrix
         self.uid = next(_set_ids)
         self.by_id: dict[int, VectorElement] = {}
         self.by_name: dict[bytes, VectorElement] = {}
-        self.graph = _implementations[0](kind, dimensions, width)
-        """The vectors, by the ids of their names."""
+        self.graph = _implementations[0](quantization, dimensions, max_links)
+        """The vectors and their links, keyed by element ID."""
         self.last_id = 0
         self._sorted_names: list[bytes] | None = None
 
@@ -116,51 +122,55 @@ class VectorSet:
 
     @property
     def input_dimensions(self) -> int:
-        """How many numbers the vectors have before they are projected; 0 where they are not."""
+        """The number of dimensions before projection, or 0 if the set has no projection."""
         return len(self.matrix) // 4 // self.dimensions
 
     @property
     def max_level(self) -> int:
-        """The number of the top layer."""
+        """The index of the graph's top layer."""
         return len(self.graph.links(self.graph.entry)) - 1
 
     def copy(self) -> VectorSet:
-        """An equal one."""
-        copied = VectorSet(self.quantization, self.dimensions, self.max_links, self.matrix)
-        copied.last_id, copied.graph = self.last_id, self.graph
-        copied.by_id, copied.by_name = self.by_id, self.by_name
-        copied.unshare()
-        return copied
+        """Return an independent copy."""
+        clone = VectorSet(self.quantization, self.dimensions, self.max_links, self.matrix)
+        clone.last_id, clone.graph = self.last_id, self.graph
+        clone.by_id, clone.by_name = self.by_id, self.by_name
+        clone.unshare()
+        return clone
 
     def unshare(self) -> None:
-        """Go on with copies of the names and the graph: somebody else has these and wants them as they are."""
+        """Switch to copies of the graph and the element tables, so that a snapshot or another set can keep the originals."""
         self.graph, self.by_id, self.by_name = self.graph.copy(), self.by_id.copy(), self.by_name.copy()
 
     # Vectors ------------------------------------------------------------------------------------------------------
 
-    def quantize(self, given: bytes) -> tuple[bytes, float]:
-        """Floats as a vector of this set, and their length."""
-        return _implementations[1](self.quantization, given, compute_vector_size(self.quantization, self.dimensions))
+    def quantize(self, raw: bytes) -> tuple[bytes, float]:
+        """Convert the 32-bit floats in `raw` to this set's stored form. Return that and the vector's norm."""
+        return _implementations[1](self.quantization, raw, compute_vector_size(self.quantization, self.dimensions))
 
-    def project(self, given: bytes) -> bytes:
-        """Floats, so many as are given, as so many as are kept."""
-        return _implementations[2](self.matrix, given)
+    def project(self, raw: bytes) -> bytes:
+        """Reduce the 32-bit floats in `raw` from `input_dimensions` to `dimensions` with the set's projection matrix."""
+        return _implementations[2](self.matrix, raw)
 
-    def dequantize(self, node: VectorElement) -> list[float]:
-        """About the numbers that were given."""
-        vector = self.graph.vector(node.id)
+    def dequantize(self, element: VectorElement) -> list[float]:
+        """Return the element's vector as floats, approximating the original values (VEMB)."""
+        vector = self.graph.vector(element.id)
         if self.quantization == BITS:
             bits = int.from_bytes(vector, "little")
-            return [1.0 if bits >> at & 1 else -1.0 for at in range(self.dimensions)]
+            return [1.0 if bits >> index & 1 else -1.0 for index in range(self.dimensions)]
         if self.quantization == FLOATS:
-            return [round_to_float32(number * node.norm) for number in decode_floats(vector)]
-        most = read_int8_range(vector, self.dimensions)
+            return [round_to_float32(number * element.norm) for number in decode_floats(vector)]
+        magnitude = read_int8_range(vector, self.dimensions)
         steps = memoryview(vector)[: self.dimensions].cast("b")
-        return [round_to_float32(round_to_float32(round_to_float32(step * most) / INT8_MAX) * node.norm) for step in steps]
+        return [
+            round_to_float32(round_to_float32(round_to_float32(step * magnitude) / INT8_MAX) * element.norm)
+            for step in steps
+        ]
 
     # Searching ----------------------------------------------------------------------------------------------------
 
     def _is_small(self) -> bool:
+        """Return whether the set is small enough to search exhaustively."""
         return (
             len(self.by_id) * (compute_vector_size(self.quantization, self.dimensions) + _ELEMENT_OVERHEAD)
             <= _EXACT_SEARCH_BYTES
@@ -175,70 +185,80 @@ class VectorSet:
         tries: int = 0,
         exact: bool = False,
     ) -> list[tuple[float, VectorElement]]:
-        """Up to `count` names near a vector, the nearest first.
+        """Return up to `count` (distance, element) pairs nearest to the quantized `vector`, nearest first.
 
-        effort: how many candidates are kept; the more, the fewer are missed. accepts: which names may be found; only about
-        `tries` are asked. exact: compare with all.
+        Args:
+            effort: the number of candidates that the graph search keeps (EF). Higher values miss fewer neighbours.
+            accepts: a filter on the elements, which is applied to only about `tries` of them.
+            exact: compare with all elements instead of searching the graph.
         """
-        nodes, graph = self.by_id, self.graph
+        elements, graph = self.by_id, self.graph
         if not exact and not self._is_small():
-            found = graph.search(vector, effort, None if accepts is None else lambda one: accepts(nodes[one]), tries)
+            neighbours = graph.search(
+                vector, effort, None if accepts is None else lambda candidate: accepts(elements[candidate]), tries
+            )
         elif accepts is None:
-            found = graph.search_exact(vector, count)
+            neighbours = graph.search_exact(vector, count)
         else:
-            found = []
-            for one in graph.search_exact(vector, len(nodes) if exact else tries):
-                if accepts(nodes[one[1]]):
-                    found.append(one)
-                    if len(found) == count:
+            neighbours = []
+            for candidate in graph.search_exact(vector, len(elements) if exact else tries):
+                if accepts(elements[candidate[1]]):
+                    neighbours.append(candidate)
+                    if len(neighbours) == count:
                         break
-        return [(distance, nodes[one]) for distance, one in found[:count]]
+        return [(distance, elements[candidate]) for distance, candidate in neighbours[:count]]
 
-    # Changing -----------------------------------------------------------------------------------------------------
+    # Writing ----------------------------------------------------------------------------------------------------------
 
-    def add(self, name: bytes, given: bytes, effort: int) -> bool:
-        """Give a name this vector. False when it had one, in whose place this comes; its attributes stay."""
-        before = self.by_name.get(name)
-        if before is not None:
+    def add(self, name: bytes, raw: bytes, effort: int) -> bool:
+        """Add the element `name` with the 32-bit floats in `raw`, or replace its vector and keep its attributes.
+
+        `effort` is the number of candidates considered when linking it (EF). Return True if the element is new.
+        """
+        previous = self.by_name.get(name)
+        if previous is not None:
             self.remove(name)
-        vector, length = self.quantize(given)
+        vector, norm = self.quantize(raw)
         self.last_id += 1
         self.graph.add(self.last_id, vector, _compute_layer_count(name), effort, self._is_small())
-        node = VectorElement(self.last_id, name, length, b"" if before is None else before.attributes)
-        self.by_id[node.id] = self.by_name[name] = node
+        element = VectorElement(self.last_id, name, norm, b"" if previous is None else previous.attributes)
+        self.by_id[element.id] = self.by_name[name] = element
         self._sorted_names = None
-        return before is None
+        return previous is None
 
     def set_attributes(self, name: bytes, attributes: bytes) -> bool:
-        """Give a name these attributes. False when it is not there."""
-        node = self.by_name.get(name)
-        if node is None:
+        """Set the JSON attributes of the element `name`. Return False if it does not exist."""
+        element = self.by_name.get(name)
+        if element is None:
             return False
-        self.by_id[node.id] = self.by_name[name] = VectorElement(node.id, name, node.norm, attributes)
+        self.by_id[element.id] = self.by_name[name] = VectorElement(element.id, name, element.norm, attributes)
         return True
 
     def remove(self, name: bytes) -> bool:
-        """False when it was not there."""
-        node = self.by_name.pop(name, None)
-        if node is None:
+        """Remove the element `name`. Return False if it does not exist."""
+        element = self.by_name.pop(name, None)
+        if element is None:
             return False
-        del self.by_id[node.id]
-        self.graph.remove(node.id)
+        del self.by_id[element.id]
+        self.graph.remove(element.id)
         self._sorted_names = None
         return True
 
-    # Names --------------------------------------------------------------------------------------------------------
+    # Element names ----------------------------------------------------------------------------------------------------
 
     def get_sorted_names(self) -> list[bytes]:
-        """All names, sorted."""
+        """Return all element names in sorted order. The list is cached, and the caller must not modify it."""
         if self._sorted_names is None:
             self._sorted_names = sorted(self.by_name)
         return self._sorted_names
 
     def sample_name(self, random: RandomSource) -> bytes:
-        """Any name, each equally likely. Ids are in a row but for those that are gone."""
+        """Return the name of a uniformly random element.
+
+        It tries random IDs first, since IDs are consecutive except for removals.
+        """
         for _ in range(100):
-            node = self.by_id.get(random.randrange(self.last_id) + 1)
-            if node is not None:
-                return node.name
+            element = self.by_id.get(random.randrange(self.last_id) + 1)
+            if element is not None:
+                return element.name
         return list(self.by_name)[random.randrange(len(self.by_name))]

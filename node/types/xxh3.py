@@ -1,6 +1,7 @@
-"""XXH3, seed 0: with 64 bits the digest of a string (DIGEST, SET IFDEQ, DELEX IFDEQ), with 128 what messages are known by.
+"""XXH3 with seed 0: 64 bits for string digests (DIGEST, SET IFDEQ, DELEX IFDEQ), and 128 bits for stream message IDs.
 
-Defined by https://github.com/Cyan4973/xxHash/blob/dev/doc/xxhash_spec.md. In plain Python it costs some 40 ns a byte.
+The algorithm is defined at https://github.com/Cyan4973/xxHash/blob/dev/doc/xxhash_spec.md. In pure Python it costs
+about 40 ns per byte.
 """
 
 from __future__ import annotations
@@ -22,33 +23,36 @@ _SECRET = bytes.fromhex(
 )
 _STRIPE = 64
 _STRIPES_IN_BLOCK = (len(_SECRET) - _STRIPE) // 8
-_KEYS = [unpack_from("<8Q", _SECRET, 8 * at) for at in range(_STRIPES_IN_BLOCK)]
+_KEYS = [unpack_from("<8Q", _SECRET, 8 * offset) for offset in range(_STRIPES_IN_BLOCK)]
 _SCRAMBLE = unpack_from("<8Q", _SECRET, len(_SECRET) - _STRIPE)
 
 
-def _read_u64(text: bytes, at: int) -> int:
-    return int.from_bytes(text[at : at + 8], "little")
+def _read_u64(text: bytes, offset: int) -> int:
+    """Return the little-endian 64-bit integer at `offset` in `text`."""
+    return int.from_bytes(text[offset : offset + 8], "little")
 
 
 def _multiply_fold(left: int, right: int) -> int:
-    """Both halves of a 128-bit product, joined."""
+    """Multiply two 64-bit integers, and return the XOR of the two halves of the 128-bit product."""
     product = left * right
     return (product ^ product >> 64) & _MASK
 
 
 def _avalanche(number: int) -> int:
+    """Apply XXH3's final bit mixing to a 64-bit `number`."""
     number = (number ^ number >> 37) * _MX1 & _MASK
     return number ^ number >> 32
 
 
 def _avalanche64(number: int) -> int:
+    """Apply XXH64's final bit mixing to a 64-bit `number`. XXH3 uses it for inputs of up to 3 bytes."""
     number = (number ^ number >> 33) * _PRIME64_2 & _MASK
     number = (number ^ number >> 29) * _PRIME64_3 & _MASK
     return number ^ number >> 32
 
 
 def digest(text: bytes) -> int:
-    """The hash of `text`, 0 to 2^64 - 1."""
+    """Return the 64-bit XXH3 hash of `text`."""
     size = len(text)
     if size <= 16:
         return _hash_up_to_16(text, size)
@@ -60,11 +64,12 @@ def digest(text: bytes) -> int:
 
 
 def hex_digest(text: bytes) -> bytes:
-    """The same as DIGEST replies it: 16 hexadecimal digits."""
+    """Return the 64-bit XXH3 hash of `text` as 16 hexadecimal digits, as DIGEST does."""
     return b"%016x" % digest(text)
 
 
 def _hash_up_to_16(text: bytes, size: int) -> int:
+    """Return the 64-bit hash of `text`, whose length `size` is at most 16 bytes."""
     if size > 8:
         low = _read_u64(_SECRET, 24) ^ _read_u64(_SECRET, 32)
         high = _read_u64(_SECRET, 40) ^ _read_u64(_SECRET, 48)
@@ -87,14 +92,16 @@ def _hash_up_to_16(text: bytes, size: int) -> int:
     return _avalanche64(_read_u64(_SECRET, 56) ^ _read_u64(_SECRET, 64))
 
 
-def _mix_16_bytes(text: bytes, at: int, secret_at: int) -> int:
-    """Sixteen bytes of text with as many of the secret."""
+def _mix_16_bytes(text: bytes, offset: int, secret_offset: int) -> int:
+    """Mix 16 bytes of `text` at `offset` with 16 bytes of the secret at `secret_offset` into 64 bits."""
     return _multiply_fold(
-        _read_u64(text, at) ^ _read_u64(_SECRET, secret_at), _read_u64(text, at + 8) ^ _read_u64(_SECRET, secret_at + 8)
+        _read_u64(text, offset) ^ _read_u64(_SECRET, secret_offset),
+        _read_u64(text, offset + 8) ^ _read_u64(_SECRET, secret_offset + 8),
     )
 
 
 def _hash_17_to_128(text: bytes, size: int) -> int:
+    """Return the 64-bit hash of `text`, whose length `size` is 17 to 128 bytes."""
     total = size * _PRIME64_1
     for step in reversed(range((size - 1) // 32 + 1)):
         total += _mix_16_bytes(text, 16 * step, 32 * step) + _mix_16_bytes(text, size - 16 * (step + 1), 32 * step + 16)
@@ -102,6 +109,7 @@ def _hash_17_to_128(text: bytes, size: int) -> int:
 
 
 def _hash_129_to_240(text: bytes, size: int) -> int:
+    """Return the 64-bit hash of `text`, whose length `size` is 129 to 240 bytes."""
     total = size * _PRIME64_1
     for step in range(8):
         total += _mix_16_bytes(text, 16 * step, 16 * step)
@@ -113,37 +121,39 @@ def _hash_129_to_240(text: bytes, size: int) -> int:
 
 
 def _accumulate(lanes: list[int], words: tuple[int, ...], keys: tuple[int, ...]) -> None:
-    """One stripe of 64 bytes."""
-    for at in range(8):
-        word = words[at]
-        keyed = word ^ keys[at]
-        lanes[at ^ 1] += word
-        lanes[at] += (keyed & _LOW) * (keyed >> 32)
+    """Add one 64-byte stripe, given as eight `words`, to the eight accumulators in `lanes`, using the secret `keys`."""
+    for index in range(8):
+        word = words[index]
+        keyed = word ^ keys[index]
+        lanes[index ^ 1] += word
+        lanes[index] += (keyed & _LOW) * (keyed >> 32)
 
 
 def _accumulate_stripes(text: bytes, size: int) -> list[int]:
-    """The eight sums of a text of more than 240 bytes."""
+    """Return the eight accumulators after processing all of `text`, whose length `size` is more than 240 bytes."""
     lanes = [_PRIME32_3, _PRIME64_1, _PRIME64_2, _PRIME64_3, _PRIME64_4, _PRIME32_2, _PRIME64_5, _PRIME32_1]
     stripes = (size - 1) // _STRIPE
     for number, words in enumerate(iter_unpack("<8Q", memoryview(text)[: stripes * _STRIPE])):
-        place = number % _STRIPES_IN_BLOCK
-        _accumulate(lanes, words, _KEYS[place])
-        if place == _STRIPES_IN_BLOCK - 1:
-            for at in range(8):
-                lane = lanes[at] & _MASK
-                lanes[at] = (lane ^ lane >> 47 ^ _SCRAMBLE[at]) * _PRIME32_1 & _MASK
+        stripe_in_block = number % _STRIPES_IN_BLOCK
+        _accumulate(lanes, words, _KEYS[stripe_in_block])
+        if stripe_in_block == _STRIPES_IN_BLOCK - 1:
+            for index in range(8):
+                lane = lanes[index] & _MASK
+                lanes[index] = (lane ^ lane >> 47 ^ _SCRAMBLE[index]) * _PRIME32_1 & _MASK
     _accumulate(lanes, unpack("<8Q", text[-_STRIPE:]), unpack_from("<8Q", _SECRET, len(_SECRET) - _STRIPE - 7))
     return [lane & _MASK for lane in lanes]
 
 
-def _merge_accumulators(lanes: list[int], secret_at: int, total: int) -> int:
-    for at in range(0, 8, 2):
-        left, right = _read_u64(_SECRET, secret_at + 8 * at), _read_u64(_SECRET, secret_at + 8 + 8 * at)
-        total += _multiply_fold(lanes[at] ^ left, lanes[at + 1] ^ right)
+def _merge_accumulators(lanes: list[int], secret_offset: int, total: int) -> int:
+    """Combine the eight accumulators in `lanes` and the initial value `total` into a 64-bit hash."""
+    for index in range(0, 8, 2):
+        left, right = _read_u64(_SECRET, secret_offset + 8 * index), _read_u64(_SECRET, secret_offset + 8 + 8 * index)
+        total += _multiply_fold(lanes[index] ^ left, lanes[index + 1] ^ right)
     return _avalanche(total & _MASK)
 
 
 def _hash_long(text: bytes, size: int) -> int:
+    """Return the 64-bit hash of `text`, whose length `size` is more than 240 bytes."""
     return _merge_accumulators(_accumulate_stripes(text, size), 11, size * _PRIME64_1)
 
 
@@ -151,7 +161,7 @@ def _hash_long(text: bytes, size: int) -> int:
 
 
 def digest128(text: bytes) -> tuple[int, int]:
-    """The low and the high half of the hash with 128 bits, of a text of at least 8 bytes."""
+    """Return the low and high halves of the 128-bit XXH3 hash of `text`, which must have at least 8 bytes."""
     size = len(text)
     if size <= 8:
         return _hash128_of_8(text)
@@ -165,6 +175,7 @@ def digest128(text: bytes) -> tuple[int, int]:
 
 
 def _hash128_of_8(text: bytes) -> tuple[int, int]:
+    """Return the low and high halves of the 128-bit hash of exactly 8 bytes."""
     product = (_read_u64(text, 0) ^ _read_u64(_SECRET, 16) ^ _read_u64(_SECRET, 24)) * (_PRIME64_1 + 32)
     low = product & _MASK
     high = (product >> 64) + (low << 1) & _MASK
@@ -174,6 +185,7 @@ def _hash128_of_8(text: bytes) -> tuple[int, int]:
 
 
 def _hash128_9_to_16(text: bytes, size: int) -> tuple[int, int]:
+    """Return the low and high halves of the 128-bit hash of `text`, whose length `size` is 9 to 16 bytes."""
     first, last = _read_u64(text, 0), _read_u64(text, size - 8)
     product = (first ^ last ^ _read_u64(_SECRET, 32) ^ _read_u64(_SECRET, 40)) * _PRIME64_1
     low = product + (size - 1 << 54) & _MASK
@@ -185,26 +197,30 @@ def _hash128_9_to_16(text: bytes, size: int) -> tuple[int, int]:
 
 
 def _hash128_17_to_240(text: bytes, size: int) -> tuple[int, int]:
+    """Return the low and high halves of the 128-bit hash of `text`, whose length `size` is 17 to 240 bytes."""
     low, high = size * _PRIME64_1 & _MASK, 0
 
-    def mix(one: int, other: int, secret_at: int) -> None:
-        """Two times sixteen bytes."""
+    def mix(first_offset: int, second_offset: int, secret_offset: int) -> None:
+        """Mix two 16-byte blocks of the input into `low` and `high`."""
         nonlocal low, high
-        low = low + _mix_16_bytes(text, one, secret_at) & _MASK ^ _read_u64(text, other) + _read_u64(text, other + 8) & _MASK
+        low = (
+            low + _mix_16_bytes(text, first_offset, secret_offset) & _MASK
+            ^ _read_u64(text, second_offset) + _read_u64(text, second_offset + 8) & _MASK
+        )
         high = (
-            high + _mix_16_bytes(text, other, secret_at + 16) & _MASK
-            ^ _read_u64(text, one) + _read_u64(text, one + 8) & _MASK
+            high + _mix_16_bytes(text, second_offset, secret_offset + 16) & _MASK
+            ^ _read_u64(text, first_offset) + _read_u64(text, first_offset + 8) & _MASK
         )
 
     if size <= 128:
         for step in reversed(range((size - 1) // 32 + 1)):
             mix(16 * step, size - 16 * (step + 1), 32 * step)
     else:
-        for at in range(0, 128, 32):
-            mix(at, at + 16, at)
+        for offset in range(0, 128, 32):
+            mix(offset, offset + 16, offset)
         low, high = _avalanche(low), _avalanche(high)
-        for at in range(128, size - 31, 32):
-            mix(at, at + 16, 3 + at - 128)
+        for offset in range(128, size - 31, 32):
+            mix(offset, offset + 16, 3 + offset - 128)
         mix(size - 16, size - 32, 136 - 17 - 16)
     total = low * _PRIME64_1 + high * _PRIME64_4 + size * _PRIME64_2
     return _avalanche(low + high & _MASK), -_avalanche(total & _MASK) & _MASK

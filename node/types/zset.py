@@ -1,13 +1,13 @@
-"""Sorted sets: members with a score each, found by member in O(1) and by rank, score or bytes in O(log N).
+"""The sorted set type: members with scores, found by member in O(1) and by rank, score or lexical order in O(log N).
 
-A small one, which Redis would hold as a listpack, is packed: the scores of 8 bytes each, then the members in the same
-order with a zero byte before, between and behind them, all in one bytes object (Python objects for each would take six
-times that). Looking for a member is one search at the speed of C. A listpack that has a member with a zero byte, and
-whatever is bigger, is a dict that finds scores and an `Order` that knows ranks.
+A small sorted set, which Redis would store as a listpack, is packed into one bytes object: the 8-byte scores, then the
+members in the same order with a zero byte before, between and after them. Python objects would take six times as much,
+and a member lookup is a single substring search in C. A larger set, or one with a member that contains a zero byte, is
+a dict of scores plus a `SortedIndex` for ranks.
 
-The order of a small dict is made when somebody first asks for it. Beyond `ORDERED_ABOVE` it is there always: a set that
-grew has it in time, one that was loaded or stored whole gets it then, where Redis too pays for it. So no request pays for
-what another one put in.
+A small dict gets its index on first use. Above `INDEXED_ABOVE` members the index always exists: a growing set builds it
+at that size, and a set that is loaded or stored whole builds it immediately, where Redis pays a similar cost. So no
+request pays for indexing members that another request added.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ _score_at = Struct("=d").unpack_from
 
 
 class ZSetLimits(Protocol):
-    """The settings of the same names: up to and including these a sorted set is a listpack."""
+    """The settings up to which (inclusive) a sorted set is a listpack."""
 
     @property
     def zset_max_listpack_entries(self) -> int: ...
@@ -41,7 +41,7 @@ class ZSetLimits(Protocol):
 
 
 class ScoreRange(NamedTuple):
-    """Scores between two bounds, each with or without the bound itself."""
+    """A range of scores. `without_low` and `without_high` make the bounds exclusive."""
 
     low: float
     high: float
@@ -50,7 +50,7 @@ class ScoreRange(NamedTuple):
 
 
 class LexBound(NamedTuple):
-    """One end of a range of members. infinite: -1 stands for "-", before all members, 1 for "+", behind all."""
+    """One end of a lexical range. `infinite` is -1 for "-" (before all members), 1 for "+" (after all), otherwise 0."""
 
     member: bytes
     excluded: bool = False
@@ -58,28 +58,28 @@ class LexBound(NamedTuple):
 
 
 class LexRange(NamedTuple):
-    """Members between two bounds by their bytes; meant for sets whose scores are all equal."""
+    """A bytewise range of members, for sorted sets whose scores are all equal."""
 
     low: LexBound
     high: LexBound
 
     @property
     def is_empty(self) -> bool:
-        """Whether no member can be in it, whatever the set."""
+        """Whether the range cannot contain any member."""
         low, high = self.low, self.high
         if low.infinite or high.infinite:
             return low.infinite > high.infinite or low.infinite == high.infinite
         return low.member > high.member or (low.member == high.member and (low.excluded or high.excluded))
 
     def is_above_min(self, member: bytes) -> bool:
-        """Whether `member` is not before the low end."""
+        """Return whether `member` satisfies the lower bound."""
         low = self.low
         if low.infinite:
             return low.infinite < 0
         return member > low.member or (member == low.member and not low.excluded)
 
     def is_below_max(self, member: bytes) -> bool:
-        """Whether `member` is not behind the high end."""
+        """Return whether `member` satisfies the upper bound."""
         high = self.high
         if high.infinite:
             return high.infinite > 0
@@ -87,10 +87,10 @@ class LexRange(NamedTuple):
 
 
 class ZSet:
-    """The value of a sorted set key; never empty while the key exists.
+    """The value of a sorted set key. It is never empty while the key exists.
 
-    skiplist: whether Redis would hold it as a skiplist; it never goes back to a listpack. None for one as loaded, until
-    `settle` puts it in the form that the settings ask for, which has to happen before it is changed.
+    `skiplist` says whether Redis would use the skiplist encoding, which never reverts to a listpack. It is None for a
+    set loaded from a file, and `normalize_encoding` must be called before such a set is modified.
     """
 
     __slots__ = ("_count", "_index", "_packed", "_scores", "skiplist")
@@ -98,33 +98,39 @@ class ZSet:
     def __init__(self) -> None:
         self._packed: bytes | None = _EMPTY_PACK
         self._count = 0
-        """Of a packed one, how many members it has."""
+        """The number of members while the set is packed."""
         self._scores: dict[bytes, float] = _NO_SCORES
         self._index: SortedIndex | None = None
         self.skiplist: bool | None = False
 
     @classmethod
     def from_loaded(cls, scores: dict[bytes, float], *, listpack: bool, index: SortedIndex | None = None) -> ZSet:
-        """A sorted set as it comes from a file; what it becomes is to be decided. It keeps the dict, and the order."""
-        made = cls()
-        made._index = index
+        """Build a sorted set loaded from a file, leaving its encoding undecided. It takes ownership of `scores` and
+        `index`.
+
+        `listpack` says whether the file stored it as a listpack.
+        """
+        zset = cls()
+        zset._index = index
         if listpack:
-            made._store_scores(scores)
+            zset._store_scores(scores)
         else:
-            made._store_as_dict(scores)
-        made.skiplist = None
-        return made
+            zset._store_as_dict(scores)
+        zset.skiplist = None
+        return zset
 
     @classmethod
     def from_scores(cls, scores: dict[bytes, float], limits: ZSetLimits) -> ZSet:
-        """A sorted set that a command made whole (ZUNIONSTORE). It keeps the dict."""
-        made = cls()
-        made.skiplist = not fits_listpack(scores, limits)
-        made._store_scores(scores)
-        return made
+        """Build a sorted set from a command's complete result, as for ZUNIONSTORE. It takes ownership of `scores`."""
+        zset = cls()
+        zset.skiplist = not fits_listpack(scores, limits)
+        zset._store_scores(scores)
+        return zset
 
     def _store_scores(self, scores: dict[bytes, float]) -> None:
-        """Be these members: packed, unless it is a skiplist or cannot be."""
+        """Replace the contents with `scores`: packed if the set is a listpack and they can be packed,
+        otherwise as a dict.
+        """
         if not self.skiplist and len(scores) <= _PACKED_MEMBERS_MAX:
             entries = sorted(zip(scores.values(), scores, strict=True))
             if self._try_pack([member for _, member in entries], array("d", [score for score, _ in entries])):
@@ -135,7 +141,7 @@ class ZSet:
         self._store_as_dict(scores)
 
     def _store_as_dict(self, scores: dict[bytes, float]) -> None:
-        """Be a dict of these members."""
+        """Use the dict `scores` as the contents, and build the index if it is large."""
         self._packed, self._scores = None, scores
         if len(scores) > INDEXED_ABOVE and self._index is None:
             self._index = SortedIndex(scores)
@@ -144,24 +150,24 @@ class ZSet:
         return self._count if self._packed is not None else len(self._scores)
 
     def copy(self) -> ZSet:
-        """An equal sorted set that shares nothing that changes with this one."""
-        twin = ZSet()
-        twin._packed, twin._count, twin.skiplist = self._packed, self._count, self.skiplist
+        """Return an independent copy."""
+        clone = ZSet()
+        clone._packed, clone._count, clone.skiplist = self._packed, self._count, self.skiplist
         if self._packed is None:
-            twin._scores = self._scores.copy()
+            clone._scores = self._scores.copy()
             if self._index is not None:
-                twin._index = self._index.copy()
-        return twin
+                clone._index = self._index.copy()
+        return clone
 
     @property
     def packed(self) -> bytes | None:
-        """All that it is, while it is packed: another object as soon as it changes."""
+        """The packed contents, or None if the set is not packed. Every change replaces this object."""
         return self._packed
 
     # Encoding -----------------------------------------------------------------------------------------------------
 
     def normalize_encoding(self, limits: ZSetLimits) -> None:
-        """Bring a sorted set as loaded into the form that Redis would have given it while loading."""
+        """Give a sorted set that was loaded from a file the encoding that Redis would have chosen under `limits`."""
         if self.skiplist is not None:
             return
         if self._packed is None:
@@ -174,25 +180,28 @@ class ZSet:
             self.skiplist = False
 
     def convert_to_skiplist(self) -> None:
-        """More is about to come than a listpack takes."""
+        """Convert to the skiplist encoding, before adding more than a listpack can hold."""
         if self._packed is not None:
             self._store_as_dict(self.as_mapping())
         self.skiplist = True
 
     @property
     def is_compact(self) -> bool:
-        """Whether it is written as a listpack, settled or not."""
+        """Whether the set is saved as a listpack. This also works before `normalize_encoding`."""
         return not self.skiplist if self.skiplist is not None else self._packed is not None
 
     def encoding(self, limits: ZSetLimits) -> str:
-        """What OBJECT ENCODING calls it."""
+        """Return the name that OBJECT ENCODING reports."""
         self.normalize_encoding(limits)
         return "skiplist" if self.skiplist else "listpack"
 
-    # The packed form ----------------------------------------------------------------------------------------------
+    # The packed representation ----------------------------------------------------------------------------------------
 
     def _try_pack(self, members: list[bytes], scores: array[float]) -> bool:
-        """Be a packed listpack of these members, which are in order. False when there is no packed form."""
+        """Store the sorted `members` and their `scores` in packed form.
+
+        Return False if they are too large or have a zero byte.
+        """
         count = len(members)
         names = b"\0".join((b"", *members, b""))
         if count > _PACKED_MEMBERS_MAX or len(names) > _PACKED_BYTES_MAX or names.count(b"\0") != count + 1:
@@ -205,84 +214,90 @@ class ZSet:
         return True
 
     def _decode_packed(self, packed: bytes) -> tuple[list[bytes], array[float]]:
-        """Members and scores in order."""
+        """Return the members and the scores in `packed`, in rank order."""
         size = self._count * _SCORE_BYTES
         scores = array("d")
         scores.frombytes(packed[:size])
         return (packed[size + 1 : -1].split(b"\0") if size else []), scores
 
     def _decode_members(self, packed: bytes) -> list[bytes]:
-        """Members in order."""
+        """Return the members in `packed`, in rank order."""
         count = self._count
         return packed[count * _SCORE_BYTES + 1 : -1].split(b"\0") if count else []
 
     def set_packed(self, packed: bytes, count: int) -> None:
-        """Be what another one of so many members had as `packed`."""
+        """Replace the contents with the `packed` bytes of a sorted set that has `count` members."""
         self._packed, self._count = packed, count
 
     def _repack(self, members: list[bytes], scores: array[float]) -> None:
-        """Be these members, which are in order; they were packed before, so they can be."""
+        """Pack the sorted `members` and their `scores` without checks. They must come from this set's packed form."""
         self.set_packed(scores.tobytes() + b"\0".join((b"", *members, b"")), len(members))
 
-    def _put_packed(self, packed: bytes, member: bytes, before: float | None, score: float) -> None:
-        """Set a member's score, or add it."""
+    def _put_packed(self, packed: bytes, member: bytes, old_score: float | None, score: float) -> None:
+        """Add `member` to the `packed` set or move it to its new `score`. `old_score` is None if it is new."""
         count = self._count
         size = count * _SCORE_BYTES
         scores = array("d")
         scores.frombytes(packed[:size])
         names = packed[size:]
-        if before is not None:
-            at = names.index(b"\0%b\0" % member)
-            del scores[names.count(b"\0", 0, at)]
-            names = names[:at] + names[at + len(member) + 1 :]
+        if old_score is not None:
+            pos = names.index(b"\0%b\0" % member)
+            del scores[names.count(b"\0", 0, pos)]
+            names = names[:pos] + names[pos + len(member) + 1 :]
             count -= 1
-        place = bisect_left(scores, score)
-        if place == count:
+        rank = bisect_left(scores, score)
+        if rank == count:
             names = b"%b%b\0" % (names, member)
         else:
-            if place * 2 < count:
-                rest = names.split(b"\0", place + 1)[-1]
+            if rank * 2 < count:
+                rest = names.split(b"\0", rank + 1)[-1]
             else:
-                rest = names[len(names.rsplit(b"\0", count - place + 1)[0]) + 1 :]
-            if scores[place] == score:
+                rest = names[len(names.rsplit(b"\0", count - rank + 1)[0]) + 1 :]
+            if scores[rank] == score:
                 for other in rest[:-1].split(b"\0"):
-                    if place == count or scores[place] != score or other > member:
+                    if rank == count or scores[rank] != score or other > member:
                         break
-                    place += 1
+                    rank += 1
                     rest = rest[len(other) + 1 :]
             names = b"%b%b\0%b" % (names[: len(names) - len(rest)], member, rest)
-        scores.insert(place, score or 0.0)  # A listpack holds it as an integer, so -0 is lost.
+        scores.insert(rank, score or 0.0)  # A listpack stores 0 as an integer, so -0 loses its sign.
         self._packed = scores.tobytes() + names
         self._count = count + 1
 
-    # Changing -----------------------------------------------------------------------------------------------------
+    # Writing ----------------------------------------------------------------------------------------------------------
 
     def add(self, member: bytes, score: float, limits: ZSetLimits) -> bool | None:
-        """Set a member's score. Whether it is new; None when nothing changed. It must have settled."""
+        """Set the score of `member`. Return True if it is new, False if its score changed, and None if nothing changed.
+
+        A loaded set needs `normalize_encoding` first.
+        """
         if self._packed is not None or not self.skiplist:
-            before = self.get(member)
-            if before == score:
+            old_score = self.get(member)
+            if old_score == score:
                 return None
-            self.put(member, before, score, limits)
-            return before is None
-        scores, order = self._scores, self._index
-        before = scores.get(member)
-        if before == score:
+            self.put(member, old_score, score, limits)
+            return old_score is None
+        scores, index = self._scores, self._index
+        old_score = scores.get(member)
+        if old_score == score:
             return None
         scores[member] = score
-        if order is None:
+        if index is None:
             if len(scores) > INDEXED_ABOVE:
                 self._index = SortedIndex(scores)
         else:
-            if before is not None:
-                order.remove(before, member)
-            order.add(score, member)
-        return before is None
+            if old_score is not None:
+                index.remove(old_score, member)
+            index.add(score, member)
+        return old_score is None
 
-    def put(self, member: bytes, before: float | None, score: float, limits: ZSetLimits) -> None:
-        """Set a member's score. before: what `get` says it is now. It must have settled."""
+    def put(self, member: bytes, old_score: float | None, score: float, limits: ZSetLimits) -> None:
+        """Set the score of `member`, whose current score the caller has looked up as `old_score` (None if it is absent).
+
+        A loaded set needs `normalize_encoding` first.
+        """
         if not self.skiplist:
-            if before is None and (
+            if old_score is None and (
                 len(self) >= limits.zset_max_listpack_entries or len(member) > limits.zset_max_listpack_value
             ):
                 self.convert_to_skiplist()
@@ -294,23 +309,23 @@ class ZSet:
                         and self._count < _PACKED_MEMBERS_MAX
                         and len(packed) + len(member) < _PACKED_BYTES_MAX
                     ):
-                        self._put_packed(packed, member, before, score)
+                        self._put_packed(packed, member, old_score, score)
                         return
                     self._store_as_dict(self.as_mapping())
                 score = score or 0.0
         scores = self._scores
         scores[member] = score
-        order = self._index
-        if order is None:
+        index = self._index
+        if index is None:
             if len(scores) > INDEXED_ABOVE:
                 self._index = SortedIndex(scores)
             return
-        if before is not None:
-            order.remove(before, member)
-        order.add(score, member)
+        if old_score is not None:
+            index.remove(old_score, member)
+        index.add(score, member)
 
     def remove(self, member: bytes) -> bool:
-        """Remove a member; False when there is none such."""
+        """Remove `member`. Return False if it was not present."""
         packed = self._packed
         if packed is not None:
             rank = self._find_packed_rank(packed, member)
@@ -328,23 +343,25 @@ class ZSet:
         return True
 
     def remove_ranks(self, start: int, stop: int) -> list[tuple[bytes, float]]:
-        """Remove the members of ranks `start` up to `stop` (not included). Returns them with their scores, in order."""
+        """Remove the members from rank `start` up to but not including `stop`, and return them with
+        their scores in order.
+        """
         if start >= stop:
             return []
         packed = self._packed
         if packed is not None:
             members, scores = self._decode_packed(packed)
-            gone = list(zip(members[start:stop], scores[start:stop], strict=True))
+            removed = list(zip(members[start:stop], scores[start:stop], strict=True))
             del members[start:stop], scores[start:stop]
             self._repack(members, scores)
-            return gone
-        take = self._scores.pop
-        return [(member, take(member)) for member in self._ensure_index().remove_range(start, stop)]
+            return removed
+        pop_score = self._scores.pop
+        return [(member, pop_score(member)) for member in self._ensure_index().remove_range(start, stop)]
 
     # Searching ----------------------------------------------------------------------------------------------------
 
     def get(self, member: bytes) -> float | None:
-        """The score of a member; None when it is not there."""
+        """Return the score of `member`, or None if it is absent."""
         packed = self._packed
         if packed is None:
             return self._scores.get(member)
@@ -355,14 +372,15 @@ class ZSet:
         return score
 
     def _find_packed_rank(self, packed: bytes, member: bytes) -> int | None:
+        """Return the rank of `member` in `packed`, or None if it is absent."""
         start = self._count * _SCORE_BYTES
-        at = packed.find(b"\0%b\0" % member, start)
-        if at < 0 or b"\0" in member or not self._count:
+        pos = packed.find(b"\0%b\0" % member, start)
+        if pos < 0 or b"\0" in member or not self._count:
             return None
-        return packed.count(b"\0", start, at)
+        return packed.count(b"\0", start, pos)
 
     def rank(self, member: bytes) -> int | None:
-        """How many members stand before this one; None when it is not there."""
+        """Return the 0-based rank of `member`, or None if it is absent."""
         packed = self._packed
         if packed is not None:
             return self._find_packed_rank(packed, member)
@@ -370,21 +388,21 @@ class ZSet:
         return None if score is None else self._ensure_index().rank(score, member)
 
     def _ensure_index(self) -> SortedIndex:
-        """The members in order, of one that is not packed; kept up to date from now on."""
-        order = self._index
-        if order is None:
-            order = self._index = SortedIndex(self._scores)
-        return order
+        """Return the index of a set that is not packed, building it if necessary. It is maintained from then on."""
+        index = self._index
+        if index is None:
+            index = self._index = SortedIndex(self._scores)
+        return index
 
     def members(self, start: int, stop: int) -> list[bytes]:
-        """Members of the ranks `start` up to `stop` (not included), 0 <= start <= stop <= size."""
+        """Return the members from rank `start` up to but not including `stop`. Requires 0 <= start <= stop <= size."""
         packed = self._packed
         if packed is None:
             return self._ensure_index().members(start, stop)
         return self._decode_members(packed)[start:stop]
 
     def slice(self, start: int, stop: int) -> tuple[list[bytes], list[float]]:
-        """Like `members`, with their scores."""
+        """Return the members from rank `start` up to but not including `stop`, and their scores."""
         packed = self._packed
         if packed is None:
             return self._ensure_index().slice(start, stop)
@@ -392,7 +410,7 @@ class ZSet:
         return members[start:stop], scores[start:stop].tolist()
 
     def copy_blocks(self, stop: int) -> list[tuple[list[bytes], array[float]]]:
-        """Members of the ranks below `stop` with their scores, in order, in lists of some hundred each."""
+        """Return the members and scores of the ranks below `stop`, in order, as copied blocks of a few hundred each."""
         packed = self._packed
         if packed is None:
             return self._ensure_index().copy_blocks(stop)
@@ -400,23 +418,23 @@ class ZSet:
         return [(members[:stop], scores[:stop])]
 
     def list_ascending(self) -> tuple[list[bytes], list[float]]:
-        """All members in order, and their scores."""
+        """Return all members in rank order, and their scores."""
         return self.slice(0, len(self))
 
     def as_mapping(self) -> dict[bytes, float]:
-        """Scores by member, in no order. Not to be changed."""
+        """Return a mapping from members to scores, in no particular order. The caller must not modify it."""
         packed = self._packed
         return self._scores if packed is None else dict(zip(*self._decode_packed(packed), strict=True))
 
-    def find_ranks_by_score(self, wanted: ScoreRange) -> tuple[int, int]:
-        """The ranks (from, up to but without) of the members with these scores; equal ones when there are none."""
-        low, high, without_low, without_high = wanted
+    def find_ranks_by_score(self, bounds: ScoreRange) -> tuple[int, int]:
+        """Return the half-open range of ranks whose scores are within `bounds`. Both ranks are equal if there are none."""
+        low, high, without_low, without_high = bounds
         if low > high or (low == high and (without_low or without_high)):
             return 0, 0
         packed = self._packed
         if packed is None:
-            order = self._ensure_index()
-            start, stop = order.count_below_score(low, without_low), order.count_below_score(high, not without_high)
+            index = self._ensure_index()
+            start, stop = index.count_below_score(low, without_low), index.count_below_score(high, not without_high)
         else:
             scores = array("d")
             scores.frombytes(packed[: self._count * _SCORE_BYTES])
@@ -424,26 +442,26 @@ class ZSet:
             stop = (bisect_left if without_high else bisect_right)(scores, high)
         return start, max(start, stop)
 
-    def find_ranks_by_lex(self, wanted: LexRange) -> tuple[int, int]:
-        """The same by the bytes of members.
+    def find_ranks_by_lex(self, bounds: LexRange) -> tuple[int, int]:
+        """Return the half-open range of ranks whose members are within the lexical `bounds`.
 
-        With unequal scores nothing is promised; a listpack is then walked as Redis does, from the first that is not
-        before the low end to the first that is behind the high end.
+        The result is unspecified if the scores differ. For a listpack it still matches Redis, which scans from the
+        first member that satisfies the lower bound to the first that exceeds the upper bound.
         """
-        if wanted.is_empty:
+        if bounds.is_empty:
             return 0, 0
         if not self.skiplist:
-            return _scan_lex_range(self.members(0, len(self)), wanted)
-        order = self._ensure_index()
-        low, high = wanted
-        start = 0 if low.infinite else order.count_below_member(low.member, low.excluded)
-        stop = order.size if high.infinite else order.count_below_member(high.member, not high.excluded)
+            return _scan_lex_range(self.members(0, len(self)), bounds)
+        index = self._ensure_index()
+        low, high = bounds
+        start = 0 if low.infinite else index.count_below_member(low.member, low.excluded)
+        stop = index.size if high.infinite else index.count_below_member(high.member, not high.excluded)
         return start, max(start, stop)
 
-    # Drawing ------------------------------------------------------------------------------------------------------
+    # Random sampling --------------------------------------------------------------------------------------------------
 
     def sample_members(self, count: int, random: RandomSource) -> list[bytes]:
-        """`count` members drawn one by one, so that a member may come again. O(1) each once there is an order."""
+        """Return `count` random members, possibly with repeats. Takes O(1) each once the index exists."""
         size = len(self)
         packed = self._packed
         if packed is not None:
@@ -455,46 +473,46 @@ class ZSet:
         return [members[random.randrange(size)] for _ in range(count)]
 
     def sample_distinct_members(self, count: int, random: RandomSource) -> list[bytes]:
-        """`count` different members in any order; all of them, from the highest down, when there are no more."""
+        """Return `count` distinct random members, or all members in descending order if there are no more than `count`."""
         size = len(self)
         if count >= size:
             return self.members(0, size)[::-1]
         if count * 3 < size and size > _SAMPLE_FROM_LIST_MAX:
-            drawn: dict[bytes, None] = {}
-            while len(drawn) < count:
-                drawn.update(dict.fromkeys(self.sample_members(count - len(drawn), random)))
-            return list(drawn)
+            sampled: dict[bytes, None] = {}
+            while len(sampled) < count:
+                sampled.update(dict.fromkeys(self.sample_members(count - len(sampled), random)))
+            return list(sampled)
         members = list(self.as_mapping())
-        for at in range(count):
-            other = at + random.randrange(size - at)
-            members[at], members[other] = members[other], members[at]
+        for pos in range(count):
+            other = pos + random.randrange(size - pos)
+            members[pos], members[other] = members[other], members[pos]
         return members[:count]
 
 
 _NO_SCORES: dict[bytes, float] = {}
-"""What a packed one has in place of a dict; nobody writes into it."""
+"""The shared placeholder for `_scores` while a set is packed. It is never modified."""
 
 
 def _normalize_negative_zeros(scores: dict[bytes, float]) -> None:
-    """A listpack holds integers as such, so -0 becomes 0 in it."""
+    """Replace each score of -0 with 0, as happens in a listpack, which stores it as an integer."""
     for member, score in scores.items():
         if score == 0.0:
             scores[member] = 0.0
 
 
 def fits_listpack(scores: dict[bytes, float], limits: ZSetLimits) -> bool:
-    """Whether Redis would hold a sorted set of these members as a listpack."""
+    """Return whether Redis would store a sorted set with these `scores` as a listpack."""
     if len(scores) > limits.zset_max_listpack_entries:
         return False
     return max(map(len, scores), default=0) <= limits.zset_max_listpack_value
 
 
-def _scan_lex_range(members: list[bytes], wanted: LexRange) -> tuple[int, int]:
-    """Where a walk through members in order finds a range by bytes (Redis's `zzlFirstInLexRange` and what follows)."""
-    if not members or not wanted.is_above_min(members[-1]) or not wanted.is_below_max(members[0]):
+def _scan_lex_range(members: list[bytes], bounds: LexRange) -> tuple[int, int]:
+    """Return the half-open range of `members` within `bounds`, found by a linear scan like Redis's `zzlFirstInLexRange`."""
+    if not members or not bounds.is_above_min(members[-1]) or not bounds.is_below_max(members[0]):
         return 0, 0
-    start = next((at for at, member in enumerate(members) if wanted.is_above_min(member)), len(members))
+    start = next((index for index, member in enumerate(members) if bounds.is_above_min(member)), len(members))
     stop = start
-    while stop < len(members) and wanted.is_below_max(members[stop]):
+    while stop < len(members) and bounds.is_below_max(members[stop]):
         stop += 1
     return start, stop

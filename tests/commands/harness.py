@@ -1,11 +1,12 @@
-"""Commands in process: no socket, no sleep.
+"""Runs commands in process, without sockets or sleeping.
 
     redis = Harness()
     redis.run("SET", "k", "v", "PX", 20)
     redis.advance(21)
     assert redis.run("GET", "k") is None
 
-`Harness(clustered=True)` is a cluster of one node that owns all slots; `Harness(cluster=...)` takes another machine.
+`Harness(clustered=True)` is a one-node cluster that owns all slots; `Harness(cluster=...)` uses the given state
+machine.
 """
 
 from __future__ import annotations
@@ -35,7 +36,7 @@ START_MS = 1_700_000_000_000
 
 
 class RecordingIO:
-    """Stands for the process around the node: notes what it was asked for."""
+    """A fake of the process around the node. It records the node's requests in `calls`."""
 
     def __init__(self) -> None:
         self.calls: list[tuple[Any, ...]] = []
@@ -53,7 +54,7 @@ class RecordingIO:
         self.calls.append(("stop_following",))
 
     def free_later(self, dropped: list[Any]) -> None:
-        self.calls.append(("free_later", sum(1 if isinstance(one, Json) else len(one) for one in dropped)))
+        self.calls.append(("free_later", sum(1 if isinstance(item, Json) else len(item) for item in dropped)))
 
     def is_freeing(self) -> bool:
         return False
@@ -105,11 +106,11 @@ class RecordingIO:
 
 CLUSTER_SETTINGS = MachineSettings(port=7000, bus_port=17000, announce_ip="127.0.0.1")
 _CLUSTER_AGE_MS = 10_000
-"""A cluster that has just got its slots waits up to 5 s before it calls itself ok: it got them this long ago."""
+"""A cluster that has just received its slots waits up to 5 s before it reports ok, so the test cluster is this old."""
 
 
 def make_single_node_cluster(seed: int = 1) -> ClusterMachine:
-    """The machine of a cluster of one node that owns all slots, in state ok."""
+    """Return the state machine of a one-node cluster that owns all slots and is in state ok."""
     cluster = ClusterMachine(CLUSTER_SETTINGS, random.Random(seed), now_ms=START_MS - _CLUSTER_AGE_MS)
     cluster.operations.add_slots(range(SLOT_COUNT), START_MS - _CLUSTER_AGE_MS)
     cluster.step(Tick(), START_MS)
@@ -118,7 +119,7 @@ def make_single_node_cluster(seed: int = 1) -> ClusterMachine:
 
 
 class RecordingObserver:
-    """Hears of changes: append it to `node.observers`. seen: (event, key) in order."""
+    """Records changes as (event, key) in `seen`. Append it to `node.observers`."""
 
     def __init__(self) -> None:
         self.seen: list[tuple[str, bytes]] = []
@@ -131,12 +132,12 @@ class RecordingObserver:
 
 
 def encode_argument(arg: object) -> bytes:
-    """An argument as bytes: str as UTF-8, numbers in decimal."""
+    """Convert an argument to bytes: a str as UTF-8, a number in decimal."""
     return arg if isinstance(arg, bytes) else str(arg).encode()
 
 
 def decode_reply(reply: resp.Reply) -> resp.Reply:
-    """What a reply says that is a map in other words, or kept for the next one who asks."""
+    """Convert a flattened map or a cached reply to plain Python values."""
     if isinstance(reply, resp.CachedReply) and not isinstance(reply.value, resp.FlatMap):
         return reply.value
     reader = hiredis.Reader()
@@ -145,7 +146,7 @@ def decode_reply(reply: resp.Reply) -> resp.Reply:
 
 
 class Harness:
-    """One node and one client of it. `io.asked` lists what the node asked of the process around it."""
+    """One node and one client of it. `io.calls` lists what the node requested from the process around it."""
 
     def __init__(
         self,
@@ -168,13 +169,16 @@ class Harness:
         self.client = self.node.new_client()
 
     def run(self, *args: object) -> resp.Reply:
-        """The reply as the handler's Python value; an error reply is raised as CommandError."""
+        """Run a command and return its reply as the handler's Python value.
+
+        Raises: CommandError for an error reply.
+        """
         reply = self.node.executor.execute(self.client, [encode_argument(arg) for arg in args])
         reply = self._resolve_deferred(reply)
         return decode_reply(reply) if isinstance(reply, (resp.CachedReply, resp.FlatMap, resp.TemplateArray)) else reply
 
     def error(self, *args: object) -> str:
-        """The text of the error that this request gives; AssertionError when it gives none."""
+        """Run a command that must fail, and return the error text."""
         try:
             reply = self.run(*args)
         except CommandError as error:
@@ -182,12 +186,12 @@ class Harness:
         raise AssertionError(f"{args} should have failed, but answered {reply!r}")
 
     def wire(self, *args: object, protocol: int = 2) -> bytes:
-        """The reply as bytes in RESP2 or RESP3."""
+        """Run a command and return its reply encoded in RESP2 or RESP3."""
         value = self._resolve_deferred(self.node.run(self.client, [encode_argument(arg) for arg in args]))
         return resp.encode3(value) if protocol == 3 else resp.encode2(value)
 
     def _resolve_deferred(self, reply: resp.Reply) -> resp.Reply:
-        """The reply, also when it comes when the loop turn is over."""
+        """Return `reply`, first running the pending callbacks if it is deferred to the end of the event-loop iteration."""
         if not isinstance(reply, Deferred) or reply.blocks_client:
             return reply
         while not reply.ready:
@@ -195,10 +199,10 @@ class Harness:
         return reply.value
 
     def advance(self, ms: int) -> None:
-        """Let time pass."""
+        """Advance the clock by `ms` and time out blocked clients."""
         self.node.set_time(self.node.now_ms + ms)
         self.node.blocking.tick(self.node.now_ms)
 
     def connect(self) -> Client:
-        """One more client."""
+        """Return a new client of the node."""
         return self.node.new_client()

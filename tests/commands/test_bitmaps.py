@@ -1,4 +1,4 @@
-"""Bitmap commands in process: what observers are told, the newer operations, bounds, long strings."""
+"""Bitmap commands in process: keyspace events, the BITOP operations of Redis 8, offset limits and long strings."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ def redis() -> Harness:
         (("GETBIT", "k", 7), [], 0),
     ],
 )
-def test_observers_are_told(
+def test_writes_emit_events_and_count_changes(
     redis: Harness, request_: tuple[object, ...], told: list[tuple[str, bytes]], changes: int
 ) -> None:
     redis.run("SETBIT", "k", 7, 1)
@@ -42,7 +42,7 @@ def test_observers_are_told(
     assert redis.node.dirty - before == changes
 
 
-def test_long_strings_are_looked_at_in_chunks(redis: Harness) -> None:
+def test_long_strings_are_scanned_in_chunks(redis: Harness) -> None:
     redis.run("SETBIT", "k", 3_000_001, 1)
     redis.run("SETBIT", "k", 2_999_999, 1)
     assert redis.run("BITCOUNT", "k") == 2
@@ -57,7 +57,7 @@ def test_long_strings_are_looked_at_in_chunks(redis: Harness) -> None:
     assert redis.run("BITPOS", "all", 0, 0, -1) == -1
 
 
-def test_the_longest_string_bounds_offsets() -> None:
+def test_offsets_are_limited_by_the_maximum_string_length() -> None:
     redis = Harness(settings={"proto-max-bulk-len": "1mb"})
     assert redis.run("SETBIT", "k", (1 << 23) - 1, 1) == 0
     refused = "ERR bit offset is not an integer or out of range"
@@ -73,7 +73,7 @@ def test_the_longest_string_bounds_offsets() -> None:
     ("operation", "expected"),
     [("DIFF", 0b1000), ("DIFF1", 0b0001), ("ANDOR", 0b0110), ("ONE", 0b1001)],
 )
-def test_operations_of_redis_8(redis: Harness, operation: str, expected: int) -> None:
+def test_bitop_supports_the_redis_8_operations(redis: Harness, operation: str, expected: int) -> None:
     for key, bits in (("x", 0b1110), ("y", 0b0110), ("z", 0b0011)):
         redis.run("SET", key, bytes([bits]))
     redis.run("BITOP", operation, "r", "x", "y", "z")
@@ -81,6 +81,6 @@ def test_operations_of_redis_8(redis: Harness, operation: str, expected: int) ->
 
 
 @pytest.mark.parametrize("operation", ["DIFF", "DIFF1", "ANDOR"])
-def test_operations_on_two_strings_need_two(redis: Harness, operation: str) -> None:
+def test_binary_bitop_operations_require_two_sources(redis: Harness, operation: str) -> None:
     text = f"ERR BITOP {operation} must be called with at least two source keys."
     assert redis.error("BITOP", operation.lower(), "r", "a") == text

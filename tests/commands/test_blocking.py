@@ -1,4 +1,4 @@
-"""Blocking commands in process: who is served, when, and what replicas hear of it."""
+"""Blocking commands in process: which client is served, when, and what is propagated."""
 
 from __future__ import annotations
 
@@ -18,31 +18,31 @@ def redis() -> Harness:
 
 
 class BlockingClient:
-    """One more client, whose replies may come later."""
+    """An additional client whose replies may be deferred."""
 
     def __init__(self, redis: Harness) -> None:
         self._redis = redis
         self.client: Client = redis.connect()
 
     def run(self, *args: object) -> Reply:
-        """The reply, or a Deferred."""
+        """Run a command and return its reply, which may be a `Deferred`."""
         return self._redis.node.run(self.client, [encode_argument(arg) for arg in args])
 
     def wait(self, *args: object) -> Deferred:
-        """A request that has to wait."""
+        """Run a command that must block, and return its deferred reply."""
         reply = self.run(*args)
         assert isinstance(reply, Deferred), f"{args} should have waited, but answered {reply!r}"
         assert not reply.ready
         return reply
 
 
-def test_an_element_that_is_there_is_taken_at_once(redis: Harness) -> None:
+def test_available_element_is_popped_without_blocking(redis: Harness) -> None:
     redis.run("RPUSH", "b", 1, 2)
     assert BlockingClient(redis).run("BLPOP", "a", "b", 0) == [b"b", b"1"]
     assert BlockingClient(redis).run("BRPOP", "a", "b", 0) == [b"b", b"2"]
 
 
-def test_who_came_first_is_served_first(redis: Harness) -> None:
+def test_blocked_clients_are_served_in_arrival_order(redis: Harness) -> None:
     first, second = BlockingClient(redis).wait("BLPOP", "k", 0), BlockingClient(redis).wait("BRPOP", "k", 0)
     redis.run("RPUSH", "k", "a", "b", "c")
     assert first.value == [b"k", b"a"]
@@ -60,7 +60,7 @@ def test_one_element_serves_one_client(redis: Harness) -> None:
     assert second.value == [b"k", b"b"]
 
 
-def test_many_keys_at_once(redis: Harness) -> None:
+def test_client_blocked_on_several_keys_is_served_once(redis: Harness) -> None:
     waiting = BlockingClient(redis).wait("BLPOP", "a", "b", "a", 0)
     redis.run("LPUSH", "b", "x")
     assert waiting.value == [b"b", b"x"]
@@ -68,7 +68,7 @@ def test_many_keys_at_once(redis: Harness) -> None:
     assert redis.run("LLEN", "a") == 1
 
 
-def test_a_chain_of_moves_is_followed(redis: Harness) -> None:
+def test_blmove_unblocks_a_client_waiting_on_its_destination(redis: Harness) -> None:
     mover = BlockingClient(redis).wait("BLMOVE", "a", "b", "LEFT", "RIGHT", 0)
     last = BlockingClient(redis).wait("BLMPOP", 0, 1, "b", "LEFT", "COUNT", 5)
     redis.run("RPUSH", "a", "x")
@@ -77,7 +77,7 @@ def test_a_chain_of_moves_is_followed(redis: Harness) -> None:
     assert redis.run("EXISTS", "a", "b") == 0
 
 
-def test_the_time_is_up_to_the_millisecond(redis: Harness) -> None:
+def test_timeout_is_exact_to_the_millisecond(redis: Harness) -> None:
     popping = BlockingClient(redis).wait("BLPOP", "k", "0.1")
     moving = BlockingClient(redis).wait("BLMOVE", "k", "d", "LEFT", "LEFT", "0.1005")
     redis.advance(99)
@@ -99,12 +99,12 @@ def test_the_time_is_up_to_the_millisecond(redis: Harness) -> None:
         ("1e300", "ERR timeout is out of range"),
     ],
 )
-def test_bad_times(redis: Harness, seconds: str, error: str) -> None:
+def test_invalid_timeouts_are_rejected(redis: Harness, seconds: str, error: str) -> None:
     assert redis.error("BLPOP", "k", seconds) == error
 
 
 def run_transaction(redis: Harness, *requests: tuple[object, ...]) -> None:
-    """MULTI, these requests, EXEC."""
+    """Run `requests` between MULTI and EXEC."""
     redis.run("MULTI")
     for request in requests:
         redis.run(*request)
@@ -113,7 +113,7 @@ def run_transaction(redis: Harness, *requests: tuple[object, ...]) -> None:
 
 @pytest.mark.parametrize("command", ["BLPOP", "BZPOPMIN"])
 @pytest.mark.parametrize("other", [("SET", "k", "text"), ("SADD", "k", "member"), ("XADD", "k", "*", "f", "v")])
-def test_another_type_is_not_what_is_waited_for(redis: Harness, command: str, other: tuple[object, ...]) -> None:
+def test_key_of_another_type_does_not_unblock(redis: Harness, command: str, other: tuple[object, ...]) -> None:
     waiting = BlockingClient(redis).wait(command, "k", 0)
     redis.run(*other)
     run_transaction(redis, ("DEL", "k"), ("LPUSH", "k", "a"), ("DEL", "k"), ("ZADD", "k", 1, "a"), ("DEL", "k"), other)
@@ -122,11 +122,11 @@ def test_another_type_is_not_what_is_waited_for(redis: Harness, command: str, ot
     assert waiting.value[:2] == [b"k", b"a"]
 
 
-def test_what_has_expired_within_a_transaction_is_not_there(redis: Harness) -> None:
+def test_key_that_expires_within_a_transaction_does_not_unblock(redis: Harness) -> None:
     waiting = BlockingClient(redis).wait("BLPOP", "k", 0)
 
     def now() -> int:
-        redis.node.set_time(redis.node.now_ms + 200)  # So long the transaction took.
+        redis.node.set_time(redis.node.now_ms + 200)  # The time that the transaction took.
         return redis.node.now_ms
 
     redis.io.clock_ms = now  # type: ignore[method-assign]
@@ -139,14 +139,14 @@ def test_what_has_expired_within_a_transaction_is_not_there(redis: Harness) -> N
 @pytest.mark.parametrize(
     "making", [("RENAME", "other", "k"), ("COPY", "other", "k"), ("LMOVE", "other", "k", "LEFT", "LEFT")]
 )
-def test_a_key_that_comes_from_another(redis: Harness, making: tuple[object, ...]) -> None:
+def test_rename_copy_and_lmove_unblock_the_destination(redis: Harness, making: tuple[object, ...]) -> None:
     redis.run("RPUSH", "other", "x")
     waiting = BlockingClient(redis).wait("BLPOP", "k", 0)
     redis.run(*making)
     assert waiting.value == [b"k", b"x"]
 
 
-def test_a_key_that_is_restored(redis: Harness) -> None:
+def test_restore_unblocks_a_waiting_client(redis: Harness) -> None:
     redis.run("RPUSH", "other", "x")
     payload = redis.run("DUMP", "other")
     waiting = BlockingClient(redis).wait("BLPOP", "k", 0)
@@ -154,7 +154,7 @@ def test_a_key_that_is_restored(redis: Harness) -> None:
     assert waiting.value == [b"k", b"x"]
 
 
-def test_a_database_that_is_swapped_in(redis: Harness) -> None:
+def test_swapdb_unblocks_a_waiting_client(redis: Harness) -> None:
     redis.run("SELECT", 1)
     redis.run("RPUSH", "k", "x")
     waiting = BlockingClient(redis).wait("BLPOP", "k", 0)
@@ -162,14 +162,14 @@ def test_a_database_that_is_swapped_in(redis: Harness) -> None:
     assert waiting.value == [b"k", b"x"]
 
 
-def test_in_a_transaction_nobody_waits(redis: Harness) -> None:
+def test_blocking_commands_do_not_block_in_a_transaction(redis: Harness) -> None:
     redis.run("MULTI")
     redis.run("BLPOP", "k", 0)
     redis.run("BLMOVE", "k", "d", "LEFT", "LEFT", 0)
     assert redis.run("EXEC") == [NULL_ARRAY, None]
 
 
-def test_a_transaction_serves_when_it_is_over(redis: Harness) -> None:
+def test_blocked_clients_are_served_after_the_transaction_ends(redis: Harness) -> None:
     waiting = BlockingClient(redis).wait("BLPOP", "k", 0)
     redis.run("MULTI")
     redis.run("RPUSH", "k", "a")
@@ -179,7 +179,7 @@ def test_a_transaction_serves_when_it_is_over(redis: Harness) -> None:
     assert waiting.value == [b"k", b"b"]
 
 
-def test_unblocked_by_another_client(redis: Harness) -> None:
+def test_client_unblock_ends_the_wait(redis: Harness) -> None:
     caller = BlockingClient(redis)
     waiting = caller.wait("BLPOP", "k", 0)
     assert redis.run("CLIENT", "UNBLOCK", caller.client.id) == 1
@@ -192,7 +192,7 @@ def test_unblocked_by_another_client(redis: Harness) -> None:
     assert redis.run("LLEN", "k") == 1
 
 
-def test_a_client_that_is_gone_takes_nothing(redis: Harness) -> None:
+def test_disconnected_client_does_not_consume_an_element(redis: Harness) -> None:
     caller = BlockingClient(redis)
     caller.wait("BLPOP", "k", 0)
     redis.node.remove_client(caller.client)
@@ -200,7 +200,7 @@ def test_a_client_that_is_gone_takes_nothing(redis: Harness) -> None:
     assert redis.run("LLEN", "k") == 1
 
 
-def test_a_node_that_becomes_a_replica_lets_writers_go(redis: Harness) -> None:
+def test_becoming_a_replica_unblocks_writers_with_an_error(redis: Harness) -> None:
     waiting = BlockingClient(redis).wait("BLPOP", "k", 0)
     redis.run("REPLICAOF", "127.0.0.1", 1)
     assert isinstance(waiting.value, CommandError)
@@ -209,7 +209,7 @@ def test_a_node_that_becomes_a_replica_lets_writers_go(redis: Harness) -> None:
     )
 
 
-def test_a_slot_that_moves_away_takes_its_clients_along() -> None:
+def test_losing_a_slot_unblocks_its_clients() -> None:
     redis = Harness(clustered=True)
     waiting = BlockingClient(redis).wait("BLPOP", "k", 0)
     cluster = redis.node.cluster
@@ -220,7 +220,7 @@ def test_a_slot_that_moves_away_takes_its_clients_along() -> None:
     assert waiting.value.code == "CLUSTERDOWN"
 
 
-def test_a_cluster_that_is_down_lets_nobody_wait() -> None:
+def test_cluster_down_unblocks_all_clients() -> None:
     redis = Harness(clustered=True)
     reading, popping = (
         BlockingClient(redis).wait("XREAD", "BLOCK", 0, "STREAMS", "s", "$"),
@@ -254,7 +254,9 @@ LOST = "UNBLOCKED the stream key no longer exists"
         (("SET", "s", "text"), "WRONGTYPE Operation against a key holding the wrong kind of value"),
     ],
 )
-def test_a_group_that_is_gone_is_not_waited_for(redis: Harness, change: tuple[object, ...], error: str) -> None:
+def test_removing_the_group_unblocks_its_consumer_with_an_error(
+    redis: Harness, change: tuple[object, ...], error: str
+) -> None:
     redis.run("XGROUP", "CREATE", "s", "g", "$", "MKSTREAM")
     waiting = BlockingClient(redis).wait("XREADGROUP", "GROUP", "g", "c", "BLOCK", 0, "STREAMS", "s", ">")
     redis.run(*change)
@@ -262,7 +264,7 @@ def test_a_group_that_is_gone_is_not_waited_for(redis: Harness, change: tuple[ob
     assert waiting.value.text == error
 
 
-def test_a_consumer_goes_on_waiting_when_a_flush_is_made_good_in_the_same_transaction(redis: Harness) -> None:
+def test_consumer_stays_blocked_if_a_transaction_recreates_its_group(redis: Harness) -> None:
     create = "XGROUP", "CREATE", "s", "g", "$", "MKSTREAM"
     redis.run(*create)
     waiting = BlockingClient(redis).wait("XREADGROUP", "GROUP", "g", "c", "BLOCK", 0, "STREAMS", "s", ">")
@@ -274,7 +276,7 @@ def test_a_consumer_goes_on_waiting_when_a_flush_is_made_good_in_the_same_transa
 
 
 @pytest.mark.parametrize("looked_at", [True, False])
-def test_a_group_whose_stream_expires_is_not_waited_for(redis: Harness, looked_at: bool) -> None:
+def test_stream_expiry_unblocks_its_consumer(redis: Harness, looked_at: bool) -> None:
     redis.run("XGROUP", "CREATE", "s", "g", "$", "MKSTREAM")
     redis.run("PEXPIRE", "s", 10)
     waiting = BlockingClient(redis).wait("XREADGROUP", "GROUP", "g", "c", "BLOCK", 0, "STREAMS", "s", ">")
@@ -289,7 +291,7 @@ def test_a_group_whose_stream_expires_is_not_waited_for(redis: Harness, looked_a
     assert waiting.value.text == GONE
 
 
-def test_a_request_that_waits_counts_once(redis: Harness) -> None:
+def test_blocked_request_counts_as_one_call(redis: Harness) -> None:
     command, errors = redis.node.commands.resolve([b"BLPOP"]), redis.node.stats.errors
     calls, failed = command.calls, command.failed
     caller = BlockingClient(redis)
@@ -302,7 +304,7 @@ def test_a_request_that_waits_counts_once(redis: Harness) -> None:
     assert errors == {"UNBLOCKED": 1}
 
 
-def test_sorted_sets_wait_too(redis: Harness) -> None:
+def test_sorted_set_pops_block_until_members_arrive(redis: Harness) -> None:
     lowest = BlockingClient(redis).wait("BZPOPMIN", "a", "z", 0)
     highest = BlockingClient(redis).wait("BZPOPMAX", "z", 0)
     several = BlockingClient(redis).wait("BZMPOP", 0, 1, "z", "MIN", "COUNT", 5)
@@ -313,7 +315,7 @@ def test_sorted_sets_wait_too(redis: Harness) -> None:
     assert redis.run("EXISTS", "z") == 0
 
 
-def test_streams_wait_too(redis: Harness) -> None:
+def test_stream_reads_block_until_entries_arrive(redis: Harness) -> None:
     reading = BlockingClient(redis).wait("XREAD", "BLOCK", 0, "STREAMS", "s", "$")
     redis.run("XADD", "s", "1-1", "f", "v")
     assert redis.node.run(redis.client, [b"XLEN", b"s"]) == 1

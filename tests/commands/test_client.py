@@ -1,4 +1,4 @@
-"""CLIENT in process: lists, filters, pauses and waiting clients."""
+"""CLIENT in process: listing, filters, pausing and unblocking."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ def redis() -> Harness:
 
 
 def connect_client(redis: Harness, address: str) -> tuple[Client, list[str]]:
-    """One more client, and what happened to it."""
+    """Return a new client with the given `address`, and a list that records when it is closed."""
     client = redis.connect()
     events: list[str] = []
     client.address = address
@@ -32,7 +32,7 @@ def parse_client_list(reply: Verbatim) -> list[dict[str, str]]:
     return [dict(part.split("=", 1) for part in line.split(" ")) for line in reply.text.decode().splitlines()]
 
 
-def test_list_tells_what_the_client_set(redis: Harness) -> None:
+def test_list_reports_the_clients_settings(redis: Harness) -> None:
     redis.run("CLIENT", "SETNAME", "me")
     redis.run("CLIENT", "SETINFO", "LIB-NAME", "lib")
     redis.run("CLIENT", "SETINFO", "LIB-VER", "1.2")
@@ -40,10 +40,15 @@ def test_list_tells_what_the_client_set(redis: Harness) -> None:
     redis.run("CLIENT", "NO-EVICT", "on")
     redis.run("CLIENT", "NO-TOUCH", "on")
     redis.advance(5000)
-    (told,) = parse_client_list(redis.run("CLIENT", "LIST"))
-    assert told["name"] == "me" and told["lib-name"] == "lib" and told["lib-ver"] == "1.2"
-    assert told["db"] == "3" and told["flags"] == "eT" and told["age"] == "5" and told["cmd"] == "client|list"
-    assert parse_client_list(redis.run("CLIENT", "INFO"))[0]["id"] == told["id"]
+    (propagated,) = parse_client_list(redis.run("CLIENT", "LIST"))
+    assert propagated["name"] == "me" and propagated["lib-name"] == "lib" and propagated["lib-ver"] == "1.2"
+    assert (
+        propagated["db"] == "3"
+        and propagated["flags"] == "eT"
+        and propagated["age"] == "5"
+        and propagated["cmd"] == "client|list"
+    )
+    assert parse_client_list(redis.run("CLIENT", "INFO"))[0]["id"] == propagated["id"]
 
 
 def test_list_names_the_last_command(redis: Harness) -> None:
@@ -88,7 +93,7 @@ def test_kill_filters(redis: Harness, filters: tuple[str, ...], killed: set[int]
     assert not redis.client.closing
 
 
-def test_kill_by_address_and_oneself(redis: Harness) -> None:
+def test_kill_by_address_and_kill_of_the_calling_client(redis: Harness) -> None:
     _, events = connect_client(redis, "10.0.0.1:1")
     assert redis.run("CLIENT", "KILL", "10.0.0.1:1") == "OK" and events == ["closed"]
     assert redis.error("CLIENT", "KILL", "10.0.0.1:1") == "ERR No such client"
@@ -124,7 +129,7 @@ def test_reply_modes(redis: Harness) -> None:
     assert sent("CLIENT", "REPLY", "ON") == b"+OK\r\n" and sent("ECHO", 3) == b"$1\r\n3\r\n"
 
 
-def test_one_reply_is_left_out_of_a_pipeline(redis: Harness) -> None:
+def test_reply_skip_omits_one_reply_in_a_pipeline(redis: Harness) -> None:
     requests = [b"CLIENT REPLY SKIP", b"GET a", b"STRLEN b", b"EXISTS c"]
     out: list[bytes] = []
     redis.node.executor.run(redis.client, iter([request.split() for request in requests]), out)
@@ -142,7 +147,7 @@ def test_unblock_ends_waiting_with_the_timeout_reply_or_an_error(redis: Harness)
     assert redis.run("CLIENT", "UNBLOCK", redis.client.id) == 0
 
 
-def test_names_keep_the_list_readable(redis: Harness) -> None:
+def test_names_with_special_characters_are_rejected(redis: Harness) -> None:
     for name in ("a b", "a\n", "é", "\x7f"):
         assert redis.error("CLIENT", "SETNAME", name).startswith("ERR Client names cannot contain")
         assert redis.error("CLIENT", "SETINFO", "LIB-NAME", name).startswith("ERR LIB-NAME cannot contain")
@@ -151,7 +156,7 @@ def test_names_keep_the_list_readable(redis: Harness) -> None:
     assert redis.run("CLIENT", "GETNAME") is None
 
 
-def test_the_list_tells_of_transactions_and_of_what_is_unread(redis: Harness) -> None:
+def test_list_reports_transaction_state_and_unread_output(redis: Harness) -> None:
     redis.run("WATCH", "a", "b")
     redis.run("MULTI")
     redis.run("GET", "a")
@@ -162,7 +167,7 @@ def test_the_list_tells_of_transactions_and_of_what_is_unread(redis: Harness) ->
     assert (fields["obl"], fields["oll"], fields["omem"]) == ("0", "2", "20000")
 
 
-def test_who_resets_does_not_see_it(redis: Harness) -> None:
+def test_monitor_does_not_see_its_own_reset(redis: Harness) -> None:
     seen: dict[int, list[bytes]] = {}
     watchers = [redis.connect(), redis.connect()]
     for watcher in watchers:
@@ -182,8 +187,8 @@ NAME | ADDR 1.2.3.4:5 NAME me
 
 
 @pytest.mark.real
-def test_filters_beside_valkey(tmp_path: Path) -> None:
-    def found(kind: str) -> list[tuple[str, object]]:
+def test_filters_match_valkey(tmp_path: Path) -> None:
+    def observe(kind: str) -> list[tuple[str, object]]:
         seen: list[tuple[str, object]] = []
         with start(kind, tmp_path) as server, server.connect(protocol=2, single_connection_client=True) as client:
             client.client_setname("me")
@@ -197,4 +202,4 @@ def test_filters_beside_valkey(tmp_path: Path) -> None:
                         seen.append((line.strip(), str(error)))
         return seen
 
-    assert found("hashslot") == found("valkey")
+    assert observe("hashslot") == observe("valkey")

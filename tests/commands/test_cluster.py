@@ -1,4 +1,4 @@
-"""CLUSTER and its companions on one node: replies, errors, what is saved before the reply, where requests are sent."""
+"""CLUSTER and related commands on one node: replies, errors, saving before the reply, and redirects."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ from tests.oracle.oracle import PropagationRecorder
 ME, OTHER, FAR = NodeId("a" * 40), NodeId("b" * 40), NodeId("c" * 40)
 HALF = 8192
 HERE, THERE = "foo{2}", "bar{1}"
-"""Keys of the lower half of the slots, which ME owns, and of the upper one."""
+"""A key in the lower half of the slots, which ME owns, and a key in the upper half."""
 
 
 def make_saved_node(
@@ -42,9 +42,9 @@ def make_saved_node(
 
 
 def restore_machine(nodes: Sequence[SavedNode]) -> ClusterMachine:
-    """A restarted member of that cluster, long enough ago for the rejoin delay to be over, in state ok.
+    """Return the state machine of a member of `nodes` that restarted long enough ago to be in state ok.
 
-    The other owners of slots have answered its first ping: without them it would have no lease.
+    The other slot owners have answered its first ping; otherwise it would have no lease.
     """
     state = SavedState(tuple(nodes), current_epoch=5, last_vote_epoch=0)
     cluster = ClusterMachine.from_saved(state, CLUSTER_SETTINGS, random.Random(1), now_ms=START_MS - 8000)
@@ -59,7 +59,7 @@ def restore_machine(nodes: Sequence[SavedNode]) -> ClusterMachine:
 
 
 def answer_ping(cluster: ClusterMachine, node: SavedNode, now_ms: int) -> None:
-    """This member takes the link that was made to it, and answers the ping on it."""
+    """Make `node` accept its outbound link and answer the ping on it."""
     link = cluster.members[node.id].link
     assert link is not None
     cluster.step(LinkOpened(link.id, "127.0.0.1"), now_ms)
@@ -76,7 +76,7 @@ def answer_ping(cluster: ClusterMachine, node: SavedNode, now_ms: int) -> None:
 
 
 def make_half_owner() -> Harness:
-    """ME owns the lower half of the slots, OTHER the upper one."""
+    """Return a node, ME, that owns the lower half of the slots. OTHER owns the upper half."""
     mine, theirs = ranges_to_bitmap([(0, HALF - 1)]), ranges_to_bitmap([(HALF, 16383)])
     return Harness(
         cluster=restore_machine(
@@ -89,7 +89,7 @@ def make_half_owner() -> Harness:
 
 
 def make_replica() -> Harness:
-    """ME replicates OTHER, which owns all slots."""
+    """Return a node, ME, that replicates OTHER, which owns all slots."""
     everything = ranges_to_bitmap([(0, 16383)])
     return Harness(
         cluster=restore_machine(
@@ -102,7 +102,7 @@ def make_replica() -> Harness:
 
 
 def execute_as(redis: Harness, client: Client, *args: object) -> object:
-    """A reply to another client; an error as its text."""
+    """Run a command as `client` and return its reply, or the text of its error."""
     try:
         return redis.node.executor.execute(client, [encode_argument(arg) for arg in args])
     except CommandError as error:
@@ -110,15 +110,15 @@ def execute_as(redis: Harness, client: Client, *args: object) -> object:
 
 
 def was_saved_before_reply(redis: Harness) -> bool:
-    """Whether the last request had nodes.conf written."""
-    asked, redis.io.calls = redis.io.calls, []
-    return any(what in (("carry_out", Persist()), ("carry_out", Persist(durable=False))) for what in asked)
+    """Return whether nodes.conf was written since the last call."""
+    calls, redis.io.calls = redis.io.calls, []
+    return any(call in (("carry_out", Persist()), ("carry_out", Persist(durable=False))) for call in calls)
 
 
-# Facts and replies ----------------------------------------------------------------------------------------------------
+# Metadata and replies -------------------------------------------------------------------------------------------------
 
 
-def test_keys_used_here_are_in_the_halves_they_are_said_to_be_in() -> None:
+def test_test_keys_hash_to_the_expected_halves() -> None:
     assert key_slot(HERE.encode()) < HALF <= key_slot(THERE.encode())
 
 
@@ -126,16 +126,16 @@ def test_keys_used_here_are_in_the_halves_they_are_said_to_be_in() -> None:
     "name",
     sorted(["asking", "readonly", "readwrite"] + [one.name for one in COMMANDS.by_name[b"cluster"].subcommands.values()]),
 )
-def test_standalone_has_no_cluster(name: str) -> None:
+def test_standalone_node_rejects_cluster_commands(name: str) -> None:
     redis = Harness()
     command = COMMANDS.find_by_full_name(name.encode())
     assert command is not None
-    words = command.full_name.split()
-    words += ["1"] * (abs(command.arity) - len(words))
-    assert redis.error(*words) == NOT_CLUSTERED
+    args = command.full_name.split()
+    args += ["1"] * (abs(command.arity) - len(args))
+    assert redis.error(*args) == NOT_CLUSTERED
 
 
-def test_info_and_nodes_are_text_for_people_in_resp3() -> None:
+def test_info_and_nodes_are_verbatim_strings_in_resp3() -> None:
     redis = Harness(clustered=True)
     assert redis.wire("CLUSTER", "INFO", protocol=3).startswith(b"=")
     assert b"\r\ntxt:cluster_state:ok\r\ncluster_slots_assigned:16384\r\n" in redis.wire("CLUSTER", "INFO", protocol=3)
@@ -158,7 +158,7 @@ def test_shapes_of_slots_shards_and_links() -> None:
     assert len(redis.run("CLUSTER", "MYSHARDID")) == 40
 
 
-def test_help_tells_of_every_subcommand() -> None:
+def test_help_lists_every_subcommand() -> None:
     lines = Harness(clustered=True).run("CLUSTER", "HELP")
     assert all(type(line) is str for line in lines)
     named = {line.split()[0].lower() for line in lines if not line.startswith(" ")} - {"cluster"}
@@ -177,7 +177,7 @@ def test_replicas_are_listed_for_primaries_only() -> None:
 # Changes are on disk before the reply ---------------------------------------------------------------------------------
 
 
-def test_what_changes_the_cluster_is_saved_before_the_reply() -> None:
+def test_cluster_changes_are_saved_before_the_reply() -> None:
     redis = make_half_owner()
     redis.io.calls.clear()
     for request in (
@@ -198,7 +198,7 @@ def test_what_changes_the_cluster_is_saved_before_the_reply() -> None:
         assert was_saved_before_reply(redis), request
 
 
-def test_disk_full_is_told() -> None:
+def test_failure_to_save_is_reported_to_the_client() -> None:
     redis = Harness(clustered=True)
 
     def refuse(effects: object) -> None:
@@ -208,7 +208,7 @@ def test_disk_full_is_told() -> None:
     assert redis.error("CLUSTER", "SAVECONFIG") == ("ERR error saving the cluster node config: No space left on device")
 
 
-def test_epochs() -> None:
+def test_bumpepoch_and_set_config_epoch() -> None:
     redis = make_half_owner()
     assert redis.run("CLUSTER", "BUMPEPOCH") == "BUMPED 7"
     assert was_saved_before_reply(redis)
@@ -225,7 +225,7 @@ def test_epochs() -> None:
 # A node that holds keys -----------------------------------------------------------------------------------------------
 
 
-def test_keys_stand_in_the_way() -> None:
+def test_node_with_keys_rejects_changes_that_would_orphan_them() -> None:
     redis = make_half_owner()
     redis.run("SET", HERE, "v")
     slot = key_slot(HERE.encode())
@@ -242,15 +242,15 @@ def test_keys_stand_in_the_way() -> None:
     assert redis.run("CLUSTER", "GETKEYSINSLOT", slot, 0) == []
 
 
-def test_a_slot_is_emptied() -> None:
+def test_flushslot_deletes_the_keys_of_a_slot() -> None:
     redis = make_half_owner()
-    told = PropagationRecorder(redis)
+    propagated = PropagationRecorder(redis)
     for name in ("{b}1", "{b}2", HERE):
         redis.run("SET", name, 1)
     slot = key_slot(b"b")
     observer = RecordingObserver()
     redis.node.observers.append(observer)
-    ((name, *keys),) = told.capture(b"CLUSTER", b"FLUSHSLOT", b"%d" % slot, b"sync")
+    ((name, *keys),) = propagated.capture(b"CLUSTER", b"FLUSHSLOT", b"%d" % slot, b"sync")
     assert (name, sorted(keys)) == (b"DEL", [b"{b}1", b"{b}2"])
     assert sorted(observer.seen) == [("del", b"{b}1"), ("del", b"{b}2")]
     assert redis.run("KEYS", "*") == [HERE.encode()] and redis.run("CLUSTER", "FLUSHSLOT", slot) == "OK"
@@ -269,7 +269,7 @@ def test_replicate_an_empty_node() -> None:
     assert redis.error("CLUSTER", "SETSLOT", 1, "STABLE") == "ERR Please use SETSLOT only with masters."
 
 
-# Where requests are sent ----------------------------------------------------------------------------------------------
+# Redirects ------------------------------------------------------------------------------------------------------------
 
 
 def test_moved_and_crossslot() -> None:
@@ -282,7 +282,7 @@ def test_moved_and_crossslot() -> None:
     assert redis.error("DEL", HERE, THERE) == "CROSSSLOT Keys in request don't hash to the same slot"
 
 
-def test_slots_of_nobody() -> None:
+def test_unassigned_slot_is_not_served() -> None:
     redis = make_half_owner()
     slot = key_slot(HERE.encode())
     redis.run("CLUSTER", "DELSLOTS", slot)
@@ -293,7 +293,7 @@ def test_slots_of_nobody() -> None:
     assert redis.error("GET", THERE) == "CLUSTERDOWN The cluster is down"
 
 
-def test_migrating_slot_asks_for_what_is_gone() -> None:
+def test_migrating_slot_redirects_missing_keys_with_ask() -> None:
     redis = make_half_owner()
     slot = key_slot(b"2")
     redis.run("SET", "a{2}", 1)
@@ -319,7 +319,7 @@ def test_migrating_slot_with_some_keys_gone() -> None:
     assert redis.error("EXISTS", "b{2}", "c{2}") == f"ASK {slot} 127.0.0.1:7001"
 
 
-def test_importing_slot_serves_who_asks() -> None:
+def test_importing_slot_serves_requests_after_asking() -> None:
     redis = make_half_owner()
     slot = key_slot(THERE.encode())
     redis.run("CLUSTER", "SETSLOT", slot, "IMPORTING", OTHER)
@@ -342,7 +342,7 @@ def test_asking_does_not_open_slots_that_are_not_imported() -> None:
     assert redis.error("GET", THERE).startswith("MOVED ")
 
 
-def test_replica_serves_reads_to_those_who_want_it() -> None:
+def test_replica_serves_reads_after_readonly() -> None:
     redis = make_replica()
     redis.node.databases[0].store(HERE.encode(), b"v", None)
     slot = key_slot(HERE.encode())
@@ -356,7 +356,7 @@ def test_replica_serves_reads_to_those_who_want_it() -> None:
     assert redis.error("GET", HERE) == moved
 
 
-def test_redirects_are_told_in_the_clients_own_terms() -> None:
+def test_redirects_use_the_preferred_endpoint_type() -> None:
     redis = make_half_owner()
     assert redis.node.cluster is not None
     redis.node.config.set_many({"cluster-preferred-endpoint-type": "unknown-endpoint"})
@@ -365,13 +365,13 @@ def test_redirects_are_told_in_the_clients_own_terms() -> None:
     assert redis.run("CLUSTER", "SLOTS")[0][2][0] is None
 
 
-def test_clients_inside_are_given_the_addresses_of_the_bus() -> None:
+def test_internal_clients_are_given_bus_addresses() -> None:
     redis = make_half_owner()
     assert redis.node.cluster is not None
     redis.node.cluster.members[OTHER].client_address = ClientAddress("203.0.113.7", "2001:db8::7", 9001)
     redis.node.config.set_many({"cluster-internal-networks": "10.0.0.0/8 !10.0.0.1"})
     slot = key_slot(THERE.encode())
-    for ip, told, port in (
+    for ip, propagated, port in (
         ("198.51.100.1", "203.0.113.7", 9001),
         ("10.0.0.9", "127.0.0.1", 7001),
         ("::ffff:10.0.0.9", "127.0.0.1", 7001),
@@ -380,8 +380,8 @@ def test_clients_inside_are_given_the_addresses_of_the_bus() -> None:
         ("2001:db8::1", "2001:db8::7", 9001),
     ):
         redis.client.ip = ip
-        assert redis.error("GET", THERE) == f"MOVED {slot} {told}:{port}"
-        assert redis.run("CLUSTER", "SLOTS")[1][2][:2] == [told.encode(), port]
+        assert redis.error("GET", THERE) == f"MOVED {slot} {propagated}:{port}"
+        assert redis.run("CLUSTER", "SLOTS")[1][2][:2] == [propagated.encode(), port]
 
 
 def test_refused_requests_are_counted() -> None:
@@ -395,8 +395,8 @@ def test_refused_requests_are_counted() -> None:
 @pytest.mark.parametrize("state", [SlowPathFlags.LOADING, SlowPathFlags.STALE | SlowPathFlags.REPLICA, SlowPathFlags.TOO_FEW_REPLICAS,
                                    SlowPathFlags.SAVE_FAILED])  # fmt: skip
 @pytest.mark.parametrize("line", ["GET", "SET"])
-def test_who_is_wrong_here_is_sent_on_whatever_the_state_of_this_node(state: SlowPathFlags, line: str) -> None:
-    """A primary that was just replaced loads its successor's data; clients that do not know yet must hear where that is."""
+def test_redirect_takes_precedence_over_node_state_errors(state: SlowPathFlags, line: str) -> None:
+    """A primary that was just replaced is loading its successor's data, and clients with a stale map need the redirect."""
     redis = make_half_owner()
     redis.node.set_slow_path_flag(state, True)
     value = ["v"] if line == "SET" else []

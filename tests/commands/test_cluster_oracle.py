@@ -1,4 +1,4 @@
-"""CLUSTER judged by real servers: the same requests to a fresh node of theirs and of ours, and COMMAND INFO's facts."""
+"""CLUSTER compared with real servers: replies of a fresh node, redirects, and COMMAND INFO metadata."""
 
 from __future__ import annotations
 
@@ -49,7 +49,7 @@ SLOTS | NODES | DELSLOTSRANGE 1 1 1 1 | DELSLOTS 1 1 | DELSLOTS 1 | SETSLOT 7 no
 SAVECONFIG | SAVECONFIG x | KEYSLOT a | KEYSLOT {a}b | KEYSLOT {}b | KEYSLOT | LINKS | SLOTS | foo | INFO x
 RESET | RESET hard | BUMPEPOCH | SHARDS
 """
-"""Subcommands of CLUSTER, in this order."""
+"""CLUSTER subcommands, run in this order."""
 
 VALKEY_DIFFERS = {
     "MEET a b",
@@ -63,7 +63,7 @@ VALKEY_DIFFERS = {
     "INFO",
     "SHARDS",
 }
-"""Other words for bad ports; more fields in INFO and SHARDS."""
+"""Valkey words its port errors differently, and has more fields in INFO and SHARDS."""
 
 
 @pytest.fixture(scope="module", params=["redis", "valkey"])
@@ -74,29 +74,29 @@ def real(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactor
 
 
 def split_requests(text: str) -> list[str]:
-    """Lines of requests with bars between."""
-    return [one.strip() for line in text.strip().splitlines() for one in line.split("|")]
+    """Split `text` into requests, which are separated by newlines or bars."""
+    return [item.strip() for line in text.strip().splitlines() for item in line.split("|")]
 
 
 class ReferenceConnection:
-    """A real server's replies in one protocol, as plain values."""
+    """A connection to a real server that returns replies as plain values."""
 
     def __init__(self, server: ServerProcess, protocol: int) -> None:
         connection: Any = Connection
         self._connection = connection(port=server.port, protocol=protocol, socket_timeout=10)
 
-    def execute(self, *words: str) -> Any:
-        self._connection.send_command(*words)
+    def execute(self, *args: str) -> Any:
+        self._connection.send_command(*args)
         try:
             return self._connection.read_response(disable_decoding=True)
-        except Exception as error:  # redis-py has a class a code and takes the code off
+        except Exception as error:  # redis-py has one class per error code, and strips the code.
             return type(error).__name__, str(error)
 
 
-def execute_in_process(redis: Harness, protocol: int, *words: str) -> Any:
-    """The same from the node in process, by way of its bytes and redis-py's own reading of errors."""
+def execute_in_process(redis: Harness, protocol: int, *args: str) -> Any:
+    """Run a command in process, and decode its reply with redis-py's error parsing like `ReferenceConnection`."""
     reader = hiredis.Reader(replyError=lambda text: _parse_error(text))
-    reader.feed(redis.wire(*words, protocol=protocol))
+    reader.feed(redis.wire(*args, protocol=protocol))
     return reader.gets()
 
 
@@ -107,7 +107,7 @@ def _parse_error(text: str) -> Any:
 
 
 class _ErrorPair(Exception):
-    """hiredis wants an exception where we want a pair."""
+    """Wraps an (error class, message) pair, because hiredis requires an exception."""
 
     def __init__(self, pair: tuple[str, str]) -> None:
         super().__init__(*pair)
@@ -118,20 +118,20 @@ _BUS_BYTES = re.compile(r"cluster_stats_(?:[a-z]+_)?bytes_[a-z]+:[0-9]+\r\n")
 
 
 def normalize_reply(value: Any, me: str) -> Any:
-    """A reply without what is each node's own, and without the bytes of the bus, which Redis does not count."""
+    """Return a reply without node-specific values and without the bus byte counters, which Redis lacks."""
     if isinstance(value, _ErrorPair):
         return normalize_reply(value.pair, me)
     if isinstance(value, (list, tuple)):
-        return [normalize_reply(one, me) for one in value]
+        return [normalize_reply(item, me) for item in value]
     if isinstance(value, dict):
-        return {normalize_reply(key, me): normalize_reply(one, me) for key, one in value.items()}
+        return {normalize_reply(key, me): normalize_reply(item, me) for key, item in value.items()}
     if isinstance(value, bytes):
         return normalize_reply(value.decode(), me)
     return _BUS_BYTES.sub("", value.replace(me, "ME")) if isinstance(value, str) else value
 
 
 @pytest.mark.parametrize("protocol", [2, 3])
-def test_replies_of_a_fresh_node(real: ServerProcess, protocol: int, tmp_path: Path) -> None:
+def test_replies_of_a_fresh_node_match_real_servers(real: ServerProcess, protocol: int, tmp_path: Path) -> None:
     theirs = ReferenceConnection(real, protocol)
     theirs.execute("CLUSTER", "RESET", "HARD")
     settings = MachineSettings(port=real.port, bus_port=real.port + 10000)
@@ -139,9 +139,9 @@ def test_replies_of_a_fresh_node(real: ServerProcess, protocol: int, tmp_path: P
     for request in split_requests(REQUESTS):
         their_id = theirs.execute("CLUSTER", "MYID").decode()
         our_id = redis.run("CLUSTER", "MYID").decode()
-        words = ["CLUSTER", *request.split()]
-        expected = theirs.execute(*[{"ME": their_id, "NOBODY": NOBODY}.get(word, word) for word in words])
-        got = execute_in_process(redis, protocol, *[{"ME": our_id, "NOBODY": NOBODY}.get(word, word) for word in words])
+        args = ["CLUSTER", *request.split()]
+        expected = theirs.execute(*[{"ME": their_id, "NOBODY": NOBODY}.get(word, word) for word in args])
+        got = execute_in_process(redis, protocol, *[{"ME": our_id, "NOBODY": NOBODY}.get(word, word) for word in args])
         if real.kind == "valkey" and request in VALKEY_DIFFERS:
             continue
         if request in ("RESET", "RESET hard"):
@@ -151,7 +151,7 @@ def test_replies_of_a_fresh_node(real: ServerProcess, protocol: int, tmp_path: P
 
 
 ME, OTHER = "a" * 40, "b" * 40
-"""OTHER never answers: what is known of it stays as it was written."""
+"""OTHER never answers, so its state stays as written in nodes.conf."""
 
 ROUTED = """
 SET foo{2} v | GET foo{2} | GET bar{1} | SET bar{1} v | MGET foo{2} bar{1} | MSET a{2} 1 b{2} 2 | DEL c{2} a{2} | PING
@@ -165,27 +165,27 @@ READONLY | GET bar{1} | READWRITE | ASKING | PING | GET bar{1} | ASKING | MGET b
 CLUSTER GETKEYSINSLOT 9842 5 | CLUSTER SETSLOT 9842 NODE ME | GET bar{1} | CLUSTER SETSLOT 9842 NODE OTHER
 CLUSTER DELSLOTS 9842 | GET bar{1} | SET bar{1} 1
 """
-"""Requests to a node that owns the slots below 8192: 5649 is that of "2", 9842 that of "1"."""
+"""Requests to a node that owns the slots below 8192. The tag "2" hashes to 5649, and "1" to 9842."""
 
 
 def make_two_node_state() -> SavedState:
-    def one(node: str, port: int, flags: NodeFlag, first: int, last: int, epoch: int) -> SavedNode:
+    def item(node: str, port: int, flags: NodeFlag, first: int, last: int, epoch: int) -> SavedNode:
         address = Address("127.0.0.1", port, port + 10000)
         slots = ranges_to_bitmap([(first, last)])
         return SavedNode(NodeId(node), address, flags, config_epoch=epoch, shard_id=ShardId(node[::-1]), slots=slots)
 
     return SavedState(
-        (one(ME, 1, NodeFlag.MYSELF | NodeFlag.PRIMARY, 0, 8191, 1), one(OTHER, 2, NodeFlag.PRIMARY, 8192, 16383, 2)),
+        (item(ME, 1, NodeFlag.MYSELF | NodeFlag.PRIMARY, 0, 8191, 1), item(OTHER, 2, NodeFlag.PRIMARY, 8192, 16383, 2)),
         current_epoch=2,
     )
 
 
 @pytest.mark.parametrize("kind", ["redis", "valkey"])
-def test_requests_are_sent_where_real_servers_send_them(kind: str, tmp_path: Path) -> None:
+def test_redirects_match_real_servers(kind: str, tmp_path: Path) -> None:
     port = free_port()
-    folder = tmp_path / f"{kind}-{port}"
-    folder.mkdir()
-    (folder / "nodes.conf").write_bytes(format_nodes_conf(make_two_node_state()))
+    directory = tmp_path / f"{kind}-{port}"
+    directory.mkdir()
+    (directory / "nodes.conf").write_bytes(format_nodes_conf(make_two_node_state()))
     settings = MachineSettings(port=port, bus_port=port + 10000, node_timeout_ms=60_000)
     cluster = ClusterMachine.from_saved(make_two_node_state(), settings, random.Random(1), now_ms=START_MS - 8000)
     for at in (START_MS - 7000, START_MS):
@@ -196,10 +196,11 @@ def test_requests_are_sent_where_real_servers_send_them(kind: str, tmp_path: Pat
         theirs = ReferenceConnection(server, 2)
         server.until(lambda: b"cluster_state:ok" in theirs.execute("CLUSTER", "INFO"), "a usable cluster")
         for number, request in enumerate(split_requests(ROUTED)):
-            words = [{"ME": ME, "OTHER": OTHER}.get(word, word) for word in request.split()]
-            assert normalize_reply(execute_in_process(redis, 2, *words), ME) == normalize_reply(
-                theirs.execute(*words), ME
-            ), (number, request)
+            args = [{"ME": ME, "OTHER": OTHER}.get(word, word) for word in request.split()]
+            assert normalize_reply(execute_in_process(redis, 2, *args), ME) == normalize_reply(theirs.execute(*args), ME), (
+                number,
+                request,
+            )
 
 
 LATER_FLAGS = {"info", "myid", "nodes", "shards", "slots"}
@@ -215,31 +216,31 @@ NEWER = {
     b"cancelslotmigrations",
     b"syncslots",
 }
-"""Of Redis 7.2, of Valkey 8 and of Valkey 9: redis-server 7.0 has none of them."""
+"""Added in Redis 7.2, Valkey 8 and Valkey 9. redis-server 7.0 has none of them."""
 REDIS_8 = b"migration"
-"""Of Redis 8.4: neither of the servers here has it."""
+"""Added in Redis 8.4. Neither reference server has it."""
 
 
-def test_facts_of_every_subcommand(real: ServerProcess) -> None:
+def test_subcommand_metadata_matches_real_servers(real: ServerProcess) -> None:
     theirs = ReferenceConnection(real, 2)
     (container,) = theirs.execute("COMMAND", "INFO", "cluster")
-    told = {one[0].decode().partition("|")[2]: one for one in container[9]}
+    reported = {item[0].decode().partition("|")[2]: item for item in container[9]}
     declared = COMMANDS.by_name[b"cluster"]
     for name, command in declared.subcommands.items():
-        fact = told.get(name.decode())
-        if fact is None:
+        metadata = reported.get(name.decode())
+        if metadata is None:
             assert name == REDIS_8 or (real.kind == "redis" and name in NEWER), name
             continue
-        flags = {one.name.lower() for one in command.flags}  # type: ignore[union-attr]
+        flags = {item.name.lower() for item in command.flags}  # type: ignore[union-attr]
         if real.kind == "redis" and name.decode() in LATER_FLAGS:
             flags.discard("loading")
         if (real.kind, name) != ("valkey", b"replicate"):  # It has REPLICATE NO ONE.
-            assert command.arity == fact[1], name
-        assert flags == {one.decode() for one in fact[2]}, name
-        assert list(fact[3:6]) == [0, 0, 0] and not command.keys, name
-        assert set(command.get_categories()) == {one.decode() for one in fact[6]}, name
-        assert list(command.hints) == [one.decode() for one in fact[7]], name
-    left_out = set(told) - {name.decode() for name in declared.subcommands}
+            assert command.arity == metadata[1], name
+        assert flags == {item.decode() for item in metadata[2]}, name
+        assert list(metadata[3:6]) == [0, 0, 0] and not command.keys, name
+        assert set(command.get_categories()) == {item.decode() for item in metadata[6]}, name
+        assert list(command.hints) == [item.decode() for item in metadata[7]], name
+    left_out = set(reported) - {name.decode() for name in declared.subcommands}
     assert (
         left_out - {"failover", "slot-stats", "migrateslots", "cancelslotmigrations", "getslotmigrations", "syncslots"}
         == set()
@@ -247,12 +248,12 @@ def test_facts_of_every_subcommand(real: ServerProcess) -> None:
     assert (container[1], container[6]) == (declared.arity, [b"@slow"])
 
 
-def test_facts_of_connection_modes(real: ServerProcess) -> None:
+def test_asking_readonly_and_readwrite_metadata_matches_real_servers(real: ServerProcess) -> None:
     theirs = ReferenceConnection(real, 2)
     for name in ("asking", "readonly", "readwrite"):
-        (fact,) = theirs.execute("COMMAND", "INFO", name)
+        (metadata,) = theirs.execute("COMMAND", "INFO", name)
         command = COMMANDS.by_name[name.encode()]
-        flags = {one.name.lower() for one in command.flags}  # type: ignore[union-attr]
-        assert (command.arity, flags) == (fact[1], {one.decode() for one in fact[2]})
-        assert set(command.get_categories()) == {one.decode() for one in fact[6]}
+        flags = {item.name.lower() for item in command.flags}  # type: ignore[union-attr]
+        assert (command.arity, flags) == (metadata[1], {item.decode() for item in metadata[2]})
+        assert set(command.get_categories()) == {item.decode() for item in metadata[6]}
         assert theirs.execute(name) == b"OK"

@@ -1,4 +1,4 @@
-"""CLUSTERSCAN: every key of a cluster once, wherever it is."""
+"""CLUSTERSCAN returns every key of a cluster exactly once."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from tests.servers import start
 
 
 def scan_all(redis: Harness, *options: object) -> list[bytes]:
-    """All keys that a walk returns."""
+    """Return all keys of a complete CLUSTERSCAN iteration."""
     cursor, found, steps = b"0", list[bytes](), 0
     while steps == 0 or cursor != b"0":
         cursor, keys = redis.run("CLUSTERSCAN", cursor, *options)
@@ -30,7 +30,7 @@ def test_each_slot_has_a_tag() -> None:
     assert [key_slot(b"x{%b}y" % find_tag_for_slot(slot)) for slot in range(SLOT_COUNT)] == list(range(SLOT_COUNT))
 
 
-def test_a_walk_finds_every_key_once() -> None:
+def test_full_scan_returns_every_key_once() -> None:
     redis = Harness(clustered=True)
     keys = sorted([b"k%d" % number for number in range(300)] + [b"{a}%d" % number for number in range(50)])
     for key in keys:
@@ -41,7 +41,7 @@ def test_a_walk_finds_every_key_once() -> None:
     assert scan_all(redis, "TYPE", "list") == [b"{a}list"] and len(scan_all(redis, "MATCH", "k1*")) == 111
 
 
-def test_another_node_begins_the_slot_anew() -> None:
+def test_cursor_from_another_node_restarts_the_slot() -> None:
     redis = Harness(clustered=True)
     for number in range(30):
         redis.run("SET", f"{{a}}{number}", 1)
@@ -61,8 +61,8 @@ REQUESTS = """
 
 
 @pytest.mark.real
-def test_beside_valkey(tmp_path: Path) -> None:
-    def found(kind: str) -> list[Any]:
+def test_replies_match_valkey(tmp_path: Path) -> None:
+    def observe(kind: str) -> list[Any]:
         seen: list[Any] = []
         with start(kind, tmp_path, "--cluster-enabled", "yes") as server, server.connect(protocol=2) as client:
             client.execute_command("CLUSTER", "ADDSLOTSRANGE", 0, 16383)
@@ -79,4 +79,4 @@ def test_beside_valkey(tmp_path: Path) -> None:
                         seen.append((line, str(error)))
         return seen
 
-    assert found("hashslot") == found("valkey")
+    assert observe("hashslot") == observe("valkey")

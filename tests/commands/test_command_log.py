@@ -1,4 +1,4 @@
-"""SLOWLOG and COMMANDLOG: which requests are remembered, and how they are shown."""
+"""SLOWLOG and COMMANDLOG: which requests are logged, and how they are reported."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ def get_logged_requests(redis: Harness, count: int = -1) -> list[list[bytes]]:
     return [entry[3] for entry in redis.run("SLOWLOG", "GET", count)]
 
 
-def test_an_entry_tells_all_of_a_request() -> None:
+def test_entry_records_all_details_of_a_request() -> None:
     redis = Harness(settings=EVERYTHING)
     redis.client.address, redis.client.name = "127.0.0.1:5000", b"worker"
     redis.run("SET", "k", "v")
@@ -31,8 +31,8 @@ def test_an_entry_tells_all_of_a_request() -> None:
     assert redis.run("SLOWLOG", "GET", 1)[0][3] == [b"SLOWLOG", b"GET"] and redis.run("SLOWLOG", "LEN") == 4
 
 
-def test_the_threshold_counts_from_its_value_on() -> None:
-    redis = Harness(settings={"slowlog-log-slower-than": "5"})  # What the harness's clock goes on by.
+def test_threshold_is_inclusive() -> None:
+    redis = Harness(settings={"slowlog-log-slower-than": "5"})  # The harness's clock advances 5 microseconds per reading.
     redis.run("SET", "k", "v")
     redis.run("CONFIG", "SET", "slowlog-log-slower-than", 6)
     redis.run("SET", "k", "v")
@@ -41,7 +41,7 @@ def test_the_threshold_counts_from_its_value_on() -> None:
     assert get_logged_requests(redis) == [[b"SET", b"k", b"v"]]
 
 
-def test_the_oldest_go_and_numbers_go_on() -> None:
+def test_oldest_entries_are_dropped_and_ids_keep_increasing() -> None:
     redis = Harness(settings={**EVERYTHING, "slowlog-max-len": "3"})
     for number in range(5):
         redis.run("SET", "k", number)
@@ -54,7 +54,7 @@ def test_the_oldest_go_and_numbers_go_on() -> None:
     assert len(get_logged_requests(redis)) == 1
 
 
-def test_long_requests_are_cut() -> None:
+def test_long_requests_are_truncated() -> None:
     redis = Harness(settings=EVERYTHING)
     redis.run("RPUSH", "l", *range(40))
     redis.run("SET", "k", "x" * 200)
@@ -63,7 +63,7 @@ def test_long_requests_are_cut() -> None:
     assert len(many) == 32 and many[30:] == [b"28", b"... (11 more arguments)"]
 
 
-def test_passwords_are_not_kept() -> None:
+def test_passwords_are_redacted() -> None:
     redis = Harness(settings=EVERYTHING)
     redis.wire("AUTH", "user", "secret")
     redis.wire("HELLO", 2, "AUTH", "user", "secret")
@@ -73,7 +73,7 @@ def test_passwords_are_not_kept() -> None:
     assert [b"CONFIG", b"SET", b"requirepass", b"(redacted)", b"maxclients", b"10"] in get_logged_requests(redis)
 
 
-def test_parts_of_transactions_and_scripts_stand_for_themselves() -> None:
+def test_commands_in_transactions_and_scripts_are_logged_individually() -> None:
     redis = Harness(settings=EVERYTHING)
     for request in ("MULTI", "INCR a", "EXEC"):
         redis.run(*request.split())
@@ -81,7 +81,7 @@ def test_parts_of_transactions_and_scripts_stand_for_themselves() -> None:
     assert [args[0] for args in get_logged_requests(redis)] == [b"EVAL", b"incr", b"INCR", b"MULTI"]
 
 
-def test_who_waits_is_one_call() -> None:
+def test_blocked_request_is_logged_as_one_call() -> None:
     redis = Harness(settings=EVERYTHING)
     waiting, blpop = redis.connect(), redis.node.commands.by_name[b"blpop"]
     before = blpop.calls, blpop.failed
@@ -97,7 +97,7 @@ def test_who_waits_is_one_call() -> None:
 
 
 @pytest.mark.parametrize("kind", ["native", "front", "plain"])
-def test_large_requests_and_replies(kind: str) -> None:
+def test_large_requests_and_replies_are_logged(kind: str) -> None:
     settings = {"commandlog-request-larger-than": "1000", "commandlog-reply-larger-than": "2000"}
     served = ServedNode(native=kind == "native", front=kind == "front", settings=settings)
     wire = served.connect()
@@ -110,7 +110,7 @@ def test_large_requests_and_replies(kind: str) -> None:
     assert not log.slow.entries
 
 
-def test_a_slow_native_request_is_seen_in_its_place() -> None:
+def test_native_requests_are_logged_in_order() -> None:
     served = ServedNode(native=True, settings=EVERYTHING)
     wire = served.connect()
     assert wire.execute("SET a 1", "INCR a", "GET a") == b"+OK\r\n:2\r\n$1\r\n2\r\n"
@@ -123,15 +123,15 @@ GET x slow | GET -2 slow | GET 1 foo | GET 1 | LEN | LEN foo | LEN slow | RESET 
 
 
 @pytest.mark.real
-def test_beside_real_servers(tmp_path: Path) -> None:
+def test_logs_match_real_servers(tmp_path: Path) -> None:
     """The same requests leave the same log."""
 
-    def found(kind: str) -> Any:
+    def observe(kind: str) -> Any:
         with start(kind, tmp_path, "--slowlog-log-slower-than", "0") as server, server.connect(protocol=2) as client:
-            ask = client.execute_command
+            execute = client.execute_command
             client.slowlog_reset()
-            ask("SET", "a", "x" * 300)
-            ask("MSET", *map(str, range(40)))
+            execute("SET", "a", "x" * 300)
+            execute("MSET", *map(str, range(40)))
             for password in ("x", ""):
                 client.config_set("requirepass", password)
             for request in ("GET", "NOSUCH", "INCR a", "LPUSH a 1"):
@@ -149,14 +149,14 @@ def test_beside_real_servers(tmp_path: Path) -> None:
                 answers += [execute_or_get_error(client, f"COMMANDLOG {line.strip()}") for line in REQUESTS.split("|")]
         return [entry for entry in log if not entry.startswith(b"CLIENT SETINFO")], answers
 
-    ours = found("hashslot")
-    assert ours == found("valkey")
-    theirs = found("redis8")
+    ours = observe("hashslot")
+    assert ours == observe("valkey")
+    theirs = observe("redis8")
     assert ours[0] == theirs[0] and ours[1][:6] == theirs[1]
 
 
 def execute_or_get_error(client: Any, request: str) -> Any:
-    """The reply or the error's text."""
+    """Run `request` and return its reply, or the text of its error."""
     try:
         return client.execute_command(*request.split())
     except Exception as error:

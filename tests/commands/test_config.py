@@ -23,17 +23,17 @@ def test_set_is_all_or_nothing() -> None:
     assert redis.run("CONFIG", "GET", "timeout") == {b"timeout": b"7"}
 
 
-def test_what_is_not_there_can_not_be_set(name: str = "key-memory-histograms", value: str = "yes") -> None:
-    """A client that relies on it is told, and nothing of the same CONFIG SET takes effect."""
+def test_unsupported_feature_cannot_be_enabled(name: str = "key-memory-histograms", value: str = "yes") -> None:
+    """A client that depends on the feature gets an error, and nothing else in the same CONFIG SET takes effect."""
     redis = Harness()
-    shown = redis.run("CONFIG", "GET", name)
-    said = redis.error("CONFIG", "SET", "timeout", "7", name, value)
-    assert said == f"ERR CONFIG SET failed (possibly related to argument '{name}') - {UNSUPPORTED[name]}"
-    assert redis.run("CONFIG", "GET", name) == shown and redis.run("CONFIG", "GET", "timeout") == {b"timeout": b"0"}
-    assert redis.run("CONFIG", "SET", name, shown[name.encode()]) == "OK"
+    before = redis.run("CONFIG", "GET", name)
+    error = redis.error("CONFIG", "SET", "timeout", "7", name, value)
+    assert error == f"ERR CONFIG SET failed (possibly related to argument '{name}') - {UNSUPPORTED[name]}"
+    assert redis.run("CONFIG", "GET", name) == before and redis.run("CONFIG", "GET", "timeout") == {b"timeout": b"0"}
+    assert redis.run("CONFIG", "SET", name, before[name.encode()]) == "OK"
 
 
-def test_protected_settings_are_for_local_clients_where_that_is_allowed() -> None:
+def test_protected_settings_can_be_limited_to_local_clients() -> None:
     redis = Harness(settings={"enable-protected-configs": "local"})
     redis.client.ip = "10.0.0.1"
     assert "protected config" in redis.error("CONFIG", "SET", "dir", "/tmp")
@@ -42,7 +42,7 @@ def test_protected_settings_are_for_local_clients_where_that_is_allowed() -> Non
         assert redis.run("CONFIG", "SET", "dir", "/tmp") == "OK"
 
 
-def test_rewrite(tmp_path: Path) -> None:
+def test_rewrite_updates_the_config_file(tmp_path: Path) -> None:
     redis = Harness()
     assert redis.error("CONFIG", "REWRITE") == "ERR The server is running without a config file"
     path = tmp_path / "redis.conf"

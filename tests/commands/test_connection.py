@@ -6,7 +6,7 @@ from hashslot.node.engine.client import SlowPathFlags
 from tests.commands.harness import Harness
 
 
-def test_a_new_client_needs_the_password_and_only_that() -> None:
+def test_new_client_must_authenticate() -> None:
     redis = Harness(settings={"requirepass": "secret"})
     assert redis.error("GET", "k") == "NOAUTH Authentication required."
     assert redis.error("AUTH", "wrong").startswith("WRONGPASS")
@@ -18,7 +18,7 @@ def test_a_new_client_needs_the_password_and_only_that() -> None:
     assert redis.run("GET", "k") is None
 
 
-def test_hello_logs_in_names_and_switches_at_once() -> None:
+def test_hello_authenticates_names_and_switches_protocol_at_once() -> None:
     redis = Harness(settings={"requirepass": "secret"})
     reply = redis.run("HELLO", 3, "AUTH", "default", "secret", "SETNAME", "me")
     assert reply[b"proto"] == 3 and reply[b"mode"] == b"standalone" and reply[b"role"] == b"master"
@@ -38,7 +38,7 @@ def test_a_failed_hello_changes_nothing() -> None:
         assert redis.client.resp == 2 and redis.client.name == b"" and not redis.client.authenticated
 
 
-def test_taking_the_password_away_lets_waiting_clients_in() -> None:
+def test_removing_the_password_admits_unauthenticated_clients() -> None:
     redis = Harness(settings={"requirepass": "secret"})
     waiting = redis.connect()
     redis.run("AUTH", "secret")
@@ -53,7 +53,7 @@ def test_a_new_password_does_not_log_anybody_out() -> None:
     assert not redis.connect().authenticated
 
 
-def test_reset_is_a_new_connection_but_for_its_id() -> None:
+def test_reset_restores_the_initial_state_and_keeps_the_id() -> None:
     redis = Harness()
     client = redis.client
     redis.run("HELLO", 3, "SETNAME", "me")
@@ -73,7 +73,7 @@ def test_reset_is_a_new_connection_but_for_its_id() -> None:
     assert not redis.node.monitors and not redis.node.slow_path_flags & SlowPathFlags.MONITORED
 
 
-def test_quit_closes_once_the_reply_is_out() -> None:
+def test_quit_closes_the_connection_after_the_reply() -> None:
     redis = Harness()
     assert redis.run("QUIT", "whatever") == "OK"
     assert redis.client.closing

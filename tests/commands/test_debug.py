@@ -18,7 +18,7 @@ def redis() -> Harness:
     return Harness(settings={"enable-debug-command": "yes"})
 
 
-def test_who_may() -> None:
+def test_enable_debug_command_controls_access() -> None:
     assert Harness().error("DEBUG", "JMAP").startswith(REFUSED)
     local = Harness(settings={"enable-debug-command": "local"})
     local.client.ip = "10.1.1.1"
@@ -31,7 +31,7 @@ def test_who_may() -> None:
     assert local.run("DEBUG", "JMAP") == "OK"
 
 
-def test_digest_does_not_depend_on_order_but_on_all_else(redis: Harness) -> None:
+def test_digest_depends_on_contents_but_not_on_order(redis: Harness) -> None:
     redis.run("HSET", "h", "a", 1, "b", 2)
     redis.run("SET", "k", 12)
     first = redis.run("DEBUG", "DIGEST")
@@ -46,7 +46,7 @@ def test_digest_does_not_depend_on_order_but_on_all_else(redis: Harness) -> None
     assert redis.run("DEBUG", "DIGEST") != first
 
 
-def test_populate_leaves_what_is_there_and_tells_nobody(redis: Harness) -> None:
+def test_populate_keeps_existing_keys_and_is_not_propagated(redis: Harness) -> None:
     redis.run("SET", "key:1", "mine")
     assert redis.run("DEBUG", "POPULATE", 3) == "OK"
     assert redis.run("MGET", "key:0", "key:1", "key:2") == [b"value:0", b"mine", b"value:2"]
@@ -73,7 +73,7 @@ def test_active_expiry_can_be_switched_off(redis: Harness) -> None:
     assert redis.node.run_active_expiry(10) == 1
 
 
-def test_what_is_only_noted(redis: Harness) -> None:
+def test_tuning_subcommands_are_accepted(redis: Harness) -> None:
     redis.run("DEBUG", "DROP-CLUSTER-PACKET-FILTER", 3)
     redis.run("DEBUG", "CLOSE-CLUSTER-LINK-ON-PACKET-DROP", 1)
     redis.run("DEBUG", "QUICKLIST-PACKED-THRESHOLD", "1kb")
@@ -95,7 +95,7 @@ def test_what_is_only_noted(redis: Harness) -> None:
     assert redis.node.replication.id != before
 
 
-def test_replicate_tells_replicas_what_did_not_happen(redis: Harness) -> None:
+def test_replicate_propagates_a_command_without_running_it(redis: Harness) -> None:
     stream: list[list[bytes]] = []
     redis.node.replication.is_feeding = True
     redis.node.replication.feed = lambda database, args: stream.append(list(args))  # type: ignore[method-assign]
@@ -108,7 +108,7 @@ def test_stringmatch(redis: Harness) -> None:
     assert redis.run("DEBUG", "STRINGMATCH-LEN", "a*c", "abb") == 0
 
 
-def test_sleep_holds_the_process_for_this_long(redis: Harness, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_sleep_blocks_for_the_given_time(redis: Harness, monkeypatch: pytest.MonkeyPatch) -> None:
     slept: list[float] = []
     monkeypatch.setattr(debug.time, "sleep", slept.append)
     for text in ("0.25", "3", "-1", "x", "1e-3s"):
@@ -132,7 +132,7 @@ def test_restart_writes_the_settings_first(redis: Harness, tmp_path: Path) -> No
     assert redis.io.calls == [("call_later", 20)]
 
 
-def test_listpack_prints_and_object_tells(redis: Harness, capsys: pytest.CaptureFixture[str]) -> None:
+def test_listpack_and_object_describe_a_value(redis: Harness, capsys: pytest.CaptureFixture[str]) -> None:
     redis.run("HSET", "h", "f", "v")
     assert redis.run("DEBUG", "LISTPACK", "h") == "Listpack structure printed on stdout"
     assert capsys.readouterr().out.startswith('"h": ')

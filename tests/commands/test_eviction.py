@@ -1,4 +1,4 @@
-"""Keys that go when memory is full: which, who is told, and when nothing goes."""
+"""Eviction when memory is full: which keys are evicted, how that is reported, and when nothing is evicted."""
 
 from __future__ import annotations
 
@@ -22,16 +22,16 @@ HEADROOM = 100_000
 
 
 def make_resident_size_probe(redis: Harness) -> Callable[[], int]:
-    """What the system would say: a program of 50 MB, and its keys."""
+    """Return a fake of the resident memory size: 50 MB for the program, plus its keys."""
     if NATIVE:
         return lambda: PROGRAM + heap_usage()[1]
     return lambda: PROGRAM + sum(1100 * len(database) for database in redis.node.databases)
 
 
 def make_limited_node(policy: str, **settings: str) -> Harness:
-    """A node that has room for some 90 more keys with `VALUE`."""
+    """Return a node that has memory for about 90 more keys with `VALUE`."""
     redis = Harness(settings={"maxmemory-policy": policy, **{name.replace("_", "-"): one for name, one in settings.items()}})
-    gc.collect()  # What other tests have left must not go in the middle of this one.
+    gc.collect()  # Garbage from other tests must not be freed in the middle of this one.
     memory = redis.node.memory
     memory.read_resident_bytes = make_resident_size_probe(redis)
     memory.measure()
@@ -40,12 +40,12 @@ def make_limited_node(policy: str, **settings: str) -> Harness:
 
 
 def write(redis: Harness, name: str, *options: object) -> None:
-    """Set a key, as a client whose requests come in chunks."""
+    """Set a key after a memory check, as happens before each chunk of a client's requests."""
     redis.node.memory.check_limits()
     redis.run("SET", name, VALUE, *options)
 
 
-def test_noeviction_refuses_until_there_is_room() -> None:
+def test_noeviction_rejects_writes_until_memory_is_freed() -> None:
     redis = make_limited_node("noeviction")
     names = [f"k{number}" for number in range(200)]
     written = 0
@@ -60,7 +60,7 @@ def test_noeviction_refuses_until_there_is_room() -> None:
 
 
 @pytest.mark.parametrize("policy", ["allkeys-lru", "allkeys-lfu", "allkeys-random"])
-def test_any_key_may_go(policy: str) -> None:
+def test_allkeys_policies_evict_keys_without_expiry(policy: str) -> None:
     redis = make_limited_node(policy)
     for number in range(500):
         write(redis, f"k{number}")
@@ -72,7 +72,7 @@ def test_any_key_may_go(policy: str) -> None:
     assert redis.run("GET", "k499") is not None or policy != "allkeys-lru"
 
 
-def test_the_ones_used_longest_ago_go() -> None:
+def test_lru_evicts_the_least_recently_used_keys() -> None:
     redis = make_limited_node("allkeys-lru", maxmemory_samples="10")
     for number in range(400):
         write(redis, f"k{number}")
@@ -84,7 +84,7 @@ def test_the_ones_used_longest_ago_go() -> None:
     assert sum(left) / len(left) > 330
 
 
-def test_the_ones_used_least_go() -> None:
+def test_lfu_evicts_the_least_frequently_used_keys() -> None:
     redis = make_limited_node("allkeys-lfu", maxmemory_samples="10", lfu_log_factor="0")
     for number in range(60):
         write(redis, f"hot{number}")
@@ -95,7 +95,7 @@ def test_the_ones_used_least_go() -> None:
     assert sum(bool(redis.run("EXISTS", f"hot{number}")) for number in range(60)) > 55
 
 
-def test_the_ones_that_expire_first_go() -> None:
+def test_volatile_ttl_evicts_the_keys_that_expire_first() -> None:
     redis = make_limited_node("volatile-ttl", maxmemory_samples="10")
     write(redis, "stays")
     for number in range(300):
@@ -106,7 +106,7 @@ def test_the_ones_that_expire_first_go() -> None:
 
 
 @pytest.mark.parametrize("policy", ["volatile-lru", "volatile-lfu", "volatile-random", "volatile-ttl"])
-def test_keys_without_a_deadline_stay(policy: str) -> None:
+def test_volatile_policies_keep_keys_without_expiry(policy: str) -> None:
     redis = make_limited_node(policy)
     for number in range(40):
         write(redis, f"stays{number}")
@@ -119,22 +119,22 @@ def test_keys_without_a_deadline_stay(policy: str) -> None:
             write(redis, f"more{number}")
 
 
-def test_who_is_told() -> None:
-    """Replicas get DEL, or UNLINK where that is set; observers the event `evicted`; who watches such a key hears of it."""
-    for lazily, removal in (("no", b"DEL"), ("yes", b"UNLINK")):
-        redis = make_limited_node("allkeys-random", lazyfree_lazy_eviction=lazily)
-        told: list[tuple[int, list[bytes]]] = []
+def test_eviction_is_reported_to_replicas_observers_and_watchers() -> None:
+    """Replicas get DEL, or UNLINK with lazy eviction. Observers get the event `evicted`, and WATCH sees a change."""
+    for lazy, removal in (("no", b"DEL"), ("yes", b"UNLINK")):
+        redis = make_limited_node("allkeys-random", lazyfree_lazy_eviction=lazy)
+        propagated: list[tuple[int, list[bytes]]] = []
         observer = RecordingObserver()
         redis.node.observers.append(observer)
-        redis.node.propagate = lambda database, args, told=told: told.append((database.index, args))  # type: ignore[method-assign, misc]
+        redis.node.propagate = lambda database, args, propagated=propagated: propagated.append((database.index, args))  # type: ignore[method-assign, misc]
         redis.run("SELECT", 2)
         for number in range(150):
             write(redis, f"k{number}")
         gone = [key for event, key in observer.seen if event == "evicted"]
-        assert gone and told == [(2, [removal, key]) for key in gone]
+        assert gone and propagated == [(2, [removal, key]) for key in gone]
 
 
-def test_a_replica_leaves_it_to_its_primary() -> None:
+def test_replica_does_not_evict() -> None:
     redis = make_limited_node("allkeys-random")
     for number in range(50):
         write(redis, f"k{number}")
@@ -147,11 +147,11 @@ def test_a_replica_leaves_it_to_its_primary() -> None:
     assert redis.run("DBSIZE") == 0
 
 
-def test_big_values_count_as_gone_while_they_are_freed() -> None:
+def test_large_values_count_as_freed_during_lazy_freeing() -> None:
     redis = make_limited_node("allkeys-random")
     redis.run("RPUSH", "list", *range(20_000))
     redis.run("SADD", "set", *(f"member:{number}" for number in range(20_000)))
-    gc.collect()  # What other tests have left must not go in the middle of this one.
+    gc.collect()  # Garbage from other tests must not be freed in the middle of this one.
     memory = redis.node.memory
     used = memory.used
     redis.run("CONFIG", "SET", "maxmemory", used - 1)
@@ -159,7 +159,7 @@ def test_big_values_count_as_gone_while_they_are_freed() -> None:
     assert redis.run("DBSIZE") == 1 and memory.used < used
 
 
-def test_slots_that_are_not_shown_keep_their_keys() -> None:
+def test_keys_of_hidden_slots_are_not_evicted() -> None:
     redis = Harness(clustered=True, settings={"maxmemory-policy": "allkeys-random", "maxmemory-eviction-tenacity": "100"})
     names = [f"k{number}" for number in range(50)]
     for name in names:
@@ -174,7 +174,7 @@ def test_slots_that_are_not_shown_keep_their_keys() -> None:
     assert {name for name in names if redis.run("EXISTS", name)} == set(names[:10])
 
 
-def test_how_long_one_request_evicts() -> None:
+def test_tenacity_limits_eviction_time_per_request() -> None:
     assert [compute_eviction_budget_ns(tenacity) for tenacity in (0, 5, 10)] == [0, 250_000, 500_000]
     assert 1_000_000 < compute_eviction_budget_ns(20) < 3_000_000 and compute_eviction_budget_ns(100) > 10**15
     redis = Harness(settings={"maxmemory-policy": "allkeys-random", "maxmemory-eviction-tenacity": "0"})
@@ -186,8 +186,8 @@ def test_how_long_one_request_evicts() -> None:
     assert redis.node.memory.get_exceeded_times_ms()[0] >= 0
 
 
-def test_what_clients_wait_for_counts() -> None:
-    """Real servers take some 300 bytes for each of these names, we some 500."""
+def test_blocked_watched_and_subscribed_names_count_as_client_memory() -> None:
+    """Real servers use about 300 bytes for each of these names, and hashslot about 500."""
     redis = Harness()
     names = [b"name:%095d" % number for number in range(1000)]
     for request in ([b"BLPOP", *names, b"0"], [b"WATCH", *names], [b"SUBSCRIBE", *names], [b"PSUBSCRIBE", *names]):
@@ -202,7 +202,7 @@ def test_what_clients_wait_for_counts() -> None:
         assert estimate_client_memory(client) == before or request[0] != b"BLPOP"
 
 
-def test_clients_that_take_too_much_are_closed() -> None:
+def test_clients_over_maxmemory_clients_are_closed() -> None:
     redis = Harness(settings={"maxmemory-clients": "1mb"})
     closed: list[int] = []
     clients = [redis.connect() for _ in range(5)]

@@ -1,4 +1,4 @@
-"""Key commands in process, with time turned by hand."""
+"""Generic key commands in process, with a manually advanced clock."""
 
 from __future__ import annotations
 
@@ -16,14 +16,14 @@ def redis() -> Harness:
 
 
 def record_propagation(redis: Harness) -> list[list[bytes]]:
-    """What goes to replicas from here on."""
+    """Return a list that collects the commands propagated to replicas from here on."""
     stream: list[list[bytes]] = []
     redis.node.replication.is_feeding = True
     redis.node.replication.feed = lambda database, args: stream.append(list(args))  # type: ignore[method-assign]
     return stream
 
 
-def test_a_key_is_gone_at_its_deadline_and_replicas_hear_it_once(redis: Harness) -> None:
+def test_key_expires_on_time_and_is_propagated_once(redis: Harness) -> None:
     redis.run("SET", "k", "v")
     redis.run("PEXPIRE", "k", 20)
     stream = record_propagation(redis)
@@ -36,7 +36,7 @@ def test_a_key_is_gone_at_its_deadline_and_replicas_hear_it_once(redis: Harness)
     assert stream == [[b"DEL", b"k"]]
 
 
-def test_an_expired_key_counts_as_absent_for_every_command(redis: Harness) -> None:
+def test_expired_key_is_absent_for_every_command(redis: Harness) -> None:
     commands = (
         ("DEL", "k"),
         ("UNLINK", "k"),
@@ -78,7 +78,7 @@ def test_an_expired_target_is_free_for_renamenx_copy_move_and_restore(redis: Har
     assert redis.run("GET", "k") == b"new"
 
 
-def test_on_a_replica_time_only_hides(redis: Harness) -> None:
+def test_replica_hides_expired_keys_without_deleting_them(redis: Harness) -> None:
     redis.run("SET", "k", "v", "PX", 5)
     redis.node.set_slow_path_flag(SlowPathFlags.REPLICA, True)
     stream = record_propagation(redis)
@@ -89,7 +89,7 @@ def test_on_a_replica_time_only_hides(redis: Harness) -> None:
 
 
 @pytest.mark.parametrize("command", ["EXPIRE", "PEXPIRE", "EXPIREAT", "PEXPIREAT"])
-def test_deadlines_are_told_as_unix_ms(redis: Harness, command: str) -> None:
+def test_expiry_is_propagated_as_pexpireat(redis: Harness, command: str) -> None:
     redis.run("SET", "k", "v")
     stream = record_propagation(redis)
     amount = {"EXPIRE": 7, "PEXPIRE": 7000, "EXPIREAT": START_MS // 1000 + 7, "PEXPIREAT": START_MS + 7000}[command]
@@ -98,7 +98,7 @@ def test_deadlines_are_told_as_unix_ms(redis: Harness, command: str) -> None:
     assert stream == [[b"PEXPIREAT", b"k", b"%d" % (START_MS + 7000)]]
 
 
-def test_lazy_expiry_is_told_as_unlink() -> None:
+def test_lazy_expiry_is_propagated_as_unlink() -> None:
     redis = Harness(settings={"lazyfree-lazy-expire": "yes"})
     redis.run("SET", "k", "v")
     stream = record_propagation(redis)
@@ -106,7 +106,7 @@ def test_lazy_expiry_is_told_as_unlink() -> None:
     assert stream == [[b"UNLINK", b"k"]]
 
 
-def test_copies_share_nothing(redis: Harness) -> None:
+def test_copies_are_independent(redis: Harness) -> None:
     redis.run("HSET", "h", "f", "v")
     redis.run("APPEND", "s", "text")
     redis.run("COPY", "h", "h2")
@@ -161,19 +161,19 @@ def test_in_a_cluster_expired_keys_of_other_slots_are_not_listed() -> None:
     assert redis.run("RANDOMKEY") is None and redis.run("DBSIZE") == 0
 
 
-def test_scan_returns_each_key_that_stays(redis: Harness) -> None:
+def test_scan_returns_every_key_that_exists_throughout(redis: Harness) -> None:
     for number in range(3000):
         redis.run("SET", f"k{number}", 1)
-    cursor, seen, turns = b"0", set(), 0
+    cursor, seen, iterations = b"0", set(), 0
     while True:
         cursor, page = redis.run("SCAN", cursor, "COUNT", 100)
         seen |= set(page)
-        redis.run("DEL", f"k{3 * turns + 1}")
-        redis.run("SET", f"new{turns}", 1)
-        turns += 1
+        redis.run("DEL", f"k{3 * iterations + 1}")
+        redis.run("SET", f"new{iterations}", 1)
+        iterations += 1
         if cursor == b"0":
             break
-    stayed = {b"k%d" % number for number in range(3000)} - {b"k%d" % (3 * turn + 1) for turn in range(turns)}
+    stayed = {b"k%d" % number for number in range(3000)} - {b"k%d" % (3 * turn + 1) for turn in range(iterations)}
     assert stayed <= seen
 
 
@@ -184,7 +184,7 @@ def test_scan_by_type_and_pattern(redis: Harness) -> None:
     assert sorted(redis.run("SCAN", 0, "MATCH", "a*", "TYPE", "string")[1]) == [b"a1", b"a2"]
 
 
-def test_idle_time_is_noted_once_somebody_asks(redis: Harness) -> None:
+def test_idle_time_is_tracked_after_the_first_query(redis: Harness) -> None:
     redis.run("SET", "k", "v")
     assert not redis.node.slow_path_flags & SlowPathFlags.RECORDING_ACCESS
     assert redis.run("OBJECT", "IDLETIME", "k") == 0
@@ -205,7 +205,7 @@ def test_idle_time_is_noted_once_somebody_asks(redis: Harness) -> None:
     assert redis.run("OBJECT", "IDLETIME", "k") == 0
 
 
-def test_idle_times_go_with_the_keys_of_a_swapped_database() -> None:
+def test_swapdb_keeps_idle_times_with_their_keys() -> None:
     redis = Harness(settings={"maxmemory-policy": "allkeys-lru"})
     redis.run("SET", "k", "v")
     redis.advance(4000)
@@ -216,7 +216,7 @@ def test_idle_times_go_with_the_keys_of_a_swapped_database() -> None:
     assert redis.run("OBJECT", "IDLETIME", "k") == 4
 
 
-def test_a_key_that_comes_after_a_flush_has_its_own_idle_time() -> None:
+def test_key_created_after_a_flush_has_its_own_idle_time() -> None:
     redis = Harness(settings={"maxmemory-policy": "allkeys-lru"})
     for number in range(1100):
         redis.run("SET", f"old:{number}", "v")
@@ -249,7 +249,7 @@ def test_frequency_grows_with_use_and_decays_with_time() -> None:
     assert redis.run("OBJECT", "FREQ", "k") == grown - 3
 
 
-def test_small_integers_are_not_shared_where_each_key_has_its_access_time() -> None:
+def test_small_integers_are_not_shared_under_an_lru_policy() -> None:
     assert Harness().run("OBJECT", "REFCOUNT", "none") is None
     redis = Harness(settings={"maxmemory": "100mb", "maxmemory-policy": "allkeys-lru"})
     redis.run("SET", "k", 5)
@@ -264,7 +264,7 @@ def test_dump_and_restore_of_every_type(redis: Harness) -> None:
         assert redis.run("DUMP", "copy") == data
 
 
-def test_help_frames_what_the_declarations_say(redis: Harness) -> None:
+def test_help_is_generated_from_the_declarations(redis: Harness) -> None:
     lines = redis.run("OBJECT", "HELP")
     assert lines[0] == "OBJECT <subcommand> [<arg> [value] [opt] ...]. Subcommands are:"
     assert "ENCODING key" in lines and lines[-2:] == ["HELP", "    Shows these lines."]

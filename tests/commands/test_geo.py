@@ -1,4 +1,4 @@
-"""Geo in process: searches beside an honest look at every place, distances, replies in both protocols."""
+"""Geo commands in process: searches compared with brute force, distances, and replies in both protocols."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ places = st.builds(GeoPoint, st.floats(-180, 180), st.floats(-85, 85))
 
 @given(places)
 @settings(max_examples=300, deadline=None)
-def test_a_place_comes_back(place: GeoPoint) -> None:
+def test_point_round_trips_through_its_geohash(place: GeoPoint) -> None:
     place = GeoPoint(place.longitude * 0.999, place.latitude)
     score = geohash.encode(place)
     assert 0 <= score < 1 << 52
@@ -31,13 +31,13 @@ def test_a_place_comes_back(place: GeoPoint) -> None:
 
 @given(places, places)
 @settings(max_examples=200, deadline=None)
-def test_distances(one: GeoPoint, other: GeoPoint) -> None:
+def test_distance_is_symmetric_and_bounded(one: GeoPoint, other: GeoPoint) -> None:
     there, back = geohash.distance_m(one, other), geohash.distance_m(other, one)
     assert math.isclose(there, back, rel_tol=1e-9, abs_tol=1e-6)
     assert 0 <= there <= math.pi * 6372797.560856 * 1.000001
 
 
-def test_known_places() -> None:
+def test_known_points_have_their_documented_geohashes() -> None:
     palermo, catania = GeoPoint(13.361389, 38.115556), GeoPoint(15.087269, 37.502669)
     assert geohash.encode(palermo) == 3479099956230698
     assert geohash.format_geohash(3479099956230698.0) == b"sqc8b49rny0"
@@ -46,10 +46,10 @@ def test_known_places() -> None:
 
 @given(st.lists(places, min_size=1, max_size=40), places, st.floats(0, 4000), st.floats(0, 4000), st.booleans())
 @settings(max_examples=150, deadline=None)
-def test_a_search_misses_nothing(
+def test_search_ranges_contain_every_point_in_the_shape(
     all_places: list[GeoPoint], center: GeoPoint, width_km: float, height_km: float, box: bool
 ) -> None:
-    """Every place within the shape is in one of the ranges, away from the date line and the poles."""
+    """The shapes are kept away from the date line and the poles."""
     center = GeoPoint(center.longitude / 2, center.latitude * 0.6)
     shape = Box(center, width_km, height_km, 1000.0) if box else Circle(center, width_km / 2, 1000.0)
     ranges = list(geohash.iter_score_ranges(shape))
@@ -69,7 +69,7 @@ def test_ranges_do_not_overlap() -> None:
 
 
 @pytest.mark.parametrize("score", [-1.0, 2.0**52, 2.0**63, 2.0**64, 1e300, float("inf"), float("-inf"), 0.5])
-def test_scores_that_are_no_places_do_no_harm(score: float) -> None:
+def test_scores_that_are_not_geohashes_are_handled(score: float) -> None:
     redis = Harness()
     redis.run("ZADD", "z", score, "odd", 3479099956230698, "Palermo")
     for request in (
@@ -92,12 +92,12 @@ def test_coordinates_in_both_protocols() -> None:
     )
 
 
-def test_replicas_are_told_zadd() -> None:
+def test_geoadd_is_propagated_as_zadd() -> None:
     redis = Harness()
-    told: list[list[bytes]] = []
+    propagated: list[list[bytes]] = []
     replication = redis.node.replication
     replication.is_feeding = True
-    replication.feed = lambda database, args: told.append(list(args))  # type: ignore[method-assign]
+    replication.feed = lambda database, args: propagated.append(list(args))  # type: ignore[method-assign]
     redis.run("GEOADD", "g", "NX", 13.361389, 38.115556, "Palermo")
     redis.run("GEOADD", "g", "NX", 1, 1, "Palermo")
-    assert told == [[b"zadd", b"g", b"NX", b"3479099956230698", b"Palermo"]]
+    assert propagated == [[b"zadd", b"g", b"NX", b"3479099956230698", b"Palermo"]]

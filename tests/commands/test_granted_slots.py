@@ -1,4 +1,4 @@
-"""A node that starts, and had allowed another to take slots before it ended: they wait until it knows what came of that."""
+"""A restarted node that had granted slots to another holds writes to them until it knows the outcome."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ NAME, GONE = "f" * 40, NodeId("b" * 40)
 SLOT = key_slot(b"k")
 
 
-def test_writes_to_slots_that_were_granted_wait_until_nobody_can_take_them() -> None:
+def test_writes_to_granted_slots_wait_until_the_grant_cannot_be_used() -> None:
     cluster = make_single_node_cluster()
     cluster.slotmap.grants[NAME] = SlotGrant(NAME, GONE, ((SLOT, SLOT),))
     node = Harness(cluster=cluster)

@@ -1,4 +1,4 @@
-"""Hash commands in process: what observers are told, drawing and scanning of big hashes."""
+"""Hash commands in process: keyspace events, and sampling and scanning of large hashes."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ def redis() -> Harness:
 
 
 def fill_hash(redis: Harness, size: int) -> Hash:
-    """A hash h of fields f0 ... with their numbers as values."""
+    """Create and return the hash `h`, whose fields f0, f1, ... have their numbers as values."""
     redis.run("HSET", "h", *[text for at in range(size) for text in (f"f{at}", at)])
     found = redis.node.databases[0].get_mapping(b"h")[b"h"]
     assert isinstance(found, Hash)
@@ -45,7 +45,7 @@ def fill_hash(redis: Harness, size: int) -> Hash:
         (("HGETALL", "h"), [], 0),
     ],
 )
-def test_observers_are_told(
+def test_writes_emit_events_and_count_changes(
     redis: Harness, request_: tuple[object, ...], told: list[tuple[str, bytes]], changes: int
 ) -> None:
     redis.run("HSET", "h", "a", 1, "b", 2)
@@ -56,7 +56,7 @@ def test_observers_are_told(
     assert redis.node.dirty - before == changes
 
 
-def test_an_empty_hash_takes_its_expiry_with_it(redis: Harness) -> None:
+def test_emptied_hash_loses_its_expiry(redis: Harness) -> None:
     redis.run("HSET", "h", "a", 1)
     redis.node.databases[0].expires[b"h"] = START_MS + 500
     redis.run("HSET", "h", "b", 1)
@@ -66,13 +66,13 @@ def test_an_empty_hash_takes_its_expiry_with_it(redis: Harness) -> None:
     assert len(redis.node.databases[0]) == 0
 
 
-def test_nothing_is_created_by_a_refused_request(redis: Harness) -> None:
+def test_rejected_request_creates_no_key(redis: Harness) -> None:
     for request in (("HINCRBY", "h", "a", "x"), ("HINCRBYFLOAT", "h", "a", "inf"), ("HSET", "h", "a", 1, "b")):
         assert redis.error(*request).startswith("ERR ")
     assert len(redis.node.databases[0]) == 0
 
 
-def test_replies_do_not_change_with_the_hash(redis: Harness) -> None:
+def test_replies_are_unaffected_by_later_writes(redis: Harness) -> None:
     redis.run("HSET", "h", "a", 1)
     replies = [redis.run(name, "h") for name in ("HGETALL", "HKEYS", "HVALS")]
     replies.append(redis.run("HSCAN", "h", 0)[1])
@@ -80,12 +80,12 @@ def test_replies_do_not_change_with_the_hash(redis: Harness) -> None:
     assert replies == [{b"a": b"1"}, [b"a"], [b"1"], [b"a", b"1"]]
 
 
-# Drawing --------------------------------------------------------------------------------------------------------------
+# Random sampling ------------------------------------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize("size", [5, 100, 400])
 @pytest.mark.parametrize("disturbed", [False, True])
-def test_every_field_is_drawn_equally_often(size: int, disturbed: bool) -> None:
+def test_every_field_is_sampled_equally_often(size: int, disturbed: bool) -> None:
     redis = Harness(seed=7)
     fill_hash(redis, size)
     if disturbed:
@@ -95,41 +95,41 @@ def test_every_field_is_drawn_equally_often(size: int, disturbed: bool) -> None:
         redis.run("HSET", "h", "new", 1)
     fields = redis.run("HKEYS", "h")
     draws = 200 * len(fields)
-    drawn: Counter[bytes] = Counter(redis.run("HRANDFIELD", "h", -draws))
-    assert drawn.keys() == set(fields)
-    # A sum of squares over its mean of about len(fields), with 6 standard deviations to spare.
-    surplus = sum((count - 200) ** 2 for count in drawn.values()) / 200
+    sampled: Counter[bytes] = Counter(redis.run("HRANDFIELD", "h", -draws))
+    assert sampled.keys() == set(fields)
+    # Chi-squared test: the mean is about len(fields), and 6 standard deviations are allowed.
+    surplus = sum((count - 200) ** 2 for count in sampled.values()) / 200
     assert surplus < len(fields) + 6 * (2 * len(fields)) ** 0.5
 
 
 @pytest.mark.parametrize("size", [10, 128, 129, 1000])
 @pytest.mark.parametrize("share", [0.01, 0.2, 0.5, 1, 2])
-def test_a_positive_count_draws_different_fields(redis: Harness, size: int, share: float) -> None:
+def test_positive_count_returns_distinct_fields(redis: Harness, size: int, share: float) -> None:
     fill_hash(redis, size)
     count = max(1, int(size * share))
-    drawn = redis.run("HRANDFIELD", "h", count)
-    assert len(drawn) == len(set(drawn)) == min(count, size)
+    sampled = redis.run("HRANDFIELD", "h", count)
+    assert len(sampled) == len(set(sampled)) == min(count, size)
     pairs = redis.run("HRANDFIELD", "h", count, "WITHVALUES")
     assert all(value == name[1:] for name, value in zip(pairs[::2], pairs[1::2], strict=True))
 
 
-def test_drawing_from_a_million_fields_does_not_list_them_each_time() -> None:
-    """Counted in draws, not in seconds: the list is made once and survives writes."""
+def test_sampling_a_large_hash_builds_its_index_once() -> None:
+    """Checked by identity, not by time: the sampling index is built once and survives writes."""
     found = Hash({b"%d" % at: b"" for at in range(200_000)})
     source = random.Random(5)
     found.sample_fields(1, source)
-    urn = found._sampling_index
+    index = found._sampling_index
     for at in range(1000):
         found.remove(b"%d" % at)
         assert found.put(b"new%d" % at, b"", Config())
-        (drawn,) = found.sample_fields(1, source)
-        assert drawn in found
-    assert found._sampling_index is urn
+        (sampled,) = found.sample_fields(1, source)
+        assert sampled in found
+    assert found._sampling_index is index
 
 
 @given(st.lists(st.tuples(st.sampled_from("ard"), st.integers(0, 200)), max_size=300), st.integers(0, 1 << 30))
 @settings(max_examples=60, deadline=None)
-def test_drawn_fields_are_there_whatever_was_added_and_removed(steps: list[tuple[str, int]], seed: int) -> None:
+def test_sampled_fields_exist_after_any_additions_and_removals(steps: list[tuple[str, int]], seed: int) -> None:
     found = Hash({b"start%d" % at: b"" for at in range(600)})
     limits = Config()
     source = random.Random(seed)
@@ -141,13 +141,13 @@ def test_drawn_fields_are_there_whatever_was_added_and_removed(steps: list[tuple
             found.remove(field)
         else:
             assert set(found.as_mapping()) >= set(found.sample_fields(3, source))
-    urn = found._sampling_index
-    if urn is not None:
-        assert set(urn.names) - urn.removed == set(found.as_mapping())
-        assert len(urn.names) == len(set(urn.names))
+    index = found._sampling_index
+    if index is not None:
+        assert set(index.names) - index.removed == set(found.as_mapping())
+        assert len(index.names) == len(set(index.names))
 
 
-def test_a_count_without_end_is_refused(redis: Harness) -> None:
+def test_excessive_negative_count_is_rejected(redis: Harness) -> None:
     fill_hash(redis, 3)
     assert redis.error("HRANDFIELD", "h", -(1 << 40)) == "ERR value is out of range"
     assert redis.run("HRANDFIELD", "nothing", -(1 << 40)) == []
@@ -161,7 +161,7 @@ def test_a_count_without_end_is_refused(redis: Harness) -> None:
 
 
 def scan_all(redis: Harness, *options: object) -> list[bytes]:
-    """All fields of h by HSCAN, as they come."""
+    """Return all fields of `h` in the order in which HSCAN returns them."""
     cursor, names = b"0", []
     while True:
         cursor, texts = redis.run("HSCAN", "h", cursor, *options)
@@ -170,7 +170,7 @@ def scan_all(redis: Harness, *options: object) -> list[bytes]:
             return names
 
 
-def test_a_small_hash_comes_at_once(redis: Harness) -> None:
+def test_small_hash_is_scanned_in_one_call(redis: Harness) -> None:
     fill_hash(redis, 512)
     cursor, texts = redis.run("HSCAN", "h", 0, "COUNT", 1)
     assert cursor == b"0"
@@ -178,7 +178,7 @@ def test_a_small_hash_comes_at_once(redis: Harness) -> None:
 
 
 @pytest.mark.parametrize("size", [513, 1024, 1025, 5000])
-def test_a_big_hash_comes_in_pages(redis: Harness, size: int) -> None:
+def test_large_hash_is_scanned_in_pages(redis: Harness, size: int) -> None:
     fill_hash(redis, size)
     cursor, texts = redis.run("HSCAN", "h", 0)
     assert cursor != b"0"
@@ -189,7 +189,7 @@ def test_a_big_hash_comes_in_pages(redis: Harness, size: int) -> None:
 
 
 class CountedFields(dict[bytes, bytes]):
-    """Counts how often it is walked through."""
+    """A dict that counts how often it is iterated."""
 
     iterations = 0
 
@@ -198,7 +198,7 @@ class CountedFields(dict[bytes, bytes]):
         return super().__iter__()
 
 
-def test_a_scan_walks_a_big_hash_once(redis: Harness) -> None:
+def test_scan_iterates_a_large_hash_once(redis: Harness) -> None:
     found = fill_hash(redis, 5000)
     fields = found.store = CountedFields(found.as_mapping())
     assert len(scan_all(redis, "COUNT", 10)) == 5000
@@ -207,7 +207,7 @@ def test_a_scan_walks_a_big_hash_once(redis: Harness) -> None:
 
 @given(st.lists(st.tuples(st.booleans(), st.integers(0, 1999)), max_size=400), st.integers(1, 200))
 @settings(max_examples=30, deadline=None)
-def test_what_is_there_throughout_is_returned(changes: list[tuple[bool, int]], count: int) -> None:
+def test_scan_returns_every_field_that_exists_throughout(changes: list[tuple[bool, int]], count: int) -> None:
     redis = Harness()
     fill_hash(redis, 1500)
     kept = {b"f%d" % at for at in range(1500)} - {b"f%d" % at for adds, at in changes if not adds}
@@ -224,7 +224,7 @@ def test_what_is_there_throughout_is_returned(changes: list[tuple[bool, int]], c
     assert names >= kept
 
 
-def test_two_keys_are_scanned_at_once(redis: Harness) -> None:
+def test_scans_of_two_keys_can_be_interleaved(redis: Harness) -> None:
     fill_hash(redis, 3000)
     redis.run("HSET", "g", *[text for at in range(3000) for text in (f"g{at}", at)])
     cursors = {"h": b"0", "g": b"0"}
@@ -238,8 +238,8 @@ def test_two_keys_are_scanned_at_once(redis: Harness) -> None:
     assert names == {key: {b"%s%d" % (prefix, at) for at in range(3000)} for key, prefix in (("h", b"f"), ("g", b"g"))}
 
 
-def test_a_reply_that_was_kept_is_not_told_after_a_change(redis: Harness) -> None:
-    """Every way to change a small hash or sorted set, between two equal reads."""
+def test_cached_reply_is_invalidated_by_every_write(redis: Harness) -> None:
+    """Tries each way to change a small hash or sorted set between two identical reads."""
     redis.run("HSET", "h", "a", 1, "b", 2)
     redis.run("ZADD", "z", 1, "a", 2, "b")
     for change, fields in (

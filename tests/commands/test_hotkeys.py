@@ -1,4 +1,4 @@
-"""HOTKEYS: what the keys that cost most are told to have taken, in process and beside redis-server 8.8."""
+"""HOTKEYS: the reported cost of the hottest keys, in process and compared with redis-server 8.8."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ def get_report(redis: Harness) -> dict[bytes, Any]:
     return found
 
 
-def test_a_count_from_its_start_to_its_end() -> None:
+def test_tracking_reports_keys_between_start_and_stop() -> None:
     redis = Harness()
     assert redis.run("HOTKEYS", "GET") is None and redis.run("HOTKEYS", "STOP") is None
     redis.run("HOTKEYS", "START", "METRICS", 2, "CPU", "NET", "COUNT", 2)
@@ -45,7 +45,7 @@ def test_a_count_from_its_start_to_its_end() -> None:
     assert redis.run("HOTKEYS", "RESET") == "OK" and redis.run("HOTKEYS", "GET") is None
 
 
-def test_the_time_may_be_bounded_and_slots_chosen() -> None:
+def test_tracking_can_be_limited_by_duration_and_slots() -> None:
     redis = Harness(clustered=True)
     redis.run("HOTKEYS", "START", "METRICS", 1, "NET", "DURATION", 1, "SLOTS", 2, key_slot(b"a"), key_slot(b"a") + 1)
     redis.run("SET", "a", 1)
@@ -61,7 +61,7 @@ def test_the_time_may_be_bounded_and_slots_chosen() -> None:
     assert not redis.node.hotkeys.is_active and get_report(redis)[b"collection-duration-ms"] == 1000
 
 
-def test_what_is_hot_is_found_among_many() -> None:
+def test_hot_key_is_found_among_many_cold_keys() -> None:
     sums = _KeyTotals()
     for number in range(5 * _KEYS_MAX):
         sums.add(b"%d" % number, 1)
@@ -70,7 +70,7 @@ def test_what_is_hot_is_found_among_many() -> None:
     assert sums.get_top(1) == [(b"hot", _KEYS_MAX // 2)]
 
 
-def test_native_requests_are_counted_while_it_lasts() -> None:
+def test_native_requests_are_counted_while_tracking() -> None:
     served = ServedNode(native=True)
     wire = served.connect()
     wire.execute("HOTKEYS START METRICS 1 NET", "SET k 1", "GET k", "HOTKEYS STOP", "GET k")
@@ -92,8 +92,8 @@ STOP | START METRICS 2 cpu NET slots 4 5061 15495 15496 100 SAMPLE 1 | RESET | S
 
 
 @pytest.mark.real
-def test_beside_redis_server(tmp_path: Path) -> None:
-    def found(kind: str) -> list[Any]:
+def test_replies_match_redis_server(tmp_path: Path) -> None:
+    def observe(kind: str) -> list[Any]:
         seen: list[Any] = []
         with start(kind, tmp_path, "--cluster-enabled", "yes") as server, server.connect(protocol=2) as client:
             client.execute_command("CLUSTER", "ADDSLOTSRANGE", 0, 16383)
@@ -114,4 +114,4 @@ def test_beside_redis_server(tmp_path: Path) -> None:
             seen += [flat[::2], [facts[name] for name in exact], facts[b"net-bytes-all-commands-all-slots"]]
         return seen
 
-    assert found("hashslot") == found("redis8")
+    assert observe("hashslot") == observe("redis8")

@@ -1,4 +1,4 @@
-"""HyperLogLog in process: what observers and watchers are told, the error of estimates, the cost of a merge."""
+"""HyperLogLog commands in process: keyspace events, WATCH, estimation error and corrupted values."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ def redis() -> Harness:
         (("PFDEBUG", "TODENSE", "k"), [], 1),
     ],
 )
-def test_observers_are_told(
+def test_writes_emit_events_and_count_changes(
     redis: Harness, request_: tuple[object, ...], told: list[tuple[str, bytes]], changes: int
 ) -> None:
     redis.run("PFADD", "k", "a")
@@ -38,7 +38,7 @@ def test_observers_are_told(
     assert redis.node.dirty - before == changes
 
 
-def test_a_count_that_is_noted_is_a_change_for_watchers(redis: Harness) -> None:
+def test_caching_the_count_triggers_watch(redis: Harness) -> None:
     redis.run("PFADD", "k", "a")
     redis.run("WATCH", "k")
     assert redis.run("PFCOUNT", "k") == 1
@@ -62,7 +62,7 @@ def test_registers_survive_packing() -> None:
     assert hll.count(buffer) == hll.count_registers(numbers)
 
 
-def test_a_corrupted_value_is_refused_and_stays(redis: Harness) -> None:
+def test_corrupted_value_is_rejected_and_left_unchanged(redis: Harness) -> None:
     text = b"HYLL\x01\0\0\0" + bytes(7) + b"\x80\x7f\xfe"
     redis.run("SET", "k", text)
     corrupted = "INVALIDOBJ Corrupted HLL object detected"

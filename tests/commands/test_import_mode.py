@@ -1,4 +1,4 @@
-"""Keys that are copied from another server (`import-mode`, CLIENT IMPORT-SOURCE), as valkey-server 9.1 treats them."""
+"""Importing keys from another server (`import-mode`, CLIENT IMPORT-SOURCE), as valkey-server 9.1 does it."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from tests.commands.harness import Harness
 
 @pytest.fixture
 def redis() -> Harness:
-    """Its client copies; two keys have expired since they came."""
+    """Return a node whose client is the import source, with two keys that have expired since they were imported."""
     redis = Harness(settings={"import-mode": "yes"})
     redis.run("CLIENT", "IMPORT-SOURCE", "ON")
     redis.run("SET", "k", "1", "PX", 50)
@@ -20,7 +20,7 @@ def redis() -> Harness:
     return redis
 
 
-def test_who_copies_sees_what_has_expired(redis: Harness) -> None:
+def test_import_source_sees_expired_keys(redis: Harness) -> None:
     assert redis.run("GET", "k") == b"1" and redis.run("TTL", "k") == 0
     assert redis.run("INCR", "k") == 2 and redis.run("HGET", "h", "f") == b"v"
     assert set(redis.run("KEYS", "*")) == {b"k", b"h"}
@@ -30,8 +30,8 @@ def test_who_copies_sees_what_has_expired(redis: Harness) -> None:
 
 
 @pytest.mark.parametrize("who", ["is_primary", "is_import_source"])
-def test_fields_come_with_their_deadlines_whoever_this_node_is(who: str) -> None:
-    """The source of slots, and an append-only file, speak to a primary, too."""
+def test_past_field_expiry_from_a_primary_or_import_source_keeps_the_field(who: str) -> None:
+    """A slot migration source and the AOF also send commands to a node that is a primary."""
     redis = Harness(settings={"import-mode": "yes" if who == "is_import_source" else "no"})
     redis.run("HSET", "h", "f", "v", "g", "w")
     setattr(redis.client, who, True)
@@ -39,21 +39,21 @@ def test_fields_come_with_their_deadlines_whoever_this_node_is(who: str) -> None
     assert redis.run("HGET", "h", "f") == b"v"
 
 
-def test_others_do_not_and_begin_anew(redis: Harness) -> None:
+def test_other_clients_treat_expired_keys_as_absent(redis: Harness) -> None:
     redis.run("CLIENT", "IMPORT-SOURCE", "OFF")
     assert redis.run("GET", "k") is None and redis.run("KEYS", "*") == [] and redis.run("DBSIZE") == 2
     assert redis.run("INCR", "k") == 1 and redis.run("TTL", "k") == -1
     assert redis.run("EXPIRE", "h", 100) == 0 and redis.run("DBSIZE") == 1
 
 
-def test_afterwards_all_is_as_ever(redis: Harness) -> None:
+def test_expiry_resumes_when_import_mode_ends(redis: Harness) -> None:
     redis.run("CONFIG", "SET", "import-mode", "no")
     assert redis.run("GET", "k") is None and redis.run("DBSIZE") == 1
     assert redis.error("CLIENT", "IMPORT-SOURCE", "ON") == "ERR Server is not in import mode"
     assert redis.run("CLIENT", "IMPORT-SOURCE", "OFF") == "OK"
 
 
-def test_nothing_is_evicted_meanwhile(redis: Harness) -> None:
+def test_nothing_is_evicted_in_import_mode(redis: Harness) -> None:
     redis.run("CONFIG", "SET", "maxmemory-policy", "allkeys-lru")
     redis.run("CONFIG", "SET", "maxmemory", 1)
     assert redis.error("SET", "more", "1").startswith("OOM ")

@@ -1,4 +1,4 @@
-"""INFO and CLIENT LIST: what monitoring reads there, line by line."""
+"""INFO and CLIENT LIST: the fields that monitoring tools read."""
 
 from __future__ import annotations
 
@@ -31,32 +31,32 @@ def get_client_fields(redis: Harness, client: Client) -> dict[str, str]:
     return dict(part.split("=", 1) for part in line.split())
 
 
-def test_where_clients_can_connect() -> None:
+def test_server_section_lists_the_listeners() -> None:
     redis = Harness(settings={"port": "7000", "bind": "127.0.0.1", "unixsocket": "/run/s", "availability-zone": "a"})
-    told = get_info_fields(redis, "server")
-    assert told["listener0"] == "name=tcp,bind=127.0.0.1,port=7000" and told["listener1"] == "name=unix,bind=/run/s"
-    assert told["availability_zone"] == "a" and told["process_supervised"] == "no" and "listener2" not in told
+    reported = get_info_fields(redis, "server")
+    assert reported["listener0"] == "name=tcp,bind=127.0.0.1,port=7000" and reported["listener1"] == "name=unix,bind=/run/s"
+    assert reported["availability_zone"] == "a" and reported["process_supervised"] == "no" and "listener2" not in reported
 
 
-def test_clients_that_listen_watch_wait_and_are_held_up() -> None:
+def test_subscribed_watching_blocked_and_paused_clients_are_counted() -> None:
     redis = Harness()
     others = [redis.connect() for _ in range(4)]
     requests: list[Args] = [[b"SUBSCRIBE", b"c"], [b"WATCH", b"a", b"b"], [b"BLPOP", b"l", b"0"], [b"WATCH", b"b"]]
     for client, request in zip(others, requests, strict=True):
         redis.node.run(client, request)
     others[2].blocked_on = redis.node.blocking._by_client[others[2]].deferred
-    told = get_info_fields(redis, "clients")
-    assert (told["pubsub_clients"], told["watching_clients"], told["total_watched_keys"]) == ("1", "2", "2")
-    assert (told["blocked_clients"], told["total_blocking_keys"], told["paused_reason"]) == ("1", "1", "none")
+    reported = get_info_fields(redis, "clients")
+    assert (reported["pubsub_clients"], reported["watching_clients"], reported["total_watched_keys"]) == ("1", "2", "2")
+    assert (reported["blocked_clients"], reported["total_blocking_keys"], reported["paused_reason"]) == ("1", "1", "none")
     redis.run("CLIENT", "PAUSE", 500, "WRITE")
     others[0].postponed = True
-    told = get_info_fields(redis, "clients")
-    assert (told["paused_reason"], told["paused_actions"]) == ("client_pause", "write")
-    assert told["paused_timeout_milliseconds"] == "500" and told["blocked_clients"] == "2"
+    reported = get_info_fields(redis, "clients")
+    assert (reported["paused_reason"], reported["paused_actions"]) == ("client_pause", "write")
+    assert reported["paused_timeout_milliseconds"] == "500" and reported["blocked_clients"] == "2"
     assert get_client_fields(redis, others[1])["watch"] == "2"
 
 
-def test_a_shutdown_that_waits_says_for_how_long() -> None:
+def test_pending_shutdown_reports_its_remaining_time() -> None:
     redis = Harness(settings={"shutdown-timeout": "5"})
     assert "shutdown_in_milliseconds" not in get_info_fields(redis, "server")
     redis.node.reply_gate.acknowledged[99] = -1  # A replica that is behind.
@@ -69,21 +69,21 @@ def test_a_shutdown_that_waits_says_for_how_long() -> None:
 
 
 @pytest.mark.parametrize("kind", ["native", "front", "plain"])
-def test_what_a_connection_has_moved(kind: str) -> None:
+def test_client_list_reports_a_connections_traffic(kind: str) -> None:
     served = ServedNode(native=kind == "native", front=kind == "front")
     wire, other = served.connect(), served.connect()
     answer = wire.execute("SET k 1", "GET k", "CONFIG GET port")
     (first,) = (line for line in other.execute("CLIENT LIST").decode().splitlines() if "cmd=config|get" in line)
-    told = dict(part.split("=", 1) for part in first.split())
-    asked = sum(len(b"*%d\r\n" % len(words.split())) + sum(len(b"$1\r\n\r\n") + len(word) for word in words.split())
-                for words in ("SET k 1", "GET k", "CONFIG GET port"))  # fmt: skip
-    assert (told["tot-net-in"], told["tot-net-out"], told["tot-cmds"]) == (str(asked), str(len(answer)), "3")
+    reported = dict(part.split("=", 1) for part in first.split())
+    asked = sum(len(b"*%d\r\n" % len(request_text.split())) + sum(len(b"$1\r\n\r\n") + len(word) for word in request_text.split())
+                for request_text in ("SET k 1", "GET k", "CONFIG GET port"))  # fmt: skip
+    assert (reported["tot-net-in"], reported["tot-net-out"], reported["tot-cmds"]) == (str(asked), str(len(answer)), "3")
     stats = served.node.stats
     assert (stats.event_loop_cycles > 0) is (kind != "plain") and (stats.event_loop_ns > 0) is (kind != "plain")
 
 
 @pytest.mark.parametrize("kind", ["native", "front", "plain"])
-def test_who_is_paused_is_listed_with_what_has_to_wait(kind: str) -> None:
+def test_paused_client_is_listed_with_its_pending_command(kind: str) -> None:
     served = ServedNode(native=kind == "native", front=kind == "front")
     wire, other = served.connect(), served.connect()
     other.execute("CLIENT PAUSE 1000 WRITE")
@@ -92,17 +92,17 @@ def test_who_is_paused_is_listed_with_what_has_to_wait(kind: str) -> None:
     assert " cmd=set " in line
 
 
-def test_unread_output_stands_in_the_list_of_replies() -> None:
+def test_unread_output_is_reported_as_the_reply_list() -> None:
     redis = Harness()
     other = redis.connect()
     other.output_bytes = 40_000
-    told = get_client_fields(redis, other)
-    assert (told["obl"], told["oll"], told["omem"]) == ("0", "3", "40000")
+    reported = get_client_fields(redis, other)
+    assert (reported["obl"], reported["oll"], reported["omem"]) == ("0", "3", "40000")
 
 
 @pytest.mark.parametrize("kind", ["native", "plain"])
 @pytest.mark.parametrize("look", READ_REQUESTS.split(" | "))
-def test_who_looks_at_a_key_has_used_it(kind: str, look: str) -> None:
+def test_size_and_membership_reads_update_the_idle_time(kind: str, look: str) -> None:
     served = ServedNode(native=kind == "native")
     wire = served.connect()
     wire.execute("SET s v", "RPUSH l a", "SADD m a", "HSET h f v", "ZADD z 1 a", "XADD x * f v", "OBJECT IDLETIME s")
@@ -115,7 +115,7 @@ def test_who_looks_at_a_key_has_used_it(kind: str, look: str) -> None:
     assert wire.execute(f"OBJECT IDLETIME {key}") == b":0\r\n"
 
 
-def test_a_replica_sends_clients_to_its_primary_that_can_go_there() -> None:
+def test_replica_redirects_clients_that_declare_capa_redirect() -> None:
     redis = Harness()
     other = redis.connect()
     redis.run("CLIENT", "CAPA", "redirect", "something-else")
@@ -132,21 +132,21 @@ def test_a_replica_sends_clients_to_its_primary_that_can_go_there() -> None:
 
 
 @pytest.mark.real
-def test_no_field_is_missing_that_redis_server_has(tmp_path: Path) -> None:
-    """Fields of 8.8 that monitoring may ask for are here, or stand in docs/monitoring.md as not told."""
+def test_every_redis_server_field_is_present_or_documented_as_missing(tmp_path: Path) -> None:
+    """Each INFO field of Redis 8.8 is reported, or is listed in docs/monitoring.md as not reported."""
     page = (Path(__file__).parents[2] / "docs" / "monitoring.md").read_text(encoding="utf-8")
     named = re.findall(r"`(\w+)`", page.partition("these are not told")[2].partition("\n\n")[0])
 
-    def found(kind: str) -> dict[str, Any]:
+    def observe(kind: str) -> dict[str, Any]:
         with start(kind, tmp_path) as server:
             return {name: server.info(name) for name in SECTIONS}
 
-    theirs, ours = found("redis8"), found("hashslot")
-    missing = [name for section, told in theirs.items() for name in told if name not in ours[section]]
+    theirs, ours = observe("redis8"), observe("hashslot")
+    missing = [name for section, reported in theirs.items() for name in reported if name not in ours[section]]
     assert sorted(named) == sorted(missing)
 
 
-def test_what_has_expired_by_itself_is_told_apart() -> None:
+def test_active_expiry_is_counted_separately() -> None:
     redis = Harness()
     for number in range(3):
         redis.run("SET", f"k{number}", 1, "PX", 10)
@@ -156,12 +156,12 @@ def test_what_has_expired_by_itself_is_told_apart() -> None:
     redis.advance(11)
     assert redis.run("GET", "k0") is None and redis.run("HLEN", "h") == 1
     redis.node.run_active_expiry(100)
-    told = get_info_fields(redis, "stats")
-    assert (told["expired_keys"], told["expired_keys_active"]) == ("3", "2")
-    assert (told["expired_subkeys"], told["expired_subkeys_active"]) == ("2", "1")
+    reported = get_info_fields(redis, "stats")
+    assert (reported["expired_keys"], reported["expired_keys_active"]) == ("3", "2")
+    assert (reported["expired_subkeys"], reported["expired_subkeys_active"]) == ("2", "1")
 
 
-def test_a_replica_that_takes_in_a_full_sync_says_so() -> None:
+def test_replica_reports_async_loading_during_a_full_sync() -> None:
     redis = Harness(settings={"port": "7001"})
     redis.run("REPLICAOF", "10.0.0.1", 7000)
     assert get_info_fields(redis, "persistence")["async_loading"] == "0"
@@ -171,14 +171,14 @@ def test_a_replica_that_takes_in_a_full_sync_says_so() -> None:
     assert get_info_fields(redis, "persistence")["async_loading"] == "1"
 
 
-def test_what_waits_on_links_to_other_nodes() -> None:
+def test_cluster_link_buffers_count_as_memory() -> None:
     redis = Harness(clustered=True)
     link = LinkView(NodeId("a" * 40), True, START_MS, "rw", 10_000_000, 10_000_000)
     redis.io.list_bus_links = lambda: [link, link]  # type: ignore[method-assign]
     assert get_info_fields(redis, "memory")["mem_cluster_links"] == "20000000"
 
 
-def test_documents_tell_keys_and_fractions_as_such() -> None:
+def test_command_docs_report_key_and_double_argument_types() -> None:
     redis = Harness()
 
     def types(name: str) -> dict[bytes, bytes]:
@@ -189,7 +189,7 @@ def test_documents_tell_keys_and_fractions_as_such() -> None:
     assert b"MAXAGE" in redis.wire("COMMAND", "DOCS", "client|kill")
 
 
-def test_who_ends_watching_does_not_see_that() -> None:
+def test_monitor_does_not_see_its_own_reset() -> None:
     redis = Harness()
     seen: list[bytes] = []
     redis.client.send = seen.append

@@ -1,4 +1,4 @@
-"""COMMAND in process: the declarations of all commands are sound, and what is told of them."""
+"""COMMAND in process: all command declarations are consistent, and COMMAND reports them."""
 
 from __future__ import annotations
 
@@ -10,13 +10,13 @@ from hashslot.node.text.command_syntax import Argument, parse_syntax
 from tests.commands.harness import Harness
 
 LOOSE = {"hotkeys|start": -2, "cluster|migrateslots": -4}
-"""Valkey's own arities that are below what the syntax needs: the handler tells what is missing in words of its own."""
-EVERY = [one for parent in COMMANDS for one in (parent, *parent.subcommands.values())]
+"""Valkey's arities that are lower than the syntax requires. The handler reports missing arguments with its own error."""
+EVERY = [item for parent in COMMANDS for item in (parent, *parent.subcommands.values())]
 
 
 @pytest.mark.parametrize("command", EVERY, ids=lambda command: command.name)
-def test_every_declaration_is_sound(command: Command) -> None:
-    """The syntax line can be read, begins with the name and fits the arity; facts are there."""
+def test_every_declaration_is_consistent(command: Command) -> None:
+    """The syntax line parses, starts with the command's name and fits the arity, and the metadata is complete."""
     words = 2 if "|" in command.name else 1
     arguments = parse_syntax(command.syntax, words)
     assert command.syntax.lower().split()[:words] == command.name.split("|")
@@ -31,16 +31,16 @@ def test_every_declaration_is_sound(command: Command) -> None:
 
 
 def _count_min_arguments(argument: Argument) -> int:
-    """The fewest words that an argument takes."""
+    """Return the minimum number of request arguments that `argument` takes."""
     if argument.optional:
         return 0
     if argument.type == "pure-token":
         return 1
     own = 1 if argument.token else 0
     if argument.type == "oneof":
-        return own + min(_count_min_arguments(one) for one in argument.arguments)
+        return own + min(_count_min_arguments(item) for item in argument.arguments)
     if argument.type == "block":
-        return own + sum(_count_min_arguments(one) for one in argument.arguments)
+        return own + sum(_count_min_arguments(item) for item in argument.arguments)
     return own + 1
 
 
@@ -48,7 +48,7 @@ def test_every_command_is_listed_described_and_documented() -> None:
     redis = Harness()
     names = [command.name.encode() for command in COMMANDS]
     assert redis.run("COMMAND", "COUNT") == len(names)
-    assert [told[0] for told in redis.run("COMMAND")] == names
+    assert [info[0] for info in redis.run("COMMAND")] == names
     assert list(redis.run("COMMAND", "DOCS")) == names
     assert len(redis.run("COMMAND", "LIST")) == len(EVERY)
     for protocol in (2, 3):
@@ -56,10 +56,10 @@ def test_every_command_is_listed_described_and_documented() -> None:
             assert redis.wire(*request, protocol=protocol)[:1] in b"*%"
 
 
-def test_subcommands_are_told_by_full_name() -> None:
+def test_subcommands_are_looked_up_by_full_name() -> None:
     redis = Harness()
-    (told,) = redis.run("COMMAND", "INFO", "config|get")
-    assert told[0] == b"config|get" and told[1] == -3
+    (info,) = redis.run("COMMAND", "INFO", "config|get")
+    assert info[0] == b"config|get" and info[1] == -3
     assert list(redis.run("COMMAND", "DOCS", "client|list", "nosuch")) == [b"client|list"]
 
 
@@ -91,12 +91,14 @@ def test_getkeys() -> None:
         ("X [NOW] [FORCE]", [("pure-token", "NOW", "optional", []), ("pure-token", "FORCE", "optional", [])]),
     ],
 )
-def test_syntax(line: str, expected: list[tuple[str, str, str, list[str]]]) -> None:
-    found = [(one.type, one.token, " ".join(one.flags), [part.type for part in one.arguments]) for one in parse_syntax(line)]
+def test_syntax_lines_parse_to_argument_trees(line: str, expected: list[tuple[str, str, str, list[str]]]) -> None:
+    found = [
+        (item.type, item.token, " ".join(item.flags), [part.type for part in item.arguments]) for item in parse_syntax(line)
+    ]
     assert found == expected
 
 
 @pytest.mark.parametrize("line", ["X [key", "X <a | b", "X key [key ..."])
-def test_syntax_that_is_not_closed(line: str) -> None:
+def test_unclosed_brackets_in_syntax_are_rejected(line: str) -> None:
     with pytest.raises(ValueError, match="X"):
         parse_syntax(line)

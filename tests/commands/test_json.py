@@ -1,7 +1,6 @@
-"""JSON commands in process: replies in both protocols, errors, events, what replicas are told, keys of the cluster.
+"""JSON commands in process: replies in both protocols, errors, events, propagation and key specs.
 
-No server here has JSON; the judges are the command pages and RedisJSON's published tests, from whose facts these
-tables are made.
+No reference server here has JSON. The expected values come from the command reference and RedisJSON's published tests.
 """
 
 from __future__ import annotations
@@ -24,10 +23,10 @@ DOC = '{"n":1,"f":2.5,"s":"ab","b":true,"z":null,"a":[1,2,3],"o":{"n":4,"a":["x"
 
 @pytest.fixture
 def redis() -> Harness:
-    made = Harness(settings={"enable-debug-command": "yes"})
-    made.run("JSON.SET", "d", "$", DOC)
-    made.run("SET", "string", "x")
-    return made
+    harness = Harness(settings={"enable-debug-command": "yes"})
+    harness.run("JSON.SET", "d", "$", DOC)
+    harness.run("SET", "string", "x")
+    return harness
 
 
 def get_document(redis: Harness, key: str = "d") -> Any:
@@ -286,14 +285,14 @@ ERRORS: list[tuple[str, str]] = [
 
 
 @pytest.mark.parametrize(("request_", "text"), ERRORS, ids=[request for request, _ in ERRORS])
-def test_errors(redis: Harness, request_: str, text: str) -> None:
+def test_errors_change_nothing(redis: Harness, request_: str, text: str) -> None:
     before, changes = get_document(redis), redis.node.dirty
     assert redis.error(*f"JSON.{request_}".split(" ")).startswith(text)
     assert get_document(redis) == before
     assert redis.node.dirty == changes
 
 
-# What is changed ------------------------------------------------------------------------------------------------------
+# Writes ---------------------------------------------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize(
@@ -329,20 +328,20 @@ def test_errors(redis: Harness, request_: str, text: str) -> None:
         ('"a"', 'STRAPPEND "b"', "ab"),
     ],
 )
-def test_changes(redis: Harness, start: str, request_: str, result: Any) -> None:
+def test_writes_produce_the_expected_document(redis: Harness, start: str, request_: str, result: Any) -> None:
     redis.run("JSON.SET", "d", "$", start)
     name, *rest = request_.split(" ")
     redis.run(f"JSON.{name}", "d", *rest)
     assert get_document(redis) == result
 
 
-def test_an_error_undoes_what_was_calculated(redis: Harness) -> None:
+def test_overflow_in_one_match_leaves_all_matches_unchanged(redis: Harness) -> None:
     redis.run("JSON.SET", "d", "$", "[1,9223372036854775807]")
     assert redis.error("JSON.NUMINCRBY", "d", "$[*]", 1) == "ERR numeric overflow"
     assert get_document(redis) == [1, 9223372036854775807]
 
 
-def test_values_put_at_several_places_are_not_shared(redis: Harness) -> None:
+def test_value_written_to_several_locations_is_not_shared(redis: Harness) -> None:
     redis.run("JSON.SET", "d", "$", '{"a":0,"b":0}')
     redis.run("JSON.SET", "d", "$.*", "[]")
     redis.run("JSON.ARRAPPEND", "d", "$.a", "{}")
@@ -360,7 +359,7 @@ def test_mset_is_all_or_nothing(redis: Harness) -> None:
     assert get_document(redis, "new") == {"b": 1}
 
 
-def test_an_expiry_stays(redis: Harness) -> None:
+def test_writes_keep_the_expiry(redis: Harness) -> None:
     redis.run("PEXPIRE", "d", 5000)
     for request in (("JSON.SET", "d", "$", DOC), ("JSON.MSET", "d", "$", DOC), ("JSON.MERGE", "d", "$", "{}")):
         redis.run(*request)
@@ -374,7 +373,7 @@ def test_an_expiry_stays(redis: Harness) -> None:
     assert redis.error("JSON.SET", "d", "$.a", "1") == _ROOT
 
 
-def test_depth(redis: Harness) -> None:
+def test_nesting_depth_is_limited(redis: Harness) -> None:
     for depth in (129, 1000, 1_000_000):
         assert redis.error("JSON.SET", "d", "$", "[" * depth + "]" * depth) == "ERR recursion limit exceeded"
     deep = "[" * 128 + "]" * 128
@@ -396,8 +395,8 @@ def test_depth(redis: Harness) -> None:
     redis.run("JSON.RESP", "deep")
 
 
-def test_a_path_does_not_multiply_without_end(redis: Harness) -> None:
-    """Copies of a value, and spaces between values, are bounded: a request of a megabyte cannot ask for a terabyte."""
+def test_output_and_copy_sizes_are_limited(redis: Harness) -> None:
+    """Copies of a value and formatting whitespace are bounded, so a megabyte request cannot allocate a terabyte."""
     redis.run("JSON.SET", "d", "$", [[] for _ in range(5000)])
     text = '"' + "x" * 200_000 + '"'
     for request in (
@@ -438,7 +437,7 @@ def test_a_path_does_not_multiply_without_end(redis: Harness) -> None:
         *[(request, "") for request in ("GET d", "TYPE d", "ARRINDEX d $.a 1", "OBJKEYS d", "RESP d")],
     ],
 )
-def test_events_and_what_replicas_are_told(redis: Harness, request_: str, told: str) -> None:
+def test_writes_emit_events_and_are_propagated(redis: Harness, request_: str, told: str) -> None:
     replicas = PropagationRecorder(redis)
     seen = record_events(redis)
     request = f"JSON.{request_}".encode().split(b" ")
@@ -446,19 +445,21 @@ def test_events_and_what_replicas_are_told(redis: Harness, request_: str, told: 
     assert seen == ([(f"json.{told}", b"d")] if told else [])
 
 
-def test_replicas_are_not_told_of_formats(redis: Harness) -> None:
+def test_format_option_is_not_propagated(redis: Harness) -> None:
     redis.run("HELLO", 3)
-    told = PropagationRecorder(redis)
-    assert told.capture(b"JSON.ARRPOP", b"d", b"FORMAT", b"EXPAND", b"$.a", b"0") == [[b"JSON.ARRPOP", b"d", b"$.a", b"0"]]
-    assert told.capture(b"JSON.NUMINCRBY", b"d", b".s", b"1") == []
+    propagated = PropagationRecorder(redis)
+    assert propagated.capture(b"JSON.ARRPOP", b"d", b"FORMAT", b"EXPAND", b"$.a", b"0") == [
+        [b"JSON.ARRPOP", b"d", b"$.a", b"0"]
+    ]
+    assert propagated.capture(b"JSON.NUMINCRBY", b"d", b".s", b"1") == []
 
 
-def test_notifications_are_of_the_class_of_modules(redis: Harness) -> None:
+def test_notifications_use_the_module_class(redis: Harness) -> None:
     redis.run("CONFIG", "SET", "notify-keyspace-events", "Ed")
-    heard: list[tuple[str, bytes]] = []
-    redis.node.notifications.on_key_changed = lambda database, event, key: heard.append((event, key))  # type: ignore[method-assign]
+    received: list[tuple[str, bytes]] = []
+    redis.node.notifications.on_key_changed = lambda database, event, key: received.append((event, key))  # type: ignore[method-assign]
     redis.run("JSON.SET", "d", "$.n", 2)
-    assert ("json.set", b"d") in heard
+    assert ("json.set", b"d") in received
 
 
 # Other commands -------------------------------------------------------------------------------------------------------
@@ -485,7 +486,7 @@ def test_generic_commands(redis: Harness) -> None:
     assert redis.run("UNLINK", "d", "c", "q") == 3
 
 
-def test_keys(redis: Harness) -> None:
+def test_commands_declare_their_keys(redis: Harness) -> None:
     for request, keys in [
         ("JSON.MSET a $ 1 b $ 2", [b"a", b"b"]),
         ("JSON.MGET a b $", [b"a", b"b"]),
@@ -501,7 +502,7 @@ def test_keys(redis: Harness) -> None:
     assert cluster.run("JSON.DEBUG", "HELP")[0].startswith(b"MEMORY")
 
 
-def test_facts(redis: Harness) -> None:
+def test_command_info_metadata(redis: Harness) -> None:
     facts = {one[0]: one for one in redis.run("COMMAND", "INFO", "JSON.SET", "JSON.MGET", "JSON.MSET")}
     assert facts[b"json.set"][1:6] == [-4, ["write", "denyoom"], 1, 1, 1]
     assert facts[b"json.mget"][3:6] == [1, -2, 1]
@@ -511,7 +512,7 @@ def test_facts(redis: Harness) -> None:
     assert documented[b"group"] == b"module"
 
 
-def test_a_node_without_documents_loads_nothing_for_them() -> None:
+def test_json_libraries_are_imported_only_on_first_use() -> None:
     script = (
         "import sys; from tests.commands.harness import Harness; node = Harness(); node.run('SET', 'a', 'b')\n"
         "libraries = {'orjson', 're2', 'hashslot.node.types.json_path_syntax'}\n"
@@ -522,7 +523,7 @@ def test_a_node_without_documents_loads_nothing_for_them() -> None:
     subprocess.run([sys.executable, "-c", script], check=True, cwd=ROOT, timeout=60)
 
 
-def test_a_regular_expression_says_what_to_install(redis: Harness, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_regex_filter_without_re2_says_what_to_install(redis: Harness, monkeypatch: pytest.MonkeyPatch) -> None:
     redis.run("JSON.SET", "d", "$", '["x"]')
     monkeypatch.setitem(sys.modules, "re2", None)
     for request in ("JSON.GET d", "JSON.MGET d"):
@@ -535,7 +536,7 @@ def test_a_regular_expression_says_what_to_install(redis: Harness, monkeypatch: 
     ("name", "kept"),
     [("FP64", "3.14159265"), ("FP32", "3.1415927"), ("fp16", "3.14"), ("BF16", "3.14")],
 )
-def test_arrays_of_numbers_may_be_kept_as_narrower_floats(name: str, kept: str) -> None:
+def test_fpha_rounds_numeric_arrays_to_narrower_floats(name: str, kept: str) -> None:
     redis = Harness()
     redis.run("JSON.SET", "d", "$", '{"a":[[1,3.14159265,4e3],[1,"x"]],"n":3.14159265}', "FPHA", name)
     expected = f'{{"a":[[1.0,{kept},4000.0],[1,"x"]],"n":3.14159265}}'

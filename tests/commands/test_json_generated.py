@@ -1,4 +1,4 @@
-"""Generated sequences of JSON commands: whatever is sent, a node answers, and replicas and payloads hold the same."""
+"""Random sequences of JSON commands: the node always replies, and replicas and DUMP payloads hold the same data."""
 
 from __future__ import annotations
 
@@ -51,19 +51,19 @@ def generate_request(rng: random.Random) -> list[bytes]:
 
 
 @pytest.mark.parametrize("number", range(10))
-def test_replicas_and_payloads_hold_the_same(number: int) -> None:
+def test_replicas_and_payloads_match_the_primary(number: int) -> None:
     rng = random.Random(_SEED + number)
     print(f"seed {_SEED + number}")
     primary, replica = Harness(settings={"enable-debug-command": "yes"}), Harness(seed=2)
     primary.run("SET", "string", "x")
     replica.run("SET", "string", "x")
     primary.run("HELLO", 2 + number % 2)
-    told = PropagationRecorder(primary)
+    propagated = PropagationRecorder(primary)
     written = 0
     for step in range(_STEPS):
         request = generate_request(rng) if step % 8 else [b"JSON.SET", b"j", b"$", _RICH]
         before = primary.run("DEBUG", "DIGEST-VALUE", "j", "k")
-        commands = told.capture(*request)
+        commands = propagated.capture(*request)
         written += bool(commands)
         if not commands:
             assert primary.run("DEBUG", "DIGEST-VALUE", "j", "k") == before, request
@@ -79,7 +79,7 @@ def test_replicas_and_payloads_hold_the_same(number: int) -> None:
     assert written > _STEPS // 10
 
 
-def test_every_answer_can_be_sent() -> None:
+def test_every_reply_can_be_encoded() -> None:
     rng = random.Random(_SEED)
     redis = Harness()
     redis.run("HELLO", 3)

@@ -1,4 +1,4 @@
-"""LATENCY: what held the node up, and how long commands take."""
+"""LATENCY: latency events and per-command histograms."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ MONITORED = {"latency-monitor-threshold": "10"}
 NOW_S = START_MS // 1000
 
 
-def test_events_from_the_threshold_on_one_a_second() -> None:
+def test_events_at_or_above_the_threshold_are_sampled_once_per_second() -> None:
     redis = Harness(settings=MONITORED)
     for ms in (9, 10, 30, 20):
         redis.node.latency.record("command", ms)
@@ -39,7 +39,7 @@ def test_slow_commands_are_events() -> None:
     assert redis.run("LATENCY", "LATEST") == [[b"command", NOW_S, 4, 4], [b"fast-command", NOW_S, 4, 4]]
 
 
-def test_a_graph_and_a_report() -> None:
+def test_graph_and_doctor_describe_the_samples() -> None:
     redis = Harness(settings=MONITORED)
     assert redis.error("LATENCY", "GRAPH", "command") == "ERR No samples available for event 'command'"
     assert "10 ms" in redis.run("LATENCY", "DOCTOR").text.decode()
@@ -55,27 +55,27 @@ def test_a_graph_and_a_report() -> None:
     assert "latency-monitor-threshold" in redis.run("LATENCY", "DOCTOR").text.decode()
 
 
-def test_each_time_is_counted_where_it_belongs() -> None:
-    """Beside a sorted list of the same times."""
-    draw = random.Random(5)
-    spans = LatencyHistogram()
-    times = sorted(int(2 ** draw.uniform(0, 38)) for _ in range(3000))
+def test_histogram_counts_each_duration_in_the_right_bucket() -> None:
+    """Compared with a sorted list of the same durations."""
+    rng = random.Random(5)
+    histogram = LatencyHistogram()
+    times = sorted(int(2 ** rng.uniform(0, 38)) for _ in range(3000))
     for ns in times:
-        spans.add(ns)
-    assert spans.total == len(times)
+        histogram.add(ns)
+    assert histogram.total == len(times)
     for percent in (0, 1, 50, 90, 99, 99.9, 100):
-        (told,) = spans.compute_percentiles([percent])
+        (propagated,) = histogram.compute_percentiles([percent])
         exact = min(times[max(1, int(percent / 100 * len(times) + 0.5)) - 1], (1 << 36) - 1)
-        assert exact <= told <= exact * 1.04 + 1
-    levels = spans.compute_cumulative_counts()
+        assert exact <= propagated <= exact * 1.04 + 1
+    levels = histogram.compute_cumulative_counts()
     assert list(levels)[:12] == [1, 2, 4, 8, 16, 33, 66, 132, 264, 528, 1056, 2113]
     assert all(count == sum(ns < 1024 << at for ns in times) for at, count in enumerate(list(levels.values())[:25]))
     assert max(levels.values()) == len(times)
-    spans.clear()
-    assert spans.total == 0 and spans.compute_percentiles([50]) == [] and spans.compute_cumulative_counts() == {}
+    histogram.clear()
+    assert histogram.total == 0 and histogram.compute_percentiles([50]) == [] and histogram.compute_cumulative_counts() == {}
 
 
-def test_what_commands_take() -> None:
+def test_command_latencies_are_reported() -> None:
     redis = Harness()
     redis.run("CONFIG", "RESETSTAT")
     for _ in range(4):
@@ -86,8 +86,8 @@ def test_what_commands_take() -> None:
         b"get": {b"calls": 4, b"histogram_usec": {8: 4}},
         b"client|id": {b"calls": 1, b"histogram_usec": {8: 1}},
     }
-    told = redis.run("INFO", "latencystats").text.decode()
-    assert "latency_percentiles_usec_get:p50=5.119,p99=5.119,p99.9=5.119\r\n" in told
+    propagated = redis.run("INFO", "latencystats").text.decode()
+    assert "latency_percentiles_usec_get:p50=5.119,p99=5.119,p99.9=5.119\r\n" in propagated
     redis.run("CONFIG", "SET", "latency-tracking-info-percentiles", "0 99.99")
     assert "_get:p0=5.119,p99.99=5.119\r\n" in redis.run("INFO", "latencystats").text.decode()
     redis.run("CONFIG", "SET", "latency-tracking", "no")
@@ -95,18 +95,18 @@ def test_what_commands_take() -> None:
 
 
 @pytest.mark.real
-def test_beside_redis_server(tmp_path: Path) -> None:
-    def found(kind: str) -> Any:
+def test_replies_match_redis_server(tmp_path: Path) -> None:
+    def observe(kind: str) -> Any:
         with start(kind, tmp_path, "--enable-debug-command", "yes") as server, server.connect(protocol=3) as client:
-            ask = client.execute_command
-            before = [ask("LATENCY", "LATEST"), ask("LATENCY", "HISTOGRAM", "set"), ask("LATENCY", "RESET", "x")]
+            execute = client.execute_command
+            before = [execute("LATENCY", "LATEST"), execute("LATENCY", "HISTOGRAM", "set"), execute("LATENCY", "RESET", "x")]
             client.config_set("latency-monitor-threshold", 50)
-            ask("DEBUG", "SLEEP", "0.06")
-            ((event, _, last, worst),) = ask("LATENCY", "LATEST")
-            times = ask("LATENCY", "HISTOGRAM", "debug")[b"debug"]
+            execute("DEBUG", "SLEEP", "0.06")
+            ((event, _, last, worst),) = execute("LATENCY", "LATEST")
+            times = execute("LATENCY", "HISTOGRAM", "debug")[b"debug"]
             assert 60 <= last <= worst and set(times) == {b"calls", b"histogram_usec"}
-            shape = ask("LATENCY", "GRAPH", "command").splitlines()[2:]
+            shape = execute("LATENCY", "GRAPH", "command").splitlines()[2:]
             counts = list(times[b"histogram_usec"].values())
-            return [before, event, times[b"calls"], counts, shape[:5], ask("LATENCY", "RESET")]
+            return [before, event, times[b"calls"], counts, shape[:5], execute("LATENCY", "RESET")]
 
-    assert found("hashslot") == found("redis8")
+    assert observe("hashslot") == observe("redis8")

@@ -1,4 +1,4 @@
-"""Freeing piece by piece: everything goes, in slices of the size asked for, and nothing that somebody still holds."""
+"""Lazy freeing: everything is freed, in slices of the requested size, except objects that are still referenced."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ SIZE = 20_000
 
 
 class FreeCountingBytes(bytes):
-    """Bytes that say when they are freed."""
+    """Bytes that count how many instances have been freed."""
 
     freed = 0
 
@@ -30,10 +30,10 @@ class FreeCountingBytes(bytes):
 
 def make_large_hash() -> Hash:
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(field_tables, "_table_class", dict)  # its texts are objects, as in plain Python
-        made = Hash({FreeCountingBytes(b"%d" % at): b"v%d" % at for at in range(SIZE)})
-    made.sample_fields(1, random.Random(1))  # with an urn beside its fields
-    return made
+        patch.setattr(field_tables, "_table_class", dict)  # Its strings are Python objects, as in the Python engine.
+        value = Hash({FreeCountingBytes(b"%d" % at): b"v%d" % at for at in range(SIZE)})
+    value.sample_fields(1, random.Random(1))  # Builds a sampling index next to its fields.
+    return value
 
 
 def make_large_set() -> Set:
@@ -45,15 +45,15 @@ def make_large_zset() -> ZSet:
 
 
 @pytest.mark.parametrize("make", [make_large_hash, make_large_set, make_large_zset])
-def test_all_of_a_value_is_freed_in_slices(make: Any) -> None:
+def test_whole_value_is_freed_in_slices(make: Any) -> None:
     value = make()
     FreeCountingBytes.freed = 0
-    remains = LazyFreeQueue()
-    remains.add([value])
+    queue = LazyFreeQueue()
+    queue.add([value])
     del value
     slices = before = 0
-    while remains:
-        remains.free(1000)
+    while queue:
+        queue.free(1000)
         slices += 1
         assert FreeCountingBytes.freed - before <= 2 * 1000, "a slice frees about as much as it was asked to"
         before = FreeCountingBytes.freed
@@ -62,14 +62,14 @@ def test_all_of_a_value_is_freed_in_slices(make: Any) -> None:
 
 
 @pytest.mark.parametrize("make", [make_large_hash, make_large_set, make_large_zset])
-def test_what_somebody_holds_stays_whole(make: Any) -> None:
+def test_contents_that_are_still_referenced_stay_intact(make: Any) -> None:
     value = make()
     held = value.as_mapping()
-    remains = LazyFreeQueue()
-    remains.add([value])
+    queue = LazyFreeQueue()
+    queue.add([value])
     del value
-    while remains:
-        remains.free(1000)
+    while queue:
+        queue.free(1000)
     assert len(held) == SIZE
     walker = iter(held)
     assert next(walker) == b"0"
@@ -77,38 +77,38 @@ def test_what_somebody_holds_stays_whole(make: Any) -> None:
 
 def test_a_table_of_the_native_engine_is_freed_in_slices() -> None:
     core = pytest.importorskip("hashslot.node.engine.native.core", reason="the native engine is not compiled here")
-    remains = LazyFreeQueue()
+    queue = LazyFreeQueue()
     value = Hash(core.FieldTable({b"%d" % at: b"" for at in range(SIZE)}))
     held = value.as_mapping()
-    remains.add([value])
+    queue.add([value])
     del value
-    while remains:
-        remains.free(1000)
+    while queue:
+        queue.free(1000)
     assert len(held) == SIZE and held[b"5"] == b"", "somebody holds it"
-    remains.add([Hash(held)])
+    queue.add([Hash(held)])
     del held
     slices = 0
-    while remains:
-        remains.free(1000)
+    while queue:
+        queue.free(1000)
         slices += 1
     assert slices >= SIZE // 1000
 
 
-def test_a_value_that_is_held_is_not_touched() -> None:
+def test_value_that_is_still_referenced_stays_intact() -> None:
     value = make_large_hash()
-    remains = LazyFreeQueue()
-    remains.add([value])
-    while remains:
-        remains.free(10)
+    queue = LazyFreeQueue()
+    queue.add([value])
+    while queue:
+        queue.free(10)
     assert len(value) == SIZE
     assert value.get(b"5") == b"v5"
 
 
 @pytest.mark.parametrize("clustered", [False, True])
-def test_keys_of_a_database_go_with_what_they_hold(clustered: bool, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_flushed_keys_are_freed_with_their_values(clustered: bool, monkeypatch: pytest.MonkeyPatch) -> None:
     redis = Harness(clustered=clustered)
-    remains = LazyFreeQueue()
-    monkeypatch.setattr(redis.io, "free_later", remains.add)
+    queue = LazyFreeQueue()
+    monkeypatch.setattr(redis.io, "free_later", queue.add)
     for at in range(50):
         redis.run("HSET", f"h{at}", *[word for n in range(at * 30 + 1) for word in (f"f{n}", n)])
         redis.run("RPUSH", f"l{at}", *range(at * 30 + 1))
@@ -116,8 +116,8 @@ def test_keys_of_a_database_go_with_what_they_hold(clustered: bool, monkeypatch:
         redis.run("JSON.SET", f"j{at}", "$", '{"a": [[1, 2, {"b": []}]]}')
     redis.run("FLUSHALL", "ASYNC")
     rounds = 0
-    while remains:
-        remains.free(500)
+    while queue:
+        queue.free(500)
         rounds += 1
     assert rounds > 50
     gc.collect()
@@ -125,7 +125,7 @@ def test_keys_of_a_database_go_with_what_they_hold(clustered: bool, monkeypatch:
 
 
 @pytest.mark.parametrize("way", ["DEL", "UNLINK", "expiry", "RENAME"])
-def test_long_values_are_left_to_the_process(way: str) -> None:
+def test_large_values_are_freed_lazily(way: str) -> None:
     redis = Harness()
     redis.run("SADD", "s", *range(LAZY_FREE_THRESHOLD + 1))
     redis.run("SADD", "few", 1, 2)
@@ -142,7 +142,7 @@ def test_long_values_are_left_to_the_process(way: str) -> None:
     assert redis.io.calls == [("free_later", LAZY_FREE_THRESHOLD + 1)]
 
 
-def test_what_takes_long() -> None:
+def test_only_collections_with_many_elements_are_slow_to_free() -> None:
     assert not is_slow_to_free(b"x" * 100_000)
     assert not is_slow_to_free(Hash({b"%d" % at: b"" for at in range(LAZY_FREE_THRESHOLD)}))
     assert is_slow_to_free(Hash({b"%d" % at: b"" for at in range(LAZY_FREE_THRESHOLD + 1)}))

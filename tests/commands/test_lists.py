@@ -1,4 +1,4 @@
-"""List commands in process: what observers and replicas are told, expiry, keys that must be in one slot."""
+"""List commands in process: keyspace events, propagation, expiry and cross-slot checks."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ def redis() -> Harness:
         (("LRANGE", "l", 0, -1), [], 0),
     ],
 )
-def test_observers_are_told(
+def test_writes_emit_events_and_count_changes(
     redis: Harness, request_: tuple[object, ...], told: list[tuple[str, bytes]], changes: int
 ) -> None:
     redis.run("RPUSH", "l", "a", "b", "a")
@@ -56,14 +56,14 @@ def test_observers_are_told(
     assert redis.node.dirty - before == changes
 
 
-def test_nothing_trimmed_is_not_told_to_replicas(redis: Harness) -> None:
-    told = PropagationRecorder(redis)
-    told.capture(b"RPUSH", b"l", b"a", b"b")
-    assert told.capture(b"LTRIM", b"l", b"0", b"-1") == []
-    assert told.capture(b"LTRIM", b"l", b"0", b"0") == [[b"LTRIM", b"l", b"0", b"0"]]
+def test_ltrim_that_removes_nothing_is_not_propagated(redis: Harness) -> None:
+    propagated = PropagationRecorder(redis)
+    propagated.capture(b"RPUSH", b"l", b"a", b"b")
+    assert propagated.capture(b"LTRIM", b"l", b"0", b"-1") == []
+    assert propagated.capture(b"LTRIM", b"l", b"0", b"0") == [[b"LTRIM", b"l", b"0", b"0"]]
 
 
-def test_an_empty_list_takes_its_expiry_with_it(redis: Harness) -> None:
+def test_emptied_list_loses_its_expiry(redis: Harness) -> None:
     for request in (("LPOP", "l"), ("LTRIM", "l", 1, 0), ("LREM", "l", 0, "a"), ("LMOVE", "l", "m", "LEFT", "LEFT")):
         redis.run("RPUSH", "l", "a")
         redis.node.databases[0].expires[b"l"] = START_MS + 500
@@ -81,7 +81,7 @@ def test_rotating_a_list_keeps_its_expiry(redis: Harness) -> None:
     assert redis.run("PTTL", "l") == 500
 
 
-def test_an_expired_list_is_none(redis: Harness) -> None:
+def test_expired_list_is_treated_as_absent(redis: Harness) -> None:
     redis.run("RPUSH", "l", "a")
     redis.run("PEXPIRE", "l", 10)
     redis.advance(11)
@@ -90,14 +90,14 @@ def test_an_expired_list_is_none(redis: Harness) -> None:
     assert redis.run("LRANGE", "l", 0, -1) == [b"b"]
 
 
-def test_a_wrong_destination_leaves_the_source(redis: Harness) -> None:
+def test_wrong_type_destination_leaves_the_source_unchanged(redis: Harness) -> None:
     redis.run("RPUSH", "l", "a")
     redis.run("SET", "s", "v")
     assert redis.error("LMOVE", "l", "s", "LEFT", "LEFT").startswith("WRONGTYPE")
     assert redis.run("LRANGE", "l", 0, -1) == [b"a"]
 
 
-def test_keys_of_lmpop() -> None:
+def test_multi_key_commands_declare_their_keys() -> None:
     redis = Harness(clustered=True)
     assert redis.run("COMMAND", "GETKEYS", "LMPOP", 2, "a", "b", "LEFT") == [b"a", b"b"]
     assert redis.run("COMMAND", "GETKEYS", "LMOVE", "a", "b", "LEFT", "LEFT") == [b"a", b"b"]
@@ -126,7 +126,7 @@ def test_a_million_elements_are_pushed_moved_and_popped_at_the_ends(redis: Harne
     assert redis.run("LLEN", "l") == 1_000_000 - 2000
 
 
-def test_copies_are_apart(redis: Harness) -> None:
+def test_copies_are_independent(redis: Harness) -> None:
     for size in (3, 3000):
         redis.run("DEL", "l")
         redis.run("RPUSH", "l", *range(size))

@@ -1,4 +1,4 @@
-"""CLIENT MAINT_NOTIFICATIONS: what clients are told of slots, and of a server's place, before and after they move."""
+"""CLIENT MAINT_NOTIFICATIONS: the push messages that clients get before and after slot moves and failovers."""
 
 from __future__ import annotations
 
@@ -21,31 +21,31 @@ A, B, C = (NodeId(letter * 40) for letter in "abc")
 
 
 def connect_listener(redis: Harness, *options: str) -> PushClient:
-    """A client that wants to hear."""
-    ear = PushClient(redis, 3)
-    assert ear.run("CLIENT", "MAINT_NOTIFICATIONS", "ON", *options) == "OK"
-    return ear
+    """Return a new client that has enabled maintenance notifications."""
+    subscriber = PushClient(redis, 3)
+    assert subscriber.run("CLIENT", "MAINT_NOTIFICATIONS", "ON", *options) == "OK"
+    return subscriber
 
 
 def _simplify_message(value: Any) -> Any:
-    """A message as lists, bytes and None."""
+    """Convert a parsed message to lists, bytes and None."""
     if isinstance(value, ReplyTree):
         return None if value.kind == "_" else _simplify_message(value.value)
     return [_simplify_message(item) for item in value] if isinstance(value, list) else value
 
 
-def read_notifications(ear: PushClient) -> list[list[Any]]:
-    """Messages without their numbers, which have to grow."""
-    messages: Any = [_simplify_message(message) for message in ear.read_messages()]
+def read_notifications(subscriber: PushClient) -> list[list[Any]]:
+    """Return the client's new messages without their sequence numbers, after checking that those increase."""
+    messages: Any = [_simplify_message(message) for message in subscriber.read_messages()]
     numbers = [int(message[1]) for message in messages]
     assert numbers == sorted(set(numbers))
     return [[message[0], *message[2:]] for message in messages]
 
 
-# When ------------------------------------------------------------------------------------------------------------------
+# Timing ---------------------------------------------------------------------------------------------------------------
 
 
-def test_a_move_is_told_before_and_after() -> None:
+def test_slot_move_is_announced_before_and_after() -> None:
     slots = SlotMoveTracker({A: 0b1111, B: 0})
     assert slots.poll({A: 0b1111, B: 0}, 0, [A], 0) == []
     assert slots.poll({A: 0b1111, B: 0}, 0b11, [A], 5) == [SlotsMigrating(0b11)]
@@ -54,18 +54,18 @@ def test_a_move_is_told_before_and_after() -> None:
     assert slots.poll({A: 0b1000, B: 0b111}, 0, [A], 7 + SETTLE_MS) == [SlotsMigrated(((A, B, 0b111),))]
 
 
-def test_many_moves_are_told_once_a_second() -> None:
+def test_many_moves_are_announced_once_per_second() -> None:
     """Four slots leave one after the other, as by `redis-cli --cluster reshard`."""
-    slots, told = SlotMoveTracker({A: 0b1111, C: 0b10000}), []
+    slots, notices = SlotMoveTracker({A: 0b1111, C: 0b10000}), []
     for now_ms in range(0, 2000, 10):
         left = 0b1111 >> min(now_ms // 100, 4) << min(now_ms // 100, 4)
-        told += [(now_ms, one) for one in slots.poll({A: left, C: 0b11111 & ~left}, left & -left, [A], now_ms)]
-    assert told == [
+        notices += [(now_ms, one) for one in slots.poll({A: left, C: 0b11111 & ~left}, left & -left, [A], now_ms)]
+    assert notices == [
         (0, SlotsMigrating(1)), (300, SlotsMigrated(((A, C, 1),))), (300, SlotsMigrating(0b1110)), (1300, SlotsMigrated(((A, C, 0b1110),))),
     ]  # fmt: skip
 
 
-def test_slots_that_stay_or_come_back() -> None:
+def test_cancelled_move_is_announced_as_moving_nothing() -> None:
     slots = SlotMoveTracker({A: 0b11})
     assert slots.poll({A: 0b11}, 1, [A], 0) == [SlotsMigrating(1)]
     assert slots.poll({A: 0b11}, 0, [A], 1) == [SlotsMigrated(())]
@@ -74,7 +74,7 @@ def test_slots_that_stay_or_come_back() -> None:
     assert slots.poll({A: 0b11}, 0, [A], BATCH_INTERVAL_MS + 1) == [SlotsMigrated(())]
 
 
-def test_moves_between_others_concern_nobody_here() -> None:
+def test_moves_between_other_nodes_are_not_announced() -> None:
     slots = SlotMoveTracker({A: 1, B: 2})
     assert slots.poll({A: 1, C: 2}, 0, [A], 0) == slots.poll({A: 1, C: 2}, 0, [A], SETTLE_MS) == []
     assert slots.poll({A: 1, B: 2}, 0, [A, C], 300) == [SlotsMigrating(2)]
@@ -85,7 +85,7 @@ def test_moves_between_others_concern_nobody_here() -> None:
 
 
 def add_other_primary(redis: Harness) -> Member:
-    """Another primary of the cluster."""
+    """Add another primary to the cluster and return it."""
     cluster = redis.node.cluster
     assert cluster is not None
     member = Member(B, Address("127.0.0.2", 7001, 17001), PRIMARY, redis.node.now_ms)
@@ -93,11 +93,11 @@ def add_other_primary(redis: Harness) -> Member:
     return member
 
 
-def test_clients_hear_of_slots_with_the_addresses_that_they_know() -> None:
+def test_slot_notifications_use_each_clients_endpoint_type() -> None:
     redis = Harness(cluster=make_single_node_cluster())
     cluster = redis.node.cluster
     assert cluster is not None
-    other, ears = (
+    other, subscribers = (
         add_other_primary(redis),
         [connect_listener(redis), connect_listener(redis, "moving-endpoint-type", "internal-ip")],
     )
@@ -109,14 +109,14 @@ def test_clients_hear_of_slots_with_the_addresses_that_they_know() -> None:
     redis.node.on_slots_changed()
     redis.advance(SETTLE_MS)
     redis.node.maint_notifications.poll()
-    for ear in ears:
-        assert read_notifications(ear) == [
+    for subscriber in subscribers:
+        assert read_notifications(subscriber) == [
             [b"SMIGRATING", b"5-6"], [b"SMIGRATED", [[b"127.0.0.1:7000", b"127.0.0.2:7001", b"5-6,9"]]],
         ]  # fmt: skip
     assert silent.read_messages() == []
 
 
-def test_who_comes_late_hears_what_has_begun() -> None:
+def test_late_subscriber_is_notified_of_maintenance_in_progress() -> None:
     redis = Harness(cluster=make_single_node_cluster())
     add_other_primary(redis)
     first = connect_listener(redis)
@@ -130,7 +130,7 @@ def test_who_comes_late_hears_what_has_begun() -> None:
     assert read_notifications(first) == read_notifications(late) == [[b"SMIGRATED", []]]
 
 
-# Without one -----------------------------------------------------------------------------------------------------------
+# Standalone -----------------------------------------------------------------------------------------------------------
 
 
 def test_a_failover_by_command_sends_clients_to_the_new_primary() -> None:
@@ -142,14 +142,14 @@ def test_a_failover_by_command_sends_clients_to_the_new_primary() -> None:
     redis.node.replication.follow("127.0.0.3", 6380)
     redis.node.pause_for_failover(0)
     redis.node.maint_notifications.poll()
-    told = [[b"FAILING_OVER", b"1", shards], [b"FAILED_OVER", shards]]
-    assert read_notifications(named) == [*told, [b"MOVING", b"30", b"127.0.0.3:6380"]]
-    assert read_notifications(unnamed) == [*told, [b"MOVING", b"30", b""]]
+    notices = [[b"FAILING_OVER", b"1", shards], [b"FAILED_OVER", shards]]
+    assert read_notifications(named) == [*notices, [b"MOVING", b"30", b"127.0.0.3:6380"]]
+    assert read_notifications(unnamed) == [*notices, [b"MOVING", b"30", b""]]
 
 
-def test_data_that_gives_way_to_a_new_primarys() -> None:
+def test_replica_notifies_clients_when_a_new_primary_replaces_its_data() -> None:
     redis = Harness()
-    ear = connect_listener(redis)
+    subscriber = connect_listener(redis)
     redis.node.replication.follow("127.0.0.3", 6380)
     following = redis.node.replication.replica_side
     assert following is not None
@@ -157,14 +157,14 @@ def test_data_that_gives_way_to_a_new_primarys() -> None:
     for state in ("sync", "connected"):
         following.state = state
         redis.node.maint_notifications.poll()
-    assert read_notifications(ear) == [[b"MIGRATING", b"1", shards], [b"MIGRATED", shards]]
+    assert read_notifications(subscriber) == [[b"MIGRATING", b"1", shards], [b"MIGRATED", shards]]
 
 
-def test_redis_py_understands_each_message() -> None:
-    """Its own functions read them, as from a connection."""
+def test_redis_py_parses_each_message() -> None:
+    """The messages go through redis-py's own parsers, as they would on a connection."""
     alone, clustered = Harness(), Harness(cluster=make_single_node_cluster())
-    other, told = add_other_primary(clustered), []
-    ears = [connect_listener(alone, "moving-endpoint-type", "internal-ip"), connect_listener(clustered)]
+    other, notices = add_other_primary(clustered), []
+    subscribers = [connect_listener(alone, "moving-endpoint-type", "internal-ip"), connect_listener(clustered)]
     for redis in (alone, clustered):
         redis.node.pause_for_failover(redis.node.now_ms + 1000)
     alone.node.replication.follow("127.0.0.3", 6380)
@@ -177,23 +177,23 @@ def test_redis_py_understands_each_message() -> None:
             redis.node.maint_notifications.poll()
             redis.advance(SETTLE_MS)
             redis.node.maint_notifications.poll()
-    for ear in ears:
+    for subscriber in subscribers:
         reader = hiredis.Reader()
-        reader.feed(b"".join(ear.sent))
+        reader.feed(b"".join(subscriber.sent))
         while (message := reader.gets()) is not False:
             name = message[0].decode()
             kind, read = MSG_TYPE_TO_MAINT_NOTIFICATION_PARSER_MAPPING[name]
             started = name in ("MIGRATING", "MIGRATED", "FAILING_OVER", "FAILED_OVER")
-            told.append(read(message, kind) if started else read(message))
-            assert type(told[-1]) is kind and hash(told[-1]) and told[-1].id > 0
-    assert {type(one) for one in told} == {kind for kind, _ in MSG_TYPE_TO_MAINT_NOTIFICATION_PARSER_MAPPING.values()}
-    (moving,) = [one for one in told if isinstance(one, NodeMovingNotification)]
+            notices.append(read(message, kind) if started else read(message))
+            assert type(notices[-1]) is kind and hash(notices[-1]) and notices[-1].id > 0
+    assert {type(one) for one in notices} == {kind for kind, _ in MSG_TYPE_TO_MAINT_NOTIFICATION_PARSER_MAPPING.values()}
+    (moving,) = [one for one in notices if isinstance(one, NodeMovingNotification)]
     assert (moving.new_node_host, moving.new_node_port) == ("127.0.0.3", 6380)
-    (moved,) = [one for one in told if isinstance(one, OSSNodeMigratedNotification) and one.nodes_to_slots_mapping]
+    (moved,) = [one for one in notices if isinstance(one, OSSNodeMigratedNotification) and one.nodes_to_slots_mapping]
     assert moved.nodes_to_slots_mapping == {"127.0.0.1:7000": [{"127.0.0.2:7001": "0-2"}]}
 
 
-def test_who_comes_first_hears_what_goes_on_by_now() -> None:
+def test_first_subscriber_gets_the_current_state() -> None:
     redis = Harness()
     gone = connect_listener(redis)
     redis.node.pause_for_failover(redis.node.now_ms + 1000)
@@ -212,17 +212,17 @@ def test_who_comes_first_hears_what_goes_on_by_now() -> None:
     assert [message[0] for message in read_notifications(late)] == [b"FAILING_OVER"]
 
 
-def test_a_shutdown_that_is_called_off() -> None:
+def test_aborted_shutdown_is_announced() -> None:
     redis = Harness()
-    ear = connect_listener(redis)
+    subscriber = connect_listener(redis)
     redis.node.reply_gate.acknowledged[99] = -1
     redis.run("SHUTDOWN")
     redis.run("SHUTDOWN", "ABORT")
     redis.node.maint_notifications.poll()
-    assert [message[0] for message in read_notifications(ear)] == [b"FAILING_OVER", b"FAILED_OVER"]
+    assert [message[0] for message in read_notifications(subscriber)] == [b"FAILING_OVER", b"FAILED_OVER"]
 
 
-def test_nobody_is_told_who_does_not_want_to_be() -> None:
+def test_clients_that_opted_out_are_not_notified() -> None:
     redis = Harness()
     off, reset, back = connect_listener(redis), connect_listener(redis), connect_listener(redis)
     off.run("CLIENT", "MAINT_NOTIFICATIONS", "OFF")

@@ -1,4 +1,4 @@
-"""MIGRATE in process: the other server is the test, which looks at what was sent and answers as it likes."""
+"""MIGRATE in process. The test plays the target server: it inspects what was sent and chooses the replies."""
 
 from __future__ import annotations
 
@@ -23,29 +23,29 @@ TARGET = ("127.0.0.1", 7001)
 
 
 def migrate(redis: Harness, *args: object, key: object = "k", client: Client | None = None) -> tuple[Deferred, MigrateBatch]:
-    """MIGRATE's reply to come and what it handed to the connection."""
+    """Run MIGRATE, and return its deferred reply and the batch that it handed to the connection."""
     request = [encode_argument(one) for one in ("MIGRATE", *TARGET, key, 0, 500, *args)]
     reply = redis.node.executor.execute(client or redis.client, request)
     assert isinstance(reply, Deferred) and not reply.ready
-    what, shipment = redis.io.calls[-1]
+    what, batch = redis.io.calls[-1]
     assert what == "ship"
-    return reply, cast(MigrateBatch, shipment)
+    return reply, cast(MigrateBatch, batch)
 
 
-def get_sent_requests(shipment: MigrateBatch, selected: int = 0) -> list[list[bytes]]:
-    """All requests that go to the other server."""
-    return RequestParser().feed(b"".join(shipment.encode_requests(selected)))
+def get_sent_requests(batch: MigrateBatch, selected: int = 0) -> list[list[bytes]]:
+    """Return all requests that are sent to the target."""
+    return RequestParser().feed(b"".join(batch.encode_requests(selected)))
 
 
-def finish(shipment: MigrateBatch, *lines: str) -> None:
-    """The other server answers; the last line must be what ends it."""
-    done = [shipment.on_reply(line.encode()) for line in lines]
+def finish(batch: MigrateBatch, *lines: str) -> None:
+    """Deliver `lines` as the target's replies. The last one must complete the batch."""
+    done = [batch.on_reply(line.encode()) for line in lines]
     assert done == [False] * (len(lines) - 1) + [True]
-    shipment.finish()
+    batch.finish()
 
 
 def record_propagation(redis: Harness) -> list[list[bytes]]:
-    """What goes to replicas from here on."""
+    """Return a list that collects the commands propagated to replicas from here on."""
     stream: list[list[bytes]] = []
     redis.node.replication.is_feeding = True
     redis.node.replication.feed = lambda database, args: stream.append(list(args))  # type: ignore[method-assign]
@@ -57,78 +57,78 @@ def redis() -> Harness:
     return Harness()
 
 
-# What travels ---------------------------------------------------------------------------------------------------------
+# What is sent ---------------------------------------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize("clustered", [False, True])
-def test_the_key_goes_when_it_has_arrived(clustered: bool) -> None:
+def test_key_is_deleted_after_the_target_confirms(clustered: bool) -> None:
     redis = Harness(clustered=clustered)
     redis.run("SET", "k", "value", "PX", 7000)
     stream, observer = record_propagation(redis), RecordingObserver()
     redis.node.observers.append(observer)
     redis.advance(1000)
-    reply, shipment = migrate(redis)
-    (restore,) = get_sent_requests(shipment)
+    reply, batch = migrate(redis)
+    (restore,) = get_sent_requests(batch)
     assert restore[:3] == [b"RESTORE-ASKING" if clustered else b"RESTORE", b"k", b"6000"] and len(restore) == 4
     assert payload.restore(restore[3]) == b"value"
     assert redis.run("GET", "k") == b"value" and stream == []
-    finish(shipment, "+OK")
+    finish(batch, "+OK")
     assert reply.ready and reply.value == "OK"
     assert redis.run("EXISTS", "k") == 0
     assert stream == [[b"DEL", b"k"]] and observer.seen == [("del", b"k")]
     assert not redis.node.slow_path_flags and redis.run("MIGRATE", *TARGET, "k", 0, 500) == "NOKEY"
 
 
-def test_options_credentials_and_the_database(redis: Harness) -> None:
+def test_options_credentials_and_database_are_sent(redis: Harness) -> None:
     redis.run("MSET", "a", 1, "b", 2)
-    reply, shipment = migrate(redis, "copy", "REPLACE", "auth2", "me", "keys", "KEYS", "b", "nothing", "a", key="")
-    assert shipment.keys == [b"b", b"a"]
-    requests = get_sent_requests(shipment, selected=-1)  # The database is not known on a new connection.
+    reply, batch = migrate(redis, "copy", "REPLACE", "auth2", "me", "keys", "KEYS", "b", "nothing", "a", key="")
+    assert batch.keys == [b"b", b"a"]
+    requests = get_sent_requests(batch, selected=-1)  # The database is not known on a new connection.
     assert requests[:2] == [[b"AUTH", b"me", b"keys"], [b"SELECT", b"0"]]
     assert [(one[1], one[-1]) for one in requests[2:]] == [(b"b", b"REPLACE"), (b"a", b"REPLACE")]
-    finish(shipment, "+OK", "+OK", "+OK", "+OK")
+    finish(batch, "+OK", "+OK", "+OK", "+OK")
     assert reply.value == "OK" and redis.run("EXISTS", "a", "b") == 2
 
 
-def test_a_big_value_is_written_in_pieces(redis: Harness) -> None:
+def test_large_value_is_written_in_chunks(redis: Harness) -> None:
     names = [f"member:{number}" * 5 for number in range(20_000)]
     redis.run("SADD", "k", *names)
-    _, shipment = migrate(redis)
-    pieces = list(shipment.encode_requests(0))
-    assert pieces.count(b"") > 3, "the loop is not given back"
-    (restore,) = RequestParser().feed(b"".join(pieces))
+    _, batch = migrate(redis)
+    chunks = list(batch.encode_requests(0))
+    assert chunks.count(b"") > 3, "the loop is not given back"
+    (restore,) = RequestParser().feed(b"".join(chunks))
     value: Any = payload.restore(restore[3])
     assert set(value.members()) == {name.encode() for name in names}
 
 
-def test_what_expires_on_the_way_is_not_sent(redis: Harness) -> None:
+def test_key_that_expires_before_its_turn_is_not_sent(redis: Harness) -> None:
     redis.run("SET", "a", "x", "PX", 10)
     redis.run("SET", "b", "x", "PX", 10)
-    reply, shipment = migrate(redis, "KEYS", "a", "b", key="")
-    requests = shipment.encode_requests(0)
+    reply, batch = migrate(redis, "KEYS", "a", "b", key="")
+    requests = batch.encode_requests(0)
     assert b"RESTORE" in next(filter(None, requests))
     redis.advance(20)
     rest = b"".join(requests)
     assert b"RESTORE" not in rest
-    finish(shipment, "+OK")
+    finish(batch, "+OK")
     assert reply.value == "OK" and redis.run("EXISTS", "a", "b") == 0
 
 
-# In which version -----------------------------------------------------------------------------------------------------
+# Payload versions -----------------------------------------------------------------------------------------------------
 
 WRONG = "-ERR DUMP payload version or checksum are wrong"
 BAD = "-ERR Bad data format"
 
 
 def get_payload_versions(requests: list[list[bytes]]) -> dict[bytes, int]:
-    """The RDB version of each key's payload."""
+    """Return the RDB version of each key's payload."""
     return {one[1]: payload.payload_version(one[3]) for one in requests}
 
 
-def get_retried_requests(shipment: MigrateBatch) -> list[list[bytes]]:
-    """What goes to the other server when it has answered."""
-    assert shipment.has_retries and not shipment.is_complete
-    return RequestParser().feed(b"".join(shipment.encode_retries()))
+def get_retried_requests(batch: MigrateBatch) -> list[list[bytes]]:
+    """Return the requests that are sent again after the target has rejected a payload."""
+    assert batch.has_retries and not batch.is_complete
+    return RequestParser().feed(b"".join(batch.encode_retries()))
 
 
 def create_expiring_hash(redis: Harness, key: str) -> None:
@@ -136,42 +136,42 @@ def create_expiring_hash(redis: Harness, key: str) -> None:
     redis.run("HPEXPIRE", key, 10**6, "FIELDS", 1, "f")
 
 
-def test_what_an_older_server_can_not_read_goes_in_an_older_form(redis: Harness) -> None:
+def test_rejected_payload_is_retried_in_an_older_version(redis: Harness) -> None:
     redis.run("SET", "text", "x")
     redis.run("SADD", "k", "a", "b")
-    reply, shipment = migrate(redis, "KEYS", "text", "k", key="")
-    assert get_payload_versions(get_sent_requests(shipment)) == {b"text": 6, b"k": 11}
-    assert [shipment.on_reply(line.encode()) for line in ("+OK", WRONG)] == [False, False]
-    assert shipment.confirmed_keys == [b"text"]
-    (second,) = get_retried_requests(shipment)
+    reply, batch = migrate(redis, "KEYS", "text", "k", key="")
+    assert get_payload_versions(get_sent_requests(batch)) == {b"text": 6, b"k": 11}
+    assert [batch.on_reply(line.encode()) for line in ("+OK", WRONG)] == [False, False]
+    assert batch.confirmed_keys == [b"text"]
+    (second,) = get_retried_requests(batch)
     assert get_payload_versions([second])[b"k"] <= 10 and set(cast(Any, payload.restore(second[3])).members()) == {
         b"a",
         b"b",
     }
-    finish(shipment, "+OK")
+    finish(batch, "+OK")
     assert reply.value == "OK" and redis.run("DBSIZE") == 0
     redis.run("SADD", "next", "a", "b")
     create_expiring_hash(redis, "h")
     _, following = migrate(redis, "KEYS", "next", "h", key="")
-    assert shipment.version == 10
-    found = get_payload_versions(RequestParser().feed(b"".join(following.encode_requests(0, shipment.version))))
+    assert batch.version == 10
+    found = get_payload_versions(RequestParser().feed(b"".join(following.encode_requests(0, batch.version))))
     assert found[b"next"] <= 10 and found[b"h"] == 80, "the deadlines must not be left out"
 
 
 @pytest.mark.parametrize("known", [80, 12])
-def test_fields_that_expire_go_in_the_form_that_the_target_reads(redis: Harness, known: int) -> None:
-    """Valkey 9 reads its own and no other, Redis 7.4 its own."""
+def test_expiring_fields_are_sent_in_a_version_that_the_target_reads(redis: Harness, known: int) -> None:
+    """Valkey 9 and Redis 7.4 each read only their own format."""
     create_expiring_hash(redis, "k")
     deadlines = redis.run("HPEXPIRETIME", "k", "FIELDS", 2, "f", "g")
-    reply, shipment = migrate(redis)
-    requests = get_sent_requests(shipment)
+    reply, batch = migrate(redis)
+    requests = get_sent_requests(batch)
     assert get_payload_versions(requests) == {b"k": 80}
     if known == 12:
-        assert not shipment.on_reply(WRONG.encode())
-        requests = get_retried_requests(shipment)
+        assert not batch.on_reply(WRONG.encode())
+        requests = get_retried_requests(batch)
         assert get_payload_versions(requests) == {b"k": 12}
-    finish(shipment, "+OK")
-    assert reply.value == "OK" and shipment.version == known
+    finish(batch, "+OK")
+    assert reply.value == "OK" and batch.version == known
     assert redis.run("RESTORE", *requests[0][1:]) == "OK"
     assert redis.run("HPEXPIRETIME", "k", "FIELDS", 2, "f", "g") == deadlines
 
@@ -186,7 +186,9 @@ def test_fields_that_expire_go_in_the_form_that_the_target_reads(redis: Harness,
         ("text", [BAD], "it can not read this string"),
     ],
 )
-def test_what_the_target_has_no_form_for_stays(redis: Harness, what: str, answers: list[str], why: str) -> None:
+def test_key_stays_if_the_target_supports_none_of_its_encodings(
+    redis: Harness, what: str, answers: list[str], why: str
+) -> None:
     match what:
         case "fields":
             create_expiring_hash(redis, "k")
@@ -196,34 +198,34 @@ def test_what_the_target_has_no_form_for_stays(redis: Harness, what: str, answer
             redis.run("SADD", "k", "a", "b")
         case _:
             redis.run("SET", "k", "x")
-    reply, shipment = migrate(redis)
-    get_sent_requests(shipment)
+    reply, batch = migrate(redis)
+    get_sent_requests(batch)
     if len(answers) == 2:
-        assert not shipment.on_reply(answers[0].encode())
-        get_retried_requests(shipment)
-    finish(shipment, answers[-1])
+        assert not batch.on_reply(answers[0].encode())
+        get_retried_requests(batch)
+    finish(batch, answers[-1])
     assert reply.value.text == f"ERR Target instance replied with error: {answers[0][1:]} ({why})"
     assert redis.run("EXISTS", "k") == 1 and not redis.node.slow_path_flags
 
 
-def test_a_connection_that_is_lost_before_the_second_form(redis: Harness) -> None:
+def test_connection_loss_before_the_retry_keeps_the_key(redis: Harness) -> None:
     redis.run("SADD", "k", "a", "b")
-    reply, shipment = migrate(redis)
-    get_sent_requests(shipment)
-    assert not shipment.on_reply(WRONG.encode())
-    shipment.fail()
+    reply, batch = migrate(redis)
+    get_sent_requests(batch)
+    assert not batch.on_reply(WRONG.encode())
+    batch.fail()
     assert reply.value.text == "IOERR error or timeout reading to target instance" and redis.run("EXISTS", "k") == 1
 
 
-# What goes wrong ------------------------------------------------------------------------------------------------------
+# Failures -------------------------------------------------------------------------------------------------------------
 
 
-def test_an_error_of_one_key_leaves_that_key_only(redis: Harness) -> None:
+def test_error_for_one_key_keeps_only_that_key(redis: Harness) -> None:
     redis.run("MSET", "a", 1, "b", 2, "c", 3)
     stream = record_propagation(redis)
-    reply, shipment = migrate(redis, "KEYS", "a", "b", "c", key="")
-    get_sent_requests(shipment)
-    finish(shipment, "+OK", "-BUSYKEY Target key name already exists.", "+OK")
+    reply, batch = migrate(redis, "KEYS", "a", "b", "c", key="")
+    get_sent_requests(batch)
+    finish(batch, "+OK", "-BUSYKEY Target key name already exists.", "+OK")
     assert isinstance(reply.value, CommandError)
     assert reply.value.text == "ERR Target instance replied with error: BUSYKEY Target key name already exists."
     assert redis.run("KEYS", "*") == [b"b"] and stream == [[b"DEL", b"a", b"c"]]
@@ -233,49 +235,49 @@ def test_an_error_of_one_key_leaves_that_key_only(redis: Harness) -> None:
 @pytest.mark.parametrize("lines", [["-WRONGPASS no", "+OK", "+OK"], ["+OK", "-ERR DB index is out of range", "+OK"]])
 def test_a_refused_password_or_database_moves_nothing(redis: Harness, lines: list[str]) -> None:
     redis.run("SET", "k", 1)
-    reply, shipment = migrate(redis, "AUTH", "x")
-    get_sent_requests(shipment, selected=-1)
-    finish(shipment, *lines)
+    reply, batch = migrate(redis, "AUTH", "x")
+    get_sent_requests(batch, selected=-1)
+    finish(batch, *lines)
     (refusal,) = [line[1:] for line in lines if line[0] == "-"]
     assert reply.value.text == f"ERR Target instance replied with error: {refusal}"
     assert redis.run("GET", "k") == b"1"
 
 
-def test_a_connection_that_breaks(redis: Harness) -> None:
+def test_connection_failures_are_reported_as_ioerr(redis: Harness) -> None:
     redis.run("MSET", "a", 1, "b", 2)
-    reply, shipment = migrate(redis, "KEYS", "a", "b", key="")
-    shipment.fail(MigrateFailure.CONNECTING)
+    reply, batch = migrate(redis, "KEYS", "a", "b", key="")
+    batch.fail(MigrateFailure.CONNECTING)
     assert reply.value.text == "IOERR error or timeout connecting to the client"
-    reply, shipment = migrate(redis, "KEYS", "a", "b", key="")
-    next(shipment.encode_requests(0))
-    shipment.fail()
+    reply, batch = migrate(redis, "KEYS", "a", "b", key="")
+    next(batch.encode_requests(0))
+    batch.fail()
     assert reply.value.text == "IOERR error or timeout writing to target instance"
     assert redis.run("EXISTS", "a", "b") == 2
-    reply, shipment = migrate(redis, "KEYS", "a", "b", key="")
-    get_sent_requests(shipment)
-    assert not shipment.on_reply(b"+OK")
-    shipment.fail()
+    reply, batch = migrate(redis, "KEYS", "a", "b", key="")
+    get_sent_requests(batch)
+    assert not batch.on_reply(b"+OK")
+    batch.fail()
     assert reply.value.text == "IOERR error or timeout reading to target instance"
     assert redis.run("KEYS", "*") == [b"b"], "what was confirmed has gone"
 
 
 def test_a_node_that_became_a_replica_removes_nothing(redis: Harness) -> None:
     redis.run("SET", "k", 1)
-    reply, shipment = migrate(redis)
-    get_sent_requests(shipment)
+    reply, batch = migrate(redis)
+    get_sent_requests(batch)
     redis.node.set_slow_path_flag(SlowPathFlags.REPLICA, True)
-    finish(shipment, "+OK")
+    finish(batch, "+OK")
     assert reply.value.text.startswith("UNBLOCKED ")
     assert redis.run("GET", "k") == b"1" and not redis.node.slow_path_flags & SlowPathFlags.MIGRATING_KEYS
 
 
-def test_a_client_that_left_meanwhile(redis: Harness) -> None:
+def test_migration_continues_after_the_client_disconnects(redis: Harness) -> None:
     other = redis.connect()
     redis.run("SET", "k", 1)
-    reply, shipment = migrate(redis, client=other)
-    get_sent_requests(shipment)
+    reply, batch = migrate(redis, client=other)
+    get_sent_requests(batch)
     redis.node.remove_client(other)
-    finish(shipment, "+OK")
+    finish(batch, "+OK")
     assert not reply.ready and redis.run("EXISTS", "k") == 0
 
 
@@ -290,11 +292,11 @@ def test_a_client_that_left_meanwhile(redis: Harness) -> None:
         ("a b c 0 0 AUTH2 x", "ERR syntax error"),
     ],
 )
-def test_what_is_no_request(redis: Harness, request_: str, text: str) -> None:
+def test_invalid_requests_are_rejected(redis: Harness, request_: str, text: str) -> None:
     assert redis.error("MIGRATE", *request_.split()) == text
 
 
-def test_not_in_a_transaction(redis: Harness) -> None:
+def test_migrate_is_rejected_in_a_transaction(redis: Harness) -> None:
     redis.run("SET", "k", 1)
     redis.run("MULTI")
     assert redis.run("MIGRATE", *TARGET, "k", 0, 500) == "QUEUED"
@@ -302,11 +304,11 @@ def test_not_in_a_transaction(redis: Harness) -> None:
     assert refused.text.startswith("ERR MIGRATE inside MULTI is not allowed")
 
 
-# Who waits ------------------------------------------------------------------------------------------------------------
+# Requests that wait for a migrating key -------------------------------------------------------------------------------
 
 
 def attempt(redis: Harness, client: Client, line: str) -> object:
-    """A reply, or `waits`."""
+    """Run the request `line` as `client`, and return its reply or "waits"."""
     try:
         return redis.node.executor.execute(client, [word.encode() for word in line.split()])
     except Postponed:
@@ -327,14 +329,14 @@ def attempt(redis: Harness, client: Client, line: str) -> object:
         "GETDEL k",
     ],
 )
-def test_who_may_change_a_key_in_transit_waits(redis: Harness, line: str) -> None:
+def test_write_to_a_migrating_key_waits(redis: Harness, line: str) -> None:
     redis.run("MSET", "k", 1, "other", 2)
     other = redis.connect()
-    reply, shipment = migrate(redis)
-    requests = get_sent_requests(shipment)
+    reply, batch = migrate(redis)
+    requests = get_sent_requests(batch)
     assert attempt(redis, other, line) == "waits"
     assert ("resume_clients",) not in redis.io.calls
-    finish(shipment, "+OK")
+    finish(batch, "+OK")
     assert reply.value == "OK" and payload.restore(requests[0][3]) in (1, b"1")
     assert redis.io.calls[-1] == ("resume_clients",)
     assert redis.run("EXISTS", "k") == 0
@@ -348,41 +350,41 @@ def test_who_may_change_a_key_in_transit_waits(redis: Harness, line: str) -> Non
 
 
 @pytest.mark.parametrize("line", ["GET k", "SET other 3", "STRLEN k", "RENAME other x", "MGET k other", "PING"])
-def test_who_changes_no_key_in_transit_does_not_wait(redis: Harness, line: str) -> None:
+def test_request_that_writes_no_migrating_key_does_not_wait(redis: Harness, line: str) -> None:
     redis.run("MSET", "k", 1, "other", 2)
-    _, shipment = migrate(redis)
-    get_sent_requests(shipment)
+    _, batch = migrate(redis)
+    get_sent_requests(batch)
     assert attempt(redis, redis.connect(), line) != "waits"
-    finish(shipment, "+OK")
+    finish(batch, "+OK")
     assert ("resume_clients",) not in redis.io.calls
 
 
 def test_a_transaction_waits_as_a_whole(redis: Harness) -> None:
     redis.run("MSET", "k", 1, "other", 2)
     other = redis.connect()
-    _, shipment = migrate(redis)
-    get_sent_requests(shipment)
+    _, batch = migrate(redis)
+    get_sent_requests(batch)
     for line, reply in (("MULTI", "OK"), ("INCR other", "QUEUED"), ("INCR k", "QUEUED"), ("EXEC", "waits")):
         assert attempt(redis, other, line) == reply
     assert redis.run("GET", "other") == b"2"
-    finish(shipment, "+OK")
+    finish(batch, "+OK")
     assert attempt(redis, other, "EXEC") == [3, 1]
 
 
-def test_a_blocked_client_moves_nothing_into_a_key_in_transit(redis: Harness) -> None:
+def test_blocked_blmove_does_not_write_to_a_migrating_key(redis: Harness) -> None:
     waiting = redis.connect()
     redis.run("RPUSH", "k", "a")
     moved = redis.node.executor.execute(waiting, [b"BLMOVE", b"source", b"k", b"LEFT", b"RIGHT", b"0"])
     assert isinstance(moved, Deferred)
-    _, shipment = migrate(redis)
-    get_sent_requests(shipment)
+    _, batch = migrate(redis)
+    get_sent_requests(batch)
     redis.run("RPUSH", "source", "x")
     assert not moved.ready and redis.run("LLEN", "source") == 1
-    finish(shipment, "+OK")
+    finish(batch, "+OK")
     assert moved.value == b"x" and redis.run("LRANGE", "k", 0, -1) == [b"x"] and redis.run("EXISTS", "source") == 0
 
 
-def test_several_shipments_at_a_time(redis: Harness) -> None:
+def test_several_migrations_can_run_at_once(redis: Harness) -> None:
     redis.run("MSET", "a", 1, "b", 2)
     _, one = migrate(redis, key="a")
     _, other = migrate(redis, key="b", client=redis.connect())
@@ -395,7 +397,7 @@ def test_several_shipments_at_a_time(redis: Harness) -> None:
     assert redis.run("KEYS", "*") == [b"b"] and not redis.node.slow_path_flags
 
 
-# What is told of it ---------------------------------------------------------------------------------------------------
+# Key specs and redaction ----------------------------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize(
@@ -408,21 +410,21 @@ def test_several_shipments_at_a_time(redis: Harness) -> None:
         (["h", "p", "x", "0", "0", "KEYS", "a"], []),
     ],
 )
-def test_where_the_keys_are(redis: Harness, request_: list[str], keys: list[str]) -> None:
+def test_migrate_declares_its_keys(redis: Harness, request_: list[str], keys: list[str]) -> None:
     found = COMMANDS.resolve([b"migrate"]).get_keys([b"MIGRATE", *map(str.encode, request_)])
     assert found == [key.encode() for key in keys]
 
 
-def test_passwords_are_not_shown() -> None:
-    shown = redact_passwords([b"MIGRATE", b"h", b"1", b"", b"0", b"0", b"AUTH2", b"me", b"pw", b"KEYS", b"auth", b"x"])
-    assert shown[6:] == [b"AUTH2", b"(redacted)", b"(redacted)", b"KEYS", b"auth", b"x"]
+def test_passwords_are_redacted() -> None:
+    redacted = redact_passwords([b"MIGRATE", b"h", b"1", b"", b"0", b"0", b"AUTH2", b"me", b"pw", b"KEYS", b"auth", b"x"])
+    assert redacted[6:] == [b"AUTH2", b"(redacted)", b"(redacted)", b"KEYS", b"auth", b"x"]
 
 
-# Who waits for a key of a slot that goes ------------------------------------------------------------------------------
+# Blocked clients and SETSLOT ------------------------------------------------------------------------------------------
 
 
 def make_three_shard_node() -> tuple[Harness, int, str]:
-    """A node that owns a third of the slots; one of them, and a key in it."""
+    """Return a node that owns a third of the slots, one of those slots, and a key in it."""
     cluster = three_shard_machine()
     cluster.step(Tick(), NOW)
     redis = Harness(cluster=cluster)
@@ -433,7 +435,7 @@ def make_three_shard_node() -> tuple[Harness, int, str]:
 
 
 @pytest.mark.parametrize("step", ["MIGRATING", "NODE"])
-def test_a_blocked_client_is_sent_after_its_slot(step: str) -> None:
+def test_blocked_client_is_redirected_when_its_slot_moves(step: str) -> None:
     redis, slot, key = make_three_shard_node()
     other = redis.connect()
     waiting = redis.node.executor.execute(redis.client, [b"BLPOP", key.encode(), b"0"])
@@ -446,7 +448,7 @@ def test_a_blocked_client_is_sent_after_its_slot(step: str) -> None:
     assert not stays.ready
 
 
-def test_who_asked_for_a_slot_that_comes_goes_on_waiting() -> None:
+def test_client_blocked_on_an_importing_slot_stays_blocked() -> None:
     redis, _, _ = make_three_shard_node()
     key = next(key for key in map(str, range(1000)) if THIRD <= key_slot(key.encode()) < 2 * THIRD)
     operator = redis.connect()
@@ -463,18 +465,18 @@ def test_who_asked_for_a_slot_that_comes_goes_on_waiting() -> None:
     assert waiting.value == [key.encode(), b"x"]
 
 
-def test_orders_in_a_row_are_saved_once() -> None:
-    """They hold at once, and are answered when they are on disk."""
+def test_consecutive_setslot_commands_are_saved_once() -> None:
+    """They take effect at once, and are answered after they are saved."""
     redis, slot, _ = make_three_shard_node()
-    comes = SLOTS[C][0]
-    orders = [(slot, "MIGRATING", B), (comes, "IMPORTING", C), (comes, "NODE", ME)]
+    importing_slot = SLOTS[C][0]
+    commands = [(slot, "MIGRATING", B), (importing_slot, "IMPORTING", C), (importing_slot, "NODE", ME)]
     redis.io.calls.clear()
     replies = [
         redis.node.executor.execute(redis.client, [b"CLUSTER", b"SETSLOT", b"%d" % one, step.encode(), node.encode()])
-        for one, step, node in orders
+        for one, step, node in commands
     ]
     cluster = redis.node.cluster
-    assert cluster is not None and cluster.slotmap.migrating == {slot: B} and cluster.slotmap.owner_of(comes) == ME
+    assert cluster is not None and cluster.slotmap.migrating == {slot: B} and cluster.slotmap.owner_of(importing_slot) == ME
     assert not redis.io.calls and not any(isinstance(reply, Deferred) and reply.ready for reply in replies)
     while redis.io.pending_callbacks:
         redis.io.pending_callbacks.pop(0)()
@@ -483,7 +485,7 @@ def test_orders_in_a_row_are_saved_once() -> None:
     assert isinstance(redis.io.calls[0][1], Persist), "before anybody is told"
 
 
-def test_orders_that_can_not_be_saved(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_setslot_reports_a_failure_to_save(monkeypatch: pytest.MonkeyPatch) -> None:
     redis, slot, _ = make_three_shard_node()
     order = [b"CLUSTER", b"SETSLOT", b"%d" % slot, b"MIGRATING", B.encode()]
     reply = redis.node.executor.execute(redis.client, order)

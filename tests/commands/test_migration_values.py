@@ -1,4 +1,4 @@
-"""What a slot migration sends of a value makes the same value elsewhere, and a big one comes in pieces that are small."""
+"""Slot migration rebuilds each value exactly on the target, and sends large values in small chunks."""
 
 from __future__ import annotations
 
@@ -26,14 +26,14 @@ def get_value(node: Harness, key: bytes = b"k") -> Any:
 
 
 def rebuild_on_other_node(value: Any) -> tuple[Harness, list[bytes]]:
-    """A node that has carried out what is sent of a value, and what was sent."""
-    there = Harness()
+    """Return a node that has executed the commands that migrate `value`, and those commands."""
+    target = Harness()
     sent = list(value_commands.encode_as_commands(b"k", value, None, OPTIONS))
     reader = hiredis.Reader()
-    for piece in sent:
-        reader.feed(piece)
-        assert there.wire(*reader.gets())[:1] != b"-", piece
-    return there, sent
+    for chunk in sent:
+        reader.feed(chunk)
+        assert target.wire(*reader.gets())[:1] != b"-", chunk
+    return target, sent
 
 
 def fill(kind: str) -> Harness:
@@ -63,10 +63,10 @@ READ = {
 
 
 @pytest.mark.parametrize("kind", READ)
-def test_a_big_value_goes_in_small_pieces(kind: str) -> None:
+def test_large_value_is_sent_in_small_chunks(kind: str) -> None:
     node = fill(kind)
-    there, sent = rebuild_on_other_node(get_value(node))
-    assert there.run(*READ[kind]) == node.run(*READ[kind])
+    target, sent = rebuild_on_other_node(get_value(node))
+    assert target.run(*READ[kind]) == node.run(*READ[kind])
     assert len(sent) > 10 and max(map(len, sent)) < CHUNK_BYTES
 
 
@@ -82,13 +82,13 @@ def containers(inner: st.SearchStrategy[Any]) -> st.SearchStrategy[Any]:
 @settings(max_examples=150, deadline=None)
 @given(st.recursive(scalars, containers, max_leaves=60))
 @example({"a": {"b": [None, {"c": None}], "null": 1}, "": [[[]], {}]})
-def test_a_document_is_the_same_elsewhere(root: Any) -> None:
-    """However small the pieces are."""
+def test_json_document_is_rebuilt_exactly(root: Any) -> None:
+    """This holds however small the chunks are."""
     node = Harness()
     node.run("JSON.SET", "k", "$", orjson.dumps(root))
     with patch.object(json_commands, "_CHUNK_VALUES", 3), patch.object(value_commands, "LARGE_VALUE_ELEMENTS", 2):
-        there, _ = rebuild_on_other_node(get_value(node))
-    assert there.run("JSON.GET", "k") == node.run("JSON.GET", "k")
+        target, _ = rebuild_on_other_node(get_value(node))
+    assert target.run("JSON.GET", "k") == node.run("JSON.GET", "k")
 
 
 def make_nested(depth: int) -> Any:
@@ -105,24 +105,24 @@ def big_documents() -> Iterator[tuple[str, Any]]:
 
 
 @pytest.mark.parametrize(("what", "root"), list(big_documents()))
-def test_a_big_document_goes_in_small_pieces(what: str, root: Any) -> None:
+def test_large_json_document_is_sent_in_small_chunks(what: str, root: Any) -> None:
     node = Harness()
     node.run("JSON.SET", "k", "$", orjson.dumps(root))
-    there, sent = rebuild_on_other_node(get_value(node))
-    assert there.run("JSON.GET", "k") == node.run("JSON.GET", "k"), what
+    target, sent = rebuild_on_other_node(get_value(node))
+    assert target.run("JSON.GET", "k") == node.run("JSON.GET", "k"), what
     assert len(sent) > 10 and max(map(len, sent)) < CHUNK_BYTES
 
 
-def test_a_document_that_is_deeper_than_a_text_may_be() -> None:
+def test_json_document_deeper_than_the_input_limit_is_rebuilt() -> None:
     node = Harness()
     node.run("JSON.SET", "k", "$", orjson.dumps(make_nested(100)))
     node.run("JSON.ARRAPPEND", "k", "$" + "[0]" * 99, orjson.dumps(make_nested(100)))
-    there, _ = rebuild_on_other_node(get_value(node))
-    assert there.run("JSON.GET", "k") == node.run("JSON.GET", "k")
+    target, _ = rebuild_on_other_node(get_value(node))
+    assert target.run("JSON.GET", "k") == node.run("JSON.GET", "k")
 
 
 def test_small_values_are_one_request() -> None:
     node = Harness()
     node.run("JSON.SET", "k", "$", '{"a": [1, 2, {"b": null}]}')
-    there, sent = rebuild_on_other_node(get_value(node))
-    assert len(sent) == 1 and there.run("JSON.GET", "k") == node.run("JSON.GET", "k")
+    target, sent = rebuild_on_other_node(get_value(node))
+    assert len(sent) == 1 and target.run("JSON.GET", "k") == node.run("JSON.GET", "k")

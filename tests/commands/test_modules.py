@@ -1,4 +1,4 @@
-"""MODULE: what is built in is listed, and nothing can be loaded."""
+"""MODULE lists the built-in modules and cannot load others."""
 
 from __future__ import annotations
 
@@ -9,11 +9,11 @@ def test_built_in_modules_are_listed() -> None:
     redis = Harness()
     listed = {module[b"name"]: module[b"ver"] for module in redis.run("MODULE", "LIST")}
     assert listed.keys() == {b"ReJSON", b"bf", b"vectorset"}
-    told = redis.run("INFO", "modules").text.decode()
-    assert all(f"module:name={name.decode()},ver={version}," in told for name, version in listed.items())
+    info = redis.run("INFO", "modules").text.decode()
+    assert all(f"module:name={name.decode()},ver={version}," in info for name, version in listed.items())
 
 
-def test_none_can_be_loaded() -> None:
+def test_modules_cannot_be_loaded_or_unloaded() -> None:
     redis = Harness()
     for request in (("LOAD", "/x.so"), ("LOADEX", "/x.so", "ARGS", "1"), ("UNLOAD", "bf")):
         assert "built in" in redis.error("MODULE", *request)

@@ -51,7 +51,7 @@ _VECTORS = [
     (3333, "3d56d2c13063501c"),
     (5000, "242c1cf3b0a36594"),
 ]
-"""Sizes, and what the reference implementation makes of so many bytes of _TEXT."""
+"""Input sizes, and the reference implementation's digest of that many bytes of `_TEXT`."""
 
 
 @pytest.fixture
@@ -63,13 +63,13 @@ def redis() -> Harness:
 
 
 @pytest.mark.parametrize(("size", "expected"), _VECTORS)
-def test_digests(size: int, expected: str) -> None:
+def test_xxh3_matches_the_reference_vectors(size: int, expected: str) -> None:
     assert hex_digest(_TEXT[:size]) == expected.encode()
 
 
-def test_digest(redis: Harness) -> None:
+def test_digest_returns_the_hash_of_a_string(redis: Harness) -> None:
     redis.run("SET", "k", "Hello world")
-    assert redis.run("DIGEST", "k") == b"b6acb9d84a38ff74"  # the example of https://redis.io/commands/digest
+    assert redis.run("DIGEST", "k") == b"b6acb9d84a38ff74"  # The example from https://redis.io/commands/digest
     assert redis.run("DIGEST", "nothing") is None
     redis.run("HSET", "h", "a", 1)
     assert redis.error("DIGEST", "h").startswith("WRONGTYPE")
@@ -88,7 +88,9 @@ def test_digest(redis: Harness) -> None:
         ("IFDNE", "0" * 16, True, True),
     ],
 )
-def test_conditions(redis: Harness, condition: str, match: str, holds: bool, holds_for_none: bool) -> None:
+def test_set_and_delex_apply_their_conditions(
+    redis: Harness, condition: str, match: str, holds: bool, holds_for_none: bool
+) -> None:
     redis.run("SET", "k", "v")
     match = redis.run("DIGEST", "k").decode().upper() if match == "digest" else match
     assert redis.run("SET", "nothing", "new", condition, match) == ("OK" if holds_for_none else None)
@@ -100,7 +102,7 @@ def test_conditions(redis: Harness, condition: str, match: str, holds: bool, hol
     assert redis.run("GET", "k") == (b"new" if holds else b"v")
 
 
-def test_errors_of_conditions(redis: Harness) -> None:
+def test_invalid_conditions_are_rejected(redis: Harness) -> None:
     redis.run("SET", "k", "v")
     redis.run("HSET", "h", "a", 1)
     assert redis.error("SET", "k", "v", "IFDEQ", "12") == "ERR must be exactly 16 hexadecimal characters"
@@ -113,55 +115,55 @@ def test_errors_of_conditions(redis: Harness) -> None:
     assert redis.run("DELEX", "h") == 1
 
 
-def test_replicas_are_told_of_strings_in_old_words(redis: Harness) -> None:
-    told = PropagationRecorder(redis)
+def test_conditional_writes_are_propagated_as_plain_commands(redis: Harness) -> None:
+    propagated = PropagationRecorder(redis)
     redis.run("SET", "k", "v")
-    assert told.capture(b"SET", b"k", b"w", b"IFEQ", b"v") == [[b"SET", b"k", b"w"]]
-    assert told.capture(b"SET", b"k", b"w", b"IFEQ", b"x") == []
-    assert told.capture(b"SET", b"k", b"w", b"IFNE", b"x", b"KEEPTTL", b"GET") == [[b"SET", b"k", b"w", b"KEEPTTL"]]
+    assert propagated.capture(b"SET", b"k", b"w", b"IFEQ", b"v") == [[b"SET", b"k", b"w"]]
+    assert propagated.capture(b"SET", b"k", b"w", b"IFEQ", b"x") == []
+    assert propagated.capture(b"SET", b"k", b"w", b"IFNE", b"x", b"KEEPTTL", b"GET") == [[b"SET", b"k", b"w", b"KEEPTTL"]]
     at = b"99999999999999"
-    assert told.capture(b"SET", b"k", b"x", b"IFEQ", b"w", b"PXAT", at) == [[b"SET", b"k", b"x", b"PXAT", at]]
+    assert propagated.capture(b"SET", b"k", b"x", b"IFEQ", b"w", b"PXAT", at) == [[b"SET", b"k", b"x", b"PXAT", at]]
     sets = [[b"SET", b"a", b"1", b"PXAT", at], [b"SET", b"b", b"2", b"PXAT", at]]
-    assert [one for one in told.capture(b"MSETEX", b"2", b"a", b"1", b"b", b"2", b"PXAT", at) if len(one) > 1] == sets
-    assert told.capture(b"DELEX", b"k", b"IFEQ", b"x") == [[b"DEL", b"k"]]
-    assert told.capture(b"DELIFEQ", b"a", b"1") == [[b"DEL", b"a"]]
+    assert [one for one in propagated.capture(b"MSETEX", b"2", b"a", b"1", b"b", b"2", b"PXAT", at) if len(one) > 1] == sets
+    assert propagated.capture(b"DELEX", b"k", b"IFEQ", b"x") == [[b"DEL", b"k"]]
+    assert propagated.capture(b"DELIFEQ", b"a", b"1") == [[b"DEL", b"a"]]
     seen = record_events(redis)
     redis.run("MSETEX", 2, "a", 1, "b", 2, "EX", 10)
     assert seen == [("set", b"a"), ("expire", b"a"), ("set", b"b"), ("expire", b"b")]
 
 
-# Fields of hashes that expire -----------------------------------------------------------------------------------------
+# Expiry of fields -----------------------------------------------------------------------------------------------------
 
 
 @pytest.fixture
 def hash_(redis: Harness) -> Harness:
-    """A hash h of a, b and c."""
+    """Return a node with the hash `h`, which has the fields a, b and c."""
     redis.run("HSET", "h", "a", 1, "b", 2, "c", 3)
     return redis
 
 
-def test_fields_go_when_their_time_has_come(hash_: Harness) -> None:
+def test_fields_expire_on_time(hash_: Harness) -> None:
     assert hash_.run("HPEXPIRE", "h", 50, "FIELDS", 2, "a", "x") == [1, -2]
     assert hash_.run("HPEXPIRE", "h", 80, "FIELDS", 1, "b") == [1]
     hash_.advance(49)
     assert hash_.run("HPTTL", "h", "FIELDS", 3, "a", "b", "c") == [1, 31, -1]
-    told = PropagationRecorder(hash_)
+    propagated = PropagationRecorder(hash_)
     hash_.advance(1)
     assert hash_.run("HGETALL", "h") == {b"b": b"2", b"c": b"3"}
     hash_.advance(1000)
     assert hash_.run("HLEN", "h") == 1
-    assert told.capture(b"PING") == []
+    assert propagated.capture(b"PING") == []
     hash_.run("HPEXPIRE", "h", 5, "FIELDS", 1, "c")
     hash_.advance(5)
     assert hash_.run("EXISTS", "h") == 0
 
 
-def test_expiry_is_told(hash_: Harness) -> None:
-    told = PropagationRecorder(hash_)
+def test_field_expiry_is_propagated(hash_: Harness) -> None:
+    propagated = PropagationRecorder(hash_)
     start = hash_.node.now_ms
     deadline = b"%d" % (start + 20)
     expected = [[b"HPEXPIREAT", b"h", deadline, b"FIELDS", b"2", b"a", b"b"]]
-    assert told.capture(b"HPEXPIRE", b"h", b"20", b"FIELDS", b"2", b"a", b"b") == expected
+    assert propagated.capture(b"HPEXPIRE", b"h", b"20", b"FIELDS", b"2", b"a", b"b") == expected
     seen = record_events(hash_)
     gone: list[list[bytes]] = []
     hash_.node.replication.feed = lambda database, args: gone.append(list(args))  # type: ignore[method-assign]
@@ -171,7 +173,7 @@ def test_expiry_is_told(hash_: Harness) -> None:
 
 
 @pytest.mark.parametrize("into", ["RENAME h other", "COPY h other", "MOVE h 1", "SWAPDB 0 1", "RESTORE"])
-def test_deadlines_go_with_the_hash(hash_: Harness, into: str) -> None:
+def test_field_expiry_times_move_with_the_hash(hash_: Harness, into: str) -> None:
     hash_.run("HPEXPIRE", "h", 50, "FIELDS", 1, "a")
     if into == "RESTORE":
         payload = hash_.run("DUMP", "h")
@@ -215,19 +217,19 @@ def test_deadlines_go_with_the_hash(hash_: Harness, into: str) -> None:
     ],
 )
 @pytest.mark.parametrize("entries_max", ["512", "1"])
-def test_what_becomes_of_a_deadline(request_: str, left: int, entries_max: str) -> None:
+def test_writes_keep_or_clear_a_fields_expiry(request_: str, left: int, entries_max: str) -> None:
     redis = Harness(settings={"hash-max-listpack-entries": entries_max})
     redis.run("HSET", "h", "a", 1, "b", 2)
     redis.run("HPEXPIRE", "h", 100, "FIELDS", 1, "a")
-    told: list[list[bytes]] = []
+    propagated: list[list[bytes]] = []
     redis.node.replication.is_feeding = True
-    redis.node.replication.feed = lambda database, args: told.append(list(args))  # type: ignore[method-assign]
+    redis.node.replication.feed = lambda database, args: propagated.append(list(args))  # type: ignore[method-assign]
     redis.run(*request_.split())
     assert redis.run("HPTTL", "h", "FIELDS", 1, "a") == [left]
     replica = Harness(settings={"hash-max-listpack-entries": entries_max})
     replica.run("HSET", "h", "a", 1, "b", 2)
     replica.run("HPEXPIRE", "h", 100, "FIELDS", 1, "a")
-    for command in told:
+    for command in propagated:
         replica.run(*command)
     assert replica.run("HPTTL", "h", "FIELDS", 1, "a") == [left]
     assert replica.run("HGETALL", "h") == redis.run("HGETALL", "h")
@@ -242,7 +244,7 @@ def test_a_field_that_is_set_again_does_not_expire(hash_: Harness) -> None:
     assert hash_.run("HLEN", "h") == 3
 
 
-def test_so_many_fields_a_turn(redis: Harness) -> None:
+def test_expired_fields_are_removed_in_limited_batches(redis: Harness) -> None:
     fields = [f"f{at}" for at in range(25_000)]
     redis.run("HSET", "h", *[text for field in fields for text in (field, "v")])
     redis.run("HPEXPIRE", "h", 10, "FIELDS", len(fields), *fields)
@@ -255,7 +257,7 @@ def test_so_many_fields_a_turn(redis: Harness) -> None:
 
 
 @pytest.mark.parametrize("entries_max", ["512", "1"])
-def test_payloads(entries_max: str) -> None:
+def test_field_expiry_times_survive_dump_and_restore(entries_max: str) -> None:
     redis = Harness(settings={"hash-max-listpack-entries": entries_max})
     redis.run("HSET", "h", "a", 1, "b", "x" * 30, "c", 3)
     redis.run("HPEXPIREAT", "h", 1_800_000_000_000, "FIELDS", 1, "b")
@@ -307,13 +309,13 @@ _H_COUNT = "ERR The `numfields` parameter must match the number of arguments"
         ("HEXPIRE s 10 FIELDS 1 a", "WRONGTYPE Operation against a key holding the wrong kind of value"),
     ],
 )
-def test_errors_of_field_commands(hash_: Harness, request_: str, text: str) -> None:
+def test_invalid_field_commands_are_rejected(hash_: Harness, request_: str, text: str) -> None:
     hash_.run("SET", "s", "v")
     assert hash_.error(*request_.split()) == text
 
 
-def test_replica_keeps_fields_until_the_primary_says(hash_: Harness) -> None:
-    """A copy of a hash on a replica is not expired by its own clock, but nobody sees what has expired."""
+def test_replica_hides_expired_fields_until_the_primary_deletes_them(hash_: Harness) -> None:
+    """A replica does not remove fields by its own clock, but clients do not see the expired ones."""
     hash_.run("HPEXPIRE", "h", 50, "FIELDS", 1, "a")
     hash_.run("REPLICAOF", "127.0.0.1", 1)
     hash_.advance(1000)
@@ -338,20 +340,20 @@ def test_replica_keeps_fields_until_the_primary_says(hash_: Harness) -> None:
     assert hash_.run("HLEN", "h") == 2
 
 
-# Deadlines on the way to replicas -------------------------------------------------------------------------------------
+# Field expiry times in RDB --------------------------------------------------------------------------------------------
 
 
 def _with_deadlines(count: int) -> Hash:
-    made = Hash({b"f%d" % at: b"v" * (at % 90) for at in range(count)})
+    value = Hash({b"f%d" % at: b"v" * (at % 90) for at in range(count)})
     for at in range(0, count, 3):
-        made.expire_at(b"f%d" % at, START_MS + at * 1000)
-    return made
+        value.expire_at(b"f%d" % at, START_MS + at * 1000)
+    return value
 
 
 @pytest.mark.parametrize("count", [4, 3000])
 @pytest.mark.parametrize("version", [10, 11, 12])
-def test_deadlines_in_a_full_sync(count: int, version: int) -> None:
-    """Whoever reads RDB 12 gets them; the others get the fields, in an encoding that they know."""
+def test_full_sync_includes_field_expiry_times_only_in_rdb_12(count: int, version: int) -> None:
+    """Replicas that read an older version get the fields in an encoding that they know."""
     sent = _with_deadlines(count)
     writer = RdbWriter(SaveOptions(version=version))
     writer.write_header([])
@@ -367,7 +369,7 @@ def test_deadlines_in_a_full_sync(count: int, version: int) -> None:
     assert (None if got.expiries is None else got.expiries.by_field) == expected
 
 
-def test_a_loaded_hash_expires(redis: Harness) -> None:
+def test_fields_of_a_loaded_hash_expire(redis: Harness) -> None:
     redis.node.databases[0].store(b"h", _with_deadlines(4), None)
     redis.node.run_active_expiry(10)
     redis.advance(0)
@@ -377,7 +379,7 @@ def test_a_loaded_hash_expires(redis: Harness) -> None:
 
 
 @pytest.mark.parametrize("count", [4, 200])
-def test_damaged_payloads_with_deadlines_are_refused_or_read(count: int) -> None:
+def test_corrupted_payloads_with_field_expiry_are_rejected_or_loaded(count: int) -> None:
     body = dump(_with_deadlines(count), SaveOptions(version=12, compress=False))[:-8]
     source = random.Random(7)
     refused = 0
@@ -392,7 +394,7 @@ def test_damaged_payloads_with_deadlines_are_refused_or_read(count: int) -> None
     assert refused > 20
 
 
-def test_trimslots() -> None:
+def test_trimslots_deletes_the_keys_of_the_given_slots() -> None:
     redis = Harness(clustered=True)
     redis.run("SET", "a", "1")
     redis.run("RPUSH", "{a}b", "1")
@@ -408,5 +410,5 @@ def test_trimslots() -> None:
     ("SET k v IFEQ a", ["RW", "update"]), ("SET k v IFDNE a GET", ["RW", "access", "update"]),
     ("SET k v", ["OW", "update"]), ("DELEX k", ["RM", "delete"]), ("DELEX k IFEQ a", ["RW", "delete"]),
 ])  # fmt: skip
-def test_what_conditions_do_to_a_key(redis: Harness, request_: str, flags: list[str]) -> None:
+def test_conditions_determine_the_key_flags(redis: Harness, request_: str, flags: list[str]) -> None:
     assert redis.run("COMMAND", "GETKEYSANDFLAGS", *request_.split()) == [[b"k", flags]]

@@ -1,4 +1,4 @@
-"""BF, CF, CMS, TOPK and TDIGEST in process: replies in both protocols, errors, events, payloads, copies, damage."""
+"""BF, CF, CMS, TOPK and TDIGEST in process: replies in both protocols, errors, events, payloads, copies and corruption."""
 
 from __future__ import annotations
 
@@ -53,7 +53,7 @@ def redis() -> Harness:
 
 
 def create_value(redis: Harness, kind: str) -> object:
-    """The value at k, of this kind, made by commands."""
+    """Create a value of the given `kind` at the key `k` through commands, and return it."""
     for request in SETUP_REQUESTS[kind]:
         redis.run(*request)
     return redis.node.databases[0].get_mapping(b"k")[b"k"]
@@ -67,7 +67,7 @@ def run_reads(redis: Harness, kind: str, key: str) -> list[object]:
 
 
 @pytest.mark.parametrize("kind", KINDS)
-def test_what_works_on_any_key_works_on_these(redis: Harness, kind: str) -> None:
+def test_generic_commands_work_on_every_type(redis: Harness, kind: str) -> None:
     create_value(redis, kind)
     assert redis.run("TYPE", "k") == kind
     assert redis.run("OBJECT", "ENCODING", "k") == b"raw"
@@ -78,7 +78,7 @@ def test_what_works_on_any_key_works_on_these(redis: Harness, kind: str) -> None
     assert len(set(digests)) == 1
     expected = run_reads(redis, kind, "k")
     assert repr(run_reads(redis, kind, "copy")) == repr(expected)
-    if kind == "TDIS-TYPE":  # What waited to be joined is not told apart any more.
+    if kind == "TDIS-TYPE":  # Unmerged centroids are merged in the payload.
         assert repr(run_reads(redis, kind, "restored")[:-1]) == repr(expected[:-1])
     else:
         assert repr(run_reads(redis, kind, "restored")) == repr(expected)
@@ -91,7 +91,7 @@ def test_what_works_on_any_key_works_on_these(redis: Harness, kind: str) -> None
 
 
 @pytest.mark.parametrize("kind", KINDS)
-def test_other_types_are_refused(redis: Harness, kind: str) -> None:
+def test_keys_of_other_types_are_rejected(redis: Harness, kind: str) -> None:
     create_value(redis, kind)
     redis.run("SET", "string", "x")
     assert redis.error("GET", "k") == WRONG_TYPE
@@ -103,7 +103,7 @@ def test_other_types_are_refused(redis: Harness, kind: str) -> None:
 
 
 @pytest.mark.parametrize("kind", KINDS)
-def test_payloads_are_equal_in_pieces_and_whole(redis: Harness, kind: str) -> None:
+def test_chunked_and_whole_payloads_are_equal(redis: Harness, kind: str) -> None:
     value = create_value(redis, kind)
     for options in (SaveOptions(), SaveOptions(compress=False)):
         assert b"".join(KeyChunks(b"k", value, None, options)) == encode_key(b"k", value, None, options)
@@ -111,7 +111,7 @@ def test_payloads_are_equal_in_pieces_and_whole(redis: Harness, kind: str) -> No
 
 
 @pytest.mark.parametrize("kind", KINDS)
-def test_damaged_payloads_are_refused_or_make_a_usable_value(redis: Harness, kind: str) -> None:
+def test_corrupted_payloads_are_rejected_or_give_a_usable_value(redis: Harness, kind: str) -> None:
     seed = 5
     print("seed", seed)
     source = random.Random(seed)
@@ -140,8 +140,8 @@ def test_damaged_payloads_are_refused_or_make_a_usable_value(redis: Harness, kin
 
 
 @pytest.mark.parametrize("kind", KINDS)
-def test_a_replica_that_hears_the_requests_has_the_same_value(redis: Harness, kind: str) -> None:
-    """Reads on the primary alone, and a payload in the middle of the history, make no difference."""
+def test_replica_that_applies_the_same_writes_has_the_same_value(redis: Harness, kind: str) -> None:
+    """Reads on the primary only, and a DUMP and RESTORE midway, make no difference."""
     create_value(redis, kind)
     replica = Harness()
     replica.run("RESTORE", "k", 0, redis.run("DUMP", "k"))
@@ -161,11 +161,11 @@ def test_a_replica_that_hears_the_requests_has_the_same_value(redis: Harness, ki
 
 
 @pytest.mark.parametrize("kind", KINDS)
-def test_values_of_before_go_on(redis: Harness, kind: str) -> None:
-    """Their hashes are others than those of new values: they keep them, and the form that says so."""
+def test_legacy_values_keep_working(redis: Harness, kind: str) -> None:
+    """They keep their legacy hash function, and the payload format that identifies it."""
     payload, expected = LEGACY_PAYLOADS[kind]
     redis.run("RESTORE", "k", 0, payload)
-    if kind == "TDIS-TYPE":  # It has no hashes, and is saved as a new one.
+    if kind == "TDIS-TYPE":  # It uses no hash function, and is saved in the current format.
         assert list(map(repr, run_reads(redis, kind, "k"))) == expected
         assert redis.run("DUMP", "k") != payload
         return
@@ -188,15 +188,15 @@ def test_values_of_before_go_on(redis: Harness, kind: str) -> None:
         assert all(redis.run(exists, "k", *range(40, 200)))
         command, cursor = exists.split(".")[0], 0
         while True:
-            cursor, piece = redis.run(f"{command}.SCANDUMP", "k", cursor)
+            cursor, chunk = redis.run(f"{command}.SCANDUMP", "k", cursor)
             if not cursor:
                 break
-            redis.run(f"{command}.LOADCHUNK", "loaded", cursor, piece)
+            redis.run(f"{command}.LOADCHUNK", "loaded", cursor, chunk)
         assert redis.run("DUMP", "loaded") == redis.run("DUMP", "k")
 
 
-def test_dumps_are_those_of_redisbloom(redis: Harness) -> None:
-    """What its pages show for these requests."""
+def test_dumps_match_redisbloom(redis: Harness) -> None:
+    """The expected bytes are from RedisBloom's command reference."""
     redis.run("BF.RESERVE", "bf", 0.1, 10)
     redis.run("BF.ADD", "bf", "item1")
     head = bytes.fromhex(
@@ -213,7 +213,7 @@ def test_dumps_are_those_of_redisbloom(redis: Harness) -> None:
     assert redis.run("CF.LOADCHUNK", "older", 1, head + bytes.fromhex("389ae0d8c37f0000")) == "OK"
 
 
-def test_debug_tells_of_filters(redis: Harness) -> None:
+def test_debug_describes_filters(redis: Harness) -> None:
     redis.run("BF.RESERVE", "bf", 0.01, 2)
     redis.run("BF.MADD", "bf", 1, 2, 3)
     assert redis.run("BF.DEBUG", "bf") == [
@@ -226,7 +226,7 @@ def test_debug_tells_of_filters(redis: Harness) -> None:
     assert redis.run("CF.DEBUG", "cf") == text
 
 
-def test_who_comes_last_wins_a_tie(redis: Harness) -> None:
+def test_top_k_tie_is_won_by_the_latest_item(redis: Harness) -> None:
     redis.run("TOPK.RESERVE", "t", 1, 50, 5, 0.9)
     assert redis.run("TOPK.ADD", "t", "a", "b", "c") == [None, b"a", b"b"]
 
@@ -244,7 +244,9 @@ def test_who_comes_last_wins_a_tie(redis: Harness) -> None:
         (("TDIGEST.CREATE", "new"), [("tdigest.create", b"new")], 1),
     ],
 )
-def test_observers_are_told(redis: Harness, request_: Request, told: list[tuple[str, bytes]], changes: int) -> None:
+def test_writes_emit_events_and_count_changes(
+    redis: Harness, request_: Request, told: list[tuple[str, bytes]], changes: int
+) -> None:
     before = redis.node.dirty
     seen = record_events(redis)
     redis.run(*request_)
@@ -252,7 +254,7 @@ def test_observers_are_told(redis: Harness, request_: Request, told: list[tuple[
     assert redis.node.dirty - before == changes
 
 
-def test_creating_over_an_expired_key_and_keeping_the_expiry_of_one_that_is_there(redis: Harness) -> None:
+def test_writes_keep_a_live_expiry_and_replace_an_expired_key(redis: Harness) -> None:
     redis.run("BF.ADD", "b", 1)
     redis.run("PEXPIRE", "b", 500)
     redis.run("BF.ADD", "b", 2)
@@ -406,16 +408,16 @@ def test_bloom_replies(redis: Harness) -> None:
 
 
 @pytest.mark.parametrize(("prefix", "kind"), [("BF", "MBbloom--"), ("CF", "MBbloomCF")])
-def test_filters_from_their_dumps(redis: Harness, prefix: str, kind: str) -> None:
+def test_filters_are_rebuilt_from_scandump_chunks(redis: Harness, prefix: str, kind: str) -> None:
     create_value(redis, kind)
     redis.run(f"{prefix}.ADD", "twin", "what was here is overwritten")
     number = 0
     while True:
-        number, piece = redis.run(f"{prefix}.SCANDUMP", "k", number)
+        number, chunk = redis.run(f"{prefix}.SCANDUMP", "k", number)
         if number == 0:
             break
-        assert redis.run(f"{prefix}.LOADCHUNK", "twin", number, piece) == "OK"
-    assert not piece
+        assert redis.run(f"{prefix}.LOADCHUNK", "twin", number, chunk) == "OK"
+    assert not chunk
     assert redis.run("DUMP", "twin") == redis.run("DUMP", "k")
 
 
@@ -439,7 +441,7 @@ def test_cuckoo_replies(redis: Harness) -> None:
     redis.run("CF.RESERVE", "small", 4, "EXPANSION", 0)
     replies = redis.run("CF.INSERT", "small", "ITEMS", *["same"] * 6)
     places = redis.run("CF.COUNT", "small", "same")
-    assert places in (2, 4)  # the item's two buckets may be the same one
+    assert places in (2, 4)  # The item's two buckets may be the same.
     assert replies == [True] * places + [-1] * (6 - places)
     assert redis.error("CF.ADD", "small", "same") == "Filter is full"
 
@@ -455,7 +457,7 @@ def test_count_min_replies(redis: Harness) -> None:
     assert isinstance(high, CommandError) and high.text == "CMS: INCRBY overflow"
 
 
-def test_a_t_digest_that_cannot_count_further(redis: Harness) -> None:
+def test_t_digest_rejects_an_observation_count_overflow(redis: Harness) -> None:
     redis.run("TDIGEST.CREATE", "t")
     redis.run("TDIGEST.ADD", "t", 1)
     for _ in range(62):
@@ -488,7 +490,7 @@ def test_top_k_replies(redis: Harness) -> None:
 
 
 def test_t_digest_replies(redis: Harness) -> None:
-    """The examples of the commands' pages."""
+    """The examples from the command reference."""
     redis.run("TDIGEST.CREATE", "t", "COMPRESSION", 1000)
     values = [1, 2, 2, 3, 3, 3, 4, 4, 4, 4, 5, 5, 5, 5, 5]
     redis.run("TDIGEST.ADD", "t", *values)

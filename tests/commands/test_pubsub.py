@@ -1,4 +1,4 @@
-"""Pub/sub and keyspace notifications in process: who hears what, in which order, and what is left when clients go."""
+"""Pub/sub and keyspace notifications in process: delivery, ordering, and cleanup after clients disconnect."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ ROOT = Path(__file__).parents[2]
 
 
 class PushClient:
-    """One more client of a node, and what it was sent beside its replies."""
+    """An additional client that records the push messages sent to it."""
 
     def __init__(self, redis: Harness, protocol: int = 3) -> None:
         self.redis = redis
@@ -38,7 +38,7 @@ class PushClient:
         return self.redis.node.run(self.client, [encode_argument(arg) for arg in args])
 
     def read_messages(self) -> list[list[bytes]]:
-        """The messages that came since the last call, as plain lists."""
+        """Return the messages received since the last call, as plain lists."""
         data, at, found = b"".join(self.sent), 0, []
         self.sent.clear()
         while (one := parse_reply(data, at)) is not None:
@@ -53,16 +53,16 @@ def redis() -> Harness:
 
 
 def test_a_message_is_encoded_once_for_each_protocol(redis: Harness) -> None:
-    ears = [PushClient(redis, 2 + number % 2) for number in range(10_000)]
-    for ear in ears:
-        ear.run("SUBSCRIBE", "news")
+    subscribers = [PushClient(redis, 2 + number % 2) for number in range(10_000)]
+    for subscriber in subscribers:
+        subscriber.run("SUBSCRIBE", "news")
     assert redis.run("PUBLISH", "news", "x" * 100) == 10_000
-    assert all(len(ear.sent) == 1 for ear in ears)
-    assert len({id(ear.sent[0]) for ear in ears}) == 2
-    assert ears[0].sent[0] == b"*" + ears[1].sent[0][1:]
+    assert all(len(subscriber.sent) == 1 for subscriber in subscribers)
+    assert len({id(subscriber.sent[0]) for subscriber in subscribers}) == 2
+    assert subscribers[0].sent[0] == b"*" + subscribers[1].sent[0][1:]
 
 
-def test_counts_in_replies(redis: Harness) -> None:
+def test_subscribe_replies_include_the_subscription_count(redis: Harness) -> None:
     replies = redis.run("SUBSCRIBE", "a", "b", "a")
     assert replies == [[b"subscribe", b"a", 1], [b"subscribe", b"b", 2], [b"subscribe", b"a", 2]]
     assert redis.run("PSUBSCRIBE", "a*") == [[b"psubscribe", b"a*", 3]]
@@ -75,7 +75,7 @@ def test_counts_in_replies(redis: Harness) -> None:
     assert not redis.client.slow_path_flags & SlowPathFlags.SUBSCRIBED
 
 
-def test_own_messages_stand_behind_the_reply(redis: Harness) -> None:
+def test_own_messages_follow_the_reply(redis: Harness) -> None:
     redis.client.set_protocol(3)
     sent: list[bytes] = []
     redis.client.send = sent.append
@@ -104,28 +104,28 @@ def test_an_error_does_not_swallow_own_messages() -> None:
     assert reply.startswith(b"-ERR The specified keys must contain string values\r\n>4\r\n$8\r\npmessage"), reply
 
 
-def test_replies_off_keeps_messages(redis: Harness) -> None:
-    ear = PushClient(redis)
-    ear.run("CLIENT", "REPLY", "OFF")
-    reply = ear.run("SUBSCRIBE", "a")
-    assert ear.client.encode(reply) == b">3\r\n$9\r\nsubscribe\r\n$1\r\na\r\n:1\r\n"
-    assert ear.client.encode(ear.run("GET", "x")) == b""
+def test_client_reply_off_still_delivers_messages(redis: Harness) -> None:
+    subscriber = PushClient(redis)
+    subscriber.run("CLIENT", "REPLY", "OFF")
+    reply = subscriber.run("SUBSCRIBE", "a")
+    assert subscriber.client.encode(reply) == b">3\r\n$9\r\nsubscribe\r\n$1\r\na\r\n:1\r\n"
+    assert subscriber.client.encode(subscriber.run("GET", "x")) == b""
     redis.run("PUBLISH", "a", "x")
-    assert ear.read_messages() == [[b"message", b"a", b"x"]]
+    assert subscriber.read_messages() == [[b"message", b"a", b"x"]]
 
 
-def test_reset_and_a_lost_connection_forget(redis: Harness) -> None:
-    for end in (lambda ear: ear.run("RESET"), lambda ear: redis.node.remove_client(ear.client)):
-        ear = PushClient(redis)
-        ear.run("SUBSCRIBE", "a", "b")
-        ear.run("PSUBSCRIBE", "*")
-        ear.run("SSUBSCRIBE", "s")
+def test_reset_and_disconnect_remove_subscriptions(redis: Harness) -> None:
+    for end in (lambda subscriber: subscriber.run("RESET"), lambda subscriber: redis.node.remove_client(subscriber.client)):
+        subscriber = PushClient(redis)
+        subscriber.run("SUBSCRIBE", "a", "b")
+        subscriber.run("PSUBSCRIBE", "*")
+        subscriber.run("SSUBSCRIBE", "s")
         assert redis.run("PUBSUB", "NUMSUB", "a", "none") == [b"a", 1, b"none", 0]
-        end(ear)
+        end(subscriber)
         assert redis.run("PUBLISH", "a", "x") == redis.run("SPUBLISH", "s", "x") == redis.run("PUBSUB", "NUMPAT") == 0
         assert redis.run("PUBSUB", "CHANNELS") == redis.run("PUBSUB", "SHARDCHANNELS") == []
-        assert ear.sent == []
-        assert not ear.client.slow_path_flags & SlowPathFlags.SUBSCRIBED
+        assert subscriber.sent == []
+        assert not subscriber.client.slow_path_flags & SlowPathFlags.SUBSCRIBED
 
 
 def test_reset_ends_a_transaction_too(redis: Harness) -> None:
@@ -134,14 +134,14 @@ def test_reset_ends_a_transaction_too(redis: Harness) -> None:
     assert redis.run("GET", "x") is None
 
 
-def test_clients_that_listen_are_shown(redis: Harness) -> None:
-    ear = PushClient(redis)
-    ear.run("SUBSCRIBE", "a", "b")
-    ear.run("PSUBSCRIBE", "p")
-    ear.run("SSUBSCRIBE", "x", "y", "z")
+def test_subscribers_appear_in_client_list(redis: Harness) -> None:
+    subscriber = PushClient(redis)
+    subscriber.run("SUBSCRIBE", "a", "b")
+    subscriber.run("PSUBSCRIBE", "p")
+    subscriber.run("SSUBSCRIBE", "x", "y", "z")
     line = redis.run("CLIENT", "LIST", "TYPE", "pubsub").text.decode()
     assert line.count("\n") == 1
-    for field in (f"id={ear.client.id} ", "flags=P ", "sub=2 ", "psub=1 ", "ssub=3 "):
+    for field in (f"id={subscriber.client.id} ", "flags=P ", "sub=2 ", "psub=1 ", "ssub=3 "):
         assert field in line, field
     info = redis.run("INFO", "stats").text.decode()
     for field in ("pubsub_channels:2", "pubsub_patterns:1", "pubsubshard_channels:3"):
@@ -149,17 +149,17 @@ def test_clients_that_listen_are_shown(redis: Harness) -> None:
 
 
 def test_client_kill_type_pubsub(redis: Harness) -> None:
-    ears = [PushClient(redis, 2), PushClient(redis, 3)]
+    subscribers = [PushClient(redis, 2), PushClient(redis, 3)]
     closed: list[Client] = []
-    for ear in ears:
-        ear.run("SUBSCRIBE", "a")
-        ear.client.close = lambda client=ear.client: closed.append(client)  # type: ignore[misc]
+    for subscriber in subscribers:
+        subscriber.run("SUBSCRIBE", "a")
+        subscriber.client.close = lambda client=subscriber.client: closed.append(client)  # type: ignore[misc]
     assert redis.run("CLIENT", "KILL", "TYPE", "pubsub") == 2
-    assert closed == [ear.client for ear in ears]
+    assert closed == [subscriber.client for subscriber in subscribers]
     assert redis.run("PUBLISH", "a", "x") == 0
 
 
-def test_restricted_only_in_resp2(redis: Harness) -> None:
+def test_subscriber_commands_are_restricted_only_in_resp2(redis: Harness) -> None:
     redis.run("SUBSCRIBE", "a")
     allowed = "(P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET"
     text = f"ERR Can't execute 'client|list': only {allowed} are allowed in this context"
@@ -174,45 +174,49 @@ def test_restricted_only_in_resp2(redis: Harness) -> None:
 # Replicas, cluster ----------------------------------------------------------------------------------------------------
 
 
-def test_replicas_are_told_by_a_standalone_node(redis: Harness) -> None:
-    told = PropagationRecorder(redis)
-    assert told.capture(b"PUBLISH", b"a", b"x") == [[b"PUBLISH", b"a", b"x"]]
-    assert told.capture(b"SPUBLISH", b"a", b"x") == [[b"SPUBLISH", b"a", b"x"]]
-    assert told.capture(b"SUBSCRIBE", b"a") == []
+def test_standalone_node_propagates_publish(redis: Harness) -> None:
+    propagated = PropagationRecorder(redis)
+    assert propagated.capture(b"PUBLISH", b"a", b"x") == [[b"PUBLISH", b"a", b"x"]]
+    assert propagated.capture(b"SPUBLISH", b"a", b"x") == [[b"SPUBLISH", b"a", b"x"]]
+    assert propagated.capture(b"SUBSCRIBE", b"a") == []
     assert redis.node.dirty == 0
 
 
-def test_a_replica_hands_out_what_its_primary_publishes(redis: Harness) -> None:
-    ear = PushClient(redis)
-    ear.run("SUBSCRIBE", "a")
+def test_replica_delivers_messages_from_its_primary(redis: Harness) -> None:
+    subscriber = PushClient(redis)
+    subscriber.run("SUBSCRIBE", "a")
     redis.client.is_primary = True
     redis.client.set_slow_path_flag(SlowPathFlags.FROM_PRIMARY, True)
     assert redis.wire("PUBLISH", "a", "x") == b""
-    assert ear.read_messages() == [[b"message", b"a", b"x"]]
+    assert subscriber.read_messages() == [[b"message", b"a", b"x"]]
 
 
-def test_in_a_cluster_the_bus_tells_others() -> None:
+def test_cluster_node_publishes_over_the_bus() -> None:
     redis = Harness(clustered=True)
-    told = PropagationRecorder(redis)
+    propagated = PropagationRecorder(redis)
     published: list[tuple[Any, ...]] = []
     assert redis.node.cluster is not None
     redis.node.cluster.publish = lambda *args: published.append(args) or ["effect"]  # type: ignore
-    assert told.capture(b"PUBLISH", b"a", b"x") == []
-    assert told.capture(b"SPUBLISH", b"a", b"x") == []
+    assert propagated.capture(b"PUBLISH", b"a", b"x") == []
+    assert propagated.capture(b"SPUBLISH", b"a", b"x") == []
     assert published == [(b"a", b"x", False), (b"a", b"x", True)]
     assert redis.io.calls == [("carry_out", "effect")] * 2
 
 
-def test_what_the_bus_delivers() -> None:
+def test_messages_from_the_bus_are_delivered() -> None:
     redis = Harness(clustered=True)
-    ear = PushClient(redis)
-    ear.run("SUBSCRIBE", "a")
-    ear.run("PSUBSCRIBE", "?")
-    ear.run("SSUBSCRIBE", "a")
+    subscriber = PushClient(redis)
+    subscriber.run("SUBSCRIBE", "a")
+    subscriber.run("PSUBSCRIBE", "?")
+    subscriber.run("SSUBSCRIBE", "a")
     redis.node.deliver_message(b"a", b"x", sharded=False)
     redis.node.deliver_message(b"a", b"y", sharded=True)
     redis.node.deliver_message(b"none", b"y", sharded=True)
-    assert ear.read_messages() == [[b"message", b"a", b"x"], [b"pmessage", b"?", b"a", b"x"], [b"smessage", b"a", b"y"]]
+    assert subscriber.read_messages() == [
+        [b"message", b"a", b"x"],
+        [b"pmessage", b"?", b"a", b"x"],
+        [b"smessage", b"a", b"y"],
+    ]
 
 
 def test_shard_channels_are_routed_like_keys() -> None:
@@ -224,25 +228,25 @@ def test_shard_channels_are_routed_like_keys() -> None:
     assert len(redis.run("SUBSCRIBE", "a", "b")) == 2
 
 
-def test_who_listens_is_told_when_a_slot_goes() -> None:
+def test_shard_subscribers_are_notified_when_their_slot_is_lost() -> None:
     redis = Harness(clustered=True)
     cluster = redis.node.cluster
     assert cluster is not None
-    ears = [PushClient(redis, 2), PushClient(redis, 3)]
-    for ear in ears:
-        ear.run("SSUBSCRIBE", "{t}a", "{t}b")
-        ear.run("SSUBSCRIBE", "stays")
+    subscribers = [PushClient(redis, 2), PushClient(redis, 3)]
+    for subscriber in subscribers:
+        subscriber.run("SSUBSCRIBE", "{t}a", "{t}b")
+        subscriber.run("SSUBSCRIBE", "stays")
     redis.node.on_slots_changed()
-    assert [ear.read_messages() for ear in ears] == [[], []]
+    assert [subscriber.read_messages() for subscriber in subscribers] == [[], []]
     cluster.operations.del_slots([key_slot(b"{t}")], redis.node.now_ms)
     redis.node.on_slots_changed()
-    told = [[b"sunsubscribe", b"{t}a", b"2"], [b"sunsubscribe", b"{t}b", b"1"]]
-    assert [ear.read_messages() for ear in ears] == [told, told]
+    propagated = [[b"sunsubscribe", b"{t}a", b"2"], [b"sunsubscribe", b"{t}b", b"1"]]
+    assert [subscriber.read_messages() for subscriber in subscribers] == [propagated, propagated]
     assert redis.run("PUBSUB", "SHARDCHANNELS") == [b"stays"]
     cluster.operations.del_slots([one for one in range(SLOT_COUNT) if one != key_slot(b"{t}")], redis.node.now_ms)
     redis.node.on_slots_changed()
-    assert all(ear.read_messages() == [[b"sunsubscribe", b"stays", b"0"]] for ear in ears)
-    assert not any(ear.client.slow_path_flags & SlowPathFlags.SUBSCRIBED for ear in ears)
+    assert all(subscriber.read_messages() == [[b"sunsubscribe", b"stays", b"0"]] for subscriber in subscribers)
+    assert not any(subscriber.client.slow_path_flags & SlowPathFlags.SUBSCRIBED for subscriber in subscribers)
 
 
 # A model --------------------------------------------------------------------------------------------------------------
@@ -254,37 +258,37 @@ _STEPS = st.tuples(_WHAT, st.integers(0, 3), st.sampled_from(SubscriptionKind), 
 
 @settings(max_examples=150, deadline=None)
 @given(st.lists(_STEPS, max_size=40))
-def test_any_order_of_subscriptions(steps: list[tuple[str, int, SubscriptionKind, bytes]]) -> None:
-    """What is counted and delivered is what a list of (client, kind, name) says; nothing is left at the end."""
+def test_subscriptions_match_a_model_in_any_order(steps: list[tuple[str, int, SubscriptionKind, bytes]]) -> None:
+    """Counts and deliveries match a list of (client, kind, name), and no state is left at the end."""
     redis = Harness(clustered=True)
     pubsub = redis.node.pubsub
-    ears = [PushClient(redis) for _ in range(4)]
+    subscribers = [PushClient(redis) for _ in range(4)]
     model: list[tuple[int, SubscriptionKind, bytes]] = []
-    for what, who, kind, name in steps:
-        client = ears[who].client
-        entry = (who, kind, name)
-        if what == "on":
+    for action, client_index, kind, name in steps:
+        client = subscribers[client_index].client
+        entry = (client_index, kind, name)
+        if action == "on":
             model += [entry] * (entry not in model)
             pubsub.subscribe(client, kind, [name])
-        elif what == "off":
+        elif action == "off":
             model = [one for one in model if one != entry]
             pubsub.unsubscribe(client, kind, [name])
-        elif what == "all off":
-            model = [one for one in model if one[:2] != (who, kind)]
+        elif action == "all off":
+            model = [one for one in model if one[:2] != (client_index, kind)]
             pubsub.unsubscribe(client, kind)
         else:
-            model = [one for one in model if one[0] != who]
+            model = [one for one in model if one[0] != client_index]
             pubsub.remove_client(client)
-        assert bool(client.slow_path_flags & SlowPathFlags.SUBSCRIBED) == any(one[0] == who for one in model)
+        assert bool(client.slow_path_flags & SlowPathFlags.SUBSCRIBED) == any(one[0] == client_index for one in model)
     plain = sum(one[1:] == (SubscriptionKind.CHANNEL, b"a") for one in model)
     by_pattern = sum(one[1] is SubscriptionKind.PATTERN and one[2] in (b"a", b"a*", b"?", b"*") for one in model)
     assert pubsub.publish(b"a", b"x") == plain + by_pattern
     assert pubsub.publish(b"a", b"x", sharded=True) == sum(one[1:] == (SubscriptionKind.SHARD, b"a") for one in model)
-    assert sum(len(ear.read_messages()) for ear in ears) == plain + by_pattern + sum(
+    assert sum(len(subscriber.read_messages()) for subscriber in subscribers) == plain + by_pattern + sum(
         one[1:] == (SubscriptionKind.SHARD, b"a") for one in model
     )
-    for ear in ears:
-        pubsub.remove_client(ear.client)
+    for subscriber in subscribers:
+        pubsub.remove_client(subscriber.client)
     assert (pubsub.channels, pubsub.patterns, pubsub.shard_channels) == ({}, {}, {})
     assert (pubsub._shard_channels_by_slot, pubsub._matchers) == ({}, {})
 
@@ -292,7 +296,7 @@ def test_any_order_of_subscriptions(steps: list[tuple[str, int, SubscriptionKind
 # Notifications --------------------------------------------------------------------------------------------------------
 
 
-def test_nobody_pays_while_nothing_is_asked_for(redis: Harness) -> None:
+def test_notifications_observe_only_while_enabled(redis: Harness) -> None:
     assert redis.node.observers == []
     redis.run("CONFIG", "SET", "notify-keyspace-events", "AKE")
     assert redis.node.observers == [redis.node.notifications]
@@ -301,31 +305,31 @@ def test_nobody_pays_while_nothing_is_asked_for(redis: Harness) -> None:
         assert redis.node.observers == [], value
 
 
-def test_events_of_the_node_itself() -> None:
-    """Active expiry tells, and so does the primary's stream."""
+def test_expiry_and_replicated_writes_emit_events() -> None:
+    """Both active expiry and the primary's replication stream emit events."""
     redis = Harness(settings={"notify-keyspace-events": "KEA"})
-    ear = PushClient(redis)
-    ear.run("PSUBSCRIBE", "__key*")
+    subscriber = PushClient(redis)
+    subscriber.run("PSUBSCRIBE", "__key*")
     redis.run("SET", "k", "v", "PX", 10)
-    ear.read_messages()
+    subscriber.read_messages()
     redis.advance(11)
     redis.node.run_active_expiry(100)
     channels = [b"__keyspace@0__:k", b"__keyevent@0__:expired"]
-    assert [message[2] for message in ear.read_messages()] == channels
+    assert [message[2] for message in subscriber.read_messages()] == channels
 
 
-def test_events_tell_the_database() -> None:
+def test_event_channels_name_the_database() -> None:
     redis = Harness(settings={"notify-keyspace-events": "E$"})
-    ear = PushClient(redis)
-    ear.run("SUBSCRIBE", "__keyevent@11__:set")
+    subscriber = PushClient(redis)
+    subscriber.run("SUBSCRIBE", "__keyevent@11__:set")
     redis.run("SET", "k", "v")
     redis.run("SELECT", 11)
     redis.run("SET", "k", "v")
-    assert ear.read_messages() == [[b"message", b"__keyevent@11__:set", b"k"]]
+    assert subscriber.read_messages() == [[b"message", b"__keyevent@11__:set", b"k"]]
 
 
 def _find_event_names() -> set[str]:
-    """The names of events in the code: what stands first in calls of `modified`, second in those of `notify_observers`."""
+    """Return the event names in the source code, from the calls that report a change to observers."""
     found = set()
     for path in (ROOT / "node").rglob("*.py"):
         for call in ast.walk(ast.parse(path.read_text())):
@@ -345,14 +349,14 @@ def test_every_event_has_a_class() -> None:
 
 
 def test_pushes_are_arrays_in_resp2(redis: Harness) -> None:
-    ear = PushClient(redis, 2)
-    ear.client.push(Push([b"message", b"a", None]))
-    assert ear.sent == [b"*3\r\n$7\r\nmessage\r\n$1\r\na\r\n$-1\r\n"]
+    subscriber = PushClient(redis, 2)
+    subscriber.client.push(Push([b"message", b"a", None]))
+    assert subscriber.sent == [b"*3\r\n$7\r\nmessage\r\n$1\r\na\r\n$-1\r\n"]
 
 
-def test_patterns_do_not_blow_up(redis: Harness) -> None:
+def test_patterns_do_not_take_exponential_time(redis: Harness) -> None:
     source = random.Random(7)
-    ear = PushClient(redis)
+    subscriber = PushClient(redis)
     for _ in range(50):
-        ear.run("PSUBSCRIBE", "*".join(source.choices("ab", k=20)) + "*c")
+        subscriber.run("PSUBSCRIBE", "*".join(source.choices("ab", k=20)) + "*c")
     assert redis.run("PUBLISH", "ab" * 2000, "x") == 0

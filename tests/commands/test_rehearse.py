@@ -1,4 +1,4 @@
-"""REHEARSE: failures on request, and data to go back to."""
+"""REHEARSE: fault injection, and restoring saved data between tests."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ def get_machine(redis: Harness) -> ClusterMachine:
     return redis.node.cluster
 
 
-def test_only_nodes_that_were_started_for_it_have_the_command() -> None:
+def test_command_is_unknown_unless_enabled() -> None:
     redis = Harness()
     assert redis.error("REHEARSE", "RESET").startswith("ERR unknown command 'REHEARSE'")
     assert redis.run("COMMAND", "INFO", "rehearse") == [None]
@@ -47,14 +47,14 @@ def test_only_nodes_that_were_started_for_it_have_the_command() -> None:
         "ANSWER k", "ANSWER k 1 WRONG", "CUT", "CUT SOMEWHERE", "FAILED nobody", "DELAY",
     ],
 )  # fmt: skip
-def test_what_is_no_request(redis: Harness, request_: str) -> None:
+def test_invalid_requests_are_rejected(redis: Harness, request_: str) -> None:
     assert redis.error("REHEARSE", *request_.split()).startswith("ERR ")
 
 
 # Answers --------------------------------------------------------------------------------------------------------------
 
 
-def test_the_next_requests_for_a_key_get_the_answers_in_their_order(redis: Harness) -> None:
+def test_injected_replies_are_returned_in_order(redis: Harness) -> None:
     redis.run("REHEARSE", "ANSWER", "k", 2, "ERROR", "TRYAGAIN later")
     redis.run("REHEARSE", "ANSWER", "k", 1, "ERROR", "LOADING soon")
     assert redis.run("SET", "other", 1) == "OK"
@@ -65,7 +65,7 @@ def test_the_next_requests_for_a_key_get_the_answers_in_their_order(redis: Harne
     assert not redis.node.slow_path_flags, "requests take the usual way again"
 
 
-def test_an_answer_within_a_transaction_ends_it(redis: Harness) -> None:
+def test_injected_error_aborts_a_transaction(redis: Harness) -> None:
     redis.run("REHEARSE", "ANSWER", "k", 1, "ERROR", "TRYAGAIN later")
     redis.run("MULTI")
     assert redis.error("SET", "k", 1) == "TRYAGAIN later"
@@ -73,7 +73,7 @@ def test_an_answer_within_a_transaction_ends_it(redis: Harness) -> None:
 
 
 @pytest.mark.parametrize(("word", "runs"), [("CLOSE", False), ("LOSE", True)])
-def test_a_connection_that_ends_before_or_after_the_request_is_run(redis: Harness, word: str, runs: bool) -> None:
+def test_connection_is_closed_before_or_after_the_request_runs(redis: Harness, word: str, runs: bool) -> None:
     ended = []
     redis.client.close = lambda: ended.append(True)
     redis.run("REHEARSE", "ANSWER", "k", 1, word)
@@ -82,11 +82,11 @@ def test_a_connection_that_ends_before_or_after_the_request_is_run(redis: Harnes
     assert redis.run("GET", "k") == (b"1" if runs else None)
 
 
-def test_a_delayed_request_is_run_once_its_time_is_over(redis: Harness) -> None:
+def test_delayed_request_runs_after_its_delay(redis: Harness) -> None:
     later: list[Any] = []
     redis.io.call_later = lambda delay_ms, action: later.append((delay_ms, action))  # type: ignore[method-assign]
     redis.run("REHEARSE", "ANSWER", "k", 1, "DELAY", 300)
-    for _ in range(2):  # Whatever lets clients go on meanwhile changes nothing.
+    for _ in range(2):  # Resuming clients before the delay is over changes nothing.
         with pytest.raises(Postponed):
             redis.run("INCR", "k")
     other = redis.connect()
@@ -99,7 +99,7 @@ def test_a_delayed_request_is_run_once_its_time_is_over(redis: Harness) -> None:
     assert not redis.node.slow_path_flags
 
 
-def test_a_client_that_goes_while_it_waits_leaves_nothing_behind(redis: Harness) -> None:
+def test_disconnect_during_a_delay_leaves_no_state(redis: Harness) -> None:
     later: list[Any] = []
     redis.io.call_later = lambda delay_ms, action: later.append(action)  # type: ignore[method-assign]
     redis.run("REHEARSE", "ANSWER", "k", 1, "DELAY", 300)
@@ -110,10 +110,10 @@ def test_a_client_that_goes_while_it_waits_leaves_nothing_behind(redis: Harness)
     assert not redis.node.slow_path_flags
 
 
-# Who can be reached ---------------------------------------------------------------------------------------------------
+# Partitions and failures ----------------------------------------------------------------------------------------------
 
 
-def test_a_node_that_is_cut_off_serves_nobody_but_who_has_done_it() -> None:
+def test_partitioned_node_serves_only_the_client_that_partitioned_it() -> None:
     redis = make_node_with_peer()
     redis.run("REHEARSE", "CUT", "CLIENTS", OTHER)
     assert ("cut_off",) in redis.io.calls
@@ -129,7 +129,7 @@ def test_a_node_that_is_cut_off_serves_nobody_but_who_has_done_it() -> None:
     assert not rehearsal.is_partitioned_from("127.0.0.1", 7001)
 
 
-def test_members_fail_and_work_again_when_that_is_said() -> None:
+def test_members_can_be_marked_failed_and_recovered() -> None:
     redis = make_node_with_peer()
     redis.run("REHEARSE", "FAILED", OTHER)
     assert get_machine(redis).members[OTHER].is_failed
@@ -139,7 +139,7 @@ def test_members_fail_and_work_again_when_that_is_said() -> None:
         redis.run("REHEARSE", "FAILED", "c" * 40)
 
 
-def test_a_node_that_comes_back_need_not_wait_when_all_agree(redis: Harness) -> None:
+def test_agreed_skips_the_rejoin_delay(redis: Harness) -> None:
     cluster = get_machine(redis)
     cluster.rejoining, cluster.last_minority_ms = True, START_MS
     redis.run("REHEARSE", "AGREED")
@@ -150,7 +150,7 @@ def test_a_node_that_comes_back_need_not_wait_when_all_agree(redis: Harness) -> 
 
 
 def snapshot_keys(redis: Harness) -> dict[object, object]:
-    """All keys with their digests and deadlines."""
+    """Return the digest and TTL of every key."""
     keys = redis.run("KEYS", "*")
     assert isinstance(keys, list)
     return {key: (redis.run("DEBUG", "DIGEST-VALUE", key), redis.run("PTTL", key)) for key in sorted(keys)}
@@ -168,7 +168,7 @@ def fill(redis: Harness) -> None:
 
 
 @pytest.mark.parametrize("clustered", [True, False])
-def test_the_data_that_was_kept_comes_back(clustered: bool) -> None:
+def test_reset_restores_the_saved_data(clustered: bool) -> None:
     redis = Harness(settings={**ALLOWED, "enable-debug-command": "yes"}, clustered=clustered)
     fill(redis)
     redis.run("REHEARSE", "KEEP")
@@ -196,7 +196,7 @@ def test_the_data_that_was_kept_comes_back(clustered: bool) -> None:
     assert snapshot_keys(redis) == before
 
 
-def test_much_that_a_test_has_written_goes_too(redis: Harness) -> None:
+def test_reset_removes_a_large_number_of_new_keys(redis: Harness) -> None:
     redis.run("SET", "k", 1)
     redis.run("REHEARSE", "KEEP")
     for number in range(2000):
@@ -205,7 +205,7 @@ def test_much_that_a_test_has_written_goes_too(redis: Harness) -> None:
     assert redis.run("KEYS", "*") == [b"k"]
 
 
-def test_functions_and_settings_come_back(redis: Harness) -> None:
+def test_reset_restores_functions_and_settings(redis: Harness) -> None:
     redis.run("REHEARSE", "RESET")
     redis.run("CONFIG", "SET", "notify-keyspace-events", "KEA", "hash-max-listpack-entries", 7)
     redis.run("FUNCTION", "LOAD", "#!lua name=own\nredis.register_function('f', function() return 1 end)")
@@ -215,7 +215,7 @@ def test_functions_and_settings_come_back(redis: Harness) -> None:
     assert redis.run("FUNCTION", "LIST") == []
 
 
-def test_nothing_is_touched_when_nothing_has_changed(redis: Harness) -> None:
+def test_reset_does_no_work_if_nothing_changed(redis: Harness) -> None:
     fill(redis)
     redis.run("DEL", "short")
     redis.run("REHEARSE", "KEEP")
@@ -228,19 +228,19 @@ def test_nothing_is_touched_when_nothing_has_changed(redis: Harness) -> None:
     assert redis.run("DBSIZE") == len(taken) == 7
 
 
-def test_what_is_told_changes_with_the_cluster(redis: Harness) -> None:
+def test_reset_reply_changes_with_the_cluster_configuration(redis: Harness) -> None:
     before = redis.run("REHEARSE", "RESET")
     assert redis.run("REHEARSE", "RESET") == before
     redis.run("CLUSTER", "DELSLOTS", 1)
     assert redis.run("REHEARSE", "RESET") != before
 
 
-def test_users_are_those_from_before_the_test(redis: Harness) -> None:
+def test_reset_restores_acl_users(redis: Harness) -> None:
     redis.run("ACL", "SETUSER", "ann", "on", "nopass")
     redis.run("REHEARSE", "RESET")
     before = redis.run("ACL", "LIST")
-    for words in ("SETUSER bob on", "SETUSER ann off +@all", "DELUSER ann", "SETUSER default -get"):
-        redis.run("ACL", *words.split())
+    for arguments in ("SETUSER bob on", "SETUSER ann off +@all", "DELUSER ann", "SETUSER default -get"):
+        redis.run("ACL", *arguments.split())
         assert redis.run("ACL", "LIST") != before
         redis.run("REHEARSE", "RESET")
         assert redis.run("ACL", "LIST") == before

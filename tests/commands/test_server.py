@@ -35,7 +35,7 @@ def test_flushing_one_database_and_all(redis: Harness) -> None:
     assert [len(database) for database in redis.node.databases[:3]] == [0, 0, 0]
 
 
-def test_flushing_frees_later_and_only_what_there_was() -> None:
+def test_flush_frees_the_old_keys_lazily() -> None:
     redis = Harness()
     redis.run("MSET", "a", 1, "b", 2)
     redis.run("FLUSHALL")
@@ -45,7 +45,7 @@ def test_flushing_frees_later_and_only_what_there_was() -> None:
     assert [asked[1] for asked in redis.io.calls if asked[0] == "free_later"] == [2, 1]
 
 
-def test_flushing_is_told_even_when_nothing_was_there(redis: Harness) -> None:
+def test_flush_of_an_empty_database_is_propagated(redis: Harness) -> None:
     stream: list[list[bytes]] = []
     redis.node.replication.is_feeding = True
     redis.node.replication.feed = lambda database, args: stream.append(list(args))  # type: ignore[method-assign]
@@ -54,7 +54,7 @@ def test_flushing_is_told_even_when_nothing_was_there(redis: Harness) -> None:
     assert stream == [[b"FLUSHALL"], [b"FLUSHDB", b"ASYNC"]]
 
 
-def test_swapdb_swaps_what_clients_see_and_when_it_expires(redis: Harness) -> None:
+def test_swapdb_swaps_keys_and_expiry_times(redis: Harness) -> None:
     redis.run("SET", "k", "zero", "PX", 10)
     redis.run("SWAPDB", 0, 1)
     assert redis.run("GET", "k") is None
@@ -64,13 +64,13 @@ def test_swapdb_swaps_what_clients_see_and_when_it_expires(redis: Harness) -> No
     assert redis.run("GET", "k") is None
 
 
-def test_time_and_lastsave_are_the_nodes_clock(redis: Harness) -> None:
+def test_time_and_lastsave_use_the_nodes_clock(redis: Harness) -> None:
     redis.advance(1234)
     assert redis.run("TIME") == [b"%d" % (START_MS // 1000 + 1), b"234000"]
     assert redis.run("LASTSAVE") == START_MS // 1000
 
 
-def test_info_counts(redis: Harness) -> None:
+def test_info_reports_counters(redis: Harness) -> None:
     redis.run("CONFIG", "RESETSTAT")
     redis.run("SET", "a", 1, "PX", 500)
     redis.run("SET", "b", 1)
@@ -80,15 +80,15 @@ def test_info_counts(redis: Harness) -> None:
     redis.wire("HSET", "b", "f", "v")
     redis.advance(61_000)
     redis.run("GET", "a")
-    told = get_info_fields(redis, "everything")
-    assert told["keyspace_hits"] == "1" and told["keyspace_misses"] == "2" and told["expired_keys"] == "1"
-    assert told["db0"] == "keys=1,expires=0,avg_ttl=0"
-    assert told["uptime_in_seconds"] == "61" and told["redis_mode"] == "standalone"
-    assert told["errorstat_WRONGTYPE"] == "count=1" and told["errorstat_ERR"] == "count=1"
-    assert re.fullmatch(r"calls=3,usec=\d+,usec_per_call=[\d.]+,rejected_calls=0,failed_calls=0", told["cmdstat_get"])
-    assert told["cmdstat_incr"].endswith("rejected_calls=1,failed_calls=0")
-    assert told["cmdstat_hset"].endswith("rejected_calls=0,failed_calls=1")
-    assert int(told["used_memory"]) > 1_000_000 <= int(told["total_system_memory"])
+    propagated = get_info_fields(redis, "everything")
+    assert propagated["keyspace_hits"] == "1" and propagated["keyspace_misses"] == "2" and propagated["expired_keys"] == "1"
+    assert propagated["db0"] == "keys=1,expires=0,avg_ttl=0"
+    assert propagated["uptime_in_seconds"] == "61" and propagated["redis_mode"] == "standalone"
+    assert propagated["errorstat_WRONGTYPE"] == "count=1" and propagated["errorstat_ERR"] == "count=1"
+    assert re.fullmatch(r"calls=3,usec=\d+,usec_per_call=[\d.]+,rejected_calls=0,failed_calls=0", propagated["cmdstat_get"])
+    assert propagated["cmdstat_incr"].endswith("rejected_calls=1,failed_calls=0")
+    assert propagated["cmdstat_hset"].endswith("rejected_calls=0,failed_calls=1")
+    assert int(propagated["used_memory"]) > 1_000_000 <= int(propagated["total_system_memory"])
 
 
 def test_info_average_ttl(redis: Harness) -> None:
@@ -104,7 +104,7 @@ def test_info_takes_sections_in_any_case_and_number(redis: Harness) -> None:
 
 
 @pytest.mark.parametrize(("size", "shown"), [(0, "0B"), (1023, "1023B"), (1024, "1.00K"), (1572864, "1.50M")])
-def test_sizes_for_people(size: int, shown: str) -> None:
+def test_sizes_are_formatted_for_humans(size: int, shown: str) -> None:
     assert format_human_size(size) == shown
 
 
@@ -147,7 +147,7 @@ def test_shutdown_at_once_when_no_replica_lags(words: tuple[str, ...], points: s
     assert (tmp_path / "dump.rdb").exists() is saved
 
 
-def test_shutdown_that_can_not_save_does_not_happen(tmp_path: Path) -> None:
+def test_shutdown_is_cancelled_if_the_save_fails(tmp_path: Path) -> None:
     redis = Harness(settings={"save": ""})
     redis.node.config.load("dir", [str(tmp_path)])
     (tmp_path / "dump.rdb").mkdir()
@@ -158,7 +158,7 @@ def test_shutdown_that_can_not_save_does_not_happen(tmp_path: Path) -> None:
     assert [path.name for path in tmp_path.iterdir()] == ["dump.rdb"]
 
 
-def test_a_shutdown_that_the_cluster_would_notice() -> None:
+def test_shutdown_safe_is_rejected_if_the_node_owns_slots() -> None:
     redis = Harness(clustered=True, settings={"save": ""})
     assert redis.error("SHUTDOWN", "SAFE", "FAILOVER") == "ERR Errors trying to SHUTDOWN. Check logs."
     assert redis.io.calls == []
@@ -213,7 +213,7 @@ def test_lolwut_is_a_picture_and_a_version(redis: Harness) -> None:
 
 
 def test_memory_usage_of_a_stream_with_deliveries() -> None:
-    """A delivery and its consumer hold each other: counted once."""
+    """A delivery and its consumer refer to each other, and are counted once."""
     redis = Harness()
     redis.run("XADD", "x", "1-1", "a", "b")
     redis.run("XGROUP", "CREATE", "x", "g", 0)
@@ -223,7 +223,7 @@ def test_memory_usage_of_a_stream_with_deliveries() -> None:
     assert isinstance(before, int) and isinstance(after, int) and before < after < before + 2000
 
 
-def test_who_saves_right_after_a_flush_need_not_wait(tmp_path: Path) -> None:
+def test_save_succeeds_during_the_save_that_follows_a_flush(tmp_path: Path) -> None:
     redis = Harness(settings={"dir": str(tmp_path)})
     redis.run("SET", "k", 1)
     redis.run("FLUSHALL")

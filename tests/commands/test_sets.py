@@ -1,4 +1,4 @@
-"""Set commands in process: what observers and replicas are told, expiry, scans, keys that must be in one slot."""
+"""Set commands in process: keyspace events, propagation, expiry, scans and cross-slot checks."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ def redis() -> Harness:
         (("SMEMBERS", "s"), [], 0),
     ],
 )
-def test_observers_are_told(
+def test_writes_emit_events_and_count_changes(
     redis: Harness, request_: tuple[object, ...], told: list[tuple[str, bytes]], changes: int
 ) -> None:
     redis.run("SADD", "s", "a", "b", "c")
@@ -58,35 +58,35 @@ def test_observers_are_told(
     assert redis.node.dirty - before == changes
 
 
-def test_spop_is_told_as_what_it_did(redis: Harness) -> None:
-    told = PropagationRecorder(redis)
-    told.capture(b"SADD", b"s", *[b"%d" % at for at in range(3000)])
-    (removal,) = told.capture(b"SPOP", b"s")
+def test_spop_is_propagated_as_its_effect(redis: Harness) -> None:
+    propagated = PropagationRecorder(redis)
+    propagated.capture(b"SADD", b"s", *[b"%d" % at for at in range(3000)])
+    (removal,) = propagated.capture(b"SPOP", b"s")
     assert removal[:2] == [b"SREM", b"s"]
     assert redis.run("SISMEMBER", "s", removal[2]) == 0
-    many = told.capture(b"SPOP", b"s", b"2500")
+    many = propagated.capture(b"SPOP", b"s", b"2500")
     assert [len(one) for one in many if one[0] == b"SREM"] == [1026, 1026, 454]
-    assert told.capture(b"SPOP", b"s", b"1000") == [[b"DEL", b"s"]]
+    assert propagated.capture(b"SPOP", b"s", b"1000") == [[b"DEL", b"s"]]
     redis.node.config.set_many({"lazyfree-lazy-server-del": "yes"})
-    told.capture(b"SADD", b"s", b"a")
-    assert told.capture(b"SPOP", b"s", b"1") == [[b"UNLINK", b"s"]]
+    propagated.capture(b"SADD", b"s", b"a")
+    assert propagated.capture(b"SPOP", b"s", b"1") == [[b"UNLINK", b"s"]]
 
 
-def test_a_replica_that_is_told_has_the_same_set(redis: Harness) -> None:
+def test_replica_has_the_same_set_after_random_pops(redis: Harness) -> None:
     replica = Harness(seed=2)
-    told = PropagationRecorder(redis)
+    propagated = PropagationRecorder(redis)
     rng = random.Random(8)
     for _ in range(300):
         members = [rng.choice((b"%d", b"m%d")) % rng.randrange(300) for _ in range(9)]
         for request in ([b"SADD", b"s", *members], [b"SPOP", b"s"], [b"SPOP", b"s", b"%d" % rng.randrange(9)]):
-            for command in told.capture(*request):
+            for command in propagated.capture(*request):
                 if command[0] not in (b"MULTI", b"EXEC"):
                     replica.run(*command)
         assert set(replica.run("SMEMBERS", "s")) == set(redis.run("SMEMBERS", "s"))
     assert redis.run("SCARD", "s") > 100
 
 
-def test_an_empty_set_takes_its_expiry_with_it(redis: Harness) -> None:
+def test_emptied_set_loses_its_expiry(redis: Harness) -> None:
     for request in (("SPOP", "s"), ("SPOP", "s", 1), ("SREM", "s", "a"), ("SMOVE", "s", "t", "a")):
         redis.run("SADD", "s", "a")
         redis.node.databases[0].expires[b"s"] = START_MS + 500
@@ -97,7 +97,7 @@ def test_an_empty_set_takes_its_expiry_with_it(redis: Harness) -> None:
         redis.run("DEL", "s", "t")
 
 
-def test_an_expired_destination_is_none(redis: Harness) -> None:
+def test_expired_destination_is_treated_as_absent(redis: Harness) -> None:
     redis.run("SADD", "s", "a", "b")
     redis.run("SADD", "t", "x")
     redis.run("PEXPIRE", "t", 10)
@@ -107,7 +107,7 @@ def test_an_expired_destination_is_none(redis: Harness) -> None:
     assert redis.run("PTTL", "t") == -1
 
 
-def test_keys(redis: Harness) -> None:
+def test_multi_key_commands_declare_their_keys(redis: Harness) -> None:
     redis = Harness(clustered=True)
     assert redis.run("COMMAND", "GETKEYS", "SINTERCARD", 2, "a", "b", "LIMIT", 3) == [b"a", b"b"]
     assert redis.run("COMMAND", "GETKEYS", "SUNIONSTORE", "d", "a", "b") == [b"d", b"a", b"b"]
@@ -117,7 +117,7 @@ def test_keys(redis: Harness) -> None:
     assert redis.run("SUNIONSTORE", "{x}d", "{x}a", "{x}nothing") == 2
 
 
-def test_counts_without_end_are_refused(redis: Harness) -> None:
+def test_excessive_negative_count_is_rejected(redis: Harness) -> None:
     redis.run("SADD", "s", "a")
     for count in (-_RANDOM_MEMBERS_MAX - 1, -(1 << 62)):
         assert redis.error("SRANDMEMBER", "s", count) == "ERR value is out of range"
@@ -126,7 +126,7 @@ def test_counts_without_end_are_refused(redis: Harness) -> None:
 
 @given(st.lists(st.tuples(st.sampled_from("ard"), st.integers(0, 400)), max_size=200), st.integers(1, 40))
 @settings(max_examples=60, deadline=None)
-def test_a_scan_returns_what_is_there_throughout(steps: list[tuple[str, int]], count: int) -> None:
+def test_scan_returns_every_member_that_exists_throughout(steps: list[tuple[str, int]], count: int) -> None:
     redis = Harness()
     always = {b"always%d" % at for at in range(1100)}
     redis.run("SADD", "s", *always)
@@ -148,8 +148,8 @@ def test_a_scan_returns_what_is_there_throughout(steps: list[tuple[str, int]], c
     assert always <= found
 
 
-def test_a_scan_of_many_is_not_quadratic(redis: Harness) -> None:
-    """Counted in members that the pages hold, and in listings made: one."""
+def test_scan_of_a_large_set_is_not_quadratic(redis: Harness) -> None:
+    """Measured by counts, not by time: the members returned, and that the set is listed only once."""
     redis.run("SADD", "s", *[f"m{at}" for at in range(50_000)])
     cursor, seen, calls = b"0", 0, 0
     while True:
@@ -161,7 +161,7 @@ def test_a_scan_of_many_is_not_quadratic(redis: Harness) -> None:
     assert (seen, calls) == (50_000, 500)
 
 
-def test_copies_are_apart(redis: Harness) -> None:
+def test_copies_are_independent(redis: Harness) -> None:
     for members in (range(5), [f"m{at}" for at in range(5)], [f"m{at}" for at in range(500)]):
         redis.run("DEL", "s")
         redis.run("SADD", "s", *members)
@@ -173,10 +173,10 @@ def test_copies_are_apart(redis: Harness) -> None:
         assert redis.run("SISMEMBER", "t", "new") == 0
 
 
-def test_the_random_source_decides(redis: Harness) -> None:
+def test_same_seed_gives_the_same_random_members(redis: Harness) -> None:
     draws = []
     for _ in range(2):
-        twin = Harness(seed=77)
-        twin.run("SADD", "s", *range(1000))
-        draws.append([twin.run("SPOP", "s"), twin.run("SPOP", "s", 5), twin.run("SRANDMEMBER", "s", -5)])
+        harness = Harness(seed=77)
+        harness.run("SADD", "s", *range(1000))
+        draws.append([harness.run("SPOP", "s"), harness.run("SPOP", "s", 5), harness.run("SRANDMEMBER", "s", -5)])
     assert draws[0] == draws[1]

@@ -1,5 +1,8 @@
-"""A primary comes back that had granted slots to another, which is dead now: it takes them back, by a claim that beats any
-of the other's, and lets writes in only when a majority knows of it. The whole way, through the node; no socket."""
+"""A restarted primary reclaims slots that it had granted to a node that has since failed.
+
+Its claim outranks any that the failed node could make, and it accepts writes only after a majority knows of the claim.
+The test drives a whole node, without sockets.
+"""
 
 from __future__ import annotations
 
@@ -29,13 +32,13 @@ STEP_MS = 100
 PARTLY = replace(CLUSTER_SETTINGS, require_full_coverage=False)
 
 
-def _make_saved_node(place: int, node: NodeId) -> SavedNode:
+def _make_saved_node(index: int, node: NodeId) -> SavedNode:
     flags = NodeFlag.PRIMARY | (NodeFlag.MYSELF if node == ME else NodeFlag.NONE)
     return SavedNode(
         node,
-        Address("127.0.0.1", 7000 + place, 17000 + place),
+        Address("127.0.0.1", 7000 + index, 17000 + index),
         flags,
-        config_epoch=place + 1,
+        config_epoch=index + 1,
         shard_id=ShardId(node),
         slots=ranges_to_bitmap([RANGES[node]]),
         pong_received_ms=START_MS,
@@ -43,10 +46,10 @@ def _make_saved_node(place: int, node: NodeId) -> SavedNode:
 
 
 class RestartedSource(Harness):
-    """ME with what its disk has kept. OTHER answers every ping; TARGET is dead, and found failed."""
+    """The node ME, restarted from its saved state. OTHER answers every ping; TARGET is down and marked as failed."""
 
     def __init__(self) -> None:
-        members = tuple(_make_saved_node(place, node) for place, node in enumerate(RANGES))
+        members = tuple(_make_saved_node(index, node) for index, node in enumerate(RANGES))
         state = SavedState(members, current_epoch=3, grants=(SlotGrant(JOB, TARGET, ((0, 99),)),))
         self.machine = ClusterMachine.from_saved(state, PARTLY, random.Random(1), now_ms=START_MS)
         super().__init__(cluster=self.machine)
@@ -81,14 +84,14 @@ class RestartedSource(Harness):
         self.node.migrations.check_ownership()
 
     def run_for(self, ms: int) -> None:
-        """Let time pass as the bus does, tick by tick."""
+        """Advance the time by `ms`, running a cluster tick at each step."""
         for _ in range(ms // STEP_MS):
             self.advance(STEP_MS)
             self._carry_out(self.machine.step(Tick(), self.node.now_ms))
             self.node.migrations.tick()
 
 
-def test_what_was_granted_to_a_node_that_is_dead_is_taken_back_above_its_reach() -> None:
+def test_slots_granted_to_a_failed_node_are_reclaimed_with_a_higher_epoch() -> None:
     redis = RestartedSource()
     (job,) = redis.node.migrations.jobs
     assert job.stage is Stage.FAILOVER_GRANTED and redis.node.migrations.paused_slots.keys() == set(range(100))

@@ -1,4 +1,4 @@
-"""CLUSTER SLOT-STATS: what is counted, in process and beside valkey-server 9.1."""
+"""CLUSTER SLOT-STATS: what is counted, in process and compared with valkey-server 9.1."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ ORDERBY network-bytes-in DESC ASC LIMIT 1 | ORDERBY network-bytes-in LIMIT 1 LIM
 ORDERBY key-count LIMIT 1 foo | slotsrange 12538 12540 | ORDERBY key-count LIMIT 5 | ORDERBY KEY-COUNT limit 3 asc
 ORDERBY network-bytes-in LIMIT 4 | ORDERBY network-bytes-out LIMIT 4 | ORDERBY network-bytes-in ASC LIMIT 2
 """
-"""What stands behind CLUSTER SLOT-STATS."""
+"""The arguments after CLUSTER SLOT-STATS."""
 
 LOAD = """
 SET a 1 | GET a | SET foo bar | HSET h f v g w | HGETALL h | INCR h | APPEND foo xyz | MGET {a}1 {a}2 | DEL {a}1 | PING
@@ -39,8 +39,8 @@ def split_requests(text: str) -> list[list[str]]:
 
 
 def get_slot_stats(redis: Harness, slot: int) -> dict[bytes, int]:
-    ((told, found),) = redis.run("CLUSTER", "SLOT-STATS", "SLOTSRANGE", slot, slot)
-    assert told == slot
+    ((reported, found),) = redis.run("CLUSTER", "SLOT-STATS", "SLOTSRANGE", slot, slot)
+    assert reported == slot
     return dict(found)
 
 
@@ -49,7 +49,7 @@ def redis() -> Harness:
     return Harness(clustered=True, settings=ENABLED)
 
 
-def test_what_a_request_costs_its_slot(redis: Harness) -> None:
+def test_request_is_charged_to_its_slot(redis: Harness) -> None:
     slot = key_slot(b"k")
     redis.run("SET", "k", "value")
     assert get_slot_stats(redis, slot) == {
@@ -64,22 +64,22 @@ def test_what_a_request_costs_its_slot(redis: Harness) -> None:
     assert set(get_slot_stats(redis, slot + 1).values()) == {0}
 
 
-def test_a_transaction_counts_by_its_parts(redis: Harness) -> None:
+def test_transaction_is_charged_per_command(redis: Harness) -> None:
     for words in ("MULTI", "SET k value", "GET k"):
         redis.run(*words.split())
     assert redis.wire("EXEC") == b"*2\r\n+OK\r\n$5\r\nvalue\r\n"
-    told = get_slot_stats(redis, key_slot(b"k"))
-    assert told[b"network-bytes-out"] == len(b"+OK\r\n+QUEUED\r\n+QUEUED\r\n*2\r\n+OK\r\n$5\r\nvalue\r\n")
+    reported = get_slot_stats(redis, key_slot(b"k"))
+    assert reported[b"network-bytes-out"] == len(b"+OK\r\n+QUEUED\r\n+QUEUED\r\n*2\r\n+OK\r\n$5\r\nvalue\r\n")
     asked = (b"MULTI", b"SET k value", b"GET k", b"EXEC")
-    assert told[b"network-bytes-in"] == sum(len(encode_request(words.split())) for words in asked)
+    assert reported[b"network-bytes-in"] == sum(len(encode_request(words.split())) for words in asked)
     for words in ("MULTI", "PING", "EXEC"):
         redis.run(words)
-    assert get_slot_stats(redis, key_slot(b"k")) == told, "without a key it is of no slot"
+    assert get_slot_stats(redis, key_slot(b"k")) == reported, "without a key it is of no slot"
 
 
-def test_off_costs_nothing_and_shows_only_keys() -> None:
+def test_disabled_stats_cost_nothing_and_report_only_key_counts() -> None:
     redis = Harness(clustered=True)
-    redis.node.slot_stats.record_request = None  # type: ignore[assignment]  # Nobody should call it.
+    redis.node.slot_stats.record_request = None  # type: ignore[assignment]  # It must not be called.
     redis.run("SET", "k", "value")
     assert not redis.node.slow_path_flags and get_slot_stats(redis, key_slot(b"k")) == {b"key-count": 1}
     assert redis.error("CLUSTER", "SLOT-STATS", "ORDERBY", "cpu-usec") == "ERR Unrecognized sort metric for ORDERBY."
@@ -98,7 +98,7 @@ def test_a_standalone_server_has_no_slots() -> None:
     assert redis.error("CLUSTER", "SLOT-STATS", "ORDERBY", "key-count") == "ERR This instance has cluster support disabled"
 
 
-def test_begins_at_zero_again(redis: Harness) -> None:
+def test_counters_can_be_reset(redis: Harness) -> None:
     slot, other = key_slot(b"a"), key_slot(b"b")
     redis.run("GET", "a")
     redis.run("GET", "b")
@@ -114,7 +114,7 @@ def test_begins_at_zero_again(redis: Harness) -> None:
 
 
 @pytest.mark.real
-def test_beside_valkey(tmp_path: Path) -> None:
+def test_replies_match_valkey(tmp_path: Path) -> None:
     redis = Harness(clustered=True, settings=ENABLED)
     options = ("--cluster-enabled", "yes", "--cluster-slot-stats-enabled", "yes", "--cluster-node-timeout", "1000")
     with start("valkey", tmp_path, *options) as real, real.connect(protocol=2) as client:
@@ -134,15 +134,15 @@ def test_beside_valkey(tmp_path: Path) -> None:
 
 
 @pytest.mark.real
-def test_traffic_beside_valkey(tmp_path: Path) -> None:
-    """Who waits, lines of words, and messages."""
+def test_traffic_counters_match_valkey(tmp_path: Path) -> None:
+    """Covers blocked clients, inline requests and pub/sub messages."""
     options = ("--cluster-enabled", "yes", "--cluster-slot-stats-enabled", "yes")
 
-    def found(kind: str) -> list[Any]:
+    def observe(kind: str) -> list[Any]:
         seen = []
         with start(kind, tmp_path, *options) as server, server.connect(protocol=2) as client:
 
-            def told() -> Any:
+            def read_stats() -> Any:
                 ((_, facts),) = client.execute_command("CLUSTER SLOT-STATS", "SLOTSRANGE", slot, slot)
                 client.config_resetstat()
                 return [facts[at + 1] for at, name in enumerate(facts) if str(name).startswith("b'network")]
@@ -150,25 +150,25 @@ def test_traffic_beside_valkey(tmp_path: Path) -> None:
             slot = key_slot(b"foo")
             client.execute_command("CLUSTER", "ADDSLOTSRANGE", 0, 16383)
             until(lambda: client.set("ready", 1), "writable")
-            told()
+            read_stats()
             with socket.create_connection(("127.0.0.1", server.port)) as wire:
                 wire.sendall(encode_request([b"BLPOP", b"foo", b"0"]))
                 until(lambda: client.info("clients")["blocked_clients"], "somebody waits")
-                seen.append(told())
+                seen.append(read_stats())
                 client.rpush("foo", "x")
                 assert wire.recv(100).endswith(b"x\r\n")
-                seen.append(told())
+                seen.append(read_stats())
                 wire.sendall(b"SET  foo 12\r\n")
                 assert wire.recv(100) == b"+OK\r\n"
-                seen.append(told())
+                seen.append(read_stats())
                 wire.sendall(encode_request([b"SSUBSCRIBE", b"foo"]))
                 assert wire.recv(100)
-                seen.append(told())
+                seen.append(read_stats())
                 assert client.execute_command("SPUBLISH", "foo", "hello") == 1
-                seen.append(told())
+                seen.append(read_stats())
         return seen
 
-    assert found("hashslot") == found("valkey")
+    assert observe("hashslot") == observe("valkey")
 
 
 def query_reference(client: Any, request: list[str]) -> Any:
@@ -187,7 +187,7 @@ def query_in_process(redis: Harness, request: list[str]) -> Any:
 
 
 def drop_cpu_time(reply: Any) -> Any:
-    """How long it took is each server's own."""
+    """Return `reply` without the CPU time, which differs between servers."""
     plain = []
     for slot, found in reply:
         metrics = dict(zip(found[::2], found[1::2], strict=True))

@@ -1,4 +1,4 @@
-"""SORT in process: what observers are told, weights out of range, zero bytes, the rules of a cluster."""
+"""SORT in process: keyspace events, invalid weights, zero bytes and the restrictions in cluster mode."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ def redis() -> Harness:
     return Harness()
 
 
-def test_observers_are_told(redis: Harness) -> None:
+def test_writes_emit_events_and_count_changes(redis: Harness) -> None:
     redis.run("RPUSH", "l", 3, 1, 2)
     seen = record_events(redis)
     before = redis.node.dirty
@@ -27,20 +27,20 @@ def test_observers_are_told(redis: Harness) -> None:
 
 
 @pytest.mark.parametrize("weight", ["1e400", "1e-310", "nan", "x", "1 "])
-def test_weights_that_are_no_numbers(redis: Harness, weight: str) -> None:
+def test_non_numeric_weights_are_rejected(redis: Harness, weight: str) -> None:
     redis.run("RPUSH", "l", 1, weight)
     assert redis.error("SORT", "l") == "ERR One or more scores can't be converted into double"
     assert redis.run("SORT", "l", "ALPHA", "LIMIT", 0, 1) == [b"1"]
 
 
-def test_texts_are_compared_whole(redis: Harness) -> None:
-    """C's strcoll stops at a zero byte and leaves the order of such texts to chance."""
+def test_strings_are_compared_past_zero_bytes(redis: Harness) -> None:
+    """Redis uses `strcoll`, which stops at a zero byte and leaves the order of such strings unspecified."""
     redis.run("RPUSH", "l", b"a\0c", b"a", b"a\0b")
     assert redis.run("SORT", "l", "ALPHA") == [b"a", b"a\0b", b"a\0c"]
     assert redis.run("SORT", "l", "ALPHA", "DESC") == [b"a\0c", b"a\0b", b"a"]
 
 
-def test_no_weight_comes_before_an_empty_one(redis: Harness) -> None:
+def test_missing_weight_sorts_before_an_empty_one(redis: Harness) -> None:
     redis.run("RPUSH", "l", "a", "b", "c")
     redis.run("MSET", "w_a", "x", "w_b", "")
     assert redis.run("SORT", "l", "BY", "w_*", "ALPHA") == [b"c", b"b", b"a"]
@@ -68,8 +68,8 @@ _DENIED = "ERR {} option of SORT denied in Cluster mode when keys formed by the 
         ("GET a[{a}*", "GET"),
     ],
 )
-def test_patterns_in_a_cluster(words: str, denied: str | None) -> None:
-    """Each answer is valkey-server 9.1's."""
+def test_patterns_in_a_cluster_must_stay_in_the_keys_slot(words: str, denied: str | None) -> None:
+    """The expected replies are those of valkey-server 9.1."""
     redis = Harness(clustered=True)
     redis.run("RPUSH", "{a}l", 1)
     if denied is None:

@@ -1,4 +1,4 @@
-"""Sorted set commands in process: what observers and replicas are told, payloads, scanning, cluster slots."""
+"""Sorted set commands in process: keyspace events, propagation, payloads, scanning and cross-slot checks."""
 
 from __future__ import annotations
 
@@ -57,7 +57,7 @@ def redis() -> Harness:
         (("GEORADIUSBYMEMBER", "z", "a", 1, "m", "STORE", "d"), [("georadiusstore", b"d")], 3),
     ],
 )
-def test_observers_are_told(
+def test_writes_emit_events_and_count_changes(
     redis: Harness, request_: tuple[object, ...], told: list[tuple[str, bytes]], changes: int
 ) -> None:
     redis.run("ZADD", "z", 1, "a", 2, "b", 3, "c")
@@ -68,7 +68,7 @@ def test_observers_are_told(
     assert redis.node.dirty - before == changes
 
 
-def test_an_empty_sorted_set_takes_its_expiry_with_it(redis: Harness) -> None:
+def test_emptied_sorted_set_loses_its_expiry(redis: Harness) -> None:
     redis.run("ZADD", "z", 1, "a")
     redis.node.databases[0].expires[b"z"] = START_MS + 500
     redis.run("ZPOPMIN", "z")
@@ -88,18 +88,18 @@ def test_an_empty_sorted_set_takes_its_expiry_with_it(redis: Harness) -> None:
         ("GEOSEARCHSTORE", "z", "a", "FROMMEMBER", "x", "BYRADIUS", -1, "m"),
     ],
 )
-def test_nothing_is_created_by_a_refused_request(redis: Harness, request_: tuple[object, ...]) -> None:
+def test_rejected_request_creates_no_key(redis: Harness, request_: tuple[object, ...]) -> None:
     assert redis.error(*request_).startswith("ERR ")
     assert len(redis.node.databases[0]) == 0
 
 
-def test_a_sum_that_is_no_number_changes_nothing(redis: Harness) -> None:
+def test_increment_that_gives_nan_changes_nothing(redis: Harness) -> None:
     redis.run("ZADD", "z", "inf", "a")
     assert redis.error("ZINCRBY", "z", "-inf", "a") == "ERR resulting score is not a number (NaN)"
     assert redis.run("ZSCORE", "z", "a") == float("inf")
 
 
-def test_a_count_without_end_is_refused(redis: Harness) -> None:
+def test_excessive_negative_count_is_rejected(redis: Harness) -> None:
     redis.run("ZADD", "z", 1, "a")
     assert redis.error("ZRANDMEMBER", "z", -(1 << 40)) == "ERR value is out of range"
     assert redis.run("ZRANDMEMBER", "nothing", -(1 << 40)) == []
@@ -119,7 +119,7 @@ def test_a_count_without_end_is_refused(redis: Harness) -> None:
         (("GEORADIUS", "a", 1, 1, 1, "m"), [b"a"]),
     ],
 )
-def test_keys(redis: Harness, request_: tuple[object, ...], keys: list[bytes]) -> None:
+def test_commands_declare_their_keys(redis: Harness, request_: tuple[object, ...], keys: list[bytes]) -> None:
     assert redis.run("COMMAND", "GETKEYS", *request_) == keys
 
 
@@ -136,7 +136,7 @@ def test_keys_of_several_slots_are_refused() -> None:
     assert redis.run("ZUNIONSTORE", "{a}d", 2, "{a}x", "{a}y") == 1
 
 
-def test_sets_and_sorted_sets_together(redis: Harness) -> None:
+def test_zunion_accepts_plain_sets(redis: Harness) -> None:
     redis.run("SADD", "ints", 1, 2, 3)
     redis.run("SADD", "texts", "a", "1")
     redis.run("ZADD", "z", 5, "1", 7, "b")
@@ -153,7 +153,7 @@ def make_zset(size: int) -> ZSet:
 
 
 @pytest.mark.parametrize("size", [1, 128, 129, 2000])
-def test_payloads_come_back(size: int) -> None:
+def test_payloads_round_trip(size: int) -> None:
     value = make_zset(size)
     restored = restore(dump(value))
     assert isinstance(restored, ZSet)
@@ -162,13 +162,13 @@ def test_payloads_come_back(size: int) -> None:
 
 
 @pytest.mark.parametrize("size", [1, 128, 129, 511, 512, 513, 2000])
-def test_payloads_in_pieces(size: int) -> None:
+def test_chunked_and_whole_payloads_are_equal(size: int) -> None:
     value = make_zset(size)
     assert b"".join(zsets.save_chunked(value, SaveOptions())) == b"".join(zsets.save(value, SaveOptions()))
 
 
 @pytest.mark.parametrize("name", ["text", "binary"])
-def test_what_arrives_byte_by_byte_is_read_once(name: str) -> None:
+def test_payload_that_arrives_byte_by_byte_is_parsed_once(name: str) -> None:
     body = OLD[name]
     load = LOADERS[body[0]]
     assert load is not None
@@ -230,10 +230,9 @@ def test_bad_payloads_are_refused(redis: Harness, body: bytes) -> None:
 
 
 @pytest.mark.parametrize("name", OLD)
-def test_damage_under_a_right_checksum(redis: Harness, name: str) -> None:
-    """Whatever is taken can be worked with."""
+def test_corrupted_payload_with_a_valid_checksum_is_rejected_or_usable(redis: Harness, name: str) -> None:
     source = random.Random(7)
-    taken = 0
+    accepted = 0
     for _ in range(1500):
         body = bytearray(OLD[name])
         for _ in range(source.randrange(1, 3)):
@@ -243,14 +242,14 @@ def test_damage_under_a_right_checksum(redis: Harness, name: str) -> None:
         except PayloadError:
             continue
         assert isinstance(value, ZSet)
-        taken += 1
+        accepted += 1
         redis.run("RESTORE", "k", 0, samples.seal(bytes(body)), "REPLACE")
         redis.run("ZADD", "k", 1, "new")
         members = redis.run("ZRANGE", "k", 0, -1)
         assert [redis.run("ZRANK", "k", member) for member in members] == list(range(len(members)))
         redis.run("ZPOPMAX", "k", 2)
         dump(value)
-    assert taken > 20
+    assert accepted > 20
 
 
 def test_copy_and_rename(redis: Harness) -> None:
@@ -269,7 +268,7 @@ def test_copy_and_rename(redis: Harness) -> None:
 
 @given(st.lists(st.tuples(st.booleans(), st.integers(0, 1999)), max_size=400), st.integers(1, 200))
 @settings(max_examples=20, deadline=None)
-def test_what_is_there_throughout_is_returned(changes: list[tuple[bool, int]], count: int) -> None:
+def test_scan_returns_every_member_that_exists_throughout(changes: list[tuple[bool, int]], count: int) -> None:
     redis = Harness()
     redis.run("ZADD", "z", *[text for at in range(1500) for text in (at, f"m{at}")])
     kept = {b"m%d" % at for at in range(1500)} - {b"m%d" % at for adds, at in changes if not adds}

@@ -1,4 +1,4 @@
-"""Stream commands in process: ids by the clock, waiting readers, what observers and replicas are told."""
+"""Stream commands in process: generated IDs, blocked readers, keyspace events and propagation."""
 
 from __future__ import annotations
 
@@ -28,11 +28,11 @@ def get_stream(redis: Harness, key: str = "s") -> Stream:
 
 
 def encode_entry(number: str, *items: str) -> bytes:
-    """An entry as it is in replies."""
+    """Return an entry encoded as it appears in replies."""
     return encode2([number.encode(), [item.encode() for item in items]])
 
 
-# Ids ------------------------------------------------------------------------------------------------------------------
+# IDs ------------------------------------------------------------------------------------------------------------------
 
 
 def test_ids_follow_the_clock_and_never_go_back(redis: Harness) -> None:
@@ -78,7 +78,7 @@ def test_ids_follow_the_clock_and_never_go_back(redis: Harness) -> None:
         (("XREAD", "STREAMS", "s", 0), [], 0),
     ],
 )
-def test_observers_are_told(
+def test_writes_emit_events_and_count_changes(
     redis: Harness, request_: tuple[object, ...], told: list[tuple[str, bytes]], changes: int
 ) -> None:
     for number in (1, 2, 3, 4):
@@ -92,17 +92,17 @@ def test_observers_are_told(
     assert redis.node.dirty - before == changes
 
 
-# Waiting --------------------------------------------------------------------------------------------------------------
+# Blocking -------------------------------------------------------------------------------------------------------------
 
 
-def test_a_reader_waits_for_what_comes(redis: Harness) -> None:
+def test_blocked_reader_receives_new_entries(redis: Harness) -> None:
     redis.run("XADD", "s", 1, "a", 1)
     first, second = (BlockingClient(redis).wait("XREAD", "BLOCK", 0, "STREAMS", "s", "t", "$", 0) for _ in range(2))
     redis.run("XADD", "s", 2, "a", 2)
     assert first.value == second.value == [(b"s", encode2([[b"2-0", [b"a", b"2"]]]))]
 
 
-def test_the_end_is_where_it_was_when_the_reader_came(redis: Harness) -> None:
+def test_dollar_id_is_resolved_when_the_reader_blocks(redis: Harness) -> None:
     waiting = BlockingClient(redis).wait("XREAD", "BLOCK", 0, "STREAMS", "s", "$")
     redis.run("MULTI")
     redis.run("XADD", "s", 1, "a", 1)
@@ -111,7 +111,7 @@ def test_the_end_is_where_it_was_when_the_reader_came(redis: Harness) -> None:
     assert waiting.value == [(b"s", encode2([[b"1-0", [b"a", b"1"]], [b"2-0", [b"a", b"2"]]]))]
 
 
-def test_the_time_is_up(redis: Harness) -> None:
+def test_blocked_read_times_out(redis: Harness) -> None:
     waiting = BlockingClient(redis).wait("XREAD", "BLOCK", 100, "STREAMS", "s", 0)
     redis.advance(99)
     assert not waiting.ready
@@ -119,7 +119,7 @@ def test_the_time_is_up(redis: Harness) -> None:
     assert waiting.value is NULL_ARRAY
 
 
-def test_nobody_waits_in_a_transaction_or_without_block(redis: Harness) -> None:
+def test_read_does_not_block_in_a_transaction_or_without_block(redis: Harness) -> None:
     redis.run("MULTI")
     redis.run("XREAD", "BLOCK", 0, "STREAMS", "s", 0)
     assert redis.run("EXEC") == [NULL_ARRAY]
@@ -148,7 +148,7 @@ def test_each_entry_goes_to_one_waiting_consumer(redis: Harness) -> None:
         (("SET", "s", "v"), "WRONGTYPE"),
     ],
 )
-def test_a_consumer_whose_group_is_gone(redis: Harness, change: tuple[str, ...], code: str) -> None:
+def test_blocked_consumer_gets_an_error_if_its_group_is_removed(redis: Harness, change: tuple[str, ...], code: str) -> None:
     redis.run("XGROUP", "CREATE", "s", "g", "$", "MKSTREAM")
     waiting = BlockingClient(redis).wait("XREADGROUP", "GROUP", "g", "c", "BLOCK", 0, "STREAMS", "s", ">")
     redis.run(*change)
@@ -156,7 +156,7 @@ def test_a_consumer_whose_group_is_gone(redis: Harness, change: tuple[str, ...],
     assert waiting.value.code == code
 
 
-def test_a_reader_does_not_mind_what_else_happens_to_the_key(redis: Harness) -> None:
+def test_blocked_reader_ignores_other_changes_to_the_key(redis: Harness) -> None:
     waiting = BlockingClient(redis).wait("XREAD", "BLOCK", 0, "STREAMS", "s", 0)
     redis.run("SET", "s", "v")
     redis.run("DEL", "s")
@@ -167,7 +167,7 @@ def test_a_reader_does_not_mind_what_else_happens_to_the_key(redis: Harness) -> 
     assert waiting.value == [(b"s", encode2([[b"1-0", [b"a", b"1"]]]))]
 
 
-def test_the_history_never_waits(redis: Harness) -> None:
+def test_reading_the_history_never_blocks(redis: Harness) -> None:
     redis.run("XGROUP", "CREATE", "s", "g", "$", "MKSTREAM")
     assert BlockingClient(redis).run("XREADGROUP", "GROUP", "g", "c", "BLOCK", 0, "STREAMS", "s", 0) == [(b"s", [])]
 
@@ -200,19 +200,19 @@ def _generate_request(rng: random.Random) -> list[object]:
 
 
 @pytest.mark.parametrize("seed", range(12))
-def test_a_replica_has_the_same(seed: int) -> None:
-    """Whatever happened, running what replicas are told gives the same stream, node for node."""
+def test_replica_has_the_same_stream(seed: int) -> None:
+    """After any commands, applying what was propagated gives the same stream, node for node."""
     rng = random.Random(seed)
     settings = {"stream-node-max-entries": "4"}
     primary, replica = Harness(settings=settings), Harness(settings=settings)
     replica.client.is_primary = True
-    told = PropagationRecorder(primary)
+    propagated = PropagationRecorder(primary)
     requests: list[list[object]] = [["XGROUP", "CREATE", "s", "g", "0", "MKSTREAM"]]
     requests += [_generate_request(rng) for _ in range(300)]
     for request in requests:
         primary.advance(rng.choice((0, 0, 1)))
         replica.node.set_time(primary.node.now_ms)
-        for command in told.capture(*map(encode_argument, request)):
+        for command in propagated.capture(*map(encode_argument, request)):
             replica.wire(*command)
     ours, theirs = stream_to_python(get_stream(primary)), stream_to_python(get_stream(replica))
     for plain in (ours, theirs):
@@ -227,15 +227,15 @@ def test_a_replica_has_the_same(seed: int) -> None:
 def test_huge_counts(redis: Harness) -> None:
     redis.run("XADD", "s", 1, "a", 1)
     redis.run("XGROUP", "CREATE", "s", "g", 0)
-    most = 9223372036854775807
-    assert redis.run("XRANGE", "s", "-", "+", "COUNT", most) == encode2([[b"1-0", [b"a", b"1"]]])
-    assert redis.run("XREADGROUP", "GROUP", "g", "c", "COUNT", most, "STREAMS", "s", ">")
-    assert redis.run("XPENDING", "s", "g", "-", "+", most)
-    assert redis.run("XAUTOCLAIM", "s", "g", "d", 0, 0, "COUNT", most // 16)[1] == encode2([[b"1-0", [b"a", b"1"]]])
-    assert redis.run("XINFO", "STREAM", "s", "FULL", "COUNT", most)[b"length"] == 1
+    maximum = 9223372036854775807
+    assert redis.run("XRANGE", "s", "-", "+", "COUNT", maximum) == encode2([[b"1-0", [b"a", b"1"]]])
+    assert redis.run("XREADGROUP", "GROUP", "g", "c", "COUNT", maximum, "STREAMS", "s", ">")
+    assert redis.run("XPENDING", "s", "g", "-", "+", maximum)
+    assert redis.run("XAUTOCLAIM", "s", "g", "d", 0, 0, "COUNT", maximum // 16)[1] == encode2([[b"1-0", [b"a", b"1"]]])
+    assert redis.run("XINFO", "STREAM", "s", "FULL", "COUNT", maximum)[b"length"] == 1
 
 
-def test_autoclaim_looks_at_ten_entries_for_one(redis: Harness) -> None:
+def test_autoclaim_scans_ten_entries_per_requested_entry(redis: Harness) -> None:
     for number in range(1, 31):
         redis.run("XADD", "s", number, "a", 1)
     redis.run("XGROUP", "CREATE", "s", "g", 0)
@@ -243,11 +243,10 @@ def test_autoclaim_looks_at_ten_entries_for_one(redis: Harness) -> None:
     assert redis.run("XAUTOCLAIM", "s", "g", "d", 1000, 0, "COUNT", 2) == [b"21-0", b"*0\r\n", []]
 
 
-def test_one_entry_of_a_big_node_is_read_alone(redis: Harness) -> None:
-    """Reading one entry does not decode its node: what is not asked for is not shown."""
+def test_reading_one_entry_renders_only_that_entry(redis: Harness) -> None:
     for number in range(1, 101):
         redis.run("XADD", "s", number, "a", number)
     assert redis.run("XRANGE", "s", 50, 50) == encode2([[b"50-0", [b"a", b"50"]]])
-    shown = get_stream(redis).nodes()[0].rendered
-    assert shown is not None
-    assert [text for text in shown if text is not None] == [encode_entry("50-0", "a", "50")]
+    rendered = get_stream(redis).nodes()[0].rendered
+    assert rendered is not None
+    assert [text for text in rendered if text is not None] == [encode_entry("50-0", "a", "50")]

@@ -28,7 +28,7 @@ def add(redis: Harness, *ids: int) -> None:
 
 
 def deliver(redis: Harness, *groups: str) -> None:
-    """Make these groups, and give all entries to a consumer of each."""
+    """Create these `groups`, and deliver all entries to one consumer in each."""
     for name in groups:
         redis.run("XGROUP", "CREATE", "s", name, 0)
         redis.run("XREADGROUP", "GROUP", name, f"of-{name}", "STREAMS", "s", ">")
@@ -49,7 +49,7 @@ def stream(redis: Harness) -> Stream:
 
 
 def run_resp3(redis: Harness, *request: object) -> Any:
-    """The reply as plain data."""
+    """Run a command and return its RESP3 reply as plain data."""
     return reply_to_python(parse_single_reply(redis.wire(*request, protocol=3)))
 
 
@@ -77,7 +77,7 @@ def test_bad_arguments(redis: Harness, command: tuple[str, ...]) -> None:
     assert ids(redis) == [b"1-0"]
 
 
-def test_without_a_stream_or_group_there_is_no_entry(redis: Harness) -> None:
+def test_missing_stream_or_group_reports_missing_entries(redis: Harness) -> None:
     assert redis.run("XDELEX", "s", "IDS", 2, 1, 2) == [-1, -1]
     assert redis.run("XACKDEL", "s", "g", "IDS", 2, 1, 2) == [-1, -1]
     add(redis, 1)
@@ -85,7 +85,7 @@ def test_without_a_stream_or_group_there_is_no_entry(redis: Harness) -> None:
     assert redis.run("EXISTS", "s") == 1
 
 
-def test_xdelex_and_what_is_pending(redis: Harness) -> None:
+def test_xdelex_keeps_or_removes_pending_references(redis: Harness) -> None:
     add(redis, 1, 2, 3, 4)
     deliver(redis, "a", "b")
     assert redis.run("XDELEX", "s", "IDS", 2, 1, 9) == [1, -1]
@@ -113,7 +113,7 @@ def test_xdelex_acked_waits_for_every_group(redis: Harness) -> None:
     assert redis.run("XDELEX", "s", "ACKED", "IDS", 1, 2) == [1]
 
 
-def test_xdelex_acked_looks_at_groups_whether_there_is_an_entry_or_not(redis: Harness) -> None:
+def test_xdelex_acked_checks_groups_even_for_missing_entries(redis: Harness) -> None:
     for number in 1, 2, 3:
         redis.run("XADD", "s", f"{number}-1", "a", "b")
     assert redis.run("XDELEX", "s", "ACKED", "IDS", 1, "9-9") == [-1]
@@ -125,7 +125,7 @@ def test_xdelex_acked_looks_at_groups_whether_there_is_an_entry_or_not(redis: Ha
     assert redis.run("XACKDEL", "s", "g", "ACKED", "IDS", 2, "1-1", "3-1") == [1, 2]
 
 
-def test_xread_takes_the_last_entry(redis: Harness) -> None:
+def test_xread_plus_returns_the_last_entry(redis: Harness) -> None:
     assert redis.run("XREAD", "STREAMS", "s", "+") is NULL_ARRAY
     for number in 1, 2, 3:
         redis.run("XADD", "s", f"{number}-1", "a", "b")
@@ -135,7 +135,7 @@ def test_xread_takes_the_last_entry(redis: Harness) -> None:
     assert redis.error("XREADGROUP", "GROUP", "g", "c", "STREAMS", "s", "+").startswith("ERR The + ID is meaningless")
 
 
-def test_groups_that_begin_later_do_not_refer_to_what_was_before(redis: Harness) -> None:
+def test_group_does_not_reference_entries_before_its_start(redis: Harness) -> None:
     add(redis, 1, 2, 3)
     redis.run("XGROUP", "CREATE", "s", "a", 1)
     redis.run("XGROUP", "CREATE", "s", "b", 3)
@@ -165,7 +165,7 @@ def test_xackdel(redis: Harness) -> None:
 # XADD and XTRIM -------------------------------------------------------------------------------------------------------
 
 
-def test_trimming_spares_what_is_not_acknowledged(redis: Harness) -> None:
+def test_acked_trimming_keeps_unacknowledged_entries(redis: Harness) -> None:
     add(redis, 1, 2, 3, 4, 5)
     redis.run("XGROUP", "CREATE", "s", "g", 0)
     redis.run("XADD", "s", "MAXLEN", "=", 1, "ACKED", 6, "f", "v")
@@ -180,7 +180,7 @@ def test_trimming_spares_what_is_not_acknowledged(redis: Harness) -> None:
     assert redis.run("XLEN", "s") == 1
 
 
-def test_trimming_goes_on_behind_a_node_that_stays() -> None:
+def test_acked_trimming_continues_past_a_node_that_is_kept() -> None:
     redis = Harness(settings={"stream-node-max-entries": "2"})
     add(redis, 1, 2, 3, 4, 5)
     deliver(redis, "g")
@@ -191,7 +191,7 @@ def test_trimming_goes_on_behind_a_node_that_stays() -> None:
     assert pending(redis, "g") == [b"3-0", b"5-0"]
 
 
-def test_trimming_takes_references_with_it() -> None:
+def test_delref_trimming_removes_pending_references() -> None:
     redis = Harness(settings={"stream-node-max-entries": "2"})
     add(redis, 1, 2, 3, 4, 5)
     deliver(redis, "g")
@@ -205,11 +205,11 @@ def test_trimming_takes_references_with_it() -> None:
 @pytest.mark.parametrize("policy", ["KEEPREF", "DELREF", "ACKED"])
 def test_without_groups_no_policy_has_an_effect(redis: Harness, policy: str) -> None:
     other = Harness()
-    for one, words in ((redis, (policy,)), (other, ())):
+    for one, options in ((redis, (policy,)), (other, ())):
         for number in range(1, 9):
-            one.run("XADD", "s", *words, "MAXLEN", 5, number, "f", "v")
-        assert one.run("XTRIM", "s", "MAXLEN", 3, *words) == 2
-        assert one.run("XADD", "s", *words, 9, "f", "v") == b"9-0"
+            one.run("XADD", "s", *options, "MAXLEN", 5, number, "f", "v")
+        assert one.run("XTRIM", "s", "MAXLEN", 3, *options) == 2
+        assert one.run("XADD", "s", *options, 9, "f", "v") == b"9-0"
     assert stream_to_python(stream(redis)) == stream_to_python(stream(other))
     assert redis.error("XADD", "s", policy, policy, 10, "f", "v").startswith("ERR Invalid stream ID")
     assert redis.error("XTRIM", "s", "MAXLEN", 1, policy, "ACKED") == "ERR syntax error"
@@ -218,13 +218,13 @@ def test_without_groups_no_policy_has_an_effect(redis: Harness, policy: str) -> 
 # XREADGROUP CLAIM -----------------------------------------------------------------------------------------------------
 
 
-def claim(redis: Harness, idle: object, *words: object, consumer: str = "c2") -> Any:
-    """What is read of s: id, value, idle time and count of each entry; None when nothing is."""
-    reply = run_resp3(redis, "XREADGROUP", "GROUP", "g", consumer, "CLAIM", idle, *words, "STREAMS", "s", ">")
+def claim(redis: Harness, idle: object, *options: object, consumer: str = "c2") -> Any:
+    """Read `s` with CLAIM, and return the ID, value, idle time and delivery count of each entry, or None."""
+    reply = run_resp3(redis, "XREADGROUP", "GROUP", "g", consumer, "CLAIM", idle, *options, "STREAMS", "s", ">")
     return None if reply is None else [(one[0], one[1][1], *one[2:]) for one in reply["s"]]
 
 
-def test_claims_come_first_and_the_longest_idle_before_all(redis: Harness) -> None:
+def test_claimed_entries_come_first_ordered_by_idle_time(redis: Harness) -> None:
     add(redis, 1, 2, 3, 4)
     redis.run("XGROUP", "CREATE", "s", "g", 0)
     redis.run("XREADGROUP", "GROUP", "g", "c1", "COUNT", 3, "STREAMS", "s", ">")
@@ -245,7 +245,7 @@ def test_claims_come_first_and_the_longest_idle_before_all(redis: Harness) -> No
     assert pending(redis, "g") == [b"2-0", b"4-0"]
 
 
-def test_count_is_for_both_together(redis: Harness) -> None:
+def test_count_limits_claimed_and_new_entries_together(redis: Harness) -> None:
     add(redis, *range(1, 7))
     redis.run("XGROUP", "CREATE", "s", "g", 0)
     redis.run("XREADGROUP", "GROUP", "g", "c1", "COUNT", 2, "STREAMS", "s", ">")
@@ -254,7 +254,7 @@ def test_count_is_for_both_together(redis: Harness) -> None:
     assert [one[0] for one in claim(redis, 50, "COUNT", 2)] == ["4-0", "5-0"]
 
 
-def test_no_ack_is_not_for_what_is_claimed(redis: Harness) -> None:
+def test_noack_does_not_apply_to_claimed_entries(redis: Harness) -> None:
     add(redis, 1, 2)
     redis.run("XGROUP", "CREATE", "s", "g", 0)
     redis.run("XREADGROUP", "GROUP", "g", "c1", "COUNT", 1, "STREAMS", "s", ">")
@@ -263,14 +263,14 @@ def test_no_ack_is_not_for_what_is_claimed(redis: Harness) -> None:
     assert pending(redis, "g") == [b"1-0"]
 
 
-def test_history_knows_no_claims(redis: Harness) -> None:
+def test_claim_is_ignored_when_reading_the_history(redis: Harness) -> None:
     add(redis, 1)
     deliver(redis, "g")
     reply = run_resp3(redis, "XREADGROUP", "GROUP", "g", "of-g", "CLAIM", 0, "STREAMS", "s", 0)
     assert reply == {"s": [["1-0", ["f", "v1"]]]}
 
 
-def test_bad_claims(redis: Harness) -> None:
+def test_invalid_claim_arguments_are_rejected(redis: Harness) -> None:
     add(redis, 1)
     deliver(redis, "g")
     head = ("XREADGROUP", "GROUP", "g", "c")
@@ -289,7 +289,7 @@ def start_blocking_claim(redis: Harness, consumer: str, idle: int, block: int) -
     return reply
 
 
-def test_who_waits_gets_what_becomes_idle(redis: Harness) -> None:
+def test_blocked_consumer_claims_an_entry_when_it_becomes_idle(redis: Harness) -> None:
     add(redis, 1)
     deliver(redis, "g")
     reply = start_blocking_claim(redis, "c2", 1000, 5000)
@@ -302,7 +302,7 @@ def test_who_waits_gets_what_becomes_idle(redis: Harness) -> None:
     assert redis.run("XPENDING", "s", "g", "-", "+", 9)[0][1:] == [b"c2", 0, 2]
 
 
-def test_of_two_that_wait_the_second_gets_what_the_first_did_not_acknowledge(redis: Harness) -> None:
+def test_second_blocked_consumer_claims_what_the_first_did_not_acknowledge(redis: Harness) -> None:
     redis.run("XGROUP", "CREATE", "s", "g", 0, "MKSTREAM")
     first, second = start_blocking_claim(redis, "c1", 100, 0), start_blocking_claim(redis, "c2", 100, 0)
     redis.advance(70)
@@ -316,7 +316,7 @@ def test_of_two_that_wait_the_second_gets_what_the_first_did_not_acknowledge(red
     assert second.ready
 
 
-def test_waiting_for_claims_ends(redis: Harness) -> None:
+def test_blocked_claim_times_out(redis: Harness) -> None:
     add(redis, 1)
     deliver(redis, "g")
     reply = start_blocking_claim(redis, "c2", 500, 100)
@@ -326,8 +326,8 @@ def test_waiting_for_claims_ends(redis: Harness) -> None:
     assert redis.run("XPENDING", "s", "g", "-", "+", 9)[0][1] == b"of-g"
 
 
-def test_claiming_a_few_of_many_looks_at_few(redis: Harness) -> None:
-    """Not at all that is pending: it takes the same steps with a thousand times as much."""
+def test_claiming_a_few_entries_examines_only_a_few(redis: Harness) -> None:
+    """The work does not grow with the number of pending entries."""
     redis.run("XGROUP", "CREATE", "s", "g", 0, "MKSTREAM")
     for number in range(1, 20_001):
         redis.run("XADD", "s", number, "f", "v")
@@ -336,23 +336,23 @@ def test_claiming_a_few_of_many_looks_at_few(redis: Harness) -> None:
     group = stream(redis).groups[b"g"]
     looked: list[int] = []
 
-    def there(number: int) -> bool:
+    def exists(number: int) -> bool:
         looked.append(number)
         return True
 
     for turn in range(1, 50):
-        found = group.pop_longest_idle(redis.node.now_ms - 10, 3, there)
+        found = group.pop_longest_idle(redis.node.now_ms - 10, 3, exists)
         assert [number >> 64 for number in found] == [3 * turn - 2, 3 * turn - 1, 3 * turn]
         for number in found:
             group.assign(number, group.consumers[b"c1"], redis.node.now_ms, 2)
     assert len(looked) <= 49 * 4
 
 
-# What is told ---------------------------------------------------------------------------------------------------------
+# Propagation ----------------------------------------------------------------------------------------------------------
 
 
 class ReplicatedPair:
-    """What replicas are told, and a replica that is told it."""
+    """A primary, and a replica that applies everything the primary propagates."""
 
     def __init__(self, monkeypatch: pytest.MonkeyPatch, **settings: str) -> None:
         self.primary, self.replica = Harness(settings=settings), Harness(settings=settings)
@@ -366,10 +366,10 @@ class ReplicatedPair:
         self.replica.run(*args)
 
 
-def test_replicas_are_told_in_words_of_old(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Redis 7 and Valkey know XDEL, XACK and XCLAIM; what they are told leaves the same stream."""
-    told = ReplicatedPair(monkeypatch, **{"stream-node-max-entries": "3"})
-    redis = told.primary
+def test_deletions_and_claims_are_propagated_as_redis_7_commands(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Redis 7 and Valkey know XDEL, XACK and XCLAIM, and applying those gives the same stream."""
+    pair = ReplicatedPair(monkeypatch, **{"stream-node-max-entries": "3"})
+    redis = pair.primary
     add(redis, *range(1, 21))
     for name in "gh":
         redis.run("XGROUP", "CREATE", "s", name, 0)
@@ -383,14 +383,14 @@ def test_replicas_are_told_in_words_of_old(monkeypatch: pytest.MonkeyPatch) -> N
         "XTRIM s MAXLEN 3 DELREF", "XADD s KEEPREF 99999999999999 f v",
     ):  # fmt: skip
         redis.run(*request.split())
-        ours, theirs = stream_to_python(stream(redis)), stream_to_python(stream(told.replica))
+        ours, theirs = stream_to_python(stream(redis)), stream_to_python(stream(pair.replica))
         for one in (*ours["groups"].values(), *theirs["groups"].values()):
-            one[3].pop(b"c2", None)  # a consumer that got nothing is not told of
+            one[3].pop(b"c2", None)  # A consumer that received nothing is not propagated.
         assert ours == theirs, request
-    assert set(told.names) == {"XADD", "XGROUP", "XCLAIM", "XACK", "XDEL", "XTRIM"}
+    assert set(pair.names) == {"XADD", "XGROUP", "XCLAIM", "XACK", "XDEL", "XTRIM"}
 
 
-def test_nothing_is_told_of_what_changed_nothing(redis: Harness) -> None:
+def test_command_that_changes_nothing_is_not_propagated(redis: Harness) -> None:
     add(redis, 1)
     deliver(redis, "g")
     before = redis.node.dirty
@@ -400,22 +400,22 @@ def test_nothing_is_told_of_what_changed_nothing(redis: Harness) -> None:
     assert redis.node.dirty == before
 
 
-# Facts ----------------------------------------------------------------------------------------------------------------
+# Metadata -------------------------------------------------------------------------------------------------------------
 
 
-def test_facts() -> None:
-    """As Redis's pages have them."""
+def test_xdelex_and_xackdel_metadata() -> None:
+    """The expected values are from Redis's command reference."""
     commands = {one.name: get_declared_metadata(one) for one in deletion.group.commands}
     for name, arity, flags in (("xdelex", -5, ["RW", "delete"]), ("xackdel", -6, ["RW", "delete", "update"])):
-        facts = commands[name]
-        assert (facts["arity"], facts["since"], facts["group"]) == (arity, "8.2.0", "stream")
-        assert facts["flags"] == ["fast", "write"]
-        assert facts["categories"] == ["@fast", "@stream", "@write"]
-        assert facts["keys"][0][0] == flags
-        assert facts["range"] == (1, 1, 1)
+        metadata = commands[name]
+        assert (metadata["arity"], metadata["since"], metadata["group"]) == (arity, "8.2.0", "stream")
+        assert metadata["flags"] == ["fast", "write"]
+        assert metadata["categories"] == ["@fast", "@stream", "@write"]
+        assert metadata["keys"][0][0] == flags
+        assert metadata["range"] == (1, 1, 1)
 
 
-def test_arguments(redis: Harness) -> None:
+def test_xdelex_arguments_in_command_docs(redis: Harness) -> None:
     docs = run_resp3(redis, "COMMAND", "DOCS", "xdelex")["xdelex"]["arguments"]
     policy, block = docs[1], docs[2]
     assert [one["token"] for one in policy["arguments"]] == ["KEEPREF", "DELREF", "ACKED"]

@@ -1,4 +1,4 @@
-"""String commands in process: what needs a clock of our own, what replicas and observers are told, sizes and counts."""
+"""String commands in process: expiry with a fake clock, propagation, keyspace events, size limits and statistics."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ def redis() -> Harness:
 
 
 def record_events(redis: Harness) -> list[tuple[str, bytes]]:
-    """A list that fills with the keyspace events from here on."""
+    """Return a list that collects the keyspace events from here on."""
     observer = RecordingObserver()
     redis.node.observers.append(observer)
     return observer.seen
@@ -34,7 +34,7 @@ def get_expiry_ms(redis: Harness, key: bytes) -> int | None:
         (("PSETEX", "k", 20, "v"), 20),
     ],
 )
-def test_a_key_lives_to_the_millisecond(redis: Harness, request_: tuple[object, ...], lives_ms: int) -> None:
+def test_key_expires_to_the_millisecond(redis: Harness, request_: tuple[object, ...], lives_ms: int) -> None:
     redis.run(*request_)
     assert get_expiry_ms(redis, b"k") == START_MS + lives_ms
     redis.advance(lives_ms - 1)
@@ -55,7 +55,7 @@ def test_a_key_lives_to_the_millisecond(redis: Harness, request_: tuple[object, 
         (("GETEX", "k"), 500),
     ],
 )
-def test_getex_moves_the_deadline(redis: Harness, request_: tuple[object, ...], lives_ms: int | None) -> None:
+def test_getex_changes_the_expiry(redis: Harness, request_: tuple[object, ...], lives_ms: int | None) -> None:
     redis.run("SET", "k", "v", "PX", 500)
     assert redis.run(*request_) == b"v"
     assert get_expiry_ms(redis, b"k") == (None if lives_ms is None else START_MS + lives_ms)
@@ -80,14 +80,14 @@ def test_getex_with_a_time_that_is_past_deletes(redis: Harness) -> None:
         ("SET", "k", "2", "KEEPTTL", "GET"),
     ],
 )
-def test_the_expiry_stays(redis: Harness, request_: tuple[object, ...]) -> None:
+def test_in_place_writes_keep_the_expiry(redis: Harness, request_: tuple[object, ...]) -> None:
     redis.run("SET", "k", "1", "PX", 500)
     redis.run(*request_)
     assert get_expiry_ms(redis, b"k") == START_MS + 500
 
 
 @pytest.mark.parametrize("request_", [("SET", "k", "2"), ("GETSET", "k", "2"), ("MSET", "k", "2"), ("GETDEL", "k")])
-def test_the_expiry_goes(redis: Harness, request_: tuple[object, ...]) -> None:
+def test_overwrites_clear_the_expiry(redis: Harness, request_: tuple[object, ...]) -> None:
     redis.run("SET", "k", "1", "PX", 500)
     redis.run(*request_)
     redis.run("APPEND", "k", "")
@@ -114,7 +114,7 @@ def test_the_expiry_goes(redis: Harness, request_: tuple[object, ...]) -> None:
         (("SET", "k", "new", "KEEPTTL"), "OK"),
     ],
 )
-def test_an_expired_key_is_not_there(redis: Harness, request_: tuple[object, ...], reply: object) -> None:
+def test_expired_key_is_treated_as_absent(redis: Harness, request_: tuple[object, ...], reply: object) -> None:
     redis.run("SET", "k", "100", "PX", 10)
     redis.advance(10)
     seen = record_events(redis)
@@ -124,7 +124,7 @@ def test_an_expired_key_is_not_there(redis: Harness, request_: tuple[object, ...
     assert redis.node.stats.expired_keys == 1
 
 
-def test_an_expired_value_of_another_type_is_no_wrong_type(redis: Harness) -> None:
+def test_expired_value_of_another_type_does_not_cause_wrongtype(redis: Harness) -> None:
     redis.run("HSET", "h", "f", "v")
     redis.node.databases[0].expires[b"h"] = START_MS + 5
     assert "WRONGTYPE" in redis.error("GET", "h")
@@ -156,7 +156,9 @@ def test_an_expired_value_of_another_type_is_no_wrong_type(redis: Harness) -> No
         (("SET", "a", "v", "NX"), []),
     ],
 )
-def test_observers_are_told(redis: Harness, request_: tuple[object, ...], told: list[tuple[str, bytes]]) -> None:
+def test_writes_emit_events_and_count_changes(
+    redis: Harness, request_: tuple[object, ...], told: list[tuple[str, bytes]]
+) -> None:
     redis.run("SET", "a", 10)
     redis.run("SET", "t", 10, "EX", 100)
     before = redis.node.dirty
@@ -177,7 +179,7 @@ def test_hits_and_misses_are_counted(redis: Harness) -> None:
     assert (stats.keyspace_hits, stats.keyspace_misses) == (3, 2)
 
 
-def test_replies_do_not_change_with_the_value(redis: Harness) -> None:
+def test_replies_are_unaffected_by_later_writes(redis: Harness) -> None:
     redis.run("APPEND", "k", "ab")
     redis.run("APPEND", "k", "c")
     replies = [redis.run("GET", "k"), redis.run("GETRANGE", "k", 0, -1), redis.run("MGET", "k")[0]]
@@ -187,7 +189,7 @@ def test_replies_do_not_change_with_the_value(redis: Harness) -> None:
     assert redis.run("GET", "k") == b"Xbcd"
 
 
-def test_nothing_is_created_by_a_refused_request(redis: Harness) -> None:
+def test_rejected_request_creates_no_key(redis: Harness) -> None:
     for request in (
         ("SETRANGE", "k", 1 << 29, "x"),
         ("SETRANGE", "k", 1 << 62, "x"),
@@ -200,7 +202,7 @@ def test_nothing_is_created_by_a_refused_request(redis: Harness) -> None:
     assert len(redis.node.databases[0]) == 0
 
 
-def test_the_limit_of_a_string_is_a_setting(redis: Harness) -> None:
+def test_string_length_is_limited_by_proto_max_bulk_len(redis: Harness) -> None:
     redis = Harness(settings={"proto-max-bulk-len": "1mb"})
     assert redis.run("SETRANGE", "k", (1 << 20) - 1, "x") == 1 << 20
     assert "proto-max-bulk-len" in redis.error("APPEND", "k", "x")

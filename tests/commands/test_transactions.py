@@ -1,4 +1,4 @@
-"""MULTI, EXEC, DISCARD, WATCH in process: what queues, what aborts, what a watch sees, what replicas are told."""
+"""MULTI, EXEC, DISCARD and WATCH in process: queueing, aborts, what WATCH detects, and propagation."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ def redis() -> Harness:
 
 
 def run_as_other_client(redis: Harness, *args: object) -> None:
-    """A request of another client."""
+    """Run a command as another client, and check that it succeeds."""
     reply = redis.node.run(redis.connect(), [encode_argument(arg) for arg in args])
     assert not isinstance(reply, CommandError), reply
 
@@ -29,7 +29,7 @@ def test_queued_and_executed(redis: Harness) -> None:
     assert redis.run("GET", "k") == b"2"
 
 
-def test_an_error_while_executing_stops_nothing(redis: Harness) -> None:
+def test_error_during_exec_does_not_stop_later_commands(redis: Harness) -> None:
     redis.run("MULTI")
     redis.run("SET", "k", "x")
     redis.run("INCR", "k")
@@ -50,7 +50,7 @@ def test_an_error_while_queueing_aborts(redis: Harness, bad: tuple[object, ...])
     assert redis.error("EXEC") == "ERR EXEC without MULTI"
 
 
-def test_what_is_not_allowed(redis: Harness) -> None:
+def test_misplaced_transaction_commands_are_rejected(redis: Harness) -> None:
     assert redis.error("EXEC") == "ERR EXEC without MULTI"
     assert redis.error("DISCARD") == "ERR DISCARD without MULTI"
     redis.run("MULTI")
@@ -75,7 +75,7 @@ def test_what_is_not_allowed(redis: Harness) -> None:
         ("SWAPDB", 0, 1),
     ],
 )
-def test_a_watch_sees(redis: Harness, change: tuple[object, ...]) -> None:
+def test_watch_detects_a_change(redis: Harness, change: tuple[object, ...]) -> None:
     redis.run("SET", "k", 1)
     redis.run("SET", "source", 1)
     redis.run("WATCH", "k")
@@ -88,7 +88,7 @@ def test_a_watch_sees(redis: Harness, change: tuple[object, ...]) -> None:
 
 
 @pytest.mark.parametrize("harmless", [("SET", "other", 1), ("GET", "k"), ("DEL", "nothing"), ("EXPIRE", "nothing", 1)])
-def test_a_watch_does_not_mind(redis: Harness, harmless: tuple[object, ...]) -> None:
+def test_watch_ignores_commands_that_do_not_change_the_key(redis: Harness, harmless: tuple[object, ...]) -> None:
     redis.run("SET", "k", 1)
     redis.run("WATCH", "k")
     run_as_other_client(redis, *harmless)
@@ -97,7 +97,7 @@ def test_a_watch_does_not_mind(redis: Harness, harmless: tuple[object, ...]) -> 
     assert redis.run("EXEC") == [b"1"]
 
 
-def test_a_watched_key_that_expires_has_changed(redis: Harness) -> None:
+def test_expiry_of_a_watched_key_counts_as_a_change(redis: Harness) -> None:
     redis.run("SET", "k", 1, "PX", 20)
     redis.run("WATCH", "k")
     redis.advance(21)
@@ -106,7 +106,7 @@ def test_a_watched_key_that_expires_has_changed(redis: Harness) -> None:
     assert redis.run("EXEC") is NULL_ARRAY
 
 
-def test_a_key_that_had_expired_already_has_not(redis: Harness) -> None:
+def test_key_that_expired_before_watch_does_not_count_as_changed(redis: Harness) -> None:
     redis.run("SET", "k", 1, "PX", 20)
     redis.advance(21)
     redis.run("WATCH", "k")
@@ -116,7 +116,7 @@ def test_a_key_that_had_expired_already_has_not(redis: Harness) -> None:
     assert redis.run("EXEC") == ["PONG"]
 
 
-def test_unwatch_and_discard_forget(redis: Harness) -> None:
+def test_unwatch_and_discard_clear_the_watches(redis: Harness) -> None:
     for forget in (("UNWATCH",), ("MULTI", "DISCARD")):
         redis.run("WATCH", "k")
         run_as_other_client(redis, "SET", "k", 1)
@@ -127,7 +127,7 @@ def test_unwatch_and_discard_forget(redis: Harness) -> None:
         assert redis.run("EXEC") == ["PONG"]
 
 
-def test_one_slot_a_transaction() -> None:
+def test_transaction_is_limited_to_one_slot() -> None:
     redis = Harness(clustered=True)
     redis.run("MULTI")
     redis.run("SET", "{a}1", 1)
@@ -140,7 +140,7 @@ def test_one_slot_a_transaction() -> None:
     assert redis.run("EXISTS", "a") == 0
 
 
-# What has changed since the requests were queued ------------------------------------------------------------------------
+# State changes between MULTI and EXEC ---------------------------------------------------------------------------------
 
 DISCARDED = "EXECABORT Transaction discarded because of: "
 NO_REPLICAS = DISCARDED + "NOREPLICAS Not enough good replicas to write."
@@ -172,7 +172,7 @@ STALE = DISCARDED + "MASTERDOWN Link with MASTER is down and replica-serve-stale
         ),
     ],
 )
-def test_exec_asks_again_whether_it_may(
+def test_exec_repeats_the_admission_checks(
     redis: Harness, queued: list[tuple[object, ...]], changes: list[tuple[object, ...]], error: str | None
 ) -> None:
     redis.run("SET", "k", 1)
@@ -191,7 +191,7 @@ def test_exec_asks_again_whether_it_may(
 
 
 @pytest.mark.parametrize(("queued", "held"), [(("SET", "k", 2), True), (("PUBLISH", "c", "m"), True), (("GET", "k"), False)])
-def test_exec_waits_while_writes_do(redis: Harness, queued: tuple[object, ...], held: bool) -> None:
+def test_exec_with_writes_waits_during_a_write_pause(redis: Harness, queued: tuple[object, ...], held: bool) -> None:
     redis.run("MULTI")
     redis.run(*queued)
     run_as_other_client(redis, "CLIENT", "PAUSE", 1000, "WRITE")
@@ -202,7 +202,7 @@ def test_exec_waits_while_writes_do(redis: Harness, queued: tuple[object, ...], 
     assert len(redis.run("EXEC")) == 1
 
 
-def test_a_missing_key_that_is_watched_and_an_expired_one_that_is_swapped_in(redis: Harness) -> None:
+def test_swapping_in_an_expired_key_does_not_change_a_watched_missing_key(redis: Harness) -> None:
     redis.run("SELECT", 1)
     redis.run("SET", "k", 1, "PX", 10)
     redis.run("SELECT", 0)

@@ -1,1 +1,1 @@
-"""Scripts in Lua: what they can do, what they can not reach, and how long they may take."""
+"""Lua scripts: what they can do, what they cannot reach, and how long they may run."""

@@ -1,4 +1,4 @@
-"""Scripts that are debugged in process: `Debugged(redis)` takes the place of `net/debug_sessions.py`."""
+"""Debugs scripts in process: `DebugClient(redis)` replaces the sockets and forks of `net/debug_sessions.py`."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from tests.commands.harness import Harness, encode_argument
 
 
 class DebugClient:
-    """The client of a debugger: it says what was laid out for it, and hangs up when there is no more."""
+    """A debugger client that sends a prepared list of commands, then disconnects."""
 
     def __init__(self, redis: Harness) -> None:
         self._redis = redis
@@ -32,10 +32,11 @@ class DebugClient:
     def send(self, data: bytes) -> None:
         self.output += data
 
-    def run_session(self, words: Sequence[Sequence[object] | bytes], *request: object, mode: str = "yes") -> bytes:
-        """All that the client hears when it debugs a request, and says these words: each as words, or bytes as they are."""
+    def run_session(self, commands: Sequence[Sequence[object] | bytes], *request: object, mode: str = "yes") -> bytes:
+        """Debug `request`, send `commands` (each a list of arguments, or raw bytes), and return all output."""
         self._commands = deque(
-            one if isinstance(one, bytes) else resp.encode_request(list(map(encode_argument, one))) for one in words
+            command if isinstance(command, bytes) else resp.encode_request(list(map(encode_argument, command)))
+            for command in commands
         )
         self.output = b""
         client = self._redis.client

@@ -1,4 +1,4 @@
-"""Scripts that take long: others are answered with BUSY, nothing else changes, and the script can be ended."""
+"""Slow scripts: other clients get BUSY, nothing else changes, and the script can be killed."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ SLOW = "for i = 1, 2e6 do local x = i end"
 
 
 class FastClockHarness(Harness):
-    """A node on which each look at the clock finds that a millisecond has passed, and a script stands aside after one."""
+    """A node whose clock advances a millisecond per reading, with a `busy-reply-threshold` of one millisecond."""
 
     def __init__(self, **settings: str) -> None:
         super().__init__(settings={"busy-reply-threshold": "1", **settings})
@@ -29,21 +29,21 @@ class FastClockHarness(Harness):
         return self.ticks
 
     def start(self, *request: object, client: Client | None = None) -> Deferred:
-        """A request that stands aside."""
-        reply = self.node.run(client or self.client, [encode_argument(word) for word in request])
+        """Run a request that must be suspended, and return its deferred reply."""
+        reply = self.node.run(client or self.client, [encode_argument(arg) for arg in request])
         assert isinstance(reply, Deferred), reply
         assert not reply.ready
         return reply
 
     def run_as_other(self, *request: object) -> Reply:
-        """What another client is told; the text of an error."""
-        reply = self.node.run(self.other, [encode_argument(word) for word in request])
+        """Run a request as another client, and return its reply or the text of its error."""
+        reply = self.node.run(self.other, [encode_argument(arg) for arg in request])
         return reply.text if isinstance(reply, CommandError) else reply
 
     def run_loop_iteration(self) -> None:
-        """The next turn of the loop."""
-        soon, self.io.pending_callbacks[:] = list(self.io.pending_callbacks), []
-        for action in soon:
+        """Run the callbacks of one event-loop iteration."""
+        callbacks, self.io.pending_callbacks[:] = list(self.io.pending_callbacks), []
+        for action in callbacks:
             action()
 
     def finish(self, reply: Deferred) -> Reply:
@@ -57,16 +57,16 @@ def redis() -> FastClockHarness:
     return FastClockHarness()
 
 
-def test_others_are_told_and_the_script_goes_on(redis: FastClockHarness) -> None:
+def test_other_clients_get_busy_while_the_script_continues(redis: FastClockHarness) -> None:
     reply = redis.start("EVAL", f"redis.call('set', 'k', 1) {SLOW} return redis.call('incr', 'k')", 0)
-    turns = 0
+    iterations = 0
     while not reply.ready:
         assert redis.run_as_other("GET", "k").startswith(
             "BUSY Redis is busy running a script. You can only call SCRIPT KILL"
         )
         redis.run_loop_iteration()
-        turns += 1
-    assert turns > 2
+        iterations += 1
+    assert iterations > 2
     assert reply.value == 2
     assert redis.run_as_other("GET", "k") == b"2"
 
@@ -75,7 +75,7 @@ def test_a_short_script_is_not_interrupted(redis: FastClockHarness) -> None:
     assert redis.run("EVAL", "local n = 0 for i = 1, 100 do n = n + i end return n", 0) == 5050
 
 
-def test_without_a_threshold_others_wait() -> None:
+def test_zero_threshold_disables_suspension() -> None:
     redis = FastClockHarness(**{"busy-reply-threshold": "0"})
     assert redis.run("EVAL", f"{SLOW} return 1", 0) == 1
 
@@ -96,7 +96,7 @@ def test_without_a_threshold_others_wait() -> None:
         "while true do pcall(table.sort, {3, 2, 1}, function() while true do end end) end",
     ],
 )
-def test_a_script_can_be_ended_whatever_it_does(redis: FastClockHarness, script: str) -> None:
+def test_any_script_can_be_killed(redis: FastClockHarness, script: str) -> None:
     reply = redis.start("EVAL", script, 0)
     assert redis.run_as_other("FUNCTION", "KILL").startswith("BUSY")
     assert redis.run_as_other("SCRIPT", "KILL") == "OK"
@@ -105,41 +105,41 @@ def test_a_script_can_be_ended_whatever_it_does(redis: FastClockHarness, script:
     assert redis.run("EVAL", "local n = 0 for i = 1, 1e3 do n = n + 1 end return n", 0) == 1000
 
 
-def test_a_script_that_has_written_can_not_be_ended(redis: FastClockHarness) -> None:
+def test_script_that_has_written_cannot_be_killed(redis: FastClockHarness) -> None:
     reply = redis.start("EVAL", f"redis.call('set', 'k', 1) {SLOW} return 5", 0)
     assert redis.run_as_other("SCRIPT", "KILL").startswith("UNKILLABLE")
     assert redis.run_as_other("SHUTDOWN").startswith("BUSY")
     assert redis.finish(reply) == 5
 
 
-def test_functions(redis: FastClockHarness) -> None:
+def test_busy_function_appears_in_stats_and_can_be_killed(redis: FastClockHarness) -> None:
     redis.run("FUNCTION", "LOAD", f"#!lua name=a\nredis.register_function('f', function() {FOREVER} end)")
     reply = redis.start("FCALL", "f", 0)
-    told = redis.run_as_other("FUNCTION", "STATS")[b"running_script"]
-    assert (told[b"name"], told[b"command"]) == (b"f", [b"FCALL", b"f", b"0"])
-    assert told[b"duration_ms"] > 0
+    stats = redis.run_as_other("FUNCTION", "STATS")[b"running_script"]
+    assert (stats[b"name"], stats[b"command"]) == (b"f", [b"FCALL", b"f", b"0"])
+    assert stats[b"duration_ms"] > 0
     assert redis.run_as_other("SCRIPT", "KILL").startswith("BUSY")
     assert redis.run_as_other("FUNCTION", "KILL") == "OK"
     assert "script: f, on @user_function:2." in redis.finish(reply)
 
 
-def test_loading_a_library_is_bounded(redis: FastClockHarness) -> None:
+def test_function_load_has_a_time_limit(redis: FastClockHarness) -> None:
     assert "FUNCTION LOAD timeout" in redis.error("FUNCTION", "LOAD", f"#!lua name=a\n{FOREVER}")
     assert redis.run("EVAL", "return 1", 0) == 1
 
 
-def test_a_transaction_stands_aside_as_a_whole(redis: FastClockHarness) -> None:
-    told = PropagationRecorder(redis)
+def test_transaction_is_suspended_as_a_whole(redis: FastClockHarness) -> None:
+    propagated = PropagationRecorder(redis)
     for request in (["MULTI"], ["SET", "a", 1], ["EVAL", f"{SLOW} return redis.call('incr', 'a')", 0], ["INCR", "a"]):
         redis.run(*request)
     reply = redis.start("EXEC")
     assert redis.run_as_other("GET", "a").startswith("BUSY")
-    told.capture(b"PING")  # forgets what was told so far
+    propagated.capture(b"PING")  # Discards what was propagated so far.
     assert redis.finish(reply) == ["OK", 2, 3]
     assert redis.run_as_other("GET", "a") == b"3"
 
 
-def test_exec_of_another_client_is_over(redis: FastClockHarness) -> None:
+def test_busy_error_aborts_another_clients_transaction(redis: FastClockHarness) -> None:
     assert redis.run_as_other("MULTI") == "OK"
     reply = redis.start("EVAL", FOREVER, 0)
     assert redis.run_as_other("SET", "k", 1).startswith("BUSY")
@@ -148,7 +148,7 @@ def test_exec_of_another_client_is_over(redis: FastClockHarness) -> None:
     redis.finish(reply)
 
 
-def test_replicas_get_all_or_nothing_meanwhile(redis: FastClockHarness) -> None:
+def test_writes_of_a_busy_script_are_propagated_atomically(redis: FastClockHarness) -> None:
     sent: list[list[bytes]] = []
     replication = redis.node.replication
     replication.is_feeding = True
@@ -160,7 +160,7 @@ def test_replicas_get_all_or_nothing_meanwhile(redis: FastClockHarness) -> None:
     assert sent == [[b"MULTI"], [b"set", b"a", b"1"], [b"set", b"b", b"1"], [b"EXEC"]]
 
 
-def test_nothing_expires_meanwhile(redis: FastClockHarness) -> None:
+def test_keys_do_not_expire_during_a_busy_script(redis: FastClockHarness) -> None:
     redis.run("SET", "k", "v", "PX", 50)
     reply = redis.start("EVAL", f"{SLOW} return redis.call('get', 'k')", 0)
     redis.advance(100)
@@ -169,7 +169,7 @@ def test_nothing_expires_meanwhile(redis: FastClockHarness) -> None:
     assert redis.run_as_other("GET", "k") is None
 
 
-def test_the_client_may_be_gone(redis: FastClockHarness) -> None:
+def test_script_continues_after_its_client_disconnects(redis: FastClockHarness) -> None:
     client = redis.connect()
     reply = redis.start("EVAL", f"redis.call('set', 'k', 1) {SLOW} redis.call('incr', 'k')", 0, client=client)
     redis.node.remove_client(client)
@@ -177,12 +177,12 @@ def test_the_client_may_be_gone(redis: FastClockHarness) -> None:
     assert redis.run_as_other("GET", "k") == b"2"
 
 
-def test_a_node_that_is_to_end_ends_what_only_reads(redis: FastClockHarness) -> None:
+def test_shutdown_aborts_a_script_that_has_not_written(redis: FastClockHarness) -> None:
     reply = redis.start("EVAL", FOREVER, 0)
     redis.node.script_runner.busy.abort_for_shutdown()
     assert "the node ends" in redis.finish(reply)
 
 
-def test_settings_are_read_as_they_are_now(redis: FastClockHarness) -> None:
+def test_threshold_change_takes_effect_immediately(redis: FastClockHarness) -> None:
     redis.run("CONFIG", "SET", "lua-time-limit", 1_000_000)
     assert redis.run("EVAL", f"{SLOW} return 1", 0) == 1

@@ -1,4 +1,4 @@
-"""Scripts that are debugged on a real node: what others notice, what stays, and how such a session ends."""
+"""Debugging scripts on a real node: the effect on other clients, which writes persist, and how a session ends."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ServerProcess]:
 def start_debug_session(
     node: ServerProcess, mode: bytes, script: bytes = SCRIPT, wire: RawConnection | None = None
 ) -> RawConnection:
-    """The connection of a client whose script has stopped at its first line."""
+    """Return the connection of a client whose script has stopped at its first line."""
     wire = wire or RawConnection(node.port)
     assert wire.call(b"SCRIPT", b"DEBUG", mode).value == b"OK"
     assert wire.call(b"EVAL", script, b"1", b"k", b"v").value[0].value.startswith(b"* Stopped at 1")
@@ -44,7 +44,7 @@ def start_debug_session(
 
 
 def list_session_pids(node: ServerProcess) -> list[int]:
-    """Of all sessions so far."""
+    """Return the process IDs of all debugging sessions so far, from the node's log."""
     return [int(number) for number in re.findall(r"debugs a script in process (\d+)", node.log_text())]
 
 
@@ -56,7 +56,7 @@ def is_process_alive(process: int) -> bool:
     return True
 
 
-def test_others_are_served_and_hear_nothing(node: ServerProcess, tmp_path: Path) -> None:
+def test_forked_session_does_not_affect_other_clients_or_replicas(node: ServerProcess, tmp_path: Path) -> None:
     with start("hashslot", tmp_path, "--replicaof", f"127.0.0.1 {node.port}") as replica, node.client.pubsub() as news:
         replica.until_in_sync()
         news.subscribe("news")
@@ -86,7 +86,7 @@ def test_two_clients_debug_at_the_same_time(node: ServerProcess) -> None:
             assert wire.call(b"c").value == END
 
 
-def test_others_wait_and_changes_stay(node: ServerProcess) -> None:
+def test_sync_session_blocks_other_clients_and_keeps_its_writes(node: ServerProcess) -> None:
     node.client.set("k", "before")
     with closing(start_debug_session(node, b"SYNC")) as wire, ThreadPoolExecutor(1) as pool:
         waiting = pool.submit(node.client.get, "k")
@@ -108,7 +108,7 @@ def test_earlier_replies_come_first(node: ServerProcess) -> None:
 
 
 @pytest.mark.parametrize("script", [SCRIPT, b"while true do\nend"], ids=["short", "endless"])
-def test_a_client_that_leaves_ends_its_session(node: ServerProcess, script: bytes) -> None:
+def test_disconnect_ends_the_session(node: ServerProcess, script: bytes) -> None:
     node.client.config_set("busy-reply-threshold", 100)
     start_debug_session(node, b"YES", script).close()
     process = list_session_pids(node)[-1]
@@ -118,7 +118,7 @@ def test_a_client_that_leaves_ends_its_session(node: ServerProcess, script: byte
 
 
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGKILL])
-def test_a_node_that_ends_ends_its_sessions(tmp_path: Path, number: signal.Signals) -> None:
+def test_node_exit_ends_its_sessions(tmp_path: Path, number: signal.Signals) -> None:
     with start("hashslot", tmp_path) as ours, closing(start_debug_session(ours, b"YES")) as wire:
         process = list_session_pids(ours)[-1]
         ours.kill(number)
@@ -126,14 +126,14 @@ def test_a_node_that_ends_ends_its_sessions(tmp_path: Path, number: signal.Signa
         ours.until(lambda: not is_process_alive(process), "without that process")
 
 
-def test_a_signal_ends_a_session_for_which_others_wait(tmp_path: Path) -> None:
+def test_signal_ends_a_sync_session(tmp_path: Path) -> None:
     with start("hashslot", tmp_path) as ours, closing(start_debug_session(ours, b"SYNC")) as wire:
         ours.kill(signal.SIGTERM)
         assert wire.read().value == END
 
 
 @pytest.mark.parametrize("mode", [b"YES", b"SYNC"])
-def test_over_tls(tmp_path: Path, mode: bytes) -> None:
+def test_session_works_over_tls(tmp_path: Path, mode: bytes) -> None:
     good, port = create_certificates(tmp_path), free_port()
     context = ssl.create_default_context(cafile=good.authority)
     with start("hashslot", tmp_path, *good.build_server_options(port)) as ours, closing(RawConnection(port)) as wire:
@@ -145,7 +145,7 @@ def test_over_tls(tmp_path: Path, mode: bytes) -> None:
         assert ours.client.get("k") == (b"v" if mode == b"SYNC" else None)
 
 
-def test_over_a_unix_socket(tmp_path: Path) -> None:
+def test_session_works_over_a_unix_socket(tmp_path: Path) -> None:
     path = str(tmp_path / "socket")
     with start("hashslot", tmp_path, "--unixsocket", path) as ours, closing(RawConnection(ours.port)) as wire:
         wire.socket.close()
@@ -156,7 +156,7 @@ def test_over_a_unix_socket(tmp_path: Path) -> None:
         assert wire.read().value == b"v"
 
 
-def test_redis_cli(node: ServerProcess, tmp_path: Path) -> None:
+def test_redis_cli_ldb_can_debug_a_script(node: ServerProcess, tmp_path: Path) -> None:
     program = shutil.which("redis-cli")
     if program is None:
         pytest.skip("redis-cli is missing: apt-get install redis-tools")

@@ -1,4 +1,4 @@
-"""EVALSHA on a real node, where the native engine runs what is usual by itself: the same as EVAL, which Python runs."""
+"""EVALSHA on a real node, where the native engine runs simple scripts, behaves like EVAL, which runs in Python."""
 
 from __future__ import annotations
 
@@ -60,7 +60,7 @@ def execute_or_get_error(client: Any, *request: object) -> object:
 
 
 @pytest.mark.parametrize("protocol", [2, 3])
-def test_the_same_as_eval(server: ServerProcess, protocol: int) -> None:
+def test_evalsha_replies_match_eval(server: ServerProcess, protocol: int) -> None:
     client = server.connect(protocol=protocol)
     replies: list[list[object]] = []
     for by_name in (False, True):
@@ -76,7 +76,7 @@ def test_the_same_as_eval(server: ServerProcess, protocol: int) -> None:
         assert one == other, script
 
 
-def test_many_in_a_pipeline(server: ServerProcess) -> None:
+def test_pipelined_evalsha(server: ServerProcess) -> None:
     client = server.client
     client.flushall()
     name = client.script_load("return redis.call('INCR', KEYS[1])")
@@ -93,7 +93,7 @@ def test_many_in_a_pipeline(server: ServerProcess) -> None:
     assert client.info("commandstats")["cmdstat_evalsha"]["calls"] >= 500
 
 
-def test_who_watches_and_who_waits_hears_of_it(server: ServerProcess) -> None:
+def test_evalsha_writes_reach_watchers_and_blocked_clients(server: ServerProcess) -> None:
     client = server.client
     client.flushall()
     push = client.script_load("return redis.call('RPUSH', KEYS[1], ARGV[1])")
@@ -113,7 +113,7 @@ def test_who_watches_and_who_waits_hears_of_it(server: ServerProcess) -> None:
     assert got == [(b"queue", b"x")]
 
 
-def test_replicas_have_it(server: ServerProcess, tmp_path: Path) -> None:
+def test_evalsha_writes_are_replicated(server: ServerProcess, tmp_path: Path) -> None:
     client = server.client
     client.flushall()
     name = client.script_load("return redis.call('INCR', KEYS[1])")

@@ -1,4 +1,4 @@
-"""What a script must not have: each way out is tried, on a node in this process, and has to be refused clearly."""
+"""The Lua sandbox, on an in-process node: everything that scripts must not reach is rejected with a clear error."""
 
 from __future__ import annotations
 
@@ -34,12 +34,12 @@ def redis() -> Harness:
 
 
 @pytest.mark.parametrize("name", FORBIDDEN_GLOBALS)
-def test_what_leads_out_is_not_there(redis: Harness, name: str) -> None:
+def test_unsafe_globals_do_not_exist(redis: Harness, name: str) -> None:
     assert f"nonexistent global variable '{name}'" in redis.error("EVAL", f"return {name}", 0)
     assert redis.run("EVAL", f"return rawget(_G, '{name}')", 0) is None
 
 
-def test_the_operating_system_tells_the_time_and_nothing_else(redis: Harness) -> None:
+def test_os_library_has_only_clock(redis: Harness) -> None:
     assert redis.run("EVAL", "local n = {} for k in pairs(os) do n[#n + 1] = k end return table.concat(n)", 0) == b"clock"
 
 
@@ -81,11 +81,11 @@ def test_compiled_code_is_refused(redis: Harness, script: str) -> None:
         "coroutine.wrap(function() x = 1 end)()",
     ],
 )
-def test_nothing_that_others_use_can_be_changed(redis: Harness, script: str) -> None:
-    look = "return {rawget(_G, 'x') or 0, string.rep('a', 3), cjson.encode({1}), #redis, #_G, type(redis.call)}"
-    before = redis.run("EVAL", look, 0)
+def test_shared_tables_cannot_be_modified(redis: Harness, script: str) -> None:
+    probe = "return {rawget(_G, 'x') or 0, string.rep('a', 3), cjson.encode({1}), #redis, #_G, type(redis.call)}"
+    before = redis.run("EVAL", probe, 0)
     redis.error("EVAL", script, 0)
-    assert redis.run("EVAL", look, 0) == before
+    assert redis.run("EVAL", probe, 0) == before
 
 
 FUNCTIONS = """
@@ -100,8 +100,8 @@ FUNCTIONS = """
 """
 
 
-def test_no_value_that_can_be_reached_is_an_object_of_python(redis: Harness) -> None:
-    """Each function is a function and has no fields; what else there is are tables, texts and numbers."""
+def test_no_reachable_value_is_a_python_object(redis: Harness) -> None:
+    """Every function is a Lua function without fields, and everything else is a table, a string or a number."""
     script = f"""{FUNCTIONS}
         local odd = {{}}
         for _, one in ipairs(found) do
@@ -123,8 +123,8 @@ def _eval_to_list(redis: Harness, script: str) -> list[Any]:
     return items
 
 
-def test_errors_of_functions_are_texts_and_tables(redis: Harness) -> None:
-    """Whatever a function is called with, what `pcall` and `xpcall` give is nothing that leads anywhere."""
+def test_api_errors_are_only_strings_and_tables(redis: Harness) -> None:
+    """Whatever the arguments, `pcall` and `xpcall` never expose a Python object."""
     script = f"""{FUNCTIONS}
         local odd, same = {{}}, function(problem) return problem end
         local given = {{
@@ -154,8 +154,8 @@ def test_errors_of_functions_are_texts_and_tables(redis: Harness) -> None:
     assert _eval_to_list(redis, script) == []
 
 
-def test_an_exception_of_python_does_not_reach_a_script(redis: Harness, monkeypatch: pytest.MonkeyPatch) -> None:
-    """A mistake of ours in a command is an error as any other."""
+def test_python_exception_does_not_reach_a_script(redis: Harness, monkeypatch: pytest.MonkeyPatch) -> None:
+    """A bug in a command handler becomes an ordinary error."""
 
     def broken(ctx: object, args: object) -> None:
         raise RuntimeError("secret")
@@ -163,8 +163,8 @@ def test_an_exception_of_python_does_not_reach_a_script(redis: Harness, monkeypa
     command = redis.node.commands.by_name[b"get"]
     monkeypatch.setattr(command, "handler", broken)
     for call in ("pcall(redis.call, 'get', 'k')", "true, redis.pcall('get', 'k').err"):
-        told = redis.run("EVAL", f"local ok, problem = {call} return type(problem) .. problem", 0)
-        assert told == b"stringERR internal error, see the log of this node"
+        reply = redis.run("EVAL", f"local ok, problem = {call} return type(problem) .. problem", 0)
+        assert reply == b"stringERR internal error, see the log of this node"
 
 
 def test_scripts_leave_nothing_behind(redis: Harness) -> None:
@@ -172,7 +172,7 @@ def test_scripts_leave_nothing_behind(redis: Harness) -> None:
     assert redis.run("EVAL", "return tostring(KEYS.x) .. tostring(ARGV.x) .. #KEYS", 0) == b"nilnil0"
 
 
-def test_the_collector_can_not_be_stopped(redis: Harness) -> None:
+def test_garbage_collector_cannot_be_stopped(redis: Harness) -> None:
     assert redis.run("EVAL", "return collectgarbage('stop')", 0) == 0
     assert redis.run("EVAL", "return collectgarbage('count') > 0", 0) == 1
 
@@ -190,14 +190,14 @@ def test_memory_is_bounded(redis: Harness, script: str) -> None:
     assert redis.run("EVAL", "return 1", 0) == 1
 
 
-def test_a_script_that_holds_too_much_can_call_nothing(redis: Harness) -> None:
+def test_script_over_the_memory_limit_cannot_call_commands(redis: Harness) -> None:
     script = "local s = string.rep('x', 2^29) .. 'x' return {pcall(redis.call, 'set', 'k', 'v')}"
     assert b"not enough memory" in redis.wire("EVAL", script, 0)
     assert redis.run("EXISTS", "k") == 0
 
 
 def test_errors_are_one_line_without_zero_bytes(redis: Harness) -> None:
-    told = redis.wire("EVAL", r"error({err='ERR a\r\n+OK\r\nb\0c'})", 0)
-    assert told.startswith(b"-ERR a") and told.count(b"\r\n") == 1 and b"\0" not in told
-    told = redis.wire("EVAL", r"return {err='a\r\n+OK'}", 0)
-    assert told.count(b"\r\n") == 1
+    reply = redis.wire("EVAL", r"error({err='ERR a\r\n+OK\r\nb\0c'})", 0)
+    assert reply.startswith(b"-ERR a") and reply.count(b"\r\n") == 1 and b"\0" not in reply
+    reply = redis.wire("EVAL", r"return {err='a\r\n+OK'}", 0)
+    assert reply.count(b"\r\n") == 1

@@ -1,4 +1,4 @@
-"""What a script does to a node: one unit for replicas and observers, in a cluster only its own slot, in MULTI too."""
+"""A script's effects: atomic propagation, keyspace events, slot restrictions in a cluster, and use inside MULTI."""
 
 from __future__ import annotations
 
@@ -16,47 +16,47 @@ def redis() -> Harness:
     return Harness()
 
 
-def test_effects_are_one_unit(redis: Harness) -> None:
-    told = PropagationRecorder(redis)
+def test_several_writes_are_propagated_as_a_transaction(redis: Harness) -> None:
+    propagated = PropagationRecorder(redis)
     script = b"redis.call('set', KEYS[1], 1) redis.call('incr', KEYS[1]) return redis.call('get', KEYS[1])"
-    assert told.capture(b"EVAL", script, b"1", b"k") == [[b"MULTI"], [b"set", b"k", b"1"], [b"incr", b"k"], [b"EXEC"]]
+    assert propagated.capture(b"EVAL", script, b"1", b"k") == [[b"MULTI"], [b"set", b"k", b"1"], [b"incr", b"k"], [b"EXEC"]]
 
 
-def test_one_effect_needs_no_unit(redis: Harness) -> None:
+def test_single_write_is_propagated_without_multi(redis: Harness) -> None:
     assert PropagationRecorder(redis).capture(b"EVAL", b"return redis.call('set', KEYS[1], 1)", b"1", b"k") == [
         [b"set", b"k", b"1"]
     ]
 
 
-def test_what_was_done_before_an_error_stays_and_is_told(redis: Harness) -> None:
-    told = PropagationRecorder(redis)
-    assert told.capture(b"EVAL", b"redis.call('set', 'k', 1) error('x')", b"0") == [[b"set", b"k", b"1"]]
+def test_writes_before_an_error_persist_and_are_propagated(redis: Harness) -> None:
+    propagated = PropagationRecorder(redis)
+    assert propagated.capture(b"EVAL", b"redis.call('set', 'k', 1) error('x')", b"0") == [[b"set", b"k", b"1"]]
     assert redis.run("GET", "k") == b"1"
 
 
-def test_replicas_are_not_told_what_a_script_keeps_from_them(redis: Harness) -> None:
-    told = PropagationRecorder(redis)
+def test_set_repl_suppresses_propagation(redis: Harness) -> None:
+    propagated = PropagationRecorder(redis)
     script = b"redis.set_repl(redis.REPL_NONE) redis.call('set', 'a', 1) %b redis.call('set', 'b', 1)"
-    assert told.capture(b"EVAL", script % b"redis.set_repl(redis.REPL_ALL)", b"0") == [[b"set", b"b", b"1"]]
-    assert told.capture(b"EVAL", script % b"", b"0") == []
-    assert told.capture(b"EVAL", b"redis.set_repl(redis.REPL_AOF) redis.call('set', 'a', 1)", b"0") == []
-    assert told.capture(b"SET", b"c", b"1") == [[b"SET", b"c", b"1"]]
+    assert propagated.capture(b"EVAL", script % b"redis.set_repl(redis.REPL_ALL)", b"0") == [[b"set", b"b", b"1"]]
+    assert propagated.capture(b"EVAL", script % b"", b"0") == []
+    assert propagated.capture(b"EVAL", b"redis.set_repl(redis.REPL_AOF) redis.call('set', 'a', 1)", b"0") == []
+    assert propagated.capture(b"SET", b"c", b"1") == [[b"SET", b"c", b"1"]]
 
 
-def test_time_stands_still(redis: Harness) -> None:
+def test_time_is_frozen_during_a_script(redis: Harness) -> None:
     redis.run("SET", "k", "v", "PX", 5)
     redis.io.clock = lambda: redis.node.now_ms + 1000
     assert redis.run("EVAL", "for i = 1, 1e5 do local x = i end return redis.call('get', 'k')", 0) == b"v"
 
 
-def test_observers_hear_of_changes(redis: Harness) -> None:
+def test_script_writes_emit_events(redis: Harness) -> None:
     observer = RecordingObserver()
     redis.node.observers.append(observer)
     redis.run("EVAL", "redis.call('set', 'a', 1) redis.call('del', 'a')", 0)
     assert observer.seen == [("set", b"a"), ("del", b"a")]
 
 
-def test_who_waits_for_a_key_is_served_behind_the_script(redis: Harness) -> None:
+def test_blocked_clients_are_served_after_the_script(redis: Harness) -> None:
     other = redis.connect()
     waiting = redis.node.run(other, [b"BLPOP", b"l", b"0"])
     assert redis.run("EVAL", "redis.call('rpush', 'l', 'a', 'b') return redis.call('llen', 'l')", 0) == 2
@@ -68,19 +68,19 @@ def test_blocking_commands_do_not_wait(redis: Harness) -> None:
     assert redis.run("EVAL", "return type(redis.call('xread', 'block', 0, 'streams', 's', '$'))", 0) == b"boolean"
 
 
-def test_in_a_transaction(redis: Harness) -> None:
-    told = PropagationRecorder(redis)
+def test_scripts_run_inside_a_transaction(redis: Harness) -> None:
+    propagated = PropagationRecorder(redis)
     redis.run("MULTI")
     redis.run("SET", "k", 5)
     redis.run("EVAL", "return redis.call('incr', 'k')", 0)
     redis.run("EVAL", "for i = 1, 3 do redis.call('incr', 'k') end return redis.call('get', 'k')", 0)
     redis.run("EVAL", "return redis.call('lpush', 'k', 1)", 0)
-    replies = told.capture(b"EXEC") and told.reply
+    replies = propagated.capture(b"EXEC") and propagated.reply
     assert replies.startswith(b"*4\r\n+OK\r\n:6\r\n$1\r\n9\r\n-WRONGTYPE")
-    assert told.capture(b"GET", b"k") == []
+    assert propagated.capture(b"GET", b"k") == []
 
 
-def test_a_selected_database_is_the_script_s_own(redis: Harness) -> None:
+def test_select_in_a_script_does_not_affect_the_client(redis: Harness) -> None:
     redis.run("EVAL", "redis.call('select', 3) return redis.call('set', 'k', 'in 3')", 0)
     assert redis.run("GET", "k") is None
     assert redis.client.database.index == 0
@@ -96,7 +96,7 @@ def test_many_arguments(redis: Harness) -> None:
                          "l", *many[:5000])) > 20_000  # fmt: skip
 
 
-def test_a_replica_takes_scripts_that_read(redis: Harness) -> None:
+def test_replica_runs_only_scripts_that_read(redis: Harness) -> None:
     redis.run("SET", "k", "v")
     redis.node.set_slow_path_flag(SlowPathFlags.REPLICA, True)
     assert redis.run("EVAL", "return redis.call('get', 'k')", 0) == b"v"
@@ -105,7 +105,7 @@ def test_a_replica_takes_scripts_that_read(redis: Harness) -> None:
     assert redis.run("EVAL", "#!lua flags=no-writes\nreturn redis.call('get', 'k')", 0) == b"v"
 
 
-def test_monitors_see_what_scripts_ask_for(redis: Harness) -> None:
+def test_monitor_shows_a_scripts_commands(redis: Harness) -> None:
     watcher, seen = redis.connect(), []
     watcher.send = seen.append
     redis.node.run(watcher, [b"MONITOR"])
@@ -118,31 +118,31 @@ class TestCluster:
     def redis(self) -> Harness:
         return Harness(clustered=True)
 
-    def test_keys_of_one_slot(self, redis: Harness) -> None:
+    def test_keys_of_one_slot_are_allowed(self, redis: Harness) -> None:
         assert redis.run("EVAL", "return redis.call('set', KEYS[1], 1)", 1, "{a}1") == b"+OK\r\n"
         assert redis.run("EVAL", "return redis.call('get', '{a}1')", 1, "{a}2") == b"1"
         assert redis.run("EVAL", "return redis.call('get', '{a}1')", 0) == b"1"
 
-    def test_declared_keys_of_two_slots(self, redis: Harness) -> None:
+    def test_declared_keys_of_two_slots_are_rejected(self, redis: Harness) -> None:
         assert redis.error("EVAL", "return 1", 2, "a", "b").startswith("CROSSSLOT")
 
-    def test_undeclared_keys_of_two_slots(self, redis: Harness) -> None:
+    def test_undeclared_keys_of_two_slots_are_rejected_only_with_a_shebang(self, redis: Harness) -> None:
         wrong, both = "keys that do not hash to the same slot", "redis.call('incr', 'a') return redis.call('incr', 'b')"
         assert wrong in redis.error("EVAL", "#!lua\nreturn redis.call('get', 'b')", 1, "a")
         assert wrong in redis.error("EVAL", f"#!lua\n{both}", 0)
-        assert redis.run("EVAL", both, 0) == 1  # As it was before scripts had flags.
+        assert redis.run("EVAL", both, 0) == 1  # Scripts without a shebang keep the older, permissive behaviour.
         assert redis.run("EVAL", both, 1, "a") == 2
         assert redis.run("GET", "a") == b"3"
         assert "don't hash to the same slot" in redis.error("EVAL", "return redis.call('mget', 'a', 'b')", 0)
 
-    def test_cross_slot_keys_where_the_script_asks_for_them(self, redis: Harness) -> None:
+    def test_allow_cross_slot_keys_flag_permits_several_slots(self, redis: Harness) -> None:
         script = "#!lua flags=allow-cross-slot-keys\nredis.call('mset', 'b', 2) return redis.call('incr', 'a')"
         assert redis.run("EVAL", script, 0) == 1
 
-    def test_no_cluster(self, redis: Harness) -> None:
+    def test_no_cluster_flag_rejects_the_script(self, redis: Harness) -> None:
         assert "no-cluster" in redis.error("EVAL", "#!lua flags=no-cluster\nreturn 1", 0)
 
-    def test_slots_of_others(self, redis: Harness) -> None:
+    def test_unserved_slots_are_rejected(self, redis: Harness) -> None:
         cluster = redis.node.cluster
         assert cluster is not None
         redis.run("CLUSTER", "DELSLOTS", key_slot(b"b"))
@@ -151,7 +151,7 @@ class TestCluster:
         assert redis.error("EVAL", "return 1", 1, "b").startswith("CLUSTERDOWN")
 
 
-def test_what_a_script_may_not_run_is_counted_as_rejected(redis: Harness) -> None:
+def test_disallowed_command_is_counted_as_rejected(redis: Harness) -> None:
     command = redis.node.commands.by_name[b"set"]
     before = command.calls, command.rejected
     redis.error("EVAL", "return redis.call('SET', 'a')", 0)
@@ -159,7 +159,7 @@ def test_what_a_script_may_not_run_is_counted_as_rejected(redis: Harness) -> Non
     assert (command.calls, command.rejected) == (before[0], before[1] + 2)
 
 
-def test_an_error_that_redis_pcall_gave_counts_once(redis: Harness) -> None:
+def test_pcall_error_is_counted_once(redis: Harness) -> None:
     redis.run("SET", "a", 1)
     stats = redis.node.stats
     for script, count in (
@@ -174,8 +174,8 @@ def test_an_error_that_redis_pcall_gave_counts_once(redis: Harness) -> None:
         assert (stats.errors, stats.total_error_replies) == ({"WRONGTYPE": count}, count), script
 
 
-def test_scripts_by_eval_make_room_for_newer_ones(redis: Harness) -> None:
-    """Applications that write values into their scripts send a new one each time."""
+def test_eval_scripts_are_evicted_for_newer_ones(redis: Harness) -> None:
+    """Applications that embed values in their scripts send a new script each time."""
     kept, loaded_later, used, forgotten = (redis.run("SCRIPT", "LOAD", f"return {name!r}") for name in "abcd")
     redis.run("SCRIPT", "FLUSH")
     redis.run("SCRIPT", "LOAD", "return 'a'")

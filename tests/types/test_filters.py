@@ -1,4 +1,4 @@
-"""Bloom and cuckoo filters: no false negatives, false positives as rare as promised, growth, dumps, bounds."""
+"""Bloom and cuckoo filters: no false negatives, the promised false positive rate, growth, dumps and limits."""
 
 from __future__ import annotations
 
@@ -15,21 +15,21 @@ ABSENT_ITEMS = [b"stranger:%d" % at for at in range(20_000)]
 
 
 @pytest.mark.parametrize("rate", [0.1, 0.01, 0.001])
-def test_a_full_bloom_filter_errs_as_often_as_it_may(rate: float) -> None:
+def test_full_bloom_filter_meets_its_error_rate(rate: float) -> None:
     found = Bloom(5000, rate, 0)
     items = [b"item:%d" % at for at in range(6000)]
-    taken = []
+    accepted = []
     with pytest.raises(FilterFull):
         for item in items:
             found.add(item)
-            taken.append(item)
+            accepted.append(item)
     assert found.items == 5000
-    assert all(item in found for item in taken)
+    assert all(item in found for item in accepted)
     wrong = sum(item in found for item in ABSENT_ITEMS) / len(ABSENT_ITEMS)
     assert rate / 3 < wrong < rate * 1.5 or wrong * len(ABSENT_ITEMS) < 50 * rate * 1000
 
 
-def test_a_bloom_filter_that_grew_errs_no_more_often() -> None:
+def test_scaled_bloom_filter_meets_its_error_rate() -> None:
     found = Bloom(100, 0.01, 2)
     items = [b"item:%d" % at for at in range(5000)]
     fresh = sum(map(found.add, items))
@@ -43,12 +43,12 @@ def test_a_bloom_filter_that_grew_errs_no_more_often() -> None:
 
 
 @pytest.mark.parametrize(("capacity", "rate"), [(1 << 62, 0.01), (1 << 40, 0.5), (10**9, 1e-9)])
-def test_absurd_bloom_filters_are_refused(capacity: int, rate: float) -> None:
+def test_oversized_bloom_filters_are_rejected(capacity: int, rate: float) -> None:
     with pytest.raises(FilterTooLarge):
         Bloom(capacity, rate)
 
 
-def test_a_bloom_filter_stops_growing_before_it_is_absurd() -> None:
+def test_bloom_filter_does_not_grow_beyond_the_size_limit() -> None:
     found = Bloom(1, 0.01, 32768)
     found.layers[0].capacity = found.layers[0].count = 1 << 40
     with pytest.raises(FilterTooLarge):
@@ -57,7 +57,7 @@ def test_a_bloom_filter_stops_growing_before_it_is_absurd() -> None:
 
 
 @pytest.mark.parametrize("rate", [5e-324, 1e-300])
-def test_rates_next_to_zero_are_rates(rate: float) -> None:
+def test_error_rates_close_to_zero_work(rate: float) -> None:
     found = Bloom(2, rate)
     assert found.add(b"a") and found.add(b"b") and found.add(b"c")
     assert b"c" in found and b"d" not in found
@@ -66,31 +66,31 @@ def test_rates_next_to_zero_are_rates(rate: float) -> None:
 def dump_chunks(found: Bloom | Cuckoo) -> list[tuple[int, bytes]]:
     chunks = [(1, found.dump_header())]
     while True:
-        number, piece = found.dump_chunk(chunks[-1][0])
+        number, chunk = found.dump_chunk(chunks[-1][0])
         if not number:
             return chunks
-        chunks.append((number, piece))
+        chunks.append((number, chunk))
 
 
-def test_a_bloom_filter_from_its_dump() -> None:
+def test_bloom_filter_is_rebuilt_from_its_dump() -> None:
     found = Bloom(50, 0.02)
     for item in ABSENT_ITEMS[:400]:
         found.add(item)
     (_, header), *rest = dump_chunks(found)
-    twin = Bloom.from_header(header)
-    for number, piece in rest:
-        twin.load_chunk(number, piece)
+    clone = Bloom.from_header(header)
+    for number, chunk in rest:
+        clone.load_chunk(number, chunk)
     assert len(rest) == len(found.layers) > 2
-    assert [layer.bits for layer in twin.layers] == [layer.bits for layer in found.layers]
-    assert (twin.items, twin.capacity, twin.expansion) == (found.items, found.capacity, found.expansion)
-    for number, piece in ((1, b"x"), (rest[0][0], rest[0][1] + b"x"), (rest[-1][0] + 1, b"xx"), (2, b"")):
+    assert [layer.bits for layer in clone.layers] == [layer.bits for layer in found.layers]
+    assert (clone.items, clone.capacity, clone.expansion) == (found.items, found.capacity, found.expansion)
+    for number, chunk in ((1, b"x"), (rest[0][0], rest[0][1] + b"x"), (rest[-1][0] + 1, b"xx"), (2, b"")):
         with pytest.raises(BadDump):
-            twin.load_chunk(number, piece)
+            clone.load_chunk(number, chunk)
 
 
 @settings(deadline=None, max_examples=300)
 @given(at=st.integers(0, 10_000), byte=st.integers(0, 255), cut=st.integers(0, 80))
-def test_damaged_headers_make_no_monsters(at: int, byte: int, cut: int) -> None:
+def test_corrupted_headers_do_not_create_oversized_filters(at: int, byte: int, cut: int) -> None:
     for kind in (Bloom, Cuckoo):
         header = bytearray(kind(100, 0.01).dump_header() if kind is Bloom else Cuckoo(100).dump_header())
         header[at % len(header)] = byte
@@ -105,7 +105,7 @@ def test_damaged_headers_make_no_monsters(at: int, byte: int, cut: int) -> None:
             continue
 
 
-def test_a_cuckoo_filter_errs_as_rarely_as_its_fingerprints_allow() -> None:
+def test_cuckoo_filter_meets_its_error_rate() -> None:
     found = Cuckoo(8192)
     items = [b"item:%d" % at for at in range(6500)]
     for item in items:
@@ -117,7 +117,7 @@ def test_a_cuckoo_filter_errs_as_rarely_as_its_fingerprints_allow() -> None:
 
 @pytest.mark.parametrize("bucket_size", [1, 2, 4, 7])
 def test_cuckoo_filters_against_a_model(bucket_size: int) -> None:
-    """Items that are in here are found as often as they were added, or more often; what is deleted is gone."""
+    """An item is counted at least as often as it was added, and deleted items are removed."""
     seed = 20 + bucket_size
     print("seed", seed)
     source = random.Random(seed)
@@ -141,20 +141,20 @@ def test_cuckoo_filters_against_a_model(bucket_size: int) -> None:
     assert not any(any(layer) for layer in found.layers)
 
 
-def test_a_cuckoo_filter_without_expansion_is_full_and_unharmed() -> None:
+def test_full_cuckoo_filter_without_expansion_is_left_unchanged() -> None:
     found = Cuckoo(16, expansion=0)
-    taken = []
+    accepted = []
     with pytest.raises(FilterFull):
         for at in range(100):
             before = bytes(found.layers[0])
             found.add(b"%d" % at)
-            taken.append(b"%d" % at)
+            accepted.append(b"%d" % at)
     assert bytes(found.layers[0]) == before
-    assert len(taken) == found.items > 8
-    assert all(item in found for item in taken)
+    assert len(accepted) == found.items > 8
+    assert all(item in found for item in accepted)
 
 
-def test_a_cuckoo_filter_has_so_many_layers_at_most() -> None:
+def test_cuckoo_filter_has_a_layer_limit() -> None:
     found = Cuckoo(4)
     with pytest.raises(FilterTooLarge):
         for _ in range(1000):
@@ -164,29 +164,29 @@ def test_a_cuckoo_filter_has_so_many_layers_at_most() -> None:
         Cuckoo(1 << 40)
 
 
-def test_a_cuckoo_filter_from_its_dump() -> None:
+def test_cuckoo_filter_is_rebuilt_from_its_dump() -> None:
     found = Cuckoo(64)
     for item in ABSENT_ITEMS[:300]:
         found.add(item)
     found.delete(ABSENT_ITEMS[0])
     (_, header), *rest = dump_chunks(found)
-    twin, sizes = Cuckoo.from_header(header)
-    twin.layers = [bytearray(size) for size in sizes]
-    for number, piece in rest:
-        twin.load_chunk(number, piece)
-    assert twin.layers == found.layers and len(rest) > 2
-    assert (twin.items, twin.deleted, twin.expansion) == (299, 1, 1)
-    for number, piece in ((1, b"x"), (rest[0][0], rest[0][1] + b"x"), (rest[-1][0] + 1, b"xx")):
+    clone, sizes = Cuckoo.from_header(header)
+    clone.layers = [bytearray(size) for size in sizes]
+    for number, chunk in rest:
+        clone.load_chunk(number, chunk)
+    assert clone.layers == found.layers and len(rest) > 2
+    assert (clone.items, clone.deleted, clone.expansion) == (299, 1, 1)
+    for number, chunk in ((1, b"x"), (rest[0][0], rest[0][1] + b"x"), (rest[-1][0] + 1, b"xx")):
         with pytest.raises(BadDump):
-            twin.load_chunk(number, piece)
+            clone.load_chunk(number, chunk)
 
 
-def test_copies_part_ways() -> None:
+def test_copies_are_independent() -> None:
     bloom, cuckoo = Bloom(100, 0.01), Cuckoo(100)
     bloom.add(b"a")
     cuckoo.add(b"a")
-    bloom_twin, cuckoo_twin = bloom.copy(), cuckoo.copy()
+    bloom_copy, cuckoo_copy = bloom.copy(), cuckoo.copy()
     bloom.add(b"b")
     cuckoo.add(b"b")
-    assert b"a" in bloom_twin and b"b" not in bloom_twin and bloom_twin.items == 1
-    assert b"a" in cuckoo_twin and b"b" not in cuckoo_twin and cuckoo_twin.items == 1
+    assert b"a" in bloom_copy and b"b" not in bloom_copy and bloom_copy.items == 1
+    assert b"a" in cuckoo_copy and b"b" not in cuckoo_copy and cuckoo_copy.items == 1

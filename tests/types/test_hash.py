@@ -1,4 +1,4 @@
-"""Hashes in both forms: the same as a dict, whatever bytes the texts have, and as big as Redis would make them."""
+"""Hashes in both representations: they behave like a dict for any bytes, and change encoding where Redis does."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ STEPS = st.lists(st.tuples(st.sampled_from("pppprrad"), st.lists(st.tuples(TEXTS
 
 
 def make_config(entries: int = 512, value: int = 64) -> Config:
-    """The settings with these thresholds."""
+    """Return settings with these listpack thresholds."""
     config = Config()
     config.load("hash-max-listpack-entries", [str(entries)])
     config.load("hash-max-listpack-value", [str(value)])
@@ -30,7 +30,7 @@ def make_config(entries: int = 512, value: int = 64) -> Config:
 
 @given(STEPS, st.sampled_from([3, 20, 512]))
 @settings(max_examples=150, deadline=None)
-def test_a_hash_is_a_dict(steps: list[tuple[str, list[tuple[bytes, bytes]]]], entries: int) -> None:
+def test_hash_behaves_like_a_dict(steps: list[tuple[str, list[tuple[bytes, bytes]]]], entries: int) -> None:
     limits = make_config(entries)
     found, model, table = Hash({}), dict[bytes, bytes](), False
     for action, pairs in steps:
@@ -63,7 +63,7 @@ def test_a_hash_is_a_dict(steps: list[tuple[str, list[tuple[bytes, bytes]]]], en
 
 @given(st.dictionaries(TEXTS, TEXTS, max_size=20), st.sampled_from([3, 20]))
 @settings(max_examples=60, deadline=None)
-def test_a_hash_as_loaded_takes_the_form_of_the_settings(model: dict[bytes, bytes], entries: int) -> None:
+def test_loaded_hash_takes_its_encoding_from_the_settings(model: dict[bytes, bytes], entries: int) -> None:
     limits = make_config(entries)
     found = Hash(dict(model))
     assert found.flatten() == [text for pair in model.items() for text in pair]
@@ -73,14 +73,14 @@ def test_a_hash_as_loaded_takes_the_form_of_the_settings(model: dict[bytes, byte
     assert found.as_mapping() == model
 
 
-def test_a_value_that_looks_like_a_field_is_none() -> None:
+def test_value_containing_markers_is_not_mistaken_for_a_field() -> None:
     found = Hash({b"a": b"b", b"b": b"a\xc1b\xc0c", b"c\xc1": b"\xff\3"})
     assert [found.get(field) for field in (b"a", b"b", b"c", b"c\xc1", b"\xff\3")] == [
         b"b", b"a\xc1b\xc0c", None, b"\xff\3", None
     ]  # fmt: skip
 
 
-def test_a_setting_beyond_the_packed_form_keeps_the_encoding() -> None:
+def test_listpack_too_large_to_pack_keeps_its_encoding_name() -> None:
     limits = make_config(entries=2000)
     found = Hash({})
     for at in range(1500):
@@ -92,7 +92,7 @@ def test_a_setting_beyond_the_packed_form_keeps_the_encoding() -> None:
 
 @pytest.mark.parametrize("size", [10, 100])
 def test_a_small_hash_is_one_object(size: int) -> None:
-    """Two bytes of its own for a field, beside what every hash takes."""
+    """Each field costs two bytes of overhead, plus a fixed overhead per hash."""
     limits = Config()
     found = Hash({})
     for at in range(size):

@@ -1,4 +1,4 @@
-"""HyperLogLogs: the native engine adds to them as plain Python does, to the byte. `tests/oracle` has real servers beside."""
+"""The native and Python engines write identical HyperLogLog bytes. `tests/oracle` compares them with real servers."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ def test_both_engines_have_the_same_bytes(sparse_max: int) -> None:
     assert one == other
 
 
-def test_both_engines_take_damaged_ones_alike() -> None:
+def test_both_engines_treat_corrupted_values_alike() -> None:
     rng = random.Random(SEED)
     refused = 0
     for _ in range(1000):

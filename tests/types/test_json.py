@@ -1,4 +1,4 @@
-"""JSON documents as values: what is parsed, how it is written, equality, merging, arithmetic."""
+"""JSON values: parsing, serialization, equality, merging and arithmetic."""
 
 from __future__ import annotations
 
@@ -67,12 +67,12 @@ def test_parsing(text: bytes, value: Any) -> None:
     "text",
     [b"", b"[1,]", b"nul", b"NaN", b"Infinity", b"1e400", b"01", b'"\\ud800"', b'"\xff"', b"{1:2}", b"'a'", b"[" * 100_000],
 )
-def test_what_is_no_json(text: bytes) -> None:
+def test_invalid_json_is_rejected(text: bytes) -> None:
     with pytest.raises(JsonError):
         parse(text)
 
 
-def test_depth() -> None:
+def test_nesting_depth_is_limited() -> None:
     assert measure_depth(parse(make_nested(TEXT_DEPTH_MAX))) == TEXT_DEPTH_MAX
     for depth in (TEXT_DEPTH_MAX + 1, 1000, 1024, 1025, 5_000_000):
         with pytest.raises(JsonError, match="recursion limit exceeded"):
@@ -84,7 +84,7 @@ def test_depth() -> None:
 
 @given(VALUES)
 @settings(max_examples=300, deadline=None)
-def test_what_is_written_is_read_again(value: Any) -> None:
+def test_serialized_values_parse_back(value: Any) -> None:
     text = serialize(value)
     assert is_equal(parse(text), value)
     assert json.loads(text) == value
@@ -95,12 +95,12 @@ def test_what_is_written_is_read_again(value: Any) -> None:
     assert estimate_memory(value) >= 8
 
 
-def test_spaces_are_where_redisjson_puts_them() -> None:
+def test_formatting_matches_redisjson() -> None:
     value = {"a": [1, {"b": None}], "c": [], "d": {}}
     assert serialize_pretty(value, b"_", b"n", b"s") == b'{n_"a":s[n__1,n__{n___"b":snulln__}n_],n_"c":s[],n_"d":s{}n}'
 
 
-def test_a_copy_shares_nothing() -> None:
+def test_copy_is_independent() -> None:
     document = Json({"a": [1, 2]})
     other = document.copy()
     other.root["a"].append(3)
@@ -109,7 +109,7 @@ def test_a_copy_shares_nothing() -> None:
     assert document.encoding(None) == "raw"
 
 
-def test_equality_knows_types() -> None:
+def test_equality_distinguishes_types() -> None:
     assert not is_equal(1, 1.0)
     assert not is_equal(1, True)
     assert not is_equal([0], [False])

@@ -1,4 +1,4 @@
-"""JSONPath: what each kind of step finds and where, filters, and paths that are none or lead too far."""
+"""JSONPath: what each kind of step finds, filters, invalid paths and the limits on evaluation."""
 
 from __future__ import annotations
 
@@ -113,7 +113,7 @@ def find_values(path: str, document: Any = STORE) -> list[Any]:
         ("$..[?(@.x)]", [{"x": 6}]),
     ],
 )
-def test_what_is_found(path: str, values: list[Any]) -> None:
+def test_paths_find_the_expected_values(path: str, values: list[Any]) -> None:
     assert find_values(path) == values
 
 
@@ -129,12 +129,12 @@ def test_numbers_of_two_paths_are_compared_by_value() -> None:
         *("$[?(@ == [1 2])]", "$[?(@ == {a:1})]", "$.a]", "$.a..", "$.[", "$[99999999999999999999]"),
     ],
 )
-def test_what_is_no_path(path: str) -> None:
+def test_invalid_paths_are_rejected(path: str) -> None:
     with pytest.raises(PathError, match=r"^Error occurred on position [0-9]+, "):
         parse_path_argument(path.encode()).compile()
 
 
-def test_the_two_kinds_of_paths() -> None:
+def test_legacy_paths_are_rewritten_to_jsonpath() -> None:
     for text, compiled, legacy in [
         ("$", "$", False),
         ("$.a", "$.a", False),
@@ -164,7 +164,7 @@ def test_the_two_kinds_of_paths() -> None:
         ("$.a[?(@.b)].c", None),
     ],
 )
-def test_which_paths_say_one_place(path: str, fixed: tuple[object, ...] | None) -> None:
+def test_only_single_location_paths_have_fixed_keys(path: str, fixed: tuple[object, ...] | None) -> None:
     assert parse_path_argument(path.encode()).compile().fixed_keys == fixed
 
 
@@ -178,7 +178,7 @@ def test_locations_lead_to_the_values(document: Any, path: str) -> None:
         assert value is match.value
 
 
-def test_a_path_cannot_exhaust_anything(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_deep_and_expensive_paths_are_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
     deep: Any = 1
     for _ in range(240):
         deep = {"a": [deep]}
@@ -194,7 +194,7 @@ def test_a_path_cannot_exhaust_anything(monkeypatch: pytest.MonkeyPatch) -> None
             find_values(path, deep)
 
 
-def test_an_expression_that_would_explode_does_not() -> None:
+def test_regex_does_not_backtrack_exponentially() -> None:
     start = time.monotonic()
     assert find_values('$[?(@ =~ "^(a+)+$")]', ["a" * 5000 + "b"]) == []
     assert time.monotonic() - start < 5

@@ -1,4 +1,4 @@
-"""The longest common subsequence, against the plain table that defines it."""
+"""The longest common subsequence, compared with the plain dynamic-programming table."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ short = st.binary(max_size=40) | st.text("ab", max_size=60).map(str.encode)
 
 
 def build_table(first: bytes, second: bytes) -> list[list[int]]:
-    """Length of the longest common subsequence of each pair of prefixes."""
+    """Return the length of the longest common subsequence for each pair of prefixes."""
     rows = [[0] * (len(second) + 1)]
     for one in first:
         above, row = rows[-1], [0]
@@ -23,7 +23,7 @@ def build_table(first: bytes, second: bytes) -> list[list[int]]:
 
 
 def backtrack(first: bytes, second: bytes) -> bytes:
-    """The subsequence that Redis documents: from the end, up where that is longer, else to the left."""
+    """Return the subsequence that Redis chooses: from the end, move up if that is longer, otherwise left."""
     rows = build_table(first, second)
     i, j, found = len(first), len(second), bytearray()
     while i and j:
@@ -42,7 +42,7 @@ def backtrack(first: bytes, second: bytes) -> bytes:
 @example(b"a", b"")
 @example(b"ohmytext", b"mynewtext")
 @settings(max_examples=200, deadline=None)
-def test_as_the_table_has_it(first: bytes, second: bytes) -> None:
+def test_result_matches_the_plain_table(first: bytes, second: bytes) -> None:
     expected = backtrack(first, second)
     common, matches = lcs.find_subsequence(first, second)
     assert common == expected
@@ -61,8 +61,8 @@ def test_equal_strings_are_one_run(size: int) -> None:
     assert matches == [(0, size - 1, 0, size - 1)]
 
 
-def test_as_large_as_redis_takes() -> None:
-    """11,000 by 11,000 is what fits Redis's 512 MB table; ours takes 15 MB and well under a second."""
+def test_largest_input_that_redis_accepts_is_handled() -> None:
+    """11,000 by 11,000 fits Redis's 512 MB table. This implementation takes 15 MB and well under a second."""
     first, second = b"ab" * 5500, b"ba" * 5500
     assert lcs.compute_length(first, second) == 10999
     assert len(lcs.find_subsequence(first, second)[0]) == 10999

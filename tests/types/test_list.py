@@ -1,4 +1,4 @@
-"""Lists as values: contents, the sizes of their nodes, and that no operation walks further than it must."""
+"""The list type: contents, node sizes, and that no operation touches more blocks than it must."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ DEFAULT = ListSettings()
 
 
 def check(value: List) -> list[bytes]:
-    """The elements. AssertionError when what the list knows of itself is not so."""
+    """Check that the list's cached counts and sizes are consistent, and return its elements."""
     elements = value.elements()
     assert len(elements) == len(value) == value.count
     assert list(value) == elements
@@ -70,7 +70,7 @@ def test_entry_sizes_are_those_of_listpacks() -> None:
         (0, 10, 2, True),
     ],
 )
-def test_limits(fill: int, size: int, count: int, too_much: bool) -> None:
+def test_node_limits_follow_the_setting(fill: int, size: int, count: int, too_much: bool) -> None:
     assert exceeds_node_limit(fill, size, count) is too_much
 
 
@@ -89,7 +89,7 @@ STEPS = st.lists(
 
 
 def apply(value: List, model: list[bytes], step: tuple[str, bool, int, list[bytes]], limits: ListSettings) -> list[bytes]:
-    """Do one step to both; the elements that the list ought to have then."""
+    """Apply one `step` to the list and the model, and return the elements that the list should have."""
     action, head, number, texts_ = step
     text, size = texts_[0], len(model)
     if action == "push":
@@ -125,32 +125,32 @@ def apply(value: List, model: list[bytes], step: tuple[str, bool, int, list[byte
     if action == "range":
         assert value.range(number % size, size - 1) == model[number % size :]
         return model
-    places = [at for at, element in enumerate(model) if element == text]
-    assert value.find_positions(text, 1, 0, 0) == places
-    assert value.find_positions(text, -1, 2, 0) == places[::-1][:2]
-    assert value.find_positions(text, 1, 0, number or 1) == [at for at in places if at < (number or 1)]
+    indexes = [at for at, element in enumerate(model) if element == text]
+    assert value.find_positions(text, 1, 0, 0) == indexes
+    assert value.find_positions(text, -1, 2, 0) == indexes[::-1][:2]
+    assert value.find_positions(text, 1, 0, number or 1) == [at for at in indexes if at < (number or 1)]
     return model
 
 
 def remove_from_both(value: List, model: list[bytes], count: int, text: bytes, limits: ListSettings) -> list[bytes]:
-    places = [at for at, element in enumerate(model) if element == text]
-    places = places[count:] if count < 0 else places[: count or None]
-    assert value.remove(text, count, limits) == len(places)
-    return [element for at, element in enumerate(model) if at not in places]
+    indexes = [at for at, element in enumerate(model) if element == text]
+    indexes = indexes[count:] if count < 0 else indexes[: count or None]
+    assert value.remove(text, count, limits) == len(indexes)
+    return [element for at, element in enumerate(model) if at not in indexes]
 
 
 @given(STEPS, st.sampled_from([-1, -2, 0, 1, 3, 8]))
 @settings(max_examples=150, deadline=None)
-def test_a_list_does_what_a_list_does(steps: list[tuple[str, bool, int, list[bytes]]], fill: int) -> None:
+def test_list_behaves_like_a_python_list(steps: list[tuple[str, bool, int, list[bytes]]], fill: int) -> None:
     limits = ListSettings(fill)
     value = List()
     model: list[bytes] = []
     for step in steps:
-        twin = value.copy()
+        clone = value.copy()
         before = list(model)
         model = apply(value, model, step, limits)
         assert check(value) == model
-        assert check(twin) == before, "the copy changed with the original"
+        assert check(clone) == before, "the copy changed with the original"
 
 
 def test_a_list_of_many_nodes() -> None:
@@ -167,7 +167,7 @@ def test_a_list_of_many_nodes() -> None:
     assert check(value) == model
 
 
-def test_places_are_listed_once_and_not_for_each_look() -> None:
+def test_block_offsets_are_computed_once_for_many_lookups() -> None:
     value = make_list([b"%09d" % at for at in range(200_000)])
     assert value.get_element(100_000) == b"%09d" % 100_000
     ends = value._block_ends
@@ -208,7 +208,7 @@ def test_small_lists_are_packed() -> None:
     assert value.packed is not None
 
 
-def test_a_loaded_list_takes_the_form_of_the_settings() -> None:
+def test_loaded_list_takes_its_encoding_from_the_settings() -> None:
     nodes = [ListBlock([b"%d" % at for at in range(10)])]
     assert List.from_nodes(nodes).encoding(DEFAULT) == "listpack"
     assert List.from_nodes([ListBlock(nodes[0])]).encoding(ListSettings(5)) == "quicklist"
@@ -238,9 +238,9 @@ def test_blocks_away_from_the_ends_are_sealed() -> None:
     assert value.remove(b"x%08d" % 70_000, 0, DEFAULT) == 1
     assert sum(block.items is not None for block in value.blocks[3:-3]) <= 1
     assert value.find_positions(b"y", 1, 1, 0) == value.find_positions(b"y", -1, 1, 0) == [20_001]
-    twin = value.copy()
-    assert check(twin) == check(value)
-    assert all(one.packed is other.packed for one, other in zip(twin.blocks, value.blocks, strict=True))
+    clone = value.copy()
+    assert check(clone) == check(value)
+    assert all(one.packed is other.packed for one, other in zip(clone.blocks, value.blocks, strict=True))
     loaded = List.from_nodes([ListBlock(block) for block in value.blocks])
     assert all(block.items is None for block in loaded.blocks[2:-2])
     assert check(loaded) == check(value)
@@ -268,7 +268,7 @@ def test_a_full_block_is_not_sealed_and_opened_with_each_push_and_pop() -> None:
     assert [block.items is None for block in value.blocks] == states
 
 
-def test_the_stamp_is_the_same_until_something_changes() -> None:
+def test_version_token_changes_only_with_the_contents() -> None:
     changes: list[Callable[[List], object]] = [
         lambda value: value.push([b"x"], True, DEFAULT),
         lambda value: value.pop(False, DEFAULT),

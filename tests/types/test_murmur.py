@@ -1,4 +1,4 @@
-"""The hashes under the probabilistic types, by the figures with which their author's own test verifies them."""
+"""The MurmurHash implementations, checked against SMHasher's verification values."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ if NATIVE:
 
 
 @pytest.mark.parametrize("hashes", IMPLEMENTATIONS)
-def test_hashes(hashes: tuple[murmur.HashFunction, murmur.HashFunction]) -> None:
+def test_hashes_match_the_verification_values(hashes: tuple[murmur.HashFunction, murmur.HashFunction]) -> None:
     for computed, size, expected in zip(hashes, (4, 8), (0x27864C1E, 0x1F0D3804), strict=True):
         all_of_them = b"".join(computed(bytes(range(at)), 256 - at).to_bytes(size, "little") for at in range(256))
         assert computed(all_of_them, 0) & 0xFFFFFFFF == expected

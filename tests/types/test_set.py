@@ -1,4 +1,4 @@
-"""Sets as values: members, forms, and drawing."""
+"""The set type: members, encodings and random sampling."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ def make_set(members: list[bytes], limits: SetSettings = DEFAULT) -> Set:
 
 
 def check(value: Set) -> set[bytes]:
-    """The members. AssertionError when what the set knows of itself is not so."""
+    """Check that the set's length and membership tests are consistent, and return its members."""
     members = value.members()
     assert len(members) == len(value) == len(set(members))
     assert value.is_empty == (not members)
@@ -62,12 +62,12 @@ STEPS = st.lists(
     st.integers(0, 1 << 30),
 )
 @settings(max_examples=200, deadline=None)
-def test_a_set_does_what_a_set_does(steps: list[tuple[str, list[bytes], int]], limits: SetSettings, seed: int) -> None:
+def test_set_behaves_like_a_python_set(steps: list[tuple[str, list[bytes], int]], limits: SetSettings, seed: int) -> None:
     source = random.Random(seed)
     value = Set.empty(integers=True)
     model: set[bytes] = set()
     for action, members, count in steps:
-        twin, before = value.copy(), set(model)
+        clone, before = value.copy(), set(model)
         if action == "a":
             assert value.add(members[0], limits) == (members[0] not in model)
             model.add(members[0])
@@ -87,16 +87,16 @@ def test_a_set_does_what_a_set_does(steps: list[tuple[str, list[bytes], int]], l
             assert set(many) <= model
             model.difference_update(many)
         assert check(value) == model
-        assert check(twin) == before, "the copy changed with the original"
+        assert check(clone) == before, "the copy changed with the original"
 
 
 def get_intset_width(value: Set) -> int:
-    """The bytes of an integer in an intset."""
+    """Return the size in bytes of each integer in an intset."""
     assert isinstance(value.store, array)
     return value.store.itemsize
 
 
-def test_forms() -> None:
+def test_encoding_changes_with_the_members() -> None:
     value = make_set([b"3", b"1"])
     assert (value.current_encoding, value.members()) == ("intset", [b"1", b"3"])
     assert get_intset_width(value) == 2
@@ -121,7 +121,7 @@ def test_forms() -> None:
     assert value.current_encoding == "hashtable"
 
 
-def test_what_is_in_a_packed_set() -> None:
+def test_packed_set_does_not_match_partial_members() -> None:
     value = make_set([b"ab", b"c"])
     for other in (b"a", b"b", b"", b"ab\0c", b"\0", b"\0ab\0", b"b\0c"):
         assert other not in value
@@ -150,7 +150,7 @@ def test_what_is_in_a_packed_set() -> None:
         (Set(dict.fromkeys([b"2", b"a", b"b"]), table=True, loaded=True), SetSettings(2), "hashtable"),
     ],
 )
-def test_a_loaded_set_takes_the_form_of_the_settings(loaded: Set, limits: SetSettings, form: str) -> None:
+def test_loaded_set_takes_its_encoding_from_the_settings(loaded: Set, limits: SetSettings, form: str) -> None:
     members = set(loaded.members())
     assert loaded.encoding(limits) == form
     assert check(loaded) == members
@@ -161,7 +161,7 @@ FEW = st.sampled_from([b"0", b"1", b"2", b"3", b"4", b"5", b"6", b"7", b"a", b"b
 
 @given(st.lists(st.sets(FEW), min_size=1, max_size=4))
 @settings(max_examples=150, deadline=None)
-def test_algebra(given_sets: list[set[bytes]]) -> None:
+def test_intersection_union_and_difference_match_python_sets(given_sets: list[set[bytes]]) -> None:
     sets = [make_set(sorted(one)) if one else Set.empty(integers=True) for one in given_sets]
     everywhere = set.intersection(*given_sets)
     assert set(intersection(sets)) == everywhere
@@ -172,7 +172,7 @@ def test_algebra(given_sets: list[set[bytes]]) -> None:
 
 
 @pytest.mark.parametrize("size", [5, 200, 1000])
-def test_each_member_is_drawn_as_often(size: int) -> None:
+def test_every_member_is_sampled_equally_often(size: int) -> None:
     source = random.Random(11)
     value = make_set([b"m%d" % at for at in range(size)])
     for gone in range(size // 5):
@@ -187,17 +187,17 @@ def test_each_member_is_drawn_as_often(size: int) -> None:
     assert max(abs(times - 400 * (rest // 4) / rest) for times in distinct.values()) < 60
 
 
-def test_taking_everything_from_a_big_set_lists_it_once_for_each_halving_at_most(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Counted in listings, not in seconds: each SPOP on a big set is O(1), also where it is a dict."""
+def test_popping_a_large_set_rebuilds_its_index_at_most_once_per_halving(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Measured in index builds, not in time: each SPOP on a large set is O(1), even if it is a dict."""
     monkeypatch.setattr(field_tables, "_table_class", dict)
     source = random.Random(5)
     value = make_set([b"m%d" % at for at in range(100_000)])
     first = value.pop_random(source, DEFAULT)
-    urn = value._sampling_index
-    assert urn is not None
+    index = value._sampling_index
+    assert index is not None
     taken = {first, *(value.pop_random(source, DEFAULT) for _ in range(60_000))}
-    assert value._sampling_index is urn
-    assert len(urn.names) == len(value) == 100_000 - 60_001 and not urn.removed
+    assert value._sampling_index is index
+    assert len(index.names) == len(value) == 100_000 - 60_001 and not index.removed
     for member in value.members()[:1000]:
         value.remove(member, DEFAULT)
         taken.add(member)

@@ -1,4 +1,4 @@
-"""Count-min, top-k and t-digest: what they promise of their errors, against exact counts."""
+"""Count-min, top-k and t-digest: their error guarantees, compared with exact counts."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from hashslot.node.types.top_k import TopK
 
 
 def zipf(seed: int, count: int, kinds: int) -> list[bytes]:
-    """Items of which few are frequent."""
+    """Return `count` items from a Zipf distribution over `kinds` distinct items."""
     print("seed", seed)
     source = random.Random(seed)
     weights = [1 / (at + 1) for at in range(kinds)]
@@ -29,7 +29,7 @@ def zipf(seed: int, count: int, kinds: int) -> list[bytes]:
 # Count-min ------------------------------------------------------------------------------------------------------------
 
 
-def test_count_min_never_tells_too_little_and_rarely_too_much() -> None:
+def test_count_min_never_underestimates_and_rarely_overestimates() -> None:
     items = zipf(3, 20_000, 3000)
     exact = Counter(items)
     error, probability = 0.005, 0.01
@@ -47,7 +47,7 @@ def test_dimensions() -> None:
     assert compute_dimensions(0.01, 0.5) == (200, 1)
 
 
-def test_counters_stay_at_their_highest() -> None:
+def test_counters_saturate() -> None:
     found = CountMin(10, 2)
     assert found.add(b"a", COUNTER_MAX - 1) == COUNTER_MAX - 1
     assert found.add(b"a", 5) == COUNTER_MAX
@@ -72,7 +72,7 @@ def test_merging_adds_up() -> None:
     assert into.cells == before
 
 
-def test_absurd_sketches_are_refused() -> None:
+def test_oversized_sketches_are_rejected() -> None:
     for width, depth in ((1 << 40, 1), (1 << 20, 1 << 20), (1, 1 << 62)):
         with pytest.raises(count_min.CountMinTooLarge):
             CountMin(width, depth)
@@ -101,7 +101,7 @@ def test_heavy_hitters_are_found(seed: int) -> None:
     assert sorted(found.top) == sorted(item for _, item in found.heap)
 
 
-def test_who_leaves_the_top_is_told() -> None:
+def test_add_returns_the_displaced_item() -> None:
     found = TopK(2, 100, 4, 0.9)
     assert [found.add(item) for item in (b"a", b"b", b"a")] == [None, None, None]
     assert found.add(b"c", 5) == b"b"
@@ -111,8 +111,8 @@ def test_who_leaves_the_top_is_told() -> None:
 
 
 @pytest.mark.parametrize("decay", [1.0, 0.9, 1e-9, 1 - 2**-53])
-def test_increments_at_once_are_as_good_as_one_by_one(decay: float) -> None:
-    """In one bucket, the newcomer wins against a small count and loses against a great one (unless decay is 1)."""
+def test_large_increment_decays_like_repeated_increments(decay: float) -> None:
+    """In a single bucket, a new item displaces a small count but not a large one (unless the decay is 1)."""
     found = TopK(5, 1, 1, decay)
     found.add(b"first", 3)
     found.add(b"second", 100_000)
@@ -124,22 +124,22 @@ def test_increments_at_once_are_as_good_as_one_by_one(decay: float) -> None:
         assert 0 < found.query(b"first") <= 3
 
 
-def test_copies_and_their_originals_roll_the_same_dice() -> None:
+def test_copy_makes_the_same_random_choices_as_its_original() -> None:
     items = zipf(9, 6000, 800)
     found = TopK(10, 20, 3, 0.9)
     for item in items[:3000]:
         found.add(item)
-    twin = found.copy()
-    twin.set_top(dict(found.top))
-    assert [found.add(item) for item in items[3000:]] == [twin.add(item) for item in items[3000:]]
-    assert (found.ranking(), found.counts, found.rng_state) == (twin.ranking(), twin.counts, twin.rng_state)
+    clone = found.copy()
+    clone.set_top(dict(found.top))
+    assert [found.add(item) for item in items[3000:]] == [clone.add(item) for item in items[3000:]]
+    assert (found.ranking(), found.counts, found.rng_state) == (clone.ranking(), clone.counts, clone.rng_state)
 
 
 # T-digest -------------------------------------------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize("shape", ["uniform", "normal", "skewed", "sorted", "few"])
-def test_quantiles_are_near(shape: str) -> None:
+def test_quantiles_are_close_to_the_exact_values(shape: str) -> None:
     seed = 7
     print("seed", seed)
     source = random.Random(seed)
@@ -191,7 +191,7 @@ def test_small_digests_are_exact(values: list[float]) -> None:
     st.lists(st.floats(allow_nan=False, allow_infinity=False), min_size=1, max_size=300),
     st.lists(st.floats(0, 1), min_size=1, max_size=10),
 )
-def test_answers_are_in_order_and_within_bounds(values: list[float], quantiles: list[float]) -> None:
+def test_quantiles_are_monotonic_and_within_bounds(values: list[float], quantiles: list[float]) -> None:
     found = TDigest(5)
     for value in values:
         found.add(value)
@@ -205,7 +205,7 @@ def test_answers_are_in_order_and_within_bounds(values: list[float], quantiles: 
     assert all(0 <= view.rank(value) <= view.total for value in values)
 
 
-def test_merged_digests_know_what_both_knew() -> None:
+def test_merged_digest_describes_both_sources() -> None:
     source = random.Random(11)
     one, other = TDigest(200), TDigest(50)
     values = [source.gauss(0, 10) for _ in range(10_000)]
@@ -221,7 +221,7 @@ def test_merged_digests_know_what_both_knew() -> None:
         assert abs(rank - quantile) < 0.02
 
 
-def test_more_observations_than_can_be_counted() -> None:
+def test_observation_count_overflow_is_rejected() -> None:
     found = TDigest(10)
     found.add(1.0, tdigest.WEIGHT_MAX - 1)
     other = found.copy()
@@ -237,8 +237,8 @@ def test_reading_changes_nothing() -> None:
     state = (found.means[:], found.unmerged[:], found.compressions)
     assert found.view() is found.view()
     assert (found.means, found.unmerged, found.compressions) == state
-    twin = found.copy()
-    for one in (found, twin):
+    clone = found.copy()
+    for one in (found, clone):
         for at in range(500):
             one.add(at / 3)
-    assert (found.means, found.weights, found.unmerged) == (twin.means, twin.weights, twin.unmerged)
+    assert (found.means, found.weights, found.unmerged) == (clone.means, clone.weights, clone.unmerged)

@@ -1,4 +1,4 @@
-"""Streams as values: ids, nodes, pending entries, and payloads whole, in pieces, old and damaged."""
+"""The stream type: IDs, nodes, pending entries, and payloads that are whole, chunked, old or corrupted."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ def ms(number: int) -> int:
 
 
 def make_stream(count: int, limits: StreamSettings | None = None) -> Stream:
-    """Entries 1-0 ... with one field each."""
+    """Return a stream with `count` single-field entries whose IDs start at 1-0."""
     stream = Stream()
     for number in range(1, count + 1):
         value = b"value %d" % number
@@ -44,7 +44,7 @@ def make_stream(count: int, limits: StreamSettings | None = None) -> Stream:
 
 
 def make_rich_stream() -> Stream:
-    """Several nodes, deleted entries, other fields, two groups with pending entries."""
+    """Return a stream with several nodes, deleted entries, differing fields, and two groups with pending entries."""
     stream = make_stream(25, StreamSettings(stream_node_max_entries=10))
     stream.append(ms(26) + 5, [b"a", b"b"], [b"-1", b"x" * 70], 80, StreamSettings())
     for number in (3, 4, 25):
@@ -62,11 +62,11 @@ def render(number: int, items: list[bytes]) -> bytes:
     return format_id(number) + b":" + b",".join(items)
 
 
-# Ids ------------------------------------------------------------------------------------------------------------------
+# IDs ------------------------------------------------------------------------------------------------------------------
 
 
 @given(st.integers(0, ID_MAX))
-def test_ids_are_read_as_they_are_written(number: int) -> None:
+def test_formatted_ids_parse_back(number: int) -> None:
     assert parse_id(format_id(number)) == number
 
 
@@ -113,27 +113,27 @@ _STEPS = ["add", "add", "add", "delete", "short", "old"]
     st.lists(st.tuples(st.sampled_from(_STEPS), st.integers(0, 40)), max_size=80),
     st.booleans(),
 )
-def test_a_stream_is_a_sorted_list(entries_max: int, steps: list[tuple[str, int]], whole: bool) -> None:
-    """Whatever is done, reading gives what a plain list would; whole nodes go only when the list may be cut there."""
+def test_stream_behaves_like_a_sorted_list(entries_max: int, steps: list[tuple[str, int]], whole: bool) -> None:
+    """After any operations, reads match a plain list, and approximate trimming never removes too much."""
     limits = StreamSettings(stream_node_max_entries=entries_max)
     stream = Stream()
     model: list[int] = []
-    for what, number in steps:
-        if what == "add":
+    for action, number in steps:
+        if action == "add":
             at = stream.last_id + 1 + number * (1 << 63)
             stream.append(at, [b"f"], [b"%d" % number], 3, limits)
             model.append(at)
-        elif what == "delete" and model:
+        elif action == "delete" and model:
             gone = model.pop(number % len(model))
             assert stream.delete(gone)
             assert not stream.delete(gone)
             assert stream.max_deleted_id >= gone
-        elif what == "short":
+        elif action == "short":
             removed = stream.trim_to_length(number, whole, 0)
             assert removed == max(0, len(model) - number) or whole
             del model[:removed]
             assert len(model) >= number or not removed
-        elif what == "old" and model:
+        elif action == "old" and model:
             lowest = model[number % len(model)]
             removed = stream.trim_before(lowest, whole, 0)
             assert removed == model.index(lowest) or whole
@@ -154,28 +154,28 @@ def test_a_stream_is_a_sorted_list(entries_max: int, steps: list[tuple[str, int]
     assert all((number in stream) == (number in model) for number in range(0, ms(3), 1 << 62))
 
 
-def test_what_was_shown_is_kept_for_two_nodes() -> None:
+def test_rendered_entries_are_cached_for_two_nodes() -> None:
     stream = make_stream(1000)
     for low in range(1, 1000, 90):
         stream.render_range(ms(low), ms(low + 50), 0, render)
     assert sum(node.rendered is not None for node in stream.nodes()) == 2
-    asked: list[int] = []
+    rendered: list[int] = []
 
     def note(number: int, items: list[bytes]) -> bytes:
-        asked.append(number)
+        rendered.append(number)
         return render(number, items)
 
     stream.render_range(ms(990), ID_MAX, 0, note)
-    asked.clear()
+    rendered.clear()
     stream.render_range(ms(990), ID_MAX, 0, note)
-    assert asked == []
+    assert rendered == []
     stream.append(ms(1001), [b"field"], [b"new"], 8, StreamSettings())
     assert stream.render_range(ms(1000), ID_MAX, 0, note)[-1] == b"1001-0:field,new"
-    assert asked == [ms(1001)]
+    assert rendered == [ms(1001)]
 
 
 def test_a_trimmed_stream_does_not_grow() -> None:
-    """XADD MAXLEN for ever: places of nodes that are gone are given back."""
+    """With continuous XADD MAXLEN, the list slots of removed nodes are released."""
     stream = Stream()
     for number in range(1, 30_000):
         stream.append(ms(number), [b"f"], [b"v"], 2, StreamSettings(stream_node_max_entries=5))
@@ -197,7 +197,7 @@ def test_a_sequence_below_that_of_the_first_entry() -> None:
 
 @settings(max_examples=60, deadline=None)
 @given(st.lists(st.tuples(st.booleans(), st.integers(0, 200)), max_size=300))
-def test_pending_is_a_sorted_dict(steps: list[tuple[bool, int]]) -> None:
+def test_pending_entries_behave_like_a_sorted_dict(steps: list[tuple[bool, int]]) -> None:
     pending = PendingEntries()
     consumer = Consumer(b"c", 0)
     model: dict[int, Delivery] = {}
@@ -227,7 +227,7 @@ def test_acknowledging_in_order_is_cheap() -> None:
     assert len(pending._sorted_ids) < 200
 
 
-def test_what_was_yielded_may_be_removed() -> None:
+def test_yielded_ids_may_be_removed_during_iteration() -> None:
     pending = PendingEntries()
     for number in range(1000):
         pending.add(number, Delivery(Consumer(b"c", 0), 0, 1))
@@ -246,15 +246,15 @@ STREAMS = {"empty": Stream(), "one": make_stream(1), "many": make_stream(250), "
 
 
 @pytest.mark.parametrize("stream", STREAMS.values(), ids=STREAMS)
-def test_payloads(stream: Stream) -> None:
+def test_payloads_round_trip(stream: Stream) -> None:
     again = payload.restore(payload.dump(stream))
     assert isinstance(again, Stream)
     assert stream_to_python(again) == stream_to_python(stream)
-    pieces = b"".join(save_chunked(stream, SaveOptions(compress=False)))
-    assert pieces == payload.dump(stream, SaveOptions(compress=False))[:-10]
+    chunks = b"".join(save_chunked(stream, SaveOptions(compress=False)))
+    assert chunks == payload.dump(stream, SaveOptions(compress=False))[:-10]
 
 
-def test_the_newest_type_only_where_it_is_needed() -> None:
+def test_newest_rdb_type_is_used_only_when_needed() -> None:
     stream = make_rich_stream()
     assert payload.dump(stream)[0] == 21
     assert payload.dump(stream, SaveOptions(version=10))[0] == 19
@@ -266,7 +266,7 @@ def test_the_newest_type_only_where_it_is_needed() -> None:
 
 
 def make_redis5_body() -> bytes:
-    """A stream as Redis 5 writes it (type 15), with one group."""
+    """Return the payload body of a stream with one group, as Redis 5 writes it (type 15)."""
     stream = make_stream(3)
     node = stream.nodes()[0]
     parts = [b"\x0f\x01", encode_string(node.first.to_bytes(16, "big"), False), encode_string(node.to_listpack(), False)]
@@ -310,8 +310,8 @@ BODIES = {
 
 
 @pytest.mark.parametrize("name", BODIES)
-def test_damage_under_a_right_checksum(name: str) -> None:
-    """What is taken all the same can be read, written, trimmed and deleted from."""
+def test_corrupted_payload_with_a_valid_checksum_is_rejected_or_usable(name: str) -> None:
+    """A stream that is accepted can be read, saved, trimmed and deleted from."""
     body = BODIES[name]
     rng = random.Random(3)
     for cut in range(1, len(body), 3):
@@ -332,7 +332,7 @@ def test_damage_under_a_right_checksum(name: str) -> None:
 
 
 def exercise(stream: Stream) -> None:
-    """Everything that walks through a stream."""
+    """Run every operation that traverses `stream`."""
     again = payload.restore(payload.dump(stream))
     assert isinstance(again, Stream)
     assert stream_to_python(again) == stream_to_python(stream)
@@ -359,13 +359,13 @@ def exercise(stream: Stream) -> None:
         b"\x0b\x00\x00\x00\x02\x00\x01\x01\x00\x01\xff",
     ],
 )
-def test_listpacks_that_are_no_nodes(damaged: bytes) -> None:
+def test_malformed_listpacks_are_rejected(damaged: bytes) -> None:
     with pytest.raises((RdbError, IndexError)) as caught:
         StreamNode.from_listpack(1, damaged)
     assert caught.type is RdbError
 
 
-def test_a_count_without_end_takes_no_memory() -> None:
+def test_huge_declared_count_allocates_nothing() -> None:
     body = b"\x13\x00" + encode_length(0) + bytes(7) + encode_length((1 << 64) - 1)
     with pytest.raises(PayloadError):
         payload.restore(samples.seal(body))
@@ -375,10 +375,10 @@ def test_a_count_without_end_takes_no_memory() -> None:
 
 
 def _count_radix_nodes(keys: list[int]) -> int:
-    """The nodes of a radix tree over 16-byte keys, built from nothing."""
+    """Count the nodes of a radix tree over the 16-byte `keys` from scratch."""
 
     def below(texts: list[bytes], depth: int) -> int:
-        """Nodes below a branching at `depth`, and it."""
+        """Count the branch at `depth` and the nodes below it."""
         found = 1
         for byte in sorted({text[depth] for text in texts}):
             same = [text for text in texts if text[depth] == byte]
@@ -396,7 +396,7 @@ def _count_radix_nodes(keys: list[int]) -> int:
     return reach([key.to_bytes(16, "big") for key in keys], 0) if keys else 1
 
 
-def test_radix_nodes_are_counted_along_with_every_change() -> None:
+def test_radix_node_count_matches_a_full_tree() -> None:
     source = random.Random(8)
     for _ in range(300):
         parts = [0, 1, 2, 255, 256, 65536, 1 << 40, source.getrandbits(20)]
@@ -404,19 +404,19 @@ def test_radix_nodes_are_counted_along_with_every_change() -> None:
         assert len(RadixNodeCounter(keys)) == _count_radix_nodes(keys), keys
 
 
-def test_xinfo_counts_radix_nodes_as_they_come_and_go() -> None:
+def test_radix_node_count_follows_additions_and_removals() -> None:
     source = random.Random(9)
     limits = StreamSettings(stream_node_max_entries=2)
     stream = Stream()
     given: list[int] = []
     for _ in range(1500):
-        what = source.random()
-        if what < 0.6:
+        action = source.random()
+        if action < 0.6:
             last = stream.last_id
             number = last + source.choice([1, 1, 300, 1 << 64, 7 << 64, 1000 << 64])
             stream.append(number, [b"f"], [b"v"], 2, limits)
             given.append(number)
-        elif what < 0.9 and given:
+        elif action < 0.9 and given:
             stream.delete(source.choice(given))
         else:
             stream.trim_to_length(stream.length * source.choice([99, 95, 50]) // 100, source.random() < 0.5, 0)
@@ -425,12 +425,12 @@ def test_xinfo_counts_radix_nodes_as_they_come_and_go() -> None:
 
 def test_trimming_one_by_one_passes_each_entry_once(monkeypatch: pytest.MonkeyPatch) -> None:
     stream = Stream()
-    looks = 0
+    checks = 0
     is_deleted = StreamNode.is_deleted
 
     def counted(node: StreamNode, index: int) -> bool:
-        nonlocal looks
-        looks += 1
+        nonlocal checks
+        checks += 1
         return is_deleted(node, index)
 
     monkeypatch.setattr(StreamNode, "is_deleted", counted)
@@ -438,4 +438,4 @@ def test_trimming_one_by_one_passes_each_entry_once(monkeypatch: pytest.MonkeyPa
         stream.append(number << 64, [b"f"], [b"v"], 2, StreamSettings())
         stream.trim_to_length(1000, False, 0)
     assert (stream.length, stream.first_id) == (1000, 4001 << 64)
-    assert looks < 3 * 5000
+    assert checks < 3 * 5000

@@ -1,4 +1,4 @@
-"""Long strings that are read in pieces while they change."""
+"""Snapshots of long strings that are read in chunks while the string changes."""
 
 from __future__ import annotations
 
@@ -16,21 +16,21 @@ def short_pieces(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(string_snapshot, "CHUNK_BYTES", 8)
 
 
-def overwrite(text: bytearray, at: int, some: bytes) -> None:
-    before_overwrite(text, at, at + len(some))
-    text[at : at + len(some)] = some
+def overwrite(text: bytearray, at: int, data: bytes) -> None:
+    before_overwrite(text, at, at + len(data))
+    text[at : at + len(data)] = data
 
 
 def read_and_change(source: random.Random) -> None:
     text = bytearray(source.randbytes(source.randrange(60)))
     readers: list[tuple[StringSnapshot, bytes, list[bytes]]] = []
     for _ in range(source.randrange(40)):
-        what = source.randrange(6)
-        if what == 0:
+        action = source.randrange(6)
+        if action == 0:
             readers.append((StringSnapshot(text), bytes(text), []))
-        elif what == 1:
+        elif action == 1:
             text += source.randbytes(source.randrange(20))
-        elif what == 2:
+        elif action == 2:
             overwrite(text, source.randrange(len(text) + 1), source.randbytes(source.randrange(20)))
         elif readers:
             reader, _, pieces = source.choice(readers)
@@ -41,7 +41,7 @@ def read_and_change(source: random.Random) -> None:
         assert b"".join(pieces) == expected and len(reader) == len(expected)
 
 
-def test_each_reader_gets_what_was_there_when_it_began() -> None:
+def test_each_snapshot_reads_the_contents_at_its_creation() -> None:
     source = random.Random(FUZZ_SEED)
     for _ in range(300):
         read_and_change(source)

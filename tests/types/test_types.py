@@ -1,4 +1,4 @@
-"""What the types say of their values."""
+"""Type names, encodings and copies of values."""
 
 from __future__ import annotations
 
@@ -35,18 +35,18 @@ def test_names_and_encodings(value: object, name: str, encoding: str) -> None:
     assert get_type_name(value) == name
     assert get_encoding(value, LIMITS) == encoding
     assert get_encoding(value, Config()) == encoding
-    twin = copy_value(value)
-    assert get_type_name(twin) == name
-    assert get_encoding(twin, LIMITS) == encoding
+    clone = copy_value(value)
+    assert get_type_name(clone) == name
+    assert get_encoding(clone, LIMITS) == encoding
 
 
-def test_copies_part_ways() -> None:
+def test_copies_are_independent() -> None:
     buffer, found = bytearray(b"a"), Hash({b"a": b"1"})
-    buffer_twin, found_twin = copy_value(buffer), copy_value(found)
+    buffer_copy, hash_copy = copy_value(buffer), copy_value(found)
     buffer += b"b"
     found.put(b"b", b"2", Config())
-    assert buffer_twin == b"a"
-    assert found_twin.as_mapping() == {b"a": b"1"}
+    assert buffer_copy == b"a"
+    assert hash_copy.as_mapping() == {b"a": b"1"}
     assert count_elements(found) == 2
 
 

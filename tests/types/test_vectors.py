@@ -1,4 +1,4 @@
-"""Vector sets: searching by links, which real servers can only be asked about as a whole (tests/oracle/test_vectors.py)."""
+"""The HNSW search of vector sets. `tests/oracle/test_vector_sets.py` can compare only whole commands with real servers."""
 
 from __future__ import annotations
 
@@ -21,8 +21,8 @@ if NATIVE:
 _DIMENSIONS = 12
 
 
-def _make_random_vector(draw: random.Random) -> bytes:
-    return array("f", [draw.gauss(0, 1) for _ in range(_DIMENSIONS)]).tobytes()
+def _make_random_vector(rng: random.Random) -> bytes:
+    return array("f", [rng.gauss(0, 1) for _ in range(_DIMENSIONS)]).tobytes()
 
 
 def _get_links(graph: HnswGraph, numbers: Iterable[int]) -> dict[int, list[list[int]]]:
@@ -30,7 +30,7 @@ def _get_links(graph: HnswGraph, numbers: Iterable[int]) -> dict[int, list[list[
 
 
 def _check(found: VectorSet) -> None:
-    """Links go both ways, in layers that both have, and there is room for them."""
+    """Check that links are bidirectional, join layers that both ends have, and stay within capacity."""
     links = _get_links(found.graph, found.by_id)
     for number, layers in links.items():
         assert len(layers) <= len(links[found.graph.entry])
@@ -39,33 +39,33 @@ def _check(found: VectorSet) -> None:
             assert all(number in links[one][level] for one in others)
 
 
-def _measure_recall(found: VectorSet, draw: random.Random) -> float:
-    """Which part of the ten nearest a search finds."""
+def _measure_recall(found: VectorSet, rng: random.Random) -> float:
+    """Return the fraction of the ten nearest neighbours that a graph search finds."""
     hits = 0
     for _ in range(50):
-        vector = found.quantize(_make_random_vector(draw))[0]
+        vector = found.quantize(_make_random_vector(rng))[0]
         exact = {node.name for _, node in found.search(vector, 10, 100, exact=True)}
         hits += len(exact & {node.name for _, node in found.search(vector, 10, 100)})
     return hits / 500
 
 
 @pytest.mark.parametrize("kind", [BYTES, FLOATS])
-def test_searches_by_links_find_nearly_all(monkeypatch: pytest.MonkeyPatch, kind: int) -> None:
+def test_graph_search_has_high_recall(monkeypatch: pytest.MonkeyPatch, kind: int) -> None:
     monkeypatch.setattr(vector_set, "_EXACT_SEARCH_BYTES", 10_000)
-    draw = random.Random(5)
+    rng = random.Random(5)
     found = VectorSet(kind, _DIMENSIONS)
     for at in range(600):
-        assert found.add(b"%d" % at, _make_random_vector(draw), 100)
+        assert found.add(b"%d" % at, _make_random_vector(rng), 100)
     _check(found)
-    assert _measure_recall(found, draw) > 0.95
+    assert _measure_recall(found, rng) > 0.95
     for at in range(0, 600, 3):
         assert found.remove(b"%d" % at)
     for at in range(1, 600, 9):
-        assert not found.add(b"%d" % at, _make_random_vector(draw), 100)
+        assert not found.add(b"%d" % at, _make_random_vector(rng), 100)
     _check(found)
     copied = found.copy()
-    assert _measure_recall(copied, draw) > 0.9
-    odd = found.search(found.quantize(_make_random_vector(draw))[0], 5, 100, lambda node: int(node.name) % 2 == 1, 10_000)
+    assert _measure_recall(copied, rng) > 0.9
+    odd = found.search(found.quantize(_make_random_vector(rng))[0], 5, 100, lambda node: int(node.name) % 2 == 1, 10_000)
     assert len(odd) == 5 and all(int(node.name) % 2 for _, node in odd)
     for name in list(found.by_name):
         found.remove(name)
@@ -74,9 +74,9 @@ def test_searches_by_links_find_nearly_all(monkeypatch: pytest.MonkeyPatch, kind
 
 @pytest.mark.parametrize("kind", [FLOATS, BYTES, BITS])
 def test_both_engines_compute_the_same(kind: int) -> None:
-    draw = random.Random(6)
+    rng = random.Random(6)
     found = VectorSet(kind, _DIMENSIONS)
-    given = [_make_random_vector(draw) for _ in range(50)]
+    given = [_make_random_vector(rng) for _ in range(50)]
     size = vector_set.compute_vector_size(kind, _DIMENSIONS)
     stored = [found.quantize(one) for one in given]
     plain = [vector_graph.quantize_vector(kind, one, size) for one in given]
@@ -96,22 +96,22 @@ def test_both_engines_compute_the_same(kind: int) -> None:
 @pytest.mark.skipif(not NATIVE, reason="it is about the native engine")
 @pytest.mark.parametrize("kind", [BYTES, BITS])
 def test_both_engines_make_the_same_graph(kind: int) -> None:
-    """Down to the order of the links: what is computed with whole numbers comes out the same."""
-    draw = random.Random(FUZZ_SEED)
+    """Even the order of links matches, because integer distances are exact."""
+    rng = random.Random(FUZZ_SEED)
     size = vector_set.compute_vector_size(kind, _DIMENSIONS)
-    graphs: list[Any] = [kind_of(kind, _DIMENSIONS, 4) for kind_of in (HnswGraph, core.NativeVectorGraph)]
-    there: list[int] = []
+    graphs: list[Any] = [graph_class(kind, _DIMENSIONS, 4) for graph_class in (HnswGraph, core.NativeVectorGraph)]
+    present: list[int] = []
     for number in range(1, 500):
-        vector = vector_graph.quantize_vector(kind, _make_random_vector(draw), size)[0]
-        layers, compares = min(draw.getrandbits(8).bit_length() ^ 8, 5) + 1, draw.random() < 0.3
-        effort = draw.choice((1, 10, 50))
-        gone = draw.choice(there) if there and draw.random() < 0.3 else 0
-        count, some = draw.randrange(20), set(there[:: draw.randrange(1, 5)])
+        vector = vector_graph.quantize_vector(kind, _make_random_vector(rng), size)[0]
+        layers, compares = min(rng.getrandbits(8).bit_length() ^ 8, 5) + 1, rng.random() < 0.3
+        effort = rng.choice((1, 10, 50))
+        gone = rng.choice(present) if present and rng.random() < 0.3 else 0
+        count, some = rng.randrange(20), set(present[:: rng.randrange(1, 5)])
         for graph in graphs:
             graph.add(number, vector, layers, effort, compares)
             if gone:
                 graph.remove(gone)
-        there = [one for one in [*there, number] if one != gone]
+        present = [one for one in [*present, number] if one != gone]
         asked = [
             (
                 graph.entry, len(graph), graph.search_exact(vector, count), graph.search_exact(vector, count, 1),
@@ -122,16 +122,16 @@ def test_both_engines_make_the_same_graph(kind: int) -> None:
         assert asked[0] == asked[1]
         if not number % 50:
             graphs = [graph.copy() for graph in graphs]
-            assert _get_links(graphs[0], there) == _get_links(graphs[1], there)
-    assert len(there) > 200
-    for number in there:
+            assert _get_links(graphs[0], present) == _get_links(graphs[1], present)
+    assert len(present) > 200
+    for number in present:
         for graph in graphs:
             graph.remove(number)
         assert graphs[0].entry == graphs[1].entry
 
 
 @pytest.mark.skipif(not NATIVE, reason="it is about the native engine")
-def test_what_a_filter_raises_ends_the_search() -> None:
+def test_exception_in_a_filter_ends_the_search() -> None:
     graph = core.NativeVectorGraph(BITS, 64, 4)
     graph.add(1, bytes(8), 1, 10, True)
     with pytest.raises(ZeroDivisionError):

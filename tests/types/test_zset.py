@@ -1,4 +1,4 @@
-"""Sorted sets as values: every operation beside a plain sorted list, in both forms, at every size of block."""
+"""The sorted set type: every operation compared with a sorted list, in both encodings and at several block sizes."""
 
 from __future__ import annotations
 
@@ -27,10 +27,10 @@ members = st.one_of(st.integers(0, 60).map(lambda number: b"m%d" % number), st.s
 
 
 def build(entries: dict[bytes, float], limits: ZSetSettings) -> ZSet:
-    made = ZSet()
+    zset = ZSet()
     for member, score in entries.items():
-        made.put(member, made.get(member), score, limits)
-    return made
+        zset.put(member, zset.get(member), score, limits)
+    return zset
 
 
 def sort_model(model: dict[bytes, float]) -> list[tuple[float, bytes]]:
@@ -66,7 +66,9 @@ steps = st.lists(
 @pytest.mark.parametrize("load", [2, 512])
 @given(sequence=steps, ask_first=st.booleans())
 @settings(max_examples=60, deadline=None)
-def test_as_a_sorted_list(entries_max: int, load: int, sequence: list[tuple[str, object, object]], ask_first: bool) -> None:
+def test_sorted_set_behaves_like_a_sorted_list(
+    entries_max: int, load: int, sequence: list[tuple[str, object, object]], ask_first: bool
+) -> None:
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(order_module, "BLOCK_SIZE", load)
         patch.setattr(order_module, "_SPLIT_ABOVE", load * 2)
@@ -101,13 +103,13 @@ def _step(value: ZSet, model: dict[bytes, float], action: str, one: object, othe
         assert isinstance(one, float) and isinstance(other, float)
         for without_low, without_high in ((False, False), (True, False), (False, True), (True, True)):
             start, stop = value.find_ranks_by_score(ScoreRange(one, other, without_low, without_high))
-            wanted = [
+            bounds = [
                 (score, member)
                 for score, member in expected
                 if (one < score or (one == score and not without_low))
                 and (score < other or (score == other and not without_high))
             ]
-            assert expected[start:stop] == wanted
+            assert expected[start:stop] == bounds
     else:
         assert isinstance(one, bytes) and isinstance(other, bytes)
         start, stop = value.find_ranks_by_lex(LexRange(LexBound(one), LexBound(other, excluded=True)))
@@ -125,7 +127,7 @@ def _step(value: ZSet, model: dict[bytes, float], action: str, one: object, othe
     st.sampled_from([128, 0]),
 )
 @settings(max_examples=200, deadline=None)
-def test_ranges_by_bytes(
+def test_lexical_ranges_match_a_filtered_list(
     names: set[bytes],
     low: bytes,
     high: bytes,
@@ -136,14 +138,14 @@ def test_ranges_by_bytes(
     entries_max: int,
 ) -> None:
     value = build(dict.fromkeys(names, 1.0), ZSetSettings(zset_max_listpack_entries=entries_max))
-    wanted = LexRange(LexBound(low, without_low, low_end), LexBound(high, without_high, high_end))
-    start, stop = value.find_ranks_by_lex(wanted)
+    bounds = LexRange(LexBound(low, without_low, low_end), LexBound(high, without_high, high_end))
+    start, stop = value.find_ranks_by_lex(bounds)
     assert value.members(start, stop) == sorted(
-        one for one in names if wanted.is_above_min(one) and wanted.is_below_max(one)
+        one for one in names if bounds.is_above_min(one) and bounds.is_below_max(one)
     )
 
 
-def test_the_forms_of_a_small_set() -> None:
+def test_small_set_changes_encoding_at_its_limits() -> None:
     limits = ZSetSettings(zset_max_listpack_entries=3, zset_max_listpack_value=4)
     value = build({b"a": 1.0, b"b": -0.0}, limits)
     assert value.encoding(limits) == "listpack"
@@ -171,7 +173,7 @@ def test_a_member_that_is_part_of_another_is_not_found() -> None:
     assert numbers.get(b"") is None and numbers.get(b"x") == 2.0**-1074 * 256
 
 
-def test_settling_after_loading() -> None:
+def test_loaded_set_takes_its_encoding_from_the_settings() -> None:
     small, large = dict.fromkeys([b"a", b"b"], 1.0), {b"%d" % at: float(at) for at in range(200)}
     assert ZSet.from_loaded(small.copy(), listpack=True).encoding(ZSetSettings()) == "listpack"
     assert ZSet.from_loaded(small.copy(), listpack=False).encoding(ZSetSettings()) == "listpack"
@@ -191,30 +193,30 @@ def make_filled_zset(size: int) -> ZSet:
 
 
 @pytest.mark.parametrize("size", [5, 100, 129, 3000])
-def test_every_member_is_drawn_equally_often(size: int) -> None:
+def test_every_member_is_sampled_equally_often(size: int) -> None:
     value = make_filled_zset(size)
     for at in range(0, size, 4):
         value.remove(b"m%d" % at)
     left = value.as_mapping()
-    drawn = Counter(value.sample_members(100 * len(left), random.Random(5)))
-    assert drawn.keys() <= left.keys()
-    # A sum of squares over its mean of about the number of members, with 6 standard deviations to spare.
-    surplus = sum((drawn[member] - 100) ** 2 for member in left) / 100
+    sampled = Counter(value.sample_members(100 * len(left), random.Random(5)))
+    assert sampled.keys() <= left.keys()
+    # Chi-squared test: the mean is about the number of members, and 6 standard deviations are allowed.
+    surplus = sum((sampled[member] - 100) ** 2 for member in left) / 100
     assert surplus < len(left) + 6 * (2 * len(left)) ** 0.5
 
 
 @pytest.mark.parametrize("size", [10, 129, 2000])
 @pytest.mark.parametrize("share", [0.01, 0.2, 0.5, 1, 2])
-def test_a_positive_count_draws_different_members(size: int, share: float) -> None:
+def test_positive_count_returns_distinct_members(size: int, share: float) -> None:
     value = make_filled_zset(size)
     count = max(1, int(size * share))
-    drawn = value.sample_distinct_members(count, random.Random(3))
-    assert len(drawn) == len(set(drawn)) == min(count, size)
-    assert set(drawn) <= value.as_mapping().keys()
+    sampled = value.sample_distinct_members(count, random.Random(3))
+    assert len(sampled) == len(set(sampled)) == min(count, size)
+    assert set(sampled) <= value.as_mapping().keys()
 
 
-def test_drawing_touches_no_more_when_there_are_more() -> None:
-    """Counted in numbers drawn, not in seconds: a place in a block is found in a few tries whatever the size."""
+def test_sampling_cost_does_not_grow_with_size() -> None:
+    """Measured in random numbers, not in time: a member is found in a few tries at any size."""
 
     class Counting(random.Random):
         asked = 0
@@ -231,8 +233,8 @@ def test_drawing_touches_no_more_when_there_are_more() -> None:
     assert max(tries) < 3500
 
 
-def test_ordering_is_not_done_again() -> None:
-    """A set that grew member by member keeps its order: ranks of a big one do not sort it."""
+def test_index_is_reused_after_a_write() -> None:
+    """A set that grew member by member keeps its index, so a rank query does not sort it."""
     value = make_filled_zset(5000)
     kept = value._index
     value.put(b"new", None, 3.0, ZSetSettings())
@@ -243,8 +245,8 @@ def test_ordering_is_not_done_again() -> None:
 
 
 @pytest.mark.parametrize("arrangement", ["ascending", "descending", "shuffled", "equal", "equal from above"])
-def test_one_that_comes_whole_has_its_order(arrangement: str) -> None:
-    """So the first who asks for a rank does not pay for what another one put in."""
+def test_set_that_is_stored_whole_is_indexed_immediately(arrangement: str) -> None:
+    """The first rank query must not pay for indexing members that another request added."""
     names = [b"%05d" % at for at in range(3000)]
     entries = [(name, float(at // 3)) for at, name in enumerate(names)]
     if arrangement == "descending":
@@ -253,12 +255,12 @@ def test_one_that_comes_whole_has_its_order(arrangement: str) -> None:
         random.Random(4).shuffle(entries)
     elif arrangement.startswith("equal"):
         entries = [(name, 1.0) for name in (names if arrangement == "equal" else names[::-1])]
-    for made in (ZSet.from_scores(dict(entries), ZSetSettings()), ZSet.from_loaded(dict(entries), listpack=False)):
-        assert made._index is not None
-        twin = made.copy()
+    for zset in (ZSet.from_scores(dict(entries), ZSetSettings()), ZSet.from_loaded(dict(entries), listpack=False)):
+        assert zset._index is not None
+        twin = zset.copy()
         assert twin._index is not None
-        assert made.remove(b"00007")
-        assert made.list_ascending()[0] == [name for name in names if name != b"00007"]
+        assert zset.remove(b"00007")
+        assert zset.list_ascending()[0] == [name for name in names if name != b"00007"]
         assert [twin.rank(name) for name in names] == list(range(3000))
         assert twin.list_ascending() == (names, [score for _, score in sorted(entries)])
 
@@ -270,8 +272,10 @@ def test_one_that_comes_whole_has_its_order(arrangement: str) -> None:
     disturbed=st.booleans(),
     piece=st.integers(1, 9),
 )
-def test_an_order_made_piece_by_piece(entries: dict[bytes, float], arrangement: str, disturbed: bool, piece: int) -> None:
-    """Whatever order members come in, it ends as the order of all; what comes from above is not put in singly."""
+def test_incrementally_built_index_matches_a_full_sort(
+    entries: dict[bytes, float], arrangement: str, disturbed: bool, piece: int
+) -> None:
+    """The result is the same for any arrival order, and members in descending order are not inserted one by one."""
     listed = (
         list(entries.items())
         if arrangement == "as it is"
