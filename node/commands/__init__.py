@@ -1,26 +1,30 @@
-"""All commands, by group. A new file of commands is one line here."""
+"""The command table: every module that defines commands adds its `group` to `GROUPS`.
 
-from hashslot.node.commands.arrays import commands as arrays
-from hashslot.node.commands.arrays import ranges
+Each subpackage holds one command group of Redis's command reference. The modules at this level are shared helpers.
+"""
+
+from hashslot.node.commands.arrays import commands as array_commands
+from hashslot.node.commands.arrays import ranges as array_ranges
 from hashslot.node.commands.bitmaps import bitfields
-from hashslot.node.commands.bitmaps import commands as bitmaps
+from hashslot.node.commands.bitmaps import commands as bitmap_commands
 from hashslot.node.commands.cluster import scan, slot_stats, trimslots
-from hashslot.node.commands.connection import commands as connection
+from hashslot.node.commands.connection import commands as connection_commands
 from hashslot.node.commands.connection import maint_notifications
-from hashslot.node.commands.generic import commands as generic
+from hashslot.node.commands.generic import commands as generic_commands
 from hashslot.node.commands.generic import expiry, migrate, objects, sorting, transfer
-from hashslot.node.commands.geo import commands as geo
-from hashslot.node.commands.geo import search
-from hashslot.node.commands.hashes import commands as hashes
+from hashslot.node.commands.geo import commands as geo_commands
+from hashslot.node.commands.geo import search as geo_search
+from hashslot.node.commands.hashes import commands as hash_commands
 from hashslot.node.commands.hashes import field_expiry
-from hashslot.node.commands.hyperloglog import commands as hyperloglog
+from hashslot.node.commands.hyperloglog import commands as hyperloglog_commands
 from hashslot.node.commands.json import arrays as json_arrays
-from hashslot.node.commands.json import commands as json
-from hashslot.node.commands.json import values
-from hashslot.node.commands.lists import blocking, reading
-from hashslot.node.commands.lists import commands as lists
+from hashslot.node.commands.json import commands as json_commands
+from hashslot.node.commands.json import values as json_values
+from hashslot.node.commands.lists import blocking as list_blocking
+from hashslot.node.commands.lists import commands as list_commands
+from hashslot.node.commands.lists import reading
 from hashslot.node.commands.probabilistic import bloom, count_min, cuckoo, tdigest, top_k
-from hashslot.node.commands.pubsub import commands as pubsub
+from hashslot.node.commands.pubsub import commands as pubsub_commands
 from hashslot.node.commands.scripting import functions, scripts
 from hashslot.node.commands.server import (
     acl,
@@ -36,74 +40,78 @@ from hashslot.node.commands.server import (
     replication,
     slowlog,
 )
-from hashslot.node.commands.server import commands as server
-from hashslot.node.commands.sets import commands as sets
-from hashslot.node.commands.sorted_sets import blocking as sorted_sets_blocking
-from hashslot.node.commands.sorted_sets import commands as sorted_sets
-from hashslot.node.commands.sorted_sets import ranges as sorted_sets_ranges
+from hashslot.node.commands.server import commands as server_commands
+from hashslot.node.commands.sets import commands as set_commands
+from hashslot.node.commands.sorted_sets import blocking as sorted_set_blocking
+from hashslot.node.commands.sorted_sets import commands as sorted_set_commands
+from hashslot.node.commands.sorted_sets import ranges as sorted_set_ranges
 from hashslot.node.commands.sorted_sets import set_operations
-from hashslot.node.commands.streams import claims, deletion, groups, idempotency, info
-from hashslot.node.commands.streams import commands as streams
-from hashslot.node.commands.streams import reading as streams_reading
-from hashslot.node.commands.strings import commands as strings
+from hashslot.node.commands.streams import claims as stream_claims
+from hashslot.node.commands.streams import commands as stream_commands
+from hashslot.node.commands.streams import deletion as stream_deletion
+from hashslot.node.commands.streams import groups as stream_groups
+from hashslot.node.commands.streams import idempotency as stream_idempotency
+from hashslot.node.commands.streams import info as stream_info
+from hashslot.node.commands.streams import reading as stream_reading
+from hashslot.node.commands.strings import commands as string_commands
 from hashslot.node.commands.strings import conditional, counters, increx, substrings
-from hashslot.node.commands.transactions import commands as transactions
-from hashslot.node.commands.vector_sets import commands as vectors
+from hashslot.node.commands.transactions import commands as transaction_commands
+from hashslot.node.commands.vector_sets import commands as vector_set_commands
 
 GROUPS = [
-    transactions.group,
+    transaction_commands.group,
     scripts.group,
     functions.group,
-    pubsub.group,
-    strings.group,
+    pubsub_commands.group,
+    string_commands.group,
     conditional.group,
     increx.group,
     substrings.group,
     counters.group,
-    hashes.group,
+    hash_commands.group,
     field_expiry.group,
-    bitmaps.group,
+    bitmap_commands.group,
     bitfields.group,
-    hyperloglog.group,
-    lists.group,
-    blocking.group,
+    hyperloglog_commands.group,
+    list_commands.group,
+    list_blocking.group,
     reading.group,
-    sets.group,
-    sorted_sets.group,
-    sorted_sets_ranges.group,
+    set_commands.group,
+    sorted_set_commands.group,
+    sorted_set_ranges.group,
     set_operations.group,
-    sorted_sets_blocking.group,
-    geo.group,
-    search.group,
-    json.group,
+    sorted_set_blocking.group,
+    geo_commands.group,
+    geo_search.group,
+    json_commands.group,
     json_arrays.group,
-    values.group,
+    json_values.group,
     bloom.group,
     cuckoo.group,
     count_min.group,
     top_k.group,
-    vectors.group,
+    vector_set_commands.group,
     tdigest.group,
-    arrays.group,
-    ranges.group,
-    streams.group,
-    streams_reading.group,
-    groups.group,
-    claims.group,
-    deletion.group,
-    info.group,
-    idempotency.group,
-    generic.group,
+    array_commands.group,
+    array_ranges.group,
+    stream_commands.group,
+    stream_reading.group,
+    stream_groups.group,
+    stream_claims.group,
+    stream_deletion.group,
+    stream_info.group,
+    stream_idempotency.group,
+    generic_commands.group,
     sorting.group,
     expiry.group,
     transfer.group,
     migrate.group,
     transfer.server_group,
     objects.group,
-    connection.group,
+    connection_commands.group,
     maint_notifications.group,
     acl.group,
-    server.group,
+    server_commands.group,
     slowlog.group,
     latency.group,
     modules.group,
@@ -121,4 +129,4 @@ GROUPS = [
 ]
 
 TEST_ONLY_GROUPS = [rehearse.group]
-"""There only with `enable-rehearse-command`."""
+"""Command groups that are registered only when `enable-rehearse-command` is set."""

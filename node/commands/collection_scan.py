@@ -1,4 +1,7 @@
-"""What HSCAN, SSCAN and ZSCAN have in common: options, and one page of a big collection or all of a small one."""
+"""The shared part of HSCAN, SSCAN and ZSCAN: option parsing and paging.
+
+A large collection is returned page by page. A small one is returned whole, as in Redis.
+"""
 
 from __future__ import annotations
 
@@ -11,13 +14,13 @@ from hashslot.node.engine.registry import Args
 from hashslot.node.types.field_tables import AnyFieldTable
 
 _DEFAULT_COUNT = 10
-"""How many names come when nobody says COUNT."""
+"""The page size if the request has no COUNT."""
 _NAMES_ONLY_OPTIONS = {b"NOVALUES": "HSCAN", b"NOSCORES": "ZSCAN"}
-"""Options that ask for names alone, and whose they are."""
+"""Options that request names without values or scores, and the command that accepts each."""
 
 
 class ScanPage(NamedTuple):
-    """Names of a collection. cursor: where to go on, 0 at the end. bare: whether they were asked for alone."""
+    """One page of field names or members. `cursor` is 0 after the last page; `names_only` is NOVALUES or NOSCORES."""
 
     cursor: bytes
     names: list[bytes]
@@ -25,24 +28,30 @@ class ScanPage(NamedTuple):
 
 
 def start_scan(ctx: Context, args: Args, kind: type[T]) -> tuple[T | None, int]:
-    """The collection that a request scans, None when there is none, and its cursor. CommandError for bad ones."""
+    """Return the collection that a scan request names (None if the key does not exist) and the parsed cursor.
+
+    Raises: CommandError if the cursor is invalid or the value is not of type `kind`.
+    """
     cursor = parse_scan_cursor(args[2])
     return ctx.read_as(args[1], kind), cursor
 
 
 def scan_page(ctx: Context, args: Args, cursor: int, source: AnyFieldTable | list[bytes]) -> ScanPage:
-    """The names that a request asks for. source: a list comes as a whole, a table in pages; it is not changed."""
-    matches, count, bare = None, _DEFAULT_COUNT, False
+    """Parse the scan options in `args` and return the page of `source` at `cursor`.
+
+    A list is returned whole and a hash table in pages. `source` is not modified.
+    """
+    matches, count, names_only = None, _DEFAULT_COUNT, False
     options = OptionReader(args, 3)
-    for word in options:
-        if word == b"COUNT":
+    for option in options:
+        if option == b"COUNT":
             count = parse_scan_count(options.next_value())
-        elif word == b"MATCH":
+        elif option == b"MATCH":
             matches = parse_scan_pattern(options.next_value())
-        elif word in _NAMES_ONLY_OPTIONS:
-            if args[0].upper() != _NAMES_ONLY_OPTIONS[word].encode():
-                raise CommandError(f"ERR {word.decode()} option can only be used in {_NAMES_ONLY_OPTIONS[word]}")
-            bare = True
+        elif option in _NAMES_ONLY_OPTIONS:
+            if args[0].upper() != _NAMES_ONLY_OPTIONS[option].encode():
+                raise CommandError(f"ERR {option.decode()} option can only be used in {_NAMES_ONLY_OPTIONS[option]}")
+            names_only = True
         else:
             raise CommandError(SYNTAX)
     if isinstance(source, list):
@@ -51,4 +60,4 @@ def scan_page(ctx: Context, args: Args, cursor: int, source: AnyFieldTable | lis
         cursor, names = ctx.database.scan_value(args[1], source, cursor, count)
     if matches is not None:
         names = [name for name in names if matches(name)]
-    return ScanPage(b"%d" % cursor, names, bare)
+    return ScanPage(b"%d" % cursor, names, names_only)

@@ -1,7 +1,7 @@
-"""What a real server says of a command (COMMAND INFO and COMMAND DOCS) beside what we declare.
+"""Helpers that compare our command metadata with a real server's COMMAND INFO and COMMAND DOCS.
 
-Sentences are in words of our own, so of them only the facts are compared: the O(...) terms of a complexity, and the
-version and the words in backticks of an entry in the history.
+Our descriptions are in our own words, so only their facts are compared: the O(...) terms of a complexity, and the
+version and backticked names of each history entry.
 """
 
 from __future__ import annotations
@@ -19,17 +19,17 @@ _BACKTICKED = re.compile(r"`([^`]+)`")
 
 
 def extract_big_o_terms(complexity: str) -> list[str]:
-    """The O(...) terms in a sentence on complexity."""
+    """Return the distinct O(...) terms in a complexity description, sorted."""
     return sorted(set(_BIG_O_TERM.findall(complexity)))
 
 
 def summarize_history(history: list[list[str]] | tuple[tuple[str, str], ...]) -> list[tuple[str, list[str]]]:
-    """Each version in a command's history, with the options and fields that its sentence names."""
+    """Return each version in a command's history, with the backticked names in its description."""
     return [(version, sorted(set(_BACKTICKED.findall(change)))) for version, change in history]
 
 
 def reply_to_python(tree: ReplyTree) -> Any:
-    """A reply in RESP3 as plain data: texts as str, sets and arrays as lists, maps as dicts."""
+    """Convert a RESP3 reply to Python data: strings to str, sets and arrays to lists, and maps to dicts."""
     if tree.kind in "+$=":
         return tree.value.decode()
     if tree.kind == ":":
@@ -42,12 +42,15 @@ def reply_to_python(tree: ReplyTree) -> Any:
     return None
 
 
-def fetch_metadata(wire: RawConnection, name: str) -> dict[str, Any] | None:
-    """The facts that a server tells of a command ("get", "client|kill") over RESP3; None when it does not know it."""
-    info = reply_to_python(wire.call(b"COMMAND", b"INFO", name.encode()))[0]
+def fetch_metadata(connection: RawConnection, name: str) -> dict[str, Any] | None:
+    """Return a server's metadata for a command such as "get" or "client|kill", or None if the server does not have it.
+
+    `connection` must use RESP3.
+    """
+    info = reply_to_python(connection.call(b"COMMAND", b"INFO", name.encode()))[0]
     if info is None:
         return None
-    docs = reply_to_python(wire.call(b"COMMAND", b"DOCS", name.encode()))[name]
+    docs = reply_to_python(connection.call(b"COMMAND", b"DOCS", name.encode()))[name]
     return {
         "arity": info[1],
         "flags": sorted(info[2]),
@@ -64,7 +67,7 @@ def fetch_metadata(wire: RawConnection, name: str) -> dict[str, Any] | None:
 
 
 def get_declared_metadata(command: Command) -> dict[str, Any]:
-    """The same facts as we declare them."""
+    """Return our metadata for `command`, in the format of `fetch_metadata`."""
     return {
         "arity": command.arity,
         "flags": sorted(str(flag.name).lower() for flag in Flag if flag and command.flags & flag),
@@ -81,36 +84,40 @@ def get_declared_metadata(command: Command) -> dict[str, Any]:
 
 
 def normalize_arguments(arguments: list[dict[str, Any]]) -> list[tuple[Any, ...]]:
-    """The arguments of COMMAND DOCS: name, type, token, flags and what is inside; groups have names of our own."""
+    """Reduce COMMAND DOCS arguments to name, type, token, flags and children. Names of groups are ours, so are omitted."""
     return [
         (
-            "" if "arguments" in one else one["name"],
-            one["type"],
-            one.get("token", ""),
-            sorted(one.get("flags", [])),
-            normalize_arguments(one.get("arguments", [])),
+            "" if "arguments" in argument else argument["name"],
+            argument["type"],
+            argument.get("token", ""),
+            sorted(argument.get("flags", [])),
+            normalize_arguments(argument.get("arguments", [])),
         )
-        for one in arguments
+        for argument in arguments
     ]
 
 
-def fetch_arguments(wire: RawConnection, name: str) -> list[tuple[Any, ...]]:
-    """The shape of a command's arguments as a server tells it over RESP3."""
-    return normalize_arguments(reply_to_python(wire.call(b"COMMAND", b"DOCS", name.encode()))[name].get("arguments", []))
+def fetch_arguments(connection: RawConnection, name: str) -> list[tuple[Any, ...]]:
+    """Return a command's normalized arguments as a server reports them. `connection` must use RESP3."""
+    return normalize_arguments(
+        reply_to_python(connection.call(b"COMMAND", b"DOCS", name.encode()))[name].get("arguments", [])
+    )
 
 
 def get_declared_arguments(name: str) -> list[tuple[Any, ...]]:
-    """The same as we tell it."""
+    """Return a command's normalized arguments as our COMMAND DOCS reports them."""
     reply = reply_to_python(parse_single_reply(Harness().wire("COMMAND", "DOCS", name, protocol=3)))
     return normalize_arguments(reply[name].get("arguments", []))
 
 
 def _normalize_reported_key_spec(spec: dict[str, Any]) -> tuple[Any, ...]:
+    """Convert a key spec from COMMAND INFO to a comparable tuple."""
     begin, find = spec["begin_search"], spec["find_keys"]
     return sorted(spec["flags"]), "notes" in spec, begin["type"], begin["spec"], find["type"], find["spec"]
 
 
 def _normalize_declared_key_spec(spec: KeySpec) -> tuple[Any, ...]:
+    """Convert one of our key specs to the tuple that `_normalize_reported_key_spec` would return for it."""
     flags = sorted(spec.flags.split() + (["incomplete"] if spec.incomplete else []))
     if spec.unknown:
         return flags, bool(spec.notes), "unknown", {}, "unknown", {}

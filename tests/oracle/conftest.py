@@ -1,4 +1,4 @@
-"""The real servers, started once and emptied for each test; `judge` in both protocols with each of them."""
+"""Fixtures for the oracle tests: real servers, started once per session, and an `Oracle` for each server and protocol."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ def pytest_report_header() -> str:
 
 
 class ReferenceServers:
-    """Real servers and connections to them, by kind, started when first asked for."""
+    """The real servers and connections to them, by kind ("redis", "redis8" or "valkey"). Each is started on first use."""
 
     def __init__(self, stack: ExitStack) -> None:
         self._stack = stack
@@ -38,14 +38,14 @@ class ReferenceServers:
 
 @pytest.fixture(scope="session")
 def servers() -> Iterator[ReferenceServers]:
-    """The real servers of this run."""
+    """The real servers, shared by all tests of the session."""
     with ExitStack() as stack:
         yield ReferenceServers(stack)
 
 
 @pytest.fixture(params=["redis", "valkey"])
 def real(request: pytest.FixtureRequest, servers: ReferenceServers) -> ServerProcess:
-    """redis-server 7.0 and valkey-server 9.1 in turn."""
+    """redis-server 7.0, then valkey-server 9.1."""
     return servers.get_server(request.param)
 
 
@@ -56,8 +56,8 @@ def redis70(servers: ReferenceServers) -> ServerProcess:
 
 
 @pytest.fixture(params=[2, 3], ids=["resp2", "resp3"])
-def judge(request: pytest.FixtureRequest, real: ServerProcess, servers: ReferenceServers) -> Iterator[Oracle]:
-    """Both sides are empty and have default settings; what `begin` set is put back."""
-    judge = Oracle(real, servers.get_connection(real.kind, request.param), request.param)
-    yield judge
-    judge.restore_server()
+def oracle(request: pytest.FixtureRequest, real: ServerProcess, servers: ReferenceServers) -> Iterator[Oracle]:
+    """An `Oracle` with both sides empty and at default settings. Settings changed by `reset` are restored afterwards."""
+    oracle = Oracle(real, servers.get_connection(real.kind, request.param), request.param)
+    yield oracle
+    oracle.restore_server()

@@ -1,4 +1,4 @@
-"""Comparing replies with doubles in them: redis-server 7.0 prints 17 digits, 7.2 and Valkey the fewest that do."""
+"""Helpers for replies that contain doubles. Redis 7.0 prints 17 digits; Redis 7.2 and Valkey print the shortest form."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from tests.oracle.replies import ReplyTree
 
 
 def shorten_doubles(tree: ReplyTree) -> ReplyTree:
-    """With every double in the words of 7.2: 7.0 prints 17 digits."""
+    """Rewrite every double in a Redis 7.0 reply in the shortest form, as Redis 7.2 prints it."""
     if tree.value is None:
         return tree
     if tree.kind in "*~":
@@ -22,25 +22,25 @@ def shorten_doubles(tree: ReplyTree) -> ReplyTree:
 
 
 def check_with_doubles(
-    judge: Oracle,
+    oracle: Oracle,
     *request: object,
-    order: Callable[[ReplyTree], ReplyTree] | None = None,
-    unlike: KnownDifference | None = None,
+    normalize: Callable[[ReplyTree], ReplyTree] | None = None,
+    known_difference: KnownDifference | None = None,
 ) -> ReplyTree:
-    """`Judge.check` with numbers as 7.2 prints them."""
+    """Like `Oracle.check`, but normalize the doubles of Redis 7.0 first."""
 
-    def alike(tree: ReplyTree) -> ReplyTree:
-        if judge.kind == "redis":
+    def normalize_reply(tree: ReplyTree) -> ReplyTree:
+        if oracle.kind == "redis":
             tree = shorten_doubles(tree)
-        return tree if order is None else order(tree)
+        return tree if normalize is None else normalize(tree)
 
-    return judge.check(*request, order=alike, unlike=unlike)
+    return oracle.check(*request, normalize=normalize_reply, known_difference=known_difference)
 
 
-def check_table_with_doubles(judge: Oracle, table: str, unlike: dict[str, KnownDifference]) -> None:
-    """`Judge.check_all` with numbers as 7.2 prints them."""
+def check_table_with_doubles(oracle: Oracle, table: str, known_differences: dict[str, KnownDifference]) -> None:
+    """Like `Oracle.check_table`, but normalize the doubles of Redis 7.0 first."""
     for line in table.splitlines():
         request = split_arguments(line)
         if request:
-            check_with_doubles(judge, *request, unlike=unlike.get(line.strip()))
-    judge.check_same_state()
+            check_with_doubles(oracle, *request, known_difference=known_differences.get(line.strip()))
+    oracle.check_same_state()

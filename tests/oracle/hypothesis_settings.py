@@ -1,4 +1,4 @@
-"""How generated sequences are drawn: so many of this run's seed, none kept for the next run."""
+"""Hypothesis settings for generated sequences: a fixed number of examples from this run's seed, and no example database."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ Test = TypeVar("Test", bound=Callable[..., Any])
 
 
 def seeded_settings(examples: int = EXAMPLES, *, shrink: bool = True) -> Callable[[Test], Test]:
-    """Stands above hypothesis's `given`. shrink: whether the shortest of those that fail is looked for."""
+    """Return a decorator that applies these settings; put it above `@given`. `shrink` enables minimizing a failure."""
     limits = settings(
         max_examples=examples,
         deadline=None,

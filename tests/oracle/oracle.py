@@ -1,14 +1,14 @@
-"""The judge: the same commands go to a real server and to our node in process, and what comes back must be equal.
+"""The test oracle: send the same commands to a real server and to an in-process node, and require equal results.
 
-    def test_append(judge):
-        judge.check("APPEND", "k", "1")
-        judge.check("OBJECT", "ENCODING", "k")
-        judge.same_state()
+    def test_append(oracle):
+        oracle.check("APPEND", "k", "1")
+        oracle.check("OBJECT", "ENCODING", "k")
+        oracle.check_same_state()
 
-A `Judge` compares in one protocol with one server; the fixture `judge` makes four of each test: RESP2 and RESP3, with
-redis-server 7.0 and with valkey-server 9.1. Our reference is Redis 7.2: where one of the two is not like it, the test
-says so with `Unlike`, which also fails once that is no longer true. redis-server 8.8 judges what Redis has
-added since.
+An `Oracle` compares with one server over one protocol. The `oracle` fixture runs each test four times: RESP2 and RESP3,
+against redis-server 7.0 and valkey-server 9.1. Our reference is Redis 7.2. Where one of those servers differs from it,
+the test declares a `KnownDifference`, which fails if the difference disappears. Commands added after Redis 7.2 are
+compared with redis-server 8.8.
 """
 
 from __future__ import annotations
@@ -37,10 +37,10 @@ from tests.seeds import seed
 from tests.servers import ServerProcess, start
 
 EXAMPLES = int(os.environ.get("HASHSLOT_ORACLE_EXAMPLES", "40"))
-"""Generated sequences a test and server; set the variable for longer runs."""
+"""The number of generated sequences per test and server. Set the environment variable for longer runs."""
 
 SEED = seed("HASHSLOT_ORACLE_SEED")
-"""What generated sequences are drawn from; printed by pytest, set the variable to have the same ones again."""
+"""The seed of generated sequences. pytest prints it; set the environment variable to repeat a run."""
 
 TOLERANCE_MS = 1500
 _FOOTER = 10
@@ -48,9 +48,9 @@ _FOOTER = 10
 
 @dataclass(frozen=True)
 class KnownDifference:
-    """On this server ("redis" 7.0 or "valkey" 9.1) the reply is not Redis 7.2's, for this reason.
+    """Declares that `server` ("redis" 7.0 or "valkey" 9.1) does not reply as Redis 7.2 does, and the `reason`.
 
-    ours: the reply that Redis 7.2 gives, as bytes of RESP2, where the other server does not show it.
+    `ours` is Redis 7.2's reply as RESP2 bytes, for cases in which the other server does not confirm it either.
     """
 
     server: str
@@ -59,24 +59,24 @@ class KnownDifference:
 
 
 class Oracle:
-    """Compares our node with one real server in one protocol. Begins with both empty."""
+    """Compares an in-process node with one real server over one protocol. Both start empty."""
 
-    def __init__(self, server: ServerProcess, wire: RawConnection, protocol: int) -> None:
+    def __init__(self, server: ServerProcess, connection: RawConnection, protocol: int) -> None:
         self.server = server
         self.kind = server.kind
         self.protocol = protocol
-        self._wire = wire
+        self._wire = connection
         self.history: list[str] = []
         self._before: dict[bytes, bytes] = {}
         self.reset()
 
     def reset(self, **settings: str) -> None:
-        """Empty both sides and set these settings, underscores for dashes, on both; others are as at the start."""
+        """Empty both sides and apply `settings` (with underscores for dashes) to both. Other settings get their defaults."""
         self.settings = {name.replace("_", "-"): value for name, value in settings.items()}
         self.restore_server()
         for name, value in self.settings.items():
-            told = self._call_real(b"CONFIG", b"GET", encode_argument(name)).value
-            self._before[encode_argument(name)] = (told[0][1] if self.protocol == 3 else told[1]).value
+            reply = self._call_real(b"CONFIG", b"GET", encode_argument(name)).value
+            self._before[encode_argument(name)] = (reply[0][1] if self.protocol == 3 else reply[1]).value
             assert self._call_real(b"CONFIG", b"SET", encode_argument(name), encode_argument(value)).kind == "+", (
                 f"{name} {value}"
             )
@@ -84,7 +84,7 @@ class Oracle:
         self.history.clear()
 
     def restore_server(self) -> None:
-        """Leave the real server as it was found: empty, with the settings it had."""
+        """Flush the real server and restore the settings that `reset` changed."""
         self._call_real(b"FLUSHALL")
         for name, value in self._before.items():
             self._call_real(b"CONFIG", b"SET", name, value)
@@ -96,7 +96,7 @@ class Oracle:
     # Replies ------------------------------------------------------------------------------------------------------
 
     def send_to_both(self, *args: object) -> tuple[ReplyTree, ReplyTree]:
-        """Their reply and ours, not compared."""
+        """Send a request to both sides and return (their reply, our reply) without comparing them."""
         request = [encode_argument(arg) for arg in args]
         self.history.append(_format_request(request))
         theirs = self._call_real(*request)
@@ -107,57 +107,64 @@ class Oracle:
     def check(
         self,
         *args: object,
-        unlike: KnownDifference | None = None,
-        order: Callable[[ReplyTree], ReplyTree] | None = None,
-        within: int = 0,
+        known_difference: KnownDifference | None = None,
+        normalize: Callable[[ReplyTree], ReplyTree] | None = None,
+        tolerance: int = 0,
     ) -> ReplyTree:
-        """Our reply, which must be theirs.
+        """Send a request to both sides, assert that the replies are equal, and return ours.
 
-        order: `unordered` or `unordered_pairs` for replies in no order. within: integers may differ by so much (time).
+        Args:
+            known_difference: if it names this server, assert instead that the replies differ.
+            normalize: applied to both replies first, such as `sort_reply` for a reply without a defined order.
+            tolerance: how much integer replies may differ, for replies that depend on the time.
         """
         theirs, ours = self.send_to_both(*args)
-        if unlike is not None and unlike.server == self.kind:
-            assert theirs != ours, f"no longer so: {unlike.reason}{self.format_failure(theirs, ours)}"
-            if unlike.ours is not None:
-                assert parse_single_reply(unlike.ours) == ours, f"not as Redis 7.2{self.format_failure(theirs, ours)}"
+        if known_difference is not None and known_difference.server == self.kind:
+            assert theirs != ours, (
+                f"the known difference is gone: {known_difference.reason}{self.format_failure(theirs, ours)}"
+            )
+            if known_difference.ours is not None:
+                assert parse_single_reply(known_difference.ours) == ours, (
+                    f"not as Redis 7.2{self.format_failure(theirs, ours)}"
+                )
             return ours
-        if order is not None:
-            theirs, ours = order(theirs), order(ours)
-        if within and theirs.kind == ours.kind == ":":
-            assert abs(int(theirs.value) - int(ours.value)) <= within, self.format_failure(theirs, ours)
+        if normalize is not None:
+            theirs, ours = normalize(theirs), normalize(ours)
+        if tolerance and theirs.kind == ours.kind == ":":
+            assert abs(int(theirs.value) - int(ours.value)) <= tolerance, self.format_failure(theirs, ours)
         else:
             assert theirs == ours, self.format_failure(theirs, ours)
         return ours
 
-    def check_table(self, table: str, unlike: dict[str, KnownDifference] | None = None) -> None:
-        r"""`check` each line of a table, then `same_state`.
+    def check_table(self, table: str, known_differences: dict[str, KnownDifference] | None = None) -> None:
+        r"""Call `check` for each line of `table`, then `check_same_state`.
 
-        Arguments are separated by spaces; "..." in quotes may hold spaces and \xNN, \r, \n; '' is the empty string;
-        what follows # is a comment. `unlike`: by line, as it stands in the table.
+        Arguments are separated by spaces. A quoted argument may contain spaces, \xNN, \r and \n; '' is the empty
+        string. A # starts a comment. `known_differences` is keyed by the text of the line.
         """
         for line in table.splitlines():
             request = split_arguments(line)
             if request:
-                self.check(*request, unlike=(unlike or {}).get(line.partition(" #")[0].strip()))
+                self.check(*request, known_difference=(known_differences or {}).get(line.partition(" #")[0].strip()))
         self.check_same_state()
 
     def format_failure(self, theirs: object, ours: object) -> str:
-        """What was asked, and both answers: for the message of a failed test."""
+        """Return an assertion message with the most recent requests and both results."""
         earlier = "\n  ".join(self.history[-30:])
         return f"\nRESP{self.protocol}, {self.kind}, after\n  {earlier}\ntheirs: {theirs!r}\nours:   {ours!r}"
 
     # State --------------------------------------------------------------------------------------------------------
 
     def check_same_state(self, keys: Iterable[object] | None = None) -> None:
-        """Type, expiry, encoding and content of these keys (of all) are equal; contents as DUMP gives them too."""
+        """Assert that `keys` (default: all) have the same type, expiry time, encoding, contents and DUMP payload."""
         node = self.ours.node
         database = self.ours.client.database
         context = node.context
         context.client, context.database = self.ours.client, database
         if keys is None:
             theirs = sorted(item.value for item in self._call_real(b"KEYS", b"*").value)
-            gone = {key for key, deadline_ms in database.expires.items() if deadline_ms <= node.now_ms}
-            ours = sorted(set(database.keys()) - gone)
+            expired = {key for key, deadline_ms in database.expires.items() if deadline_ms <= node.now_ms}
+            ours = sorted(set(database.keys()) - expired)
             assert theirs == ours, self.format_failure(theirs, ours)
             names = ours
         else:
@@ -166,7 +173,8 @@ class Oracle:
             value = database.get_mapping(name).get(name)
             real, here = self._get_real_state(name), self._get_our_state(name, value)
             if self.kind != "redis" and b"raw" in (real[1], here[1]):
-                # Newer servers embed strings by the size of key and value together: only 7.0 judges embstr and raw.
+                # Newer servers choose embstr by the combined size of key and value, so only 7.0 is compared on embstr
+                # and raw.
                 real, here = (
                     (real[0], _normalize_string_encoding(real[1]), real[2]),
                     (here[0], _normalize_string_encoding(here[1]), here[2]),
@@ -180,12 +188,14 @@ class Oracle:
                 self._check_same_content(name, value)
 
     def _get_real_state(self, name: bytes) -> tuple[bytes, bytes | None, int | None]:
+        """Return the type, encoding and expiry time of the key `name` on the real server."""
         encoding = self._call_real(b"OBJECT", b"ENCODING", name)
         deadline = int(self._call_real(b"PEXPIRETIME", name).value)
         kind: bytes = self._call_real(b"TYPE", name).value
         return kind, encoding.value if encoding.kind == "$" else None, None if deadline < 0 else deadline
 
     def _get_our_state(self, name: bytes, value: Any) -> tuple[bytes, bytes | None, int | None]:
+        """Return the type, encoding and expiry time of our key `name`, which holds `value`."""
         if value is None:
             return b"none", None, None
         node = self.ours.node
@@ -193,6 +203,7 @@ class Oracle:
         return get_type_name(value).encode(), get_encoding(value, node.config).encode(), deadline
 
     def _check_same_content(self, name: bytes, value: Any) -> None:
+        """Assert that the real server's DUMP of `name` holds `value`, and equals our payload where the format is stable."""
         theirs: bytes = self._call_real(b"DUMP", name).value
         restored = payload.restore(theirs)
         assert value_to_python(restored) == value_to_python(value), self.format_failure(
@@ -209,16 +220,16 @@ class Oracle:
         if (isinstance(value, Hash) and value.is_hashtable(config)) or (
             isinstance(value, Set) and value.current_encoding != "intset"
         ):
-            theirs, ours = theirs[:1], ours[:1]  # in no order, so no two servers agree on more than the type
+            theirs, ours = theirs[:1], ours[:1]  # the order is undefined, so only the type byte can be compared
             assert theirs == ours, self.format_failure((name, theirs), (name, ours))
             return
         assert theirs[:-_FOOTER] == ours[:-_FOOTER], self.format_failure((name, theirs), (name, ours))
 
     def _has_same_bytes(self, value: List | Set | ZSet, theirs: bytes, ours: bytes) -> bool:
-        """Whether this server writes such a value as Redis 7.2 does."""
+        """Return whether this server serializes `value` exactly as Redis 7.2 does."""
         if isinstance(value, ZSet):
-            whole = all(abs(score) < 1e15 and score.is_integer() for score in value.as_mapping().values())
-            return self.kind == "valkey" or not value.is_compact or whole  # 7.0 writes 0.1 with 17 digits
+            all_integers = all(abs(score) < 1e15 and score.is_integer() for score in value.as_mapping().values())
+            return self.kind == "valkey" or not value.is_compact or all_integers  # 7.0 writes 0.1 with 17 digits
         if isinstance(value, Set):
             return self.kind == "valkey" or value.current_encoding != "listpack"
         if self.kind == "valkey":
@@ -230,17 +241,18 @@ _IN_REDIS_7_0: dict[tuple[bytes, bytes | None], bytes] = {
     (b"list", b"listpack"): b"quicklist",
     (b"set", b"listpack"): b"hashtable",
 }
-"""Encodings of 7.2 that 7.0 does not have yet."""
+"""The encodings that Redis 7.0 uses in place of those introduced in 7.2."""
 _PLAIN_NODES_ABOVE = 4000
-"""Valkey, unlike Redis 7.2, puts elements that would fill a node into one without a listpack."""
+"""Unlike Redis 7.2, Valkey stores an element that would fill a quicklist node in a plain node, without a listpack."""
 
 
 def _normalize_string_encoding(encoding: bytes | None) -> bytes | None:
+    """Treat the raw and embstr encodings as the same."""
     return b"embstr" if encoding == b"raw" else encoding
 
 
 def value_to_python(value: Any) -> Any:
-    """A value of the keyspace as plain Python data that can be compared."""
+    """Convert a keyspace value to plain Python data that can be compared."""
     if type(value) in STRING_TYPES:
         return to_bytes(value)
     if isinstance(value, Hash):
@@ -262,56 +274,58 @@ _ESCAPES = {"n": "\n", "r": "\r", "t": "\t"}
 
 
 def split_arguments(line: str) -> list[bytes]:
-    r"""The arguments in one line of a table (see `Judge.check_all`); `"a\x00b"*3` repeats what is in the quotes."""
-    found: list[bytes] = []
-    at = 0
-    while at < len(line):
-        if line[at].isspace():
-            at += 1
-        elif line[at] == "#":
+    r"""Split one line of a table into arguments (see `Oracle.check_table`). `"a\x00b"*3` repeats the quoted text."""
+    arguments: list[bytes] = []
+    index = 0
+    while index < len(line):
+        if line[index].isspace():
+            index += 1
+        elif line[index] == "#":
             break
-        elif line[at] in "\"'":
-            text, at = _parse_quoted(line, at)
+        elif line[index] in "\"'":
+            text, index = _parse_quoted(line, index)
             times = ""
-            if line[at : at + 1] == "*":
-                end = next((i for i in range(at + 1, len(line)) if not line[i].isdigit()), len(line))
-                times, at = line[at + 1 : end], end
-            found.append(text.encode("latin-1") * int(times or 1))
+            if line[index : index + 1] == "*":
+                end = next((i for i in range(index + 1, len(line)) if not line[i].isdigit()), len(line))
+                times, index = line[index + 1 : end], end
+            arguments.append(text.encode("latin-1") * int(times or 1))
         else:
-            end = next((i for i in range(at, len(line)) if line[i].isspace()), len(line))
-            found.append(line[at:end].encode("latin-1"))
-            at = end
-    return found
+            end = next((i for i in range(index, len(line)) if line[i].isspace()), len(line))
+            arguments.append(line[index:end].encode("latin-1"))
+            index = end
+    return arguments
 
 
-def _parse_quoted(line: str, at: int) -> tuple[str, int]:
-    quote = line[at]
+def _parse_quoted(line: str, index: int) -> tuple[str, int]:
+    """Parse the quoted string that starts at `line[index]`. Return its text and the index after the closing quote."""
+    quote = line[index]
     text = ""
-    at += 1
-    while line[at] != quote:
-        if line[at] != "\\":
-            text += line[at]
-            at += 1
-        elif line[at + 1] == "x":
-            text += chr(int(line[at + 2 : at + 4], 16))
-            at += 4
+    index += 1
+    while line[index] != quote:
+        if line[index] != "\\":
+            text += line[index]
+            index += 1
+        elif line[index + 1] == "x":
+            text += chr(int(line[index + 2 : index + 4], 16))
+            index += 4
         else:
-            text += _ESCAPES.get(line[at + 1], line[at + 1])
-            at += 2
-    return text, at + 1
+            text += _ESCAPES.get(line[index + 1], line[index + 1])
+            index += 2
+    return text, index + 1
 
 
 def _format_request(request: Sequence[bytes]) -> str:
+    """Format a request for a failure message, abbreviating long arguments."""
     return " ".join(repr(arg)[1:] if len(arg) < 100 else f"{arg[:20]!r}...({len(arg)} bytes)" for arg in request)
 
 
 def start_reference_server(kind: str) -> ServerProcess:
-    """A real server as the oracle wants it: contents uncompressed, DEBUG allowed."""
+    """Start a real server for comparisons, with RDB compression off and DEBUG enabled."""
     return start(kind, None, "--enable-debug-command", "yes", "--rdbcompression", "no", "--loglevel", "warning")
 
 
 class ReplicationStreamReader:
-    """What a real primary tells its replicas: connects as one and listens."""
+    """Connects to a real primary as a replica and reads its replication stream."""
 
     def __init__(self, server: ServerProcess) -> None:
         self._commands = RawConnection(server.port)
@@ -319,7 +333,7 @@ class ReplicationStreamReader:
         self._link = RawConnection(server.port)
         self._link.socket.sendall(resp.encode_request([b"PSYNC", b"?", b"-1"]))
         assert self._link.read_line().startswith(b"+FULLRESYNC")
-        # Bare newlines keep the link alive while the snapshot is written: none, one or many stand before its length.
+        # The primary sends any number of keepalive newlines before the snapshot's length.
         while not (line := self._link.read_line().lstrip(b"\n")):
             pass
         assert line.startswith(b"$"), line
@@ -327,18 +341,18 @@ class ReplicationStreamReader:
         self._marks = 0
 
     def capture(self, *args: bytes) -> list[list[bytes]]:
-        """The commands by which one request is told to replicas."""
+        """Run a request on the primary and return the commands it propagates, except SELECT, PING, MULTI and EXEC."""
         self._commands.call(*args)
         self._marks += 1
         mark = [b"PUBLISH", b"mark", b"%d" % self._marks]
         self._commands.call(*mark)
-        told: list[list[bytes]] = []
+        propagated: list[list[bytes]] = []
         while True:
             command = [item.value for item in self._link.read().value]
             if command == mark:
-                return told
+                return propagated
             if command[0].upper() not in (b"SELECT", b"PING", b"MULTI", b"EXEC"):
-                told.append(command)
+                propagated.append(command)
 
     def close(self) -> None:
         self._commands.close()
@@ -346,7 +360,7 @@ class ReplicationStreamReader:
 
 
 class PropagationRecorder:
-    """What our node would tell its replicas. reply: what it answered to the last request."""
+    """Records the commands that an in-process node propagates. `reply` holds its reply to the last request."""
 
     def __init__(self, redis: Harness) -> None:
         self.redis = redis
@@ -357,7 +371,7 @@ class PropagationRecorder:
         replication.feed = lambda database, args: self._propagated.append(list(args))  # type: ignore[method-assign]
 
     def capture(self, *args: bytes, protocol: int = 2) -> list[list[bytes]]:
-        """The commands by which one request is told to replicas."""
+        """Run a request on the node and return the commands it propagates."""
         self._propagated.clear()
         self.reply = self.redis.wire(*args, protocol=protocol)
         return list(self._propagated)

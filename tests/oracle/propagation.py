@@ -1,4 +1,4 @@
-"""What replicas are told, request by request: ours beside redis-server 7.0's. For the test files of single types."""
+"""A helper for the tests of each data type that compares our propagation with a real server's, request by request."""
 
 from __future__ import annotations
 
@@ -10,11 +10,11 @@ from tests.oracle.oracle import PropagationRecorder, ReplicationStreamReader, sp
 
 _SLACK_MS = 1500
 _TRANSACTION_COMMANDS = (b"MULTI", b"EXEC")
-"""Around several commands; `Stream` leaves them out as well."""
+"""These wrap several propagated commands. `ReplicationStreamReader` omits them too."""
 
 
 def _is_same_argument(theirs: bytes, ours: bytes) -> bool:
-    """Equal, or two deadlines of nearly the same time."""
+    """Return whether two arguments are equal, or are timestamps within `_SLACK_MS` of each other."""
     if theirs == ours:
         return True
     both_numbers = theirs.isdigit() and ours.isdigit() and len(theirs) == len(ours) == 13
@@ -22,22 +22,24 @@ def _is_same_argument(theirs: bytes, ours: bytes) -> bool:
 
 
 def check_propagation(servers: ReferenceServers, table: str, kind: str = "redis") -> None:
-    """Each line of a table (see `Judge.check_all`) is told to replicas in the same words."""
+    """Assert that each line of `table` (see `Oracle.check_table`) is propagated as the same commands as on `kind`."""
     stream = ReplicationStreamReader(servers.get_server(kind))
     try:
         stream.capture(b"FLUSHALL")
         redis = Harness()
-        told = PropagationRecorder(redis)
+        recorder = PropagationRecorder(redis)
         for line in table.splitlines():
             request = split_arguments(line)
             if request:
                 redis.node.set_time(time.time_ns() // 1_000_000)
                 theirs = stream.capture(*request)
-                ours = [command for command in told.capture(*request) if command[0] not in _TRANSACTION_COMMANDS]
-                story = f"{line.strip()}\ntheirs: {theirs}\nours:   {ours}"
-                assert len(theirs) == len(ours), story
-                for one, other in zip(theirs, ours, strict=True):
-                    assert len(one) == len(other) and all(map(_is_same_argument, one, other)), story
+                ours = [command for command in recorder.capture(*request) if command[0] not in _TRANSACTION_COMMANDS]
+                message = f"{line.strip()}\ntheirs: {theirs}\nours:   {ours}"
+                assert len(theirs) == len(ours), message
+                for their_command, our_command in zip(theirs, ours, strict=True):
+                    assert len(their_command) == len(our_command) and all(
+                        map(_is_same_argument, their_command, our_command)
+                    ), message
         stream.capture(b"FLUSHALL")
     finally:
         stream.close()

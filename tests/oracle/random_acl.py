@@ -1,5 +1,7 @@
-"""Users and requests by chance: rules of every form, and requests of every command, in the shape that its syntax has, now
-and then with a word too many, too few, or in another place."""
+"""Generators of random ACL rules, and of random requests that follow a command's syntax.
+
+A request occasionally has an extra, missing or misplaced argument.
+"""
 
 from __future__ import annotations
 
@@ -32,86 +34,95 @@ _MAYBE_INVALID_RULES = (
 )  # fmt: skip
 
 
-def generate_user_rules(source: random.Random, names: Sequence[str], databases: Sequence[str] = ()) -> list[str]:
-    """Rules that are right, of a user who may do a part of everything. names: of commands, "config|get" for a part.
-    databases: rules for these, where the server has any."""
-    drawn = ["on", "nopass", *_generate_selector(source, names, databases)]
-    while source.random() < 0.25:
-        drawn.append(f"({' '.join(_generate_selector(source, names, databases))})")
-    return drawn
+def generate_user_rules(rng: random.Random, names: Sequence[str], databases: Sequence[str] = ()) -> list[str]:
+    """Return valid ACL rules for a user with a random subset of permissions.
+
+    `names` are the commands to choose from, with subcommands as "config|get". `databases` are the database rules to
+    choose from, if the server supports any.
+    """
+    rules = ["on", "nopass", *_generate_selector(rng, names, databases)]
+    while rng.random() < 0.25:
+        rules.append(f"({' '.join(_generate_selector(rng, names, databases))})")
+    return rules
 
 
-def _generate_selector(source: random.Random, names: Sequence[str], databases: Sequence[str] = ()) -> list[str]:
-    drawn = [source.choice(("+@all", "-@all", "+@read", "+@write"))]
-    if databases and source.random() < 0.4:
-        drawn.append(source.choice(databases))
-    drawn += [_generate_command_rule(source, names) for _ in range(source.randrange(8))]
-    if source.random() < 0.2:
-        drawn.append("~*")
+def _generate_selector(rng: random.Random, names: Sequence[str], databases: Sequence[str] = ()) -> list[str]:
+    """Return the command, key and channel rules of one random selector."""
+    rules = [rng.choice(("+@all", "-@all", "+@read", "+@write"))]
+    if databases and rng.random() < 0.4:
+        rules.append(rng.choice(databases))
+    rules += [_generate_command_rule(rng, names) for _ in range(rng.randrange(8))]
+    if rng.random() < 0.2:
+        rules.append("~*")
     else:
-        drawn += source.choices(_PATTERNS, k=source.randrange(4))
-    if source.random() < 0.2:
-        return [*drawn, "&*"]
-    return [*drawn, *source.choices(_CHANNEL_PATTERNS, k=source.randrange(3))]
+        rules += rng.choices(_PATTERNS, k=rng.randrange(4))
+    if rng.random() < 0.2:
+        return [*rules, "&*"]
+    return [*rules, *rng.choices(_CHANNEL_PATTERNS, k=rng.randrange(3))]
 
 
-def _generate_command_rule(source: random.Random, names: Sequence[str]) -> str:
-    if source.random() < 0.5:
-        return f"{source.choice('+-')}@{source.choice(CATEGORIES)}"
-    name = source.choice(names)
-    if source.random() < 0.1 and "|" not in name:
-        return f"+{name}|{source.choice(_KEYS)}"
-    return source.choice("+-") + (name.upper() if source.random() < 0.1 else name)
+def _generate_command_rule(rng: random.Random, names: Sequence[str]) -> str:
+    """Return a random rule that allows or denies a category, a command, or a command with a given first argument."""
+    if rng.random() < 0.5:
+        return f"{rng.choice('+-')}@{rng.choice(CATEGORIES)}"
+    name = rng.choice(names)
+    if rng.random() < 0.1 and "|" not in name:
+        return f"+{name}|{rng.choice(_KEYS)}"
+    return rng.choice("+-") + (name.upper() if rng.random() < 0.1 else name)
 
 
-def generate_maybe_invalid_rules(source: random.Random, names: Sequence[str]) -> list[str]:
-    """Rules of which some may be wrong."""
-    right = _generate_selector(source, names)
+def generate_maybe_invalid_rules(rng: random.Random, names: Sequence[str]) -> list[str]:
+    """Return random ACL rules, some of which may be invalid."""
+    valid = _generate_selector(rng, names)
     return [
-        source.choice(_MAYBE_INVALID_RULES) if source.random() < 0.5 else source.choice(right)
-        for _ in range(source.randrange(1, 9))
+        rng.choice(_MAYBE_INVALID_RULES) if rng.random() < 0.5 else rng.choice(valid) for _ in range(rng.randrange(1, 9))
     ]
 
 
-def generate_request(source: random.Random, command: Command) -> list[str]:
-    """A request of this command, mostly as it should be."""
-    words = command.name.split("|")
-    numbers: list[int] = []
-    drawn = [word for one in parse_syntax(command.syntax, len(words)) for word in _generate_tokens(source, one, numbers)]
-    if source.random() < 0.1 and drawn:
-        at = source.randrange(len(drawn))
-        drawn[at : at + source.randrange(2)] = source.choice(([], ["a"], ["3"], ["STORE", "b"], ["GET"]))
-    drawn += ["a"] * (command.min_args - len(words) - len(drawn))
+def generate_request(rng: random.Random, command: Command) -> list[str]:
+    """Return a random request for `command`. Most are syntactically valid."""
+    name_parts = command.name.split("|")
+    key_counts: list[int] = []
+    args = [
+        token
+        for argument in parse_syntax(command.syntax, len(name_parts))
+        for token in _generate_tokens(rng, argument, key_counts)
+    ]
+    if rng.random() < 0.1 and args:
+        index = rng.randrange(len(args))
+        args[index : index + rng.randrange(2)] = rng.choice(([], ["a"], ["3"], ["STORE", "b"], ["GET"]))
+    args += ["a"] * (command.min_args - len(name_parts) - len(args))
     if command.arity > 0:
-        del drawn[command.arity - len(words) :]
-    return [*words, *drawn]
+        del args[command.arity - len(name_parts) :]
+    return [*name_parts, *args]
 
 
-def _generate_tokens(source: random.Random, argument: Argument, numbers: list[int]) -> Iterator[str]:
-    """What stands for an argument. numbers: how many keys were announced, until they come."""
-    if argument.optional and source.random() < 0.6:
+def _generate_tokens(rng: random.Random, argument: Argument, key_counts: list[int]) -> Iterator[str]:
+    """Yield random tokens for one syntax `argument`. `key_counts` holds `numkeys` values whose keys are still to come."""
+    if argument.optional and rng.random() < 0.6:
         return
     times = 1
     if argument.multiple:
-        times = numbers.pop() if numbers and argument.type == "key" else source.randrange(1, 4)
+        times = key_counts.pop() if key_counts and argument.type == "key" else rng.randrange(1, 4)
     if argument.token and not argument.multiple_token:
         yield argument.token
     for _ in range(times):
         if argument.token and argument.multiple_token:
             yield argument.token
         if argument.type == "oneof":
-            yield from _generate_tokens(source, source.choice(argument.arguments), numbers)
+            yield from _generate_tokens(rng, rng.choice(argument.arguments), key_counts)
         elif argument.type == "block":
-            for one in argument.arguments:
-                yield from _generate_tokens(source, one, numbers)
+            for child in argument.arguments:
+                yield from _generate_tokens(rng, child, key_counts)
         elif argument.type != "pure-token":
-            yield _generate_value(source, argument, numbers)
+            yield _generate_value(rng, argument, key_counts)
 
 
-def _generate_value(source: random.Random, argument: Argument, numbers: list[int]) -> str:
+def _generate_value(rng: random.Random, argument: Argument, key_counts: list[int]) -> str:
+    """Return a random value for a simple `argument`. A `numkeys` value is also appended to `key_counts`."""
     if argument.name == "numkeys":
-        numbers.append(source.randrange(1, 4))
-        return str(numbers[-1])
+        key_counts.append(rng.randrange(1, 4))
+        return str(key_counts[-1])
     if argument.type in ("integer", "double", "unix-time"):
-        return str(source.randrange(3))
-    return source.choice(_CHANNELS if "channel" in argument.name or argument.type == "pattern" else _KEYS)
+        return str(rng.randrange(3))
+    return rng.choice(_CHANNELS if "channel" in argument.name or argument.type == "pattern" else _KEYS)

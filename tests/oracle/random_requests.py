@@ -1,7 +1,8 @@
-"""Requests of every type over a few keys, drawn at random: what `test_sequences` sends to both sides.
+"""A generator of random requests for all data types over a few keys, used by `test_sequences.py`.
 
-A template is a request in which {name} stands for what `_WORDS` draws: one word or several. Keys are mostly of the type
-that the command wants and sometimes of any other; now and then an argument is spoilt, doubled or left out.
+A template is a request in which each {name} is a placeholder for one or more arguments from `_PLACEHOLDERS`. Keys
+usually have the type that the command expects. Occasionally an argument is replaced with an invalid one, added or
+dropped.
 """
 
 from __future__ import annotations
@@ -30,7 +31,7 @@ _INVALID_ARGUMENTS = (
     "LIMIT",
     "GET",
 )
-"""None makes a server allocate much: offsets and counts are refused or small."""
+"""None of these makes a server allocate much memory: as offsets and counts they are rejected or small."""
 
 _TEMPLATES: dict[str, str] = {
     "str": """
@@ -117,7 +118,7 @@ _TEMPLATES: dict[str, str] = {
         TOUCH {any} {any}|KEYS [s-z]|KEYS ?|EXISTS {any}|SORT {any} ALPHA|CARRY {any} {any}
     """,
 }  # fmt: skip
-"""CARRY stands for RESTORE under the second key of what DUMP of the real server's first one gave."""
+"""CARRY is a pseudo-command: DUMP the first key on the real server, and RESTORE the payload under the second key."""
 
 _VALKEY_9_TEMPLATES = """
     HEXPIREAT {hash} {at} {expopt} FIELDS 2 {member} {member}|HPEXPIREAT {hash} {at_ms} FIELDS 1 {member}
@@ -128,7 +129,7 @@ _VALKEY_9_TEMPLATES = """
     HINCRBY {hash} {member} 1|SET {str} {text} IFEQ {text}|SET {str} 1 IFEQ a GET|DELIFEQ {str} {text}
     MSETEX 2 {str} 1 {str} {text} {msetexopt}
 """
-"""Since 8.0; Valkey has them too."""
+"""Commands added after Redis 7.2 that Valkey has too."""
 
 _REDIS_8_TEMPLATES = """
     HEXPIREAT {hash} {at} {expopt} FIELDS 2 {member} {member}|HPEXPIREAT {hash} {at_ms} {expopt} FIELDS 1 {member}
@@ -154,7 +155,7 @@ _REDIS_8_TEMPLATES = """
     ARDELRANGE {array} {small} {small}|ARDEL {array} {small}|ARSEEK {array} {small}|ARLASTITEMS {array} {count}
     ARSCAN {array} 0 99999 LIMIT {count}|AROP {array} 0 {small} {arop}|ARGREP {array} - + GLOB {text} MATCH {text}
 """
-"""Since 7.4, as Redis 8.8 has them."""
+"""Commands added since Redis 7.4, in the form that Redis 8.8 accepts."""
 
 _BLOCKING_TEMPLATES = """
     BLPOP {list} {list} 0|BRPOP {list} 0.1|BLMOVE {list} {list} {end} {end} 0|BRPOPLPUSH {list} {list} 0
@@ -165,7 +166,8 @@ _BLOCKING_TEMPLATES = """
 
 
 def _split_templates(table: str) -> list[str]:
-    return [one.strip() for line in table.splitlines() for one in line.split("|") if one.strip()]
+    """Split a table into templates, which are separated by newlines or "|"."""
+    return [template.strip() for line in table.splitlines() for template in line.split("|") if template.strip()]
 
 
 _BY_TYPE = {kind: _split_templates(table) for kind, table in _TEMPLATES.items()}
@@ -176,17 +178,17 @@ _BY_SERVER = {
     "redis8": {**_BY_TYPE, "newer": _split_templates(_REDIS_8_TEMPLATES), "newest": _split_templates(_REDIS_8_TEMPLATES)},
 }
 
-BLOCKING = frozenset(one.split()[0] for one in _BLOCKING if one[0] == "B")
-"""Commands that wait for a key to be filled."""
+BLOCKING = frozenset(template.split()[0] for template in _BLOCKING if template[0] == "B")
+"""Commands that block until a key has data."""
 
 RANDOM_REPLY_COMMANDS = ("SPOP", "SRANDMEMBER", "HRANDFIELD", "ZRANDMEMBER", "VRANDMEMBER")
-"""Commands whose reply is chance, unless they ask for all or for nothing: no two servers need give the same."""
+"""Commands with random replies. Two servers only agree if the request asks for all elements or none."""
 
 ArgumentGenerator = Callable[[random.Random], str]
 
 
 def _make_choice_generator(text: str) -> ArgumentGenerator:
-    """Choices are separated by "/": each is some words, or none."""
+    """Return a generator that picks one of the "/"-separated choices in `text`. A choice is zero or more arguments."""
     choices = text.split("/")
     return lambda rng: rng.choice(choices)
 
@@ -209,38 +211,72 @@ _MEMBERS = ("m1", "m2", "m3", "m4", "m5", "", "5", "17", "\0", "z" * 65)
 _PLACEHOLDERS: dict[str, ArgumentGenerator] = {
     "int": lambda rng: str(rng.choice((rng.randrange(-9, 30), rng.randrange(-9, 30), 40000, 1 << 40, -(1 << 62)))),
     "small": lambda rng: str(rng.choice((rng.randrange(40), rng.randrange(600)))),
-    "rank": _generate_rank, "id": _generate_stream_id, "bound": _generate_score_bound, "seconds": _make_choice_generator("1000/5000/-1/0"), "far": _make_choice_generator("1/100/900/5000"),
-    "auto": lambda rng: f"{rng.randrange(1, 20)}-*", "bit": _make_choice_generator("0/1"), "unit": _make_choice_generator("/BYTE/BIT"),
-    "count": _make_choice_generator("0/1/2/3/7/100"), "side": _make_choice_generator("BEFORE/AFTER"), "end": _make_choice_generator("LEFT/RIGHT"),
+    "rank": _generate_rank,
+    "id": _generate_stream_id,
+    "bound": _generate_score_bound,
+    "seconds": _make_choice_generator("1000/5000/-1/0"),
+    "far": _make_choice_generator("1/100/900/5000"),
+    "auto": lambda rng: f"{rng.randrange(1, 20)}-*",
+    "bit": _make_choice_generator("0/1"),
+    "unit": _make_choice_generator("/BYTE/BIT"),
+    "count": _make_choice_generator("0/1/2/3/7/100"),
+    "side": _make_choice_generator("BEFORE/AFTER"),
+    "end": _make_choice_generator("LEFT/RIGHT"),
     "score": lambda rng: str(rng.choice((rng.randrange(-5, 9), rng.randrange(-5, 9), 2.5, "inf", "-inf", 1e20, -0.1))),
-    "lex": _make_choice_generator("-/+/[m1/[m3/(m2/(m4/[/(z"), "withscores": _make_choice_generator("//WITHSCORES"), "rev": _make_choice_generator("//REV"),
-    "limit": _make_choice_generator("///LIMIT 0 3/LIMIT 1 2/LIMIT 2 -1"), "weights": _make_choice_generator("//WEIGHTS 2 -1/WEIGHTS 0.5 inf"),
-    "aggregate": _make_choice_generator("//AGGREGATE MIN/AGGREGATE MAX/AGGREGATE SUM"), "minmax": _make_choice_generator("MIN/MAX"),
-    "zaddopt": _make_choice_generator("NX/XX/GT/LT/CH/INCR/XX CH/GT CH"), "lon": _make_choice_generator("13.36/15.08/-122.4/0/2.35/179.9"),
-    "lat": _make_choice_generator("38.11/37.5/37.77/0/48.85/-85"), "metre": _make_choice_generator("/m/km/ft/mi"), "storedist": _make_choice_generator("/STOREDIST"),
+    "lex": _make_choice_generator("-/+/[m1/[m3/(m2/(m4/[/(z"),
+    "withscores": _make_choice_generator("//WITHSCORES"),
+    "rev": _make_choice_generator("//REV"),
+    "limit": _make_choice_generator("///LIMIT 0 3/LIMIT 1 2/LIMIT 2 -1"),
+    "weights": _make_choice_generator("//WEIGHTS 2 -1/WEIGHTS 0.5 inf"),
+    "aggregate": _make_choice_generator("//AGGREGATE MIN/AGGREGATE MAX/AGGREGATE SUM"),
+    "minmax": _make_choice_generator("MIN/MAX"),
+    "zaddopt": _make_choice_generator("NX/XX/GT/LT/CH/INCR/XX CH/GT CH"),
+    "lon": _make_choice_generator("13.36/15.08/-122.4/0/2.35/179.9"),
+    "lat": _make_choice_generator("38.11/37.5/37.77/0/48.85/-85"),
+    "metre": _make_choice_generator("/m/km/ft/mi"),
+    "storedist": _make_choice_generator("/STOREDIST"),
     "geoopt": _make_choice_generator("/WITHDIST/WITHCOORD WITHDIST/WITHHASH/COUNT 2/COUNT 1 WITHDIST"),
     "setopt": _make_choice_generator("/NX/XX/GET/KEEPTTL/EX 1000/PX 5000000/PXAT 99999999999999/XX KEEPTTL/EX 1000 XX"),
-    "getexopt": _make_choice_generator("/PERSIST/EX 1000/PXAT 99999999999999"), "lcs": _make_choice_generator("/LEN/IDX/IDX WITHMATCHLEN"),
-    "bitop": _make_choice_generator("AND/OR/XOR"), "lposopt": _make_choice_generator("/RANK -1/RANK 2 COUNT 0/COUNT 2 MAXLEN 3/RANK -2 MAXLEN 5"),
-    "bitfield": _make_choice_generator("SET u8 0 300/OVERFLOW SAT INCRBY i5 3 40/OVERFLOW FAIL INCRBY u2 #7 3/GET i64 1/SET i13 #3 -9"),
-    "sortopt": _make_choice_generator("/DESC/LIMIT 1 2/DESC LIMIT 0 3"), "approx": _make_choice_generator("/=/~"), "from": _make_choice_generator("-/3/(4-1/0/+"),
-    "to": _make_choice_generator("+/9/(8-0/-"), "xcount": _make_choice_generator("//COUNT 2/COUNT 1"), "from0": _make_choice_generator("0/$/5/0/0"),
-    "mkstream": _make_choice_generator("MKSTREAM/MKSTREAM/"), "group": _make_choice_generator("g1/g1/g1/g2"), "who": _make_choice_generator("ann/bob"),
-    "noack": _make_choice_generator("///NOACK"), "claimopt": _make_choice_generator("/FORCE/RETRYCOUNT 4/FORCE LASTID 4-0"),
+    "getexopt": _make_choice_generator("/PERSIST/EX 1000/PXAT 99999999999999"),
+    "lcs": _make_choice_generator("/LEN/IDX/IDX WITHMATCHLEN"),
+    "bitop": _make_choice_generator("AND/OR/XOR"),
+    "lposopt": _make_choice_generator("/RANK -1/RANK 2 COUNT 0/COUNT 2 MAXLEN 3/RANK -2 MAXLEN 5"),
+    "bitfield": _make_choice_generator(
+        "SET u8 0 300/OVERFLOW SAT INCRBY i5 3 40/OVERFLOW FAIL INCRBY u2 #7 3/GET i64 1/SET i13 #3 -9"
+    ),
+    "sortopt": _make_choice_generator("/DESC/LIMIT 1 2/DESC LIMIT 0 3"),
+    "approx": _make_choice_generator("/=/~"),
+    "from": _make_choice_generator("-/3/(4-1/0/+"),
+    "to": _make_choice_generator("+/9/(8-0/-"),
+    "xcount": _make_choice_generator("//COUNT 2/COUNT 1"),
+    "from0": _make_choice_generator("0/$/5/0/0"),
+    "mkstream": _make_choice_generator("MKSTREAM/MKSTREAM/"),
+    "group": _make_choice_generator("g1/g1/g1/g2"),
+    "who": _make_choice_generator("ann/bob"),
+    "noack": _make_choice_generator("///NOACK"),
+    "claimopt": _make_choice_generator("/FORCE/RETRYCOUNT 4/FORCE LASTID 4-0"),
     "msetexopt": _make_choice_generator("/NX/XX/EXAT 99999999999/KEEPTTL"),
-    "hgetexopt": _make_choice_generator("/PERSIST/EXAT 44444444444"), "at_ms": _make_choice_generator("33333333333000/44444444444000/1"),
-    "at": _make_choice_generator("33333333333/44444444444/1"), "setexopt": _make_choice_generator("//EXAT 33333333333/FNX/FXX/KEEPTTL"),
+    "hgetexopt": _make_choice_generator("/PERSIST/EXAT 44444444444"),
+    "at_ms": _make_choice_generator("33333333333000/44444444444000/1"),
+    "at": _make_choice_generator("33333333333/44444444444/1"),
+    "setexopt": _make_choice_generator("//EXAT 33333333333/FNX/FXX/KEEPTTL"),
     "compare": _make_choice_generator("IFEQ a/IFNE a/IFEQ 12/IFDEQ e6c632b61e964e1f/IFDNE e6c632b61e964e1f"),
     "expiry": _make_choice_generator("GET/KEEPTTL/EX 1000/GET PXAT 99999999999999"),
-    "increx": _make_choice_generator("BYINT 3/BYINT -7/SATURATE/LBOUND 0/UBOUND 20/EXAT 99999999999/PERSIST/BYFLOAT 0.5/UBOUND 2.5"),
-    "newbitop": _make_choice_generator("DIFF/DIFF1/ANDOR/ONE"), "refs": _make_choice_generator("/KEEPREF/DELREF/ACKED"),
-    "nack": _make_choice_generator("SILENT/FAIL/FATAL"), "nackopt": _make_choice_generator("//FORCE/RETRYCOUNT 3"),
+    "increx": _make_choice_generator(
+        "BYINT 3/BYINT -7/SATURATE/LBOUND 0/UBOUND 20/EXAT 99999999999/PERSIST/BYFLOAT 0.5/UBOUND 2.5"
+    ),
+    "newbitop": _make_choice_generator("DIFF/DIFF1/ANDOR/ONE"),
+    "refs": _make_choice_generator("/KEEPREF/DELREF/ACKED"),
+    "nack": _make_choice_generator("SILENT/FAIL/FATAL"),
+    "nackopt": _make_choice_generator("//FORCE/RETRYCOUNT 3"),
     "arop": _make_choice_generator("SUM/MIN/MAX/AND/OR/XOR/USED/MATCH a"),
-    "replace": _make_choice_generator("REPLACE/"), "expopt": _make_choice_generator("//NX/XX/GT/LT"),
-}  # fmt: skip
+    "replace": _make_choice_generator("REPLACE/"),
+    "expopt": _make_choice_generator("//NX/XX/GT/LT"),
+}
 
 
 def _expand_placeholder(rng: random.Random, name: str) -> list[object]:
+    """Return random arguments for the placeholder `name`."""
     if name in _KEYS:
         return [rng.choice(_KEYS[name].split() if rng.random() < 0.94 else _ALL_KEYS)]
     if name == "any":
@@ -252,46 +288,49 @@ def _expand_placeholder(rng: random.Random, name: str) -> list[object]:
     return list(_PLACEHOLDERS[name](rng).split())
 
 
-def _truncate_argument(word: object) -> object:
-    return word[:9] if isinstance(word, bytes) else word
+def _truncate_argument(token: object) -> object:
+    """Truncate a bytes argument to 9 bytes; return any other argument unchanged."""
+    return token[:9] if isinstance(token, bytes) else token
 
 
-def _fill_template(rng: random.Random, template: str, spoil: float) -> Request:
+def _fill_template(rng: random.Random, template: str, corruption_rate: float) -> Request:
+    """Return a random request from `template`. With probability `corruption_rate`, add, drop or replace an argument."""
     request: Request = []
-    for word in template.split():
-        request += _expand_placeholder(rng, word[1:-1]) if word[0] == "{" else [word]
+    for token in template.split():
+        request += _expand_placeholder(rng, token[1:-1]) if token[0] == "{" else [token]
     if request[0] in ("ZADD", "GEOADD") and "XX" in request:
-        request = list(map(_truncate_argument, request))  # a long member that XX keeps out makes Valkey leave the listpack
-    if rng.random() < spoil:
-        at = rng.randrange(1, len(request)) if len(request) > 1 else 0
+        # Valkey converts the listpack for a long member even if XX rejects it
+        request = list(map(_truncate_argument, request))
+    if rng.random() < corruption_rate:
+        index = rng.randrange(1, len(request)) if len(request) > 1 else 0
         kind = rng.randrange(4)
-        if at == 0 or kind == 0:
+        if index == 0 or kind == 0:
             request.append(rng.choice(_INVALID_ARGUMENTS))
         elif request[0] in RANDOM_REPLY_COMMANDS:
-            return request  # with another count the reply would be chance
+            return request  # a different count would make the reply random
         elif kind == 1:
-            del request[at]
+            del request[index]
         else:
-            request[at] = rng.choice(_INVALID_ARGUMENTS)
+            request[index] = rng.choice(_INVALID_ARGUMENTS)
     return request
 
 
 def generate_sequence(rng: random.Random, steps: int, newer: str) -> list[Request]:
-    """So many requests, some of them within MULTI and EXEC. Types take turns in being touched more often.
+    """Return at least `steps` random requests, some inside MULTI blocks. Each stretch favours one data type.
 
-    newer: the server whose commands are among them that came after Redis 7.2, "" for none.
+    `newer` is the kind of server whose commands from after Redis 7.2 are included, or "" for none.
     """
     templates = _BY_SERVER[newer]
     kinds = list(templates)
-    found: list[Request] = []
-    while len(found) < steps:
+    requests: list[Request] = []
+    while len(requests) < steps:
         favourite = rng.choice(kinds)
         for _ in range(rng.randrange(5, 30)):
             kind = favourite if rng.random() < 0.6 else rng.choice(kinds)
-            found.append(_fill_template(rng, rng.choice(templates[kind]), spoil=0.05))
+            requests.append(_fill_template(rng, rng.choice(templates[kind]), corruption_rate=0.05))
         if rng.random() < 0.5:
-            found.append(["MULTI"])
+            requests.append(["MULTI"])
             for _ in range(rng.randrange(1, 5)):
-                found.append(_fill_template(rng, rng.choice(_BLOCKING + templates[favourite]), spoil=0.01))
-            found.append([rng.choice(("EXEC", "EXEC", "EXEC", "DISCARD"))])
-    return found
+                requests.append(_fill_template(rng, rng.choice(_BLOCKING + templates[favourite]), corruption_rate=0.01))
+            requests.append([rng.choice(("EXEC", "EXEC", "EXEC", "DISCARD"))])
+    return requests

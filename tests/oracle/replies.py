@@ -1,4 +1,4 @@
-"""Reply bytes to trees that can be compared: a reply keeps its RESP type, so that `:1` is not `$1`."""
+"""A raw connection, and a parser of replies into trees that keep their RESP types, so that `:1` does not equal `$1`."""
 
 from __future__ import annotations
 
@@ -9,9 +9,10 @@ from hashslot.node.engine import resp
 
 
 class ReplyTree(NamedTuple):
-    """One reply. kind: its first byte on the wire, "_" for all nulls of RESP3; value: what it holds.
+    """One parsed reply. `kind` is its RESP type character, which is "_" for every RESP3 null.
 
-    Arrays, sets and pushes hold lists of trees, maps lists of pairs of trees, null bulk strings and null arrays None.
+    `value` is a list of trees for arrays, sets and pushes, a list of pairs of trees for maps, None for null bulk
+    strings and null arrays, and otherwise bytes.
     """
 
     kind: str
@@ -26,49 +27,49 @@ class ReplyTree(NamedTuple):
 _AGGREGATES = "*~>"
 
 
-def parse_reply(data: bytes, at: int = 0) -> tuple[ReplyTree, int] | None:
-    """The reply at `at` and where it ends; None when it is not whole."""
-    end = data.find(b"\r\n", at)
+def parse_reply(data: bytes, offset: int = 0) -> tuple[ReplyTree, int] | None:
+    """Parse the reply at `offset` in `data`. Return it with the offset after it, or None if it is incomplete."""
+    end = data.find(b"\r\n", offset)
     if end < 0:
         return None
-    kind, line, at = chr(data[at]), data[at + 1 : end], end + 2
+    kind, line, offset = chr(data[offset]), data[offset + 1 : end], end + 2
     if kind in "+-(,:#_":
-        return ReplyTree(kind, line), at
+        return ReplyTree(kind, line), offset
     size = int(line)
     if size < 0:
-        return ReplyTree(kind, None), at
+        return ReplyTree(kind, None), offset
     if kind in "$=":
-        return (ReplyTree(kind, data[at : at + size]), at + size + 2) if len(data) >= at + size + 2 else None
+        return (ReplyTree(kind, data[offset : offset + size]), offset + size + 2) if len(data) >= offset + size + 2 else None
     if kind not in "*~>%|":
-        raise ValueError(f"no RESP: {data[at - 20 : at + 20]!r}")
+        raise ValueError(f"no RESP: {data[offset - 20 : offset + 20]!r}")
     items: list[ReplyTree] = []
     for _ in range(size * 2 if kind in "%|" else size):
-        found = parse_reply(data, at)
-        if found is None:
+        parsed = parse_reply(data, offset)
+        if parsed is None:
             return None
-        item, at = found
+        item, offset = parsed
         items.append(item)
     if kind in _AGGREGATES:
-        return ReplyTree(kind, items), at
-    return ReplyTree(kind, list(zip(items[::2], items[1::2], strict=True))), at
+        return ReplyTree(kind, items), offset
+    return ReplyTree(kind, list(zip(items[::2], items[1::2], strict=True))), offset
 
 
 def parse_single_reply(data: bytes) -> ReplyTree:
-    """The one reply in `data`. AssertionError when there is more or less."""
-    found = parse_reply(data)
-    assert found is not None and found[1] == len(data), f"not one whole reply: {data!r}"
-    return found[0]
+    """Parse `data`, asserting that it holds exactly one reply."""
+    parsed = parse_reply(data)
+    assert parsed is not None and parsed[1] == len(data), f"not one whole reply: {data!r}"
+    return parsed[0]
 
 
 def sort_reply(tree: ReplyTree) -> ReplyTree:
-    """With the members of the outermost array or set sorted, and of maps by key."""
+    """Return the reply with its outermost array or set sorted, or its outermost map sorted by key."""
     if tree.value is None or tree.kind not in "*~%":
         return tree
     return ReplyTree(tree.kind, sorted(tree.value, key=repr))
 
 
 def sort_reply_pairs(tree: ReplyTree) -> ReplyTree:
-    """Like `unordered`, for arrays whose neighbours belong together (a hash in RESP2)."""
+    """Like `sort_reply`, but keep adjacent elements together as pairs, as in a hash reply over RESP2."""
     if tree.kind != "*" or not tree.value or any(item.kind == "*" for item in tree.value):
         return sort_reply(tree)
     pairs = sorted(zip(tree.value[::2], tree.value[1::2], strict=True), key=repr)
@@ -76,7 +77,7 @@ def sort_reply_pairs(tree: ReplyTree) -> ReplyTree:
 
 
 class RawConnection:
-    """One connection that speaks in bytes. `call` waits for the reply."""
+    """A blocking connection to a local server that sends bytes and parses replies into `ReplyTree` values."""
 
     def __init__(self, port: int, protocol: int = 2) -> None:
         self.socket = socket.create_connection(("127.0.0.1", port), timeout=20)
@@ -86,26 +87,26 @@ class RawConnection:
             self.call(b"HELLO", b"3")
 
     def call(self, *args: bytes) -> ReplyTree:
-        """The reply to one request."""
+        """Send a request and return its reply."""
         self.socket.sendall(resp.encode_request(args))
         return self.read()
 
     def read(self) -> ReplyTree:
-        """The next reply."""
-        while (found := parse_reply(self._data)) is None:
+        """Read and return the next reply."""
+        while (parsed := parse_reply(self._data)) is None:
             self._receive_more()
-        self._data = self._data[found[1] :]
-        return found[0]
+        self._data = self._data[parsed[1] :]
+        return parsed[0]
 
     def read_line(self) -> bytes:
-        """The next line, without its end."""
+        """Read the next line and return it without its CRLF."""
         while (end := self._data.find(b"\r\n")) < 0:
             self._receive_more()
         line, self._data = self._data[:end], self._data[end + 2 :]
         return line
 
     def read_bytes(self, size: int) -> bytes:
-        """The next `size` bytes."""
+        """Read exactly `size` bytes."""
         while len(self._data) < size:
             self._receive_more()
         data, self._data = self._data[:size], self._data[size:]

@@ -1,4 +1,4 @@
-"""Comparing streams: contents beside their times, and replies that tell times."""
+"""Helpers that compare streams, and replies about streams, while ignoring timestamps and idle times."""
 
 from __future__ import annotations
 
@@ -11,14 +11,14 @@ from tests.oracle.replies import ReplyTree
 
 _FOOTER = 10
 _NOW_MS = 10**12
-"""Whatever is as big is a time."""
+"""Any integer at least this large is treated as a timestamp."""
 _SINCE_7_2 = (b"inactive", b"active-time")
 _DURATIONS = (b"idle", b"inactive")
 _TIME = ReplyTree(":", b"a time")
 
 
 def stream_to_python(stream: Stream) -> dict[str, Any]:
-    """What a stream holds, without times."""
+    """Return the contents of a stream as plain Python data, without timestamps."""
     return {
         "entries": list(stream.entries()),
         "nodes": [(node.first, node.count, node.deleted, node.to_listpack()) for node in stream.nodes()],
@@ -29,8 +29,11 @@ def stream_to_python(stream: Stream) -> dict[str, Any]:
             name: (
                 group.last_id,
                 group.entries_read,
-                [(number, one.consumer.name, one.count) for number, one in _list_deliveries(group.pending)],
-                {one.name: [number for number, _ in _list_deliveries(one.pending)] for one in group.consumers.values()},
+                [(entry_id, item.consumer.name, item.count) for entry_id, item in _list_deliveries(group.pending)],
+                {
+                    item.name: [entry_id for entry_id, _ in _list_deliveries(item.pending)]
+                    for item in group.consumers.values()
+                },
             )
             for name, group in stream.groups.items()
         },
@@ -38,22 +41,27 @@ def stream_to_python(stream: Stream) -> dict[str, Any]:
 
 
 def _list_deliveries(pending: Any) -> list[tuple[int, Any]]:
-    return [(number, pending.entries[number]) for number in pending.iter_ids_from(0)]
+    """Return the (entry ID, delivery) pairs of a pending entries list, in ID order."""
+    return [(entry_id, pending.entries[entry_id]) for entry_id in pending.iter_ids_from(0)]
 
 
 def has_same_payload(theirs: bytes, ours: Stream, kind: str) -> bool:
-    """Whether their payload is what we write: for `ours`, or where times are in it, for what it loads as."""
+    """Return whether `theirs`, a DUMP payload from a server of `kind`, matches our serialization of the stream `ours`.
+
+    Consumer groups contain timestamps, so for a stream with groups their payload is loaded and serialized again
+    instead.
+    """
     if kind == "redis8":
-        return True  # It writes all there can be, always.
+        return True  # Redis 8.8 always writes every optional field.
     value = payload.restore(theirs) if ours.groups else ours
-    again = payload.dump(value, SaveOptions(compress=False, version=10 if kind == "redis" else 11))
-    if ours.groups and again[0] != theirs[0]:
-        return (theirs[0], again[0]) == (21, 19)  # 19 says it all
-    return theirs[1:-_FOOTER] == again[1:-_FOOTER]
+    our_payload = payload.dump(value, SaveOptions(compress=False, version=10 if kind == "redis" else 11))
+    if ours.groups and our_payload[0] != theirs[0]:
+        return (theirs[0], our_payload[0]) == (21, 19)  # RDB type 19 can hold all of this stream
+    return theirs[1:-_FOOTER] == our_payload[1:-_FOOTER]
 
 
 def mask_times(tree: ReplyTree) -> ReplyTree:
-    """Without what depends on the time at which it is asked, and without what Redis 7.0 does not tell yet."""
+    """Replace timestamps and idle times in a reply with a placeholder, and drop the fields that Redis 7.0 lacks."""
     if tree.kind == ":":
         return _TIME if int(tree.value) >= _NOW_MS else tree
     if tree.value is None or tree.kind not in "*%~":
@@ -79,7 +87,7 @@ _ALWAYS_IN_8_8 = frozenset(
 
 
 def drop_redis_8_8_fields(tree: ReplyTree) -> ReplyTree:
-    """Without what Redis 8.8 tells of every stream, and we of those that have it."""
+    """Drop the XINFO fields that Redis 8.8 reports for every stream, but we report only where they apply."""
     if tree.value is None or tree.kind not in "*%":
         return tree
     pairs = tree.value if tree.kind == "%" else list(zip(tree.value[::2], tree.value[1::2], strict=False))
@@ -92,4 +100,5 @@ def drop_redis_8_8_fields(tree: ReplyTree) -> ReplyTree:
 
 
 def _mask_field_value(name: ReplyTree, value: ReplyTree) -> ReplyTree:
+    """Mask the value of the XINFO field `name` if it is an idle time, and any times nested in it otherwise."""
     return _TIME if name.value in _DURATIONS and int(value.value) >= 0 else mask_times(value)

@@ -1,4 +1,4 @@
-"""Arrays of Redis 8.8 beside the server that has them."""
+"""Compare the array commands with redis-server 8.8."""
 
 from __future__ import annotations
 
@@ -18,19 +18,19 @@ from tests.oracle.test_redis_8 import check_replies, redis8
 
 __all__ = ["redis8"]
 
-COMMANDS = {one.name: one for group in (arrays.group, ranges.group) for one in group.commands}
+COMMANDS = {command.name: command for group in (arrays.group, ranges.group) for command in group.commands}
 
 
 @pytest.mark.parametrize("name", COMMANDS)
-def test_facts(servers: ReferenceServers, name: str) -> None:
-    wire = servers.get_connection("redis8", 3)
-    facts, ours = fetch_metadata(wire, name), get_declared_metadata(COMMANDS[name])
-    assert facts is not None
-    assert {fact: facts[fact] for fact in facts if fact != "complexity"} == {
-        fact: ours[fact] for fact in ours if fact != "complexity"
+def test_metadata_matches(servers: ReferenceServers, name: str) -> None:
+    connection = servers.get_connection("redis8", 3)
+    metadata, ours = fetch_metadata(connection, name), get_declared_metadata(COMMANDS[name])
+    assert metadata is not None
+    assert {field: metadata[field] for field in metadata if field != "complexity"} == {
+        field: ours[field] for field in ours if field != "complexity"
     }
-    if name not in ("argrep", "arop"):  # There a word and what follows it is told as two arguments.
-        assert get_declared_arguments(name) == fetch_arguments(wire, name)
+    if name not in ("argrep", "arop"):  # Redis documents a token and its value as two arguments here.
+        assert get_declared_arguments(name) == fetch_arguments(connection, name)
 
 
 INDEXES = r"""
@@ -348,11 +348,11 @@ EXPRESSIONS = r"""
 
 
 @pytest.mark.parametrize("table", [INDEXES, HUGE_INDEXES, RINGS, SUMS, SEARCHES, EXPRESSIONS])
-def test_replies(redis8: Oracle, table: str) -> None:
+def test_replies_match(redis8: Oracle, table: str) -> None:
     check_replies(redis8, table)
 
 
-def test_payloads_are_the_same(redis8: Oracle) -> None:
+def test_dump_payloads_match(redis8: Oracle) -> None:
     texts = "1 2 3.5 x 1.0 -0.5 .5 5. 0.1 2305843009213693951 2305843009213693952 -2305843009213693953 1234567 12345678"
     redis8.send_to_both("ARSET", "a", 7, *texts.split(), "", "1.5e3", "-0", "-0.0", "00.5", "0.25", "1e22", "x" * 5)
     redis8.send_to_both("ARSET", "a", 5000, "far away")
@@ -377,25 +377,25 @@ PROPAGATED = """
 """
 
 
-def test_what_replicas_are_told(servers: ReferenceServers) -> None:
+def test_propagation_matches(servers: ReferenceServers) -> None:
     check_propagation(servers, PROPAGATED, "redis8")
 
 
 def _generate_request(rng: random.Random) -> list[object]:
-    place = lambda: rng.choice([rng.randrange(12), rng.randrange(12), rng.randrange(4090, 4100), 9_000_000])  # noqa: E731
+    index = lambda: rng.choice([rng.randrange(12), rng.randrange(12), rng.randrange(4090, 4100), 9_000_000])  # noqa: E731
     texts = [rng.choice(["1", "2.5", "x", "abc", "-3", "7"]) for _ in range(rng.randint(1, 4))]
     return rng.choice([
-        ["ARSET", "a", place(), *texts], ["ARINSERT", "a", *texts], ["ARRING", "a", rng.randint(1, 14), *texts],
-        ["ARRING", "a", rng.randint(1, 14), *texts], ["ARDEL", "a", place(), place()], ["ARSEEK", "a", place()],
-        ["ARDELRANGE", "a", place(), place()], ["ARSCAN", "a", place(), place()], ["ARSCAN", "a", 0, 10_000_000],
+        ["ARSET", "a", index(), *texts], ["ARINSERT", "a", *texts], ["ARRING", "a", rng.randint(1, 14), *texts],
+        ["ARRING", "a", rng.randint(1, 14), *texts], ["ARDEL", "a", index(), index()], ["ARSEEK", "a", index()],
+        ["ARDELRANGE", "a", index(), index()], ["ARSCAN", "a", index(), index()], ["ARSCAN", "a", 0, 10_000_000],
         ["ARLASTITEMS", "a", rng.randrange(20)], ["ARLEN", "a"], ["ARNEXT", "a"], ["ARINFO", "a"],
-        ["AROP", "a", place(), place(), rng.choice(["SUM", "MIN", "MAX", "AND", "OR", "XOR", "USED"])],
-        ["ARGREP", "a", place(), "+", "MATCH", rng.choice("12x"), "LIMIT", rng.randint(1, 5), "WITHVALUES"],
+        ["AROP", "a", index(), index(), rng.choice(["SUM", "MIN", "MAX", "AND", "OR", "XOR", "USED"])],
+        ["ARGREP", "a", index(), "+", "MATCH", rng.choice("12x"), "LIMIT", rng.randint(1, 5), "WITHVALUES"],
         ["DEL", "a"] if rng.random() < 0.2 else ["ARCOUNT", "a"],
     ])  # fmt: skip
 
 
-def test_sequences(redis8: Oracle) -> None:
+def test_generated_sequences_match(redis8: Oracle) -> None:
     for example in range(EXAMPLES // 2):
         rng = random.Random(f"{SEED} arrays {example}")
         redis8.reset()

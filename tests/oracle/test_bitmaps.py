@@ -1,4 +1,4 @@
-"""Bitmap commands against the real servers: case by case, then generated."""
+"""Compare the bitmap commands with the real servers, using request tables and generated sequences."""
 
 from __future__ import annotations
 
@@ -292,23 +292,23 @@ TABLES = {
 
 
 @pytest.mark.parametrize("name", TABLES)
-def test_table(judge: Oracle, name: str) -> None:
-    judge.check_table(TABLES[name])
+def test_replies_match(oracle: Oracle, name: str) -> None:
+    oracle.check_table(TABLES[name])
 
 
-def test_arguments_are_read_before_the_key(judge: Oracle) -> None:
-    unlike = KnownDifference("redis", _ARGUMENTS_FIRST, b"-ERR value is not an integer or out of range\r\n")
-    judge.check("BITCOUNT", "nothing", "x", "1", unlike=unlike)
-    judge.check("BITPOS", "nothing", "1", "x", unlike=unlike)
-    unlike = KnownDifference("redis", _ARGUMENTS_FIRST, b"-ERR syntax error\r\n")
-    judge.check("BITCOUNT", "nothing", "0", "1", "x", unlike=unlike)
-    judge.check("SET", "k", "foobar")
-    judge.check("BITCOUNT", "k", "0", unlike=KnownDifference("valkey", _VALKEY_END, b"-ERR syntax error\r\n"))
+def test_arguments_are_validated_before_the_key_is_looked_up(oracle: Oracle) -> None:
+    difference = KnownDifference("redis", _ARGUMENTS_FIRST, b"-ERR value is not an integer or out of range\r\n")
+    oracle.check("BITCOUNT", "nothing", "x", "1", known_difference=difference)
+    oracle.check("BITPOS", "nothing", "1", "x", known_difference=difference)
+    difference = KnownDifference("redis", _ARGUMENTS_FIRST, b"-ERR syntax error\r\n")
+    oracle.check("BITCOUNT", "nothing", "0", "1", "x", known_difference=difference)
+    oracle.check("SET", "k", "foobar")
+    oracle.check("BITCOUNT", "k", "0", known_difference=KnownDifference("valkey", _VALKEY_END, b"-ERR syntax error\r\n"))
 
 
-def test_operations_of_redis_8(judge: Oracle) -> None:
-    """The examples of https://redis.io/docs/data-types/bitmaps/ and what follows from their definitions."""
-    ours = judge.ours
+def test_bitop_operations_of_redis_8_follow_their_definitions(oracle: Oracle) -> None:
+    """Check the examples at https://redis.io/docs/data-types/bitmaps/ and cases derived from the definitions."""
+    ours = oracle.ours
     for key, text in (("a", b"\xff\x0f\xaa"), ("b", b"\x0f\xf0"), ("c", b"\x03\x05\x0f\x80")):
         ours.run("SET", key, text)
     expected = {
@@ -323,7 +323,7 @@ def test_operations_of_redis_8(judge: Oracle) -> None:
     for word in ("DIFF", "DIFF1", "ANDOR"):
         assert ours.error("BITOP", word, "r", "a") == f"ERR BITOP {word} must be called with at least two source keys."
     assert ours.run("BITOP", "ONE", "r", "a") == 3
-    judge.check("BITOP", "BOGUS", "r", "a", "b")
+    oracle.check("BITOP", "BOGUS", "r", "a", "b")
 
 
 _keys = st.sampled_from(["a", "a", "b", "b", "c", "n"])
@@ -344,7 +344,7 @@ _field_operations = st.lists(
     ),
     min_size=1,
     max_size=6,
-).map(lambda many: tuple(word for one in many for word in one))
+).map(lambda many: tuple(word for item in many for word in item))
 _ranges = st.one_of(
     st.just(()), st.tuples(_positions, _positions), st.tuples(_positions, _positions, st.sampled_from(["BIT", "BYTE"]))
 )
@@ -369,34 +369,34 @@ _requests = st.one_of(
 )
 
 
-def test_sequences(judge: Oracle) -> None:
+def test_generated_sequences_match(oracle: Oracle) -> None:
     @seeded_settings()
     @given(st.lists(_requests, min_size=25, max_size=50))
     def run(sequence: list[tuple[object, ...]]) -> None:
-        judge.reset()
+        oracle.reset()
         for request in sequence:
-            judge.check(*request)
-        judge.check_same_state()
+            oracle.check(*request)
+        oracle.check_same_state()
 
     run()
 
 
-COMMANDS = {one.name: one for group in (bitmaps.group, bitfields.group) for one in group.commands}
+COMMANDS = {item.name: item for group in (bitmaps.group, bitfields.group) for item in group.commands}
 _NEWER_METADATA = {"bitop": ("history",)}
-"""Facts of ours that neither server knows yet."""
+"""Metadata of ours that is newer than both servers."""
 
 
 @pytest.mark.parametrize("kind", ["redis", "valkey"])
 @pytest.mark.parametrize("name", COMMANDS)
-def test_facts(servers: ReferenceServers, kind: str, name: str) -> None:
-    facts = fetch_metadata(servers.get_connection(kind, 3), name)
-    assert facts is not None
+def test_metadata_matches(servers: ReferenceServers, kind: str, name: str) -> None:
+    metadata = fetch_metadata(servers.get_connection(kind, 3), name)
+    assert metadata is not None
     ours = get_declared_metadata(COMMANDS[name])
     skipped = set(_NEWER_METADATA.get(name, ()))
     if (kind, name) == ("valkey", "bitcount"):
-        skipped.add("history")  # 8.0 made the end optional
-    assert {fact: facts[fact] for fact in facts if fact not in skipped} == {
-        fact: ours[fact] for fact in facts if fact not in skipped
+        skipped.add("history")  # Valkey 8.0 made the end optional
+    assert {field: metadata[field] for field in metadata if field not in skipped} == {
+        field: ours[field] for field in metadata if field not in skipped
     }
 
 
@@ -418,5 +418,5 @@ PROPAGATED = """
 """
 
 
-def test_told_as_redis_tells(servers: ReferenceServers) -> None:
+def test_propagation_matches(servers: ReferenceServers) -> None:
     check_propagation(servers, PROPAGATED)

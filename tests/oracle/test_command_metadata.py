@@ -1,4 +1,4 @@
-"""What we declare of each string and hash command is what redis-server 7.0 and valkey-server 9.1 say of it."""
+"""Compare the metadata of the string and hash commands with redis-server 7.0 and valkey-server 9.1."""
 
 from __future__ import annotations
 
@@ -27,45 +27,46 @@ KNOWN_DIFFERENCES: dict[tuple[str, str, str], str] = {
     ("valkey", "set", "history"): "Valkey 8.1 added IFEQ",
     ("redis", "set", "history"): "Redis 8.4 added IFEQ, IFNE, IFDEQ, IFDNE",
 }
-"""By server, command and fact: why ours differs."""
+"""Why our metadata differs, by server, command and field."""
 
 
-def _find_differences(kind: str, command: Command, facts: dict[str, Any]) -> dict[str, tuple[Any, Any]]:
+def _find_differences(kind: str, command: Command, metadata: dict[str, Any]) -> dict[str, tuple[Any, Any]]:
+    """Return the unexplained differences between a server's `metadata` and ours, as {field: (theirs, ours)}."""
     ours = get_declared_metadata(command)
     return {
-        fact: (theirs, ours[fact])
-        for fact, theirs in facts.items()
-        if theirs != ours[fact] and not {(kind, command.name, fact), (kind, "*", fact)} & KNOWN_DIFFERENCES.keys()
+        field: (theirs, ours[field])
+        for field, theirs in metadata.items()
+        if theirs != ours[field] and not {(kind, command.name, field), (kind, "*", field)} & KNOWN_DIFFERENCES.keys()
     }
 
 
 @pytest.mark.parametrize("kind", ["redis", "valkey"])
 @pytest.mark.parametrize("name", COMMANDS)
-def test_command(servers: ReferenceServers, kind: str, name: str) -> None:
-    facts = fetch_metadata(servers.get_connection(kind, 3), name)
-    assert facts is not None, f"no {kind} server knows {name}: commands of our own stand in a file that is not in GROUPS"
-    assert _find_differences(kind, COMMANDS[name], facts) == {}
+def test_metadata_matches(servers: ReferenceServers, kind: str, name: str) -> None:
+    metadata = fetch_metadata(servers.get_connection(kind, 3), name)
+    assert metadata is not None, f"no {kind} server knows {name}: commands of our own stand in a file that is not in GROUPS"
+    assert _find_differences(kind, COMMANDS[name], metadata) == {}
 
 
-def test_no_exception_is_idle(servers: ReferenceServers) -> None:
-    for (kind, name, fact), reason in KNOWN_DIFFERENCES.items():
+def test_every_known_difference_still_exists(servers: ReferenceServers) -> None:
+    for (kind, name, field), reason in KNOWN_DIFFERENCES.items():
         names = COMMANDS if name == "*" else [name]
-        facts = {one: fetch_metadata(servers.get_connection(kind, 3), one) or {} for one in names}
-        assert any(facts[one].get(fact) != get_declared_metadata(COMMANDS[one])[fact] for one in names), (
+        metadata = {item: fetch_metadata(servers.get_connection(kind, 3), item) or {} for item in names}
+        assert any(metadata[item].get(field) != get_declared_metadata(COMMANDS[item])[field] for item in names), (
             f"{kind} {name}: {reason}"
         )
 
 
 def _collect_sentences(docs: dict[str, Any]) -> set[str]:
-    """The texts of COMMAND DOCS on a command and its subcommands that are more than a term such as O(N)."""
-    found = {docs["summary"], docs.get("complexity", ""), *(change for _, change in docs.get("history", []))}
+    """Return the COMMAND DOCS texts of a command and its subcommands, except single terms such as O(N)."""
+    sentences = {docs["summary"], docs.get("complexity", ""), *(change for _, change in docs.get("history", []))}
     for child in docs.get("subcommands", {}).values():
-        found |= _collect_sentences(child)
-    return {text.lower().rstrip(".") for text in found if len(text.split()) > 1}
+        sentences |= _collect_sentences(child)
+    return {text.lower().rstrip(".") for text in sentences if len(text.split()) > 1}
 
 
 @pytest.mark.parametrize("kind", ["redis", "valkey"])
-def test_sentences_are_our_own(servers: ReferenceServers, kind: str) -> None:
+def test_no_documentation_sentence_is_copied_from_a_real_server(servers: ReferenceServers, kind: str) -> None:
     theirs = reply_to_python(servers.get_connection(kind, 3).call(b"COMMAND", b"DOCS"))
     ours = reply_to_python(parse_single_reply(Harness(clustered=True).wire("COMMAND", "DOCS", protocol=3)))
     shared = {
@@ -76,14 +77,14 @@ def test_sentences_are_our_own(servers: ReferenceServers, kind: str) -> None:
 
 
 @pytest.mark.parametrize("group", ["string", "hash"])
-def test_every_command_of_the_group_is_there(servers: ReferenceServers, group: str) -> None:
-    """COMMAND DOCS of redis-server 7.0 lists no command of the group that we lack."""
+def test_every_command_of_the_group_is_implemented(servers: ReferenceServers, group: str) -> None:
+    """We have every command that COMMAND DOCS of redis-server 7.0 lists for the group."""
     every = servers.get_connection("redis", 3).call(b"COMMAND", b"DOCS")
-    names = [name.value.decode() for name, facts in every.value if _get_group_name(facts) == group]
+    names = [name.value.decode() for name, metadata in every.value if _get_group_name(metadata) == group]
     assert names
     assert [name for name in names if name not in COMMANDS] == []
 
 
-def _get_group_name(facts: ReplyTree) -> str:
-    group: bytes = next(value.value for name, value in facts.value if name.value == b"group")
+def _get_group_name(metadata: ReplyTree) -> str:
+    group: bytes = next(value.value for name, value in metadata.value if name.value == b"group")
     return group.decode()

@@ -1,4 +1,4 @@
-"""docs/compatibility.md says what real servers and our node answer today."""
+"""Check that docs/compatibility.md reflects the current replies of the real servers and of our node."""
 
 from __future__ import annotations
 
@@ -6,5 +6,5 @@ from tests.oracle import compatibility_page
 
 
 def test_the_page_is_up_to_date() -> None:
-    _, made, _ = compatibility_page.split_page()
-    assert made == compatibility_page.build_section(), f"run `{compatibility_page.COMMAND}`"
+    _, generated, _ = compatibility_page.split_page()
+    assert generated == compatibility_page.build_section(), f"run `{compatibility_page.COMMAND}`"

@@ -1,4 +1,4 @@
-"""Connection and CLIENT commands against the real servers: replies, errors and the order of checks."""
+"""Compare the connection and CLIENT commands with the real servers: replies, errors and the order of validation."""
 
 from __future__ import annotations
 
@@ -103,17 +103,17 @@ TABLES = {
 
 @pytest.mark.real
 @pytest.mark.parametrize("name", TABLES)
-def test_table(judge: Oracle, name: str) -> None:
+def test_replies_match(oracle: Oracle, name: str) -> None:
     several = KnownDifference("valkey", "Valkey takes several ids, and says less about a wrong one")
-    unlike = {"CLIENT KILL ID x": several, "CLIENT LIST ID x": several}
-    judge.check_table(TABLES[name], unlike)
+    known_differences = {"CLIENT KILL ID x": several, "CLIENT LIST ID x": several}
+    oracle.check_table(TABLES[name], known_differences)
 
 
 @pytest.mark.real
-def test_new_in_redis_72(judge: Oracle) -> None:
-    if judge.kind == "redis":
+def test_client_subcommands_of_redis_7_2_match_valkey(oracle: Oracle) -> None:
+    if oracle.kind == "redis":
         pytest.skip("redis-server 7.0 has none of these")
-    judge.check_table("""
+    oracle.check_table("""
         CLIENT SETINFO LIB-NAME lib
         CLIENT SETINFO lib-ver 1.2
         CLIENT SETINFO LIB-NAME "a b"
@@ -130,12 +130,11 @@ def test_new_in_redis_72(judge: Oracle) -> None:
 
 
 @pytest.mark.real
-def test_hello_map(judge: Oracle) -> None:
-    """The same fields in the same order, and in the protocol that is spoken from now on."""
-    for version in (3, 2, judge.protocol):
-        theirs = judge._call_real(b"HELLO", b"%d" % version)
-        judge.ours.wire("HELLO", version)
-        ours = parse_single_reply(judge.ours.client.encode(judge.ours.run("HELLO", version)))
+def test_hello_reply_has_the_same_fields_in_the_new_protocol(oracle: Oracle) -> None:
+    for version in (3, 2, oracle.protocol):
+        theirs = oracle._call_real(b"HELLO", b"%d" % version)
+        oracle.ours.wire("HELLO", version)
+        ours = parse_single_reply(oracle.ours.client.encode(oracle.ours.run("HELLO", version)))
         assert theirs.kind == ours.kind
         assert (
             _get_field_names(theirs)
@@ -151,13 +150,13 @@ def _get_field_names(tree: object) -> list[bytes]:
 
 
 @pytest.mark.real
-def test_client_list_fields(judge: Oracle) -> None:
-    """As Valkey has them: Redis 7.2 has two more than 7.0 at the end, 7.4 one in between, 8.0 those of the traffic."""
-    theirs, ours = judge.send_to_both("CLIENT", "LIST")
+def test_client_list_fields_match(oracle: Oracle) -> None:
+    """We have Valkey's fields. Compared with 7.0, Redis 7.2 appends two, 7.4 inserts one, and 8.0 adds traffic counters."""
+    theirs, ours = oracle.send_to_both("CLIENT", "LIST")
     assert theirs.kind == ours.kind
     expected = re.findall(rb"(\S+?)=", theirs.value.split(b"\n")[0])
     found = re.findall(rb"(\S+?)=", ours.value.split(b"\n")[0])
-    if judge.kind == "redis":
+    if oracle.kind == "redis":
         expected += [b"lib-name", b"lib-ver", b"tot-net-in", b"tot-net-out", b"tot-cmds"]
         expected.insert(expected.index(b"multi") + 1, b"watch")
         expected.insert(expected.index(b"flags") + 1, b"capa")
@@ -166,8 +165,7 @@ def test_client_list_fields(judge: Oracle) -> None:
 
 @pytest.mark.real
 @pytest.mark.parametrize("kind", ["redis", "valkey"])
-def test_passwords(kind: str) -> None:
-    """What a client may do before and after it has given the password."""
+def test_replies_match_before_and_after_authentication(kind: str) -> None:
     requests = [
         ("PING",),
         ("GET", "k"),
@@ -201,12 +199,12 @@ def test_passwords(kind: str) -> None:
         theirs = RawConnection(server.port)
         for request in requests:
             if kind == "valkey" and request in (("SET", "k"), ("nosuch",)):
-                continue  # Valkey asks for the password before it looks at the request.
+                continue  # Valkey requires authentication before it validates the request.
             real = theirs.call(*(word.encode() for word in request))
             reply = _execute(ours, request)
             mine = parse_single_reply(ours.client.encode(reply))
             if kind == "redis" and request[0] == "HELLO" and b"must be called" in real.value:
-                real = real._replace(value=real.value.replace(b"HELLO AUTH", b"HELLO <proto> AUTH"))  # as of 7.2
+                real = real._replace(value=real.value.replace(b"HELLO AUTH", b"HELLO <proto> AUTH"))  # the wording of 7.2
             assert mine == real, request
         theirs.close()
         first.close()
@@ -218,8 +216,7 @@ def _execute(ours: Harness, request: tuple[str, ...]) -> resp.Reply:
 
 @pytest.mark.real
 @pytest.mark.parametrize("kind", ["redis", "valkey"])
-def test_reply_off_and_skip(kind: str) -> None:
-    """Which of these requests are answered."""
+def test_client_reply_off_and_skip_suppress_the_same_replies(kind: str) -> None:
     requests = [
         "ECHO 1",
         "CLIENT REPLY SKIP",
@@ -249,25 +246,25 @@ def test_reply_off_and_skip(kind: str) -> None:
         if not (isinstance(reply, CommandError) and ours.client.slow_path_flags & SlowPathFlags.REPLY_OFF):
             mine += ours.client.encode(reply)
     with start_reference_server(kind) as server:
-        wire = RawConnection(server.port)
-        wire.socket.sendall("".join(line + "\r\n" for line in requests).encode())
+        connection = RawConnection(server.port)
+        connection.socket.sendall("".join(line + "\r\n" for line in requests).encode())
         theirs = b""
         while not theirs.endswith(b"$1\r\n9\r\n"):
-            theirs += wire.socket.recv(4096)
-        wire.close()
+            theirs += connection.socket.recv(4096)
+        connection.close()
     assert mine == theirs
 
 
 @pytest.mark.real
 @pytest.mark.parametrize("kind", ["hashslot", "redis", "valkey"])
-def test_who_wants_no_replies_waits_all_the_same(kind: str, tmp_path: Path) -> None:
+def test_blocking_commands_still_block_with_client_reply_off(kind: str, tmp_path: Path) -> None:
     with start(kind, tmp_path) as server:
-        wire = RawConnection(server.port)
+        connection = RawConnection(server.port)
         requests = "CLIENT REPLY OFF", "BLPOP list 0", "INCR n", "BLPOP list 0.01", "CLIENT REPLY ON", "ECHO end"
-        wire.socket.sendall("\r\n".join([*requests, ""]).encode())
+        connection.socket.sendall("\r\n".join([*requests, ""]).encode())
         server.until(lambda: server.info("clients")["blocked_clients"], "a client that waits")
         assert server.client.get("n") is None
         server.client.rpush("list", "a")
-        assert [wire.read(), wire.read()] == [("+", b"OK"), ("$", b"end")]
+        assert [connection.read(), connection.read()] == [("+", b"OK"), ("$", b"end")]
         assert server.client.get("n") == b"1"
-        wire.close()
+        connection.close()

@@ -1,4 +1,4 @@
-"""The debugger of scripts beside that of redis-server: everything it says, from the first line to the script's reply."""
+"""Compare the Lua debugger's whole output with redis-server's, from the first line to the script's reply."""
 
 from __future__ import annotations
 
@@ -142,48 +142,48 @@ SESSIONS = {
     "other ends of lines": ("local a = 1\r\n\r\nreturn a\r\n\r\n", "w | s"),
     "no such word": (LOOP, "quit | x y z"),
 }
-"""A script, and what its client says. Once it has no more to say, it lets the script go on to its end."""
+"""A script and the debugger commands to send. After the last command, the script is run to its end."""
 
 _ADDRESS = re.compile(rb"0x[0-9a-f]+")
 _END = ReplyTree("+", b"<endsession>")
 
 
-def run_real_session(port: int, request: list[bytes], said: list[list[bytes]]) -> list[ReplyTree]:
-    """What redis-server says."""
-    with closing(RawConnection(port)) as wire:
-        assert wire.call(b"SCRIPT", b"DEBUG", b"YES").value == b"OK"
-        heard = [wire.call(*request)]
-        while heard[-1].value[-1:] != [_END]:
-            heard.append(wire.call(*said.pop(0)))
-        return [*heard, wire.read()]
+def run_real_session(port: int, request: list[bytes], commands: list[list[bytes]]) -> list[ReplyTree]:
+    """Debug the script in `request` on redis-server, sending `commands`, and return all replies."""
+    with closing(RawConnection(port)) as connection:
+        assert connection.call(b"SCRIPT", b"DEBUG", b"YES").value == b"OK"
+        replies = [connection.call(*request)]
+        while replies[-1].value[-1:] != [_END]:
+            replies.append(connection.call(*commands.pop(0)))
+        return [*replies, connection.read()]
 
 
 def parse_replies(data: bytes) -> list[ReplyTree]:
-    """The replies in these bytes."""
-    replies, at = [], 0
-    while at < len(data):
-        found = parse_reply(data, at)
-        assert found is not None
-        replies.append(found[0])
-        at = found[1]
+    """Parse `data` into the replies it contains."""
+    replies, offset = [], 0
+    while offset < len(data):
+        parsed = parse_reply(data, offset)
+        assert parsed is not None
+        replies.append(parsed[0])
+        offset = parsed[1]
     return replies
 
 
 def mask_addresses(replies: list[ReplyTree]) -> list[object]:
-    """Without the addresses of functions, which no two processes have in common."""
+    """Remove function addresses from the replies, since they differ between processes."""
     return [
-        mask_addresses(one.value) if one.kind == "*" else (one.kind, one.value and _ADDRESS.sub(b"", one.value))
-        for one in replies
+        mask_addresses(reply.value) if reply.kind == "*" else (reply.kind, reply.value and _ADDRESS.sub(b"", reply.value))
+        for reply in replies
     ]
 
 
 @pytest.mark.parametrize("name", SESSIONS)
 @pytest.mark.parametrize("kind", ["redis", "redis8"])
-def test_sessions(servers: ReferenceServers, kind: str, name: str) -> None:
-    script, talk = SESSIONS[name]
+def test_debugger_output_matches(servers: ReferenceServers, kind: str, name: str) -> None:
+    script, dialogue = SESSIONS[name]
     request = [b"EVAL", dedent(script).removeprefix("\n").encode(), b"2", b"k1", b"k2", b"v"]
-    said = [*map(split_arguments, talk.split(" | ") if talk else ()), *[[b"c"]] * 20]
-    ours = DebugClient(Harness()).run_session(said, *request)
+    commands = [*map(split_arguments, dialogue.split(" | ") if dialogue else ()), *[[b"c"]] * 20]
+    ours = DebugClient(Harness()).run_session(commands, *request)
     assert mask_addresses(parse_replies(ours)) == mask_addresses(
-        run_real_session(servers.get_server(kind).port, request, said)
+        run_real_session(servers.get_server(kind).port, request, commands)
     )

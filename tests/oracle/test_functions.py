@@ -1,4 +1,4 @@
-"""Libraries of functions against the real servers: what is loaded, refused, called and told of."""
+"""Compare function libraries with the real servers: loading, rejecting, calling and listing them."""
 
 from __future__ import annotations
 
@@ -81,56 +81,55 @@ REFUSED = [
 
 
 @pytest.fixture(autouse=True)
-def no_functions(judge: Oracle) -> None:
-    check_script_reply(judge, "FUNCTION", "FLUSH")
+def no_functions(oracle: Oracle) -> None:
+    check_script_reply(oracle, "FUNCTION", "FLUSH")
 
 
-def test_libraries_that_are_refused(judge: Oracle) -> None:
+def test_invalid_libraries_are_rejected_with_the_same_errors(oracle: Oracle) -> None:
     for body in REFUSED:
-        check_script_reply(judge, "FUNCTION", "LOAD", make_library("b", body))
+        check_script_reply(oracle, "FUNCTION", "LOAD", make_library("b", body))
     for name in ("b-c", "", "a b"):
-        check_script_reply(judge, "FUNCTION", "LOAD", make_library(name, ONE))
+        check_script_reply(oracle, "FUNCTION", "LOAD", make_library(name, ONE))
     for code in ("#!lua\nreturn 1", "#!lua foo=1\n", "#!lua name=a name=b\n", "#!lua name=a", "#!js name=a\nx", "x", ""):
-        check_script_reply(judge, "FUNCTION", "LOAD", code)
-    for words in ([], ["x", "y"], ["REPLACE", "x", "y"], ["REPLACE"]):
-        check_script_reply(judge, "FUNCTION", "LOAD", *words)
-    check_script_reply(judge, "FUNCTION", "LIST")
+        check_script_reply(oracle, "FUNCTION", "LOAD", code)
+    for args in ([], ["x", "y"], ["REPLACE", "x", "y"], ["REPLACE"]):
+        check_script_reply(oracle, "FUNCTION", "LOAD", *args)
+    check_script_reply(oracle, "FUNCTION", "LIST")
 
 
-def test_names(judge: Oracle) -> None:
-    """A function's name is taken whatever its case, a library's is not."""
-    check_script_reply(judge, "FUNCTION", "LOAD", make_library("a", ONE))
-    check_script_reply(judge, "FUNCTION", "LOAD", make_library("a", ONE))
-    check_script_reply(judge, "FUNCTION", "LOAD", "REPLACE", make_library("a", ONE))
-    check_script_reply(judge, "FUNCTION", "LOAD", make_library("b", ONE))
-    check_script_reply(judge, "FUNCTION", "LOAD", make_library("A", f"{REGISTER}('F', function() end)"))
-    check_script_reply(judge, "FUNCTION", "LOAD", make_library("A", f"{REGISTER}('h', function() end)"))
-    check_script_reply(judge, "FUNCTION", "LOAD", "REPLACE", make_library("A", ONE))
-    check_script_reply(judge, "FUNCTION", "LOAD", "REPLACE", make_library("A", "x x"))
-    check_script_reply(judge, "FCALL", "h", 0)
-    check_script_reply(judge, "FCALL", "F", 1, "k", "a", "b")
-    check_script_reply(judge, "FUNCTION", "DELETE", "nope")
-    check_script_reply(judge, "FUNCTION", "DELETE", "A")
-    check_script_reply(judge, "FCALL", "h", 0)
-    check_script_reply(judge, "FUNCTION", "LIST", "LIBRARYNAME", "A*", "WITHCODE")
+def test_function_names_ignore_case_but_library_names_do_not(oracle: Oracle) -> None:
+    check_script_reply(oracle, "FUNCTION", "LOAD", make_library("a", ONE))
+    check_script_reply(oracle, "FUNCTION", "LOAD", make_library("a", ONE))
+    check_script_reply(oracle, "FUNCTION", "LOAD", "REPLACE", make_library("a", ONE))
+    check_script_reply(oracle, "FUNCTION", "LOAD", make_library("b", ONE))
+    check_script_reply(oracle, "FUNCTION", "LOAD", make_library("A", f"{REGISTER}('F', function() end)"))
+    check_script_reply(oracle, "FUNCTION", "LOAD", make_library("A", f"{REGISTER}('h', function() end)"))
+    check_script_reply(oracle, "FUNCTION", "LOAD", "REPLACE", make_library("A", ONE))
+    check_script_reply(oracle, "FUNCTION", "LOAD", "REPLACE", make_library("A", "x x"))
+    check_script_reply(oracle, "FCALL", "h", 0)
+    check_script_reply(oracle, "FCALL", "F", 1, "k", "a", "b")
+    check_script_reply(oracle, "FUNCTION", "DELETE", "nope")
+    check_script_reply(oracle, "FUNCTION", "DELETE", "A")
+    check_script_reply(oracle, "FCALL", "h", 0)
+    check_script_reply(oracle, "FUNCTION", "LIST", "LIBRARYNAME", "A*", "WITHCODE")
 
 
-def test_calls(judge: Oracle) -> None:
-    check_script_reply(judge, "FUNCTION", "LOAD", make_library("a", ONE))
-    check_script_reply(judge, "FUNCTION", "LOAD", make_library("many", MANY))
+def test_fcall_replies_match(oracle: Oracle) -> None:
+    check_script_reply(oracle, "FUNCTION", "LOAD", make_library("a", ONE))
+    check_script_reply(oracle, "FUNCTION", "LOAD", make_library("many", MANY))
     for keys in ([0], [1, "k", "a", "b"], ["x"], [-1], [3, "a"], [2, "a", "b"]):
-        check_script_reply(judge, "FCALL", "f", *keys)
+        check_script_reply(oracle, "FCALL", "f", *keys)
     for name in CALLS:
-        check_script_reply(judge, "FCALL", name, 0)
+        check_script_reply(oracle, "FCALL", name, 0)
     for name in ("reads", "fails", "lies", "nope"):
-        check_script_reply(judge, "FCALL_RO", name, 0)
-    check_script_reply(judge, "FUNCTION", "STATS")
-    judge.check_same_state()
+        check_script_reply(oracle, "FCALL_RO", name, 0)
+    check_script_reply(oracle, "FUNCTION", "STATS")
+    oracle.check_same_state()
 
 
-def test_what_is_told(judge: Oracle) -> None:
-    check_script_reply(judge, "FUNCTION", "LOAD", make_library("a", ONE))
-    for words in (
+def test_function_list_and_other_subcommands_match(oracle: Oracle) -> None:
+    check_script_reply(oracle, "FUNCTION", "LOAD", make_library("a", ONE))
+    for args in (
         ["WITHCODE"],
         ["LIBRARYNAME", "a", "WITHCODE"],
         ["LIBRARYNAME", "b"],
@@ -140,23 +139,22 @@ def test_what_is_told(judge: Oracle) -> None:
         ["LIBRARYNAME", "a", "LIBRARYNAME", "a"],
         ["x"],
     ):
-        check_script_reply(judge, "FUNCTION", "LIST", *words)
+        check_script_reply(oracle, "FUNCTION", "LIST", *args)
     for line in ("KILL", "FLUSH x", "FLUSH ASYNC x", "nope", "RESTORE x", "FLUSH SYNC", "LIST"):
-        check_script_reply(judge, "FUNCTION", *line.split())
+        check_script_reply(oracle, "FUNCTION", *line.split())
 
 
-def test_dumped_and_restored(judge: Oracle) -> None:
-    """The payload of each is taken by the other, and by itself."""
-    check_script_reply(judge, "FUNCTION", "LOAD", make_library("many", MANY))
-    theirs, ours = judge.send_to_both("FUNCTION", "DUMP")
-    for payload in (theirs.value, ours.value) if judge.kind == "redis" else (ours.value,):
-        check_script_reply(judge, "FUNCTION", "RESTORE", payload)
-        check_script_reply(judge, "FUNCTION", "RESTORE", payload, "REPLACE")
-        check_script_reply(judge, "FUNCTION", "FLUSH")
-        check_script_reply(judge, "FUNCTION", "RESTORE", payload, "append")
-        check_script_reply(judge, "FUNCTION", "RESTORE", payload, "FLUSH")
-        check_script_reply(judge, "FCALL", "counts", 0)
-        check_script_reply(judge, "FUNCTION", "RESTORE", payload, "x")
-        check_script_reply(judge, "FUNCTION", "RESTORE", payload[:-1] + b"\0")
-    judge.ours.run("FUNCTION", "RESTORE", theirs.value, "FLUSH")
-    assert judge.ours.run("FCALL", "counts", 0) == 1
+def test_function_dump_payloads_restore_on_both_servers(oracle: Oracle) -> None:
+    check_script_reply(oracle, "FUNCTION", "LOAD", make_library("many", MANY))
+    theirs, ours = oracle.send_to_both("FUNCTION", "DUMP")
+    for payload in (theirs.value, ours.value) if oracle.kind == "redis" else (ours.value,):
+        check_script_reply(oracle, "FUNCTION", "RESTORE", payload)
+        check_script_reply(oracle, "FUNCTION", "RESTORE", payload, "REPLACE")
+        check_script_reply(oracle, "FUNCTION", "FLUSH")
+        check_script_reply(oracle, "FUNCTION", "RESTORE", payload, "append")
+        check_script_reply(oracle, "FUNCTION", "RESTORE", payload, "FLUSH")
+        check_script_reply(oracle, "FCALL", "counts", 0)
+        check_script_reply(oracle, "FUNCTION", "RESTORE", payload, "x")
+        check_script_reply(oracle, "FUNCTION", "RESTORE", payload[:-1] + b"\0")
+    oracle.ours.run("FUNCTION", "RESTORE", theirs.value, "FLUSH")
+    assert oracle.ours.run("FCALL", "counts", 0) == 1

@@ -1,4 +1,4 @@
-"""Key commands against the real servers: replies, errors, the order of checks, state, and what replicas are told."""
+"""Compare the generic key commands with the real servers: replies, errors, order of validation, state and propagation."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from tests.oracle.oracle import (
 from tests.servers import ServerProcess
 
 FAR_S = int(time.time()) + 1000
-"""A deadline that no test reaches, unix seconds."""
+"""An expiry time that no test reaches, in Unix seconds."""
 
 TABLES = {
     "delete and look": """
@@ -277,59 +277,59 @@ VALKEY_DIFFERENCES = {
 
 @pytest.mark.real
 @pytest.mark.parametrize("name", TABLES)
-def test_table(judge: Oracle, name: str) -> None:
-    judge.check_table(TABLES[name], VALKEY_DIFFERENCES if name == "object" else None)
+def test_replies_match(oracle: Oracle, name: str) -> None:
+    oracle.check_table(TABLES[name], VALKEY_DIFFERENCES if name == "object" else None)
 
 
 @pytest.mark.real
-def test_keys_patterns(judge: Oracle) -> None:
+def test_keys_patterns_match_the_same_keys(oracle: Oracle) -> None:
     for key in ("a", "ab", "abc", "b", "[x]", "a*", "é", "a\nb"):
-        judge.check("SET", key, 1)
+        oracle.check("SET", key, 1)
     for pattern in ("*", "a*", "?", "[ab]", "[^a]", "\\[x\\]", "a\\*", "*b*", "", "[a-b]?", "nothing"):
-        judge.check("KEYS", pattern, order=sort_reply)
+        oracle.check("KEYS", pattern, normalize=sort_reply)
 
 
 @pytest.mark.real
-def test_relative_times(judge: Oracle) -> None:
+def test_relative_expiry_times_match(oracle: Oracle) -> None:
     for command, amount in (("EXPIRE", 100), ("PEXPIRE", 100_000)):
-        judge.check("SET", "k", "v")
-        judge.check(command, "k", amount)
-        judge.check("TTL", "k")
-        judge.check("PTTL", "k", within=1500)
-        judge.check("PEXPIRETIME", "k", within=1500)
+        oracle.check("SET", "k", "v")
+        oracle.check(command, "k", amount)
+        oracle.check("TTL", "k")
+        oracle.check("PTTL", "k", tolerance=1500)
+        oracle.check("PEXPIRETIME", "k", tolerance=1500)
 
 
 @pytest.mark.real
-def test_dump_is_equal(judge: Oracle) -> None:
-    """But for the version in the footer: ours is the lowest that can read it."""
+def test_dump_payloads_match_except_for_the_rdb_version(oracle: Oracle) -> None:
+    """We write the lowest RDB version that can read the payload."""
     for command in ("SET k value", "SET k 12", "SET k -70000", "SET k ''", "HSET h f v g 12"):
         args = split_arguments(command)
-        judge.check(*args)
-        theirs, _ = judge.send_to_both("DUMP", args[1])
-        judge.ours.node.config.set_many({"rdbcompression": "no"})
-        _, ours = judge.send_to_both("DUMP", args[1])
+        oracle.check(*args)
+        theirs, _ = oracle.send_to_both("DUMP", args[1])
+        oracle.ours.node.config.set_many({"rdbcompression": "no"})
+        _, ours = oracle.send_to_both("DUMP", args[1])
         assert theirs.value[:-10] == ours.value[:-10], command
 
 
 @pytest.mark.real
-def test_restore(judge: Oracle) -> None:
+def test_restore_replies_match(oracle: Oracle) -> None:
     for value in (b"text", 12, Hash({b"f": b"v"})):
         data = payload.dump(value)
-        judge.check("DEL", "k")
-        judge.check("RESTORE", "k", 0, data)
-        judge.check("RESTORE", "k", 0, data)
-        judge.check("RESTORE", "k", 1000, data, "REPLACE")
-        judge.check("TTL", "k")
-        judge.check("RESTORE", "k", FAR_S * 1000, data, "REPLACE", "ABSTTL")
-        judge.check("PEXPIRETIME", "k")
-        judge.check("RESTORE", "k", 0, data, "REPLACE", "IDLETIME", 50)
-        judge.check("OBJECT", "IDLETIME", "k", within=1)
-        judge.check("RESTORE", "k", 0, data, "REPLACE", "FREQ", 200)
-        judge.check("RESTORE", "k", 5, data, "REPLACE", "ABSTTL")
-        judge.check("EXISTS", "k")
-        judge.check("RESTORE", "k", 5, data, "ABSTTL")
-        judge.check("EXISTS", "k")
-        judge.check("RESTORE", "k", 0, data[:-1] + bytes([data[-1] ^ 1]))
+        oracle.check("DEL", "k")
+        oracle.check("RESTORE", "k", 0, data)
+        oracle.check("RESTORE", "k", 0, data)
+        oracle.check("RESTORE", "k", 1000, data, "REPLACE")
+        oracle.check("TTL", "k")
+        oracle.check("RESTORE", "k", FAR_S * 1000, data, "REPLACE", "ABSTTL")
+        oracle.check("PEXPIRETIME", "k")
+        oracle.check("RESTORE", "k", 0, data, "REPLACE", "IDLETIME", 50)
+        oracle.check("OBJECT", "IDLETIME", "k", tolerance=1)
+        oracle.check("RESTORE", "k", 0, data, "REPLACE", "FREQ", 200)
+        oracle.check("RESTORE", "k", 5, data, "REPLACE", "ABSTTL")
+        oracle.check("EXISTS", "k")
+        oracle.check("RESTORE", "k", 5, data, "ABSTTL")
+        oracle.check("EXISTS", "k")
+        oracle.check("RESTORE", "k", 0, data[:-1] + bytes([data[-1] ^ 1]))
 
 
 PROPAGATED = f"""
@@ -370,16 +370,16 @@ PROPAGATED = f"""
 
 
 @pytest.mark.real
-def test_what_replicas_are_told(redis70: ServerProcess) -> None:
+def test_propagation_matches(redis70: ServerProcess) -> None:
     stream = ReplicationStreamReader(redis70)
-    told = PropagationRecorder(Harness())
+    recorder = PropagationRecorder(Harness())
     try:
         stream.capture(b"FLUSHALL")
         for line in PROPAGATED.splitlines():
             request = split_arguments(line)
             if request:
-                told.redis.node.set_time(time.time_ns() // 1_000_000)
-                assert told.capture(*request) == stream.capture(*request), line
+                recorder.redis.node.set_time(time.time_ns() // 1_000_000)
+                assert recorder.capture(*request) == stream.capture(*request), line
         for value in (b"text", Hash({b"f": b"v"})):
             data = payload.dump(value)
             for tail in (
@@ -390,15 +390,15 @@ def test_what_replicas_are_told(redis70: ServerProcess) -> None:
                 [b"5", data, b"REPLACE", b"ABSTTL"],
             ):
                 request = [b"RESTORE", b"r", *tail]
-                assert told.capture(*request) == stream.capture(*request), request
+                assert recorder.capture(*request) == stream.capture(*request), request
     finally:
         stream.close()
 
 
 @pytest.mark.real
-def test_relative_deadlines_are_told_as_absolute_ones(redis70: ServerProcess) -> None:
+def test_ttls_are_propagated_as_absolute_expiry_times(redis70: ServerProcess) -> None:
     stream = ReplicationStreamReader(redis70)
-    told = PropagationRecorder(Harness())
+    recorder = PropagationRecorder(Harness())
     data = payload.dump(b"v")
     try:
         stream.capture(b"FLUSHALL")
@@ -408,8 +408,8 @@ def test_relative_deadlines_are_told_as_absolute_ones(redis70: ServerProcess) ->
             [b"PEXPIRE", b"k", b"200000", b"GT"],
             [b"RESTORE", b"r", b"5000", data, b"FREQ", b"3"],
         ):
-            told.redis.node.set_time(time.time_ns() // 1_000_000)
-            ours, theirs = told.capture(*request), stream.capture(*request)
+            recorder.redis.node.set_time(time.time_ns() // 1_000_000)
+            ours, theirs = recorder.capture(*request), stream.capture(*request)
             assert len(ours) == len(theirs) == 1
             assert [_mask_unix_time(arg) for arg in ours[0]] == [_mask_unix_time(arg) for arg in theirs[0]]
     finally:
@@ -420,13 +420,13 @@ def _mask_unix_time(arg: bytes) -> bytes:
     return b"<unix time>" if arg.isdigit() and len(arg) == 13 else arg
 
 
-# Generated ------------------------------------------------------------------------------------------------------------
+# Generated sequences --------------------------------------------------------------------------------------------------
 
 _STEPS = 200
 
 
 def _generate_request(rng: random.Random) -> list[object]:
-    """A key command with arguments that mostly fit, on few keys, so that they meet."""
+    """Return a random key command with mostly valid arguments, on few keys so that requests interact."""
     keys = [rng.choice("abcd") for _ in range(3)]
     deadline = rng.choice((FAR_S - 3, FAR_S, FAR_S + 3, FAR_S, 1, -7, 2**63 - 1, "x"))
     options = rng.sample(["NX", "XX", "GT", "LT", "nx", "WHAT"], rng.choice((0, 0, 0, 1, 1, 2)))
@@ -461,16 +461,16 @@ def _generate_request(rng: random.Random) -> list[object]:
 
 
 @pytest.mark.real
-def test_generated(judge: Oracle) -> None:
+def test_generated_sequences_match(oracle: Oracle) -> None:
     print(f"HASHSLOT_ORACLE_SEED={SEED}")
     rng = random.Random(SEED)
-    judge.check("SELECT", 0)
+    oracle.check("SELECT", 0)
     for _ in range(_STEPS):
         request = _generate_request(rng)
-        if request[:2] == ["OBJECT", "ENCODING"] and judge.kind == "valkey":
-            continue  # Valkey embeds strings by the size of key and value together.
-        judge.check(*request)
+        if request[:2] == ["OBJECT", "ENCODING"] and oracle.kind == "valkey":
+            continue  # Valkey chooses embstr by the combined size of key and value.
+        oracle.check(*request)
     for number in range(3):
-        judge.check("SELECT", number)
-        judge.check_same_state()
-    judge.check("SELECT", 0)
+        oracle.check("SELECT", number)
+        oracle.check_same_state()
+    oracle.check("SELECT", 0)

@@ -1,4 +1,4 @@
-"""Geo commands against the real servers, case by case, then over random maps: results and their order."""
+"""Compare the geo commands with the real servers, using request tables and random maps. The result order is compared too."""
 
 from __future__ import annotations
 
@@ -245,60 +245,61 @@ KNOWN_DIFFERENCES = {
 
 
 @pytest.mark.parametrize("name", TABLES)
-def test_geo(judge: Oracle, name: str) -> None:
-    check_table_with_doubles(judge, TABLES[name], KNOWN_DIFFERENCES)
+def test_replies_match(oracle: Oracle, name: str) -> None:
+    check_table_with_doubles(oracle, TABLES[name], KNOWN_DIFFERENCES)
 
 
-def _generate_coordinate(source: random.Random, limit: float, around: float | None) -> float:
-    value = source.uniform(-limit, limit) if around is None else source.gauss(around, limit / 60)
+def _generate_coordinate(rng: random.Random, limit: float, around: float | None) -> float:
+    """Return a random coordinate within ±`limit`: near `around`, or anywhere if that is None."""
+    value = rng.uniform(-limit, limit) if around is None else rng.gauss(around, limit / 60)
     return max(-limit, min(value, limit))
 
 
 @pytest.mark.parametrize("spread", ["everywhere", "town"])
-def test_searches_over_random_maps(judge: Oracle, spread: str) -> None:
-    """Which places are found and in which order, for shapes of all sizes, near the poles and the date line too."""
-    source = random.Random(SEED)
-    middle = (None, None) if spread == "everywhere" else (source.uniform(-180, 180), source.uniform(-80, 80))
-    places = [
-        (_generate_coordinate(source, 180, middle[0]), _generate_coordinate(source, 85, middle[1]), f"m{number}")
+def test_searches_of_random_maps_match(oracle: Oracle, spread: str) -> None:
+    """The same members are found in the same order, for shapes of all sizes, including near the poles and the date line."""
+    rng = random.Random(SEED)
+    center = (None, None) if spread == "everywhere" else (rng.uniform(-180, 180), rng.uniform(-80, 80))
+    members = [
+        (_generate_coordinate(rng, 180, center[0]), _generate_coordinate(rng, 85, center[1]), f"m{number}")
         for number in range(400)
     ]
-    judge.check("GEOADD", "g", *[text for place in places for text in place])
-    judge.check("ZRANGE", "g", 0, -1, "WITHSCORES")
-    judge.check("GEOHASH", "g", *[name for _, _, name in places])
-    judge.check("GEOPOS", "g", *[name for _, _, name in places])
+    oracle.check("GEOADD", "g", *[text for place in members for text in place])
+    oracle.check("ZRANGE", "g", 0, -1, "WITHSCORES")
+    oracle.check("GEOHASH", "g", *[name for _, _, name in members])
+    oracle.check("GEOPOS", "g", *[name for _, _, name in members])
     for _ in range(150):
-        start: tuple[object, ...] = ("FROMMEMBER", f"m{source.randrange(400)}")
-        if source.random() < 0.5:
-            longitude, latitude = source.uniform(-180, 180), source.uniform(-85, 85)
-            if source.random() < 0.2:
-                longitude = source.choice([-180.0, 180.0, 0.0])
-                latitude = source.choice([-85.0, 85.0, 0.0, 66.5, -80.5])
+        start: tuple[object, ...] = ("FROMMEMBER", f"m{rng.randrange(400)}")
+        if rng.random() < 0.5:
+            longitude, latitude = rng.uniform(-180, 180), rng.uniform(-85, 85)
+            if rng.random() < 0.2:
+                longitude = rng.choice([-180.0, 180.0, 0.0])
+                latitude = rng.choice([-85.0, 85.0, 0.0, 66.5, -80.5])
             start = ("FROMLONLAT", longitude, latitude)
-        reach = 10 ** source.uniform(0, 4.5)
+        reach = 10 ** rng.uniform(0, 4.5)
         shape: tuple[object, ...] = ("BYRADIUS", reach, "km")
-        if source.random() < 0.5:
-            shape = ("BYBOX", reach, 10 ** source.uniform(0, 4.5), source.choice(["km", "mi"]))
-        extra = source.choice([(), (), ("ASC",), ("DESC", "WITHDIST"), ("COUNT", 5), ("COUNT", 7, "ANY")])
-        judge.check("GEOSEARCH", "g", *start, *shape, *extra)
-    for one, other in zip(places[::2], places[1::2], strict=True):
-        judge.check("GEODIST", "g", one[2], other[2])
+        if rng.random() < 0.5:
+            shape = ("BYBOX", reach, 10 ** rng.uniform(0, 4.5), rng.choice(["km", "mi"]))
+        extra = rng.choice([(), (), ("ASC",), ("DESC", "WITHDIST"), ("COUNT", 5), ("COUNT", 7, "ANY")])
+        oracle.check("GEOSEARCH", "g", *start, *shape, *extra)
+    for one, other in zip(members[::2], members[1::2], strict=True):
+        oracle.check("GEODIST", "g", one[2], other[2])
 
 
-def test_any_scores_are_places(judge: Oracle) -> None:
-    """A sorted set that GEOADD did not make."""
-    judge.check("ZADD", "z", 0, "a", 1, "b", 2.75, "c", 2**52 - 1, "d", 123456789012345, "e")
-    check_with_doubles(judge, "GEOPOS", "z", *"abcde")
-    check_with_doubles(judge, "GEOHASH", "z", *"abcde")
-    check_with_doubles(judge, "GEOSEARCH", "z", "FROMMEMBER", "a", "BYRADIUS", 30000, "km", "WITHDIST", "WITHHASH", "ASC")
+def test_arbitrary_scores_decode_to_the_same_positions(oracle: Oracle) -> None:
+    """Uses a sorted set that was not created by GEOADD."""
+    oracle.check("ZADD", "z", 0, "a", 1, "b", 2.75, "c", 2**52 - 1, "d", 123456789012345, "e")
+    check_with_doubles(oracle, "GEOPOS", "z", *"abcde")
+    check_with_doubles(oracle, "GEOHASH", "z", *"abcde")
+    check_with_doubles(oracle, "GEOSEARCH", "z", "FROMMEMBER", "a", "BYRADIUS", 30000, "km", "WITHDIST", "WITHHASH", "ASC")
 
 
-def test_distances_are_texts(judge: Oracle) -> None:
-    judge.check("GEOADD", "g", 13.361389, 38.115556, "Palermo", 15.087269, 37.502669, "Catania")
-    assert judge.check("GEODIST", "g", "Palermo", "Catania", "km") == ReplyTree("$", b"166.2742")
+def test_distances_are_bulk_strings(oracle: Oracle) -> None:
+    oracle.check("GEOADD", "g", 13.361389, 38.115556, "Palermo", 15.087269, 37.502669, "Catania")
+    assert oracle.check("GEODIST", "g", "Palermo", "Catania", "km") == ReplyTree("$", b"166.2742")
 
 
-# Polygons, which Redis 7.0 does not know -------------------------------------------------------------------------------
+# Polygons, which Redis 7.0 does not support ---------------------------------------------------------------------------
 
 POLYGONS = """
     GEOADD g 13.361389 38.115556 Palermo 15.087269 37.502669 Catania 14 37 c 0 0 z
@@ -354,34 +355,38 @@ POLYGONS = """
 
 
 @pytest.fixture
-def valkey(judge: Oracle) -> Oracle:
-    if judge.kind != "valkey":
+def valkey(oracle: Oracle) -> Oracle:
+    if oracle.kind != "valkey":
         pytest.skip("Redis 7.0 has no polygons")
-    return judge
+    return oracle
 
 
-def test_polygons(valkey: Oracle) -> None:
+def test_polygon_replies_match_valkey(valkey: Oracle) -> None:
     check_table_with_doubles(valkey, POLYGONS, {})
 
 
 @pytest.mark.parametrize("reach", [0.5, 20.0, 80.0])
-def test_random_polygons(valkey: Oracle, reach: float) -> None:
-    """Stars and knots of up to nine vertices, over a town, a country and a quarter of the earth. (Of one that goes around
-    a pole Valkey finds nothing: its center lies beyond what Mercator shows.)"""
-    source = random.Random(SEED)
-    longitude, latitude = source.uniform(-180, 180), source.uniform(-30, 30)
+def test_searches_of_random_polygons_match_valkey(valkey: Oracle, reach: float) -> None:
+    """Star-shaped and self-intersecting polygons of up to nine vertices, the size of a town, a country or a continent.
 
-    def place() -> tuple[float, float]:
-        return _generate_nearby_coordinate(source, longitude, 180, reach), _generate_nearby_coordinate(
-            source, latitude, 85, reach / 2
+    Polygons around a pole are avoided: Valkey finds nothing in them, because their center is outside the Mercator
+    range.
+    """
+    rng = random.Random(SEED)
+    longitude, latitude = rng.uniform(-180, 180), rng.uniform(-30, 30)
+
+    def random_position() -> tuple[float, float]:
+        return _generate_nearby_coordinate(rng, longitude, 180, reach), _generate_nearby_coordinate(
+            rng, latitude, 85, reach / 2
         )
 
-    valkey.check("GEOADD", "g", *[text for number in range(400) for text in (*place(), f"m{number}")])
+    valkey.check("GEOADD", "g", *[text for number in range(400) for text in (*random_position(), f"m{number}")])
     for _ in range(60):
-        vertices = [place() for _ in range(source.randrange(3, 10))]
-        extra = source.choice([(), (), ("ASC",), ("DESC", "WITHDIST"), ("COUNT", 5), ("COUNT", 7, "ANY")])
+        vertices = [random_position() for _ in range(rng.randrange(3, 10))]
+        extra = rng.choice([(), (), ("ASC",), ("DESC", "WITHDIST"), ("COUNT", 5), ("COUNT", 7, "ANY")])
         valkey.check("GEOSEARCH", "g", "BYPOLYGON", len(vertices), *[one for two in vertices for one in two], *extra)
 
 
-def _generate_nearby_coordinate(source: random.Random, middle: float, limit: float, reach: float) -> float:
-    return max(-limit, min(source.uniform(middle - reach, middle + reach), limit))
+def _generate_nearby_coordinate(rng: random.Random, center: float, limit: float, reach: float) -> float:
+    """Return a random coordinate within `reach` of `center`, clamped to ±`limit`."""
+    return max(-limit, min(rng.uniform(center - reach, center + reach), limit))

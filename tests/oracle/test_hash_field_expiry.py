@@ -1,4 +1,4 @@
-"""Commands newer than Redis 7.2 beside valkey-server 9.1, which has most of them."""
+"""Compare hash field expiry with valkey-server 9.1 and redis-server 8.8."""
 
 from __future__ import annotations
 
@@ -82,17 +82,17 @@ STRINGS = """
 
 
 @pytest.fixture
-def valkey(judge: Oracle) -> Oracle:
-    if judge.kind != "valkey":
+def valkey(oracle: Oracle) -> Oracle:
+    if oracle.kind != "valkey":
         pytest.skip("Redis 7.0 has none of these")
-    return judge
+    return oracle
 
 
-def test_who_waits_for_a_disk(valkey: Oracle) -> None:
+def test_waitaof_replies_match_valkey(valkey: Oracle) -> None:
     valkey.check_table(WAITAOF)
 
 
-def test_strings(valkey: Oracle) -> None:
+def test_conditional_set_delifeq_and_msetex_match_valkey(valkey: Oracle) -> None:
     valkey.check_table(STRINGS)
 
 
@@ -162,22 +162,22 @@ FIELDS = """
 """
 
 
-def test_fields(valkey: Oracle) -> None:
+def test_replies_match_valkey(valkey: Oracle) -> None:
     for line in FIELDS.splitlines():
         if line.strip():
-            valkey.check(*line.split(), within=2)
+            valkey.check(*line.split(), tolerance=2)
 
 
 @pytest.mark.parametrize("protocol", [2, 3])
-def test_fields_beside_redis_8(servers: ReferenceServers, protocol: int) -> None:
-    judge = Oracle(servers.get_server("redis8"), servers.get_connection("redis8", protocol), protocol)
+def test_replies_match_redis_8(servers: ReferenceServers, protocol: int) -> None:
+    oracle = Oracle(servers.get_server("redis8"), servers.get_connection("redis8", protocol), protocol)
     for line in FIELDS.splitlines():
         if line.strip():
-            judge.check(*line.split(), within=2)
+            oracle.check(*line.split(), tolerance=2)
 
 
-def test_valkeys_payload_is_read(valkey: Oracle) -> None:
-    """Valkey's own encoding of a hash with deadlines, which has a number that Redis once used for something else."""
+def test_valkey_payload_with_field_expiry_is_restored(valkey: Oracle) -> None:
+    """Valkey encodes such hashes in its own way, under an RDB type number that Redis once used for something else."""
     for request in (("HSET", "h", "a", 1, "b", 2), ("HPEXPIREAT", "h", 9999999999999, "FIELDS", 1, "b")):
         valkey.check(*request)
     theirs, _ = valkey.send_to_both("DUMP", "h")
@@ -188,8 +188,8 @@ def test_valkeys_payload_is_read(valkey: Oracle) -> None:
     assert ours.run("HPEXPIRETIME", "copy", "FIELDS", 2, "a", "b") == [-1, 9999999999999]
 
 
-def test_a_digest_knows_nothing_of_deadlines(valkey: Oracle) -> None:
-    """As in Valkey; Redis 7.4 and later mix in that a field has one."""
+def test_debug_digest_ignores_field_expiry_times(valkey: Oracle) -> None:
+    """This follows Valkey. In Redis 7.4 and later, the digest depends on whether a field has an expiry time."""
     valkey.ours.node.config.load("enable-debug-command", ["yes"])
     valkey.check("HSET", "h", "a", 1, "b", 2)
     before = valkey.check("DEBUG", "DIGEST-VALUE", "h")

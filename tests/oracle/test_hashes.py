@@ -1,4 +1,4 @@
-"""Hash commands against the real servers, case by case. Each line of a table is one request."""
+"""Compare the hash commands with the real servers. Each line of a table is one request."""
 
 from __future__ import annotations
 
@@ -267,31 +267,31 @@ KNOWN_DIFFERENCES = {
 
 
 @pytest.mark.parametrize("name", TABLES)
-def test_hashes(judge: Oracle, name: str) -> None:
-    judge.check_table(TABLES[name], KNOWN_DIFFERENCES)
+def test_replies_match(oracle: Oracle, name: str) -> None:
+    oracle.check_table(TABLES[name], KNOWN_DIFFERENCES)
 
 
-def test_listpack_ends_at_the_number_of_entries(judge: Oracle) -> None:
-    judge.reset(hash_max_listpack_entries="4")
-    judge.check_table("HSET h a 1 b 2 c 3\nHSET h d 4\nHSET g a 1 b 2 c 3 d 4\nHSETNX g e 5\nHDEL g a b c")
-    judge.check("HSET", "h", "d", 5)
-    judge.check("HINCRBY", "h", "e", 5)
-    judge.check_same_state()
+def test_listpack_is_converted_when_it_exceeds_the_entry_limit(oracle: Oracle) -> None:
+    oracle.reset(hash_max_listpack_entries="4")
+    oracle.check_table("HSET h a 1 b 2 c 3\nHSET h d 4\nHSET g a 1 b 2 c 3 d 4\nHSETNX g e 5\nHDEL g a b c")
+    oracle.check("HSET", "h", "d", 5)
+    oracle.check("HINCRBY", "h", "e", 5)
+    oracle.check_same_state()
 
 
-def test_more_pairs_than_entries_make_a_table_at_once(judge: Oracle) -> None:
-    judge.reset(hash_max_listpack_entries="4")
-    judge.check("HSET", "h", *"a1a2a3a4")
-    judge.check_same_state()
-    judge.check("HSET", "h", *"a1a2a3a4a5")
-    if judge.kind == "valkey":  # Redis 7.0 counts the fields afterwards, 7.2 and Valkey the pairs before
-        judge.check_same_state()
-    assert get_encoding(judge.ours.client.database.get_mapping(b"h")[b"h"], judge.ours.node.config) == "hashtable"
+def test_hset_with_more_pairs_than_the_entry_limit_converts_immediately(oracle: Oracle) -> None:
+    oracle.reset(hash_max_listpack_entries="4")
+    oracle.check("HSET", "h", *"a1a2a3a4")
+    oracle.check_same_state()
+    oracle.check("HSET", "h", *"a1a2a3a4a5")
+    if oracle.kind == "valkey":  # Redis 7.0 counts the fields afterwards; 7.2 and Valkey count the pairs first
+        oracle.check_same_state()
+    assert get_encoding(oracle.ours.client.database.get_mapping(b"h")[b"h"], oracle.ours.node.config) == "hashtable"
 
 
-def test_listpack_ends_at_the_length_of_a_value(judge: Oracle) -> None:
-    judge.reset(hash_max_listpack_value="10")
-    judge.check_table(
+def test_listpack_is_converted_when_a_value_exceeds_the_length_limit(oracle: Oracle) -> None:
+    oracle.reset(hash_max_listpack_value="10")
+    oracle.check_table(
         """
         HSET h a 0123456789
         HSET g a 0123456789x
@@ -304,29 +304,29 @@ def test_listpack_ends_at_the_length_of_a_value(judge: Oracle) -> None:
     )
 
 
-def test_a_hash_stays_a_table(judge: Oracle) -> None:
-    pairs = [text for at in range(600) for text in (f"f{at}", at)]
-    judge.check("HSET", "h", *pairs)
-    judge.check_same_state()
-    judge.check("HDEL", "h", *pairs[20::2])
-    judge.check("HGETALL", "h", order=sort_reply_pairs)
-    judge.check_same_state()
+def test_hash_stays_a_hashtable_after_shrinking(oracle: Oracle) -> None:
+    pairs = [text for i in range(600) for text in (f"f{i}", i)]
+    oracle.check("HSET", "h", *pairs)
+    oracle.check_same_state()
+    oracle.check("HDEL", "h", *pairs[20::2])
+    oracle.check("HGETALL", "h", normalize=sort_reply_pairs)
+    oracle.check_same_state()
 
 
 def _flatten_strings(tree: ReplyTree) -> list[bytes]:
-    """The texts of a reply, nested pairs flattened."""
+    """Return the strings of a reply as a flat list."""
     return [text for item in tree.value for text in (_flatten_strings(item) if item.kind == "*" else [item.value])]
 
 
 @pytest.mark.parametrize("size", [3, 100, 600, 5000])
-def test_hscan_returns_the_whole_hash(judge: Oracle, size: int) -> None:
-    judge.check("HSET", "h", *[text for at in range(size) for text in (f"field:{at}", at)])
+def test_hscan_returns_the_whole_hash(oracle: Oracle, size: int) -> None:
+    oracle.check("HSET", "h", *[text for i in range(size) for text in (f"field:{i}", i)])
     for options in ((), ("COUNT", 100), ("MATCH", "field:?*")):
         found: list[set[tuple[bytes, bytes]]] = []
         for side in (0, 1):
             cursor, pairs = b"0", set()
             while True:
-                reply = judge.send_to_both("HSCAN", "h", cursor, *options)[side]
+                reply = oracle.send_to_both("HSCAN", "h", cursor, *options)[side]
                 cursor, texts = reply.value[0].value, _flatten_strings(reply.value[1])
                 pairs |= set(zip(texts[::2], texts[1::2], strict=True))
                 if cursor == b"0":
@@ -337,16 +337,16 @@ def test_hscan_returns_the_whole_hash(judge: Oracle, size: int) -> None:
 
 
 @pytest.mark.parametrize("size", [3, 100, 600])
-def test_hrandfield_draws_as_they_do(judge: Oracle, size: int) -> None:
-    judge.check("HSET", "h", *[text for at in range(size) for text in (f"f{at}", at)])
+def test_hrandfield_replies_have_the_same_shape(oracle: Oracle, size: int) -> None:
+    oracle.check("HSET", "h", *[text for i in range(size) for text in (f"f{i}", i)])
     for args in ((size,), (size + 1,), (size, "WITHVALUES"), (size + 1, "WITHVALUES")):
-        order = sort_reply_pairs if args[1:] and judge.protocol == 2 else None
-        theirs, ours = judge.send_to_both("HRANDFIELD", "h", *args)
+        normalize = sort_reply_pairs if args[1:] and oracle.protocol == 2 else None
+        theirs, ours = oracle.send_to_both("HRANDFIELD", "h", *args)
         assert sorted(map(repr, _flatten_strings(theirs))) == sorted(map(repr, _flatten_strings(ours)))
-        assert order is None or order(theirs) == order(ours)
+        assert normalize is None or normalize(theirs) == normalize(ours)
     for count in (1, 2, size // 2, -1, -5, -2 * size):
         for extra in ((), ("WITHVALUES",)):
-            theirs, ours = judge.send_to_both("HRANDFIELD", "h", count, *extra)
+            theirs, ours = oracle.send_to_both("HRANDFIELD", "h", count, *extra)
             assert [item.kind for item in theirs.value] == [item.kind for item in ours.value]
             fields = _flatten_strings(ours)[:: 2 if extra else 1]
             assert len(fields) == len(_flatten_strings(theirs)) // (2 if extra else 1)
@@ -354,5 +354,5 @@ def test_hrandfield_draws_as_they_do(judge: Oracle, size: int) -> None:
             if extra:
                 assert (
                     dict(zip(fields, _flatten_strings(ours)[1::2], strict=True)).items()
-                    <= {b"f%d" % at: b"%d" % at for at in range(size)}.items()
+                    <= {b"f%d" % i: b"%d" % i for i in range(size)}.items()
                 )

@@ -1,4 +1,4 @@
-"""HyperLogLog against the real servers: the bytes in the key, not only the counts, must be theirs."""
+"""Compare HyperLogLog with the real servers. The stored bytes must match, not only the counts."""
 
 from __future__ import annotations
 
@@ -138,42 +138,41 @@ TABLES = {
 
 
 @pytest.mark.parametrize("name", TABLES)
-def test_table(judge: Oracle, name: str) -> None:
-    judge.check_table(TABLES[name])
+def test_replies_match(oracle: Oracle, name: str) -> None:
+    oracle.check_table(TABLES[name])
 
 
 @pytest.mark.parametrize("sparse_max", ["3000", "300", "0", "16000"])
-def test_growing(judge: Oracle, sparse_max: str) -> None:
-    """From nothing to dense, in steps of several sizes, with every setting; the bytes are compared at each step."""
-    judge.reset(hll_sparse_max_bytes=sparse_max)
-    source = random.Random(SEED)
+def test_stored_bytes_match_while_growing_from_empty_to_dense(oracle: Oracle, sparse_max: str) -> None:
+    """Adds elements in batches of several sizes, and compares the bytes after each batch."""
+    oracle.reset(hll_sparse_max_bytes=sparse_max)
+    rng = random.Random(SEED)
     for step in range(60):
-        elements = [source.randbytes(source.randrange(20)) for _ in range(source.choice((1, 3, 50)))]
-        judge.check("PFADD", f"k{step % 3}", *elements)
-        judge.check("GET", f"k{step % 3}")
+        elements = [rng.randbytes(rng.randrange(20)) for _ in range(rng.choice((1, 3, 50)))]
+        oracle.check("PFADD", f"k{step % 3}", *elements)
+        oracle.check("GET", f"k{step % 3}")
         if step % 7 == 0:
-            judge.check("PFCOUNT", f"k{step % 3}")
+            oracle.check("PFCOUNT", f"k{step % 3}")
         if step % 11 == 0:
-            judge.check("PFMERGE", "all", "k0", "k1", "k2")
-            judge.check("GET", "all")
-            judge.check("PFCOUNT", "k0", "k1", "k2")
-            judge.check("PFMERGE", f"{step}", f"k{source.randrange(3)}")
-            judge.check("GET", f"{step}")
-    judge.check_same_state()
+            oracle.check("PFMERGE", "all", "k0", "k1", "k2")
+            oracle.check("GET", "all")
+            oracle.check("PFCOUNT", "k0", "k1", "k2")
+            oracle.check("PFMERGE", f"{step}", f"k{rng.randrange(3)}")
+            oracle.check("GET", f"{step}")
+    oracle.check_same_state()
 
 
-def test_many(judge: Oracle) -> None:
-    """Counts of big ones, dense, where every register counts."""
+def test_counts_of_large_dense_values_match(oracle: Oracle) -> None:
     for step in range(12):
-        judge.check("PFADD", "k", *[f"{step}:{at}" for at in range(2000)])
-        judge.check("PFCOUNT", "k")
-        judge.check("PFCOUNT", "k", "nothing")
-    judge.check("PFDEBUG", "GETREG", "k")
-    judge.check_same_state()
+        oracle.check("PFADD", "k", *[f"{step}:{i}" for i in range(2000)])
+        oracle.check("PFCOUNT", "k")
+        oracle.check("PFCOUNT", "k", "nothing")
+    oracle.check("PFDEBUG", "GETREG", "k")
+    oracle.check_same_state()
 
 
-def test_high_registers(judge: Oracle) -> None:
-    """Registers that no sparse one can hold, and the highest of all, which no hash of ours reaches in time."""
+def test_high_register_values_match(oracle: Oracle) -> None:
+    """Register values too high for the sparse encoding, up to the maximum, which adding elements would not reach."""
     for height in (31, 32, 33, 50, 51, 63):
         numbers = bytearray(16384)
         numbers[7] = height
@@ -181,13 +180,13 @@ def test_high_registers(judge: Oracle) -> None:
         text = hll.create_empty()
         hll.set_dense(text, bytes(numbers))
         hll.invalidate_cached_count(text)
-        judge.check("SET", "high", bytes(text))
-        judge.check("PFCOUNT", "high")
-        judge.check("PFCOUNT", "high", "nothing")
-        judge.check("PFMERGE", "sparse", "nothing")
-        judge.check("PFMERGE", "sparse", "high")
-        judge.check("GET", "sparse")
-        judge.check("DEL", "sparse")
+        oracle.check("SET", "high", bytes(text))
+        oracle.check("PFCOUNT", "high")
+        oracle.check("PFCOUNT", "high", "nothing")
+        oracle.check("PFMERGE", "sparse", "nothing")
+        oracle.check("PFMERGE", "sparse", "high")
+        oracle.check("GET", "sparse")
+        oracle.check("DEL", "sparse")
 
 
 _runs = st.one_of(
@@ -198,7 +197,7 @@ _runs = st.one_of(
 
 
 def _pad_to_all_registers(runs: list[bytes]) -> bytes:
-    """The runs, made to cover all registers with zeros behind, if they do not cover more."""
+    """Return a sparse HyperLogLog made of `runs`, padded with a run of zeros if they do not cover all registers."""
     text = b"HYLL\x01\0\0\0" + bytes(7) + b"\x80" + b"".join(runs)
     missing = hll.REGISTERS - sum(length for _, length, _ in hll.decode_opcodes(text))
     return text + (bytes((0x40 | missing - 1 >> 8, missing - 1 & 255)) if missing > 0 else b"")
@@ -221,22 +220,22 @@ _requests = st.one_of(
 )
 
 
-def test_sequences(judge: Oracle) -> None:
+def test_generated_sequences_match(oracle: Oracle) -> None:
     @seeded_settings()
     @given(st.sampled_from(["3000", "60"]), st.lists(_requests, min_size=15, max_size=30))
     def run(sparse_max: str, sequence: list[tuple[object, ...]]) -> None:
-        judge.reset(hll_sparse_max_bytes=sparse_max)
+        oracle.reset(hll_sparse_max_bytes=sparse_max)
         for request in sequence:
-            judge.check(*request)
-        judge.check_same_state()
+            oracle.check(*request)
+        oracle.check_same_state()
 
     run()
 
 
 @settings(max_examples=200, deadline=None, database=None)
 @given(_damaged, st.lists(st.binary(max_size=8), max_size=20))
-def test_damage_is_an_error_or_an_answer(text: bytes, elements: list[bytes]) -> None:
-    """Without the real servers: older ones are known to read beyond the end of such strings."""
+def test_corrupt_values_give_a_result_or_a_corruption_error(text: bytes, elements: list[bytes]) -> None:
+    """Runs without the real servers, because older ones are known to read past the end of such strings."""
     buffer = bytearray(text)
     for element in elements:
         try:
@@ -256,11 +255,11 @@ COMMANDS = {command.name: command for command in hyperloglog.group.commands}
 
 @pytest.mark.parametrize("kind", ["redis", "valkey"])
 @pytest.mark.parametrize("name", COMMANDS)
-def test_facts(servers: ReferenceServers, kind: str, name: str) -> None:
-    facts = fetch_metadata(servers.get_connection(kind, 3), name)
-    assert facts is not None
+def test_metadata_matches(servers: ReferenceServers, kind: str, name: str) -> None:
+    metadata = fetch_metadata(servers.get_connection(kind, 3), name)
+    assert metadata is not None
     ours = get_declared_metadata(COMMANDS[name])
-    assert facts == {fact: ours[fact] for fact in facts}
+    assert metadata == {field: ours[field] for field in metadata}
 
 
 PROPAGATED = """
@@ -280,5 +279,5 @@ PROPAGATED = """
 """
 
 
-def test_told_as_redis_tells(servers: ReferenceServers) -> None:
+def test_propagation_matches(servers: ReferenceServers) -> None:
     check_propagation(servers, PROPAGATED)

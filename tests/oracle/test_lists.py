@@ -1,4 +1,4 @@
-"""List commands against the real servers: case by case, then generated. Each line of a table is one request."""
+"""Compare the list commands with the real servers, using request tables (one request per line) and generated sequences."""
 
 from __future__ import annotations
 
@@ -347,32 +347,32 @@ SIZES = (1, 62, 63, 64, 65, 125, 126, 127, 1000, 4093, 4094, 4095, 4096, 8100)
 
 
 @pytest.mark.parametrize("name", TABLES)
-def test_lists(judge: Oracle, name: str) -> None:
-    judge.check_table(TABLES[name], KNOWN_DIFFERENCES)
+def test_replies_match(oracle: Oracle, name: str) -> None:
+    oracle.check_table(TABLES[name], KNOWN_DIFFERENCES)
 
 
 @pytest.mark.parametrize("size", SIZES)
-def test_sizes_of_elements(judge: Oracle, size: int) -> None:
-    for at in range(12):
-        judge.check("RPUSH" if at % 2 else "LPUSH", "l", "x" * size)
-        judge.check("RPUSH", "n", "y" * size, at, -at * 1000, at << 20, at << 40)
-        judge.check_same_state()
+def test_state_matches_for_elements_of_boundary_sizes(oracle: Oracle, size: int) -> None:
+    for i in range(12):
+        oracle.check("RPUSH" if i % 2 else "LPUSH", "l", "x" * size)
+        oracle.check("RPUSH", "n", "y" * size, i, -i * 1000, i << 20, i << 40)
+        oracle.check_same_state()
 
 
 @pytest.mark.parametrize("fill", [-5, -1, 0, 1, 4, 128])
-def test_where_listpacks_end_and_come_back(judge: Oracle, fill: int) -> None:
-    judge.reset(list_max_listpack_size=str(fill))
+def test_lists_convert_to_and_from_listpacks_at_the_same_sizes(oracle: Oracle, fill: int) -> None:
+    oracle.reset(list_max_listpack_size=str(fill))
     rng = random.Random(f"{SEED} {fill}")
     for _ in range(60):
-        judge.check("RPUSH", "l", *rng.choices(("a", "b" * 60, "c" * 700, 12, 100000), k=rng.randrange(1, 9)))
-    judge.check_same_state()
-    while judge.check("EXISTS", "l").value == b"1":
-        judge.check(rng.choice(("LPOP", "RPOP")), "l", rng.randrange(1, 30))
-        judge.check_same_state()
+        oracle.check("RPUSH", "l", *rng.choices(("a", "b" * 60, "c" * 700, 12, 100000), k=rng.randrange(1, 9)))
+    oracle.check_same_state()
+    while oracle.check("EXISTS", "l").value == b"1":
+        oracle.check(rng.choice(("LPOP", "RPOP")), "l", rng.randrange(1, 30))
+        oracle.check_same_state()
 
 
 def _generate_request(rng: random.Random) -> list[object]:
-    """A request on a few lists; elements of all sizes, so that nodes fill, split and merge."""
+    """Return a random list request. Elements have many sizes, so that quicklist nodes fill, split and merge."""
 
     def element() -> object:
         numbers = rng.randrange(-5, 300), rng.randrange(1 << 40)
@@ -409,15 +409,15 @@ def _generate_request(rng: random.Random) -> list[object]:
 
 
 @pytest.mark.parametrize("fill", [-2, -1, 16])
-def test_generated(judge: Oracle, fill: int) -> None:
-    """200 steps and more on the same three lists, the state compared again and again."""
+def test_generated_sequences_match(oracle: Oracle, fill: int) -> None:
+    """Runs hundreds of requests on the same three lists, comparing the state repeatedly."""
     for example in range(max(1, EXAMPLES // 20)):
-        judge.reset(list_max_listpack_size=str(fill))
+        oracle.reset(list_max_listpack_size=str(fill))
         rng = random.Random(f"{SEED} {fill} {example}")
         for step in range(300):
-            judge.check(*_generate_request(rng))
+            oracle.check(*_generate_request(rng))
             if step % 10 == 9:
-                judge.check_same_state()
+                oracle.check_same_state()
 
 
 PROPAGATED = """
@@ -448,15 +448,14 @@ PROPAGATED = """
 """
 
 
-def test_what_replicas_are_told(servers: ReferenceServers) -> None:
+def test_propagation_matches(servers: ReferenceServers) -> None:
     check_propagation(servers, PROPAGATED)
 
 
 @pytest.mark.parametrize("size", [100, 400])
-def test_memory_of_a_small_list(judge: Oracle, size: int) -> None:
-    """At most twice what the real server says."""
-    judge.check("RPUSH", "l", *[f"element-{at:08d}" for at in range(size)])
-    theirs, ours = judge.send_to_both("MEMORY", "USAGE", "l", "SAMPLES", 0)
+def test_small_list_uses_less_than_twice_the_memory(oracle: Oracle, size: int) -> None:
+    oracle.check("RPUSH", "l", *[f"element-{i:08d}" for i in range(size)])
+    theirs, ours = oracle.send_to_both("MEMORY", "USAGE", "l", "SAMPLES", 0)
     assert int(ours.value) < 2.0 * int(theirs.value)
 
 
@@ -465,12 +464,12 @@ _GROUPS = (lists.group, reading.group)
 
 @pytest.mark.parametrize("kind", ["redis", "valkey"])
 @pytest.mark.parametrize("command", [one for group in _GROUPS for one in group.commands], ids=lambda command: command.name)
-def test_facts(servers: ReferenceServers, kind: str, command: Command) -> None:
+def test_metadata_matches(servers: ReferenceServers, kind: str, command: Command) -> None:
     theirs = fetch_metadata(servers.get_connection(kind, 3), command.name)
     ours = get_declared_metadata(command)
     assert theirs is not None
-    if kind == "valkey":  # 7.0 has other names for some
+    if kind == "valkey":  # 7.0 names some arguments differently
         assert get_declared_arguments(command.name) == fetch_arguments(servers.get_connection(kind, 3), command.name)
-    for fact in theirs:
-        if (kind, fact) != ("valkey", "deprecated"):  # Valkey deprecates none of these
-            assert ours[fact] == theirs[fact], fact
+    for field in theirs:
+        if (kind, field) != ("valkey", "deprecated"):  # Valkey deprecates none of these
+            assert ours[field] == theirs[field], field

@@ -1,4 +1,6 @@
-"""A server whose memory is full, against the real ones: what it refuses, in which words, and what it still does."""
+"""Compare behaviour at `maxmemory` with the real servers: which commands are rejected, with which errors, and which
+still run.
+"""
 
 from __future__ import annotations
 
@@ -50,48 +52,48 @@ SCRIPTS = r"""
 
 
 @pytest.mark.real
-def test_a_full_server_refuses_what_may_grow(judge: Oracle) -> None:
-    judge.reset(maxmemory="0")
-    judge.check("MSET", "old", "value", "number", 5)
-    judge.check("CONFIG", "SET", "maxmemory", 1)
-    judge.check_table(REFUSED)
+def test_commands_that_may_use_memory_are_rejected_at_maxmemory(oracle: Oracle) -> None:
+    oracle.reset(maxmemory="0")
+    oracle.check("MSET", "old", "value", "number", 5)
+    oracle.check("CONFIG", "SET", "maxmemory", 1)
+    oracle.check_table(REFUSED)
 
 
 @pytest.mark.real
-def test_scripts_on_a_full_server(judge: Oracle) -> None:
-    if judge.kind != "redis":
+def test_script_replies_match_at_maxmemory(oracle: Oracle) -> None:
+    if oracle.kind != "redis":
         pytest.skip("Valkey words the places of errors in another way")
-    judge.reset(maxmemory="0")
-    judge.check("MSET", "old", "value", "number", 5)
-    judge.check("CONFIG", "SET", "maxmemory", 1)
-    judge.check_table(SCRIPTS)
+    oracle.reset(maxmemory="0")
+    oracle.check("MSET", "old", "value", "number", 5)
+    oracle.check("CONFIG", "SET", "maxmemory", 1)
+    oracle.check_table(SCRIPTS)
 
 
 @pytest.mark.real
-def test_a_transaction_that_was_queued_before_memory_was_full(judge: Oracle) -> None:
-    judge.reset(maxmemory="0")
+def test_exec_matches_if_maxmemory_is_reached_after_queueing(oracle: Oracle) -> None:
+    oracle.reset(maxmemory="0")
     for command in (("SET", "k", "v"), ("GET", "k"), ("DEL", "k")):
-        judge.check("CONFIG", "SET", "maxmemory", 0)
-        judge.check("MULTI")
-        judge.check(*command)
-        judge.check("CONFIG", "SET", "maxmemory", 1)
-        judge.check("EXEC")
-    judge.check("CONFIG", "SET", "maxmemory", 0)
-    judge.check_same_state()
+        oracle.check("CONFIG", "SET", "maxmemory", 0)
+        oracle.check("MULTI")
+        oracle.check(*command)
+        oracle.check("CONFIG", "SET", "maxmemory", 1)
+        oracle.check("EXEC")
+    oracle.check("CONFIG", "SET", "maxmemory", 0)
+    oracle.check_same_state()
 
 
 @pytest.mark.real
 @pytest.mark.parametrize("policy", ["volatile-lru", "volatile-lfu", "volatile-ttl", "volatile-random", "allkeys-lfu"])
-def test_what_a_policy_spares(judge: Oracle, policy: str) -> None:
-    """With no room at all everything goes that may."""
-    judge.reset(maxmemory="0", maxmemory_policy=policy, maxmemory_eviction_tenacity="100")
-    judge.check("SET", "stays", 1)
-    judge.check("SET", "goes", 1, "EX", 100)
-    judge.check("SELECT", 3)
-    judge.check("SET", "goes", 1, "EX", 100)
-    judge.check("CONFIG", "SET", "maxmemory", 1)
-    judge.check("SET", "k", "v")
-    judge.check("DBSIZE")
-    judge.check("SELECT", 0)
-    judge.check("DBSIZE")
-    judge.check("EXISTS", "stays", "goes")
+def test_eviction_policies_keep_the_same_keys(oracle: Oracle, policy: str) -> None:
+    """With no memory available, every key that the policy may evict is evicted."""
+    oracle.reset(maxmemory="0", maxmemory_policy=policy, maxmemory_eviction_tenacity="100")
+    oracle.check("SET", "stays", 1)
+    oracle.check("SET", "goes", 1, "EX", 100)
+    oracle.check("SELECT", 3)
+    oracle.check("SET", "goes", 1, "EX", 100)
+    oracle.check("CONFIG", "SET", "maxmemory", 1)
+    oracle.check("SET", "k", "v")
+    oracle.check("DBSIZE")
+    oracle.check("SELECT", 0)
+    oracle.check("DBSIZE")
+    oracle.check("EXISTS", "stays", "goes")

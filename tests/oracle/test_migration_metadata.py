@@ -1,6 +1,6 @@
-"""What moves keys and slots, beside redis-server 7.0 and valkey-server 9.1: facts, arguments and where the keys are.
+"""Compare the metadata, arguments and key positions of the migration commands with redis-server 7.0 and valkey-server 9.1.
 
-What MIGRATE answers is compared in tests/interop/test_resharding.py, what SLOT-STATS tells in tests/commands.
+MIGRATE's replies are compared in tests/interop/test_resharding.py. CLUSTER SLOT-STATS is tested in tests/commands.
 """
 
 from __future__ import annotations
@@ -15,25 +15,25 @@ from tests.oracle.oracle import Oracle
 KNOWN_DIFFERENCES = {
     ("redis", "cluster|setslot", "history"): "TIMEOUT came with Valkey 8",
 }
-"""By server, command and fact: why ours may differ."""
+"""Why our metadata may differ, by server, command and field."""
 
 
 @pytest.mark.parametrize("kind", ["redis", "valkey"])
 @pytest.mark.parametrize("name", ["migrate", "cluster|setslot", "cluster|slot-stats", "restore-asking"])
-def test_facts(servers: ReferenceServers, kind: str, name: str) -> None:
-    facts = fetch_metadata(servers.get_connection(kind, 3), name)
+def test_metadata_matches(servers: ReferenceServers, kind: str, name: str) -> None:
+    metadata = fetch_metadata(servers.get_connection(kind, 3), name)
     if (kind, name) == ("redis", "cluster|slot-stats"):
-        assert facts is None
+        assert metadata is None
         return
-    assert facts is not None
+    assert metadata is not None
     command = COMMANDS.find_by_full_name(name.encode())
     assert command is not None
     ours = get_declared_metadata(command)
-    differences = {fact: (theirs, ours[fact]) for fact, theirs in facts.items() if theirs != ours[fact]}
-    assert {fact: both for fact, both in differences.items() if (kind, name, fact) not in KNOWN_DIFFERENCES} == {}
+    differences = {field: (theirs, ours[field]) for field, theirs in metadata.items() if theirs != ours[field]}
+    assert {field: both for field, both in differences.items() if (kind, name, field) not in KNOWN_DIFFERENCES} == {}
 
 
-def test_arguments(servers: ReferenceServers) -> None:
+def test_migrate_arguments_match_valkey(servers: ReferenceServers) -> None:
     assert get_declared_arguments("migrate") == fetch_arguments(servers.get_connection("valkey", 3), "migrate")
 
 
@@ -52,7 +52,7 @@ def test_arguments(servers: ReferenceServers) -> None:
         "h p k 0",
     ],
 )
-def test_where_the_keys_are(judge: Oracle, request_: str) -> None:
-    words = [word.strip("'") for word in request_.split()]
-    judge.check("COMMAND", "GETKEYS", "MIGRATE", *words)
-    judge.check("COMMAND", "GETKEYSANDFLAGS", "MIGRATE", *words)
+def test_getkeys_finds_the_same_migrate_keys(oracle: Oracle, request_: str) -> None:
+    args = [arg.strip("'") for arg in request_.split()]
+    oracle.check("COMMAND", "GETKEYS", "MIGRATE", *args)
+    oracle.check("COMMAND", "GETKEYSANDFLAGS", "MIGRATE", *args)

@@ -1,7 +1,7 @@
-"""Keyspace notifications: which events each command makes, and in which order, beside both real servers.
+"""Compare keyspace notifications with both real servers: which events each command sends, and in which order.
 
-Each story begins with an empty server. After every line, what a subscriber to everything has heard must be the same.
-Commands that this node does not have are left out of a story.
+Each scenario starts with an empty server. After every line, a subscriber to all events must have received the same from
+both sides. Commands that our node does not implement are skipped.
 """
 
 from __future__ import annotations
@@ -21,13 +21,13 @@ from tests.oracle.replies import RawConnection, ReplyTree, parse_reply
 from tests.servers import ServerProcess
 
 Events = list[tuple[bytes, bytes]]
-"""Channels and messages."""
+"""(channel, message) pairs."""
 
 MARK = b"__keymark__:"
 
 
 class EventSubscribers:
-    """A subscriber to all events of a real server and one of ours."""
+    """Two subscribers to all keyspace events: one on a real server and one on an in-process node."""
 
     def __init__(self, server: ServerProcess, events: str = "AKEnm") -> None:
         self.kind, port = server.kind, server.port
@@ -50,20 +50,20 @@ class EventSubscribers:
         return self.ours.node.commands.find(name) is not None
 
     def capture_events(self, request: list[bytes]) -> tuple[Events, Events, ReplyTree, bytes]:
-        """What the real server's subscriber and ours heard of one request, and the replies to it."""
+        """Send `request` to both sides. Return their events, our events, their reply and our reply."""
         theirs = self.wire.call(*request)
         self._marker.call(b"PUBLISH", MARK, b"")
-        heard: Events = []
+        their_events: Events = []
         while (message := self._subscriber.read()).value[2].value != MARK:
-            heard.append((message.value[2].value, message.value[3].value))
+            their_events.append((message.value[2].value, message.value[3].value))
         self._got.clear()
         self.ours.node.set_time(time.time_ns() // 1_000_000)
         ours = self.ours.wire(*request)
-        data, at, here = b"".join(self._got), 0, []
-        while (found := parse_reply(data, at)) is not None:
-            tree, at = found
-            here.append((tree.value[2].value, tree.value[3].value))
-        return heard, here, theirs, ours
+        data, offset, our_events = b"".join(self._got), 0, []
+        while (parsed := parse_reply(data, offset)) is not None:
+            tree, offset = parsed
+            our_events.append((tree.value[2].value, tree.value[3].value))
+        return their_events, our_events, theirs, ours
 
     def close(self) -> None:
         self.call_real("CONFIG", "SET", "notify-keyspace-events", "")
@@ -570,13 +570,13 @@ KNOWN_DIFFERENCES: dict[tuple[str, str], str] = {
     **dict.fromkeys([("valkey", line) for line in ("SET gone v EXAT 1", "GET gone", "GETEX k PXAT 1")], _PASSED),
     **dict.fromkeys([("redis", f"XREADGROUP GROUP g d STREAMS s {start}") for start in (">", "0")], _CONSUMERS),
 }
-"""By server and line: where other events are told than by Redis 7.2, and why."""
+"""Why a server's events differ from those of Redis 7.2, by server and line."""
 
 
 @pytest.mark.parametrize("story", SCENARIOS)
-def test_events_of(listeners: EventSubscribers, story: str) -> None:
+def test_events_match(listeners: EventSubscribers, story: str) -> None:
     run = 0
-    wrong = []
+    mismatches = []
     for line in SCENARIOS[story].splitlines():
         request = split_arguments(line)
         if not request:
@@ -589,14 +589,14 @@ def test_events_of(listeners: EventSubscribers, story: str) -> None:
             if (listeners.kind, line.strip()) in KNOWN_DIFFERENCES:
                 assert theirs != ours, f"no longer so: {line}"
             elif theirs != ours:
-                wrong.append(f"{line.strip()}\n  theirs: {theirs}\n  ours:   {ours}\n  {their_reply} {our_reply!r}")
-    assert not wrong, "\n" + "\n".join(wrong)
+                mismatches.append(f"{line.strip()}\n  theirs: {theirs}\n  ours:   {ours}\n  {their_reply} {our_reply!r}")
+    assert not mismatches, "\n" + "\n".join(mismatches)
     if not run:
         pytest.skip("no command of this story is here")
 
 
 @pytest.mark.parametrize("events", ["", "K", "KA", "Kg$", "El", "KEx", "Em", "Kn", "KEA", "KEmn", "Ksz", "Eht", "A"])
-def test_only_what_is_asked_for(servers: ReferenceServers, events: str) -> None:
+def test_only_the_configured_event_classes_are_sent(servers: ReferenceServers, events: str) -> None:
     listeners = EventSubscribers(servers.get_server("redis"), events)
     story = """
         SET a 1 EX 100
@@ -621,18 +621,18 @@ def test_only_what_is_asked_for(servers: ReferenceServers, events: str) -> None:
     listeners.close()
 
 
-def test_set_while_running(listeners: EventSubscribers) -> None:
-    """CONFIG SET takes effect with the next command, on keys that were there before too."""
+def test_config_set_takes_effect_with_the_next_command(listeners: EventSubscribers) -> None:
+    """This includes commands on keys that already existed."""
     for events in ("", "KEA", "Kh", "", "En"):
-        told = [listeners.capture_events([b"CONFIG", b"SET", b"notify-keyspace-events", events.encode()])]
-        told += [
+        results = [listeners.capture_events([b"CONFIG", b"SET", b"notify-keyspace-events", events.encode()])]
+        results += [
             listeners.capture_events(split_arguments(line))
             for line in ("SET k v", "HSET h f v", "DEL k h", "CONFIG GET notify*")
         ]
-        assert [one[0] for one in told] == [one[1] for one in told]
+        assert [result[0] for result in results] == [result[1] for result in results]
 
 
-def test_restore(listeners: EventSubscribers) -> None:
+def test_restore_events_match(listeners: EventSubscribers) -> None:
     value = payload.dump(b"value", SaveOptions(EncodingLimits(128, 64)))
     for args in (
         [b"k", b"0", value],
@@ -648,11 +648,11 @@ def test_restore(listeners: EventSubscribers) -> None:
 
 
 _UNPREDICTABLE = (b"WAIT_MS", b"SPOP", b"MULTI", b"EXEC", b"WATCH", b"DISCARD", b"SELECT", b"SWAPDB")
-"""What may come out differently by time or chance, or holds back what comes after it."""
+"""Commands whose effects depend on time or chance, or that change how later commands run."""
 
 
-def test_generated(listeners: EventSubscribers) -> None:
-    """The lines of all stories in any order: keys then are of other types than the commands expect, or gone."""
+def test_events_match_for_shuffled_requests(listeners: EventSubscribers) -> None:
+    """Runs the lines of all scenarios in random order, so that keys are often missing or of the wrong type."""
     lines = [split_arguments(line) for story in SCENARIOS.values() for line in story.splitlines()]
     requests = [
         request
@@ -669,9 +669,9 @@ def test_generated(listeners: EventSubscribers) -> None:
     for number in range(EXAMPLES):
         story = source.choices(requests, k=60)
         listeners.capture_events([b"FLUSHALL"])
-        for at, request in enumerate(story):
+        for offset, request in enumerate(story):
             theirs, ours, *replies = listeners.capture_events(request)
-            assert theirs == ours, f"seed {SEED}, sequence {number}: {story[: at + 1]}, {replies}"
+            assert theirs == ours, f"seed {SEED}, sequence {number}: {story[: offset + 1]}, {replies}"
 
 
 REPLACED = """
@@ -745,8 +745,8 @@ FIELDS = """
     ("E$lshztgaocn", REPLACED), ("Eo", REPLACED), ("Kc", REPLACED), ("KESTIVh", FIELDS), ("Ih", FIELDS), ("SVsE", FIELDS),
     ("TAK", FIELDS),
 ])  # fmt: skip
-def test_newer_classes(servers: ReferenceServers, events: str, story: str) -> None:
-    """What Redis 8.8 tells beyond 7.2: values that are replaced, and which fields of hashes an event is about."""
+def test_event_classes_of_redis_8_match(servers: ReferenceServers, events: str, story: str) -> None:
+    """The classes added after Redis 7.2: overwritten values, and the hash fields that an event affects."""
     listeners = EventSubscribers(servers.get_server("redis8"), events)
     for line in filter(None, map(str.strip, story.splitlines())):
         theirs, ours, *_ = listeners.capture_events(split_arguments(line))

@@ -1,4 +1,4 @@
-"""What replicas are told: our words are those that redis-server 7.0 says to a replica of its own."""
+"""Check that we propagate the same commands as redis-server 7.0 sends to its own replicas."""
 
 from __future__ import annotations
 
@@ -107,14 +107,14 @@ _SLACK_MS = 1500
 
 @pytest.fixture(scope="module")
 def stream(request: pytest.FixtureRequest) -> Iterator[ReplicationStreamReader]:
-    server: ServerProcess = request.getfixturevalue("servers").server("redis")
+    server: ServerProcess = request.getfixturevalue("servers").get_server("redis")
     stream = ReplicationStreamReader(server)
     yield stream
     stream.close()
 
 
 def _is_same_argument(theirs: bytes, ours: bytes) -> bool:
-    """Equal, or two deadlines of nearly the same time."""
+    """Return whether two arguments are equal, or are timestamps within `_SLACK_MS` of each other."""
     if theirs == ours:
         return True
     both_numbers = theirs.isdigit() and ours.isdigit() and len(theirs) == len(ours) == 13
@@ -122,17 +122,17 @@ def _is_same_argument(theirs: bytes, ours: bytes) -> bool:
 
 
 @pytest.mark.parametrize("name", TABLES)
-def test_told_as_redis_tells(stream: ReplicationStreamReader, name: str) -> None:
+def test_propagation_matches(stream: ReplicationStreamReader, name: str) -> None:
     stream.capture(b"FLUSHALL")
     redis = Harness()
-    told = PropagationRecorder(redis)
+    recorder = PropagationRecorder(redis)
     for line in TABLES[name].splitlines():
         request = split_arguments(line)
         if not request:
             continue
         redis.node.set_time(time.time_ns() // 1_000_000)
-        theirs, ours = stream.capture(*request), told.capture(*request)
+        theirs, ours = stream.capture(*request), recorder.capture(*request)
         assert len(theirs) == len(ours), f"{line.strip()}\ntheirs: {theirs}\nours:   {ours}"
-        for one, other in zip(theirs, ours, strict=True):
-            equal = len(one) == len(other) and all(map(_is_same_argument, one, other))
+        for theirs_command, ours_command in zip(theirs, ours, strict=True):
+            equal = len(theirs_command) == len(ours_command) and all(map(_is_same_argument, theirs_command, ours_command))
             assert equal, f"{line.strip()}\ntheirs: {theirs}\nours:   {ours}"

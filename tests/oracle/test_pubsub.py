@@ -1,7 +1,7 @@
-"""Pub/sub over sockets: several clients say the same to a real server and to ours, and each must hear the same.
+"""Compare pub/sub over sockets: several clients send the same requests to a real server and to ours.
 
-A story is a table. `A2: SUBSCRIBE a | PING` lets the client A, who speaks RESP2, send two requests in one chunk; after
-each line everything that came to any client is compared. Clients come into being where they are first named.
+A scenario is a table. The line `A2: SUBSCRIBE a | PING` makes client A, which uses RESP2, send two requests in one
+write. After each line, everything that any client received is compared. A client connects when it is first named.
 """
 
 from __future__ import annotations
@@ -120,11 +120,11 @@ KNOWN_DIFFERENCES = {
     ("redis", "A3: MULTI | PUBLISH a x | GET x | EXEC | GET x"): _MESSAGE_FIRST,
     ("redis", "A2: MULTI | SUBSCRIBE a | PUBLISH a x | UNSUBSCRIBE | EXEC | PING"): _MESSAGE_FIRST,
 }
-"""By server and line: what is not as in Redis 7.2."""
+"""Why a server differs from Redis 7.2, by server and line."""
 
 
 class ClientGroup:
-    """The clients of one server."""
+    """The named clients of a scenario, connected to one server."""
 
     def __init__(self, port: int) -> None:
         self._port = port
@@ -135,50 +135,54 @@ class ClientGroup:
         self._wire.call(b"FLUSHALL")
 
     def send(self, name: str, requests: str) -> dict[str, list[ReplyTree]]:
-        """Send requests as a client; what every client has received then."""
+        """Send `requests` as the client `name`, and return what each client received."""
         if name not in self._clients:
             self._clients[name] = RawConnection(self._port, int(name[1]))
             self._ids[name] = self._clients[name].call(b"CLIENT", b"ID").value.decode()
-        for other, number in self._ids.items():
-            requests = requests.replace(f"${other}", number)
-        chunk = b"".join(resp.encode_request(split_arguments(one)) for one in requests.split(" | "))
+        for other, client_id in self._ids.items():
+            requests = requests.replace(f"${other}", client_id)
+        chunk = b"".join(resp.encode_request(split_arguments(item)) for item in requests.split(" | "))
         self._clients[name].socket.sendall(chunk)
         first = self._receive_pending(name) + self._receive_pending(
             name
-        )  # Some messages leave at the end of a loop turn, behind a reply.
+        )  # Some messages follow the reply, at the end of the event-loop iteration.
         return {name: first} | {other: self._receive_pending(other) for other in list(self._clients) if other != name}
 
     def _receive_pending(self, name: str) -> list[ReplyTree]:
-        """Everything up to the reply to a PING that says what no other message does."""
+        """Return everything that the client `name` receives before the reply to a PING with a unique marker."""
         client = self._clients[name]
         self._marks += 1
         mark = b"mark %d" % self._marks
-        heard: list[ReplyTree] = []
+        received: list[ReplyTree] = []
         try:
             client.socket.sendall(resp.encode_request([b"PING", mark]))
-            self._read_until_mark(client, mark, heard)
+            self._read_until_mark(client, mark, received)
         except ConnectionError:
             del self._clients[name]
-            heard.append(ReplyTree("gone", None))
-        return _sort_pattern_messages(heard)
+            received.append(ReplyTree("gone", None))
+        return _sort_pattern_messages(received)
 
-    def _read_until_mark(self, client: RawConnection, mark: bytes, heard: list[ReplyTree]) -> None:
+    def _read_until_mark(self, client: RawConnection, mark: bytes, received: list[ReplyTree]) -> None:
+        """Append the client's replies to `received` until the one that ends with `mark`."""
         while not _ends_with(tree := client.read(), mark):
             is_greeting = tree.kind == "*" and bool(tree.value) and tree.value[0].value == b"server"
-            heard.append(ReplyTree("HELLO", None) if is_greeting else self._mask_client_ids(tree))
+            received.append(ReplyTree("HELLO", None) if is_greeting else self._mask_client_ids(tree))
 
     def _mask_client_ids(self, tree: ReplyTree) -> ReplyTree:
-        """A client's number is another on each server: its name stands for it. That everything is out of date is told with
-        the null of the receiver's protocol, where real servers write that of the client which it stands in for."""
-        names = {number.encode(): name for name, number in self._ids.items()}
+        """Replace client IDs, which differ between servers, with client names.
+
+        Also normalizes the null that invalidates all keys. We use the null of the receiver's protocol; real servers use
+        that of the client that redirects to it.
+        """
+        names = {client_id.encode(): name for name, client_id in self._ids.items()}
         if tree.kind == ">" and tree.value[0].value == b"tracking-redir-broken":
             return ReplyTree(">", [tree.value[0], names[tree.value[1].value]])
         if tree.kind == "%":
             return ReplyTree(
-                "%", [(name, names.get(one.value, one) if one.kind == ":" else one) for name, one in tree.value]
+                "%", [(name, names.get(item.value, item) if item.kind == ":" else item) for name, item in tree.value]
             )
-        if tree.kind == "*" and tree.value and any(one.kind == "%" for one in tree.value):
-            return ReplyTree("*", [self._mask_client_ids(one) for one in tree.value])
+        if tree.kind == "*" and tree.value and any(item.kind == "%" for item in tree.value):
+            return ReplyTree("*", [self._mask_client_ids(item) for item in tree.value])
         if tree.kind == "*" and len(tree.value or ()) == 3 and tree.value[1].value == b"__redis__:invalidate":
             return ReplyTree("*", [*tree.value[:2], tree.value[2].value or None])
         return tree
@@ -188,9 +192,9 @@ class ClientGroup:
             client.close()
 
 
-def _sort_pattern_messages(heard: list[ReplyTree]) -> list[ReplyTree]:
-    """The same message for several patterns comes in no order."""
-    groups = groupby(heard, lambda tree: _is_pmessage(tree) and (tree.value[2], tree.value[3]))
+def _sort_pattern_messages(received: list[ReplyTree]) -> list[ReplyTree]:
+    """Sort consecutive deliveries of one message to several patterns, whose order is undefined."""
+    groups = groupby(received, lambda tree: _is_pmessage(tree) and (tree.value[2], tree.value[3]))
     return [tree for key, group in groups for tree in (sorted(group) if key else group)]
 
 
@@ -199,6 +203,7 @@ def _is_pmessage(tree: ReplyTree) -> bool:
 
 
 def _ends_with(tree: ReplyTree, mark: bytes) -> bool:
+    """Return whether `tree` is `mark`, or an array that ends with it."""
     return tree.value == mark or (tree.kind == "*" and bool(tree.value) and tree.value[-1].value == mark)
 
 
@@ -210,55 +215,62 @@ def ours() -> Iterator[ServerProcess]:
 
 @pytest.mark.parametrize("kind", ["redis", "valkey"])
 @pytest.mark.parametrize("story", SCENARIOS)
-def test_story(servers: ReferenceServers, ours: ServerProcess, story: str, kind: str) -> None:
+def test_clients_receive_the_same_messages(servers: ReferenceServers, ours: ServerProcess, story: str, kind: str) -> None:
     check_scenario(
         SCENARIOS[story], kind, ClientGroup(servers.get_server(kind).port), ClientGroup(ours.port), KNOWN_DIFFERENCES
     )
 
 
-def check_scenario(story: str, kind: str, real: ClientGroup, here: ClientGroup, unlike: Container[tuple[str, str]]) -> None:
-    """Tell a story to both servers. `$A2` stands for the number of the client A2. AssertionError with what differs."""
-    wrong = []
-    for line in filter(None, map(str.strip, story.splitlines())):
+def check_scenario(
+    scenario: str,
+    kind: str,
+    real_clients: ClientGroup,
+    our_clients: ClientGroup,
+    known_differences: Container[tuple[str, str]],
+) -> None:
+    """Run a scenario on both servers and assert that the clients receive the same. `$A2` is the ID of client A2."""
+    mismatches = []
+    for line in filter(None, map(str.strip, scenario.splitlines())):
         name, _, requests = line.partition(": ")
-        theirs, us = real.send(name, requests), here.send(name, requests)
-        if (kind, line) in unlike:
-            assert theirs != us, f"no longer so: {line}"
-        elif theirs != us:
-            wrong.append(f"{line}\n  theirs: {theirs}\n  ours:   {us}")
-    real.close()
-    here.close()
-    assert not wrong, "\n" + "\n".join(wrong)
+        theirs, ours = real_clients.send(name, requests), our_clients.send(name, requests)
+        if (kind, line) in known_differences:
+            assert theirs != ours, f"the known difference is gone: {line}"
+        elif theirs != ours:
+            mismatches.append(f"{line}\n  theirs: {theirs}\n  ours:   {ours}")
+    real_clients.close()
+    our_clients.close()
+    assert not mismatches, "\n" + "\n".join(mismatches)
 
 
-# What COMMAND says ----------------------------------------------------------------------------------------------------
+# Command metadata -----------------------------------------------------------------------------------------------------
 
-COMMANDS = {one.name: one for command in pubsub.group.commands for one in (command, *command.subcommands.values())}
+COMMANDS = {item.name: item for command in pubsub.group.commands for item in (command, *command.subcommands.values())}
 
 
 def _get_visible_metadata(command: Command) -> dict[str, Any]:
-    facts = get_declared_metadata(command)
-    return facts | {"flags": [flag for flag in facts["flags"] if flag != "may_replicate"]}  # COMMAND does not tell it.
+    metadata = get_declared_metadata(command)
+    # COMMAND does not report this flag.
+    return metadata | {"flags": [flag for flag in metadata["flags"] if flag != "may_replicate"]}
 
 
 @pytest.mark.parametrize("kind", ["redis", "valkey"])
 @pytest.mark.parametrize("name", COMMANDS)
-def test_facts(servers: ReferenceServers, kind: str, name: str) -> None:
-    facts = fetch_metadata(servers.get_connection(kind, 3), name)
-    if facts is None:
+def test_metadata_matches(servers: ReferenceServers, kind: str, name: str) -> None:
+    metadata = fetch_metadata(servers.get_connection(kind, 3), name)
+    if metadata is None:
         parent = name.partition("|")[0]
-        facts = fetch_metadata(servers.get_connection(kind, 3), parent)
-    assert facts is not None
+        metadata = fetch_metadata(servers.get_connection(kind, 3), parent)
+    assert metadata is not None
     ours = _get_visible_metadata(COMMANDS[name])
     if (kind, name) == ("redis", "punsubscribe"):
-        ours["complexity"] = ["O(N+M)"]  # 7.2 counts the patterns of this client only
-    assert facts == ours
+        ours["complexity"] = ["O(N+M)"]  # 7.2 counts only this client's patterns
+    assert metadata == ours
 
 
 def test_getkeys_finds_no_keys(servers: ReferenceServers, ours: ServerProcess) -> None:
-    wire = RawConnection(ours.port)
+    connection = RawConnection(ours.port)
     for request in ([b"SPUBLISH", b"a", b"b"], [b"SSUBSCRIBE", b"a"], [b"PUBLISH", b"a", b"b"]):
-        for word in (b"GETKEYS", b"GETKEYSANDFLAGS"):
-            asked = b"COMMAND", word, *request
-            assert servers.get_connection("redis", 2).call(*asked) == wire.call(*asked)
-    wire.close()
+        for subcommand in (b"GETKEYS", b"GETKEYSANDFLAGS"):
+            getkeys_request = b"COMMAND", subcommand, *request
+            assert servers.get_connection("redis", 2).call(*getkeys_request) == connection.call(*getkeys_request)
+    connection.close()

@@ -1,4 +1,4 @@
-"""What Redis has added since 7.2 and Valkey has not, beside redis-server 8.8: each line has the same reply."""
+"""Compare the commands that Redis added after 7.2, and Valkey does not have, with redis-server 8.8."""
 
 from __future__ import annotations
 
@@ -21,35 +21,36 @@ from tests.oracle.streams import mask_times
 
 @pytest.fixture(params=[2, 3], ids=["resp2", "resp3"])
 def redis8(request: pytest.FixtureRequest, servers: ReferenceServers) -> Iterator[Oracle]:
-    judge = Oracle(servers.get_server("redis8"), servers.get_connection("redis8", request.param), request.param)
-    yield judge
-    judge.restore_server()
+    oracle = Oracle(servers.get_server("redis8"), servers.get_connection("redis8", request.param), request.param)
+    yield oracle
+    oracle.restore_server()
 
 
-def check_replies(judge: Oracle, table: str, order: Callable[[ReplyTree], ReplyTree] | None = None) -> None:
+def check_replies(oracle: Oracle, table: str, normalize: Callable[[ReplyTree], ReplyTree] | None = None) -> None:
+    """Check the reply to each line of `table`, without comparing the final state."""
     for line in table.splitlines():
         if request := split_arguments(line):
-            judge.check(*request, order=order)
+            oracle.check(*request, normalize=normalize)
 
 
 GROUPS = (
     conditional.group, increx.group, field_expiry.group, idempotency.group, claims.group,
     deletion.group, trimslots.group,
 )  # fmt: skip
-COMMANDS = {one.name: one for group in GROUPS for one in group.commands if one.since >= "7.4"}
+COMMANDS = {command.name: command for group in GROUPS for command in group.commands if command.since >= "7.4"}
 
 
 @pytest.mark.parametrize("name", COMMANDS)
-def test_facts(servers: ReferenceServers, name: str) -> None:
-    wire = servers.get_connection("redis8", 3)
-    facts = fetch_metadata(wire, name)
-    if facts is None:
+def test_metadata_matches(servers: ReferenceServers, name: str) -> None:
+    connection = servers.get_connection("redis8", 3)
+    metadata = fetch_metadata(connection, name)
+    if metadata is None:
         assert name == "delifeq", "only Valkey has it"
         return
     ours = get_declared_metadata(COMMANDS[name])
-    same = facts.keys() - {"complexity", "history"}
-    assert {fact: facts[fact] for fact in same} == {fact: ours[fact] for fact in same}
-    assert get_declared_arguments(name) == fetch_arguments(wire, name)
+    same = metadata.keys() - {"complexity", "history"}
+    assert {field: metadata[field] for field in same} == {field: ours[field] for field in same}
+    assert get_declared_arguments(name) == fetch_arguments(connection, name)
 
 
 INCREX = """
@@ -119,7 +120,7 @@ INCREX = """
 """
 
 
-def test_increx(redis8: Oracle) -> None:
+def test_increx_replies_match(redis8: Oracle) -> None:
     check_replies(redis8, INCREX)
     redis8.check_same_state(["k", "new"])
 
@@ -139,7 +140,7 @@ COUNTS = """
 """
 
 
-def test_how_many_sorted_sets_have_a_member(redis8: Oracle) -> None:
+def test_aggregate_count_replies_match(redis8: Oracle) -> None:
     check_replies(redis8, COUNTS)
 
 
@@ -191,7 +192,7 @@ NACKED = """
 """
 
 
-def test_entries_that_are_given_back(redis8: Oracle) -> None:
+def test_xnack_replies_match(redis8: Oracle) -> None:
     check_replies(redis8, NACKED, mask_times)
 
 
@@ -246,7 +247,7 @@ PRODUCERS = """
 
 
 class _IdNumberer:
-    """The ids of entries, which come of the time, as numbers in the order in which they were met."""
+    """Replaces entry IDs, which depend on the time, with numbers in order of first appearance."""
 
     def __init__(self) -> None:
         self._ids: dict[bytes, int] = {}
@@ -257,18 +258,18 @@ class _IdNumberer:
         return ReplyTree("$", self._ids.setdefault(tree.value, len(self._ids)))
 
 
-def test_messages_that_are_sent_again(redis8: Oracle) -> None:
+def test_idempotent_xadd_replies_match(redis8: Oracle) -> None:
     theirs_in_order, ours_in_order = _IdNumberer(), _IdNumberer()
     for line in PRODUCERS.splitlines():
         if request := split_arguments(line):
             theirs, ours = redis8.send_to_both(*request)
             assert theirs_in_order(theirs) == ours_in_order(ours), redis8.format_failure(theirs, ours)
-    told_by_both = [mask_times(reply) for reply in redis8.send_to_both("XINFO", "STREAM", "s")]
-    assert told_by_both[0] == told_by_both[1]
+    infos = [mask_times(reply) for reply in redis8.send_to_both("XINFO", "STREAM", "s")]
+    assert infos[0] == infos[1]
 
 
-def test_a_message_is_known_by_its_fields_on_both(redis8: Oracle) -> None:
-    """A stream that comes from a real server goes on to know what was sent there."""
+def test_idmpauto_detects_duplicates_in_a_stream_restored_from_redis(redis8: Oracle) -> None:
+    """This requires both servers to derive the same idempotent ID from an entry's fields."""
     sizes = (0, 1, 5, 20, 100, 300)
     messages = [[*("a" * size, "b" * other), "x", str(size)] for size in sizes for other in sizes]
     for message in messages:

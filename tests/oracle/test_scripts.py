@@ -1,6 +1,6 @@
-"""Scripts against the real servers: conversions between Lua and the protocol, errors with their lines, the API.
+"""Compare Lua scripting with the real servers: conversions between Lua and RESP, errors with line numbers, and the API.
 
-Errors of Valkey leave out the script's name, and call the product by its own: both are put right before comparing.
+Valkey's errors omit the script's name and use its own product name. Both are normalized before comparing.
 """
 
 from __future__ import annotations
@@ -338,7 +338,7 @@ ERROR_REPLACEMENTS = {
 
 
 def normalize_error(tree: ReplyTree) -> object:
-    """A reply with what only one of the servers says taken out."""
+    """Return a reply with the server-specific parts of an error message removed."""
     if tree.kind != "-":
         return tree
     text = re.sub(r" script: (?:\w+, )?on @", " script: on @", tree.value.decode())
@@ -347,25 +347,26 @@ def normalize_error(tree: ReplyTree) -> object:
     return text
 
 
-def check_script_reply(judge: Oracle, *request: object) -> None:
-    judge.ours.client.set_protocol(judge.protocol)
-    theirs, ours = judge.send_to_both(*request)
-    assert normalize_error(theirs) == normalize_error(ours), judge.format_failure(theirs, ours)
+def check_script_reply(oracle: Oracle, *request: object) -> None:
+    """Assert that both sides give the same reply to `request`, after normalizing errors."""
+    oracle.ours.client.set_protocol(oracle.protocol)
+    theirs, ours = oracle.send_to_both(*request)
+    assert normalize_error(theirs) == normalize_error(ours), oracle.format_failure(theirs, ours)
 
 
 @pytest.mark.parametrize("table", SCRIPTS)
-def test_scripts(judge: Oracle, table: str) -> None:
+def test_script_replies_match(oracle: Oracle, table: str) -> None:
     for line in SCRIPTS[table].splitlines():
         script = line.strip()
         if script:
             check_script_reply(
-                judge, "EVAL", script.replace("\\n", "\n", 2) if script.startswith("#!") else script, 1, "k", "v", "w"
+                oracle, "EVAL", script.replace("\\n", "\n", 2) if script.startswith("#!") else script, 1, "k", "v", "w"
             )
-    judge.check_same_state()
+    oracle.check_same_state()
 
 
-def test_script_command(judge: Oracle) -> None:
-    for words in (
+def test_script_subcommands_match(oracle: Oracle) -> None:
+    for args in (
         ["LOAD", "return 1"],
         ["LOAD", "x x"],
         ["EXISTS"],
@@ -377,42 +378,39 @@ def test_script_command(judge: Oracle) -> None:
         ["FLUSH", "SYNC", "x"],
         ["nope"],
     ):
-        check_script_reply(judge, "SCRIPT", *words)
+        check_script_reply(oracle, "SCRIPT", *args)
 
 
 @pytest.mark.parametrize("keys", ["a", "-1", "3", "1.5", "", "9999999999999999999999"])
-def test_number_of_keys(judge: Oracle, keys: str) -> None:
-    check_script_reply(judge, "EVAL", "return 1", keys, "a")
+def test_invalid_numkeys_gives_the_same_error(oracle: Oracle, keys: str) -> None:
+    check_script_reply(oracle, "EVAL", "return 1", keys, "a")
 
 
-def test_scripts_that_read(judge: Oracle) -> None:
-    check_script_reply(judge, "EVAL_RO", "return redis.call('set', 'x', 1)", 0)
-    check_script_reply(judge, "EVAL_RO", "return redis.call('get', 'x')", 0)
-    check_script_reply(judge, "EVAL_RO", "#!lua\nreturn 1", 0)
-    check_script_reply(judge, "EVAL_RO", "#!lua flags=no-writes\nreturn 1", 0)
+def test_eval_ro_replies_match(oracle: Oracle) -> None:
+    check_script_reply(oracle, "EVAL_RO", "return redis.call('set', 'x', 1)", 0)
+    check_script_reply(oracle, "EVAL_RO", "return redis.call('get', 'x')", 0)
+    check_script_reply(oracle, "EVAL_RO", "#!lua\nreturn 1", 0)
+    check_script_reply(oracle, "EVAL_RO", "#!lua flags=no-writes\nreturn 1", 0)
 
 
-def generate_lua_value(source: random.Random, depth: int = 0) -> str:
-    """A value as Lua writes it."""
-    kind = source.randrange(10 if depth < 3 else 6)
+def generate_lua_value(rng: random.Random, depth: int = 0) -> str:
+    """Return the Lua source of a random value."""
+    kind = rng.randrange(10 if depth < 3 else 6)
     if kind < 2:
-        return str(source.choice([0, 1, -1, 1.5, -2.7, 1e15, 2**31, -(2**63), 123456789012]))
+        return str(rng.choice([0, 1, -1, 1.5, -2.7, 1e15, 2**31, -(2**63), 123456789012]))
     if kind < 4:
-        return source.choice(["''", "'x'", "'12'", r"'\r\n'", "'" + "y" * 70 + "'"])
+        return rng.choice(["''", "'x'", "'12'", r"'\r\n'", "'" + "y" * 70 + "'"])
     if kind < 6:
-        return source.choice(["true", "false", "nil", "1/0"])
-    items = [generate_lua_value(source, depth + 1) for _ in range(source.randrange(4))]
+        return rng.choice(["true", "false", "nil", "1/0"])
+    items = [generate_lua_value(rng, depth + 1) for _ in range(rng.randrange(4))]
     if kind == 9:
         items.append(
-            source.choice(["double=%s", "ok=%s", "err=%s", "map={a=%s}", "set={a=%s}", "x=%s"])
-            % generate_lua_value(source, 9)
+            rng.choice(["double=%s", "ok=%s", "err=%s", "map={a=%s}", "set={a=%s}", "x=%s"]) % generate_lua_value(rng, 9)
         )
     return "{" + ", ".join(items) + "}"
 
 
-def test_drawn_values(judge: Oracle) -> None:
-    source = random.Random(f"scripts {SEED}")
+def test_random_lua_values_convert_to_the_same_replies(oracle: Oracle) -> None:
+    rng = random.Random(f"scripts {SEED}")
     for _ in range(EXAMPLES * 5):
-        check_script_reply(
-            judge, "EVAL", f"{source.choice(['', 'redis.setresp(3) '])}return {generate_lua_value(source)}", 0
-        )
+        check_script_reply(oracle, "EVAL", f"{rng.choice(['', 'redis.setresp(3) '])}return {generate_lua_value(rng)}", 0)

@@ -1,4 +1,4 @@
-"""Server commands against the real servers: errors, digests, fields of INFO, and what COMMAND tells of each command."""
+"""Compare the server commands with the real servers: errors, digests, INFO fields and COMMAND metadata."""
 
 from __future__ import annotations
 
@@ -129,8 +129,8 @@ TABLES = {
 
 @pytest.mark.real
 @pytest.mark.parametrize("name", TABLES)
-def test_table(judge: Oracle, name: str) -> None:
-    judge.check_table(TABLES[name], KNOWN_DIFFERENCES)
+def test_replies_match(oracle: Oracle, name: str) -> None:
+    oracle.check_table(TABLES[name], KNOWN_DIFFERENCES)
 
 
 KNOWN_DIFFERENCES: dict[str, KnownDifference] = {}
@@ -140,20 +140,20 @@ KNOWN_DIFFERENCES: dict[str, KnownDifference] = {}
 
 
 @pytest.mark.real
-def test_digests(real: ServerProcess) -> None:
-    """Strings, hashes, integers and deadlines in several databases: equal data has equal digests."""
+def test_equal_data_has_equal_debug_digests(real: ServerProcess) -> None:
+    """Covers strings, hashes, integers and expiry times in several databases."""
     print(f"HASHSLOT_ORACLE_SEED={SEED}")
     rng = random.Random(SEED)
-    wire = RawConnection(real.port)
-    wire.call(b"FLUSHALL")
+    connection = RawConnection(real.port)
+    connection.call(b"FLUSHALL")
     ours = Harness(settings={"enable-debug-command": "yes"})
     ours.node.set_time(time.time_ns() // 1_000_000)
 
     def both(*args: bytes) -> None:
-        wire.call(*args)
+        connection.call(*args)
         ours.run(*args)
 
-    assert ours.run("DEBUG", "DIGEST") == wire.call(b"DEBUG", b"DIGEST").value.decode()
+    assert ours.run("DEBUG", "DIGEST") == connection.call(b"DEBUG", b"DIGEST").value.decode()
     for number in range(60):
         if rng.random() < 0.2:
             both(b"SELECT", b"%d" % rng.randrange(4))
@@ -171,11 +171,11 @@ def test_digests(real: ServerProcess) -> None:
         if rng.random() < 0.3:
             both(b"EXPIRE", key, b"1000")
         values = [b"DEBUG", b"DIGEST-VALUE", key, b"nothing"]
-        assert ours.run(*values) == [item.value.decode() for item in wire.call(*values).value]
-    assert ours.run("DEBUG", "DIGEST") == wire.call(b"DEBUG", b"DIGEST").value.decode()
+        assert ours.run(*values) == [item.value.decode() for item in connection.call(*values).value]
+    assert ours.run("DEBUG", "DIGEST") == connection.call(b"DEBUG", b"DIGEST").value.decode()
     both(b"FLUSHALL")
     assert compute_dataset_digest(ours.node.databases) == bytes(20)
-    wire.close()
+    connection.close()
 
 
 DEBUG_CASES = """
@@ -221,27 +221,27 @@ DEBUG_CASES = """
 
 
 @pytest.mark.real
-def test_debug(judge: Oracle) -> None:
-    judge.check("SET", "string", "text")
-    judge.ours.node.config.load("enable-debug-command", ["yes"])
+def test_debug_replies_match(oracle: Oracle) -> None:
+    oracle.check("SET", "string", "text")
+    oracle.ours.node.config.load("enable-debug-command", ["yes"])
     for line in DEBUG_CASES.split("\n"):
         if line.strip() == 'DEBUG ERROR "CODE text"':
-            judge.check("DEBUG", "ERROR", "CODE text")
+            oracle.check("DEBUG", "ERROR", "CODE text")
         elif line.strip():
-            judge.check(*line.split())
+            oracle.check(*line.split())
 
 
 @pytest.mark.real
-def test_debug_object(judge: Oracle) -> None:
-    """All but the address, the clock and the references of strings."""
-    judge.ours.node.config.load("enable-debug-command", ["yes"])
-    judge.ours.node.config.set_many({"rdbcompression": "no"})
+def test_debug_object_matches(oracle: Oracle) -> None:
+    """Ignores the address, the LRU clock and the reference counts of strings."""
+    oracle.ours.node.config.load("enable-debug-command", ["yes"])
+    oracle.ours.node.config.set_many({"rdbcompression": "no"})
     for args in (("SET", "k", "text"), ("SET", "k", "7"), ("SET", "k", "x" * 100), ("HSET", "h", "f", "v")):
-        judge.check(*args)
-        theirs, ours = judge.send_to_both("DEBUG", "OBJECT", args[1])
+        oracle.check(*args)
+        theirs, ours = oracle.send_to_both("DEBUG", "OBJECT", args[1])
         wanted = dict(re.findall(rb"(\w+):(\S+)", theirs.value))
         found = dict(re.findall(rb"(\w+):(\S+)", ours.value))
-        fields = [b"encoding", b"serializedlength"] if judge.kind == "redis" else [b"serializedlength"]
+        fields = [b"encoding", b"serializedlength"] if oracle.kind == "redis" else [b"serializedlength"]
         assert [found[name] for name in fields] == [wanted[name] for name in fields], args
         assert list(found)[:4] == [b"at", b"refcount", b"encoding", b"serializedlength"]
 
@@ -249,14 +249,14 @@ def test_debug_object(judge: Oracle) -> None:
 # COMMAND --------------------------------------------------------------------------------------------------------------
 
 
-def _fetch_command_info(wire: RawConnection, *args: bytes) -> dict[str, list[ReplyTree]]:
-    """COMMAND INFO by full name."""
-    found: dict[str, list[ReplyTree]] = {}
-    for item in wire.call(*args).value:
+def _fetch_command_info(connection: RawConnection, *args: bytes) -> dict[str, list[ReplyTree]]:
+    """Send a COMMAND request and return the entries of all commands and subcommands by full name."""
+    entries: dict[str, list[ReplyTree]] = {}
+    for item in connection.call(*args).value:
         if item.value is not None:
-            for one in (item, *item.value[9].value):
-                found[one.value[0].value.decode()] = one.value
-    return found
+            for entry in (item, *item.value[9].value):
+                entries[entry.value[0].value.decode()] = entry.value
+    return entries
 
 
 _SINCE_7_0 = {
@@ -270,18 +270,18 @@ _SINCE_7_0 = {
     "memory|malloc-stats": "loading",
     "memory|purge": "loading",
 }
-"""Flags that commands got after 7.0."""
+"""Flags that were added to commands after Redis 7.0."""
 _OTHER_ARITY = {"command|getkeys", "command|getkeysandflags"}
 CHECKED_GROUPS = {"generic", "connection", "server"}
 _SKIPPED_COMMANDS = {"replicaof", "slaveof", "psync", "replconf", "role", "sync", "wait"}
 
 
 @pytest.mark.real
-def test_command_info(redis70: ServerProcess) -> None:
-    """Arity, flags, keys and ACL categories of each key, connection and server command."""
-    wire = RawConnection(redis70.port)
-    theirs = _fetch_command_info(wire, b"COMMAND")
-    wire.close()
+def test_command_info_matches(redis70: ServerProcess) -> None:
+    """Compares the arity, flags, keys and ACL categories of each generic, connection and server command."""
+    connection = RawConnection(redis70.port)
+    theirs = _fetch_command_info(connection, b"COMMAND")
+    connection.close()
     seen = 0
     for parent in COMMANDS:
         for command in (parent, *parent.subcommands.values()):
@@ -302,7 +302,7 @@ def test_command_info(redis70: ServerProcess) -> None:
 
 
 def _strip_key_spec_notes(specs: Any) -> list[list[object]]:
-    """Key specs without the text of their notes, which is in words of our own."""
+    """Blank out the notes of key specs, which are in our own words."""
     return [["" if name == "notes" else part for name, part in zip(["", *spec], spec, strict=False)] for spec in specs]
 
 
@@ -314,7 +314,7 @@ def _reply_to_python(tree: ReplyTree) -> object:
 
 
 def _flatten_as_resp2(value: object) -> object:
-    """A value of ours as RESP2 would nest it."""
+    """Convert one of our reply values to the nested lists that RESP2 would give."""
     if isinstance(value, dict):
         return [_flatten_as_resp2(part) for pair in value.items() for part in pair]
     if isinstance(value, list):
@@ -323,17 +323,17 @@ def _flatten_as_resp2(value: object) -> object:
 
 
 @pytest.mark.real
-def test_command_docs_arguments(redis70: ServerProcess) -> None:
-    """The shape of each command's arguments: types, tokens, flags and nesting, read from its syntax line."""
-    wire = RawConnection(redis70.port, 3)
+def test_command_docs_arguments_match(redis70: ServerProcess) -> None:
+    """Compares the types, tokens, flags and nesting of each command's arguments, which we derive from its syntax line."""
+    connection = RawConnection(redis70.port, 3)
     theirs: dict[str, dict[str, ReplyTree]] = {}
-    for name, docs in wire.call(b"COMMAND", b"DOCS").value:
+    for name, docs in connection.call(b"COMMAND", b"DOCS").value:
         fields = {key.value.decode(): value for key, value in docs.value}
         theirs[name.value.decode()] = fields
         for child, more in fields["subcommands"].value if "subcommands" in fields else ():
             theirs[child.value.decode()] = {key.value.decode(): value for key, value in more.value}
-    wire.close()
-    unlike: list[str] = []
+    connection.close()
+    different: list[str] = []
     seen = 0
     for parent in COMMANDS:
         for command in (parent, *parent.subcommands.values()):
@@ -343,21 +343,23 @@ def test_command_docs_arguments(redis70: ServerProcess) -> None:
             ours = build_command_docs(command)
             real = [_normalize_real_argument(item) for item in docs["arguments"].value] if "arguments" in docs else []
             if [_normalize_our_argument(item) for item in ours.get(b"arguments", [])] != real:  # type: ignore[attr-defined]
-                unlike.append(command.name)
+                different.append(command.name)
             assert docs["since"].value == ours[b"since"] or command.name in _OTHER_SINCE, command.name
             assert docs["group"].value == ours[b"group"], command.name
             seen += bool(real)
     assert seen > 30
-    assert sorted(unlike) == sorted(_OTHER_SHAPE)
+    assert sorted(different) == sorted(_OTHER_SHAPE)
 
 
 _OTHER_SHAPE = {
     "bgsave", "client|list", "client|kill", "shutdown", "config|get", "command|getkeys", "command|getkeysandflags",
 }  # fmt: skip
 _OTHER_SHAPE |= {"failover", "migrate", "module|loadex"}
-"""Described in another way since 7.2, or, for SHUTDOWN, CLIENT KILL, FAILOVER, MIGRATE and LOADEX, by what their syntax line
-says: 7.0 gives TO to the whole block, calls AUTH and AUTH2 optional within a choice that is optional itself, and a single
-argument a block."""
+"""Commands whose arguments Redis describes differently since 7.2, or that we describe by their syntax line.
+
+The latter are SHUTDOWN, CLIENT KILL, FAILOVER, MIGRATE and MODULE LOADEX. Redis 7.0 attaches TO to the whole block,
+marks AUTH and AUTH2 optional inside a choice that is itself optional, and calls a single argument a block.
+"""
 _OTHER_SINCE = {"client|pause"}
 
 
@@ -378,15 +380,16 @@ def _normalize_our_argument(fields: dict[bytes, object]) -> tuple[object, ...]:
 
 
 def _parse_info_fields(text: str) -> dict[str, list[str]]:
-    found: dict[str, list[str]] = {}
+    """Return the field names in an INFO reply, by section."""
+    fields: dict[str, list[str]] = {}
     section = ""
     for line in text.splitlines():
         if line.startswith("#"):
             section = line[2:]
-            found[section] = []
+            fields[section] = []
         elif line:
-            found[section].append(line.partition(":")[0])
-    return found
+            fields[section].append(line.partition(":")[0])
+    return fields
 
 
 _BY_COUNT = {"Commandstats", "Errorstats", "Latencystats", "Keyspace"}
@@ -394,29 +397,28 @@ _BY_COUNT = {"Commandstats", "Errorstats", "Latencystats", "Keyspace"}
 
 @pytest.mark.real
 def test_info_has_the_fields_of_the_real_server(redis70: ServerProcess) -> None:
-    """Every section and field of 7.0 is there, in its order; ours has more."""
-    wire = RawConnection(redis70.port)
-    wire.call(b"SET", b"k", b"v")
-    theirs = _parse_info_fields(wire.call(b"INFO", b"everything").value.decode())
-    wire.close()
+    """Every section and field of Redis 7.0 is present and in the same order. We have additional ones."""
+    connection = RawConnection(redis70.port)
+    connection.call(b"SET", b"k", b"v")
+    theirs = _parse_info_fields(connection.call(b"INFO", b"everything").value.decode())
+    connection.close()
     ours = Harness()
     ours.run("SET", "k", "v")
-    mine = _parse_info_fields(format_info(ours.node, ["everything"]))
-    assert list(theirs) == list(mine)
+    our_monitor = _parse_info_fields(format_info(ours.node, ["everything"]))
+    assert list(theirs) == list(our_monitor)
     for section, names in theirs.items():
         if section not in _BY_COUNT:
-            assert [name for name in mine[section] if name in names] == names, section
+            assert [name for name in our_monitor[section] if name in names] == names, section
 
 
 @pytest.mark.real
-def test_info_sections(judge: Oracle) -> None:
-    """Which sections come for which arguments."""
-    for asked in ((), ("default",), ("all",), ("everything",), ("server", "CPU"), ("nosuch",), ("nosuch", "server")):
-        theirs, ours = judge.send_to_both("INFO", *asked)
+def test_info_arguments_select_the_same_sections(oracle: Oracle) -> None:
+    for sections in ((), ("default",), ("all",), ("everything",), ("server", "CPU"), ("nosuch",), ("nosuch", "server")):
+        theirs, ours = oracle.send_to_both("INFO", *sections)
         assert theirs.kind == ours.kind
         skipped = {"TLS", "Cluster Info", "Scripting Engines"}
         wanted = [name for name in _parse_info_fields(theirs.value.decode().replace("txt:", "", 1)) if name not in skipped]
-        assert list(_parse_info_fields(ours.value.decode().replace("txt:", "", 1))) == wanted, asked
+        assert list(_parse_info_fields(ours.value.decode().replace("txt:", "", 1))) == wanted, sections
 
 
 # MONITOR --------------------------------------------------------------------------------------------------------------
@@ -432,22 +434,22 @@ MONITORED = [
     (b"CLIENT", b"LIST"),
     (b"RESET",),
 ]
-"""Requests; those of administrators are not shown."""
+"""Requests to send while monitoring. MONITOR does not show administrative commands."""
 
 
 @pytest.mark.real
-def test_monitor_lines(real: ServerProcess) -> None:
-    """All but the time and the address."""
-    watcher, wire = RawConnection(real.port), RawConnection(real.port)
+def test_monitor_lines_match(real: ServerProcess) -> None:
+    """Ignores the timestamp and the client address."""
+    watcher, connection = RawConnection(real.port), RawConnection(real.port)
     watcher.call(b"MONITOR")
     ours = Harness()
     seen: list[bytes] = []
-    mine = ours.connect()
-    mine.send = seen.append
-    ours.node.run(mine, [b"MONITOR"])
+    our_monitor = ours.connect()
+    our_monitor.send = seen.append
+    ours.node.run(our_monitor, [b"MONITOR"])
     shown = 0
     for request in MONITORED:
-        wire.call(*request)
+        connection.call(*request)
         ours.node.run(ours.client, list(request))
         if request[0] == b"CONFIG" or request[1:2] == (b"LIST",):
             continue
@@ -456,4 +458,4 @@ def test_monitor_lines(real: ServerProcess) -> None:
         shown += 1
     assert len(seen) == shown
     watcher.close()
-    wire.close()
+    connection.close()

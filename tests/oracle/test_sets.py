@@ -1,4 +1,4 @@
-"""Set commands against the real servers: case by case, then generated. Each line of a table is one request."""
+"""Compare the set commands with the real servers. Each line of a table is one request."""
 
 from __future__ import annotations
 
@@ -330,35 +330,35 @@ ORDERS["SSCAN"] = _sort_scan_reply
 
 
 @pytest.mark.parametrize("name", TABLES)
-def test_sets(judge: Oracle, name: str) -> None:
+def test_replies_match(oracle: Oracle, name: str) -> None:
     for line in TABLES[name].splitlines():
         request = split_arguments(line)
         if request:
-            judge.check(*request, order=ORDERS.get(request[0].decode()))
-    judge.check_same_state()
+            oracle.check(*request, normalize=ORDERS.get(request[0].decode()))
+    oracle.check_same_state()
 
 
-def test_members_of_small_sets_come_in_their_order(judge: Oracle) -> None:
-    judge.check("SADD", "n", 5, 3, -7, 100000, 4)
-    judge.check("SMEMBERS", "n")
-    judge.check("SADD", "m", 9, 4, 5, 3)
+def test_small_sets_return_members_in_the_same_order(oracle: Oracle) -> None:
+    oracle.check("SADD", "n", 5, 3, -7, 100000, 4)
+    oracle.check("SMEMBERS", "n")
+    oracle.check("SADD", "m", 9, 4, 5, 3)
     for command in ("SUNION", "SDIFF", "SINTER"):
-        judge.check(command, "n", "m")
-    if judge.kind == "valkey":  # 7.0 has no listpacks in sets
-        judge.check("SADD", "l", "c", "a", "b", 5, "x")
-        judge.check("SREM", "l", "a")
-        judge.check("SADD", "l", "a")
-        judge.check("SMEMBERS", "l")
-        judge.check("SADD", "n", "text")
-        judge.check("SMEMBERS", "n")
-        judge.check("SSCAN", "n", 0, "COUNT", 1)
+        oracle.check(command, "n", "m")
+    if oracle.kind == "valkey":  # 7.0 has no listpack encoding for sets
+        oracle.check("SADD", "l", "c", "a", "b", 5, "x")
+        oracle.check("SREM", "l", "a")
+        oracle.check("SADD", "l", "a")
+        oracle.check("SMEMBERS", "l")
+        oracle.check("SADD", "n", "text")
+        oracle.check("SMEMBERS", "n")
+        oracle.check("SSCAN", "n", 0, "COUNT", 1)
 
 
-def test_where_intsets_end(judge: Oracle) -> None:
-    if judge.kind == "redis":  # 7.0 has no listpacks in sets
-        judge.reset(set_max_intset_entries="4")
+def test_intsets_are_converted_at_the_same_limits(oracle: Oracle) -> None:
+    if oracle.kind == "redis":  # 7.0 has no listpack encoding for sets
+        oracle.reset(set_max_intset_entries="4")
     else:
-        judge.reset(set_max_intset_entries="4", set_max_listpack_entries="3", set_max_listpack_value="5")
+        oracle.reset(set_max_intset_entries="4", set_max_listpack_entries="3", set_max_listpack_value="5")
     requests = """
         SADD a 1 2 3 4
         SADD a 4
@@ -404,56 +404,56 @@ def test_where_intsets_end(judge: Oracle) -> None:
     for line in requests.splitlines():
         request = split_arguments(line)
         if request:
-            judge.check(*request)
-            if judge.kind == "valkey":  # 7.0 has other rules
-                judge.check_same_state()
+            oracle.check(*request)
+            if oracle.kind == "valkey":  # 7.0 converts by different rules
+                oracle.check_same_state()
 
 
 @pytest.mark.parametrize("size", [127, 128, 129, 511, 512, 513])
-def test_sizes(judge: Oracle, size: int) -> None:
+def test_state_matches_around_the_encoding_limits(oracle: Oracle, size: int) -> None:
     for start in (0, 100000):
-        judge.check("SADD", f"once{start}", *range(start, start + size))
-        judge.check("SADD", f"text{start}", *[f"m{at}" for at in range(start, start + size)])
-        for at in range(start, start + size):
-            judge.check("SADD", f"each{start}", at)
-        judge.check("SUNIONSTORE", f"u{start}", f"once{start}", f"text{start}")
-        judge.check("SINTERSTORE", f"i{start}", f"once{start}", f"u{start}")
-        judge.check("SDIFFSTORE", f"d{start}", f"u{start}", f"once{start}")
-    judge.check_same_state(None if judge.kind == "valkey" else ["once0", "once100000", "each0", "each100000"])
+        oracle.check("SADD", f"once{start}", *range(start, start + size))
+        oracle.check("SADD", f"text{start}", *[f"m{i}" for i in range(start, start + size)])
+        for i in range(start, start + size):
+            oracle.check("SADD", f"each{start}", i)
+        oracle.check("SUNIONSTORE", f"u{start}", f"once{start}", f"text{start}")
+        oracle.check("SINTERSTORE", f"i{start}", f"once{start}", f"u{start}")
+        oracle.check("SDIFFSTORE", f"d{start}", f"u{start}", f"once{start}")
+    oracle.check_same_state(None if oracle.kind == "valkey" else ["once0", "once100000", "each0", "each100000"])
 
 
 @pytest.mark.parametrize("size", [3, 100, 700])
 @pytest.mark.parametrize("kind", ["", "text"])
-def test_drawing_takes_as_many_as_they_do(judge: Oracle, size: int, kind: str) -> None:
-    every = {f"{kind}{at}".encode() for at in range(size)}
-    judge.check("SADD", "s", *every)
+def test_random_member_commands_return_as_many_members(oracle: Oracle, size: int, kind: str) -> None:
+    every = {f"{kind}{i}".encode() for i in range(size)}
+    oracle.check("SADD", "s", *every)
     for count in (1, 2, size // 2, size - 1, size, size + 1, -1, -5, -2 * size):
-        theirs, ours = judge.send_to_both("SRANDMEMBER", "s", count)
+        theirs, ours = oracle.send_to_both("SRANDMEMBER", "s", count)
         assert (theirs.kind, len(theirs.value)) == (ours.kind, len(ours.value))
         drawn = [item.value for item in ours.value]
         assert set(drawn) <= every
         assert count < 0 or len(set(drawn)) == len(drawn)
     left = set(every)
     for count in (1, size // 3, 1, size):
-        theirs, ours = judge.send_to_both("SPOP", "s", count)
+        theirs, ours = oracle.send_to_both("SPOP", "s", count)
         assert (theirs.kind, len(theirs.value)) == (ours.kind, len(ours.value))
         taken = {item.value for item in ours.value}
         assert len(taken) == len(ours.value)
         assert taken <= left
         left -= taken
-        assert judge.ours.run("SCARD", "s") == len(left)
-        assert set(judge.ours.run("SMEMBERS", "s")) == left
+        assert oracle.ours.run("SCARD", "s") == len(left)
+        assert set(oracle.ours.run("SMEMBERS", "s")) == left
 
 
 @pytest.mark.parametrize("size", [5, 300, 3000])
-def test_sscan_returns_the_whole_set(judge: Oracle, size: int) -> None:
-    judge.check("SADD", "s", *[f"member:{at}" for at in range(size)])
+def test_sscan_returns_the_whole_set(oracle: Oracle, size: int) -> None:
+    oracle.check("SADD", "s", *[f"member:{i}" for i in range(size)])
     for options in ((), ("COUNT", 100), ("MATCH", "member:?*")):
         found: list[set[bytes]] = []
         for side in (0, 1):
             cursor, members = b"0", set()
             while True:
-                reply = judge.send_to_both("SSCAN", "s", cursor, *options)[side]
+                reply = oracle.send_to_both("SSCAN", "s", cursor, *options)[side]
                 cursor = reply.value[0].value
                 members |= {item.value for item in reply.value[1].value}
                 if cursor == b"0":
@@ -463,7 +463,9 @@ def test_sscan_returns_the_whole_set(judge: Oracle, size: int) -> None:
         assert len(found[1]) == size
 
 
-def test_novalues_is_for_hashes(judge: Oracle) -> None:
-    judge.check("SADD", "s", "a")
-    words_of_7_4 = b"-ERR NOVALUES option can only be used in HSCAN\r\n"
-    judge.check("SSCAN", "s", 0, "NOVALUES", unlike=KnownDifference("redis", "7.0 does not know it", ours=words_of_7_4))
+def test_sscan_rejects_novalues(oracle: Oracle) -> None:
+    oracle.check("SADD", "s", "a")
+    error_of_7_4 = b"-ERR NOVALUES option can only be used in HSCAN\r\n"
+    oracle.check(
+        "SSCAN", "s", 0, "NOVALUES", known_difference=KnownDifference("redis", "7.0 does not know it", ours=error_of_7_4)
+    )

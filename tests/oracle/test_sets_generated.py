@@ -1,4 +1,4 @@
-"""Sets against the real servers: generated sequences, what replicas are told, memory, and what COMMAND says."""
+"""Compare sets with the real servers: generated sequences, propagation, memory usage and command metadata."""
 
 from __future__ import annotations
 
@@ -47,21 +47,22 @@ def _generate_request(rng: random.Random) -> list[object]:
 
 
 @pytest.mark.parametrize("limits", [(512, 128, 64), (10, 6, 12), (20, 20, 64), (20, 0, 64), (0, 8, 8)])
-def test_generated(judge: Oracle, limits: tuple[int, int, int]) -> None:
-    """200 steps and more on the same four sets, the state compared again and again.
+def test_generated_sequences_match(oracle: Oracle, limits: tuple[int, int, int]) -> None:
+    """Runs hundreds of requests on the same four sets, comparing the state repeatedly.
 
-    The limits are such that the order in which a union is built, which no two servers share, does not show.
+    The limits are chosen so that the order in which a union is built, which differs between servers, does not affect
+    the encoding.
     """
     names = ("set_max_intset_entries", "set_max_listpack_entries", "set_max_listpack_value")
     for example in range(max(1, EXAMPLES // 20)):
-        known = names if judge.kind == "valkey" else names[:1]
-        judge.reset(**{name: str(limit) for name, limit in zip(known, limits, strict=False)})
+        known = names if oracle.kind == "valkey" else names[:1]
+        oracle.reset(**{name: str(limit) for name, limit in zip(known, limits, strict=False)})
         rng = random.Random(f"{SEED} {limits} {example}")
         for step in range(250):
             request = _generate_request(rng)
-            judge.check(*request, order=ORDERS.get(str(request[0])))
-            if step % 10 == 9 and judge.kind == "valkey":
-                judge.check_same_state()
+            oracle.check(*request, normalize=ORDERS.get(str(request[0])))
+            if step % 10 == 9 and oracle.kind == "valkey":
+                oracle.check_same_state()
 
 
 PROPAGATED = """
@@ -93,17 +94,17 @@ PROPAGATED = """
 """
 
 
-def test_what_replicas_are_told(servers: ReferenceServers) -> None:
+def test_propagation_matches(servers: ReferenceServers) -> None:
     check_propagation(servers, PROPAGATED)
 
 
 @pytest.mark.parametrize("kind", ["redis", "valkey"])
 @pytest.mark.parametrize("count", [1, 4, 7, 1030, 2900])
-def test_replicas_are_told_what_was_popped(servers: ReferenceServers, kind: str, count: int) -> None:
-    """Redis 7.0 tells an SREM for each member, later versions one for up to 1024 of them."""
+def test_spop_is_propagated_as_srem(servers: ReferenceServers, kind: str, count: int) -> None:
+    """Redis 7.0 propagates one SREM per member; later versions one for up to 1024 members."""
     stream = ReplicationStreamReader(servers.get_server(kind))
     ours = PropagationRecorder(Harness())
-    members = [b"m%d" % at for at in range(3000 if count > 10 else 8)]
+    members = [b"m%d" % i for i in range(3000 if count > 10 else 8)]
     try:
         for side in (stream, ours):
             side.capture(b"FLUSHALL")
@@ -115,28 +116,27 @@ def test_replicas_are_told_what_was_popped(servers: ReferenceServers, kind: str,
             popped = [member for command in told_of for member in command[2:]]
             assert len(popped) == len(set(popped)) == count
             if side is ours or kind == "valkey":
-                assert [len(command) - 2 for command in told_of] == [min(1024, count - at) for at in range(0, count, 1024)]
+                assert [len(command) - 2 for command in told_of] == [min(1024, count - i) for i in range(0, count, 1024)]
     finally:
         stream.close()
 
 
 @pytest.mark.parametrize(("prefix", "size"), [("", 500), ("member-", 100)])
-def test_memory_of_a_small_set(judge: Oracle, prefix: str, size: int) -> None:
-    """At most twice what the real server says."""
-    judge.check("SADD", "s", *[f"{prefix}{at}" for at in range(size)])
-    theirs, ours = judge.send_to_both("MEMORY", "USAGE", "s", "SAMPLES", 0)
+def test_small_set_uses_less_than_twice_the_memory(oracle: Oracle, prefix: str, size: int) -> None:
+    oracle.check("SADD", "s", *[f"{prefix}{i}" for i in range(size)])
+    theirs, ours = oracle.send_to_both("MEMORY", "USAGE", "s", "SAMPLES", 0)
     assert int(ours.value) < 2.0 * int(theirs.value)
 
 
 @pytest.mark.parametrize("kind", ["redis", "valkey"])
 @pytest.mark.parametrize("command", sets.group.commands, ids=lambda command: command.name)
-def test_facts(servers: ReferenceServers, kind: str, command: Command) -> None:
+def test_metadata_matches(servers: ReferenceServers, kind: str, command: Command) -> None:
     theirs = fetch_metadata(servers.get_connection(kind, 3), command.name)
     ours = get_declared_metadata(command)
     assert theirs is not None
-    if kind == "valkey":  # 7.0 has other names for some
+    if kind == "valkey":  # 7.0 names some arguments differently
         assert get_declared_arguments(command.name) == fetch_arguments(servers.get_connection(kind, 3), command.name)
-    for fact in theirs:
-        if (kind, command.name, fact) == ("redis", "sinterstore", "keys"):  # RW by mistake, OW since 7.2
+    for field in theirs:
+        if (kind, command.name, field) == ("redis", "sinterstore", "keys"):  # RW by mistake, OW since 7.2
             continue
-        assert ours[fact] == theirs[fact], fact
+        assert ours[field] == theirs[field], field

@@ -1,4 +1,4 @@
-"""SORT and SORT_RO against the real servers: case by case, then generated; the rules of a cluster."""
+"""Compare SORT and SORT_RO with the real servers, using request tables and generated sequences."""
 
 from __future__ import annotations
 
@@ -144,23 +144,25 @@ CASES = """
 """
 
 
-def test_table(judge: Oracle) -> None:
-    judge.check_table(DATA)
-    judge.check_table(CASES)
+def test_replies_match(oracle: Oracle) -> None:
+    oracle.check_table(DATA)
+    oracle.check_table(CASES)
 
 
-def test_weights_are_what_strtod_reads(judge: Oracle) -> None:
-    """No number beyond a double is in here: redis-server 7.0 never clears errno, and every later SORT would fail."""
-    judge.check("RPUSH", "l", "1", " 2", "\t3", "inf", "-inf", "+5", "0x10", "")
-    judge.check(
-        "SORT", "l", unlike=KnownDifference("valkey", "Valkey reads numbers with a library that knows no spaces or hex")
+def test_weights_are_parsed_like_strtod(oracle: Oracle) -> None:
+    """Avoids numbers that overflow a double: redis-server 7.0 never clears errno, so every later SORT would fail."""
+    oracle.check("RPUSH", "l", "1", " 2", "\t3", "inf", "-inf", "+5", "0x10", "")
+    oracle.check(
+        "SORT",
+        "l",
+        known_difference=KnownDifference("valkey", "Valkey reads numbers with a library that knows no spaces or hex"),
     )
 
 
-def test_a_set_in_its_own_order(judge: Oracle) -> None:
-    judge.check_table(DATA)
-    judge.check("SORT", "names", "BY", "nosort", order=sort_reply)
-    judge.check("SORT_RO", "names", "BY", "nosort", "DESC", order=sort_reply)
+def test_nosort_returns_the_same_set_members(oracle: Oracle) -> None:
+    oracle.check_table(DATA)
+    oracle.check("SORT", "names", "BY", "nosort", normalize=sort_reply)
+    oracle.check("SORT_RO", "names", "BY", "nosort", "DESC", normalize=sort_reply)
 
 
 _elements = st.one_of(st.integers(-20, 20).map(str), st.sampled_from(["1.5", "x", "inf", "-0", "0", "1e1", "10"]))
@@ -178,7 +180,7 @@ _options = st.lists(
 
 
 def _has_no_unordered_ties(request: tuple[object, ...]) -> bool:
-    """Equal weights with ALPHA and BY are in no order; nor can a set be told apart there."""
+    """Return False for ALPHA with BY, where elements with equal weights have no defined order."""
     return not ("ALPHA" in request and "BY" in request)
 
 
@@ -201,20 +203,20 @@ _requests = st.one_of(
 )
 
 
-def _has_defined_order(judge: Oracle, request: tuple[object, ...]) -> bool:
-    """A set that is not sorted comes in any order."""
-    return not ("nosort" in request or "BY" in request) or judge.ours.run("TYPE", str(request[1])) != "set"
+def _has_defined_order(oracle: Oracle, request: tuple[object, ...]) -> bool:
+    """Return False for a request on a set that may leave it unsorted, since a set has no defined order."""
+    return not ("nosort" in request or "BY" in request) or oracle.ours.run("TYPE", str(request[1])) != "set"
 
 
-def test_sequences(judge: Oracle) -> None:
+def test_generated_sequences_match(oracle: Oracle) -> None:
     @seeded_settings()
     @given(st.lists(_requests, min_size=25, max_size=50))
     def run(sequence: list[tuple[object, ...]]) -> None:
-        judge.reset()
+        oracle.reset()
         for request in sequence:
-            if request[0] != "SORT" or _has_defined_order(judge, request):
-                judge.check(*request)
-        judge.check_same_state()
+            if request[0] != "SORT" or _has_defined_order(oracle, request):
+                oracle.check(*request)
+        oracle.check_same_state()
 
     run()
 
@@ -224,12 +226,12 @@ COMMANDS = {command.name: command for command in sorting.group.commands}
 
 @pytest.mark.parametrize("kind", ["redis", "valkey"])
 @pytest.mark.parametrize("name", COMMANDS)
-def test_facts(servers: ReferenceServers, kind: str, name: str) -> None:
-    facts = fetch_metadata(servers.get_connection(kind, 3), name)
-    assert facts is not None
+def test_metadata_matches(servers: ReferenceServers, kind: str, name: str) -> None:
+    metadata = fetch_metadata(servers.get_connection(kind, 3), name)
+    assert metadata is not None
     ours = get_declared_metadata(COMMANDS[name])
-    facts["range"] = ours["range"]  # compared as COMMAND INFO prints it in test_introspection
-    assert facts == {fact: ours[fact] for fact in facts}
+    metadata["range"] = ours["range"]  # compared as COMMAND INFO prints it in test_introspection
+    assert metadata == {field: ours[field] for field in metadata}
 
 
 PROPAGATED = """
@@ -243,5 +245,5 @@ PROPAGATED = """
 """
 
 
-def test_told_as_redis_tells(servers: ReferenceServers) -> None:
+def test_propagation_matches(servers: ReferenceServers) -> None:
     check_propagation(servers, PROPAGATED)

@@ -1,4 +1,4 @@
-"""Sorted set commands against the real servers, member by member: each line of a table is one request."""
+"""Compare the sorted set commands for individual members with the real servers. Each line of a table is one request."""
 
 from __future__ import annotations
 
@@ -402,20 +402,20 @@ KNOWN_DIFFERENCES = {
 
 
 @pytest.mark.parametrize("name", TABLES)
-def test_sorted_sets(judge: Oracle, name: str) -> None:
-    if name == "texts that C reads" and judge.kind == "valkey":
+def test_replies_match(oracle: Oracle, name: str) -> None:
+    if name == "texts that C reads" and oracle.kind == "valkey":
         pytest.skip("Valkey 9 reads doubles in a way of its own")
-    check_table_with_doubles(judge, TABLES[name], KNOWN_DIFFERENCES)
+    check_table_with_doubles(oracle, TABLES[name], KNOWN_DIFFERENCES)
 
 
 @pytest.mark.parametrize("name", ["zpop", "look", "zrem", "zincrby"])
-def test_skiplists_answer_alike(judge: Oracle, name: str) -> None:
-    judge.reset(zset_max_listpack_entries="0")
-    check_table_with_doubles(judge, TABLES[name], KNOWN_DIFFERENCES)
+def test_replies_match_with_skiplist_encoding(oracle: Oracle, name: str) -> None:
+    oracle.reset(zset_max_listpack_entries="0")
+    check_table_with_doubles(oracle, TABLES[name], KNOWN_DIFFERENCES)
 
 
-def test_listpack_ends_at_the_number_of_entries(judge: Oracle) -> None:
-    judge.reset(zset_max_listpack_entries="4")
+def test_listpack_is_converted_when_it_exceeds_the_entry_limit(oracle: Oracle) -> None:
+    oracle.reset(zset_max_listpack_entries="4")
     table = """
         ZADD z 1 a 2 b 3 c
         ZADD z 4 d
@@ -435,13 +435,13 @@ def test_listpack_ends_at_the_number_of_entries(judge: Oracle) -> None:
         GEOADD g 5 5 e
         GEOSEARCHSTORE gs g FROMLONLAT 1 1 BYRADIUS 10000 km
     """
-    check_table_with_doubles(judge, table, {})
-    if judge.kind == "valkey":  # 7.0 counts the members afterwards, 7.2 and Valkey the pairs before
-        check_table_with_doubles(judge, "ZADD k 1 a 2 a 3 a 4 a 5 a\nZADD h XX 1 a 2 a 3 a 4 a 5 a", {})
+    check_table_with_doubles(oracle, table, {})
+    if oracle.kind == "valkey":  # 7.0 counts the members afterwards; 7.2 and Valkey count the pairs first
+        check_table_with_doubles(oracle, "ZADD k 1 a 2 a 3 a 4 a 5 a\nZADD h XX 1 a 2 a 3 a 4 a 5 a", {})
 
 
-def test_listpack_ends_at_the_length_of_a_member(judge: Oracle) -> None:
-    judge.reset(zset_max_listpack_value="5")
+def test_listpack_is_converted_when_a_member_exceeds_the_length_limit(oracle: Oracle) -> None:
+    oracle.reset(zset_max_listpack_value="5")
     table = """
         ZADD z 1 abcde
         ZADD z 1 abcdef
@@ -452,15 +452,15 @@ def test_listpack_ends_at_the_length_of_a_member(judge: Oracle) -> None:
         ZUNIONSTORE v 1 y
         ZINCRBY i 123456.5 a
     """
-    check_table_with_doubles(judge, table, {})
+    check_table_with_doubles(oracle, table, {})
 
 
 @pytest.mark.parametrize("size", [127, 128, 129, 700, 3000])
-def test_sizes(judge: Oracle, size: int) -> None:
-    """Around the limit of listpacks, and with several blocks: every kind of range, then shrinking again."""
-    pairs = [text for at in range(size) for text in ((at * 37 % 101) / 4, f"m{at * 7919 % size}")]
-    judge.check("ZADD", "z", *pairs)
-    judge.check_same_state()
+def test_ranges_match_for_small_and_large_sorted_sets(oracle: Oracle, size: int) -> None:
+    """Uses sizes around the listpack limit and of several blocks. Runs every kind of range, then shrinks the set."""
+    pairs = [text for i in range(size) for text in ((i * 37 % 101) / 4, f"m{i * 7919 % size}")]
+    oracle.check("ZADD", "z", *pairs)
+    oracle.check_same_state()
     for request in (
         ("ZRANGE", "z", 0, -1, "WITHSCORES"),
         ("ZRANGE", "z", size // 3, size // 3 + 40),
@@ -477,39 +477,39 @@ def test_sizes(judge: Oracle, size: int) -> None:
         ("ZPOPMIN", "z", 13),
         ("ZPOPMAX", "z", 11),
         ("ZRANGE", "z", 0, -1),
-        ("ZREM", "z", *[f"m{at}" for at in range(0, size, 3)]),
+        ("ZREM", "z", *[f"m{i}" for i in range(0, size, 3)]),
         ("ZRANGE", "z", 0, -1, "WITHSCORES"),
         ("ZCARD", "z"),
         ("DEBUG", "DIGEST-VALUE", "z"),
     ):
-        judge.ours.node.config.load("enable-debug-command", ["yes"])
-        check_with_doubles(judge, *request)
-    judge.check_same_state()
+        oracle.ours.node.config.load("enable-debug-command", ["yes"])
+        check_with_doubles(oracle, *request)
+    oracle.check_same_state()
 
 
-def test_digests(judge: Oracle) -> None:
-    judge.reset(zset_max_listpack_entries="3")
-    judge.ours.node.config.load("enable-debug-command", ["yes"])
-    judge.check("ZADD", "small", 1, "a", "inf", "b", "-2.5", "c")
-    judge.check("ZADD", "big", 1, "a", "-inf", "b", "-2.5", "c", 100, "d", 123456.75, "e")
-    judge.check("DEBUG", "DIGEST-VALUE", "small", "big")
-    judge.check("PEXPIREAT", "small", 99999999999999)
-    judge.check("DEBUG", "DIGEST-VALUE", "small", "big")
-    judge.check("DEBUG", "DIGEST")
-    if judge.kind == "valkey":
-        judge.check("ZADD", "digits", 0.1, "a", 1e300, "b", 123456789012345680, "c", 1e21, "d", 952.19144, "e")
-        judge.check("DEBUG", "DIGEST-VALUE", "digits")
+def test_debug_digests_match(oracle: Oracle) -> None:
+    oracle.reset(zset_max_listpack_entries="3")
+    oracle.ours.node.config.load("enable-debug-command", ["yes"])
+    oracle.check("ZADD", "small", 1, "a", "inf", "b", "-2.5", "c")
+    oracle.check("ZADD", "big", 1, "a", "-inf", "b", "-2.5", "c", 100, "d", 123456.75, "e")
+    oracle.check("DEBUG", "DIGEST-VALUE", "small", "big")
+    oracle.check("PEXPIREAT", "small", 99999999999999)
+    oracle.check("DEBUG", "DIGEST-VALUE", "small", "big")
+    oracle.check("DEBUG", "DIGEST")
+    if oracle.kind == "valkey":
+        oracle.check("ZADD", "digits", 0.1, "a", 1e300, "b", 123456789012345680, "c", 1e21, "d", 952.19144, "e")
+        oracle.check("DEBUG", "DIGEST-VALUE", "digits")
 
 
 @pytest.mark.parametrize("size", [3, 100, 600, 5000])
-def test_zscan_returns_the_whole_set(judge: Oracle, size: int) -> None:
-    judge.check("ZADD", "z", *[text for at in range(size) for text in (at / 8, f"member:{at}")])
+def test_zscan_returns_the_whole_set(oracle: Oracle, size: int) -> None:
+    oracle.check("ZADD", "z", *[text for i in range(size) for text in (i / 8, f"member:{i}")])
     for options in ((), ("COUNT", 100), ("MATCH", "member:?*")):
         found: list[set[tuple[bytes, bytes]]] = []
         for side in (0, 1):
             cursor, pairs = b"0", set()
             while True:
-                reply = judge.send_to_both("ZSCAN", "z", cursor, *options)[side]
+                reply = oracle.send_to_both("ZSCAN", "z", cursor, *options)[side]
                 cursor = reply.value[0].value
                 texts = [item.value for item in reply.value[1].value]
                 pairs |= set(zip(texts[::2], texts[1::2], strict=True))
@@ -521,15 +521,15 @@ def test_zscan_returns_the_whole_set(judge: Oracle, size: int) -> None:
 
 
 @pytest.mark.parametrize("size", [3, 100, 600])
-def test_zrandmember_draws_as_they_do(judge: Oracle, size: int) -> None:
-    judge.check("ZADD", "z", *[text for at in range(size) for text in (at, f"m{at}")])
+def test_zrandmember_replies_have_the_same_shape(oracle: Oracle, size: int) -> None:
+    oracle.check("ZADD", "z", *[text for i in range(size) for text in (i, f"m{i}")])
     for args in ((size,), (size + 1,), (size, "WITHSCORES"), (size + 1, "WITHSCORES")):
-        judge.check("ZRANDMEMBER", "z", *args, order=sort_reply)
+        oracle.check("ZRANDMEMBER", "z", *args, normalize=sort_reply)
     for count in (1, 2, size // 2, -1, -5, -2 * size):
         for extra in ((), ("WITHSCORES",)):
-            theirs, ours = judge.send_to_both("ZRANDMEMBER", "z", count, *extra)
+            theirs, ours = oracle.send_to_both("ZRANDMEMBER", "z", count, *extra)
             assert [item.kind for item in theirs.value] == [item.kind for item in ours.value]
-            if extra and judge.protocol == 3:
+            if extra and oracle.protocol == 3:
                 drawn = [pair.value[0].value for pair in ours.value]
                 assert all(pair.value[1] == ReplyTree(",", pair.value[0].value[1:]) for pair in ours.value)
             else:
@@ -539,20 +539,20 @@ def test_zrandmember_draws_as_they_do(judge: Oracle, size: int) -> None:
 
 
 @pytest.mark.parametrize("size", [1, 5, 128, 129, 1500])
-def test_payloads_are_taken_there(judge: Oracle, size: int) -> None:
-    """Our DUMP restored by the real server: the same data in the same encoding."""
-    judge.ours.node.config.load("enable-debug-command", ["yes"])
-    judge.check("ZADD", "z", *[text for at in range(size) for text in (at / 4 - 50, f"member:{at}")])
-    judge.check("ZADD", "ends", "inf", "a", "-inf", "b", 1, "x" * (1 + size % 70))
+def test_real_server_restores_our_dump_payloads(oracle: Oracle, size: int) -> None:
+    """The restored key must have the same data and encoding."""
+    oracle.ours.node.config.load("enable-debug-command", ["yes"])
+    oracle.check("ZADD", "z", *[text for i in range(size) for text in (i / 4 - 50, f"member:{i}")])
+    oracle.check("ZADD", "ends", "inf", "a", "-inf", "b", 1, "x" * (1 + size % 70))
     for name in (b"z", b"ends"):
-        ours = judge.ours.run("DUMP", name)
+        ours = oracle.ours.run("DUMP", name)
         assert isinstance(ours, bytes)
         there = [b"RESTORE", b"copy:" + name, b"0", ours]
-        assert judge._call_real(*there) == ReplyTree("+", b"OK")
-        assert judge._call_real(b"DEBUG", b"DIGEST-VALUE", name) == judge._call_real(
+        assert oracle._call_real(*there) == ReplyTree("+", b"OK")
+        assert oracle._call_real(b"DEBUG", b"DIGEST-VALUE", name) == oracle._call_real(
             b"DEBUG", b"DIGEST-VALUE", b"copy:" + name
         )
-        assert judge._call_real(b"OBJECT", b"ENCODING", name) == judge._call_real(b"OBJECT", b"ENCODING", b"copy:" + name)
-        theirs = judge._call_real(b"DUMP", b"copy:" + name).value
-        assert judge.ours.run("RESTORE", b"copy:" + name, 0, theirs) == "OK"
-    judge.check_same_state()
+        assert oracle._call_real(b"OBJECT", b"ENCODING", name) == oracle._call_real(b"OBJECT", b"ENCODING", b"copy:" + name)
+        theirs = oracle._call_real(b"DUMP", b"copy:" + name).value
+        assert oracle.ours.run("RESTORE", b"copy:" + name, 0, theirs) == "OK"
+    oracle.check_same_state()

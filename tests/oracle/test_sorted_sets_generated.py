@@ -1,4 +1,7 @@
-"""Generated sequences of sorted set commands: replies and, at the end, states must be equal (see `test_generated`)."""
+"""Generated sequences of sorted set commands. Every reply and the final state must match.
+
+`test_strings_hashes_generated.py` explains how to set the seed and the number of sequences.
+"""
 
 from __future__ import annotations
 
@@ -33,20 +36,23 @@ several = st.lists(keys, min_size=1, max_size=3)
 
 
 def _numkeys_strategy(extra: st.SearchStrategy[tuple[object, ...]]) -> st.SearchStrategy[tuple[object, ...]]:
+    """Return a strategy for `numkeys key [key ...]`, followed by arguments from `extra`."""
     return st.tuples(several, extra).map(lambda parts: (len(parts[0]), *parts[0], *parts[1]))
 
 
 weights = st.one_of(st.just(()), st.lists(plain_scores, min_size=1, max_size=3).map(lambda all_: ("WEIGHTS", *all_)))
 aggregates = st.sampled_from([(), (), ("AGGREGATE", "MIN"), ("AGGREGATE", "max"), ("AGGREGATE", "SUM")])
-combined = st.tuples(weights, aggregates, with_scores).map(lambda parts: tuple(one for part in parts for one in part))
-combined_stored = st.tuples(weights, aggregates).map(lambda parts: tuple(one for part in parts for one in part))
+combined = st.tuples(weights, aggregates, with_scores).map(
+    lambda parts: tuple(argument for part in parts for argument in part)
+)
+combined_stored = st.tuples(weights, aggregates).map(lambda parts: tuple(argument for part in parts for argument in part))
 by_score = st.tuples(bounds, bounds, st.just("BYSCORE"), st.sampled_from([(), ("REV",)]), limits, with_scores)
 by_text = st.tuples(texts, texts, st.just("BYLEX"), st.sampled_from([(), ("REV",)]), limits)
 by_rank = st.tuples(ranks, ranks, st.sampled_from([(), ("REV",)]), with_scores)
 
 
 def _command_strategy(name: str, *parts: st.SearchStrategy[object]) -> st.SearchStrategy[tuple[object, ...]]:
-    """Requests of one command; tuples among its parts are spliced in."""
+    """Return a strategy for requests of the command `name`. Tuples drawn from `parts` are spliced in."""
 
     def join(values: tuple[object, ...]) -> tuple[object, ...]:
         spliced: list[object] = []
@@ -101,21 +107,21 @@ REQUESTS = [
 ]
 
 
-def _has_undefined_lex_order(judge: Oracle, key: str) -> bool:
-    """Whether it is a skiplist of several scores: where ranges by bytes begin is a matter of its random heights."""
-    value = judge.ours.client.database.get_mapping(key.encode()).get(key.encode())
+def _has_undefined_lex_order(oracle: Oracle, key: str) -> bool:
+    """Return whether `key` is a skiplist with differing scores, whose lexicographic ranges depend on random node heights."""
+    value = oracle.ours.client.database.get_mapping(key.encode()).get(key.encode())
     return isinstance(value, ZSet) and bool(value.skiplist) and len(set(value.as_mapping().values())) > 1
 
 
 @pytest.mark.parametrize("entries_max", ["128", "4"])
-def test_sequences(judge: Oracle, entries_max: str) -> None:
+def test_generated_sequences_match(oracle: Oracle, entries_max: str) -> None:
     @seeded_settings()
     @given(st.lists(st.one_of(REQUESTS), min_size=STEPS_MAX // 2, max_size=STEPS_MAX))
     def run(sequence: list[tuple[object, ...]]) -> None:
-        judge.reset(zset_max_listpack_entries=entries_max)
+        oracle.reset(zset_max_listpack_entries=entries_max)
         for request in sequence:
-            if not ("LEX" in str(request) and _has_undefined_lex_order(judge, str(request[1]))):
-                check_with_doubles(judge, *request)
-        judge.check_same_state()
+            if not ("LEX" in str(request) and _has_undefined_lex_order(oracle, str(request[1]))):
+                check_with_doubles(oracle, *request)
+        oracle.check_same_state()
 
     run()

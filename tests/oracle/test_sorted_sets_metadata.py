@@ -1,4 +1,4 @@
-"""What is said of sorted set and geo commands: facts by both servers, effects by the stream of redis-server 7.0."""
+"""Compare the metadata of the sorted set and geo commands with both servers, and their propagation with redis-server 7.0."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ KNOWN_DIFFERENCES: dict[tuple[str, str, str], str] = {
         for name in ("zunion", "zunionstore", "zinter", "zinterstore")
     },
 }
-"""By server, command and fact: why ours differs."""
+"""Why our metadata differs, by server, command and field."""
 
 
 def _get_metadata_with_key_range(command: Command) -> dict[str, Any]:
@@ -55,33 +55,36 @@ def _get_metadata_with_key_range(command: Command) -> dict[str, Any]:
 
 @pytest.mark.parametrize("kind", ["redis", "valkey"])
 @pytest.mark.parametrize("name", COMMANDS)
-def test_command(servers: ReferenceServers, kind: str, name: str) -> None:
-    facts = fetch_metadata(servers.get_connection(kind, 3), name)
-    assert facts is not None
+def test_metadata_matches(servers: ReferenceServers, kind: str, name: str) -> None:
+    metadata = fetch_metadata(servers.get_connection(kind, 3), name)
+    assert metadata is not None
     ours = _get_metadata_with_key_range(COMMANDS[name])
-    for fact, theirs in facts.items():
-        if {(kind, name, fact), (kind, "*", fact)} & KNOWN_DIFFERENCES.keys():
+    for field, theirs in metadata.items():
+        if {(kind, name, field), (kind, "*", field)} & KNOWN_DIFFERENCES.keys():
             continue
-        assert theirs == ours[fact], fact
+        assert theirs == ours[field], field
 
 
-def test_no_exception_is_idle(servers: ReferenceServers) -> None:
-    for (kind, name, fact), reason in KNOWN_DIFFERENCES.items():
+def test_every_known_difference_still_exists(servers: ReferenceServers) -> None:
+    for (kind, name, field), reason in KNOWN_DIFFERENCES.items():
         names = COMMANDS if name == "*" else [name]
-        facts = {one: fetch_metadata(servers.get_connection(kind, 3), one) or {} for one in names}
-        assert any(facts[one].get(fact) != _get_metadata_with_key_range(COMMANDS[one])[fact] for one in names), (
-            f"{kind} {name}: {reason}"
-        )
+        metadata = {
+            command_name: fetch_metadata(servers.get_connection(kind, 3), command_name) or {} for command_name in names
+        }
+        assert any(
+            metadata[command_name].get(field) != _get_metadata_with_key_range(COMMANDS[command_name])[field]
+            for command_name in names
+        ), f"{kind} {name}: {reason}"
 
 
 @pytest.mark.parametrize("group", ["sorted-set", "geo"])
-def test_every_command_of_the_group_is_there(servers: ReferenceServers, group: str) -> None:
-    """COMMAND DOCS of redis-server 7.0 lists no command of the group that we lack, but the blocking ones."""
+def test_every_command_of_the_group_is_implemented(servers: ReferenceServers, group: str) -> None:
+    """We have every command that COMMAND DOCS of redis-server 7.0 lists for the group. Blocking ones are not checked."""
     every = servers.get_connection("redis", 3).call(b"COMMAND", b"DOCS")
     names = [
         name.value.decode()
-        for name, facts in every.value
-        if any(fact.value == b"group" and value.value.decode() == group for fact, value in facts.value)
+        for name, metadata in every.value
+        if any(field.value == b"group" and value.value.decode() == group for field, value in metadata.value)
     ]
     assert len(names) > 5
     assert [name for name in names if name not in COMMANDS and not name.startswith("bz")] == []
@@ -149,7 +152,7 @@ def stream(servers: ReferenceServers) -> Iterator[ReplicationStreamReader]:
 
 
 @pytest.mark.parametrize("name", TABLES)
-def test_told_as_redis_tells(stream: ReplicationStreamReader, name: str) -> None:
+def test_propagation_matches(stream: ReplicationStreamReader, name: str) -> None:
     stream.capture(b"FLUSHALL")
     ours = PropagationRecorder(Harness())
     for line in TABLES[name].splitlines():

@@ -1,4 +1,4 @@
-"""Ranges of sorted sets, and what is computed of several, against the real servers: a line of a table is a request."""
+"""Compare sorted set ranges and set operations with the real servers. Each line of a table is one request."""
 
 from __future__ import annotations
 
@@ -342,12 +342,12 @@ SKIPLIST_DIFFERENCES = KNOWN_DIFFERENCES | {
 
 
 @pytest.mark.parametrize("name", TABLES)
-def test_ranges(judge: Oracle, name: str) -> None:
-    check_table_with_doubles(judge, TABLES[name], KNOWN_DIFFERENCES)
+def test_replies_match(oracle: Oracle, name: str) -> None:
+    check_table_with_doubles(oracle, TABLES[name], KNOWN_DIFFERENCES)
 
 
 @pytest.mark.parametrize("name", ["zrange", "by score", "by bytes", "zremrange", "zrangestore", "algebra"])
-def test_skiplists_answer_alike(judge: Oracle, name: str) -> None:
-    judge.reset(zset_max_listpack_entries="0")
+def test_replies_match_with_skiplist_encoding(oracle: Oracle, name: str) -> None:
+    oracle.reset(zset_max_listpack_entries="0")
     lines = [line for line in TABLES[name].splitlines() if " mixed " not in line]
-    check_table_with_doubles(judge, "\n".join(lines), SKIPLIST_DIFFERENCES)
+    check_table_with_doubles(oracle, "\n".join(lines), SKIPLIST_DIFFERENCES)

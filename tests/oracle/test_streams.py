@@ -1,4 +1,4 @@
-"""Stream commands against the real servers, case by case. Each line of a table is one request."""
+"""Compare the stream commands with the real servers. Each line of a table is one request."""
 
 from __future__ import annotations
 
@@ -769,83 +769,83 @@ KNOWN_DIFFERENCES = {
 }
 
 
-def check_stream_table(judge: Oracle, table: str) -> None:
-    """Check each line, times apart, and the state in the end."""
+def check_stream_table(oracle: Oracle, table: str) -> None:
+    """Check each line of `table`, ignoring times, and then the final state."""
     for line in table.splitlines():
         request = split_arguments(line)
         if request:
-            judge.check(*request, order=mask_times, unlike=KNOWN_DIFFERENCES.get(line.strip()))
-    judge.check_same_state()
+            oracle.check(*request, normalize=mask_times, known_difference=KNOWN_DIFFERENCES.get(line.strip()))
+    oracle.check_same_state()
 
 
 @pytest.mark.parametrize("name", TABLES)
-def test_table(judge: Oracle, name: str) -> None:
-    check_stream_table(judge, TABLES[name])
+def test_replies_match(oracle: Oracle, name: str) -> None:
+    check_stream_table(oracle, TABLES[name])
 
 
-def test_lag(judge: Oracle) -> None:
-    """As Redis calculates it since 7.2.6 and Valkey does: 7.0 counts on over entries that were trimmed unread."""
-    if judge.kind == "valkey":
-        check_stream_table(judge, LAG)
+def test_group_lag_matches(oracle: Oracle) -> None:
+    """We calculate lag like Valkey and Redis 7.2.6 or later. Redis 7.0 also counts entries that were trimmed unread."""
+    if oracle.kind == "valkey":
+        check_stream_table(oracle, LAG)
         return
-    judge.check_table("XADD s 1 a 1\nXGROUP CREATE s g 0\nXINFO GROUPS s\nXREADGROUP GROUP g c NOACK STREAMS s >")
-    judge.check("XLEN", "s")
+    oracle.check_table("XADD s 1 a 1\nXGROUP CREATE s g 0\nXINFO GROUPS s\nXREADGROUP GROUP g c NOACK STREAMS s >")
+    oracle.check("XLEN", "s")
 
 
-def test_lag_of_generated_groups(judge: Oracle) -> None:
-    """Groups that are made, moved and read anywhere, while entries are added, deleted and trimmed."""
-    if judge.kind != "valkey":
+def test_group_lag_matches_valkey_in_generated_sequences(oracle: Oracle) -> None:
+    """Creates, moves and reads groups at random positions while entries are added, deleted and trimmed."""
+    if oracle.kind != "valkey":
         pytest.skip("7.0 counts otherwise")
-    source = Random(SEED)
+    rng = Random(SEED)
     added = 0
     for step in range(1500):
         if not step % 30:
-            judge.check("DEL", "s")
+            oracle.check("DEL", "s")
             added = 0
-        request = _generate_lag_request(source, added)
+        request = _generate_lag_request(rng, added)
         if request[0] == "XADD":
             added = int(str(request[-3]))
-        judge.check(*request, order=mask_times)
-        judge.check("XINFO", "GROUPS", "s", order=mask_times)
+        oracle.check(*request, normalize=mask_times)
+        oracle.check("XINFO", "GROUPS", "s", normalize=mask_times)
 
 
-def _generate_lag_request(source: Random, added: int) -> tuple[object, ...]:
-    """One request about a stream whose last id is `added`."""
-    name, place, below = source.choice("gh"), source.choice(("0", "$", source.randrange(added + 3))), added + 2
-    read = () if source.random() < 0.4 else ("ENTRIESREAD", source.randrange(-1, 7))
-    kind = source.choice("aaaddcmrrrrrt")
+def _generate_lag_request(rng: Random, added: int) -> tuple[object, ...]:
+    """Return a random request for a stream whose last ID is `added`."""
+    name, start_id, below = rng.choice("gh"), rng.choice(("0", "$", rng.randrange(added + 3))), added + 2
+    read = () if rng.random() < 0.4 else ("ENTRIESREAD", rng.randrange(-1, 7))
+    kind = rng.choice("aaaddcmrrrrrt")
     if kind == "a":
-        trim = () if source.random() < 0.7 else ("MAXLEN", source.randrange(4))
-        return "XADD", "s", *trim, added + source.randrange(1, 3), "f", "v"
+        trim = () if rng.random() < 0.7 else ("MAXLEN", rng.randrange(4))
+        return "XADD", "s", *trim, added + rng.randrange(1, 3), "f", "v"
     if kind == "c":
-        return "XGROUP", "CREATE", "s", name, place, "MKSTREAM", *read
+        return "XGROUP", "CREATE", "s", name, start_id, "MKSTREAM", *read
     if kind == "m":
-        return "XGROUP", "SETID", "s", name, place, *read
+        return "XGROUP", "SETID", "s", name, start_id, *read
     if kind == "r":
-        return "XREADGROUP", "GROUP", name, "c", "COUNT", source.randrange(1, 3), "STREAMS", "s", ">"
+        return "XREADGROUP", "GROUP", name, "c", "COUNT", rng.randrange(1, 3), "STREAMS", "s", ">"
     if kind == "d":
-        return "XDEL", "s", source.randrange(1, below)
-    return "XTRIM", "s", *source.choice((("MAXLEN", source.randrange(4)), ("MINID", source.randrange(below))))
+        return "XDEL", "s", rng.randrange(1, below)
+    return "XTRIM", "s", *rng.choice((("MAXLEN", rng.randrange(4)), ("MINID", rng.randrange(below))))
 
 
-def test_consumers_that_got_nothing(judge: Oracle) -> None:
-    """Since 7.2 a consumer is there as soon as it asked, and INFO tells when it last got something."""
-    if judge.kind == "valkey":
-        check_stream_table(judge, CONSUMERS_OF_7_2)
+def test_consumer_is_created_even_if_it_receives_nothing(oracle: Oracle) -> None:
+    """Since Redis 7.2, a consumer exists from its first request, and XINFO reports when it last received an entry."""
+    if oracle.kind == "valkey":
+        check_stream_table(oracle, CONSUMERS_OF_7_2)
     else:
-        judge.check_table("XADD s 1 a 1\nXGROUP CREATE s g 0")
-        judge.check("XCLAIM", "s", "g", "new", 0, 9)
-        theirs, ours = judge.send_to_both("XINFO", "CONSUMERS", "s", "g")
+        oracle.check_table("XADD s 1 a 1\nXGROUP CREATE s g 0")
+        oracle.check("XCLAIM", "s", "g", "new", 0, 9)
+        theirs, ours = oracle.send_to_both("XINFO", "CONSUMERS", "s", "g")
         assert len(theirs.value) == 0, "7.0 has it now too"
         assert len(ours.value) == 1
 
 
-# Nodes ----------------------------------------------------------------------------------------------------------------
+# Radix tree nodes -----------------------------------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize(("entries", "size"), [(5, 4096), (100, 4096), (0, 200), (0, 0), (1, 4096), (3, 60), (300, 100_000)])
-def test_nodes_are_cut_in_the_same_places(judge: Oracle, entries: int, size: int) -> None:
-    judge.reset(stream_node_max_entries=str(entries), stream_node_max_bytes=str(size))
+def test_nodes_are_split_at_the_same_entries(oracle: Oracle, entries: int, size: int) -> None:
+    oracle.reset(stream_node_max_entries=str(entries), stream_node_max_bytes=str(size))
     random = Random(SEED + entries)
     ms = 0
     for number in range(450):
@@ -853,57 +853,57 @@ def test_nodes_are_cut_in_the_same_places(judge: Oracle, entries: int, size: int
         fields = random.choice((["a"], ["a"], ["a"], ["a", "b"], ["long" * 20], ["5"]))
         values = [random.choice((number, "x" * random.randrange(90), -number, 1 << number % 64, "")) for _ in fields]
         pairs = [text for pair in zip(fields, values, strict=True) for text in pair]
-        judge.check("XADD", "s", f"{ms}-{number}", *pairs)
-    judge.check_same_state()
-    judge.check("XINFO", "STREAM", "s")
+        oracle.check("XADD", "s", f"{ms}-{number}", *pairs)
+    oracle.check_same_state()
+    oracle.check("XINFO", "STREAM", "s")
     for low, high, count in ((0, ms, 10), (ms // 3, ms // 2, 1000), (0, ms // 2, 120), (ms - 5, ms, 3)):
-        judge.check("XRANGE", "s", low, high, "COUNT", count)
-        judge.check("XREVRANGE", "s", high, low, "COUNT", count)
-    everything = [entry.value[0].value for entry in judge.check("XRANGE", "s", "-", "+").value]
+        oracle.check("XRANGE", "s", low, high, "COUNT", count)
+        oracle.check("XREVRANGE", "s", high, low, "COUNT", count)
+    everything = [entry.value[0].value for entry in oracle.check("XRANGE", "s", "-", "+").value]
     for gone in random.sample(everything, 200):
-        judge.check("XDEL", "s", gone)
-    judge.check_same_state()
-    judge.check("XINFO", "STREAM", "s")
-    judge.check("XREVRANGE", "s", "+", "-", "COUNT", 90)
+        oracle.check("XDEL", "s", gone)
+    oracle.check_same_state()
+    oracle.check("XINFO", "STREAM", "s")
+    oracle.check("XREVRANGE", "s", "+", "-", "COUNT", 90)
     for limit in ([], ["LIMIT", 1], ["LIMIT", 20], ["LIMIT", 0]):
-        judge.check("XTRIM", "s", "MAXLEN", "~", 200, *limit)
-        judge.check("XTRIM", "s", "MINID", "~", everything[300], *limit)
-        judge.check("XINFO", "STREAM", "s")
-    judge.check("XTRIM", "s", "MAXLEN", 77)
-    judge.check("XTRIM", "s", "MINID", everything[400])
-    judge.check("XADD", "s", "MAXLEN", "~", 20, f"{ms + 1}-*", "a", 1)
-    judge.check("XINFO", "STREAM", "s")
-    judge.check("XRANGE", "s", "-", "+")
-    judge.check_same_state()
+        oracle.check("XTRIM", "s", "MAXLEN", "~", 200, *limit)
+        oracle.check("XTRIM", "s", "MINID", "~", everything[300], *limit)
+        oracle.check("XINFO", "STREAM", "s")
+    oracle.check("XTRIM", "s", "MAXLEN", 77)
+    oracle.check("XTRIM", "s", "MINID", everything[400])
+    oracle.check("XADD", "s", "MAXLEN", "~", 20, f"{ms + 1}-*", "a", 1)
+    oracle.check("XINFO", "STREAM", "s")
+    oracle.check("XRANGE", "s", "-", "+")
+    oracle.check_same_state()
 
 
-def test_digest(judge: Oracle) -> None:
-    judge.ours.node.config.load("enable-debug-command", ["yes"])
+def test_debug_digests_match(oracle: Oracle) -> None:
+    oracle.ours.node.config.load("enable-debug-command", ["yes"])
     for line in ("XADD s 1 a 1 b 2", "XADD s 2-5 a 1", "XADD s 3 a 1", "XDEL s 2-5", "XADD t 1 a 1", "EXPIRE t 100"):
-        judge.check(*line.split())
-    judge.check("DEBUG", "DIGEST-VALUE", "s", "t")
-    judge.check("DEBUG", "DIGEST")
+        oracle.check(*line.split())
+    oracle.check("DEBUG", "DIGEST-VALUE", "s", "t")
+    oracle.check("DEBUG", "DIGEST")
 
 
 # Payloads -------------------------------------------------------------------------------------------------------------
 
 
-def test_payloads_are_taken_by_the_real_server(judge: Oracle) -> None:
-    for at in range(1, 250):
-        judge.check("XADD", "s", at, "field", f"value {at % 7}")
+def test_real_server_restores_our_dump_payloads(oracle: Oracle) -> None:
+    for i in range(1, 250):
+        oracle.check("XADD", "s", i, "field", f"value {i % 7}")
     for line in ("XDEL s 7 200", "XGROUP CREATE s g 0", "XREADGROUP GROUP g c COUNT 20 STREAMS s >", "XACK s g 3"):
-        judge.check(*line.split())
-    judge.check("XREADGROUP", "GROUP", "g", "other", "COUNT", 1, "NOACK", "STREAMS", "s", ">")
-    ours = judge.ours.run("DUMP", "s")
-    theirs = judge.send_to_both("DUMP", "s")[0].value
-    assert judge._call_real(b"RESTORE", b"s", b"0", ours, b"REPLACE").value == b"OK"
-    assert judge.ours.run("RESTORE", "s", 0, theirs, "REPLACE") == "OK"
-    judge.check_same_state()
-    judge.check("XINFO", "STREAM", "s", "FULL", order=mask_times)
-    judge.check("XREADGROUP", "GROUP", "g", "c", "STREAMS", "s", 0)
+        oracle.check(*line.split())
+    oracle.check("XREADGROUP", "GROUP", "g", "other", "COUNT", 1, "NOACK", "STREAMS", "s", ">")
+    ours = oracle.ours.run("DUMP", "s")
+    theirs = oracle.send_to_both("DUMP", "s")[0].value
+    assert oracle._call_real(b"RESTORE", b"s", b"0", ours, b"REPLACE").value == b"OK"
+    assert oracle.ours.run("RESTORE", "s", 0, theirs, "REPLACE") == "OK"
+    oracle.check_same_state()
+    oracle.check("XINFO", "STREAM", "s", "FULL", normalize=mask_times)
+    oracle.check("XREADGROUP", "GROUP", "g", "c", "STREAMS", "s", 0)
 
 
-# Generated ------------------------------------------------------------------------------------------------------------
+# Generated sequences --------------------------------------------------------------------------------------------------
 
 _ids = st.one_of(
     st.integers(0, 30).map(str),
@@ -926,7 +926,7 @@ _trims = st.one_of(
 
 
 def _command_strategy(name: str, *parts: st.SearchStrategy[object]) -> st.SearchStrategy[tuple[object, ...]]:
-    """Requests of one command; a tuple among its parts is spliced in, as are the words of its name."""
+    """Return a strategy for requests of the command `name`, which may be two words. Tuples from `parts` are spliced in."""
 
     def join(values: Sequence[object]) -> tuple[object, ...]:
         spliced: list[object] = list(name.split())
@@ -937,8 +937,9 @@ def _command_strategy(name: str, *parts: st.SearchStrategy[object]) -> st.Search
     return st.tuples(*parts).map(join)
 
 
-def _optional_strategy(*words_: object) -> st.SearchStrategy[tuple[object, ...]]:
-    return st.sampled_from([(), tuple(words_)])
+def _optional_strategy(*args: object) -> st.SearchStrategy[tuple[object, ...]]:
+    """Return a strategy for either these arguments or none."""
+    return st.sampled_from([(), tuple(args)])
 
 
 _unread = st.just(">")
@@ -953,34 +954,76 @@ REQUESTS = st.one_of(
     _command_strategy("XRANGE", _keys, _bounds, _bounds, _optional_strategy("COUNT", 2)),
     _command_strategy("XREVRANGE", _keys, _bounds, _bounds, _optional_strategy("COUNT", 3)),
     _command_strategy("XREAD", _optional_strategy("COUNT", 2), st.just("STREAMS"), _keys, _keys, _ids, _ids),
-    _command_strategy("XGROUP CREATE", _keys, _groups, _ids, _optional_strategy("MKSTREAM"), _optional_strategy("ENTRIESREAD", 2)),
+    _command_strategy(
+        "XGROUP CREATE", _keys, _groups, _ids, _optional_strategy("MKSTREAM"), _optional_strategy("ENTRIESREAD", 2)
+    ),
     _command_strategy("XGROUP SETID", _keys, _groups, _ids),
     _command_strategy("XGROUP DESTROY", _keys, st.just("h")),
     _command_strategy("XGROUP CREATECONSUMER", _keys, _groups, _names),
     _command_strategy("XGROUP DELCONSUMER", _keys, _groups, _names),
-    _command_strategy("XREADGROUP GROUP", _groups, _names, _optional_strategy("COUNT", 2), _optional_strategy("NOACK"), st.just("STREAMS"), _keys, _ids),
-    _command_strategy("XREADGROUP GROUP g", _names, _optional_strategy("COUNT", 2), _optional_strategy("NOACK"), st.just("STREAMS"), _keys, _unread),
+    _command_strategy(
+        "XREADGROUP GROUP",
+        _groups,
+        _names,
+        _optional_strategy("COUNT", 2),
+        _optional_strategy("NOACK"),
+        st.just("STREAMS"),
+        _keys,
+        _ids,
+    ),
+    _command_strategy(
+        "XREADGROUP GROUP g",
+        _names,
+        _optional_strategy("COUNT", 2),
+        _optional_strategy("NOACK"),
+        st.just("STREAMS"),
+        _keys,
+        _unread,
+    ),
     _command_strategy("XACK", _keys, _groups, _ids, _optional_strategy("2-0", "4-0")),
     _command_strategy("XPENDING", _keys, _groups),
     _command_strategy("XPENDING", _keys, _groups, _bounds, _bounds, _counts, st.one_of(st.just(()), _names)),
-    _command_strategy("XCLAIM", _keys, _groups, _names, st.sampled_from(["0", "0", "100000"]), _ids, _ids, _optional_strategy("FORCE"),
-             _optional_strategy("RETRYCOUNT", 4), _optional_strategy("JUSTID"), _optional_strategy("LASTID", "7-0")),
-    _command_strategy("XAUTOCLAIM", _keys, _groups, _names, st.just("0"), _bounds, _optional_strategy("COUNT", 2), _optional_strategy("JUSTID")),
+    _command_strategy(
+        "XCLAIM",
+        _keys,
+        _groups,
+        _names,
+        st.sampled_from(["0", "0", "100000"]),
+        _ids,
+        _ids,
+        _optional_strategy("FORCE"),
+        _optional_strategy("RETRYCOUNT", 4),
+        _optional_strategy("JUSTID"),
+        _optional_strategy("LASTID", "7-0"),
+    ),
+    _command_strategy(
+        "XAUTOCLAIM",
+        _keys,
+        _groups,
+        _names,
+        st.just("0"),
+        _bounds,
+        _optional_strategy("COUNT", 2),
+        _optional_strategy("JUSTID"),
+    ),
     _command_strategy("XINFO STREAM", _keys),
     _command_strategy("XINFO STREAM", _keys, st.just("FULL")),
     _command_strategy("XINFO GROUPS", _keys),
     _command_strategy("XSETID", _keys, _ids),
     _command_strategy("COPY", st.just("s"), st.just("r"), st.just("REPLACE")),
     _command_strategy("DEL", st.just("r")),
-)  # fmt: skip
+)
 
 
 _UNCOMPARED_FIELDS = (b"lag", b"entries-read", b"consumers")
-"""Valkey's lags are not Redis 7.2's, and Redis 7.0 has fewer consumers; their deliveries are compared."""
+"""XINFO fields that are not compared: Valkey's lag differs from Redis 7.2's, and Redis 7.0 creates fewer consumers.
+
+Deliveries are still compared.
+"""
 
 
 def _normalize_reply(tree: ReplyTree) -> ReplyTree:
-    """Without times and without `_UNSURE`."""
+    """Mask the times in a reply and drop `_UNCOMPARED_FIELDS`."""
     return _drop_uncompared_fields(mask_times(tree))
 
 
@@ -997,20 +1040,20 @@ def _drop_uncompared_fields(tree: ReplyTree) -> ReplyTree:
 
 
 @pytest.mark.parametrize("entries", [3, 100])
-def test_sequences(judge: Oracle, entries: int) -> None:
+def test_generated_sequences_match(oracle: Oracle, entries: int) -> None:
     @seeded_settings(max(1, EXAMPLES // 4), shrink=False)
     @given(st.lists(REQUESTS, min_size=100, max_size=200))
     def sequence(requests: list[tuple[object, ...]]) -> None:
-        judge.reset(stream_node_max_entries=str(entries))
+        oracle.reset(stream_node_max_entries=str(entries))
         for request in requests:
-            if judge.kind == "redis" and request[0] == "XSETID":
-                continue  # 7.0 does not look at deleted ids
-            if judge.kind == "redis" and request[1] == "CREATECONSUMER":
-                judge.send_to_both(*request)  # 7.0 has no consumer yet that asked and got nothing
+            if oracle.kind == "redis" and request[0] == "XSETID":
+                continue  # 7.0 does not check against deleted IDs
+            if oracle.kind == "redis" and request[1] == "CREATECONSUMER":
+                oracle.send_to_both(*request)  # 7.0 does not create a consumer that receives nothing
             else:
-                judge.check(*request, order=_normalize_reply)
+                oracle.check(*request, normalize=_normalize_reply)
         for key in ("s", "r", "t"):
-            judge.check("XRANGE", key, "-", "+")
+            oracle.check("XRANGE", key, "-", "+")
 
     sequence()
 
@@ -1079,7 +1122,7 @@ PROPAGATED = """
 """
 
 
-def test_replicas_are_told_the_same(servers: ReferenceServers) -> None:
+def test_propagation_matches(servers: ReferenceServers) -> None:
     check_propagation(servers, PROPAGATED)
 
 
@@ -1100,12 +1143,12 @@ PROPAGATED_SINCE_7_2_5 = """
 """
 
 
-def test_replicas_are_told_how_far_a_group_has_come(servers: ReferenceServers) -> None:
-    """Redis 7.0 tells it only with NOACK, so that its replicas lose count."""
+def test_group_read_counter_is_propagated_like_valkey(servers: ReferenceServers) -> None:
+    """Redis 7.0 propagates it only with NOACK, so its replicas lose count."""
     check_propagation(servers, PROPAGATED_SINCE_7_2_5, "valkey")
 
 
-# Facts ----------------------------------------------------------------------------------------------------------------
+# Command metadata -----------------------------------------------------------------------------------------------------
 
 COMMANDS = {
     command.name: command
@@ -1115,27 +1158,27 @@ COMMANDS = {
     for command in (parent, *parent.subcommands.values())
 }
 _REDIS_8_COMMANDS = {"xdelex", "xackdel", "xnack", "xcfgset", "xidmprecord"}
-"""Neither server knows these: redis-server 8.8 judges them in `test_redis_8.py`."""
+"""Neither server has these commands. `test_redis_8.py` compares them with redis-server 8.8."""
 _METADATA_DIFFERENCES = {
     *((server, name, "history") for server in ("redis", "valkey") for name in ("xadd", "xtrim", "xinfo|stream")),
     ("redis", "xinfo|consumers", "history"),
     ("valkey", "xread", "complexity"),
 }
-"""Changed in 7.2 and in Redis 8, and forgotten by Valkey."""
+"""Metadata that changed in Redis 7.2 or 8, or that Valkey omits."""
 
 
 @pytest.mark.parametrize("kind", ["redis", "valkey"])
 @pytest.mark.parametrize("name", sorted(COMMANDS.keys() - _REDIS_8_COMMANDS))
-def test_facts(servers: ReferenceServers, kind: str, name: str) -> None:
-    facts = fetch_metadata(servers.get_connection(kind, 3), name)
-    assert facts is not None
+def test_metadata_matches(servers: ReferenceServers, kind: str, name: str) -> None:
+    metadata = fetch_metadata(servers.get_connection(kind, 3), name)
+    assert metadata is not None
     ours = get_declared_metadata(COMMANDS[name])
-    differences = {fact for fact, theirs in facts.items() if theirs != ours[fact]}
-    assert differences == {fact for server, one, fact in _METADATA_DIFFERENCES if (server, one) == (kind, name)}
+    differences = {field for field, theirs in metadata.items() if theirs != ours[field]}
+    assert differences == {field for server, item, field in _METADATA_DIFFERENCES if (server, item) == (kind, name)}
 
 
-def test_keys_of_requests(judge: Oracle) -> None:
-    judge.check_table("""
+def test_getkeys_finds_the_same_keys(oracle: Oracle) -> None:
+    oracle.check_table("""
         COMMAND GETKEYS XADD k * a 1
         COMMAND GETKEYS XREAD STREAMS a b 0 0
         COMMAND GETKEYS XREAD COUNT 5 BLOCK 0 STREAMS STREAMS b 0 0
@@ -1153,7 +1196,7 @@ def test_keys_of_requests(judge: Oracle) -> None:
 
 
 def _normalize_argument(argument: Any) -> tuple[Any, ...]:
-    """An argument of COMMAND DOCS without its name."""
+    """Reduce a COMMAND DOCS argument to its type, token, flags and children."""
     flags = tuple(sorted(argument.get("flags", [])))
     return argument["type"], argument.get("token", ""), flags, tuple(map(_normalize_argument, argument.get("arguments", [])))
 
@@ -1161,12 +1204,12 @@ def _normalize_argument(argument: Any) -> tuple[Any, ...]:
 _ADDED = {
     ("pure-token", "KEEPREF", (), ()), ("integer", "CLAIM", ("optional",), ()), ("string", "IDMPAUTO", (), ()),
 }  # fmt: skip
-"""What Redis 8 has added."""
+"""The arguments that Redis 8 added."""
 
 
 @pytest.mark.parametrize("name", sorted(COMMANDS.keys() - _REDIS_8_COMMANDS - {"xpending"}))
-def test_arguments(servers: ReferenceServers, name: str) -> None:
-    """As Valkey describes them (XPENDING's and XCLAIM's min-idle-time are of two types there)."""
+def test_arguments_match_valkey(servers: ReferenceServers, name: str) -> None:
+    """XPENDING is skipped: Valkey gives min-idle-time a different type there than in XCLAIM."""
     request = [b"COMMAND", b"DOCS", name.encode()]
     theirs = facts_in(servers.get_connection("valkey", 3).call(*request))[name].get("arguments", [])
     ours = facts_in(parse_single_reply(Harness().wire(*request, protocol=3)))[name].get("arguments", [])

@@ -1,4 +1,4 @@
-"""Commands for whole strings against the real servers, case by case. Each line of a table is one request."""
+"""Compare the commands for whole strings with the real servers. Each line of a table is one request."""
 
 from __future__ import annotations
 
@@ -279,17 +279,17 @@ KNOWN_DIFFERENCES = {
 
 
 @pytest.mark.parametrize("name", TABLES)
-def test_strings(judge: Oracle, name: str) -> None:
-    judge.check_table(TABLES[name], KNOWN_DIFFERENCES)
+def test_replies_match(oracle: Oracle, name: str) -> None:
+    oracle.check_table(TABLES[name], KNOWN_DIFFERENCES)
 
 
-def test_expiry_passes(judge: Oracle) -> None:
+def test_replies_match_after_keys_expire(oracle: Oracle) -> None:
     for args in (("SET", "a", "v", "PX", 1), ("PSETEX", "b", 1, "v"), ("SET", "d", 5, "PX", 1)):
-        judge.check(*args)
-    judge.check("SET", "c", "v")
-    judge.check("GETEX", "c", "PX", 1)
+        oracle.check(*args)
+    oracle.check("SET", "c", "v")
+    oracle.check("GETEX", "c", "PX", 1)
     time.sleep(0.003)
-    judge.check_table(
+    oracle.check_table(
         """
         GET a
         STRLEN b

@@ -1,7 +1,7 @@
-"""Generated sequences of string and hash commands over a few keys: replies and, at the end, states must be equal.
+"""Generated sequences of string and hash commands over a few keys. Every reply and the final state must match.
 
-40 sequences a server and protocol unless HASHSLOT_ORACLE_EXAMPLES says otherwise; the seed is in pytest's header, and
-HASHSLOT_ORACLE_SEED replays it.
+Runs HASHSLOT_ORACLE_EXAMPLES sequences (default 40) per server and protocol. pytest prints the seed in its header; set
+HASHSLOT_ORACLE_SEED to repeat a run.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ STEPS_MAX = 60
 
 string_keys = st.sampled_from(["a", "a", "a", "a", "a", "b", "b", "b", "", "h"])
 hash_keys = st.sampled_from(["h", "h", "h", "h", "h", "g", "g", "g", "a"])
-"""Mostly of the right type, and few, so that commands meet what others left."""
+"""Few keys, mostly of the right type, so that commands see each other's results."""
 fields = st.sampled_from(["f1", "f2", "f3", "1", "", "field:4", "x" * 65])
 integers = st.one_of(
     st.integers(-20, 20),
@@ -67,7 +67,7 @@ field_texts = st.lists(st.tuples(fields, texts), min_size=1, max_size=4)
 
 
 def _command_strategy(name: str, *parts: st.SearchStrategy[object]) -> st.SearchStrategy[tuple[object, ...]]:
-    """Requests of one command; a tuple among its parts is spliced in."""
+    """Return a strategy for requests of the command `name`. A tuple drawn from one of `parts` is spliced in."""
 
     def join(values: Sequence[object]) -> tuple[object, ...]:
         spliced: list[object] = [name]
@@ -131,23 +131,23 @@ _REFUSED = frozenset(("0", "-1", "x", "", "1.5", "9223372036854775807"))
 
 
 def _has_same_reply_on_all_servers(request: tuple[object, ...]) -> bool:
-    """GETEX with a bad expiry has none: Valkey 9 looks at it before it looks at the key, Redis up to 7.2 after."""
+    """Return False for GETEX with an invalid expiry: Valkey 9 checks that before the key, Redis up to 7.2 after it."""
     return request[0] != "GETEX" or not _REFUSED.intersection(map(str, request[2:]))
 
 
 longest = st.sampled_from(["64", "64", "4", "20"])
-"""Where a listpack ends, so that hashes cross it often."""
+"""Values of `hash-max-listpack-value`, low enough that hashes often change their encoding."""
 
 requests = st.one_of([*STRINGS, *HASHES]).filter(_has_same_reply_on_all_servers)
 
 
-def test_sequences(judge: Oracle) -> None:
+def test_generated_sequences_match(oracle: Oracle) -> None:
     @seeded_settings()
     @given(longest, st.lists(requests, min_size=STEPS_MAX // 2, max_size=STEPS_MAX))
     def run(longest: str, sequence: list[tuple[object, ...]]) -> None:
-        judge.reset(hash_max_listpack_value=longest)
+        oracle.reset(hash_max_listpack_value=longest)
         for request in sequence:
-            judge.check(*request, order=UNORDERED_REPLIES.get(str(request[0])))
-        judge.check_same_state()
+            oracle.check(*request, normalize=UNORDERED_REPLIES.get(str(request[0])))
+        oracle.check_same_state()
 
     run()

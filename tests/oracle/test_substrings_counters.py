@@ -1,4 +1,4 @@
-"""Commands for parts of strings and for strings as numbers against the real servers, case by case."""
+"""Compare the substring and counter commands with the real servers. Each line of a table is one request."""
 
 from __future__ import annotations
 
@@ -244,13 +244,13 @@ TABLES = {
 
 
 @pytest.mark.parametrize("name", TABLES)
-def test_strings(judge: Oracle, name: str) -> None:
-    judge.check_table(TABLES[name])
+def test_replies_match(oracle: Oracle, name: str) -> None:
+    oracle.check_table(TABLES[name])
 
 
-def test_small_bulk_limit(judge: Oracle) -> None:
-    judge.reset(proto_max_bulk_len="1mb")
-    judge.check_table(
+def test_strings_cannot_grow_beyond_proto_max_bulk_len(oracle: Oracle) -> None:
+    oracle.reset(proto_max_bulk_len="1mb")
+    oracle.check_table(
         """
         SETRANGE k 1048575 x
         SETRANGE k 1048576 x

@@ -1,4 +1,4 @@
-"""Clients that cache, over sockets: the same stories told to a real server and to ours, as in `test_pubsub.py`."""
+"""Compare client-side caching (CLIENT TRACKING) over sockets, with scenarios like those in `test_pubsub.py`."""
 
 from __future__ import annotations
 
@@ -144,56 +144,58 @@ SCENARIOS = {
     """,
 }
 KNOWN_DIFFERENCES = {("redis", "Q3: SET a 2"): "Redis 7.0 sends it before the reply, Valkey behind it"}
-"""By server and line: what is not as in the other one, and here."""
+"""Why a server differs from the other one and from us, by server and line."""
 
 
 @pytest.mark.parametrize("kind", ["redis", "valkey"])
 @pytest.mark.parametrize("story", SCENARIOS)
-def test_story(servers: ReferenceServers, ours: ServerProcess, story: str, kind: str) -> None:
+def test_clients_receive_the_same_invalidations(
+    servers: ReferenceServers, ours: ServerProcess, story: str, kind: str
+) -> None:
     check_scenario(
         SCENARIOS[story], kind, ClientGroup(servers.get_server(kind).port), ClientGroup(ours.port), KNOWN_DIFFERENCES
     )
 
 
 def _list_tracking_clients(server: ServerProcess) -> list[tuple[str, str]]:
-    """What CLIENT LIST tells of clients that cache: the flags, and who hears in their place."""
-    return sorted((one["flags"], one["redir"]) for one in server.client.client_list() if one["redir"] != "-1")
+    """Return the CLIENT LIST flags and redirect target of each client with tracking enabled."""
+    return sorted((client["flags"], client["redir"]) for client in server.client.client_list() if client["redir"] != "-1")
 
 
 def _get_tracking_info(server: ServerProcess) -> dict[str, int]:
-    """What INFO tells of clients that cache."""
+    """Return the `tracking_*` fields of INFO."""
     return {name: value for name, value in server.client.info().items() if name.startswith("tracking_")}
 
 
 @pytest.mark.parametrize("kind", ["redis", "valkey"])
-def test_info_counts_them(servers: ReferenceServers, ours: ServerProcess, kind: str) -> None:
+def test_info_tracking_counters_match(servers: ReferenceServers, ours: ServerProcess, kind: str) -> None:
     real = servers.get_server(kind)
     for server in (real, ours):
         server.client.flushall()
-    with closing(RawConnection(real.port, 3)) as one, closing(RawConnection(ours.port, 3)) as other:
+    with closing(RawConnection(real.port, 3)) as real_connection, closing(RawConnection(ours.port, 3)) as our_connection:
         for request in ("CLIENT TRACKING ON", "GET a", "MGET a b c", "SET b 1", "DEL a c", "GET a"):
-            assert one.call(*request.encode().split()) == other.call(*request.encode().split())
+            assert real_connection.call(*request.encode().split()) == our_connection.call(*request.encode().split())
             assert _get_tracking_info(real) == _get_tracking_info(ours)
             assert _list_tracking_clients(real) == _list_tracking_clients(ours)
 
 
 @pytest.mark.parametrize("kind", ["redis", "valkey", "hashslot"])
-def test_what_expires_or_is_evicted_is_out_of_date(servers: ReferenceServers, ours: ServerProcess, kind: str) -> None:
+def test_expired_and_evicted_keys_are_invalidated(servers: ReferenceServers, ours: ServerProcess, kind: str) -> None:
     server = ours if kind == "hashslot" else servers.get_server(kind)
     client = server.client
     client.flushall()
-    with closing(RawConnection(server.port, 3)) as wire:
-        wire.call(b"CLIENT", b"TRACKING", b"ON", b"NOLOOP")
+    with closing(RawConnection(server.port, 3)) as connection:
+        connection.call(b"CLIENT", b"TRACKING", b"ON", b"NOLOOP")
         client.set("short", 1, px=30)
-        wire.call(b"GET", b"short")
-        assert wire.read() == _make_invalidation(b"short")
+        connection.call(b"GET", b"short")
+        assert connection.read() == _make_invalidation(b"short")
         client.set("long", "x" * 1000)
-        wire.call(b"GET", b"long")
+        connection.call(b"GET", b"long")
         limits = {name: client.config_get(name) for name in ("maxmemory", "maxmemory-policy")}
         try:
             client.config_set("maxmemory-policy", "allkeys-random")
             client.config_set("maxmemory", 1)
-            assert wire.read() == _make_invalidation(b"long")
+            assert connection.read() == _make_invalidation(b"long")
         finally:
             client.config_set("maxmemory", 0)
             for values in limits.values():
@@ -202,23 +204,28 @@ def test_what_expires_or_is_evicted_is_out_of_date(servers: ReferenceServers, ou
 
 
 def _make_invalidation(key: bytes) -> ReplyTree:
+    """Return the push message that invalidates `key`."""
     return ReplyTree(">", [ReplyTree("$", b"invalidate"), ReplyTree("*", [ReplyTree("$", key)])])
 
 
 @pytest.mark.parametrize("kind", ["redis", "valkey", "hashslot"])
-def test_a_replica_tells_what_its_primary_changes(kind: str, tmp_path: Path) -> None:
-    with start(kind, tmp_path) as primary, start(kind, tmp_path) as replica, closing(RawConnection(replica.port, 3)) as wire:
-        wire.call(b"CLIENT", b"TRACKING", b"ON")
-        wire.call(b"GET", b"a")
+def test_replica_invalidates_keys_changed_by_its_primary(kind: str, tmp_path: Path) -> None:
+    with (
+        start(kind, tmp_path) as primary,
+        start(kind, tmp_path) as replica,
+        closing(RawConnection(replica.port, 3)) as connection,
+    ):
+        connection.call(b"CLIENT", b"TRACKING", b"ON")
+        connection.call(b"GET", b"a")
         replica.client.replicaof("127.0.0.1", primary.port)
         replica.until_in_sync()
-        assert wire.read() == ReplyTree(">", [ReplyTree("$", b"invalidate"), ReplyTree("_", b"")])
-        wire.call(b"GET", b"a")
+        assert connection.read() == ReplyTree(">", [ReplyTree("$", b"invalidate"), ReplyTree("_", b"")])
+        connection.call(b"GET", b"a")
         primary.client.set("a", 1)
-        assert wire.read() == _make_invalidation(b"a")
+        assert connection.read() == _make_invalidation(b"a")
 
 
-# Drawn stories --------------------------------------------------------------------------------------------------------
+# Generated scenarios --------------------------------------------------------------------------------------------------
 
 _KEYS = ("a", "ab", "b", "user:1", "user:2", "none")
 _READS = (
@@ -233,38 +240,41 @@ _WRITES = (
     "SETRANGE K 0 x", "SORT K STORE K", "LMOVE K K LEFT RIGHT", "SMOVE K K 1", "FLUSHALL", "XADD K 1-1 f v", "XDEL K 1-1",
     "SETBIT K 1 1", "PFADD K x", "HINCRBY K f 1", "LTRIM K 1 0", "SPOP K",
 )  # fmt: skip
-"""No scripts: what its own script changes, a client with BCAST and NOLOOP hears of on real servers."""
+"""Scripts are left out: real servers notify a BCAST NOLOOP client of its own script's changes, and we do not."""
 _MODES = (
     "ON", "ON", "OFF", "ON NOLOOP", "ON OPTIN", "ON OPTOUT", "ON BCAST", "ON BCAST PREFIX a PREFIX user:",
     "ON BCAST NOLOOP PREFIX b", "ON REDIRECT $P2", "ON BCAST REDIRECT $P2", "ON NOLOOP REDIRECT $Q3",
 )  # fmt: skip
 
 
-def _generate_scenario(chance: random.Random) -> str:
-    """A story of clients that cache, read and write. One caches all along: with the last one ours forgets what was read."""
+def _generate_scenario(rng: random.Random) -> str:
+    """Return a random scenario of clients that track, read and write keys.
+
+    One client tracks throughout, because our node forgets which keys were read when the last tracking client stops.
+    """
     lines = ["P2: SUBSCRIBE __redis__:invalidate", "Q3: PING", "K3: CLIENT TRACKING ON"]
     for _ in range(60):
         requests = []
-        for _ in range(chance.choice((1, 1, 2, 4))):
-            kind = chance.random()
+        for _ in range(rng.choice((1, 1, 2, 4))):
+            kind = rng.random()
             if kind < 0.12:
-                requests.append(f"CLIENT TRACKING {chance.choice(_MODES)}")
+                requests.append(f"CLIENT TRACKING {rng.choice(_MODES)}")
             elif kind < 0.17:
-                requests.append(chance.choice(("CLIENT CACHING YES", "CLIENT CACHING NO", "CLIENT TRACKINGINFO")))
+                requests.append(rng.choice(("CLIENT CACHING YES", "CLIENT CACHING NO", "CLIENT TRACKINGINFO")))
             else:
-                requests.append(chance.choice(_READS if kind < 0.65 else _WRITES))
-        if len(requests) > 1 and chance.random() < 0.3:
+                requests.append(rng.choice(_READS if kind < 0.65 else _WRITES))
+        if len(requests) > 1 and rng.random() < 0.3:
             requests = ["MULTI", *requests, "EXEC"]
         text = " | ".join(requests)
         while "K" in (words := text.split(" ")):
-            words[words.index("K")] = chance.choice(_KEYS)
+            words[words.index("K")] = rng.choice(_KEYS)
             text = " ".join(words)
-        lines.append(f"{chance.choice(('A3', 'B3', 'C3'))}: {text}")
+        lines.append(f"{rng.choice(('A3', 'B3', 'C3'))}: {text}")
     return "\n".join(lines)
 
 
 @pytest.mark.parametrize("kind", ["redis", "valkey"])
 @pytest.mark.parametrize("number", range(EXAMPLES // 8))
-def test_drawn_story(servers: ReferenceServers, ours: ServerProcess, number: int, kind: str) -> None:
-    story = _generate_scenario(random.Random(f"{SEED} {number}"))
-    check_scenario(story, kind, ClientGroup(servers.get_server(kind).port), ClientGroup(ours.port), ())
+def test_generated_scenarios_match(servers: ReferenceServers, ours: ServerProcess, number: int, kind: str) -> None:
+    scenario = _generate_scenario(random.Random(f"{SEED} {number}"))
+    check_scenario(scenario, kind, ClientGroup(servers.get_server(kind).port), ClientGroup(ours.port), ())

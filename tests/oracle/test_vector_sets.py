@@ -1,4 +1,4 @@
-"""Vector sets beside redis-server 8.8: replies, conditions, and values that go from one to the other."""
+"""Compare vector sets with redis-server 8.8: replies, filter expressions, and DUMP payloads in both directions."""
 
 from __future__ import annotations
 
@@ -21,14 +21,14 @@ __all__ = ["redis8"]
 
 
 @pytest.mark.parametrize("name", [one.name for one in vectors.group.commands])
-def test_facts(servers: ReferenceServers, name: str) -> None:
-    """Redis says less of a module's commands than of its own, so only this."""
-    facts, ours = (
+def test_arity_and_version_match(servers: ReferenceServers, name: str) -> None:
+    """Redis reports less metadata for a module's commands than for its own, so only these fields are compared."""
+    metadata, ours = (
         fetch_metadata(servers.get_connection("redis8", 3), name.upper()),
-        next(one for one in vectors.group.commands if one.name == name),
+        next(item for item in vectors.group.commands if item.name == name),
     )
-    assert facts is not None
-    assert (facts["arity"], facts["since"]) == (ours.arity, ours.since)
+    assert metadata is not None
+    assert (metadata["arity"], metadata["since"]) == (ours.arity, ours.since)
 
 
 ALL = r"""
@@ -168,7 +168,7 @@ ALL = r"""
 
 
 @pytest.mark.skipif(not NATIVE, reason="scores differ in their last digit")
-def test_replies(redis8: Oracle) -> None:
+def test_replies_match(redis8: Oracle) -> None:
     redis8.ours.client.protocol = redis8.protocol
     check_replies(redis8, ALL)
 
@@ -190,36 +190,36 @@ FILTERS = r"""
 """
 
 
-def test_filters(redis8: Oracle) -> None:
+def test_filter_expressions_match(redis8: Oracle) -> None:
     check_replies(redis8, f'VADD k VALUES 2 1 0 a SETATTR "{ATTRIBUTES}"')
-    for condition in (one.strip() for line in FILTERS.splitlines() for one in line.split(" | ") if one.strip()):
+    for condition in (item.strip() for line in FILTERS.splitlines() for item in line.split(" | ") if item.strip()):
         redis8.check("VSIM", "k", "ELE", "a", "FILTER", condition.replace("\\\\", "\\"))
 
 
 @pytest.mark.parametrize("kind", ["Q8", "NOQUANT", "BIN"])
-def test_values_go_both_ways(servers: ReferenceServers, redis8: Oracle, kind: str) -> None:
-    """What either saved is searched by the other with the same result."""
+def test_dump_payloads_restore_in_both_directions(servers: ReferenceServers, redis8: Oracle, kind: str) -> None:
+    """A set dumped by either side gives the same search results on the other."""
     if redis8.protocol == 3:
         pytest.skip("the same payloads")
-    draw = random.Random(SEED)
-    wire = servers.get_connection("redis8", 2)
+    rng = random.Random(SEED)
+    connection = servers.get_connection("redis8", 2)
     ours = redis8.ours
     for at in range(300):
-        floats = array("f", [draw.uniform(-1, 1) for _ in range(24)]).tobytes()
+        floats = array("f", [rng.uniform(-1, 1) for _ in range(24)]).tobytes()
         more = [b"SETATTR", b'{"at":%d}' % at] if at % 3 else []
-        wire.call(b"VADD", b"theirs", b"FP32", floats, b"m%d" % at, kind.encode(), *more)
+        connection.call(b"VADD", b"theirs", b"FP32", floats, b"m%d" % at, kind.encode(), *more)
         ours.run("VADD", "ours", "FP32", floats, f"m{at}", kind, *more)
     for at in range(0, 300, 7):
-        wire.call(b"VREM", b"theirs", b"m%d" % at)
+        connection.call(b"VREM", b"theirs", b"m%d" % at)
         ours.run("VREM", "ours", f"m{at}")
-    payload = wire.call(b"DUMP", b"theirs").value
+    payload = connection.call(b"DUMP", b"theirs").value
     assert isinstance(restore(payload), VectorSet)
     ours.run("RESTORE", "theirs", 0, payload)
-    assert wire.call(b"RESTORE", b"ours", b"0", ours.run("DUMP", "ours")) == ReplyTree("+", b"OK")
+    assert connection.call(b"RESTORE", b"ours", b"0", ours.run("DUMP", "ours")) == ReplyTree("+", b"OK")
     for key in ("theirs", "ours"):
         for at in range(1, 300, 50):
             for more in ([], ["FILTER", ".at > 100"]):
                 request = ["VSIM", key, "ELE", f"m{at}", "COUNT", 5, *more]
-                theirs = [one.value for one in wire.call(*[str(word).encode() for word in request]).value]
+                theirs = [item.value for item in connection.call(*[str(word).encode() for word in request]).value]
                 here = ours.run(*request)
-                assert theirs == here if kind != "BIN" else len(theirs) == len(here)  # There many are as near as others.
+                assert theirs == here if kind != "BIN" else len(theirs) == len(here)  # BIN has many ties.

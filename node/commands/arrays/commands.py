@@ -1,6 +1,6 @@
-"""Commands: arrays of Redis 8.8, single places and the cursor (https://redis.io/docs/data-types/arrays/).
+"""Array commands of Redis 8.8 that work on single indexes or on the insert cursor.
 
-Ranges of them are in arrays_ranges.py.
+Range commands are in `ranges.py`. See https://redis.io/docs/data-types/arrays/.
 """
 
 from __future__ import annotations
@@ -25,7 +25,10 @@ _OVERFLOW = "ERR insert index overflow"
 
 
 def parse_array_index(text: bytes, highest: int = INDEX_MAX) -> int:
-    """A place in an array. CommandError when it is none."""
+    """Parse an array index between 0 and `highest`.
+
+    Raises: CommandError if `text` is not an integer in that range.
+    """
     digits = text.partition(b"\0")[0]
     number = parse_int(digits)
     if number is None and (digits := digits.lstrip(SPACES)):
@@ -36,36 +39,37 @@ def parse_array_index(text: bytes, highest: int = INDEX_MAX) -> int:
 
 
 def index_reply(number: int) -> Reply:
-    """A place in a reply: beyond 63 bits it is no integer there."""
+    """Return an array index as a reply: an integer, or a big number if it does not fit in a signed 64-bit integer."""
     return number if number <= LLONG_MAX else BigNumber(number)
 
 
 def _get_or_create_array(ctx: Context, key: bytes) -> Array:
-    """The array at `key`, made when there is none."""
-    found = ctx.write_as(key, Array)
-    if found is None:
-        found = Array()
-        ctx.set(key, found)
-    return found
+    """Return the array at `key` for writing, creating it if the key does not exist."""
+    array = ctx.write_as(key, Array)
+    if array is None:
+        array = Array()
+        ctx.set(key, array)
+    return array
 
 
 def _record_changes(ctx: Context, event: str, key: bytes, changes: int) -> None:
+    """Add `changes` to the dirty count and send the keyspace notification `event` for `key`."""
     ctx.modified(event, key)
     ctx.dirty += changes - 1
 
 
-def _record_deletions(ctx: Context, event: str, key: bytes, found: Array, count: int) -> Reply:
-    """So many places were emptied: tell, and remove the key with the last."""
+def _record_deletions(ctx: Context, event: str, key: bytes, array: Array, count: int) -> Reply:
+    """Record that `count` elements were deleted from `array`, delete the key if it is empty, and return `count`."""
     if count:
-        if not len(found):
+        if not len(array):
             ctx.discard(key)
         _record_changes(ctx, event, key, count)
-        if not len(found) and ctx.node.observers:
+        if not len(array) and ctx.node.observers:
             ctx.node.notify_observers(ctx.database, "del", key)
     return count
 
 
-# Single places --------------------------------------------------------------------------------------------------------
+# Single indexes -------------------------------------------------------------------------------------------------------
 
 
 @group.command(
@@ -80,10 +84,10 @@ def _record_deletions(ctx: Context, event: str, key: bytes, found: Array, count:
 )
 def arset(ctx: Context, args: Args) -> Reply:
     start = parse_array_index(args[2])
-    texts = args[3:]
-    if start + len(texts) - 1 > INDEX_MAX:
+    values = args[3:]
+    if start + len(values) - 1 > INDEX_MAX:
         raise CommandError("ERR array index overflow")
-    return _write_values(ctx, "arset", args[1], range(start, start + len(texts)), texts)
+    return _write_values(ctx, "arset", args[1], range(start, start + len(values)), values)
 
 
 @group.command(
@@ -102,13 +106,14 @@ def armset(ctx: Context, args: Args) -> Reply:
     return _write_values(ctx, "armset", args[1], [parse_array_index(text) for text in args[2::2]], args[3::2])
 
 
-def _write_values(ctx: Context, event: str, key: bytes, places: Sequence[int], texts: Args) -> Reply:
-    found = _get_or_create_array(ctx, key)
-    before = len(found)
-    for place, text in zip(places, texts, strict=True):
-        found.set(place, text)
-    _record_changes(ctx, event, key, len(texts))
-    return len(found) - before
+def _write_values(ctx: Context, event: str, key: bytes, indexes: Sequence[int], values: Args) -> Reply:
+    """Set each of `indexes` to the matching value, and return how many of them were empty before."""
+    array = _get_or_create_array(ctx, key)
+    before = len(array)
+    for index, text in zip(indexes, values, strict=True):
+        array.set(index, text)
+    _record_changes(ctx, event, key, len(values))
+    return len(array) - before
 
 
 @group.command(
@@ -121,9 +126,9 @@ def _write_values(ctx: Context, event: str, key: bytes, places: Sequence[int], t
     summary="Reads the value at a place.",
 )
 def arget(ctx: Context, args: Args) -> Reply:
-    found = ctx.read_as(args[1], Array)
-    place = parse_array_index(args[2])
-    return None if found is None else found.get(place)
+    array = ctx.read_as(args[1], Array)
+    index = parse_array_index(args[2])
+    return None if array is None else array.get(index)
 
 
 @group.command(
@@ -137,9 +142,9 @@ def arget(ctx: Context, args: Args) -> Reply:
     complexity="O(N) for N places.",
 )
 def armget(ctx: Context, args: Args) -> Reply:
-    found = ctx.read_as(args[1], Array)
-    places = [parse_array_index(text) for text in args[2:]]
-    return [None if found is None else found.get(place) for place in places]
+    array = ctx.read_as(args[1], Array)
+    indexes = [parse_array_index(text) for text in args[2:]]
+    return [None if array is None else array.get(index) for index in indexes]
 
 
 @group.command(
@@ -153,11 +158,11 @@ def armget(ctx: Context, args: Args) -> Reply:
     complexity="O(N) for N places.",
 )
 def ardel(ctx: Context, args: Args) -> Reply:
-    places = [parse_array_index(text) for text in args[2:]]
-    found = ctx.write_as(args[1], Array)
-    if found is None:
+    indexes = [parse_array_index(text) for text in args[2:]]
+    array = ctx.write_as(args[1], Array)
+    if array is None:
         return 0
-    return _record_deletions(ctx, "ardel", args[1], found, sum([found.delete(place) for place in places]))
+    return _record_deletions(ctx, "ardel", args[1], array, sum([array.delete(index) for index in indexes]))
 
 
 @group.command(
@@ -173,16 +178,16 @@ def ardel(ctx: Context, args: Args) -> Reply:
 def ardelrange(ctx: Context, args: Args) -> Reply:
     if len(args) % 2:
         raise arity_error("ardelrange")
-    places = [parse_array_index(text) for text in args[2:]]
-    found = ctx.write_as(args[1], Array)
-    if found is None:
+    indexes = [parse_array_index(text) for text in args[2:]]
+    array = ctx.write_as(args[1], Array)
+    if array is None:
         return 0
-    ranges = zip(places[::2], places[1::2], strict=True)
-    count = sum([found.delete_range(min(start, end), max(start, end)) for start, end in ranges])
-    return _record_deletions(ctx, "ardelrange", args[1], found, count)
+    ranges = zip(indexes[::2], indexes[1::2], strict=True)
+    count = sum([array.delete_range(min(start, end), max(start, end)) for start, end in ranges])
+    return _record_deletions(ctx, "ardelrange", args[1], array, count)
 
 
-# As a whole -----------------------------------------------------------------------------------------------------------
+# Whole arrays ---------------------------------------------------------------------------------------------------------
 
 
 @group.command(
@@ -195,8 +200,8 @@ def ardelrange(ctx: Context, args: Args) -> Reply:
     summary="Tells an array's length: the last place that is not empty, plus one.",
 )
 def arlen(ctx: Context, args: Args) -> Reply:
-    found = ctx.read_as(args[1], Array)
-    return 0 if found is None else index_reply(found.length)
+    array = ctx.read_as(args[1], Array)
+    return 0 if array is None else index_reply(array.length)
 
 
 @group.command(
@@ -209,8 +214,8 @@ def arlen(ctx: Context, args: Args) -> Reply:
     summary="Counts the places that are not empty.",
 )
 def arcount(ctx: Context, args: Args) -> Reply:
-    found = ctx.read_as(args[1], Array)
-    return 0 if found is None else len(found)
+    array = ctx.read_as(args[1], Array)
+    return 0 if array is None else len(array)
 
 
 @group.command(
@@ -224,29 +229,33 @@ def arcount(ctx: Context, args: Args) -> Reply:
     complexity="O(N) for N slices of 4096 places.",
 )
 def arinfo(ctx: Context, args: Args) -> Reply:
+    """Reply with the array's statistics, using Redis's field names.
+
+    Redis stores a slice in a dense or a sparse form. Every slice here is a hash table, so all are reported as sparse.
+    """
     if len(args) > 2 and (len(args) > 3 or args[2].upper() != b"FULL"):
         raise CommandError(SYNTAX)
-    found = ctx.read_as(args[1], Array)
-    if found is None:
+    array = ctx.read_as(args[1], Array)
+    if array is None:
         raise CommandError("ERR no such key")
-    sizes = found.get_slice_sizes()
-    places, blocks = found.get_directory_size()
-    told: dict[bytes, Reply] = {
-        b"count": len(found),
-        b"len": index_reply(found.length),
-        b"next-insert-index": index_reply(found.cursor) if found.cursor <= INDEX_MAX else 0,
+    sizes = array.get_slice_sizes()
+    directory_size, super_directory_entries = array.get_directory_size()
+    info: dict[bytes, Reply] = {
+        b"count": len(array),
+        b"len": index_reply(array.length),
+        b"next-insert-index": index_reply(array.cursor) if array.cursor <= INDEX_MAX else 0,
         b"slices": len(sizes),
-        b"directory-size": places,
-        b"super-dir-entries": blocks,
+        b"directory-size": directory_size,
+        b"super-dir-entries": super_directory_entries,
         b"slice-size": 1 << SLICE_BITS,
     }
     if len(args) > 2:
-        told |= {b"dense-slices": 0, b"sparse-slices": len(sizes), b"avg-dense-size": 0.0, b"avg-dense-fill": 0.0}
-        told[b"avg-sparse-size"] = sum(sizes) / len(sizes)
-    return told
+        info |= {b"dense-slices": 0, b"sparse-slices": len(sizes), b"avg-dense-size": 0.0, b"avg-dense-fill": 0.0}
+        info[b"avg-sparse-size"] = sum(sizes) / len(sizes)
+    return info
 
 
-# The cursor -----------------------------------------------------------------------------------------------------------
+# The insert cursor ----------------------------------------------------------------------------------------------------
 
 
 @group.command(
@@ -260,10 +269,10 @@ def arinfo(ctx: Context, args: Args) -> Reply:
     complexity="O(N) for N values.",
 )
 def arinsert(ctx: Context, args: Args) -> Reply:
-    found = ctx.write_as(args[1], Array)
-    if found is None:
-        found = _get_or_create_array(ctx, args[1])
-    last = found.insert(args[2:])
+    array = ctx.write_as(args[1], Array)
+    if array is None:
+        array = _get_or_create_array(ctx, args[1])
+    last = array.insert(args[2:])
     if last is None:
         raise CommandError(_OVERFLOW)
     _record_changes(ctx, "arinsert", args[1], len(args) - 2)
@@ -281,6 +290,7 @@ def arinsert(ctx: Context, args: Args) -> Reply:
     complexity="O(M) for M values; O(N+M) when the size is another than before, for N places of the greater.",
 )
 def arring(ctx: Context, args: Args) -> Reply:
+    """Insert values into the array as into a ring buffer of `size` elements, and reply with the last index written."""
     size = parse_int(args[2])
     if size is None:
         raise CommandError("ERR invalid size")
@@ -301,10 +311,10 @@ def arring(ctx: Context, args: Args) -> Reply:
     summary="Tells where the cursor is; nothing when no place is left.",
 )
 def arnext(ctx: Context, args: Args) -> Reply:
-    found = ctx.read_as(args[1], Array)
-    if found is None:
+    array = ctx.read_as(args[1], Array)
+    if array is None:
         return 0
-    return index_reply(found.cursor) if found.cursor <= INDEX_MAX else None
+    return index_reply(array.cursor) if array.cursor <= INDEX_MAX else None
 
 
 @group.command(
@@ -317,11 +327,11 @@ def arnext(ctx: Context, args: Args) -> Reply:
     summary="Moves the cursor of an array that is there.",
 )
 def arseek(ctx: Context, args: Args) -> Reply:
-    place = parse_array_index(args[2], INDEX_MAX + 1)
-    found = ctx.write_as(args[1], Array)
-    if found is None:
+    index = parse_array_index(args[2], INDEX_MAX + 1)
+    array = ctx.write_as(args[1], Array)
+    if array is None:
         return 0
-    found.cursor = place
+    array.cursor = index
     ctx.modified("arseek", args[1])
     return 1
 
@@ -337,6 +347,7 @@ def arseek(ctx: Context, args: Args) -> Reply:
     complexity="O(N) for N places.",
 )
 def arlastitems(ctx: Context, args: Args) -> Reply:
+    """Reply with up to `count` elements before the insert cursor, wrapping around to the end of the array."""
     count = parse_int(args[2])
     if count is None:
         raise CommandError("ERR invalid COUNT")
@@ -346,8 +357,8 @@ def arlastitems(ctx: Context, args: Args) -> Reply:
         raise arity_error("arlastitems")
     if len(args) == 4 and args[3].upper() != b"REV":
         raise CommandError(SYNTAX)
-    found = ctx.read_as(args[1], Array)
-    if found is None:
+    array = ctx.read_as(args[1], Array)
+    if array is None:
         return []
-    latest = found.get_latest(count)
+    latest = array.get_latest(count)
     return latest if len(args) == 4 else latest[::-1]

@@ -1,6 +1,6 @@
-"""Commands: ranges of arrays of Redis 8.8: read, searched, summed up.
+"""Array commands of Redis 8.8 that read, search or aggregate a range of indexes.
 
-Both ends are included; from the higher to the lower it goes backwards.
+Ranges include both ends. If `start` is greater than `end`, the range is traversed backwards.
 """
 
 from __future__ import annotations
@@ -28,6 +28,7 @@ _RANGE_COMPLEXITY = "O(N) for N values in the range, however wide it is."
 
 
 def _parse_limit(text: bytes) -> int:
+    """Parse the value of a LIMIT option, which must be a positive integer."""
     number = parse_integer(text)
     if number <= 0:
         raise CommandError("ERR LIMIT must be positive")
@@ -46,14 +47,14 @@ def _parse_limit(text: bytes) -> int:
 )
 def argetrange(ctx: Context, args: Args) -> Reply:
     start, end = parse_array_index(args[2]), parse_array_index(args[3])
-    found = ctx.read_as(args[1], Array)
+    array = ctx.read_as(args[1], Array)
     size = abs(end - start) + 1
     if size > _RANGE_SIZE_MAX:
         raise CommandError(f"ERR range exceeds maximum of {_RANGE_SIZE_MAX} items")
     reply: list[bytes | None] = [None] * size
-    if found is not None:
-        for place, text in found.items(start, end):
-            reply[abs(place - start)] = text
+    if array is not None:
+        for index, text in array.items(start, end):
+            reply[abs(index - start)] = text
     return reply
 
 
@@ -76,15 +77,15 @@ def arscan(ctx: Context, args: Args) -> Reply:
         limit = _parse_limit(args[5])
     elif len(args) != 4:
         raise arity_error("arscan")
-    found = ctx.read_as(args[1], Array)
-    return [] if found is None else _collect_rows(found.items(start, end), limit)
+    array = ctx.read_as(args[1], Array)
+    return [] if array is None else _collect_rows(array.items(start, end), limit)
 
 
 def _collect_rows(items: Iterator[tuple[int, bytes]], limit: int) -> list[Reply]:
-    """So many of these, as a reply shows them; 0 for no limit."""
+    """Return the first `limit` items as [index, value] reply rows. A `limit` of 0 means all of them."""
     rows: list[Reply] = []
-    for place, text in items:
-        rows.append([index_reply(place), text])
+    for index, text in items:
+        rows.append([index_reply(index), text])
         if len(rows) == limit:
             break
     return rows
@@ -99,25 +100,33 @@ _EXPRESSION_BYTES_MAX = 2048
 
 
 def _fold_case(text: bytes, ignore_case: bool) -> bytes:
+    """Return `text` in lower case if `ignore_case` is set, otherwise unchanged."""
     return text.lower() if ignore_case else text
 
 
 def _make_exact_predicate(pattern: bytes, ignore_case: bool) -> Predicate:
+    """Return a predicate that tests whether a value equals `pattern`."""
     wanted = _fold_case(pattern, ignore_case)
     return lambda text: _fold_case(text, ignore_case) == wanted
 
 
 def _make_substring_predicate(pattern: bytes, ignore_case: bool) -> Predicate:
+    """Return a predicate that tests whether a value contains `pattern`."""
     wanted = _fold_case(pattern, ignore_case)
     return lambda text: wanted in _fold_case(text, ignore_case)
 
 
 def _make_glob_predicate(pattern: bytes, ignore_case: bool) -> Predicate:
+    """Return a predicate that tests whether a value matches the glob `pattern`."""
     matcher = compile_glob(_fold_case(pattern, ignore_case))
     return lambda text: matcher(_fold_case(text, ignore_case))
 
 
 def _make_regex_predicate(pattern: bytes, ignore_case: bool) -> Predicate:
+    """Return a predicate that tests whether a value matches the regular expression `pattern`.
+
+    Raises: CommandError if the expression is empty, invalid or has backreferences, or if RE2 is not installed.
+    """
     if not pattern:
         raise CommandError("ERR regular expression is empty")
     try:
@@ -140,47 +149,51 @@ _PREDICATE_FACTORIES: dict[bytes, Callable[[bytes, bool], Predicate]] = {
 
 
 class _GrepOptions:
-    """What ARGREP looks for. The last of options that contradict each other holds."""
+    """The parsed predicates and options of ARGREP. If options contradict each other, the last one wins."""
 
     __slots__ = ("combine", "limit", "predicates", "with_values")
 
     def __init__(self, args: Args) -> None:
+        """Parse the arguments after `key start end`.
+
+        Raises: CommandError if an option is invalid or there is no predicate.
+        """
         self.combine: Callable[[Iterator[Any]], bool] = any
         self.limit = 0
         self.with_values = False
         ignore_case = False
         predicates: list[tuple[bytes, bytes]] = []
-        at = 4
-        while at < len(args):
-            word = args[at].upper()
-            more = at + 1 < len(args)
-            at += 1
-            if word in _PREDICATE_FACTORIES and more:
+        position = 4
+        while position < len(args):
+            option = args[position].upper()
+            has_value = position + 1 < len(args)
+            position += 1
+            if option in _PREDICATE_FACTORIES and has_value:
                 if len(predicates) == _PREDICATES_MAX:
                     raise CommandError(f"ERR too many predicates, maximum is {_PREDICATES_MAX}")
-                if word == b"RE" and len(args[at]) > _EXPRESSION_BYTES_MAX:
+                if option == b"RE" and len(args[position]) > _EXPRESSION_BYTES_MAX:
                     text = f"ERR regular expression is too long, maximum is {_EXPRESSION_BYTES_MAX} bytes"
                     raise CommandError(text)
-                predicates.append((word, args[at]))
-                at += 1
-            elif word == b"LIMIT" and more:
-                self.limit = _parse_limit(args[at])
-                at += 1
-            elif word == b"WITHVALUES":
+                predicates.append((option, args[position]))
+                position += 1
+            elif option == b"LIMIT" and has_value:
+                self.limit = _parse_limit(args[position])
+                position += 1
+            elif option == b"WITHVALUES":
                 self.with_values = True
-            elif word == b"NOCASE":
+            elif option == b"NOCASE":
                 ignore_case = True
-            elif word in (b"AND", b"OR"):
-                self.combine = all if word == b"AND" else any
+            elif option in (b"AND", b"OR"):
+                self.combine = all if option == b"AND" else any
             else:
                 raise CommandError(SYNTAX)
         if not predicates:
             raise CommandError(SYNTAX)
-        self.predicates = [_PREDICATE_FACTORIES[word](pattern, ignore_case) for word, pattern in predicates]
+        self.predicates = [_PREDICATE_FACTORIES[option](pattern, ignore_case) for option, pattern in predicates]
 
     def is_match(self, text: bytes) -> bool:
-        """Whether a value is looked for."""
-        return self.combine(matches(text) for matches in self.predicates)
+        """Return whether the value `text` satisfies all predicates (AND) or any of them (OR, the default)."""
+        return self.combine(predicate(text) for predicate in self.predicates)
 
 
 @group.command(
@@ -198,19 +211,19 @@ class _GrepOptions:
 def argrep(ctx: Context, args: Args) -> Reply:
     ends = [None if text in (b"-", b"+") else parse_array_index(text) for text in args[2:4]]
     search = _GrepOptions(args)
-    found = ctx.read_as(args[1], Array)
-    if found is None:
+    array = ctx.read_as(args[1], Array)
+    if array is None:
         return []
-    last = found.length - 1
+    last = array.length - 1
     start, end = [
-        (0 if text == b"-" else last) if place is None else place for text, place in zip(args[2:4], ends, strict=True)
+        (0 if text == b"-" else last) if index is None else index for text, index in zip(args[2:4], ends, strict=True)
     ]
-    items = ((place, text) for place, text in found.items(start, end) if search.is_match(text))
+    items = ((index, text) for index, text in array.items(start, end) if search.is_match(text))
     rows = _collect_rows(items, search.limit)
     return rows if search.with_values else [row[0] for row in rows]
 
 
-# Summing up -----------------------------------------------------------------------------------------------------------
+# Aggregation ----------------------------------------------------------------------------------------------------------
 
 _SIGNIFICANT_DIGITS = 17
 _SCIENTIFIC_BELOW = -4
@@ -218,7 +231,7 @@ _EXPONENT_MAX = 999_999
 
 
 def _format_17g(number: LongDouble | None) -> bytes:
-    """As C's `%.17Lg` shows a long double; None for what is no number."""
+    """Format a long double like C's `%.17Lg`. None stands for NaN."""
     if number is None:
         return b"nan"
     if number.is_infinite:
@@ -240,61 +253,71 @@ def _format_17g(number: LongDouble | None) -> bytes:
     elif scientific < 0:
         body = "0." + "0" * (-scientific - 1) + text
     else:
-        whole, fraction = text[: scientific + 1].ljust(scientific + 1, "0"), text[scientific + 1 :]
-        body = whole + ("." + fraction if fraction else "")
+        integer_part, fraction = text[: scientific + 1].ljust(scientific + 1, "0"), text[scientific + 1 :]
+        body = integer_part + ("." + fraction if fraction else "")
     return ("-" * sign + body).encode()
 
 
-def _add_long_doubles(one: LongDouble | None, other: LongDouble) -> LongDouble | None:
-    """The sum of two; None when it is no number."""
-    if one is None or (one.is_infinite and other.is_infinite and one.mantissa != other.mantissa):
+def _add_long_doubles(left: LongDouble | None, right: LongDouble) -> LongDouble | None:
+    """Return the sum of two long doubles. None stands for NaN, in `left` and in the result."""
+    if left is None or (left.is_infinite and right.is_infinite and left.mantissa != right.mantissa):
         return None
-    if one.is_infinite or other.is_infinite:
-        return one if one.is_infinite else other
-    return add_float(one, other)
+    if left.is_infinite or right.is_infinite:
+        return left if left.is_infinite else right
+    return add_float(left, right)
 
 
 def _sum_values(texts: Iterator[bytes]) -> Reply:
-    whole, total, met = 0, None, False
+    """Return the formatted sum of the values that are numbers (AROP SUM), or None if there are none.
+
+    Sums in Python integers for as long as that is exact, then switches to the slower long double arithmetic.
+    """
+    integer_sum, total, has_number = 0, None, False
     for text in texts:
         number = parse_int(text)
-        if number is not None and total is None and -LLONG_MAX < whole + number < LLONG_MAX:
-            whole += number  # exact, in a long double too
-            met = True
+        if number is not None and total is None and -LLONG_MAX < integer_sum + number < LLONG_MAX:
+            integer_sum += number  # a long double would be exact here too
+            has_number = True
             continue
         value = parse_float(text)
         if value is None:
             continue
         if total is None:
-            total, met = (parse_float(b"%d" % whole) if met else value), True
+            total, has_number = (parse_float(b"%d" % integer_sum) if has_number else value), True
             if total is value:
                 continue
         total = _add_long_doubles(total, value)
         if total is None:
             return b"nan"
-    if not met:
+    if not has_number:
         return None
-    return _format_17g(parse_float(b"%d" % whole) if total is None else total)
+    return _format_17g(parse_float(b"%d" % integer_sum) if total is None else total)
 
 
 def _make_min_max_operation(choose: Callable[..., LongDouble]) -> Callable[[Iterator[bytes]], Reply]:
-    def find(texts: Iterator[bytes]) -> Reply:
+    """Return the AROP MIN or MAX operation. `choose` is the built-in `min` or `max`."""
+
+    def aggregate(texts: Iterator[bytes]) -> Reply:
+        """Return the formatted minimum or maximum of the values that are numbers, or None if there are none."""
         numbers = [number for text in texts if (number := parse_float(text)) is not None]
         return _format_17g(choose(numbers, key=to_sort_key)) if numbers else None
 
-    return find
+    return aggregate
 
 
 def _make_bitwise_operation(combine: Callable[[int, int], int]) -> Callable[[Iterator[bytes]], Reply]:
-    def find(texts: Iterator[bytes]) -> Reply:
+    """Return the AROP operation that reduces values with the bitwise operator `combine`."""
+
+    def aggregate(texts: Iterator[bytes]) -> Reply:
+        """Combine the values that are numbers, truncated to integers. Return None if there are none."""
         numbers = [number for text in texts if (number := _parse_truncated_int(text)) is not None]
         return reduce(combine, numbers) if numbers else None
 
-    return find
+    return aggregate
 
 
 def _parse_truncated_int(text: bytes) -> int | None:
-    """The integer in a text, a fraction cut off; None when there is none of 64 bits."""
+    """Parse a number and truncate it towards zero. Return None if `text` is not a number that fits in 64 bits."""
     number = parse_int(text)
     if number is not None:
         return number
@@ -302,8 +325,8 @@ def _parse_truncated_int(text: bytes) -> int | None:
     if value is None or value.is_infinite:
         return None
     mantissa, exponent = value
-    size = abs(mantissa) << exponent if exponent >= 0 else abs(mantissa) >> -exponent
-    number = -size if mantissa < 0 else size
+    magnitude = abs(mantissa) << exponent if exponent >= 0 else abs(mantissa) >> -exponent
+    number = -magnitude if mantissa < 0 else magnitude
     return number if LLONG_MIN <= number <= LLONG_MAX else None
 
 
@@ -328,19 +351,20 @@ _OPERATIONS: dict[bytes, Callable[[Iterator[bytes]], Reply]] = {
     complexity=_RANGE_COMPLEXITY,
 )
 def arop(ctx: Context, args: Args) -> Reply:
+    """Aggregate the values of a range. SUM, MIN, MAX, AND, OR and XOR skip values that are not numbers."""
     start, end = parse_array_index(args[2]), parse_array_index(args[3])
-    word = args[4].upper()
-    counts = word in (b"MATCH", b"USED")
-    if not counts and word not in _OPERATIONS:
+    operation = args[4].upper()
+    is_count = operation in (b"MATCH", b"USED")
+    if not is_count and operation not in _OPERATIONS:
         raise CommandError("ERR unknown operation")
-    if word == b"MATCH" and len(args) != 6:
+    if operation == b"MATCH" and len(args) != 6:
         raise CommandError("ERR MATCH requires a value argument")
-    if word != b"MATCH" and len(args) != 5:
+    if operation != b"MATCH" and len(args) != 5:
         raise arity_error("arop")
-    found = ctx.read_as(args[1], Array)
-    if found is None:
-        return 0 if counts else None
-    texts = (text for _, text in found.items(start, end))
-    if counts:
-        return sum(1 for text in texts if word == b"USED" or text == args[5])
-    return _OPERATIONS[word](texts)
+    array = ctx.read_as(args[1], Array)
+    if array is None:
+        return 0 if is_count else None
+    texts = (text for _, text in array.items(start, end))
+    if is_count:
+        return sum(1 for text in texts if operation == b"USED" or text == args[5])
+    return _OPERATIONS[operation](texts)

@@ -1,7 +1,7 @@
-"""Commands: BITFIELD and BITFIELD_RO, integers of any width at any bit of a string.
+"""BITFIELD and BITFIELD_RO: integers of any width at any bit offset in a string.
 
-What happens when a number does not fit is defined by https://redis.io/commands/bitfield/: WRAP keeps the low bits, SAT
-keeps the nearest that fits, FAIL changes nothing and replies nil.
+The overflow mode decides what happens when a value does not fit (https://redis.io/commands/bitfield/): WRAP keeps the
+low bits, SAT stores the nearest value that fits, and FAIL changes nothing and replies with nil.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ _ARGUMENT_COUNTS = {b"GET": 2, b"SET": 3, b"INCRBY": 3, b"OVERFLOW": 1}
 
 
 class _FieldType(Struct, frozen=True):
-    """An integer of so many bits, i8 or u63."""
+    """The signedness and width of a bit field, such as i8 or u63."""
 
     signed: bool
     bits: int
@@ -39,28 +39,31 @@ class _FieldType(Struct, frozen=True):
         return (1 << self.bits - 1) - 1 if self.signed else (1 << self.bits) - 1
 
     def wrap(self, number: int) -> int:
-        """The low bits of a number that does not fit."""
+        """Return the low bits of `number`, interpreted as a value of this type."""
         number &= (1 << self.bits) - 1
         return number - (1 << self.bits) if self.signed and number > self.max_value else number
 
     def read(self, text: bytes | bytearray, offset: int) -> int:
-        """The number at bit `offset`; what is behind the end of `text` is zeros."""
+        """Return the field at bit `offset` of `text`. Bits past the end of `text` read as zero."""
         first, end = offset >> 3, (offset + self.bits + 7) >> 3
         number = int.from_bytes(text[first:end].ljust(end - first, b"\0"), "big")
         return self.wrap(number >> (-(offset + self.bits) & 7))
 
     def write(self, buffer: bytearray, offset: int, number: int) -> None:
-        """Put a number that fits at bit `offset` of a long enough buffer."""
+        """Store `number` in the field at bit `offset`. The number must fit, and `buffer` must be long enough."""
         first, end = offset >> 3, (offset + self.bits + 7) >> 3
         shift = -(offset + self.bits) & 7
         mask = (1 << self.bits) - 1
-        whole = int.from_bytes(buffer[first:end], "big")
-        whole = whole & ~(mask << shift) | (number & mask) << shift
+        surrounding = int.from_bytes(buffer[first:end], "big")
+        surrounding = surrounding & ~(mask << shift) | (number & mask) << shift
         before_overwrite(buffer, first, end)
-        buffer[first:end] = whole.to_bytes(end - first, "big")
+        buffer[first:end] = surrounding.to_bytes(end - first, "big")
 
     def resolve_overflow(self, number: int, overflow: bytes, *, too_high: bool) -> int | None:
-        """What a number that does not fit becomes; None for nothing at all."""
+        """Return the value to store for an out-of-range `number` under the mode `overflow`, or None for FAIL.
+
+        `too_high` says whether the number is above the maximum, as opposed to below the minimum.
+        """
         if overflow == b"FAIL":
             return None
         if overflow == b"SAT":
@@ -69,7 +72,7 @@ class _FieldType(Struct, frozen=True):
 
 
 class _FieldOperation(Struct, frozen=True):
-    """One of GET, SET and INCRBY, with the OVERFLOW that was said last before it. amount: 0 for GET."""
+    """One GET, SET or INCRBY subcommand, with the OVERFLOW mode in effect for it. `amount` is 0 for GET."""
 
     subcommand: bytes
     type: _FieldType
@@ -79,6 +82,10 @@ class _FieldOperation(Struct, frozen=True):
 
 
 def _parse_field_type(text: bytes) -> _FieldType:
+    """Parse a field encoding such as `i16` or `u8`.
+
+    Raises: CommandError unless it is i1 to i64 or u1 to u63.
+    """
     signed = text[:1] == b"i"
     bits = parse_int(text[1:])
     if text[:1] not in (b"i", b"u") or bits is None or not 1 <= bits <= (64 if signed else 63):
@@ -87,48 +94,52 @@ def _parse_field_type(text: bytes) -> _FieldType:
 
 
 def _parse_operations(ctx: Context, args: Args) -> list[_FieldOperation]:
-    """The operations behind the key. CommandError for the first that is wrong."""
+    """Parse the subcommands that follow the key of a BITFIELD request.
+
+    Raises: CommandError for the first invalid one.
+    """
     operations: list[_FieldOperation] = []
     overflow = b"WRAP"
-    at = 2
-    while at < len(args):
-        word = args[at].upper()
-        needed = _ARGUMENT_COUNTS.get(word)
-        if needed is None or len(args) - at - 1 < needed:
+    position = 2
+    while position < len(args):
+        subcommand = args[position].upper()
+        argument_count = _ARGUMENT_COUNTS.get(subcommand)
+        if argument_count is None or len(args) - position - 1 < argument_count:
             raise CommandError(SYNTAX)
-        if word == b"OVERFLOW":
-            overflow = args[at + 1].upper()
+        if subcommand == b"OVERFLOW":
+            overflow = args[position + 1].upper()
             if overflow not in _OVERFLOW_MODES:
                 raise CommandError("ERR Invalid OVERFLOW type specified")
         else:
-            kind = _parse_field_type(args[at + 1])
-            offset = parse_bit_offset(ctx, args[at + 2], kind.bits)
-            amount = parse_integer(args[at + 3]) if needed == 3 else 0
-            operations.append(_FieldOperation(word, kind, offset, amount, overflow))
-        at += needed + 1
+            field_type = _parse_field_type(args[position + 1])
+            offset = parse_bit_offset(ctx, args[position + 2], field_type.bits)
+            amount = parse_integer(args[position + 3]) if argument_count == 3 else 0
+            operations.append(_FieldOperation(subcommand, field_type, offset, amount, overflow))
+        position += argument_count + 1
     return operations
 
 
 def _compute_new_value(operation: _FieldOperation, before: int) -> int | None:
-    """What the field becomes; None when it stays because its new number does not fit."""
-    kind = operation.type
+    """Return the value that a SET or INCRBY gives a field holding `before`, or None if it overflows in FAIL mode."""
+    field_type = operation.type
     if operation.subcommand == b"SET":
         number = operation.amount
-        if not kind.signed:
-            # A negative number is taken for the unsigned one with the same 64 bits: too high, never too low.
+        if not field_type.signed:
+            # A negative number is read as the unsigned number with the same 64 bits, so it overflows rather than
+            # underflows.
             number &= (1 << 64) - 1
-        # Redis computes the room above the number in 64 bits: below this there seems to be none.
-        too_high = number > kind.max_value or (kind.bits < 64 and kind.max_value - number > LLONG_MAX)
+        # Redis computes `max - value` in 64 bits. For very negative values that wraps, and Redis reports an overflow.
+        too_high = number > field_type.max_value or (field_type.bits < 64 and field_type.max_value - number > LLONG_MAX)
     else:
         number = before + operation.amount
-        too_high = number > kind.max_value
-    if not too_high and number >= kind.min_value:
+        too_high = number > field_type.max_value
+    if not too_high and number >= field_type.min_value:
         return number
-    return kind.resolve_overflow(number, operation.overflow, too_high=too_high)
+    return field_type.resolve_overflow(number, operation.overflow, too_high=too_high)
 
 
 def _apply_write(buffer: bytearray, operation: _FieldOperation) -> tuple[Reply, bool]:
-    """The reply to one SET or INCRBY, and whether it changed the buffer."""
+    """Apply one SET or INCRBY to `buffer`. Return its reply and whether the field changed."""
     before = operation.type.read(buffer, operation.offset)
     after = _compute_new_value(operation, before)
     if after is None:
@@ -149,8 +160,9 @@ def _apply_write(buffer: bytearray, operation: _FieldOperation) -> tuple[Reply, 
     complexity="O(1) per operation.",
 )
 def bitfield(ctx: Context, args: Args) -> Reply:
+    """Run the subcommands in order, after growing the string to cover every field that is written."""
     operations = _parse_operations(ctx, args)
-    ends = [one.offset + one.type.bits for one in operations if one.subcommand != b"GET"]
+    ends = [operation.offset + operation.type.bits for operation in operations if operation.subcommand != b"GET"]
     if not ends:
         return _read_fields(ctx, args[1], operations)
     key = args[1]
@@ -187,5 +199,6 @@ def bitfield_ro(ctx: Context, args: Args) -> Reply:
 
 
 def _read_fields(ctx: Context, key: bytes, operations: list[_FieldOperation]) -> Reply:
+    """Reply with the values of the fields that the GET `operations` name. A missing key reads as zeros."""
     text = lookup_bitmap(ctx, key) or b""
     return [operation.type.read(text, operation.offset) for operation in operations]

@@ -1,6 +1,7 @@
-"""Commands: strings as rows of bits (https://redis.io/docs/data-types/bitmaps/). Fields of bits are in bitfields.py.
+"""Bitmap commands, which treat strings as bit arrays (https://redis.io/docs/data-types/bitmaps/).
 
-Bit 0 is the highest bit of the first byte. Beyond its end a string is zeros.
+Bit 0 is the most significant bit of the first byte. Bits past the end of a string read as zero. BITFIELD is in
+`bitfields.py`.
 """
 
 from __future__ import annotations
@@ -24,17 +25,20 @@ BAD_OFFSET = "ERR bit offset is not an integer or out of range"
 _BAD_BIT = "ERR bit is not an integer or out of range"
 
 _CHUNK_BYTES = 1 << 16
-"""Bytes looked at in one go, so that looking at a long string takes no second one of its size."""
+"""Bytes processed at a time, so that scanning a long string does not need a full copy of it."""
 _ZEROS = bytes(_CHUNK_BYTES)
 _ONES = b"\xff" * _CHUNK_BYTES
 _CHUNK_MASK = (1 << 8 * _CHUNK_BYTES) - 1
 
 
-# Strings --------------------------------------------------------------------------------------------------------------
+# Key lookup -----------------------------------------------------------------------------------------------------------
 
 
 def lookup_bitmap(ctx: Context, key: bytes) -> bytes | bytearray | None:
-    """The string at `key` to look into; None when there is none. CommandError for another type."""
+    """Return the string at `key` for reading, or None if the key does not exist.
+
+    Raises: CommandError if the key holds another type.
+    """
     value: StringValue | None = ctx.read(key)
     if value is None:
         return None
@@ -44,9 +48,11 @@ def lookup_bitmap(ctx: Context, key: bytes) -> bytes | bytearray | None:
 
 
 def get_or_create_bitmap(ctx: Context, key: bytes, size: int) -> tuple[bytearray, bool]:
-    """The string at `key` to change in place, made if there is none, with at least `size` bytes; and whether it grew.
+    """Return the string at `key` as a mutable buffer of at least `size` bytes, and whether it had to grow.
 
-    CommandError for another type.
+    Creates the key if it does not exist, and pads with zero bytes.
+
+    Raises: CommandError if the key holds another type.
     """
     value: StringValue | None = ctx.write(key)
     if value is not None and type(value) not in STRING_TYPES:
@@ -63,15 +69,16 @@ def get_or_create_bitmap(ctx: Context, key: bytes, size: int) -> tuple[bytearray
 
 
 def parse_bit_offset(ctx: Context, text: bytes, bits: int = 0) -> int:
-    """A bit's place. With `bits` given, "#3" is the place of the fourth field of so many bits.
+    """Parse a bit offset. If the field width `bits` is given, `#3` means the offset of the fourth field of that width.
 
-    CommandError when it is none, or beyond the longest string; what our primary sends is never refused for its length.
+    Raises: CommandError if the offset is invalid or beyond `proto-max-bulk-len`. That limit does not apply to commands
+        from this node's primary.
     """
-    numbered = bits > 0 and text[:1] == b"#"
-    number = parse_int(text[1:] if numbered else text)
+    is_field_number = bits > 0 and text[:1] == b"#"
+    number = parse_int(text[1:] if is_field_number else text)
     if number is None or number < 0:
         raise CommandError(BAD_OFFSET)
-    if numbered:
+    if is_field_number:
         number *= bits
     if number >> 3 >= ctx.node.config.proto_max_bulk_len and not ctx.client.is_primary:
         raise CommandError(BAD_OFFSET)
@@ -94,13 +101,13 @@ def setbit(ctx: Context, args: Args) -> Reply:
     offset = parse_bit_offset(ctx, args[2])
     if args[3] not in (b"0", b"1"):
         raise CommandError(_BAD_BIT)
-    at, mask = offset >> 3, 128 >> (offset & 7)
-    buffer, grew = get_or_create_bitmap(ctx, key, at + 1)
-    before = buffer[at]
+    byte_index, mask = offset >> 3, 128 >> (offset & 7)
+    buffer, grew = get_or_create_bitmap(ctx, key, byte_index + 1)
+    before = buffer[byte_index]
     after = before | mask if args[3] == b"1" else before & ~mask
     if grew or after != before:
-        before_overwrite(buffer, at, at + 1)
-        buffer[at] = after
+        before_overwrite(buffer, byte_index, byte_index + 1)
+        buffer[byte_index] = after
         ctx.modified("setbit", key)
     return int(before & mask != 0)
 
@@ -116,20 +123,22 @@ def setbit(ctx: Context, args: Args) -> Reply:
 def getbit(ctx: Context, args: Args) -> Reply:
     offset = parse_bit_offset(ctx, args[2])
     text = lookup_bitmap(ctx, args[1])
-    at = offset >> 3
-    return text[at] >> (7 - (offset & 7)) & 1 if text is not None and at < len(text) else 0
+    byte_index = offset >> 3
+    return text[byte_index] >> (7 - (offset & 7)) & 1 if text is not None and byte_index < len(text) else 0
 
 
 # Counting and finding -------------------------------------------------------------------------------------------------
 
 
 class _BitRange:
-    """The part of a string that `start end [BYTE | BIT]` names: bits from `first` up to but not including `end`."""
+    """The bits that `start end [BYTE | BIT]` selects: from `first` (inclusive) to `end` (exclusive)."""
 
     __slots__ = ("end", "first")
 
     def __init__(self, start: int, stop: int, size: int, *, in_bits: bool) -> None:
-        """start, stop: as given, both included, negative from the end. size: of the string in bytes."""
+        """Resolve the inclusive indexes `start` and `stop` (negative ones count from the end) in a
+        string of `size` bytes.
+        """
         total = size * 8 if in_bits else size
         start = max(start + total, 0) if start < 0 else start
         stop = max(stop + total, 0) if stop < 0 else stop
@@ -139,23 +148,26 @@ class _BitRange:
         self.end = (stop + 1) * scale
 
 
-def _is_bit_unit(args: Args, at: int) -> bool:
-    """Whether a range is in bits, as the word args[at] says. CommandError for another word."""
-    if at >= len(args):
+def _is_bit_unit(args: Args, index: int) -> bool:
+    """Return whether `args[index]` is BIT rather than BYTE. The default, if the argument is absent, is BYTE.
+
+    Raises: CommandError if it is neither.
+    """
+    if index >= len(args):
         return False
-    unit = args[at].upper()
+    unit = args[index].upper()
     if unit not in (b"BIT", b"BYTE"):
         raise CommandError(SYNTAX)
     return unit == b"BIT"
 
 
 def _count_set_bits(text: bytes | bytearray, first: int, end: int) -> int:
-    """How many bits are set from bit `first` up to bit `end`."""
+    """Count the 1 bits of `text` from bit `first` (inclusive) to bit `end` (exclusive)."""
     low, high = first >> 3, (end + 7) >> 3
     with memoryview(text) as view:
         count = sum(
-            int.from_bytes(view[at : min(at + _CHUNK_BYTES, high)], "little").bit_count()
-            for at in range(low, high, _CHUNK_BYTES)
+            int.from_bytes(view[offset : min(offset + _CHUNK_BYTES, high)], "little").bit_count()
+            for offset in range(low, high, _CHUNK_BYTES)
         )
     count -= (text[low] >> (8 - (first & 7))).bit_count() if first & 7 else 0
     count -= (text[high - 1] & (1 << (-end & 7)) - 1).bit_count()
@@ -180,30 +192,30 @@ def bitcount(ctx: Context, args: Args) -> Reply:
     text = lookup_bitmap(ctx, args[1])
     if not text or (start < 0 and stop < 0 and start > stop):
         return 0
-    part = _BitRange(start, stop, len(text), in_bits=in_bits)
-    return _count_set_bits(text, part.first, part.end) if part.first < part.end else 0
+    bit_range = _BitRange(start, stop, len(text), in_bits=in_bits)
+    return _count_set_bits(text, bit_range.first, bit_range.end) if bit_range.first < bit_range.end else 0
 
 
 def _find_first_bit(text: bytes | bytearray, bit: int, first: int, end: int) -> int | None:
-    """The place of the first bit that is `bit`, from bit `first` up to bit `end`; None when there is none."""
-    other = _ZEROS if bit else _ONES
-    size = len(other)
+    """Return the position of the first bit equal to `bit` from bit `first` (inclusive) to `end` (exclusive), or None."""
+    no_match = _ZEROS if bit else _ONES
+    size = len(no_match)
     high = (end + 7) >> 3
-    at = first >> 3
-    skipped = first & 7
-    while at < high:
-        chunk = bytes(text[at : min(at + size, high)])
-        if skipped or chunk != other[: len(chunk)]:
+    offset = first >> 3
+    skipped_bits = first & 7
+    while offset < high:
+        chunk = bytes(text[offset : min(offset + size, high)])
+        if skipped_bits or chunk != no_match[: len(chunk)]:
             bits = len(chunk) * 8
             number = int.from_bytes(chunk, "big")
             if not bit:
                 number ^= (1 << bits) - 1
-            number &= (1 << (bits - skipped)) - 1
+            number &= (1 << (bits - skipped_bits)) - 1
             if number:
-                place = at * 8 + bits - number.bit_length()
-                return place if place < end else None
-        skipped = 0
-        at += size
+                position = offset * 8 + bits - number.bit_length()
+                return position if position < end else None
+        skipped_bits = 0
+        offset += size
     return None
 
 
@@ -229,21 +241,21 @@ def bitpos(ctx: Context, args: Args) -> Reply:
     text = lookup_bitmap(ctx, args[1])
     if text is None:
         return -1 if bit else 0
-    part = _BitRange(start, stop, len(text), in_bits=in_bits)
-    if part.first >= part.end:
+    bit_range = _BitRange(start, stop, len(text), in_bits=in_bits)
+    if bit_range.first >= bit_range.end:
         return -1
-    place = _find_first_bit(text, bit, part.first, part.end)
-    if place is None:
-        # Without an end the zeros behind the string count too.
-        return part.end if not bit and len(args) < 5 else -1
-    return place
+    position = _find_first_bit(text, bit, bit_range.first, bit_range.end)
+    if position is None:
+        # If no end was given, the implicit zeros after the string count too.
+        return bit_range.end if not bit and len(args) < 5 else -1
+    return position
 
 
-# Whole strings --------------------------------------------------------------------------------------------------------
+# Bitwise operations ---------------------------------------------------------------------------------------------------
 
 
 def _select_bits_set_once(numbers: Sequence[int]) -> int:
-    """The bits that are set in exactly one of the numbers."""
+    """Return the bits that are set in exactly one of `numbers` (BITOP ONE)."""
     once = more = 0
     for number in numbers:
         more |= once & number
@@ -252,7 +264,7 @@ def _select_bits_set_once(numbers: Sequence[int]) -> int:
 
 
 def _invert_chunk(numbers: Sequence[int]) -> int:
-    """The bits of one chunk that are not set in the only number."""
+    """Return the complement of the single chunk in `numbers` (BITOP NOT)."""
     return numbers[0] ^ _CHUNK_MASK
 
 
@@ -269,12 +281,12 @@ _NEED_TWO_SOURCES = (b"DIFF", b"DIFF1", b"ANDOR")
 
 
 def _combine_bitmaps(texts: Sequence[bytes | bytearray], size: int, operation: Callable[[Sequence[int]], int]) -> bytearray:
-    """What an operation makes of these strings, the longest of which has `size` bytes."""
-    made = bytearray()
-    for at in range(0, size, _CHUNK_BYTES):
-        chunk = operation([int.from_bytes(text[at : at + _CHUNK_BYTES], "little") for text in texts])
-        made += chunk.to_bytes(_CHUNK_BYTES, "little")[: size - at]
-    return made
+    """Apply a bitwise `operation` to the strings chunk by chunk. `size` is the length of the longest one."""
+    result = bytearray()
+    for offset in range(0, size, _CHUNK_BYTES):
+        chunk = operation([int.from_bytes(text[offset : offset + _CHUNK_BYTES], "little") for text in texts])
+        result += chunk.to_bytes(_CHUNK_BYTES, "little")[: size - offset]
+    return result
 
 
 @group.command(
@@ -288,20 +300,21 @@ def _combine_bitmaps(texts: Sequence[bytes | bytearray], size: int, operation: C
     history=(("8.2.0", "Takes `DIFF`, `DIFF1`, `ANDOR` and `ONE`."),),
 )
 def bitop(ctx: Context, args: Args) -> Reply:
-    word, target, keys = args[1].upper(), args[2], args[3:]
-    operation = _OPERATIONS.get(word)
-    if operation is None and word != b"NOT":
+    """Store the result at the destination key and reply with its length. An empty result deletes the destination."""
+    name, destination, keys = args[1].upper(), args[2], args[3:]
+    operation = _OPERATIONS.get(name)
+    if operation is None and name != b"NOT":
         raise CommandError(SYNTAX)
-    if word == b"NOT" and len(keys) != 1:
+    if name == b"NOT" and len(keys) != 1:
         raise CommandError("ERR BITOP NOT must be called with a single source key.")
-    if word in _NEED_TWO_SOURCES and len(keys) < 2:
-        raise CommandError(f"ERR BITOP {word.decode()} must be called with at least two source keys.")
+    if name in _NEED_TWO_SOURCES and len(keys) < 2:
+        raise CommandError(f"ERR BITOP {name.decode()} must be called with at least two source keys.")
     texts = [lookup_bitmap(ctx, key) or b"" for key in keys]
     size = max(map(len, texts))
     if not size:
-        if ctx.delete(target):
-            ctx.modified("del", target)
+        if ctx.delete(destination):
+            ctx.modified("del", destination)
         return 0
-    ctx.set(target, _combine_bitmaps(texts, size, operation or _invert_chunk))
-    ctx.modified("set", target)
+    ctx.set(destination, _combine_bitmaps(texts, size, operation or _invert_chunk))
+    ctx.modified("set", destination)
     return size

@@ -1,4 +1,8 @@
-"""Commands: places in sorted sets (https://redis.io/docs/data-types/geospatial/). `types/geohash` computes."""
+"""Geospatial commands that add and read single members (https://redis.io/docs/data-types/geospatial/).
+
+A geospatial index is a sorted set whose scores are 52-bit geohashes. The searches are in `search.py`, and the geometry
+is in `node/types/geohash.py`.
+"""
 
 from __future__ import annotations
 
@@ -28,10 +32,14 @@ _INT_MIN, _INT_MAX = -(1 << 31), (1 << 31) - 1
 UPPERCASE_UNITS_HISTORY = ("7.0.0", "Units can be written in capitals.")
 
 
-# Reading arguments ----------------------------------------------------------------------------------------------------
+# Argument parsing -----------------------------------------------------------------------------------------------------
 
 
 def _parse_unit(text: bytes) -> float:
+    """Return the length in meters of the unit M, KM, FT or MI.
+
+    Raises: CommandError for any other unit.
+    """
     unit = _METERS_PER_UNIT.get(text.upper())
     if unit is None:
         raise CommandError(_BAD_UNIT)
@@ -39,13 +47,18 @@ def _parse_unit(text: bytes) -> float:
 
 
 def parse_coordinates(longitude: bytes, latitude: bytes) -> GeoPoint:
-    place = GeoPoint(parse_score(longitude), parse_score(latitude))
-    if not geohash.is_valid_point(place):
-        raise CommandError(f"ERR invalid longitude,latitude pair {place.longitude:f},{place.latitude:f}")
-    return place
+    """Parse a longitude and a latitude.
+
+    Raises: CommandError if they are not numbers or are outside the area that geohashes cover.
+    """
+    position = GeoPoint(parse_score(longitude), parse_score(latitude))
+    if not geohash.is_valid_point(position):
+        raise CommandError(f"ERR invalid longitude,latitude pair {position.longitude:f},{position.latitude:f}")
+    return position
 
 
 def _parse_length(text: bytes, name: str) -> float:
+    """Parse a radius, width or height. `name` says which, for the error message."""
     number = parse_double(text)
     if number is None:
         raise CommandError(f"ERR need numeric {name}")
@@ -53,25 +66,32 @@ def _parse_length(text: bytes, name: str) -> float:
 
 
 def parse_radius(amount: bytes, unit: bytes) -> tuple[float, float]:
+    """Parse a radius and its unit. Return the radius and the unit's length in meters."""
     radius = _parse_length(amount, "radius")
     if radius < 0:
         raise CommandError("ERR radius cannot be negative")
     return radius, _parse_unit(unit)
 
 
-def _parse_polygon(args: Args, at: int) -> Polygon:
-    """The polygon whose number of vertices is args[at]. CommandError when it has too few of them."""
-    count = parse_int(args[at])
+def _parse_polygon(args: Args, index: int) -> Polygon:
+    """Parse the arguments of BYPOLYGON, starting with the vertex count at `args[index]`.
+
+    Raises: CommandError if there are fewer than three vertices or a vertex is invalid.
+    """
+    count = parse_int(args[index])
     if count is None or not _INT_MIN <= count <= _INT_MAX:
         raise CommandError("ERR invalid number of vertices")
-    if count < 3 or 2 * count > len(args) - at - 1:
+    if count < 3 or 2 * count > len(args) - index - 1:
         raise CommandError("ERR GEOSEARCH BYPOLYGON must have at least 3 vertices")
     return Polygon.from_vertices(
-        tuple(parse_coordinates(args[one], args[one + 1]) for one in range(at + 1, at + 1 + 2 * count, 2))
+        tuple(
+            parse_coordinates(args[vertex_index], args[vertex_index + 1])
+            for vertex_index in range(index + 1, index + 1 + 2 * count, 2)
+        )
     )
 
 
-# One place ------------------------------------------------------------------------------------------------------------
+# Commands -------------------------------------------------------------------------------------------------------------
 
 
 @group.command(
@@ -85,18 +105,18 @@ def _parse_polygon(args: Args, at: int) -> Polygon:
     history=(("6.2.0", "Takes `CH`, `NX` and `XX`."),),
 )
 def geoadd(ctx: Context, args: Args) -> Reply:
-    """Becomes ZADD, which is also what replicas are told."""
+    """Rewrite the request as ZADD with geohashes as scores, then run and propagate that."""
     first = 2
-    words: list[bytes] = []
-    while first < len(args) and (word := args[first].upper()) in (b"NX", b"XX", b"CH"):
-        words.append(word)
+    options: list[bytes] = []
+    while first < len(args) and (option := args[first].upper()) in (b"NX", b"XX", b"CH"):
+        options.append(option)
         first += 1
-    if (len(args) - first) % 3 or (b"NX" in words and b"XX" in words):
+    if (len(args) - first) % 3 or (b"NX" in options and b"XX" in options):
         raise CommandError(SYNTAX)
     request = [b"zadd", *args[1:first]]
-    for at in range(first, len(args), 3):
-        score = geohash.encode(parse_coordinates(args[at], args[at + 1]))
-        request += (b"%d" % score, args[at + 2])
+    for index in range(first, len(args), 3):
+        score = geohash.encode(parse_coordinates(args[index], args[index + 1]))
+        request += (b"%d" % score, args[index + 2])
     if len(request) == first:
         raise CommandError(SYNTAX)
     added = zadd(ctx, request)
@@ -118,16 +138,17 @@ def geodist(ctx: Context, args: Args) -> Reply:
     if len(args) > 5:
         raise CommandError(SYNTAX)
     unit_m = _parse_unit(args[4]) if len(args) == 5 else 1.0
-    found = ctx.read_as(args[1], ZSet)
-    if found is None:
+    zset = ctx.read_as(args[1], ZSet)
+    if zset is None:
         return None
-    one, other = found.get(args[2]), found.get(args[3])
-    if one is None or other is None:
+    first_score, second_score = zset.get(args[2]), zset.get(args[3])
+    if first_score is None or second_score is None:
         return None
-    return _format_distance(geohash.distance_m(geohash.decode(one), geohash.decode(other)) / unit_m)
+    return _format_distance(geohash.distance_m(geohash.decode(first_score), geohash.decode(second_score)) / unit_m)
 
 
 def _format_distance(distance: float) -> bytes:
+    """Format a distance with four decimal places, as Redis does."""
     return b"%.4f" % distance
 
 
@@ -141,8 +162,9 @@ def _format_distance(distance: float) -> bytes:
     complexity="O(1) per place.",
 )
 def geohash_texts(ctx: Context, args: Args) -> Reply:
-    found = ctx.read_as(args[1], ZSet)
-    scores = [None if found is None else found.get(member) for member in args[2:]]
+    """Reply with the standard geohash string of each member, or nil for a missing member."""
+    zset = ctx.read_as(args[1], ZSet)
+    scores = [None if zset is None else zset.get(member) for member in args[2:]]
     return [None if score is None else geohash.format_geohash(score) for score in scores]
 
 
@@ -156,20 +178,25 @@ def geohash_texts(ctx: Context, args: Args) -> Reply:
     complexity="O(1) per place.",
 )
 def geopos(ctx: Context, args: Args) -> Reply:
-    found = ctx.read_as(args[1], ZSet)
-    scores = [None if found is None else found.get(member) for member in args[2:]]
+    zset = ctx.read_as(args[1], ZSet)
+    scores = [None if zset is None else zset.get(member) for member in args[2:]]
     return [NULL_ARRAY if score is None else _coordinates_reply(geohash.decode(score)) for score in scores]
 
 
-def _coordinates_reply(place: GeoPoint) -> list[HumanDouble]:
-    return [HumanDouble(place.longitude), HumanDouble(place.latitude)]
+def _coordinates_reply(position: GeoPoint) -> list[HumanDouble]:
+    """Return a position as a [longitude, latitude] reply."""
+    return [HumanDouble(position.longitude), HumanDouble(position.latitude)]
 
 
 # Searching ------------------------------------------------------------------------------------------------------------
 
 
 class GeoSearch(Struct):
-    """What a search asks for. count: 0 for all. unit_m: of the distances that are told or stored."""
+    """The parsed options of a GEOSEARCH or GEORADIUS request.
+
+    `size` is `(radius,)` or `(width, height)`. `unit_m` is the length in meters of the unit of `size` and of the
+    distances in the result. A `count` of 0 means no limit, and `stop_at_count` is the ANY option.
+    """
 
     center: GeoPoint | None = None
     size: tuple[float, ...] = ()
@@ -188,7 +215,7 @@ class GeoSearch(Struct):
 
     @property
     def shape(self) -> Shape:
-        """The polygon, or a circle for one size, a box for two."""
+        """The area to search: the polygon if there is one, otherwise a circle or a box around `center`."""
         if self.polygon is not None:
             return self.polygon
         assert self.center is not None
@@ -197,21 +224,24 @@ class GeoSearch(Struct):
         width, height = self.size
         return Box(self.center, width, height, self.unit_m)
 
-    def parse_common_option(self, args: Args, at: int) -> int:
-        """Take an option that all searches have. Returns how many arguments it was, 0 for another one."""
-        word = args[at].upper()
-        if word == b"WITHDIST":
+    def parse_common_option(self, args: Args, index: int) -> int:
+        """Parse the option at `args[index]` if all geo searches accept it.
+
+        Return the number of arguments consumed, or 0 if it is another option.
+        """
+        option = args[index].upper()
+        if option == b"WITHDIST":
             self.with_distance = True
-        elif word == b"WITHHASH":
+        elif option == b"WITHHASH":
             self.with_hash = True
-        elif word == b"WITHCOORD":
+        elif option == b"WITHCOORD":
             self.with_coordinates = True
-        elif word == b"ANY":
+        elif option == b"ANY":
             self.stop_at_count = True
-        elif word in (b"ASC", b"DESC"):
-            self.sort = word
-        elif word == b"COUNT" and at + 1 < len(args):
-            number = parse_int(args[at + 1])
+        elif option in (b"ASC", b"DESC"):
+            self.sort = option
+        elif option == b"COUNT" and index + 1 < len(args):
+            number = parse_int(args[index + 1])
             if number is None:
                 raise CommandError("ERR value is not an integer or out of range")
             if number <= 0:
@@ -222,108 +252,122 @@ class GeoSearch(Struct):
             return 0
         return 1
 
-    def parse_shape_option(self, args: Args, at: int, found: ZSet | None) -> int:
-        """Take an option of GEOSEARCH that says where to search; like `read_common`."""
-        word = args[at].upper()
-        left = len(args) - at - 1
-        if word == b"BYPOLYGON" and left >= 2 and not (self.from_member or self.from_coordinates or self.size):
-            self.polygon = _parse_polygon(args, at + 1)
+    def parse_shape_option(self, args: Args, index: int, zset: ZSet | None) -> int:
+        """Parse the option at `args[index]` if it gives the center or the shape of a GEOSEARCH.
+
+        Return the number of arguments consumed, or 0 if it is another option or conflicts with an earlier one.
+        FROMMEMBER is looked up in `zset`.
+        """
+        option = args[index].upper()
+        remaining = len(args) - index - 1
+        if option == b"BYPOLYGON" and remaining >= 2 and not (self.from_member or self.from_coordinates or self.size):
+            self.polygon = _parse_polygon(args, index + 1)
             return 2 + 2 * len(self.polygon.vertices)
         if self.polygon is not None:
             return 0
-        if word == b"FROMMEMBER" and left >= 1 and not self.from_coordinates:
+        if option == b"FROMMEMBER" and remaining >= 1 and not self.from_coordinates:
             self.from_member = True
-            if found is not None:
-                self.center = get_member_position(found, args[at + 1])
+            if zset is not None:
+                self.center = get_member_position(zset, args[index + 1])
             return 2
-        if word == b"FROMLONLAT" and left >= 2 and not self.from_member:
+        if option == b"FROMLONLAT" and remaining >= 2 and not self.from_member:
             self.from_coordinates = True
-            self.center = parse_coordinates(args[at + 1], args[at + 2])
+            self.center = parse_coordinates(args[index + 1], args[index + 2])
             return 3
-        if word == b"BYRADIUS" and left >= 2 and len(self.size) != 2:
-            radius, self.unit_m = parse_radius(args[at + 1], args[at + 2])
+        if option == b"BYRADIUS" and remaining >= 2 and len(self.size) != 2:
+            radius, self.unit_m = parse_radius(args[index + 1], args[index + 2])
             self.size = (radius,)
             return 3
-        if word == b"BYBOX" and left >= 3 and len(self.size) != 1:
-            width, height = _parse_length(args[at + 1], "width"), _parse_length(args[at + 2], "height")
+        if option == b"BYBOX" and remaining >= 3 and len(self.size) != 1:
+            width, height = _parse_length(args[index + 1], "width"), _parse_length(args[index + 2], "height")
             if width < 0 or height < 0:
                 raise CommandError("ERR height or width cannot be negative")
-            self.unit_m = _parse_unit(args[at + 3])
+            self.unit_m = _parse_unit(args[index + 3])
             self.size = (width, height)
             return 4
         return 0
 
     def check_store_options(self, name: str) -> None:
-        """CommandError for options that exclude each other. `name`: who stores, in the words of the error."""
+        """Raise CommandError if a search that stores its result has a WITH* option. `name` is for the error message."""
         if self.destination is not None and (self.with_distance or self.with_hash or self.with_coordinates):
             raise CommandError(f"ERR {name} is not compatible with WITHDIST, WITHHASH and WITHCOORD options")
 
     def resolve_count_options(self) -> None:
-        """CommandError for ANY without COUNT; COUNT without ANY means the nearest ones."""
+        """Default to ascending order when COUNT is given without ANY, so that the nearest members are returned.
+
+        Raises: CommandError if ANY is given without COUNT.
+        """
         if self.stop_at_count and not self.count:
             raise CommandError("ERR the ANY argument requires COUNT argument")
         if self.count and not self.sort and not self.stop_at_count:
             self.sort = b"ASC"
 
 
-def get_member_position(found: ZSet, member: bytes) -> GeoPoint:
-    score = found.get(member)
+def get_member_position(zset: ZSet, member: bytes) -> GeoPoint:
+    """Return the coordinates of `member`.
+
+    Raises: CommandError if it is not in the sorted set.
+    """
+    score = zset.get(member)
     if score is None:
         raise CommandError(_NO_SUCH_MEMBER)
     return geohash.decode(score)
 
 
 _SearchResult = tuple[float, bytes, float, GeoPoint]
-"""Metres from the center, member, score, place."""
+"""Distance from the center in meters, member, score and coordinates."""
 
 
-def _find_members(found: ZSet, search: GeoSearch) -> list[_SearchResult]:
-    """The members within the shape, sorted and cut as asked for."""
+def _find_members(zset: ZSet, search: GeoSearch) -> list[_SearchResult]:
+    """Return the members inside the search area, sorted and limited as `search` specifies."""
     shape = search.shape
-    enough = search.count if search.stop_at_count else 0
-    hits: list[_SearchResult] = []
+    stop_count = search.count if search.stop_at_count else 0
+    results: list[_SearchResult] = []
     for low, high in geohash.iter_score_ranges(shape):
-        start, stop = found.find_ranks_by_score(ScoreRange(float(low), float(high), without_high=True))
-        for member, score in zip(*found.slice(start, stop), strict=True):
-            place = geohash.decode(score)
-            distance = shape.distance_m(place)
+        start, stop = zset.find_ranks_by_score(ScoreRange(float(low), float(high), without_high=True))
+        for member, score in zip(*zset.slice(start, stop), strict=True):
+            position = geohash.decode(score)
+            distance = shape.distance_m(position)
             if distance is not None:
-                hits.append((distance, member, score, place))
-                if len(hits) == enough:
+                results.append((distance, member, score, position))
+                if len(results) == stop_count:
                     break
-        if enough and len(hits) >= enough:
+        if stop_count and len(results) >= stop_count:
             break
     if search.sort:
-        hits.sort(key=_get_result_distance, reverse=search.sort == b"DESC")
-    return hits[: search.count] if search.count else hits
+        results.sort(key=_get_result_distance, reverse=search.sort == b"DESC")
+    return results[: search.count] if search.count else results
 
 
-def _get_result_distance(hit: _SearchResult) -> float:
-    return hit[0]
+def _get_result_distance(result: _SearchResult) -> float:
+    return result[0]
 
 
-def run_search(ctx: Context, found: ZSet | None, search: GeoSearch, event: str) -> Reply:
-    """Run a search: the reply, or the number of members stored."""
-    hits = [] if found is None else _find_members(found, search)
+def run_search(ctx: Context, zset: ZSet | None, search: GeoSearch, event: str) -> Reply:
+    """Run a parsed search and return its reply: the matching members, or their number if they are stored.
+
+    `event` is the keyspace notification for the destination key.
+    """
+    results = [] if zset is None else _find_members(zset, search)
     if search.destination is not None:
         unit_m = search.unit_m
-        scores = {hit[1]: hit[0] / unit_m if search.store_distances else hit[2] for hit in hits}
+        scores = {result[1]: result[0] / unit_m if search.store_distances else result[2] for result in results}
         stored = store_result(ctx, search.destination, event, scores)
         if stored:
             ctx.dirty += stored - 1
         return stored
     if not (search.with_distance or search.with_hash or search.with_coordinates):
-        return [member for _, member, _, _ in hits]
+        return [member for _, member, _, _ in results]
     reply = []
-    for distance, member, score, place in hits:
-        one: list[object] = [member]
+    for distance, member, score, position in results:
+        row: list[object] = [member]
         if search.with_distance:
-            one.append(_format_distance(distance / search.unit_m))
+            row.append(_format_distance(distance / search.unit_m))
         if search.with_hash:
-            one.append(int(score))
+            row.append(int(score))
         if search.with_coordinates:
-            one.append(_coordinates_reply(place))
-        reply.append(one)
+            row.append(_coordinates_reply(position))
+        reply.append(row)
     return reply
 
 
@@ -361,17 +405,18 @@ def geosearchstore(ctx: Context, args: Args) -> Reply:
     return _execute_geosearch(ctx, args, 2, GeoSearch(destination=args[1]))
 
 
-def _execute_geosearch(ctx: Context, args: Args, key_at: int, search: GeoSearch) -> Reply:
-    found = ctx.read_as(args[key_at], ZSet)
-    at = key_at + 1
-    while at < len(args):
-        taken = search.parse_common_option(args, at) or search.parse_shape_option(args, at, found)
-        if not taken and search.destination is not None and args[at].upper() == b"STOREDIST":
+def _execute_geosearch(ctx: Context, args: Args, key_index: int, search: GeoSearch) -> Reply:
+    """Parse and run GEOSEARCH or GEOSEARCHSTORE. The source key is `args[key_index]`; options are parsed into `search`."""
+    zset = ctx.read_as(args[key_index], ZSet)
+    index = key_index + 1
+    while index < len(args):
+        consumed = search.parse_common_option(args, index) or search.parse_shape_option(args, index, zset)
+        if not consumed and search.destination is not None and args[index].upper() == b"STOREDIST":
             search.store_distances = True
-            taken = 1
-        if not taken:
+            consumed = 1
+        if not consumed:
             raise CommandError(SYNTAX)
-        at += taken
+        index += consumed
     search.check_store_options("GEOSEARCHSTORE")
     name = args[0].decode()
     if not (search.from_member or search.from_coordinates or search.polygon):
@@ -379,4 +424,4 @@ def _execute_geosearch(ctx: Context, args: Args, key_at: int, search: GeoSearch)
     if not (search.size or search.polygon):
         raise CommandError(f"ERR exactly one of BYRADIUS and BYBOX can be specified for {name}")
     search.resolve_count_options()
-    return run_search(ctx, found, search, "geosearchstore")
+    return run_search(ctx, zset, search, "geosearchstore")

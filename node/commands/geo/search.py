@@ -1,4 +1,4 @@
-"""Commands: the searches in sorted sets that GEOSEARCH came after, GEORADIUS and its kin."""
+"""Geospatial searches: GEOSEARCH, GEOSEARCHSTORE and the deprecated GEORADIUS commands."""
 
 from __future__ import annotations
 
@@ -25,21 +25,21 @@ _ANY_HISTORY = ("6.2.0", "`COUNT` takes `ANY`.")
 
 
 def _make_store_key_specs(start: int) -> tuple[KeySpec, ...]:
-    """One key to read, and one behind STORE or STOREDIST."""
-    targets = [KeySpec("OW update", begin=start, keyword=word) for word in ("STORE", "STOREDIST")]
+    """Return the key specs of a GEORADIUS command: the source, and the key after STORE or STOREDIST from `start` on."""
+    targets = [KeySpec("OW update", begin=start, keyword=keyword) for keyword in ("STORE", "STOREDIST")]
     return (KeySpec("RO access"), *targets)
 
 
-def _find_georadius_keys(args: Args, options_at: int) -> list[int]:
-    """Positions of the keys: the first argument, and the target behind the last STORE or STOREDIST."""
-    target = 0
-    at = options_at
-    while at < len(args):
-        if args[at].upper() in (b"STORE", b"STOREDIST") and at + 1 < len(args):
-            at += 1
-            target = at
-        at += 1
-    return [1, target] if target else [1]
+def _find_georadius_keys(args: Args, first_option: int) -> list[int]:
+    """Return the indexes of the keys in `args`: the source, and the destination after the last STORE or STOREDIST."""
+    destination_index = 0
+    index = first_option
+    while index < len(args):
+        if args[index].upper() in (b"STORE", b"STOREDIST") and index + 1 < len(args):
+            index += 1
+            destination_index = index
+        index += 1
+    return [1, destination_index] if destination_index else [1]
 
 
 @group.command(
@@ -113,32 +113,35 @@ def georadiusbymember_ro(ctx: Context, args: Args) -> Reply:
 
 
 def _search_around_coordinates(ctx: Context, args: Args, may_store: bool) -> Reply:
-    found = ctx.read_as(args[1], ZSet)
+    """Run GEORADIUS, or GEORADIUS_RO if `may_store` is false."""
+    zset = ctx.read_as(args[1], ZSet)
     center = parse_coordinates(args[2], args[3])
     radius, unit_m = parse_radius(args[4], args[5])
-    return _execute_georadius(ctx, args, 6, found, GeoSearch(center, (radius,), unit_m), may_store)
+    return _execute_georadius(ctx, args, 6, zset, GeoSearch(center, (radius,), unit_m), may_store)
 
 
 def _search_around_member(ctx: Context, args: Args, may_store: bool) -> Reply:
-    found = ctx.read_as(args[1], ZSet)
+    """Run GEORADIUSBYMEMBER, or GEORADIUSBYMEMBER_RO if `may_store` is false."""
+    zset = ctx.read_as(args[1], ZSet)
     search = GeoSearch(size=(0.0,))
-    if found is not None:
-        center = get_member_position(found, args[2])
+    if zset is not None:
+        center = get_member_position(zset, args[2])
         radius, unit_m = parse_radius(args[3], args[4])
         search = GeoSearch(center, (radius,), unit_m)
-    return _execute_georadius(ctx, args, 5, found, search, may_store)
+    return _execute_georadius(ctx, args, 5, zset, search, may_store)
 
 
-def _execute_georadius(ctx: Context, args: Args, at: int, found: ZSet | None, search: GeoSearch, may_store: bool) -> Reply:
-    while at < len(args):
-        taken = search.parse_common_option(args, at)
-        if not taken and may_store and at + 1 < len(args) and args[at].upper() in (b"STORE", b"STOREDIST"):
-            search.destination = args[at + 1]
-            search.store_distances = args[at].upper() == b"STOREDIST"
-            taken = 2
-        if not taken:
+def _execute_georadius(ctx: Context, args: Args, index: int, zset: ZSet | None, search: GeoSearch, may_store: bool) -> Reply:
+    """Parse the options of a GEORADIUS command from `args[index]` on into `search`, then run it on `zset`."""
+    while index < len(args):
+        consumed = search.parse_common_option(args, index)
+        if not consumed and may_store and index + 1 < len(args) and args[index].upper() in (b"STORE", b"STOREDIST"):
+            search.destination = args[index + 1]
+            search.store_distances = args[index].upper() == b"STOREDIST"
+            consumed = 2
+        if not consumed:
             raise CommandError(SYNTAX)
-        at += taken
+        index += consumed
     search.check_store_options("STORE option in GEORADIUS")
     search.resolve_count_options()
-    return run_search(ctx, found, search, "georadiusstore")
+    return run_search(ctx, zset, search, "georadiusstore")

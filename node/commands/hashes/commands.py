@@ -1,4 +1,4 @@
-"""Commands: hashes (https://redis.io/docs/data-types/hashes/)."""
+"""Hash commands (https://redis.io/docs/data-types/hashes/). Field expiry is in `field_expiry.py`."""
 
 from __future__ import annotations
 
@@ -42,44 +42,52 @@ _RANDOM = ("nondeterministic_output",)
 
 _RANDOM_FIELDS_MAX = 1 << 22
 _RANDOM_BYTES_MAX = 1 << 30
-"""HRANDFIELD with a negative count repeats fields as often as asked. Redis goes on until memory or the client's output
-limit ends; a node of ours refuses to draw more fields than this, or to reply with more bytes."""
+"""Limits on the fields and bytes in one HRANDFIELD reply.
+
+With a negative count, HRANDFIELD repeats fields as often as requested. Redis continues until it runs out of memory or
+reaches the client's output buffer limit; we reply with an error instead.
+"""
 
 
 _reply_cache = ReplyCache()
 
 
 def _lookup_visible_hash(ctx: Context, key: bytes) -> Hash:
-    """The hash at `key` as a command that reads all of it may see it, an empty one when there is none.
+    """Return the hash at `key` without its expired fields, or an empty hash if the key does not exist.
 
-    Expired fields are there only where nobody may remove them: on a replica that has not heard of it, or while writes
-    are paused. CommandError for another type.
+    Expired fields are only present while they cannot be deleted: on a replica that has not yet received the deletion,
+    or while writes are paused.
+
+    Raises: CommandError if the key holds another type.
     """
-    found = ctx.read_as(key, Hash)
-    if found is None:
+    hash_value = ctx.read_as(key, Hash)
+    if hash_value is None:
         return Hash({})
-    if found.expiries is not None and not ctx.sees_expired_keys:
-        return found.without_expired(ctx.now_ms)
-    return found
+    if hash_value.expiries is not None and not ctx.sees_expired_keys:
+        return hash_value.without_expired(ctx.now_ms)
+    return hash_value
 
 
-def _get_visible_value(ctx: Context, found: Hash, field: bytes) -> bytes | None:
-    """The value of one field to read, None for one that has expired."""
-    if found.expiries is not None and found.is_expired(field, ctx.now_ms) and not ctx.sees_expired_keys:
+def _get_visible_value(ctx: Context, hash_value: Hash, field: bytes) -> bytes | None:
+    """Return the value of `field`, or None if it is missing or has expired."""
+    if hash_value.expiries is not None and hash_value.is_expired(field, ctx.now_ms) and not ctx.sees_expired_keys:
         return None
-    return found.get(field)
+    return hash_value.get(field)
 
 
 def _get_or_create_hash(ctx: Context, key: bytes) -> Hash:
-    """The hash at `key` to write into, made when there is none. CommandError for another type."""
-    found = ctx.write(key)
-    if type(found) is Hash:
-        return found
-    if found is not None:
+    """Return the hash at `key` for writing, creating it if the key does not exist.
+
+    Raises: CommandError if the key holds another type.
+    """
+    hash_value = ctx.write(key)
+    if type(hash_value) is Hash:
+        return hash_value
+    if hash_value is not None:
         raise CommandError(WRONG_TYPE)
-    found = Hash({})
-    ctx.set(key, found)
-    return found
+    hash_value = Hash({})
+    ctx.set(key, hash_value)
+    return hash_value
 
 
 # Reading --------------------------------------------------------------------------------------------------------------
@@ -94,10 +102,10 @@ def _get_or_create_hash(ctx: Context, key: bytes) -> Hash:
     summary="Reads one field of a hash.",
 )
 def hget(ctx: Context, args: Args) -> Reply:
-    found = ctx.read_as(args[1], Hash)
-    if found is None:
+    hash_value = ctx.read_as(args[1], Hash)
+    if hash_value is None:
         return None
-    return found.get(args[2]) if found.expiries is None else _get_visible_value(ctx, found, args[2])
+    return hash_value.get(args[2]) if hash_value.expiries is None else _get_visible_value(ctx, hash_value, args[2])
 
 
 @group.command(
@@ -110,10 +118,10 @@ def hget(ctx: Context, args: Args) -> Reply:
     complexity="O(N) for N fields.",
 )
 def hmget(ctx: Context, args: Args) -> Reply:
-    found = ctx.read_as(args[1], Hash)
-    if found is None:
+    hash_value = ctx.read_as(args[1], Hash)
+    if hash_value is None:
         return [None] * (len(args) - 2)
-    return [_get_visible_value(ctx, found, field) for field in args[2:]]
+    return [_get_visible_value(ctx, hash_value, field) for field in args[2:]]
 
 
 @group.command(
@@ -127,11 +135,12 @@ def hmget(ctx: Context, args: Args) -> Reply:
     complexity="O(N) for a hash of N fields.",
 )
 def hgetall(ctx: Context, args: Args) -> Reply:
-    found = _lookup_visible_hash(ctx, args[1])
-    store = found.store
+    """Reply with all fields and values. The encoded reply for a small (packed) hash is cached until it changes."""
+    hash_value = _lookup_visible_hash(ctx, args[1])
+    store = hash_value.store
     if not isinstance(store, bytes):
-        return FlatMap(found.flatten())
-    return _reply_cache.find(store, None) or _reply_cache.store(store, None, FlatMap(found.flatten()))
+        return FlatMap(hash_value.flatten())
+    return _reply_cache.find(store, None) or _reply_cache.store(store, None, FlatMap(hash_value.flatten()))
 
 
 @group.command(
@@ -171,8 +180,8 @@ def hvals(ctx: Context, args: Args) -> Reply:
     summary="Counts the fields of a hash.",
 )
 def hlen(ctx: Context, args: Args) -> Reply:
-    found = ctx.read_as(args[1], Hash)
-    return 0 if found is None else len(found)
+    hash_value = ctx.read_as(args[1], Hash)
+    return 0 if hash_value is None else len(hash_value)
 
 
 @group.command(
@@ -184,8 +193,8 @@ def hlen(ctx: Context, args: Args) -> Reply:
     summary="Tells whether a hash has this field.",
 )
 def hexists(ctx: Context, args: Args) -> Reply:
-    found = ctx.read_as(args[1], Hash)
-    return int(found is not None and _get_visible_value(ctx, found, args[2]) is not None)
+    hash_value = ctx.read_as(args[1], Hash)
+    return int(hash_value is not None and _get_visible_value(ctx, hash_value, args[2]) is not None)
 
 
 @group.command(
@@ -197,8 +206,8 @@ def hexists(ctx: Context, args: Args) -> Reply:
     summary="Counts the bytes of a field's value.",
 )
 def hstrlen(ctx: Context, args: Args) -> Reply:
-    found = ctx.read_as(args[1], Hash)
-    return 0 if found is None else len(_get_visible_value(ctx, found, args[2]) or b"")
+    hash_value = ctx.read_as(args[1], Hash)
+    return 0 if hash_value is None else len(_get_visible_value(ctx, hash_value, args[2]) or b"")
 
 
 # Writing --------------------------------------------------------------------------------------------------------------
@@ -215,24 +224,25 @@ def hstrlen(ctx: Context, args: Args) -> Reply:
     history=(("4.0.0", "Takes more than one pair of `field` and `value`."),),
 )
 def hset(ctx: Context, args: Args) -> Reply:
+    """Set fields, remove their expiry times, and reply with the number of new fields."""
     key = args[1]
-    found = ctx.keys.get(key)
+    hash_value = ctx.keys.get(key)
     if (
-        len(args) == 4 and type(found) is Hash and not (ctx.observers or ctx.database.walkers or key in ctx.expires)
-    ):  # what `_set_all` does, for one field of a hash of which nobody wants to know
+        len(args) == 4 and type(hash_value) is Hash and not (ctx.observers or ctx.database.walkers or key in ctx.expires)
+    ):  # Fast path: `_set_fields` inlined for one field, with no observer, snapshot or key expiry to consider.
         ctx.dirty += 1
-        if found.table:
-            fields: AnyFieldTable = found.store  # type: ignore[assignment]
+        if hash_value.table:
+            fields: AnyFieldTable = hash_value.store  # type: ignore[assignment]
             before = len(fields)
             fields[args[2]] = args[3]
             if len(fields) != before:
-                found.on_added(args[2])
+                hash_value.on_added(args[2])
                 return 1
             created = 0
         else:
-            created = int(found.put(args[2], args[3], ctx.node.config))
-        if found.expiries is not None:
-            found.persist((args[2],))
+            created = int(hash_value.put(args[2], args[3], ctx.node.config))
+        if hash_value.expiries is not None:
+            hash_value.persist((args[2],))
         return created
     if len(args) & 1:
         raise arity_error("hset")
@@ -258,15 +268,15 @@ def hmset(ctx: Context, args: Args) -> Reply:
 
 
 def _set_fields(ctx: Context, args: Args) -> int:
-    """Set the pairs of a request. Returns how many fields are new."""
+    """Set the field-value pairs of an HSET or HMSET request and remove their expiry times. Return how many are new."""
     key = args[1]
-    found = _get_or_create_hash(ctx, key)
+    hash_value = _get_or_create_hash(ctx, key)
     if len(args) == 4:
-        created = int(found.put(args[2], args[3], ctx.node.config))
+        created = int(hash_value.put(args[2], args[3], ctx.node.config))
     else:
-        created = found.put_all(args[2:], ctx.node.config)
-    if found.expiries is not None:
-        found.persist(args[2::2])
+        created = hash_value.put_all(args[2:], ctx.node.config)
+    if hash_value.expiries is not None:
+        hash_value.persist(args[2::2])
     ctx.modified("hset", key)
     if ctx.notifies_fields:
         ctx.notify_fields("hset", key, args[2::2])
@@ -283,10 +293,10 @@ def _set_fields(ctx: Context, args: Args) -> int:
     summary="Writes a field only if the hash lacks it.",
 )
 def hsetnx(ctx: Context, args: Args) -> Reply:
-    found = _get_or_create_hash(ctx, args[1])
-    if args[2] in found:
+    hash_value = _get_or_create_hash(ctx, args[1])
+    if args[2] in hash_value:
         return 0
-    found.put(args[2], args[3], ctx.node.config)
+    hash_value.put(args[2], args[3], ctx.node.config)
     ctx.modified("hset", args[1])
     ctx.notify_fields("hset", args[1], [args[2]])
     return 1
@@ -304,16 +314,16 @@ def hsetnx(ctx: Context, args: Args) -> Reply:
 )
 def hdel(ctx: Context, args: Args) -> Reply:
     key = args[1]
-    found = ctx.write_as(key, Hash)
-    if found is None:
+    hash_value = ctx.write_as(key, Hash)
+    if hash_value is None:
         return 0
-    found.is_hashtable(ctx.node.config)
-    removed = [field for field in args[2:] if found.remove(field)]
+    hash_value.is_hashtable(ctx.node.config)
+    removed = [field for field in args[2:] if hash_value.remove(field)]
     if removed:
         ctx.modified("hdel", key)
         ctx.notify_fields("hdel", key, removed)
         ctx.dirty += len(removed) - 1
-        if found.is_empty:
+        if hash_value.is_empty:
             ctx.discard(key)
             if ctx.node.observers:
                 ctx.node.notify_observers(ctx.database, "del", key)
@@ -331,15 +341,15 @@ def hdel(ctx: Context, args: Args) -> Reply:
 def hincrby(ctx: Context, args: Args) -> Reply:
     key, field = args[1], args[2]
     amount = parse_integer(args[3])
-    found = _get_or_create_hash(ctx, key)
-    text = found.get(field)
+    hash_value = _get_or_create_hash(ctx, key)
+    text = hash_value.get(field)
     before = 0 if text is None else parse_int(text)
     if before is None:
         raise CommandError("ERR hash value is not an integer")
     number = before + amount
     if not LLONG_MIN <= number <= LLONG_MAX:
         raise CommandError(OVERFLOW)
-    found.put(field, b"%d" % number, ctx.node.config)
+    hash_value.put(field, b"%d" % number, ctx.node.config)
     ctx.modified("hincrby", key)
     ctx.notify_fields("hincrby", key, [field])
     return number
@@ -354,14 +364,15 @@ def hincrby(ctx: Context, args: Args) -> Reply:
     summary="Adds a decimal number to the one in a field; a missing field counts as 0.",
 )
 def hincrbyfloat(ctx: Context, args: Args) -> Reply:
+    """Add to a field in long double arithmetic. Propagated as HSET, so that replicas cannot round differently."""
     key, field = args[1], args[2]
     amount = parse_float(args[3])
     if amount is None:
         raise CommandError(NOT_A_FLOAT)
     if amount.is_infinite:
         raise CommandError("ERR value is NaN or Infinity")
-    found = _get_or_create_hash(ctx, key)
-    text = found.get(field)
+    hash_value = _get_or_create_hash(ctx, key)
+    text = hash_value.get(field)
     before = ZERO if text is None else parse_float(text)
     if before is None:
         raise CommandError("ERR hash value is not a float")
@@ -369,17 +380,17 @@ def hincrbyfloat(ctx: Context, args: Args) -> Reply:
     if total is None:
         raise CommandError("ERR increment would produce NaN or Infinity")
     text = format_long_double(total)
-    found.put(field, text, ctx.node.config)
+    hash_value.put(field, text, ctx.node.config)
     ctx.modified("hincrbyfloat", key)
     ctx.notify_fields("hincrbyfloat", key, [field])
     ctx.propagate(b"HSET", key, field, text)
-    deadline_ms = found.get_expiry_ms(field)
+    deadline_ms = hash_value.get_expiry_ms(field)
     if deadline_ms is not None:
-        ctx.propagate(b"HPEXPIREAT", key, b"%d" % deadline_ms, b"FIELDS", b"1", field)  # which HSET has taken away
+        ctx.propagate(b"HPEXPIREAT", key, b"%d" % deadline_ms, b"FIELDS", b"1", field)  # HSET removed the expiry time
     return text
 
 
-# Drawing and scanning -------------------------------------------------------------------------------------------------
+# Random fields and scanning -------------------------------------------------------------------------------------------
 
 
 @group.command(
@@ -393,24 +404,25 @@ def hincrbyfloat(ctx: Context, args: Args) -> Reply:
     complexity="O(N) for N drawn fields.",
 )
 def hrandfield(ctx: Context, args: Args) -> Reply:
+    """Reply with random fields: distinct ones for a positive count, possibly repeated ones for a negative count."""
     random = ctx.node.random
     if len(args) == 2:
-        found = _lookup_visible_hash(ctx, args[1])
-        return None if found.is_empty else found.sample_fields(1, random)[0]
+        hash_value = _lookup_visible_hash(ctx, args[1])
+        return None if hash_value.is_empty else hash_value.sample_fields(1, random)[0]
     count = parse_integer_between(args[2], -LONG_MAX, LONG_MAX)
     with_values = len(args) == 4 and args[3].upper() == b"WITHVALUES"
     if len(args) > 4 or (len(args) == 4 and not with_values):
         raise CommandError(SYNTAX)
     if with_values and abs(count) > LONG_MAX // 2:
         raise CommandError("ERR value is out of range")
-    found = _lookup_visible_hash(ctx, args[1])
-    if found.is_empty or count == 0:
+    hash_value = _lookup_visible_hash(ctx, args[1])
+    if hash_value.is_empty or count == 0:
         return []
     if count < -_RANDOM_FIELDS_MAX:
         raise CommandError("ERR value is out of range")
-    drawn = found.sample_distinct_fields(count, random) if count > 0 else found.sample_fields(-count, random)
-    fields = found.as_mapping()
-    reply = Pairs([text for field in drawn for text in (field, fields[field])]) if with_values else drawn
+    chosen = hash_value.sample_distinct_fields(count, random) if count > 0 else hash_value.sample_fields(-count, random)
+    fields = hash_value.as_mapping()
+    reply = Pairs([text for field in chosen for text in (field, fields[field])]) if with_values else chosen
     if count < -len(fields) and sum(map(len, reply)) > _RANDOM_BYTES_MAX:
         raise CommandError("ERR value is out of range")
     return reply
@@ -427,11 +439,13 @@ def hrandfield(ctx: Context, args: Args) -> Reply:
     complexity="O(1) for each step, O(N) for a whole walk through N elements.",
 )
 def hscan(ctx: Context, args: Args) -> Reply:
-    found, at = start_scan(ctx, args, Hash)
-    if found is None:
+    hash_value, start_cursor = start_scan(ctx, args, Hash)
+    if hash_value is None:
         return [b"0", []]
-    fields = found.as_mapping()
-    cursor, names, bare = scan_page(ctx, args, at, fields if found.is_hashtable(ctx.node.config) else list(fields))
-    if found.expiries is not None and not ctx.sees_expired_keys:
-        names = [name for name in names if not found.is_expired(name, ctx.now_ms)]
-    return [cursor, names if bare else [text for name in names for text in (name, fields[name])]]
+    fields = hash_value.as_mapping()
+    cursor, names, names_only = scan_page(
+        ctx, args, start_cursor, fields if hash_value.is_hashtable(ctx.node.config) else list(fields)
+    )
+    if hash_value.expiries is not None and not ctx.sees_expired_keys:
+        names = [name for name in names if not hash_value.is_expired(name, ctx.now_ms)]
+    return [cursor, names if names_only else [text for name in names for text in (name, fields[name])]]

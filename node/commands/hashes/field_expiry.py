@@ -1,7 +1,8 @@
-"""Commands: fields of hashes that expire, of Redis 7.4 and 8 (https://redis.io/docs/data-types/hashes/).
+"""Hash field expiry commands of Redis 7.4 and 8 (https://redis.io/docs/data-types/hashes/).
 
-Fields go at the start of the loop turn in which their time has come (`Node.expire_fields`), so no command needs to look
-for expired ones. Replicas are told HPEXPIREAT and HDEL. Where Valkey 9 differs (error texts, HSETEX NX), this is Redis.
+Expired fields are deleted at the start of each event-loop iteration (`Node.expire_fields`), so commands do not have to
+delete them. Changes are propagated as HPEXPIREAT, HPERSIST and HDEL. Where Valkey 9 differs from Redis (error texts,
+HSETEX NX), we follow Redis.
 """
 
 from __future__ import annotations
@@ -30,7 +31,7 @@ group = CommandGroup("hash")
 _FAST_WRITE = Flag.WRITE | Flag.FAST
 _FIELDS_COMPLEXITY = "O(N) for N fields."
 _EXPIRY_MAX_MS = (1 << 46) - 1
-"""The latest deadline of a field that Redis takes, in unix ms."""
+"""The latest field expiry time that Redis accepts, in Unix milliseconds."""
 _CONDITIONS = (b"NX", b"XX", b"GT", b"LT")
 _FIELDS_MISPLACED = "ERR Mandatory argument FIELDS is missing or not at the right position"
 _FIELDS_TWICE = "ERR FIELDS keyword specified multiple times"
@@ -39,46 +40,52 @@ _COUNT_MISMATCH = "ERR The `numfields` parameter must match the number of argume
 _MS_PER_UNIT = {b"EX": 1000, b"PX": 1, b"EXAT": 1000, b"PXAT": 1}
 
 
-# Arguments ------------------------------------------------------------------------------------------------------------
+# Argument parsing -----------------------------------------------------------------------------------------------------
 
 
-def _parse_fields(args: Args, at: int, bad_count: str) -> Args:
-    """The fields of `FIELDS numfields field ...`, which begins at args[at] and ends the request."""
-    if args[at].upper() != b"FIELDS":
+def _parse_fields(args: Args, index: int, bad_count: str) -> Args:
+    """Parse `FIELDS numfields field ...`, which runs from `args[index]` to the end, and return the fields.
+
+    `bad_count` is the error text for an invalid `numfields`.
+    """
+    if args[index].upper() != b"FIELDS":
         raise CommandError(_FIELDS_MISPLACED)
-    count = parse_int(args[at + 1]) if at + 1 < len(args) else None
+    count = parse_int(args[index + 1]) if index + 1 < len(args) else None
     if count is None or count < 1:
         raise CommandError(bad_count)
-    if count != len(args) - at - 2:
+    if count != len(args) - index - 2:
         raise CommandError(_COUNT_MISMATCH)
-    return args[at + 2 :]
+    return args[index + 2 :]
 
 
 def _parse_condition_and_fields(args: Args) -> tuple[bytes, Args]:
-    """NX, XX, GT, LT (empty for none) and the fields of HEXPIRE and its kin: since Redis 8.4 in any order."""
+    """Parse the condition (NX, XX, GT, LT or empty) and the fields of HEXPIRE and related commands.
+
+    As in Redis 8.4 and later, the two may come in either order.
+    """
     conditions: set[bytes] = set()
     fields: Args | None = None
-    at, size = 3, len(args)
-    while at < size:
-        word = args[at].upper()
-        at += 1
-        if word == b"FIELDS":
+    index, size = 3, len(args)
+    while index < size:
+        option = args[index].upper()
+        index += 1
+        if option == b"FIELDS":
             if fields is not None:
                 raise CommandError(_FIELDS_TWICE)
-            if at + 1 >= size:
+            if index + 1 >= size:
                 raise CommandError("ERR FIELDS requires at least numfields and one field argument")
-            count = parse_int(args[at])
+            count = parse_int(args[index])
             if count is None or not 1 <= count < 1 << 31:
                 raise CommandError("ERR Parameter `numFields` should be greater than 0")
-            at += 1
-            if count > size - at:
+            index += 1
+            if count > size - index:
                 raise CommandError("ERR wrong number of arguments")
-            fields = args[at : at + count]
-            at += count
-        elif word in _CONDITIONS:
-            conditions.add(word)
+            fields = args[index : index + count]
+            index += count
+        elif option in _CONDITIONS:
+            conditions.add(option)
         else:
-            raise CommandError(_format_unknown_argument(args[at - 1]))
+            raise CommandError(_format_unknown_argument(args[index - 1]))
     if fields is None:
         raise CommandError(_FIELDS_MISSING)
     if len(conditions) > 1:
@@ -86,158 +93,185 @@ def _parse_condition_and_fields(args: Args) -> tuple[bytes, Args]:
     return conditions.pop() if conditions else b"", fields
 
 
-def _format_unknown_argument(word: bytes) -> str:
-    return f"ERR unknown argument: {word.decode('utf-8', 'surrogateescape')}"
+def _format_unknown_argument(option: bytes) -> str:
+    """Return the error text for an unknown option."""
+    return f"ERR unknown argument: {option.decode('utf-8', 'surrogateescape')}"
 
 
-def _parse_expiry_ms(text: bytes, scale: int, base_ms: int, command: str) -> int:
-    """A deadline in unix ms. scale: ms in a unit of `text`; base_ms: what it counts from."""
+def _parse_expiry_ms(text: bytes, unit_ms: int, base_ms: int, command: str) -> int:
+    """Parse a time argument and return the expiry time in Unix milliseconds.
+
+    `text` counts units of `unit_ms` from `base_ms`, which is the current time for a TTL and 0 for an absolute time.
+
+    Raises: CommandError, naming `command`, if the time is invalid or too late.
+    """
     number = parse_int(text)
     if number is None:
         raise CommandError(NOT_AN_INTEGER)
     if number < 0:
         raise CommandError("ERR invalid expire time, must be >= 0")
-    if number * scale > _EXPIRY_MAX_MS - base_ms:
+    if number * unit_ms > _EXPIRY_MAX_MS - base_ms:
         raise CommandError(f"ERR invalid expire time in '{command}' command")
-    return number * scale + base_ms
+    return number * unit_ms + base_ms
 
 
 class _FieldExpiryOptions:
-    """What stands before and in `FIELDS`, of HGETEX and HSETEX. condition: FNX or FXX. values: a field is two words."""
+    """The parsed options and fields of HGETEX or HSETEX.
+
+    `condition` is FNX, FXX or empty. `expiry_option` is EX, PX, EXAT, PXAT, PERSIST, KEEPTTL or empty.
+    """
 
     __slots__ = ("condition", "expires_at_ms", "expiry_option", "fields")
 
-    def __init__(self, ctx: Context, args: Args, command: str, kept: bytes, *, values: bool) -> None:
-        """kept: the option that may stand in place of a deadline, PERSIST or KEEPTTL."""
+    def __init__(self, ctx: Context, args: Args, command: str, no_time_option: bytes, *, with_values: bool) -> None:
+        """Parse the arguments after the key.
+
+        `no_time_option` is the option that `command` accepts instead of a time: PERSIST or KEEPTTL. If `with_values` is
+        set, each field is followed by its value, and `fields` holds both.
+        """
         self.condition = self.expiry_option = b""
         self.expires_at_ms: int | None = None
         self.fields: Args | None = None
-        at, size = 2, len(args)
-        while at < size:
-            word = args[at].upper()
-            at += 1
-            if word == b"FIELDS":
+        index, size = 2, len(args)
+        while index < size:
+            option = args[index].upper()
+            index += 1
+            if option == b"FIELDS":
                 if self.fields is not None:
                     raise CommandError(_FIELDS_TWICE)
-                at = self._parse_field_list(args, at, values)
-            elif values and word in (b"FNX", b"FXX"):
+                index = self._parse_field_list(args, index, with_values)
+            elif with_values and option in (b"FNX", b"FXX"):
                 if self.condition:
                     raise CommandError("ERR Only one of FXX or FNX arguments can be specified")
-                self.condition = word
-            elif word == kept or (word in _MS_PER_UNIT and at < size):
+                self.condition = option
+            elif option == no_time_option or (option in _MS_PER_UNIT and index < size):
                 if self.expiry_option:
-                    text = f"ERR Only one of EX, PX, EXAT, PXAT or {kept.decode()} arguments can be specified"
+                    text = f"ERR Only one of EX, PX, EXAT, PXAT or {no_time_option.decode()} arguments can be specified"
                     raise CommandError(text)
-                self.expiry_option = word
-                if word != kept:
-                    base_ms = ctx.now_ms if len(word) == 2 else 0
-                    self.expires_at_ms = _parse_expiry_ms(args[at], _MS_PER_UNIT[word], base_ms, command)
-                    at += 1
+                self.expiry_option = option
+                if option != no_time_option:
+                    base_ms = ctx.now_ms if len(option) == 2 else 0
+                    self.expires_at_ms = _parse_expiry_ms(args[index], _MS_PER_UNIT[option], base_ms, command)
+                    index += 1
             else:
-                raise CommandError(_format_unknown_argument(args[at - 1]))
+                raise CommandError(_format_unknown_argument(args[index - 1]))
         if self.fields is None:
             raise CommandError(_FIELDS_MISSING)
 
-    def _parse_field_list(self, args: Args, at: int, values: bool) -> int:
-        count = parse_int(args[at]) if at < len(args) else None
+    def _parse_field_list(self, args: Args, index: int, with_values: bool) -> int:
+        """Parse `numfields`, at `args[index]`, and the fields after it. Return the index of the next argument."""
+        count = parse_int(args[index]) if index < len(args) else None
         if count is None or not 1 <= count < 1 << 31:
             raise CommandError("ERR invalid number of fields")
-        end = at + 1 + count * (2 if values else 1)
+        end = index + 1 + count * (2 if with_values else 1)
         if end > len(args):
             raise CommandError("ERR wrong number of arguments")
-        self.fields = args[at + 1 : end]
+        self.fields = args[index + 1 : end]
         return end
 
 
-# Changing deadlines ---------------------------------------------------------------------------------------------------
+# Changing expiry times ------------------------------------------------------------------------------------------------
 
 
 def _notify(ctx: Context, event: str, key: bytes) -> None:
+    """Send a keyspace notification without counting another change."""
     if ctx.node.observers:
         ctx.node.notify_observers(ctx.database, event, key)
 
 
-def _is_already_expired(ctx: Context, deadline_ms: int) -> bool:
-    """Whether fields with this deadline go at once. What comes from elsewhere with its own deadlines is taken as it is."""
-    return deadline_ms <= ctx.now_ms and not ctx.sees_expired_keys
+def _is_already_expired(ctx: Context, expires_at_ms: int) -> bool:
+    """Return whether fields with this expiry time must be deleted immediately.
+
+    Always false for commands from the primary or an import source, which send their own deletions.
+    """
+    return expires_at_ms <= ctx.now_ms and not ctx.sees_expired_keys
 
 
-def _expire_fields(ctx: Context, key: bytes, found: Hash, fields: Sequence[bytes], deadline_ms: int) -> None:
-    """Give fields that are there a deadline, or remove them when it is past; tell."""
+def _expire_fields(ctx: Context, key: bytes, hash_value: Hash, fields: Sequence[bytes], expires_at_ms: int) -> None:
+    """Set the expiry time of existing `fields`, or delete them if it has passed. Notify and propagate."""
     if not fields:
         return
-    if _is_already_expired(ctx, deadline_ms):
+    if _is_already_expired(ctx, expires_at_ms):
         ctx.node.stats.expired_subkeys += len(fields)
-        _delete_fields(ctx, key, found, fields)
+        _delete_fields(ctx, key, hash_value, fields)
         return
     for field in fields:
-        found.expire_at(field, deadline_ms)
-    track_field_expiry(ctx, key, found)
+        hash_value.expire_at(field, expires_at_ms)
+    track_field_expiry(ctx, key, hash_value)
     ctx.modified("hexpire", key)
     ctx.notify_fields("hexpire", key, fields)
     ctx.dirty += len(fields) - 1
-    ctx.propagate(b"HPEXPIREAT", key, b"%d" % deadline_ms, b"FIELDS", b"%d" % len(fields), *fields)
+    ctx.propagate(b"HPEXPIREAT", key, b"%d" % expires_at_ms, b"FIELDS", b"%d" % len(fields), *fields)
 
 
-def _persist_fields(ctx: Context, key: bytes, found: Hash, fields: Sequence[bytes]) -> None:
-    """Take their deadlines from fields that have one; tell."""
+def _persist_fields(ctx: Context, key: bytes, hash_value: Hash, fields: Sequence[bytes]) -> None:
+    """Remove the expiry times of `fields`, which must have one. Notify and propagate."""
     if fields:
-        found.persist(fields)
+        hash_value.persist(fields)
         ctx.modified("hpersist", key)
         ctx.notify_fields("hpersist", key, fields)
         ctx.dirty += len(fields) - 1
         ctx.propagate(b"HPERSIST", key, b"FIELDS", b"%d" % len(fields), *fields)
 
 
-def _delete_fields(ctx: Context, key: bytes, found: Hash, fields: Sequence[bytes]) -> None:
-    """Remove fields that are there, and the key with the last; tell."""
-    gone = [field for field in fields if found.remove(field)]
-    if not gone:
+def _delete_fields(ctx: Context, key: bytes, hash_value: Hash, fields: Sequence[bytes]) -> None:
+    """Delete those of `fields` that exist, and the key if the hash becomes empty. Notify and propagate."""
+    deleted = [field for field in fields if hash_value.remove(field)]
+    if not deleted:
         return
     ctx.modified("hdel", key)
-    ctx.notify_fields("hdel", key, gone)
-    ctx.dirty += len(gone) - 1
-    ctx.propagate(b"HDEL", key, *gone)
-    if found.is_empty:
+    ctx.notify_fields("hdel", key, deleted)
+    ctx.dirty += len(deleted) - 1
+    ctx.propagate(b"HDEL", key, *deleted)
+    if hash_value.is_empty:
         ctx.discard(key)
         _notify(ctx, "del", key)
 
 
-def _is_condition_met(condition: bytes, before_ms: int | None, deadline_ms: int) -> bool:
-    """Whether NX, XX, GT or LT lets a deadline take the place of another (None: never)."""
+def _is_condition_met(condition: bytes, current_ms: int | None, expires_at_ms: int) -> bool:
+    """Return whether NX, XX, GT or LT allows replacing `current_ms` (None: no expiry) with `expires_at_ms`."""
     if condition == b"NX":
-        return before_ms is None
+        return current_ms is None
     if condition == b"LT":
-        return before_ms is None or deadline_ms < before_ms
-    return before_ms is not None and (condition == b"XX" or deadline_ms > before_ms)
+        return current_ms is None or expires_at_ms < current_ms
+    return current_ms is not None and (condition == b"XX" or expires_at_ms > current_ms)
 
 
-def _execute_expire(ctx: Context, args: Args, scale: int, *, relative: bool) -> Reply:
+def _execute_expire(ctx: Context, args: Args, unit_ms: int, *, relative: bool) -> Reply:
+    """Run HEXPIRE, HPEXPIRE, HEXPIREAT or HPEXPIREAT. `unit_ms` and `relative` describe the time argument.
+
+    The reply for each field is -2 (no such field), 0 (condition not met), 1 (expiry time set) or 2 (deleted).
+    """
     key, command = args[1], args[0].decode().lower()
-    found = ctx.write_as(key, Hash)
-    deadline_ms = _parse_expiry_ms(args[2], scale, ctx.now_ms if relative else 0, command)
+    hash_value = ctx.write_as(key, Hash)
+    expires_at_ms = _parse_expiry_ms(args[2], unit_ms, ctx.now_ms if relative else 0, command)
     condition, fields = _parse_condition_and_fields(args)
-    if found is None:
+    if hash_value is None:
         return [-2] * len(fields)
     replies: list[int] = []
-    past = _is_already_expired(ctx, deadline_ms)
+    is_past = _is_already_expired(ctx, expires_at_ms)
     changed: dict[bytes, None] = {}
     for field in fields:
-        if field not in found or (past and field in changed):
+        if field not in hash_value or (is_past and field in changed):
             replies.append(-2)
         elif condition and not _is_condition_met(
-            condition, deadline_ms if field in changed else found.get_expiry_ms(field), deadline_ms
+            condition, expires_at_ms if field in changed else hash_value.get_expiry_ms(field), expires_at_ms
         ):
             replies.append(0)
         else:
             changed[field] = None
-            replies.append(2 if past else 1)
-    found.is_hashtable(ctx.node.config)
-    _expire_fields(ctx, key, found, list(changed), deadline_ms)
+            replies.append(2 if is_past else 1)
+    hash_value.is_hashtable(ctx.node.config)
+    _expire_fields(ctx, key, hash_value, list(changed), expires_at_ms)
     return replies
 
 
-def _register_expire_command(name: str, argument: str, summary: str, scale: int, *, relative: bool) -> Handler:
+def _register_expire_command(name: str, argument: str, summary: str, unit_ms: int, *, relative: bool) -> Handler:
+    """Register one of the HEXPIRE commands and return its handler.
+
+    Its time argument is called `argument` in the syntax, counts units of `unit_ms`, and is a TTL if `relative` is set.
+    """
+
     @group.command(
         f"{name} key {argument} [NX | XX | GT | LT] FIELDS <numfields field [field ...]>",
         arity=-6,
@@ -248,7 +282,8 @@ def _register_expire_command(name: str, argument: str, summary: str, scale: int,
         complexity=_FIELDS_COMPLEXITY,
     )
     def expire(ctx: Context, args: Args) -> Reply:
-        return _execute_expire(ctx, args, scale, relative=relative)
+        """Set the expiry time of hash fields."""
+        return _execute_expire(ctx, args, unit_ms, relative=relative)
 
     return expire
 
@@ -277,29 +312,32 @@ _register_expire_command(
     complexity=_FIELDS_COMPLEXITY,
 )
 def hpersist(ctx: Context, args: Args) -> Reply:
+    """Reply for each field with -2 (no such field), -1 (no expiry time) or 1 (expiry time removed)."""
     key = args[1]
-    found = ctx.write_as(key, Hash)
+    hash_value = ctx.write_as(key, Hash)
     fields = _parse_fields(args, 2, "ERR Number of fields must be a positive integer")
-    if found is None:
+    if hash_value is None:
         return [-2] * len(fields)
     persisted: dict[bytes, None] = {}
     replies: list[int] = []
     for field in fields:
-        if field not in found:
+        if field not in hash_value:
             replies.append(-2)
-        elif found.get_expiry_ms(field) is None or field in persisted:
+        elif hash_value.get_expiry_ms(field) is None or field in persisted:
             replies.append(-1)
         else:
             persisted[field] = None
             replies.append(1)
-    _persist_fields(ctx, key, found, list(persisted))
+    _persist_fields(ctx, key, hash_value, list(persisted))
     return replies
 
 
-# Looking at deadlines -------------------------------------------------------------------------------------------------
+# Reading expiry times -------------------------------------------------------------------------------------------------
 
 
-def _register_ttl_command(name: str, summary: str, scale: int, *, relative: bool) -> Handler:
+def _register_ttl_command(name: str, summary: str, unit_ms: int, *, relative: bool) -> Handler:
+    """Register a command that reports TTLs (if `relative`) or expiry times in units of `unit_ms`. Return its handler."""
+
     @group.command(
         f"{name} key FIELDS <numfields field [field ...]>",
         arity=-5,
@@ -310,24 +348,31 @@ def _register_ttl_command(name: str, summary: str, scale: int, *, relative: bool
         summary=summary,
         complexity=_FIELDS_COMPLEXITY,
     )
-    def look(ctx: Context, args: Args) -> Reply:
-        found = ctx.read_as(args[1], Hash)
+    def report_ttls(ctx: Context, args: Args) -> Reply:
+        """Reply with the TTL or expiry time of each field: -2 if it does not exist, -1 if it does not expire."""
+        hash_value = ctx.read_as(args[1], Hash)
         fields = _parse_fields(args, 2, "ERR Number of fields must be a positive integer")
         base_ms = ctx.now_ms if relative else 0
-        if found is None:
+        if hash_value is None:
             return [-2] * len(fields)
-        seen_ms = 0 if ctx.sees_expired_keys else ctx.now_ms
-        return [-2 if found.is_expired(field, seen_ms) else _get_field_ttl(found, field, base_ms, scale) for field in fields]
+        expired_by_ms = 0 if ctx.sees_expired_keys else ctx.now_ms
+        return [
+            -2 if hash_value.is_expired(field, expired_by_ms) else _get_field_ttl(hash_value, field, base_ms, unit_ms)
+            for field in fields
+        ]
 
-    return look
+    return report_ttls
 
 
-def _get_field_ttl(found: Hash, field: bytes, base_ms: int, scale: int) -> int:
-    """-2 for no field, -1 for no deadline, else the deadline from `base_ms` on, rounded up to whole units."""
-    if field not in found:
+def _get_field_ttl(hash_value: Hash, field: bytes, base_ms: int, unit_ms: int) -> int:
+    """Return the time from `base_ms` until `field` expires, rounded up to units of `unit_ms`.
+
+    Return -2 if the field does not exist and -1 if it has no expiry time.
+    """
+    if field not in hash_value:
         return -2
-    deadline_ms = found.get_expiry_ms(field)
-    return -1 if deadline_ms is None else (max(deadline_ms - base_ms, 0) + scale - 1) // scale
+    expires_at_ms = hash_value.get_expiry_ms(field)
+    return -1 if expires_at_ms is None else (max(expires_at_ms - base_ms, 0) + unit_ms - 1) // unit_ms
 
 
 _register_ttl_command("HTTL", "Tells how many seconds each field has left.", 1000, relative=True)
@@ -336,7 +381,7 @@ _register_ttl_command("HEXPIRETIME", "Tells the Unix time in seconds at which ea
 _register_ttl_command("HPEXPIRETIME", "Tells the Unix time in milliseconds at which each field expires.", 1, relative=False)
 
 
-# Values and deadlines in one ------------------------------------------------------------------------------------------
+# Values and expiry times together -------------------------------------------------------------------------------------
 
 
 @group.command(
@@ -350,17 +395,17 @@ _register_ttl_command("HPEXPIRETIME", "Tells the Unix time in milliseconds at wh
 )
 def hgetdel(ctx: Context, args: Args) -> Reply:
     key = args[1]
-    found = ctx.write_as(key, Hash)
+    hash_value = ctx.write_as(key, Hash)
     fields = _parse_fields(args, 2, "ERR Number of fields must be a positive integer")
-    if found is None:
+    if hash_value is None:
         return [None] * len(fields)
-    found.is_hashtable(ctx.node.config)
+    hash_value.is_hashtable(ctx.node.config)
     replies: list[bytes | None] = []
-    gone: set[bytes] = set()
+    seen: set[bytes] = set()
     for field in fields:
-        replies.append(None if field in gone else found.get(field))
-        gone.add(field)
-    _delete_fields(ctx, key, found, fields)
+        replies.append(None if field in seen else hash_value.get(field))
+        seen.add(field)
+    _delete_fields(ctx, key, hash_value, fields)
     return replies
 
 
@@ -376,18 +421,18 @@ def hgetdel(ctx: Context, args: Args) -> Reply:
 )
 def hgetex(ctx: Context, args: Args) -> Reply:
     key = args[1]
-    found = ctx.write_as(key, Hash)
-    options = _FieldExpiryOptions(ctx, args, "hgetex", b"PERSIST", values=False)
+    hash_value = ctx.write_as(key, Hash)
+    options = _FieldExpiryOptions(ctx, args, "hgetex", b"PERSIST", with_values=False)
     fields = options.fields or []
-    if found is None:
+    if hash_value is None:
         return [None] * len(fields)
-    replies = [found.get(field) for field in fields]
-    there = [field for field in dict.fromkeys(fields) if field in found]
+    replies = [hash_value.get(field) for field in fields]
+    existing = [field for field in dict.fromkeys(fields) if field in hash_value]
     if options.expires_at_ms is not None:
-        found.is_hashtable(ctx.node.config)
-        _expire_fields(ctx, key, found, there, options.expires_at_ms)
+        hash_value.is_hashtable(ctx.node.config)
+        _expire_fields(ctx, key, hash_value, existing, options.expires_at_ms)
     elif options.expiry_option == b"PERSIST":
-        _persist_fields(ctx, key, found, [field for field in there if found.get_expiry_ms(field) is not None])
+        _persist_fields(ctx, key, hash_value, [field for field in existing if hash_value.get_expiry_ms(field) is not None])
     return replies
 
 
@@ -402,18 +447,22 @@ def hgetex(ctx: Context, args: Args) -> Reply:
     complexity="O(N) for N fields.",
 )
 def hsetex(ctx: Context, args: Args) -> Reply:
+    """Set fields and their expiry time. Reply with 1, or 0 if FNX or FXX prevents it.
+
+    Propagated as HSET followed by HPEXPIREAT. HSET clears expiry times, so with KEEPTTL they are sent again.
+    """
     key = args[1]
-    options = _FieldExpiryOptions(ctx, args, "hsetex", b"KEEPTTL", values=True)
-    found = ctx.write_as(key, Hash)
+    options = _FieldExpiryOptions(ctx, args, "hsetex", b"KEEPTTL", with_values=True)
+    hash_value = ctx.write_as(key, Hash)
     pairs = options.fields or []
     fields = pairs[::2]
-    there = [found is not None and field in found for field in fields]
-    if (options.condition == b"FNX" and any(there)) or (options.condition == b"FXX" and not all(there)):
+    exists = [hash_value is not None and field in hash_value for field in fields]
+    if (options.condition == b"FNX" and any(exists)) or (options.condition == b"FXX" and not all(exists)):
         return 0
-    if found is None:
-        found = Hash({})
-        ctx.set(key, found)
-    found.put_all(pairs, ctx.node.config)
+    if hash_value is None:
+        hash_value = Hash({})
+        ctx.set(key, hash_value)
+    hash_value.put_all(pairs, ctx.node.config)
     ctx.modified("hset", key)
     ctx.notify_fields("hset", key, fields)
     ctx.dirty += len(fields) - 1
@@ -421,11 +470,11 @@ def hsetex(ctx: Context, args: Args) -> Reply:
     distinct = list(dict.fromkeys(fields))
     if options.expiry_option == b"KEEPTTL":
         for field in distinct:
-            kept_ms = found.get_expiry_ms(field)
-            if kept_ms is not None:
-                ctx.propagate(b"HPEXPIREAT", key, b"%d" % kept_ms, b"FIELDS", b"1", field)
+            current_expiry_ms = hash_value.get_expiry_ms(field)
+            if current_expiry_ms is not None:
+                ctx.propagate(b"HPEXPIREAT", key, b"%d" % current_expiry_ms, b"FIELDS", b"1", field)
     else:
-        found.persist(distinct)
+        hash_value.persist(distinct)
         if options.expires_at_ms is not None:
-            _expire_fields(ctx, key, found, distinct, options.expires_at_ms)
+            _expire_fields(ctx, key, hash_value, distinct, options.expires_at_ms)
     return 1

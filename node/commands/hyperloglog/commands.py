@@ -1,4 +1,4 @@
-"""Commands: HyperLogLog (https://redis.io/docs/data-types/probabilistic/hyperloglogs/)."""
+"""HyperLogLog commands (https://redis.io/docs/data-types/probabilistic/hyperloglogs/)."""
 
 from __future__ import annotations
 
@@ -23,7 +23,10 @@ _CORRUPTED = "INVALIDOBJ Corrupted HLL object detected"
 
 
 def _check_hyperloglog(value: StringValue | None) -> bytes | bytearray | None:
-    """A value that is a HyperLogLog; None for none. CommandError for any other."""
+    """Return `value` if it is a valid HyperLogLog string or None.
+
+    Raises: CommandError for any other value.
+    """
     if value is None:
         return None
     if type(value) not in STRING_TYPES:
@@ -34,7 +37,10 @@ def _check_hyperloglog(value: StringValue | None) -> bytes | bytearray | None:
 
 
 def _lookup_for_write(ctx: Context, key: bytes) -> bytearray | None:
-    """The HyperLogLog at `key` to change in place; None when there is none. CommandError when it is not one."""
+    """Return the HyperLogLog at `key` as a mutable buffer, or None if the key does not exist.
+
+    Raises: CommandError if the key holds anything else.
+    """
     value = _check_hyperloglog(ctx.write(key))
     if value is None:
         return None
@@ -92,7 +98,10 @@ def pfcount(ctx: Context, args: Args) -> Reply:
 
 
 def _count_and_cache(ctx: Context, key: bytes) -> int:
-    """The cardinality of one key, noted in it: a change that is propagated, though PFCOUNT is no write."""
+    """Return the estimated cardinality of the HyperLogLog at `key`, and cache it in the value.
+
+    Updating the cache is a change that is propagated, although PFCOUNT is a read-only command.
+    """
     if _check_hyperloglog(ctx.read(key)) is None:
         return 0
     buffer = _lookup_for_write(ctx, key)
@@ -103,12 +112,12 @@ def _count_and_cache(ctx: Context, key: bytes) -> int:
     count = hll.count(buffer)
     hll.set_cached_count(buffer, count)
     ctx.dirty += 1
-    ctx.node.watches.on_key_changed(ctx.database, "", key)  # no keyspace event, but a change for those who watch the key
+    ctx.node.watches.on_key_changed(ctx.database, "", key)  # no keyspace notification, but WATCH sees a change
     return count
 
 
 def _merge_registers(ctx: Context, keys: Args) -> tuple[bytes, bool]:
-    """The highest of each register in any key, and whether any of them is dense."""
+    """Return the maximum of each register over the HyperLogLogs at `keys`, and whether any of them is dense."""
     highest = bytes(hll.REGISTERS)
     dense = False
     for key in keys:
@@ -159,18 +168,19 @@ def pfmerge(ctx: Context, args: Args) -> Reply:
     complexity="N/A",
 )
 def pfdebug(ctx: Context, args: Args) -> Reply:
+    """Run the ENCODING, DECODE, GETREG or TODENSE subcommand. The last two convert the value to the dense encoding."""
     key = args[2]
     buffer = _lookup_for_write(ctx, key)
     if buffer is None:
         raise CommandError("ERR The specified key does not exist")
-    word = args[1].upper()
-    if word == b"ENCODING":
+    subcommand = args[1].upper()
+    if subcommand == b"ENCODING":
         return "sparse" if hll.is_sparse(buffer) else "dense"
-    if word == b"DECODE":
+    if subcommand == b"DECODE":
         if not hll.is_sparse(buffer):
             raise CommandError("ERR HLL encoding is not sparse")
         return b" ".join([_format_opcode(*run) for run in hll.decode_opcodes(buffer)])
-    if word not in (b"GETREG", b"TODENSE"):
+    if subcommand not in (b"GETREG", b"TODENSE"):
         raise CommandError(f"ERR Unknown PFDEBUG subcommand '{args[1].decode('utf-8', 'surrogateescape')}'")
     converted = hll.is_sparse(buffer)
     if converted:
@@ -179,13 +189,16 @@ def pfdebug(ctx: Context, args: Args) -> Reply:
         except hll.CorruptedError:
             raise CommandError(_CORRUPTED) from None
         ctx.dirty += 1
-    return list(hll.decode_registers(buffer)) if word == b"GETREG" else int(converted)
+    return list(hll.decode_registers(buffer)) if subcommand == b"GETREG" else int(converted)
 
 
-def _format_opcode(size: int, length: int, number: int) -> bytes:
-    """One opcode as PFDEBUG DECODE writes it."""
-    if number:
-        return b"v:%d,%d" % (number, length)
+def _format_opcode(size: int, length: int, value: int) -> bytes:
+    """Format one opcode of the sparse encoding for PFDEBUG DECODE.
+
+    The opcode takes `size` bytes and describes a run of `length` registers that hold `value`.
+    """
+    if value:
+        return b"v:%d,%d" % (value, length)
     return b"Z:%d" % length if size == 2 else b"z:%d" % length
 
 
@@ -198,7 +211,7 @@ def _format_opcode(size: int, length: int, number: int) -> bytes:
     complexity="N/A",
 )
 def pfselftest(ctx: Context, args: Args) -> Reply:
-    """Sparse and dense ones agree on every register, and on a number that is right within six standard errors."""
+    """Check that the sparse and dense encodings agree, and that the estimate is within six standard errors."""
     sparse, dense = hll.create_empty(), hll.create_empty()
     hll.to_dense(dense)
     for number in range(1, 1001):

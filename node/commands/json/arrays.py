@@ -1,4 +1,4 @@
-"""Commands: arrays in JSON documents (https://redis.io/docs/latest/commands/?group=json)."""
+"""JSON array commands (https://redis.io/docs/latest/commands/?group=json)."""
 
 from __future__ import annotations
 
@@ -41,6 +41,7 @@ _ARRAY_COMPLEXITY = "O(N) for one array of size N; O(N) for a document of size N
 
 
 def _select_arrays(document: Json, path: JsonPath) -> list[JsonMatch | None]:
+    """Return the arrays that `path` matches. See `select_matches` for how other types are treated."""
     return select_matches(document, path, (list,), _NOT_AN_ARRAY)
 
 
@@ -64,6 +65,7 @@ def json_arrappend(ctx: Context, args: Args) -> Reply:
     check_size(len(arrays), sum(map(len, args[3:])))
 
     def append(match: JsonMatch) -> int:
+        """Append copies of the new values to one array and return its length."""
         match.value.extend(map(deep_copy, values))
         return len(match.value)
 
@@ -92,8 +94,9 @@ def json_arrinsert(ctx: Context, args: Args) -> Reply:
     check_size(len(arrays), sum(map(len, args[4:])))
 
     def insert(match: JsonMatch) -> int:
-        at = index if index >= 0 else len(match.value) + index
-        match.value[at:at] = map(deep_copy, values)
+        """Insert copies of the new values into one array and return its length."""
+        position = index if index >= 0 else len(match.value) + index
+        match.value[position:position] = map(deep_copy, values)
         return len(match.value)
 
     return update_matches(ctx, args[1], "json.arrinsert", path, targets, insert)
@@ -125,6 +128,7 @@ def json_arrpop(ctx: Context, args: Args) -> Reply:
     popped = 0
 
     def pop(match: JsonMatch) -> Reply:
+        """Pop from one array and return the element in the requested format, or None if the array is empty."""
         nonlocal popped
         array = match.value
         if not array:
@@ -137,12 +141,12 @@ def json_arrpop(ctx: Context, args: Args) -> Reply:
     if popped:
         ctx.modified("json.arrpop", args[1])
         if format != b"STRINGS":
-            ctx.propagate(args[0], args[1], *rest)  # replicas are told in RESP2, where there is no FORMAT
+            ctx.propagate(args[0], args[1], *rest)  # the replication stream uses RESP2, where FORMAT is an error
     return replies[-1] if path.legacy else replies
 
 
 def _clamp_index(index: int, count: int) -> int:
-    """An index from the start of an array that is not empty: what is outside is the first or the last element."""
+    """Convert `index` (negative: from the end) to a valid index of a non-empty array of `count` elements, by clamping."""
     return max(0, count + index) if index < 0 else min(index, count - 1)
 
 
@@ -161,6 +165,7 @@ def json_arrtrim(ctx: Context, args: Args) -> Reply:
     document = require_document(lookup_for_write(ctx, args[1]))
 
     def trim(match: JsonMatch) -> int:
+        """Trim one array to the requested range and return its length."""
         array, count = match.value, len(match.value)
         if start >= count:
             array.clear()
@@ -224,11 +229,14 @@ def json_arrindex(ctx: Context, args: Args) -> Reply:
 
 
 def _find_index(array: Any, wanted: Any, start: int, stop: int) -> int | None:
-    """Where the value is between start and stop, stop excluded and 0 for the end: -1 for nowhere, None for no array."""
+    """Return the first index of `wanted` in `array` from `start` to `stop` (exclusive; 0 means the end).
+
+    Return -1 if it is not found, and None if `array` is not an array.
+    """
     if type(array) is not list:
         return None
     count = len(array)
     if not count:
         return -1
     end = max(0, count + stop) if stop < 0 else min(stop or LLONG_MAX, count)
-    return next((at for at in range(_clamp_index(start, count), end) if is_equal(array[at], wanted)), -1)
+    return next((position for position in range(_clamp_index(start, count), end) if is_equal(array[position], wanted)), -1)

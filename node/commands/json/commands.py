@@ -1,4 +1,7 @@
-"""Commands: JSON documents as a whole and by path (https://redis.io/docs/latest/commands/?group=json)."""
+"""JSON commands that set, read and delete whole documents or the values at a path.
+
+See https://redis.io/docs/latest/commands/?group=json.
+"""
 
 from __future__ import annotations
 
@@ -48,7 +51,7 @@ group = CommandGroup("module")
 _WRITE = Flag.WRITE | Flag.DENYOOM
 _INPUT_FORMATS = (b"STRING", b"JSON")
 _DELETE_IN_PLACE_MAX = 16
-"""So many elements are taken out of an array one by one: the processor then moves those behind them."""
+"""Up to this many array elements are deleted one by one, shifting the rest. For more, the array is rebuilt."""
 _WRONG_REPLY_FORMAT = "ERR wrong reply format"
 _NO_FORMAT_IN_RESP2 = "ERR FORMAT argument is not supported on RESP2"
 
@@ -56,20 +59,22 @@ Location = tuple[str | int, ...]
 _ROOT_TARGET: list[tuple[Location, bool]] = [((), False)]
 
 
-# Places in a document -------------------------------------------------------------------------------------------------
+# Locations in a document ----------------------------------------------------------------------------------------------
 
 
 def _find_write_targets(document: Json, path: JsonPath, replaces: bool = True) -> list[tuple[Location, bool]]:
-    """Where JSON.SET puts a value: places that are there (False) or one new member of an object (True).
+    """Return where a write to `path` goes, as (location, is_new) pairs.
 
-    replaces: whether values that are there may be replaced. CommandError when nothing is found and the path does not
-    say exactly one place.
+    The targets are the existing values that match, if `replaces` allows overwriting them. Otherwise they are the new
+    object member that the path names.
+
+    Raises: CommandError if nothing matches and the path does not name exactly one location.
     """
     query = compile_path(path)
     if replaces:
-        found = find_matches(document, path)
-        if found:
-            return [(match.location(), False) for match in found]
+        matches = find_matches(document, path)
+        if matches:
+            return [(match.location(), False) for match in matches]
     if query.fixed_keys is None:
         raise CommandError("ERR wrong static path")
     if not query.fixed_keys:
@@ -82,50 +87,54 @@ def _find_write_targets(document: Json, path: JsonPath, replaces: bool = True) -
     return [((*match.location(), name), True) for match in query.without_last_step().find_matches(document.root)]
 
 
-def _check_value_fits(places: list[tuple[Location, bool]], value: Any, text: bytes) -> None:
-    """CommandError when the value does not fit there: it would nest too deep, or be copied too often."""
-    check_size(len(places), len(text))
-    if places and max(len(place) for place, _ in places) + measure_depth(value) > DOCUMENT_DEPTH_MAX:
+def _check_value_fits(targets: list[tuple[Location, bool]], value: Any, text: bytes) -> None:
+    """Raise CommandError if writing `value` to all `targets` would nest too deeply or add too many bytes.
+
+    `text` is the JSON text of the value.
+    """
+    check_size(len(targets), len(text))
+    if targets and max(len(location) for location, _ in targets) + measure_depth(value) > DOCUMENT_DEPTH_MAX:
         raise CommandError(f"ERR {TOO_DEEP}")
 
 
-def _find_container(document: Json, place: Location) -> Any:
-    """What holds the place now, None when what led to it is gone."""
-    holder = document.root
-    for key in place[:-1]:
-        if not _has_child(holder, key):
+def _find_container(document: Json, location: Location) -> Any:
+    """Return the object or array that contains `location`, or None if one of its ancestors is gone."""
+    container = document.root
+    for key in location[:-1]:
+        if not _has_child(container, key):
             return None
-        holder = holder[key]
-    return holder
+        container = container[key]
+    return container
 
 
-def _has_child(holder: Any, key: str | int) -> bool:
-    if type(holder) is dict:
-        return key in holder
-    return type(holder) is list and type(key) is int and key < len(holder)
+def _has_child(container: Any, key: str | int) -> bool:
+    """Return whether `container` is an object with the member `key` or an array with the index `key`."""
+    if type(container) is dict:
+        return key in container
+    return type(container) is list and type(key) is int and key < len(container)
 
 
-def _write_to_targets(document: Json, places: list[tuple[Location, bool]], value: Any, merges: bool = False) -> bool:
-    """Put a copy of the value at all places. A place that an earlier one took away is passed over.
+def _write_to_targets(document: Json, targets: list[tuple[Location, bool]], value: Any, merges: bool = False) -> bool:
+    """Write a copy of `value` to each target, or merge it in if `merges` is set. Return whether anything was written.
 
-    Whether anything was put.
+    Skips targets that an earlier write removed.
     """
-    done = False
-    for number, (place, is_new) in enumerate(places):
-        own = deep_copy(value) if number < len(places) - 1 else value
-        if not place:
-            document.root = apply_merge_patch(document.root, own) if merges else own
-            done = True
+    written = False
+    for index, (location, is_new) in enumerate(targets):
+        own_copy = deep_copy(value) if index < len(targets) - 1 else value
+        if not location:
+            document.root = apply_merge_patch(document.root, own_copy) if merges else own_copy
+            written = True
             continue
-        holder, key = _find_container(document, place), place[-1]
+        container, key = _find_container(document, location), location[-1]
         if is_new:
-            if type(holder) is dict and key not in holder:
-                holder[key] = own
-                done = True
-        elif _has_child(holder, key):
-            holder[key] = apply_merge_patch(holder[key], own) if merges else own
-            done = True
-    return done
+            if type(container) is dict and key not in container:
+                container[key] = own_copy
+                written = True
+        elif _has_child(container, key):
+            container[key] = apply_merge_patch(container[key], own_copy) if merges else own_copy
+            written = True
+    return written
 
 
 # Writing --------------------------------------------------------------------------------------------------------------
@@ -143,14 +152,14 @@ def _write_to_targets(document: Json, places: list[tuple[Location, bool]], value
 )
 def json_set(ctx: Context, args: Args) -> Reply:
     key, path = args[1], parse_path_argument(args[2])
-    condition, floats = _parse_set_options(args)
+    condition, float_type = _parse_set_options(args)
     document = lookup_for_write(ctx, key)
     value = parse_json_argument(args[3])
-    if floats:
+    if float_type:
         try:
-            value = narrow_floats(value, floats)
+            value = narrow_floats(value, float_type)
         except OverflowError:
-            raise CommandError(f"ERR value out of range for {floats.decode()}") from None
+            raise CommandError(f"ERR value out of range for {float_type.decode()}") from None
     if document is None:
         if condition == b"XX":
             return None
@@ -162,29 +171,29 @@ def json_set(ctx: Context, args: Args) -> Reply:
             return None
         document.root = value
     else:
-        nothing_there = condition == b"XX" and not find_matches(document, path)
-        places = [] if nothing_there else _find_write_targets(document, path, replaces=condition != b"NX")
-        _check_value_fits(places, value, args[3])
-        if not _write_to_targets(document, places, value):
+        xx_failed = condition == b"XX" and not find_matches(document, path)
+        targets = [] if xx_failed else _find_write_targets(document, path, replaces=condition != b"NX")
+        _check_value_fits(targets, value, args[3])
+        if not _write_to_targets(document, targets, value):
             return None
     ctx.modified("json.set", key)
     return OK
 
 
 def _parse_set_options(args: Args) -> tuple[bytes, bytes]:
-    """NX, XX or "", and the type of FPHA, "" without it."""
-    condition = floats = b""
+    """Parse the options of JSON.SET. Return the condition (NX or XX) and the FPHA float type, each empty if absent."""
+    condition = float_type = b""
     rest = iter(args[4:])
-    for word in rest:
-        word = word.upper()
-        if word in (b"NX", b"XX") and not condition:
-            condition = word
-        elif word == b"FORMAT":
+    for option in rest:
+        option = option.upper()
+        if option in (b"NX", b"XX") and not condition:
+            condition = option
+        elif option == b"FORMAT":
             if next(rest, b"") not in _INPUT_FORMATS:
                 raise CommandError("ERR wrong format")
-        elif word != b"FPHA" or (floats := next(rest, b"").upper()) not in TYPES:
+        elif option != b"FPHA" or (float_type := next(rest, b"").upper()) not in TYPES:
             raise CommandError(SYNTAX)
-    return condition, floats
+    return condition, float_type
 
 
 @group.command(
@@ -198,26 +207,27 @@ def _parse_set_options(args: Args) -> tuple[bytes, bytes]:
     complexity="O(K*(M+N)) for K keys, old values of size M and new ones of size N, if each path matches once.",
 )
 def json_mset(ctx: Context, args: Args) -> Reply:
+    """Validate every (key, path, value) triple before applying any, so that an error changes nothing."""
     if (len(args) - 1) % 3:
         raise arity_error("json.mset")
-    tasks: list[tuple[bytes, list[tuple[Location, bool]] | None, Any]] = []
-    for at in range(1, len(args), 3):
-        document, path = lookup_for_write(ctx, args[at]), parse_path_argument(args[at + 1])
-        places = None
+    writes: list[tuple[bytes, list[tuple[Location, bool]] | None, Any]] = []
+    for index in range(1, len(args), 3):
+        document, path = lookup_for_write(ctx, args[index]), parse_path_argument(args[index + 1])
+        targets = None
         if not path.is_root:
             if document is None:
                 raise CommandError(NEW_NOT_AT_ROOT)
-            places = _find_write_targets(document, path)
-        value = parse_json_argument(args[at + 2])
-        _check_value_fits(places or [], value, args[at + 2])
-        tasks.append((args[at], places, value))
-    for key, places, value in tasks:
+            targets = _find_write_targets(document, path)
+        value = parse_json_argument(args[index + 2])
+        _check_value_fits(targets or [], value, args[index + 2])
+        writes.append((args[index], targets, value))
+    for key, targets, value in writes:
         document = lookup_for_write(ctx, key)
         if document is None:
             ctx.set(key, Json(value))
-        elif places is None:
+        elif targets is None:
             document.root = value
-        elif not _write_to_targets(document, places, value):
+        elif not _write_to_targets(document, targets, value):
             continue
         ctx.modified("json.mset", key)
     return OK
@@ -244,9 +254,9 @@ def json_merge(ctx: Context, args: Args) -> Reply:
             raise CommandError(NEW_NOT_AT_ROOT)
         ctx.set(key, Json(value))
     else:
-        places = _ROOT_TARGET if path.is_root else _find_write_targets(document, path)
-        _check_value_fits(places, value, args[3])
-        if not _write_to_targets(document, places, value, merges=True):
+        targets = _ROOT_TARGET if path.is_root else _find_write_targets(document, path)
+        _check_value_fits(targets, value, args[3])
+        if not _write_to_targets(document, targets, value, merges=True):
             return None
     ctx.modified("json.merge", key)
     return OK
@@ -266,6 +276,7 @@ _DELETE_METADATA: dict[str, Any] = {
 @group.command("JSON.DEL key [path]", **_DELETE_METADATA)
 @group.command("JSON.FORGET key [path]", **_DELETE_METADATA)
 def json_del(ctx: Context, args: Args) -> Reply:
+    """Delete the values that the path matches and reply with their number. The root path deletes the key."""
     key, path = args[1], parse_optional_path(args, 2)
     document = lookup_for_write(ctx, key)
     if document is None:
@@ -281,20 +292,24 @@ def json_del(ctx: Context, args: Args) -> Reply:
 
 
 def _delete_matches(matches: list[JsonMatch]) -> int:
-    """Take the values out of what they are in. How many there were: those inside of others are not counted."""
-    places = {(id(match.parent.value), match.key): match for match in matches if match.parent is not None}
-    leaving: dict[int, tuple[Any, set[str | int]]] = {}
+    """Remove the matched values from their containers. Return how many, not counting those nested in other matches."""
+    by_location = {(id(match.parent.value), match.key): match for match in matches if match.parent is not None}
+    removals: dict[int, tuple[Any, set[str | int]]] = {}
     deleted = 0
-    for (holder, key), match in places.items():
-        above = match.parent
-        while above is not None and above.parent is not None and (id(above.parent.value), above.key) not in places:
-            above = above.parent
-        if above is not None and above.parent is None:
-            leaving.setdefault(holder, (match.parent.value, set()))[1].add(key)  # type: ignore[union-attr]
+    for (container_id, key), match in by_location.items():
+        ancestor = match.parent
+        while (
+            ancestor is not None
+            and ancestor.parent is not None
+            and (id(ancestor.parent.value), ancestor.key) not in by_location
+        ):
+            ancestor = ancestor.parent
+        if ancestor is not None and ancestor.parent is None:
+            removals.setdefault(container_id, (match.parent.value, set()))[1].add(key)  # type: ignore[union-attr]
             deleted += 1
-    for value, keys in leaving.values():
+    for value, keys in removals.values():
         if type(value) is list and len(keys) > _DELETE_IN_PLACE_MAX:
-            value[:] = [part for at, part in enumerate(value) if at not in keys]
+            value[:] = [child for index, child in enumerate(value) if index not in keys]
         else:
             for key in sorted(keys, reverse=True) if type(value) is list else keys:
                 del value[key]
@@ -315,16 +330,16 @@ def json_clear(ctx: Context, args: Args) -> Reply:
     document = require_document(lookup_for_write(ctx, args[1]))
     cleared = 0
     for match in find_matches(document, parse_optional_path(args, 2)):
-        value, place = match.value, match.location()
+        value, location = match.value, match.location()
         if not value or type(value) in (bool, str):
             continue
-        holder: Any = _find_container(document, place) if place else None
-        if place and not _has_child(holder, place[-1]):
-            continue  # what it was in has been cleared
+        container: Any = _find_container(document, location) if location else None
+        if location and not _has_child(container, location[-1]):
+            continue  # an ancestor was already cleared
         if type(value) in (dict, list):
             value.clear()
-        elif place:
-            holder[place[-1]] = 0
+        elif location:
+            container[location[-1]] = 0
         else:
             document.root = 0
         cleared += 1
@@ -337,13 +352,17 @@ def json_clear(ctx: Context, args: Args) -> Reply:
 
 
 class _OutputFormat:
-    """How JSON.GET answers: the strings between values, and the format asked for in RESP3."""
+    """The output options of JSON.GET: the INDENT, NEWLINE and SPACE strings, and the FORMAT (RESP3 only)."""
 
     def __init__(self) -> None:
         self.format = b"STRING"
         self.separators = {b"INDENT": b"", b"NEWLINE": b"", b"SPACE": b""}
 
     def serialize(self, value: Any) -> bytes:
+        """Return `value` as JSON text with the requested whitespace.
+
+        Raises: CommandError if the whitespace would make the text too large.
+        """
         indent, newline, space = self.separators.values()
         if not (indent or newline or space):
             return serialize(value)
@@ -351,7 +370,7 @@ class _OutputFormat:
         return serialize_pretty(value, indent, newline, space)
 
     def to_resp3(self, value: Any) -> Reply:
-        """A value in RESP3; unless all is to be expanded, strings, arrays and objects stay JSON."""
+        """Convert `value` to a RESP3 reply. Strings, arrays and objects stay JSON text unless the format is EXPAND."""
         kind = type(value)
         if value is None or kind is bool:
             return value
@@ -362,8 +381,8 @@ class _OutputFormat:
         if kind is str:
             return value.encode()
         if kind is list:
-            return [self.to_resp3(part) for part in value]
-        return {name.encode(): self.to_resp3(part) for name, part in value.items()}
+            return [self.to_resp3(child) for child in value]
+        return {name.encode(): self.to_resp3(child) for name, child in value.items()}
 
 
 @group.command(
@@ -377,26 +396,32 @@ class _OutputFormat:
     complexity="O(N) for a document of size N.",
 )
 def json_get(ctx: Context, args: Args) -> Reply:
-    form, paths = _parse_get_options(ctx, args)
+    """Reply with the JSON text of what the path matches. With several paths, reply with an object keyed by path."""
+    output_format, paths = _parse_get_options(ctx, args)
     document = lookup_for_read(ctx, args[1])
     if document is None:
         return None
-    if form.format != b"STRING":
-        return [[form.to_resp3(value) for value in _find_values_or_none(document, path) or ()] for path in paths]
+    if output_format.format != b"STRING":
+        return [[output_format.to_resp3(value) for value in _find_values_or_none(document, path) or ()] for path in paths]
     legacy = all(path.legacy for path in paths)
     if len(paths) == 1:
-        return form.serialize(find_first_value(document, paths[0]) if legacy else find_values(document, paths[0]))
-    found = {path: _find_values_or_none(document, path) for path in paths}
+        return output_format.serialize(find_first_value(document, paths[0]) if legacy else find_values(document, paths[0]))
+    values_by_path = {path: _find_values_or_none(document, path) for path in paths}
     if not legacy:
-        return form.serialize({path.original: values for path, values in found.items() if values is not None})
-    missing = next((path for path, values in found.items() if values == []), None)
+        return output_format.serialize(
+            {path.original: values for path, values in values_by_path.items() if values is not None}
+        )
+    missing = next((path for path, values in values_by_path.items() if values == []), None)
     if missing is not None:
         raise missing_path_error(JsonPath(missing.original, missing.original, legacy=True))
-    return form.serialize({path.original: values[0] for path, values in found.items() if values})
+    return output_format.serialize({path.original: values[0] for path, values in values_by_path.items() if values})
 
 
 def _find_values_or_none(document: Json, path: JsonPath) -> list[Any] | None:
-    """What a path finds that is one of several: None, not an error, when it is no path."""
+    """Return the values that `path` matches, or None if the path is invalid.
+
+    Raises: CommandError if evaluating the path needs a library that is not installed.
+    """
     try:
         return path.compile().find_values(document.root)
     except MissingLibrary as error:
@@ -406,38 +431,42 @@ def _find_values_or_none(document: Json, path: JsonPath) -> list[Any] | None:
 
 
 def _parse_get_options(ctx: Context, args: Args) -> tuple[_OutputFormat, list[JsonPath]]:
-    form = _OutputFormat()
+    """Parse the options and paths of JSON.GET. The default path is the root."""
+    output_format = _OutputFormat()
     paths: list[JsonPath] = []
     rest = iter(args[2:])
-    for word in rest:
-        upper = word.upper() if len(word) <= 8 else b""
-        if upper in form.separators or upper == b"FORMAT":
+    for argument in rest:
+        upper = argument.upper() if len(argument) <= 8 else b""
+        if upper in output_format.separators or upper == b"FORMAT":
             value = next(rest, None)
             if value is None:
                 raise arity_error("json.get")
             if upper == b"FORMAT":
-                form.format = parse_reply_format(ctx, value, (b"STRING", b"JSON", b"EXPAND1", b"EXPAND"))
+                output_format.format = parse_reply_format(ctx, value, (b"STRING", b"JSON", b"EXPAND1", b"EXPAND"))
             else:
-                form.separators[upper] = value
+                output_format.separators[upper] = value
         elif upper != b"NOESCAPE":
-            paths.append(parse_path_argument(word))
-    return form, paths or [ROOT]
+            paths.append(parse_path_argument(argument))
+    return output_format, paths or [ROOT]
 
 
-def parse_reply_format(ctx: Context, word: bytes, known: Iterable[bytes]) -> bytes:
-    """The format that a client of RESP3 asks for. CommandError when there is none of that name, and in RESP2."""
+def parse_reply_format(ctx: Context, name: bytes, known: Iterable[bytes]) -> bytes:
+    """Validate the value of a FORMAT option and return it.
+
+    Raises: CommandError if `name` is not in `known`, or if the client uses RESP2.
+    """
     if ctx.client.resp < 3:
         raise CommandError(_NO_FORMAT_IN_RESP2)
-    if word not in known:
+    if name not in known:
         raise CommandError(_WRONG_REPLY_FORMAT)
-    return word
+    return name
 
 
 def convert_to_resp3(value: Any, format: bytes) -> Reply:
-    """A value as a RESP3 client gets it in EXPAND or EXPAND1."""
-    form = _OutputFormat()
-    form.format = format
-    return form.to_resp3(value)
+    """Convert a JSON value to a RESP3 reply in the EXPAND or EXPAND1 `format`."""
+    output_format = _OutputFormat()
+    output_format.format = format
+    return output_format.to_resp3(value)
 
 
 @group.command(
@@ -484,11 +513,12 @@ def json_resp(ctx: Context, args: Args) -> Reply:
     return (
         _convert_to_resp(find_first_value(document, path))
         if path.legacy
-        else [_convert_to_resp(one) for one in find_values(document, path)]
+        else [_convert_to_resp(value) for value in find_values(document, path)]
     )
 
 
 def _convert_to_resp(value: Any) -> Reply:
+    """Convert a JSON value to its JSON.RESP form, in which arrays start with "[" and objects with "{"."""
     kind = type(value)
     if value is None:
         return None
@@ -499,5 +529,5 @@ def _convert_to_resp(value: Any) -> Reply:
     if kind is list:
         return ["[", *map(_convert_to_resp, value)]
     if kind is dict:
-        return ["{", *chain.from_iterable((name.encode(), _convert_to_resp(part)) for name, part in value.items())]
+        return ["{", *chain.from_iterable((name.encode(), _convert_to_resp(child)) for name, child in value.items())]
     return number_reply(value)

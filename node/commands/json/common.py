@@ -1,10 +1,11 @@
-"""What the JSON commands have in common: finding documents and values in them, and the two ways to answer.
+"""Helpers shared by the JSON commands: looking up documents, evaluating paths and building replies.
 
-A path that begins with `$` may find many values: the reply is an array with an entry for each, null for those of the
-wrong type. An older path (".a.b") means one value: the reply is that of the value, or an error. Where an older path
-finds several, a command changes all of them and answers for the last.
+There are two path syntaxes, with different replies. A JSONPath starts with `$` and may match many values: the reply is
+an array with one entry per match, which is null if the value has the wrong type. A legacy path (".a.b") refers to one
+value: the reply is for that value, or an error. If a legacy path matches several values, a command changes all of them
+and replies for the last.
 
-Events have the names of RedisJSON ("json.set"); the texts of errors are those of Redis 8.0.
+Keyspace events have RedisJSON's names ("json.set"). Error texts are those of Redis 8.0.
 """
 
 from __future__ import annotations
@@ -29,36 +30,49 @@ NO_DOCUMENT = "ERR could not perform this operation on a key that doesn't exist"
 NEW_NOT_AT_ROOT = "ERR new objects must be created at the root"
 
 SIZE_MAX = 512 << 20
-"""How many bytes of JSON one request may put into places, or have made of spaces: a path multiplies both."""
+"""The most bytes of JSON or whitespace that one request may produce. A path with many matches multiplies both."""
 
 MatchUpdater = Callable[[JsonMatch], Reply]
 
 
 def _check_document_type(value: object) -> Json | None:
+    """Return `value` if it is a JSON document or None.
+
+    Raises: CommandError if it has another type.
+    """
     if value is None or type(value) is Json:
         return value
     raise CommandError(NOT_JSON)
 
 
 def lookup_for_read(ctx: Context, key: bytes) -> Json | None:
-    """The document at `key`; None when there is none. CommandError for a value of another type."""
+    """Return the document at `key` for reading, or None if the key does not exist.
+
+    Raises: CommandError if the key holds another type.
+    """
     return _check_document_type(ctx.read(key))
 
 
 def lookup_for_write(ctx: Context, key: bytes) -> Json | None:
-    """Likewise, about to be changed in place."""
+    """Return the document at `key` for changing in place, or None if the key does not exist.
+
+    Raises: CommandError if the key holds another type.
+    """
     return _check_document_type(ctx.write(key))
 
 
 def require_document(document: Json | None) -> Json:
-    """The document, or CommandError for none."""
+    """Return `document`, or raise the CommandError for a missing key if it is None."""
     if document is None:
         raise CommandError(NO_DOCUMENT)
     return document
 
 
 def parse_json_argument(text: bytes) -> Any:
-    """An argument that is JSON. CommandError when it is not."""
+    """Parse an argument as JSON.
+
+    Raises: CommandError if it is invalid.
+    """
     try:
         return parse(text)
     except JsonError as error:
@@ -66,12 +80,15 @@ def parse_json_argument(text: bytes) -> Any:
 
 
 def to_command_error(error: JsonError | PathError) -> CommandError:
-    """What a client is told of it."""
+    """Convert a JSON or path error to the error reply for the client."""
     return CommandError(f"ERR {error.text}")
 
 
 def parse_path_argument(argument: bytes) -> JsonPath:
-    """An argument that is a path. CommandError when it is not UTF-8."""
+    """Decode a path argument. Its syntax is checked later, when it is compiled.
+
+    Raises: CommandError if it is not UTF-8.
+    """
     try:
         return json_path.parse_path_argument(argument)
     except PathError as error:
@@ -79,12 +96,15 @@ def parse_path_argument(argument: bytes) -> JsonPath:
 
 
 def parse_optional_path(args: list[bytes], position: int) -> JsonPath:
-    """The path at this position, or the root where the request has none."""
+    """Decode the path at `args[position]`, or return the root path if the request ends before that."""
     return parse_path_argument(args[position]) if len(args) > position else json_path.ROOT
 
 
 def compile_path(path: JsonPath) -> CompiledPath:
-    """The path compiled. CommandError when it is none."""
+    """Compile `path` into a query.
+
+    Raises: CommandError if the path is invalid.
+    """
     try:
         return path.compile()
     except PathError as error:
@@ -92,7 +112,10 @@ def compile_path(path: JsonPath) -> CompiledPath:
 
 
 def find_matches(document: Json, path: JsonPath) -> list[JsonMatch]:
-    """All values that the path finds. CommandError when it is no path, or visits too many values."""
+    """Return all matches of `path` in `document`, with their locations.
+
+    Raises: CommandError if the path is invalid or visits too many values.
+    """
     try:
         return path.compile().find_matches(document.root)
     except PathError as error:
@@ -100,30 +123,36 @@ def find_matches(document: Json, path: JsonPath) -> list[JsonMatch]:
 
 
 def find_values(document: Json, path: JsonPath) -> list[Any]:
-    """Likewise, without their places."""
+    """Return all values that `path` matches in `document`. Raises like `find_matches`."""
     return [match.value for match in find_matches(document, path)]
 
 
 def find_first_value(document: Json, path: JsonPath) -> Any:
-    """The first value that the path finds. CommandError when it finds none."""
-    found = find_matches(document, path)
-    if not found:
+    """Return the first value that `path` matches.
+
+    Raises: CommandError if it matches nothing.
+    """
+    matches = find_matches(document, path)
+    if not matches:
         raise missing_path_error(path)
-    return found[0].value
+    return matches[0].value
 
 
 def missing_path_error(path: JsonPath, otherwise: str = "") -> CommandError:
-    """The path finds nothing; `otherwise`: or nothing of the right type."""
+    """Return the error for a path that matches nothing. `otherwise` adds an alternative cause, such as "not an array"."""
     return CommandError(f"ERR Path '{path.text}' does not exist{otherwise and ' or ' + otherwise}")
 
 
-def wrong_type_error(expected: str, found: Any) -> CommandError:
-    """The value found is of another type."""
-    return CommandError(f"WRONGTYPE wrong type of path value - expected {expected} but found {get_type_name(found)}")
+def wrong_type_error(expected: str, actual: Any) -> CommandError:
+    """Return the error for a value `actual` that is not of the JSON type named `expected`."""
+    return CommandError(f"WRONGTYPE wrong type of path value - expected {expected} but found {get_type_name(actual)}")
 
 
 def parse_index_argument(argument: bytes) -> int:
-    """An integer argument. CommandError when it is none."""
+    """Parse an array index argument.
+
+    Raises: CommandError if it is not an integer.
+    """
     number = parse_int(argument)
     if number is None:
         raise CommandError("ERR Couldn't parse as integer")
@@ -131,57 +160,63 @@ def parse_index_argument(argument: bytes) -> int:
 
 
 def check_depth(matches: list[JsonMatch], values: list[Any], below: int = 0) -> None:
-    """CommandError when putting one of `values` at a match, or `below` levels under it, nests too deep."""
+    """Raise CommandError if storing any of `values` at a match, or `below` levels under it, would nest too deeply."""
     depth = below + max(map(measure_depth, values)) + max((len(match.location()) for match in matches), default=0)
     if depth > DOCUMENT_DEPTH_MAX:
         raise CommandError(f"ERR {TOO_DEEP}")
 
 
 def check_size(count: int, size: int) -> None:
-    """CommandError when so many texts of so many bytes, made by one small request, are more than any string may be."""
+    """Raise CommandError if `count` copies of `size` bytes exceed `SIZE_MAX`, so a small request cannot exhaust memory."""
     if count * size > SIZE_MAX:
         raise CommandError(STRING_TOO_LONG)
 
 
 def number_reply(value: int | float) -> int | float:
-    """A number as a reply: an integer beyond 64 bits with a sign has no other form than a float."""
+    """Return a JSON number as a reply. An integer that does not fit in signed 64 bits becomes a float."""
     return value if type(value) is float or LLONG_MIN <= value <= LLONG_MAX else float(value)
 
 
-# Both ways to answer --------------------------------------------------------------------------------------------------
+# Commands with a reply for each match ---------------------------------------------------------------------------------
 
 
 def select_matches(document: Json, path: JsonPath, kinds: tuple[type, ...], otherwise: str) -> list[JsonMatch | None]:
-    """What to work on: for `$` an entry for each match, None for one of another type; else matches of the type alone.
+    """Return the matches of `path` whose values have one of the types `kinds`.
 
-    CommandError when the path is an older one and there are none; `otherwise` is what the error says of the type.
+    For a JSONPath, a match of another type is returned as None. For a legacy path it is left out.
+
+    Raises: CommandError if a legacy path has no match of the right type. `otherwise` describes the wrong type in the
+        error text.
     """
-    found = find_matches(document, path)
+    matches = find_matches(document, path)
     if not path.legacy:
-        return [match if type(match.value) in kinds else None for match in found]
-    fitting: list[JsonMatch | None] = [match for match in found if type(match.value) in kinds]
-    if not fitting:
+        return [match if type(match.value) in kinds else None for match in matches]
+    typed_matches: list[JsonMatch | None] = [match for match in matches if type(match.value) in kinds]
+    if not typed_matches:
         raise missing_path_error(path, otherwise)
-    return fitting
+    return typed_matches
 
 
 def update_matches(
-    ctx: Context, key: bytes, event: str, path: JsonPath, targets: list[JsonMatch | None], change: MatchUpdater
+    ctx: Context, key: bytes, event: str, path: JsonPath, targets: list[JsonMatch | None], update: MatchUpdater
 ) -> Reply:
-    """Change all targets and answer for them; told as `event` when there was any."""
-    replies = [None if match is None else change(match) for match in targets]
+    """Call `update` on each target that is not None, and send the keyspace notification `event` if there was one.
+
+    Return the list of results for a JSONPath, or the last result for a legacy path.
+    """
+    replies = [None if match is None else update(match) for match in targets]
     if any(match is not None for match in targets):
         ctx.modified(event, key)
     return replies[-1] if path.legacy else replies
 
 
 def get_current_value(document: Json, match: JsonMatch) -> Any:
-    """The value at the place of a match now. The values above it must not have been replaced since."""
+    """Return the value that is now at the location of `match`. Its ancestors must not have been replaced since."""
     return document.root if match.parent is None else match.parent.value[match.key]
 
 
 def replace_value(document: Json, match: JsonMatch, value: Any) -> None:
-    """Replace the value at the place of a match. The values above it must not have been replaced since."""
+    """Replace the value at the location of `match`. Its ancestors must not have been replaced since the match."""
     if match.parent is None:
         document.root = value
     else:

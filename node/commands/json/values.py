@@ -1,4 +1,4 @@
-"""Commands: numbers, strings, booleans and objects in JSON documents (https://redis.io/docs/latest/commands/?group=json)."""
+"""JSON commands for numbers, strings, booleans and objects (https://redis.io/docs/latest/commands/?group=json)."""
 
 from __future__ import annotations
 
@@ -61,15 +61,15 @@ def json_type(ctx: Context, args: Args) -> Reply:
 
 
 def _execute_arithmetic(ctx: Context, args: Args, event: str, multiplies: bool) -> Reply:
-    """JSON.NUMINCRBY and JSON.NUMMULTBY: all numbers that the path finds, or none when one has no result."""
+    """Run JSON.NUMINCRBY, or JSON.NUMMULTBY if `multiplies` is set. Updates all matched numbers, or none on an error."""
     key, path = args[1], parse_path_argument(args[2])
     document = require_document(lookup_for_write(ctx, key))
     in_resp3 = ctx.client.resp == 3
     if path.legacy and not in_resp3:
         targets = select_matches(document, path, _NUMBER_TYPES, "does not contains a number")
     else:
-        every = JsonPath(path.original, path.text, legacy=False) if path.legacy else path
-        targets = select_matches(document, every, _NUMBER_TYPES, "")
+        json_path = JsonPath(path.original, path.text, legacy=False) if path.legacy else path
+        targets = select_matches(document, json_path, _NUMBER_TYPES, "")
     numbers = [match for match in targets if match is not None]
     results = iter(_update_numbers(document, numbers, args[3], multiplies))
     if numbers:
@@ -81,7 +81,10 @@ def _execute_arithmetic(ctx: Context, args: Args, event: str, multiplies: bool) 
 
 
 def _update_numbers(document: Json, numbers: list[JsonMatch], text: bytes, multiplies: bool) -> list[int | float]:
-    """Replace numbers by their sums or products, and return these. On an error all are as they were."""
+    """Add the JSON number `text` to each of `numbers`, or multiply by it, and return the results.
+
+    Raises: CommandError if the operand or a result is invalid. The document is then unchanged.
+    """
     if not numbers:
         return []
     operand = parse_json_argument(text)
@@ -146,6 +149,7 @@ def json_toggle(ctx: Context, args: Args) -> Reply:
     document = require_document(lookup_for_write(ctx, args[1]))
 
     def toggle(match: JsonMatch) -> Reply:
+        """Negate one boolean and return the new value."""
         value = not get_current_value(document, match)
         replace_value(document, match, value)
         return serialize(value) if path.legacy else int(value)
@@ -172,10 +176,11 @@ def json_strappend(ctx: Context, args: Args) -> Reply:
     targets = select_matches(document, path, (str,), "not a string")
     addition = parse_json_argument(text) if any(targets) else ""
     if type(addition) is not str:
-        shown = text.decode("utf-8", "surrogateescape")
-        raise CommandError(f"WRONGTYPE wrong type of path value - expected string but found {shown}")
+        argument = text.decode("utf-8", "surrogateescape")
+        raise CommandError(f"WRONGTYPE wrong type of path value - expected string but found {argument}")
 
     def append(match: JsonMatch) -> int:
+        """Append to one string and return its length in UTF-8 bytes."""
         value = get_current_value(document, match) + addition
         replace_value(document, match, value)
         return len(value.encode())
@@ -209,7 +214,7 @@ def json_strlen(ctx: Context, args: Args) -> Reply:
 
 
 def _count_utf8_bytes(text: str) -> int:
-    """In bytes of UTF-8, as RedisJSON counts."""
+    """Return the length of `text` in UTF-8 bytes, which is how RedisJSON measures strings."""
     return len(text) if text.isascii() else len(text.encode())
 
 
@@ -242,6 +247,7 @@ def json_objkeys(ctx: Context, args: Args) -> Reply:
 
 
 def _encode_member_names(value: dict[str, Any]) -> list[bytes]:
+    """Return the member names of a JSON object as bytes."""
     return [name.encode() for name in value]
 
 
@@ -273,6 +279,7 @@ def json_objlen(ctx: Context, args: Args) -> Reply:
 
 
 def _find_debug_keys(args: Args) -> list[int]:
+    """Return the key indexes of a JSON.DEBUG request. Only the MEMORY subcommand has a key."""
     return [2] if len(args) > 2 and args[1].upper() == b"MEMORY" else []
 
 
@@ -288,10 +295,10 @@ def _find_debug_keys(args: Args) -> list[int]:
     complexity="O(N) for a document of size N.",
 )
 def json_debug(ctx: Context, args: Args) -> Reply:
-    word = args[1].upper()
-    if word == b"HELP":
+    subcommand = args[1].upper()
+    if subcommand == b"HELP":
         return [b"MEMORY <key> [path] - estimates the bytes that a value takes", b"HELP                - shows these lines"]
-    if word != b"MEMORY":
+    if subcommand != b"MEMORY":
         raise CommandError("ERR unknown subcommand - try `JSON.DEBUG HELP`")
     if len(args) < 3:
         raise arity_error("json.debug")

@@ -1,4 +1,8 @@
-"""Commands: lists, waiting for an element (https://redis.io/docs/data-types/lists/). `blocking.py` says how they wait."""
+"""Blocking list commands (https://redis.io/docs/data-types/lists/).
+
+A handler that finds no element returns `ctx.block(...)` and is run again when a key changes: see
+`node/clients/blocking.py`. Each command is propagated as its non-blocking equivalent.
+"""
 
 from __future__ import annotations
 
@@ -25,14 +29,14 @@ _TIMEOUT_HISTORY = (("6.0.0", "`timeout` can have decimals."),)
 
 
 def _pop_or_block(ctx: Context, args: Args, head: bool) -> Reply:
-    """BLPOP and BRPOP: an element of the first list that has one, with its key."""
+    """Run BLPOP, or BRPOP if `head` is false: pop from the first non-empty list, or block until there is one."""
     wait_ms = parse_timeout_ms(args[-1], ctx.now_ms)
     keys = args[1:-1]
     for key in keys:
-        found = ctx.write_as(key, List)
-        if found is not None:
-            value = found.pop(head, ctx.node.config)
-            record_pop(ctx, key, found, head, 1)
+        list_value = ctx.write_as(key, List)
+        if list_value is not None:
+            value = list_value.pop(head, ctx.node.config)
+            record_pop(ctx, key, list_value, head, 1)
             ctx.propagate(b"LPOP" if head else b"RPOP", key)
             return [key, value]
     return ctx.block(args, keys, List, wait_ms, NULL_ARRAY)
@@ -117,7 +121,7 @@ def blmpop(ctx: Context, args: Args) -> Reply:
     wait_ms = parse_timeout_ms(args[1], ctx.now_ms)
     keys, head, count = parse_lmpop_arguments(args, 2)
     for key in keys:
-        found = ctx.write_as(key, List)
-        if found is not None:
-            return pop_for_lmpop(ctx, key, found, head, count)
+        list_value = ctx.write_as(key, List)
+        if list_value is not None:
+            return pop_for_lmpop(ctx, key, list_value, head, count)
     return ctx.block(args, keys, List, wait_ms, NULL_ARRAY)

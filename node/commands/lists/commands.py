@@ -1,4 +1,4 @@
-"""Commands: lists, but those that wait (https://redis.io/docs/data-types/lists/)."""
+"""List commands (https://redis.io/docs/data-types/lists/). The blocking variants are in `blocking.py`."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ _WRITE = Flag.WRITE | Flag.DENYOOM
 _FAST_WRITE = Flag.WRITE | Flag.DENYOOM | Flag.FAST
 _KEYS_MOVE = (KeySpec("RW access delete"), KeySpec("RW insert", begin=2))
 KEYS_COUNTED = (KeySpec("RW access delete", begin=1, count_at=0),)
-"""numkeys, then so many keys, of the first of which elements are popped."""
+"""Key specs for `numkeys key [key ...]`, where elements are popped from the first non-empty list."""
 
 _PUSH_COMPLEXITY = "O(1) for one element, O(N) for N."
 _MULTIPLE_ELEMENTS_HISTORY = "Takes more than one `element`."
@@ -36,51 +36,60 @@ _PUSH_EVENTS = {True: "lpush", False: "rpush"}
 
 
 def parse_direction(text: bytes) -> bool:
-    """Whether LEFT or RIGHT means the head. CommandError for any other word."""
+    """Return True for LEFT (the head of a list) and False for RIGHT.
+
+    Raises: CommandError for anything else.
+    """
     head = _IS_HEAD_BY_DIRECTION.get(text.upper())
     if head is None:
         raise CommandError(SYNTAX)
     return head
 
 
-def parse_numkeys(args: Args, at: int) -> int:
-    """The number of keys that stands at args[at], before the keys. CommandError when it is not a number above 0."""
-    number = parse_int(args[at])
+def parse_numkeys(args: Args, index: int) -> int:
+    """Parse the `numkeys` argument at `args[index]`.
+
+    Raises: CommandError if it is not a positive integer.
+    """
+    number = parse_int(args[index])
     if number is None or number < 1:
         raise CommandError("ERR numkeys should be greater than 0")
     return number
 
 
 def _execute_push(ctx: Context, args: Args, head: bool, create: bool = True) -> int:
-    """Add args[2:] to the list at args[1], made when there is none and `make` says so. Returns its length."""
+    """Push `args[2:]` onto the head or tail of the list at `args[1]`, and return its length.
+
+    If the key does not exist, create the list if `create` is set, otherwise return 0.
+    """
     key = args[1]
-    found = ctx.write_as(key, List)
-    if found is None:
+    list_value = ctx.write_as(key, List)
+    if list_value is None:
         if not create:
             return 0
-        found = List()
-        ctx.set(key, found)
+        list_value = List()
+        ctx.set(key, list_value)
     values = args[2:]
-    found.push(values, head, ctx.node.config)
+    list_value.push(values, head, ctx.node.config)
     ctx.dirty += len(values)
     if ctx.observers:
         ctx.node.notify_observers(ctx.database, _PUSH_EVENTS[head], key)
-    return found.count
+    return list_value.count
 
 
-def record_pop(ctx: Context, key: bytes, found: List, head: bool, count: int) -> None:
-    """`count` elements were taken from one end of the list at `key`: tell, and remove an empty list."""
+def record_pop(ctx: Context, key: bytes, list_value: List, head: bool, count: int) -> None:
+    """Record that `count` elements were popped from the head or tail: count them, notify, and delete an empty list."""
     ctx.dirty += count
     if ctx.observers:
         ctx.node.notify_observers(ctx.database, _POP_EVENTS[head], key)
-    if not found.count or (found.fill is not None and len(found.blocks) == 1):
-        _shrink_or_delete_list(ctx, key, found)
+    if not list_value.count or (list_value.fill is not None and len(list_value.blocks) == 1):
+        _shrink_or_delete_list(ctx, key, list_value)
 
 
-def _shrink_or_delete_list(ctx: Context, key: bytes, found: List) -> None:
-    """Elements are gone from the list at `key`: remove it when it is empty."""
-    if found.count:
-        found.try_convert_to_listpack(ctx.node.config)
+def _shrink_or_delete_list(ctx: Context, key: bytes, list_value: List) -> None:
+    """After a removal, delete the key if the list is empty, or convert the list to a listpack if it is small enough."""
+    if list_value.count:
+        list_value.try_convert_to_listpack(ctx.node.config)
         return
     ctx.discard(key)
     if ctx.observers:
@@ -88,24 +97,27 @@ def _shrink_or_delete_list(ctx: Context, key: bytes, found: List) -> None:
 
 
 def move_element(ctx: Context, source: bytes, destination: bytes, from_head: bool, to_head: bool) -> bytes | None:
-    """Move an element from one list to another or the same (LMOVE). None when there is no source."""
-    taken_list = ctx.write_as(source, List)
-    if taken_list is None:
+    """Pop an element from `source`, push it onto `destination`, and return it. The two may be the same list.
+
+    Return None if `source` does not exist.
+    """
+    source_list = ctx.write_as(source, List)
+    if source_list is None:
         return None
-    given_list = ctx.write_as(destination, List)
+    destination_list = ctx.write_as(destination, List)
     limits = ctx.node.config
-    value = taken_list.pop(from_head, limits)
-    if given_list is None:
-        given_list = List()
-        ctx.set(destination, given_list)
-    given_list.push([value], to_head, limits)
+    value = source_list.pop(from_head, limits)
+    if destination_list is None:
+        destination_list = List()
+        ctx.set(destination, destination_list)
+    destination_list.push([value], to_head, limits)
     if ctx.observers:
         ctx.node.notify_observers(ctx.database, _PUSH_EVENTS[to_head], destination)
-    record_pop(ctx, source, taken_list, from_head, 1)
+    record_pop(ctx, source, source_list, from_head, 1)
     return value
 
 
-# Both ends ------------------------------------------------------------------------------------------------------------
+# Pushing, popping and moving ------------------------------------------------------------------------------------------
 
 
 @group.command(
@@ -193,24 +205,25 @@ def rpop(ctx: Context, args: Args) -> Reply:
 
 
 def _execute_pop(ctx: Context, args: Args, head: bool) -> Reply:
+    """Run LPOP, or RPOP if `head` is false, with or without a count."""
     key = args[1]
     if len(args) == 2:
-        found = ctx.write_as(key, List)
-        if found is None:
+        list_value = ctx.write_as(key, List)
+        if list_value is None:
             return None
-        value = found.pop(head, ctx.node.config)
-        record_pop(ctx, key, found, head, 1)
+        value = list_value.pop(head, ctx.node.config)
+        record_pop(ctx, key, list_value, head, 1)
         return value
     if len(args) > 3:
         raise arity_error("lpop" if head else "rpop")
     count = parse_non_negative_integer(args[2])
-    found = ctx.write_as(key, List)
-    if found is None:
+    list_value = ctx.write_as(key, List)
+    if list_value is None:
         return NULL_ARRAY
     if not count:
         return []
-    values = found.pop_many(count, head, ctx.node.config)
-    record_pop(ctx, key, found, head, len(values))
+    values = list_value.pop_many(count, head, ctx.node.config)
+    record_pop(ctx, key, list_value, head, len(values))
     return values
 
 
@@ -226,23 +239,28 @@ def _execute_pop(ctx: Context, args: Args, head: bool) -> Reply:
 def lmpop(ctx: Context, args: Args) -> Reply:
     keys, head, count = parse_lmpop_arguments(args, 1)
     for key in keys:
-        found = ctx.write_as(key, List)
-        if found is not None:
-            return pop_for_lmpop(ctx, key, found, head, count)
+        list_value = ctx.write_as(key, List)
+        if list_value is not None:
+            return pop_for_lmpop(ctx, key, list_value, head, count)
     return NULL_ARRAY
 
 
-def parse_lmpop_arguments(args: Args, at: int) -> tuple[list[bytes], bool, int]:
-    """Keys, whether LEFT, and COUNT of a request whose number of keys stands at args[at]. CommandError for bad ones."""
-    first = at + 1
-    end = first + parse_numkeys(args, at)
+def parse_lmpop_arguments(args: Args, index: int) -> tuple[list[bytes], bool, int]:
+    """Parse the arguments of LMPOP or BLMPOP, from `numkeys` at `args[index]` on.
+
+    Return the keys, whether to pop from the head, and the count.
+
+    Raises: CommandError if an argument is invalid.
+    """
+    first = index + 1
+    end = first + parse_numkeys(args, index)
     if end >= len(args):
         raise CommandError(SYNTAX)
     head = parse_direction(args[end])
     count = 0
     options = OptionReader(args, end + 1)
-    for word in options:
-        if word != b"COUNT" or count:
+    for option in options:
+        if option != b"COUNT" or count:
             raise CommandError(SYNTAX)
         count = parse_int(options.next_value()) or 0
         if count < 1:
@@ -250,10 +268,10 @@ def parse_lmpop_arguments(args: Args, at: int) -> tuple[list[bytes], bool, int]:
     return args[first:end], head, count or 1
 
 
-def pop_for_lmpop(ctx: Context, key: bytes, found: List, head: bool, count: int) -> Reply:
-    """The reply of LMPOP, with elements taken from the list at `key`; told to replicas as LPOP or RPOP."""
-    values = found.pop_many(count, head, ctx.node.config)
-    record_pop(ctx, key, found, head, len(values))
+def pop_for_lmpop(ctx: Context, key: bytes, list_value: List, head: bool, count: int) -> Reply:
+    """Pop up to `count` elements and return the LMPOP reply, [key, elements]. Propagated as LPOP or RPOP."""
+    values = list_value.pop_many(count, head, ctx.node.config)
+    record_pop(ctx, key, list_value, head, len(values))
     ctx.propagate(b"LPOP" if head else b"RPOP", key, b"%d" % len(values))
     return [key, values]
 
@@ -285,7 +303,7 @@ def rpoplpush(ctx: Context, args: Args) -> Reply:
     return move_element(ctx, args[1], args[2], False, True)
 
 
-# Writing --------------------------------------------------------------------------------------------------------------
+# Editing --------------------------------------------------------------------------------------------------------------
 
 
 @group.command(
@@ -299,16 +317,16 @@ def rpoplpush(ctx: Context, args: Args) -> Reply:
 )
 def lset(ctx: Context, args: Args) -> Reply:
     key = args[1]
-    found = ctx.write_as(key, List)
-    if found is None:
+    list_value = ctx.write_as(key, List)
+    if list_value is None:
         raise CommandError(NO_SUCH_KEY)
     index = parse_integer(args[2])
-    found.prepare_to_add(args[3:], ctx.node.config)
+    list_value.prepare_to_add(args[3:], ctx.node.config)
     if index < 0:
-        index += found.count
-    if not 0 <= index < found.count:
+        index += list_value.count
+    if not 0 <= index < list_value.count:
         raise CommandError(OUT_OF_RANGE)
-    found.replace(index, args[3], ctx.node.config)
+    list_value.replace(index, args[3], ctx.node.config)
     ctx.modified("lset", key)
     return OK
 
@@ -323,17 +341,18 @@ def lset(ctx: Context, args: Args) -> Reply:
     complexity="O(N) for N elements before the pivot: O(1) near the head, O(N) near the tail.",
 )
 def linsert(ctx: Context, args: Args) -> Reply:
-    key, place = args[1], args[2].upper()
-    if place not in (b"BEFORE", b"AFTER"):
+    """Reply with the new length, 0 if the key does not exist, or -1 if the pivot is not found."""
+    key, side = args[1], args[2].upper()
+    if side not in (b"BEFORE", b"AFTER"):
         raise CommandError(SYNTAX)
-    found = ctx.write_as(key, List)
-    if found is None:
+    list_value = ctx.write_as(key, List)
+    if list_value is None:
         return 0
-    found.prepare_to_add(args[4:], ctx.node.config)
-    if not found.insert(args[3], args[4], place == b"AFTER"):
+    list_value.prepare_to_add(args[4:], ctx.node.config)
+    if not list_value.insert(args[3], args[4], side == b"AFTER"):
         return -1
     ctx.modified("linsert", key)
-    return found.count
+    return list_value.count
 
 
 @group.command(
@@ -348,14 +367,14 @@ def linsert(ctx: Context, args: Args) -> Reply:
 def lrem(ctx: Context, args: Args) -> Reply:
     key = args[1]
     count = parse_integer_between(args[2], -LONG_MAX, LONG_MAX)
-    found = ctx.write_as(key, List)
-    if found is None:
+    list_value = ctx.write_as(key, List)
+    if list_value is None:
         return 0
-    removed = found.remove(args[3], count, ctx.node.config)
+    removed = list_value.remove(args[3], count, ctx.node.config)
     if removed:
         ctx.modified("lrem", key)
         ctx.dirty += removed - 1
-        _shrink_or_delete_list(ctx, key, found)
+        _shrink_or_delete_list(ctx, key, list_value)
     return removed
 
 
@@ -371,15 +390,15 @@ def lrem(ctx: Context, args: Args) -> Reply:
 def ltrim(ctx: Context, args: Args) -> Reply:
     key = args[1]
     start, stop = parse_integer(args[2]), parse_integer(args[3])
-    found = ctx.write_as(key, List)
-    if found is None:
+    list_value = ctx.write_as(key, List)
+    if list_value is None:
         return OK
-    size = found.count
+    size = list_value.count
     start = max(start + size, 0) if start < 0 else start
     stop = min(stop + size if stop < 0 else stop, size - 1)
-    before, behind = (size, 0) if start > stop or start >= size else (start, size - 1 - stop)
-    found.trim(before, behind, ctx.node.config)
+    head_count, tail_count = (size, 0) if start > stop or start >= size else (start, size - 1 - stop)
+    list_value.trim(head_count, tail_count, ctx.node.config)
     ctx.modified("ltrim", key)
-    ctx.dirty += before + behind - 1
-    _shrink_or_delete_list(ctx, key, found)
+    ctx.dirty += head_count + tail_count - 1
+    _shrink_or_delete_list(ctx, key, list_value)
     return OK

@@ -1,4 +1,4 @@
-"""Commands: lists, reading them (https://redis.io/docs/data-types/lists/)."""
+"""Read-only list commands (https://redis.io/docs/data-types/lists/)."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ _RANK_ZERO = (
 
 _reply_cache = ReplyCache()
 _CACHED_ELEMENTS_MIN, _CACHED_ELEMENTS_MAX, _CACHED_BYTES_MAX = 8, 1000, 8192
-"""Of how many elements, and of how many bytes together, replies of LRANGE are kept until the list changes."""
+"""An LRANGE reply within these limits, in elements and total bytes, is cached until the list changes."""
 
 
 @group.command(
@@ -33,8 +33,8 @@ _CACHED_ELEMENTS_MIN, _CACHED_ELEMENTS_MAX, _CACHED_BYTES_MAX = 8, 1000, 8192
     summary="Counts the elements of a list.",
 )
 def llen(ctx: Context, args: Args) -> Reply:
-    found = ctx.read_as(args[1], List)
-    return 0 if found is None else found.count
+    list_value = ctx.read_as(args[1], List)
+    return 0 if list_value is None else list_value.count
 
 
 @group.command(
@@ -47,13 +47,13 @@ def llen(ctx: Context, args: Args) -> Reply:
     complexity="O(N) for N elements on the way to it, so O(1) at both ends.",
 )
 def lindex(ctx: Context, args: Args) -> Reply:
-    found = ctx.read_as(args[1], List)
-    if found is None:
+    list_value = ctx.read_as(args[1], List)
+    if list_value is None:
         return None
     index = parse_integer(args[2])
     if index < 0:
-        index += found.count
-    return found.get_element(index) if 0 <= index < found.count else None
+        index += list_value.count
+    return list_value.get_element(index) if 0 <= index < list_value.count else None
 
 
 @group.command(
@@ -67,23 +67,23 @@ def lindex(ctx: Context, args: Args) -> Reply:
 )
 def lrange(ctx: Context, args: Args) -> Reply:
     start, stop = parse_integer(args[2]), parse_integer(args[3])
-    found = ctx.read_as(args[1], List)
-    if found is None:
+    list_value = ctx.read_as(args[1], List)
+    if list_value is None:
         return []
-    size = found.count
+    size = list_value.count
     if start < 0:
         start = max(start + size, 0)
     stop = min(stop + size if stop < 0 else stop, size - 1)
     if not _CACHED_ELEMENTS_MIN <= stop + 1 - start <= _CACHED_ELEMENTS_MAX:
-        return BulkStrings(found.range(start, stop))
-    stamp, asked = found.get_version_token(), (start, stop)
-    kept = _reply_cache.find(stamp, asked)
-    if kept is None:
-        values = BulkStrings(found.range(start, stop))
+        return BulkStrings(list_value.range(start, stop))
+    stamp, cache_key = list_value.get_version_token(), (start, stop)
+    cached = _reply_cache.find(stamp, cache_key)
+    if cached is None:
+        values = BulkStrings(list_value.range(start, stop))
         if sum(map(len, values)) > _CACHED_BYTES_MAX:
             return values
-        kept = _reply_cache.store(stamp, asked, values)
-    return kept
+        cached = _reply_cache.store(stamp, cache_key, values)
+    return cached
 
 
 @group.command(
@@ -98,29 +98,30 @@ def lrange(ctx: Context, args: Args) -> Reply:
 def lpos(ctx: Context, args: Args) -> Reply:
     rank = 1
     count: int | None = None
-    compared_max = 0
+    max_comparisons = 0
     options = OptionReader(args, 3)
-    for word in options:
-        if word == b"RANK":
+    for option in options:
+        if option == b"RANK":
             rank = parse_integer_between(options.next_value(), -LONG_MAX, LONG_MAX)
             if rank == 0:
                 raise CommandError(_RANK_ZERO)
-        elif word == b"COUNT":
+        elif option == b"COUNT":
             count = _parse_non_negative(options.next_value(), "COUNT")
-        elif word == b"MAXLEN":
-            compared_max = _parse_non_negative(options.next_value(), "MAXLEN")
+        elif option == b"MAXLEN":
+            max_comparisons = _parse_non_negative(options.next_value(), "MAXLEN")
         else:
             raise CommandError(SYNTAX)
-    found = ctx.read_as(args[1], List)
-    if found is None:
+    list_value = ctx.read_as(args[1], List)
+    if list_value is None:
         return None if count is None else []
-    places = found.find_positions(args[2], rank, 1 if count is None else count, compared_max)
+    indexes = list_value.find_positions(args[2], rank, 1 if count is None else count, max_comparisons)
     if count is None:
-        return places[0] if places else None
-    return places
+        return indexes[0] if indexes else None
+    return indexes
 
 
 def _parse_non_negative(text: bytes, option: str) -> int:
+    """Parse the value of `option`, which must be an integer of at least 0."""
     number = parse_int(text)
     if number is None or number < 0:
         raise CommandError(f"ERR {option} can't be negative")

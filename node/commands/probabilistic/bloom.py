@@ -1,4 +1,4 @@
-"""Commands: Bloom filters (https://redis.io/docs/data-types/probabilistic/bloom-filter/)."""
+"""Bloom filter commands (https://redis.io/docs/data-types/probabilistic/bloom-filter/)."""
 
 from __future__ import annotations
 
@@ -48,6 +48,10 @@ FilterFactory = Callable[[], Bloom]
 
 
 def _create_filter(capacity: int, error_rate: float, expansion: int) -> Bloom:
+    """Create a Bloom filter. An `expansion` of 0 makes it non-scaling.
+
+    Raises: CommandError if the filter would be too large.
+    """
     try:
         return Bloom(capacity, error_rate, expansion)
     except FilterTooLarge:
@@ -55,6 +59,7 @@ def _create_filter(capacity: int, error_rate: float, expansion: int) -> Bloom:
 
 
 def _create_default_filter() -> Bloom:
+    """Create the Bloom filter that BF.ADD and BF.MADD use when the key does not exist."""
     return _create_filter(DEFAULT_CAPACITY, DEFAULT_ERROR_RATE, DEFAULT_EXPANSION)
 
 
@@ -79,10 +84,10 @@ def bf_reserve(ctx: Context, args: Args) -> Reply:
     expansion: int | None = None
     scales = True
     options = OptionReader(args, 4)
-    for word in options:
-        if word == b"NONSCALING":
+    for option in options:
+        if option == b"NONSCALING":
             scales = False
-        elif word == b"EXPANSION":
+        elif option == b"EXPANSION":
             if not options.count_remaining():
                 raise CommandError("ERR no expansion")
             expansion = parse_int_or_raise(options.next_value(), "ERR bad expansion", 0, EXPANSION_MAX)
@@ -93,32 +98,38 @@ def bf_reserve(ctx: Context, args: Args) -> Reply:
     key = args[1]
     if ctx.write_as(key, Bloom) is not None:
         raise CommandError(EXISTS)
-    usual = DEFAULT_EXPANSION if expansion is None else expansion
-    ctx.set(key, _create_filter(capacity, error_rate, usual if scales else 0))
+    effective_expansion = DEFAULT_EXPANSION if expansion is None else expansion
+    ctx.set(key, _create_filter(capacity, error_rate, effective_expansion if scales else 0))
     record_changes(ctx, "bf.reserve", key)
     return OK
 
 
 def _add_items(ctx: Context, key: bytes, items: list[bytes], create: FilterFactory | None) -> list[Reply]:
-    """Add items, up to the first that does not fit, whose reply is an error. create: None to add to no new filter."""
-    found = ctx.write_as(key, Bloom)
-    is_new = found is None
-    if found is None:
+    """Add `items` to the filter at `key`, and return for each whether it was new.
+
+    Stops at the first item that does not fit, whose reply is an error. If the key does not exist, `create` makes the
+    filter.
+
+    Raises: CommandError if the key does not exist and `create` is None.
+    """
+    bloom = ctx.write_as(key, Bloom)
+    is_new = bloom is None
+    if bloom is None:
         if create is None:
             raise CommandError(NOT_FOUND)
-        found = create()
+        bloom = create()
     replies: list[Reply] = []
     added = 0
     for item in items:
         try:
-            fresh = found.add(item)
+            is_new_item = bloom.add(item)
         except (FilterFull, FilterTooLarge) as error:
             replies.append(CommandError(_FULL if isinstance(error, FilterFull) else _CANNOT_GROW))
             break
-        added += fresh
-        replies.append(fresh)
+        added += is_new_item
+        replies.append(is_new_item)
     if is_new:
-        ctx.set(key, found)
+        ctx.set(key, bloom)
     record_changes(ctx, "bf.add", key, max(added, int(is_new)))
     return replies
 
@@ -166,21 +177,21 @@ def bf_insert(ctx: Context, args: Args) -> Reply:
     creates = scales = True
     items: list[bytes] = []
     options = OptionReader(args, 2)
-    for word in options:
-        if word == b"ITEMS":
+    for option in options:
+        if option == b"ITEMS":
             items = args[len(args) - options.count_remaining() :]
             break
-        if word == b"NOCREATE":
+        if option == b"NOCREATE":
             creates = False
-        elif word == b"NONSCALING":
+        elif option == b"NONSCALING":
             scales = False
-        elif word not in (b"CAPACITY", b"ERROR", b"EXPANSION"):
+        elif option not in (b"CAPACITY", b"ERROR", b"EXPANSION"):
             raise CommandError("Unknown argument received")
         elif not options.count_remaining():
             raise arity_error("bf.insert")
-        elif word == b"CAPACITY":
+        elif option == b"CAPACITY":
             capacity = parse_int_or_raise(options.next_value(), "Bad capacity", 1)
-        elif word == b"ERROR":
+        elif option == b"ERROR":
             error_rate = parse_fraction_or_raise(options.next_value(), "Bad error rate")
         else:
             expansion = parse_int_or_raise(options.next_value(), "Bad expansion", 0, EXPANSION_MAX)
@@ -188,6 +199,7 @@ def bf_insert(ctx: Context, args: Args) -> Reply:
         raise arity_error("bf.insert")
 
     def create() -> Bloom:
+        """Create the filter that the request's options describe."""
         return _create_filter(capacity, error_rate, expansion if scales else 0)
 
     return _add_items(ctx, args[1], items, create if creates else None)
@@ -204,8 +216,8 @@ def bf_insert(ctx: Context, args: Args) -> Reply:
     complexity="O(k) for the k hash functions of all sub-filters.",
 )
 def bf_exists(ctx: Context, args: Args) -> Reply:
-    found = ctx.read_as(args[1], Bloom)
-    return found is not None and args[2] in found
+    bloom = ctx.read_as(args[1], Bloom)
+    return bloom is not None and args[2] in bloom
 
 
 @group.command(
@@ -219,8 +231,8 @@ def bf_exists(ctx: Context, args: Args) -> Reply:
     complexity=_MANY_ITEMS_COMPLEXITY,
 )
 def bf_mexists(ctx: Context, args: Args) -> Reply:
-    found = ctx.read_as(args[1], Bloom)
-    return [found is not None and item in found for item in args[2:]]
+    bloom = ctx.read_as(args[1], Bloom)
+    return [bloom is not None and item in bloom for item in args[2:]]
 
 
 @group.command(
@@ -233,8 +245,8 @@ def bf_mexists(ctx: Context, args: Args) -> Reply:
     summary="Counts the items that a Bloom filter took in as new.",
 )
 def bf_card(ctx: Context, args: Args) -> Reply:
-    found = ctx.read_as(args[1], Bloom)
-    return 0 if found is None else found.items
+    bloom = ctx.read_as(args[1], Bloom)
+    return 0 if bloom is None else bloom.items
 
 
 _INFO_FIELDS: dict[bytes, tuple[str, Callable[[Bloom], int | None]]] = {
@@ -258,13 +270,13 @@ _INFO_FIELDS: dict[bytes, tuple[str, Callable[[Bloom], int | None]]] = {
 def bf_info(ctx: Context, args: Args) -> Reply:
     if len(args) > 3:
         raise arity_error("bf.info")
-    found = require_for_read(ctx, args[1], Bloom, NOT_FOUND)
+    bloom = require_for_read(ctx, args[1], Bloom, NOT_FOUND)
     if len(args) == 2:
-        return {name: tell(found) for name, tell in _INFO_FIELDS.values()}
-    fact = _INFO_FIELDS.get(args[2].upper())
-    if fact is None:
+        return {name: get_value(bloom) for name, get_value in _INFO_FIELDS.values()}
+    field = _INFO_FIELDS.get(args[2].upper())
+    if field is None:
         raise CommandError("ERR Invalid information value")
-    return [fact[1](found)]
+    return [field[1](bloom)]
 
 
 @group.command(
@@ -278,13 +290,13 @@ def bf_info(ctx: Context, args: Args) -> Reply:
     complexity="O(n) for n sub-filters.",
 )
 def bf_debug(ctx: Context, args: Args) -> Reply:
-    found = require_for_read(ctx, args[1], Bloom, NOT_FOUND)
+    bloom = require_for_read(ctx, args[1], Bloom, NOT_FOUND)
     rows = [
-        f"bytes:{len(one.bits)} bits:{one.size} hashes:{one.hashes} hashwidth:64 capacity:{one.capacity} size:{one.count}"
-        f" ratio:{one.error_rate:g}"
-        for one in found.layers
+        f"bytes:{len(layer.bits)} bits:{layer.size} hashes:{layer.hashes} hashwidth:64"
+        f" capacity:{layer.capacity} size:{layer.count} ratio:{layer.error_rate:g}"
+        for layer in bloom.layers
     ]
-    return [text.encode() for text in (f"size:{found.items}", *rows)]
+    return [text.encode() for text in (f"size:{bloom.items}", *rows)]
 
 
 @group.command(
@@ -298,11 +310,12 @@ def bf_debug(ctx: Context, args: Args) -> Reply:
     complexity="O(n) for a capacity of n.",
 )
 def bf_scandump(ctx: Context, args: Args) -> Reply:
-    number = parse_int_or_raise(args[2], "ERR Second argument must be numeric", 0)
-    found = require_for_read(ctx, args[1], Bloom, NOT_FOUND)
-    if number == 0:
-        return [1, found.dump_header()]
-    return list(found.dump_chunk(number))
+    """Reply with the next iterator and a chunk of the filter. Iterator 0 starts the dump and returns the header."""
+    iterator = parse_int_or_raise(args[2], "ERR Second argument must be numeric", 0)
+    bloom = require_for_read(ctx, args[1], Bloom, NOT_FOUND)
+    if iterator == 0:
+        return [1, bloom.dump_header()]
+    return list(bloom.dump_chunk(iterator))
 
 
 @group.command(
@@ -317,14 +330,14 @@ def bf_scandump(ctx: Context, args: Args) -> Reply:
 )
 def bf_loadchunk(ctx: Context, args: Args) -> Reply:
     key = args[1]
-    number = parse_int_or_raise(args[2], "ERR Second argument must be numeric", 1)
+    iterator = parse_int_or_raise(args[2], "ERR Second argument must be numeric", 1)
     try:
-        if number == 1:  # the header: what was there is overwritten
+        if iterator == 1:  # the header, which replaces any existing filter
             if type(ctx.write(key)) not in (Bloom, type(None)):
                 raise CommandError(WRONG_TYPE)
             ctx.set(key, Bloom.from_header(args[3]))
         else:
-            require_for_write(ctx, key, Bloom, NOT_FOUND).load_chunk(number, args[3])
+            require_for_write(ctx, key, Bloom, NOT_FOUND).load_chunk(iterator, args[3])
     except BadDump:
         raise CommandError(_BAD_DUMP) from None
     except FilterTooLarge:

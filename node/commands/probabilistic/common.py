@@ -1,4 +1,7 @@
-"""What commands of the probabilistic types have in common. (They are a module's, even in Redis 8: group "module".)"""
+"""Helpers shared by the commands of the probabilistic types.
+
+Even in Redis 8 these commands come from a module, so their command group is "module".
+"""
 
 from __future__ import annotations
 
@@ -16,23 +19,29 @@ EXISTS = "ERR item exists"
 
 
 def require_for_read(ctx: Context, key: bytes, kind: type[T], missing: str) -> T:
-    """The value at `key`. CommandError with the text `missing` when there is none, WRONGTYPE for another type."""
-    found = ctx.read_as(key, kind)
-    if found is None:
+    """Return the value of type `kind` at `key`, for reading.
+
+    Raises: CommandError with the text `missing` if the key does not exist, or WRONGTYPE if it holds another type.
+    """
+    value = ctx.read_as(key, kind)
+    if value is None:
         raise CommandError(missing)
-    return found
+    return value
 
 
 def require_for_write(ctx: Context, key: bytes, kind: type[T], missing: str) -> T:
-    """Like `to_read`, for a value about to be changed in place."""
-    found = ctx.write_as(key, kind)
-    if found is None:
+    """Return the value of type `kind` at `key`, for changing in place.
+
+    Raises: CommandError with the text `missing` if the key does not exist, or WRONGTYPE if it holds another type.
+    """
+    value = ctx.write_as(key, kind)
+    if value is None:
         raise CommandError(missing)
-    return found
+    return value
 
 
 def parse_int_or_raise(text: bytes, error: str, low: int, high: int = (1 << 63) - 1) -> int:
-    """An integer from `low` to `high`; CommandError with the text `error` otherwise."""
+    """Parse an integer from `low` to `high` inclusive, or raise CommandError with the text `error`."""
     number = parse_int(text)
     if number is None or not low <= number <= high:
         raise CommandError(error)
@@ -40,7 +49,7 @@ def parse_int_or_raise(text: bytes, error: str, low: int, high: int = (1 << 63) 
 
 
 def parse_double_or_raise(text: bytes, error: str) -> float:
-    """A floating point number; CommandError with the text `error` otherwise."""
+    """Parse a floating-point number, or raise CommandError with the text `error`."""
     number = parse_double(text)
     if number is None:
         raise CommandError(error)
@@ -48,7 +57,7 @@ def parse_double_or_raise(text: bytes, error: str) -> float:
 
 
 def parse_fraction_or_raise(text: bytes, error: str) -> float:
-    """A number above 0 and below 1; CommandError with the text `error` otherwise."""
+    """Parse a number strictly between 0 and 1, or raise CommandError with the text `error`."""
     number = parse_double_or_raise(text, error)
     if not 0 < number < 1:
         raise CommandError(error)
@@ -56,7 +65,7 @@ def parse_fraction_or_raise(text: bytes, error: str) -> float:
 
 
 def unwrap_single_reply(replies: list[Reply]) -> Reply:
-    """The reply for the only item; raised when it is an error."""
+    """Return the only element of `replies`, or raise it if it is a CommandError."""
     reply = replies[0]
     if isinstance(reply, CommandError):
         raise reply
@@ -64,7 +73,7 @@ def unwrap_single_reply(replies: list[Reply]) -> Reply:
 
 
 def record_changes(ctx: Context, event: str, key: bytes, changes: int = 1) -> None:
-    """Say that `key` was changed so many times."""
+    """Add `changes` to the dirty count and send the keyspace notification `event`. Does nothing if `changes` is 0."""
     if changes:
         ctx.modified(event, key)
         ctx.dirty += changes - 1

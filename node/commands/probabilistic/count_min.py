@@ -1,4 +1,4 @@
-"""Commands: count-min sketches (https://redis.io/docs/data-types/probabilistic/count-min-sketch/)."""
+"""Count-min sketch commands (https://redis.io/docs/data-types/probabilistic/count-min-sketch/)."""
 
 from __future__ import annotations
 
@@ -27,6 +27,10 @@ _TOO_LARGE = "CMS: invalid init arguments"
 
 
 def _store_new_sketch(ctx: Context, key: bytes, width: int, depth: int) -> Reply:
+    """Store an empty sketch at `key` and return OK.
+
+    Raises: CommandError if the sketch would be too large.
+    """
     try:
         ctx.set(key, CountMin(width, depth))
     except CountMinTooLarge:
@@ -67,7 +71,7 @@ def cms_initbyprob(ctx: Context, args: Args) -> Reply:
     probability = parse_fraction_or_raise(args[3], "CMS: invalid prob value")
     try:
         width, depth = compute_dimensions(error, probability)
-    except OverflowError:  # an error rate so small that the width is infinite
+    except OverflowError:  # the error rate is so small that the width is infinite
         raise CommandError(_TOO_LARGE) from None
     return _store_new_sketch(ctx, args[1], width, depth)
 
@@ -86,11 +90,11 @@ def cms_incrby(ctx: Context, args: Args) -> Reply:
     if len(args) % 2:
         raise arity_error("cms.incrby")
     key = args[1]
-    found = require_for_write(ctx, key, CountMin, _MISSING)
+    sketch = require_for_write(ctx, key, CountMin, _MISSING)
     increments = [parse_int_or_raise(text, "CMS: Cannot parse number", -(1 << 63)) for text in args[3::2]]
     if min(increments) < 0:
         raise CommandError("CMS: Number cannot be negative")
-    counts = [found.add(item, count) for item, count in zip(args[2::2], increments, strict=True)]
+    counts = [sketch.add(item, count) for item, count in zip(args[2::2], increments, strict=True)]
     record_changes(ctx, "cms.incrby", key, len(counts))
     return [count if count < COUNTER_MAX else CommandError("CMS: INCRBY overflow") for count in counts]
 
@@ -106,8 +110,8 @@ def cms_incrby(ctx: Context, args: Args) -> Reply:
     complexity="O(n) for n items.",
 )
 def cms_query(ctx: Context, args: Args) -> Reply:
-    found = require_for_read(ctx, args[1], CountMin, _MISSING)
-    return [found.query(item) for item in args[2:]]
+    sketch = require_for_read(ctx, args[1], CountMin, _MISSING)
+    return [sketch.query(item) for item in args[2:]]
 
 
 @group.command(
@@ -121,24 +125,25 @@ def cms_query(ctx: Context, args: Args) -> Reply:
     complexity="O(n) for n sketches.",
 )
 def cms_merge(ctx: Context, args: Args) -> Reply:
+    """Overwrite the destination, which must exist, with the weighted sum of the source sketches."""
     key = args[1]
-    found = require_for_write(ctx, key, CountMin, _MISSING)
+    destination = require_for_write(ctx, key, CountMin, _MISSING)
     count = parse_int_or_raise(args[2], "CMS: invalid numkeys", -(1 << 63))
     if count <= 0:
         raise CommandError("CMS: Number of keys must be positive")
     rest = args[3:]
     weights = [1] * min(count, len(rest))
-    if b"WEIGHTS" in [word.upper() for word in rest[count : count + 1]]:
+    if b"WEIGHTS" in [token.upper() for token in rest[count : count + 1]]:
         if len(rest) != 2 * count + 1:
             raise CommandError("CMS: wrong number of keys/weights")
         weights = [parse_int_or_raise(text, "CMS: invalid weight value", -(1 << 63)) for text in rest[count + 1 :]]
     elif len(rest) != count:
         raise CommandError("CMS: wrong number of keys")
     sources = [require_for_read(ctx, source, CountMin, _MISSING) for source in rest[:count]]
-    if any((one.width, one.depth) != (found.width, found.depth) for one in sources):
+    if any((sketch.width, sketch.depth) != (destination.width, destination.depth) for sketch in sources):
         raise CommandError("CMS: width/depth is not equal")
     try:
-        found.merge(sources, weights)
+        destination.merge(sources, weights)
     except CountMinOverflow:
         raise CommandError("CMS: MERGE overflow") from None
     record_changes(ctx, "cms.merge", key)
@@ -155,5 +160,5 @@ def cms_merge(ctx: Context, args: Args) -> Reply:
     summary="Tells a sketch's width, depth and total count.",
 )
 def cms_info(ctx: Context, args: Args) -> Reply:
-    found = require_for_read(ctx, args[1], CountMin, _MISSING)
-    return {"width": found.width, "depth": found.depth, "count": found.total}
+    sketch = require_for_read(ctx, args[1], CountMin, _MISSING)
+    return {"width": sketch.width, "depth": sketch.depth, "count": sketch.total}

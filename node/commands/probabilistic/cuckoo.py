@@ -1,4 +1,4 @@
-"""Commands: cuckoo filters (https://redis.io/docs/data-types/probabilistic/cuckoo-filter/)."""
+"""Cuckoo filter commands (https://redis.io/docs/data-types/probabilistic/cuckoo-filter/)."""
 
 from __future__ import annotations
 
@@ -51,6 +51,10 @@ def _create_filter(
     max_iterations: int = DEFAULT_MAX_ITERATIONS,
     expansion: int = DEFAULT_EXPANSION,
 ) -> Cuckoo:
+    """Create a cuckoo filter.
+
+    Raises: CommandError if `capacity` is less than two buckets or the filter would be too large.
+    """
     if capacity < bucket_size * 2:
         raise CommandError(_TOO_SMALL)
     try:
@@ -74,14 +78,14 @@ def cf_reserve(ctx: Context, args: Args) -> Reply:
     capacity = parse_int_or_raise(args[2], "Bad capacity", 1)
     bucket_size, max_iterations, expansion = DEFAULT_BUCKET_SIZE, DEFAULT_MAX_ITERATIONS, DEFAULT_EXPANSION
     options = OptionReader(args, 3)
-    for word in options:
-        if word == b"BUCKETSIZE":
+    for option in options:
+        if option == b"BUCKETSIZE":
             error = f"BUCKETSIZE: value must be an integer between 1 and {BUCKET_SIZE_MAX}, inclusive."
             bucket_size = parse_int_or_raise(options.next_value(), error, 1, BUCKET_SIZE_MAX)
-        elif word == b"MAXITERATIONS":
+        elif option == b"MAXITERATIONS":
             error = f"MAXITERATIONS: value must be an integer between 1 and {MAX_ITERATIONS_MAX}, inclusive."
             max_iterations = parse_int_or_raise(options.next_value(), error, 1, MAX_ITERATIONS_MAX)
-        elif word == b"EXPANSION":
+        elif option == b"EXPANSION":
             error = f"EXPANSION: value must be an integer between 0 and {EXPANSION_MAX}, inclusive."
             expansion = parse_int_or_raise(options.next_value(), error, 0, EXPANSION_MAX)
         else:
@@ -95,32 +99,35 @@ def cf_reserve(ctx: Context, args: Args) -> Reply:
 
 
 def _add_items(ctx: Context, args: Args, items: list[bytes], *, unique: bool, capacity: int | None) -> list[Reply]:
-    """Add items to the filter at args[1]: True, False (for an item that is there), or the error why not, for each.
+    """Add `items` to the filter at `args[1]`, and return one reply for each.
 
-    capacity: of the filter to create if there is none; None to create none.
+    A reply is True if the item was added, False if `unique` is set and the item seems to be present, or an error if it
+    does not fit. If the key does not exist, a filter of `capacity` is created.
+
+    Raises: CommandError if the key does not exist and `capacity` is None.
     """
     key = args[1]
-    found = ctx.write_as(key, Cuckoo)
-    is_new = found is None
-    if found is None:
+    cuckoo = ctx.write_as(key, Cuckoo)
+    is_new = cuckoo is None
+    if cuckoo is None:
         if capacity is None:
             raise CommandError(NOT_FOUND)
-        found = _create_filter(capacity)
+        cuckoo = _create_filter(capacity)
     replies: list[Reply] = []
     added = 0
     for item in items:
-        if unique and item in found:
+        if unique and item in cuckoo:
             replies.append(False)
             continue
         try:
-            found.add(item)
+            cuckoo.add(item)
         except (FilterFull, FilterTooLarge) as error:
             replies.append(CommandError(_FULL if isinstance(error, FilterFull) else _MAX_EXPANSIONS))
         else:
             added += 1
             replies.append(True)
     if is_new:
-        ctx.set(key, found)
+        ctx.set(key, cuckoo)
     record_changes(ctx, "cf.add", key, max(added, int(is_new)))
     return replies
 
@@ -154,17 +161,17 @@ def cf_addnx(ctx: Context, args: Args) -> Reply:
 
 
 def _execute_insert(ctx: Context, args: Args, *, unique: bool) -> Reply:
-    """CF.INSERT and CF.INSERTNX: an item that does not fit is replied to with -1."""
+    """Run CF.INSERT, or CF.INSERTNX if `unique` is set. The reply for an item that does not fit is -1."""
     capacity, creates = DEFAULT_CAPACITY, True
     items: list[bytes] = []
     options = OptionReader(args, 2)
-    for word in options:
-        if word == b"ITEMS":
+    for option in options:
+        if option == b"ITEMS":
             items = args[len(args) - options.count_remaining() :]
             break
-        if word == b"NOCREATE":
+        if option == b"NOCREATE":
             creates = False
-        elif word != b"CAPACITY":
+        elif option != b"CAPACITY":
             raise CommandError("Unknown argument received")
         elif not options.count_remaining():
             raise arity_error(args[0].decode("latin-1").lower())
@@ -217,8 +224,8 @@ def cf_insertnx(ctx: Context, args: Args) -> Reply:
     complexity=_LOOKUP_COMPLEXITY,
 )
 def cf_exists(ctx: Context, args: Args) -> Reply:
-    found = ctx.read_as(args[1], Cuckoo)
-    return found is not None and args[2] in found
+    cuckoo = ctx.read_as(args[1], Cuckoo)
+    return cuckoo is not None and args[2] in cuckoo
 
 
 @group.command(
@@ -232,8 +239,8 @@ def cf_exists(ctx: Context, args: Args) -> Reply:
     complexity=_LOOKUP_MANY_COMPLEXITY,
 )
 def cf_mexists(ctx: Context, args: Args) -> Reply:
-    found = ctx.read_as(args[1], Cuckoo)
-    return [found is not None and item in found for item in args[2:]]
+    cuckoo = ctx.read_as(args[1], Cuckoo)
+    return [cuckoo is not None and item in cuckoo for item in args[2:]]
 
 
 @group.command(
@@ -247,8 +254,8 @@ def cf_mexists(ctx: Context, args: Args) -> Reply:
     complexity=_LOOKUP_COMPLEXITY,
 )
 def cf_count(ctx: Context, args: Args) -> Reply:
-    found = ctx.read_as(args[1], Cuckoo)
-    return 0 if found is None else found.count(args[2])
+    cuckoo = ctx.read_as(args[1], Cuckoo)
+    return 0 if cuckoo is None else cuckoo.count(args[2])
 
 
 @group.command(
@@ -277,10 +284,10 @@ def cf_del(ctx: Context, args: Args) -> Reply:
     summary="Describes a cuckoo filter.",
 )
 def cf_debug(ctx: Context, args: Args) -> Reply:
-    found = require_for_read(ctx, args[1], Cuckoo, NOT_FOUND)
+    cuckoo = require_for_read(ctx, args[1], Cuckoo, NOT_FOUND)
     text = (
-        f"bktsize:{found.bucket_size} buckets:{found.buckets} items:{found.items} deletes:{found.deleted}"
-        f" filters:{len(found.layers)} max_iterations:{found.max_iterations} expansion:{found.expansion}"
+        f"bktsize:{cuckoo.bucket_size} buckets:{cuckoo.buckets} items:{cuckoo.items} deletes:{cuckoo.deleted}"
+        f" filters:{len(cuckoo.layers)} max_iterations:{cuckoo.max_iterations} expansion:{cuckoo.expansion}"
     )
     return text.encode()
 
@@ -295,16 +302,16 @@ def cf_debug(ctx: Context, args: Args) -> Reply:
     summary="Tells a cuckoo filter's size, buckets, sub-filters, items and rate of growth.",
 )
 def cf_info(ctx: Context, args: Args) -> Reply:
-    found = require_for_read(ctx, args[1], Cuckoo, NOT_FOUND)
+    cuckoo = require_for_read(ctx, args[1], Cuckoo, NOT_FOUND)
     return {
-        "Size": found.memory,
-        "Number of buckets": found.buckets,
-        "Number of filters": len(found.layers),
-        "Number of items inserted": found.items,
-        "Number of items deleted": found.deleted,
-        "Bucket size": found.bucket_size,
-        "Expansion rate": found.expansion,
-        "Max iterations": found.max_iterations,
+        "Size": cuckoo.memory,
+        "Number of buckets": cuckoo.buckets,
+        "Number of filters": len(cuckoo.layers),
+        "Number of items inserted": cuckoo.items,
+        "Number of items deleted": cuckoo.deleted,
+        "Bucket size": cuckoo.bucket_size,
+        "Expansion rate": cuckoo.expansion,
+        "Max iterations": cuckoo.max_iterations,
     }
 
 
@@ -319,12 +326,13 @@ def cf_info(ctx: Context, args: Args) -> Reply:
     complexity="O(n) for a capacity of n.",
 )
 def cf_scandump(ctx: Context, args: Args) -> Reply:
-    number = parse_int_or_raise(args[2], "Invalid position", 0)
-    found = require_for_read(ctx, args[1], Cuckoo, NOT_FOUND)
-    if number == 0:
-        return [1, found.dump_header()]
-    number, piece = found.dump_chunk(number)
-    return [number, piece or None]
+    """Reply with the next iterator and a chunk of the filter. Iterator 0 starts the dump and returns the header."""
+    iterator = parse_int_or_raise(args[2], "Invalid position", 0)
+    cuckoo = require_for_read(ctx, args[1], Cuckoo, NOT_FOUND)
+    if iterator == 0:
+        return [1, cuckoo.dump_header()]
+    iterator, chunk = cuckoo.dump_chunk(iterator)
+    return [iterator, chunk or None]
 
 
 @group.command(
@@ -339,18 +347,18 @@ def cf_scandump(ctx: Context, args: Args) -> Reply:
 )
 def cf_loadchunk(ctx: Context, args: Args) -> Reply:
     key = args[1]
-    number = parse_int_or_raise(args[2], "Invalid position", 1)
+    iterator = parse_int_or_raise(args[2], "Invalid position", 1)
     try:
-        if number == 1:  # the header: what was there is overwritten
+        if iterator == 1:  # the header, which replaces any existing filter
             if type(ctx.write(key)) not in (Cuckoo, type(None)):
                 raise CommandError(WRONG_TYPE)
-            found, sizes = Cuckoo.from_header(args[3])
-            found.layers = [bytearray(size) for size in sizes]
-            ctx.set(key, found)
+            cuckoo, sizes = Cuckoo.from_header(args[3])
+            cuckoo.layers = [bytearray(size) for size in sizes]
+            ctx.set(key, cuckoo)
         else:
-            require_for_write(ctx, key, Cuckoo, NOT_FOUND).load_chunk(number, args[3])
+            require_for_write(ctx, key, Cuckoo, NOT_FOUND).load_chunk(iterator, args[3])
     except BadDump:
-        raise CommandError("Invalid header" if number == 1 else "Couldn't load chunk!") from None
+        raise CommandError("Invalid header" if iterator == 1 else "Couldn't load chunk!") from None
     except FilterTooLarge:
         raise CommandError(_TOO_LARGE) from None
     record_changes(ctx, "cf.loadchunk", key)

@@ -1,4 +1,4 @@
-"""Commands: t-digests (https://redis.io/docs/data-types/probabilistic/t-digest/)."""
+"""T-digest commands (https://redis.io/docs/data-types/probabilistic/t-digest/)."""
 
 from __future__ import annotations
 
@@ -33,10 +33,11 @@ _OVERFLOW = "ERR T-Digest: overflow detected"
 _WRONG_KEYWORD = "ERR T-Digest: wrong keyword"
 
 _EMPTY_RANK = -2
-"""What RANK replies for a digest without observations."""
+"""The reply of TDIGEST.RANK and TDIGEST.REVRANK for a digest without observations."""
 
 
 def _parse_compression(text: bytes) -> int:
+    """Parse the value of a COMPRESSION option, which must be a positive integer."""
     number = parse_int_or_raise(text, "ERR T-Digest: error parsing compression parameter", _LONG_MIN)
     if number <= 0:
         raise CommandError("ERR T-Digest: compression parameter needs to be a positive integer")
@@ -44,6 +45,10 @@ def _parse_compression(text: bytes) -> int:
 
 
 def _create_digest(compression: int) -> TDigest:
+    """Create an empty t-digest.
+
+    Raises: CommandError if it would be too large.
+    """
     try:
         return TDigest(compression)
     except DigestTooLarge:
@@ -51,6 +56,7 @@ def _create_digest(compression: int) -> TDigest:
 
 
 def _lookup_view(ctx: Context, key: bytes) -> DigestView | None:
+    """Return the current distribution of the t-digest at `key`, or None if it has no observations."""
     return require_for_read(ctx, key, TDigest, _MISSING).view()
 
 
@@ -105,14 +111,14 @@ def tdigest_reset(ctx: Context, args: Args) -> Reply:
     complexity="O(N) for N numbers.",
 )
 def tdigest_add(ctx: Context, args: Args) -> Reply:
-    found = require_for_write(ctx, args[1], TDigest, _MISSING)
+    digest = require_for_write(ctx, args[1], TDigest, _MISSING)
     values = [parse_double_or_raise(text, "ERR T-Digest: error parsing val parameter") for text in args[2:]]
     if not all(map(math.isfinite, values)):
         raise CommandError("ERR T-Digest: val parameter needs to be a finite number")
-    if found.total + len(values) > WEIGHT_MAX:
+    if digest.total + len(values) > WEIGHT_MAX:
         raise CommandError(_OVERFLOW)
     for value in values:
-        found.add(value)
+        digest.add(value)
     record_changes(ctx, "tdigest.add", args[1], len(values))
     return OK
 
@@ -128,6 +134,10 @@ def tdigest_add(ctx: Context, args: Args) -> Reply:
     complexity="O(N*K) for K t-digests of N centroids.",
 )
 def tdigest_merge(ctx: Context, args: Args) -> Reply:
+    """Merge the sources into the destination, whose own observations are kept unless OVERRIDE is given.
+
+    The compression defaults to the destination's if that is kept, otherwise to the highest among the sources.
+    """
     key = args[1]
     destination = ctx.write_as(key, TDigest)
     count = parse_int_or_raise(args[2], "ERR T-Digest: error parsing numkeys", _LONG_MIN)
@@ -138,22 +148,22 @@ def tdigest_merge(ctx: Context, args: Args) -> Reply:
     compression: int | None = None
     overrides = False
     options = OptionReader(args, 3 + count)
-    for word in options:
-        if word == b"OVERRIDE":
+    for option in options:
+        if option == b"OVERRIDE":
             overrides = True
-        elif word != b"COMPRESSION":
+        elif option != b"COMPRESSION":
             raise CommandError(_WRONG_KEYWORD)
         elif not options.count_remaining():
             raise arity_error("tdigest.merge")
         else:
             compression = _parse_compression(options.next_value())
     sources = [require_for_read(ctx, source, TDigest, _MISSING) for source in args[3 : 3 + count]]
-    start = None if overrides else destination
+    base = None if overrides else destination
     if compression is None:
-        compression = max(one.compression for one in sources) if start is None else start.compression
+        compression = max(source.compression for source in sources) if base is None else base.compression
     merged = _create_digest(compression)
     try:
-        for source in sources if start is None else [start, *sources]:
+        for source in sources if base is None else [base, *sources]:
             merged.merge(source)
     except DigestOverflow:
         raise CommandError(_OVERFLOW) from None
@@ -162,7 +172,7 @@ def tdigest_merge(ctx: Context, args: Args) -> Reply:
     return OK
 
 
-# Asking ---------------------------------------------------------------------------------------------------------------
+# Queries --------------------------------------------------------------------------------------------------------------
 
 
 @group.command(
@@ -175,8 +185,8 @@ def tdigest_merge(ctx: Context, args: Args) -> Reply:
     summary="Tells the lowest number that a t-digest has seen.",
 )
 def tdigest_min(ctx: Context, args: Args) -> Reply:
-    found = require_for_read(ctx, args[1], TDigest, _MISSING)
-    return found.low if found.low <= found.high else math.nan
+    digest = require_for_read(ctx, args[1], TDigest, _MISSING)
+    return digest.low if digest.low <= digest.high else math.nan
 
 
 @group.command(
@@ -189,8 +199,8 @@ def tdigest_min(ctx: Context, args: Args) -> Reply:
     summary="Tells the highest number that a t-digest has seen.",
 )
 def tdigest_max(ctx: Context, args: Args) -> Reply:
-    found = require_for_read(ctx, args[1], TDigest, _MISSING)
-    return found.high if found.low <= found.high else math.nan
+    digest = require_for_read(ctx, args[1], TDigest, _MISSING)
+    return digest.high if digest.low <= digest.high else math.nan
 
 
 @group.command(
@@ -204,11 +214,11 @@ def tdigest_max(ctx: Context, args: Args) -> Reply:
     complexity=_PER_ARGUMENT_COMPLEXITY,
 )
 def tdigest_quantile(ctx: Context, args: Args) -> Reply:
-    found = require_for_read(ctx, args[1], TDigest, _MISSING)
+    digest = require_for_read(ctx, args[1], TDigest, _MISSING)
     quantiles = [parse_double_or_raise(text, "ERR T-Digest: error parsing quantile") for text in args[2:]]
     if not all(0 <= quantile <= 1 for quantile in quantiles):
         raise CommandError("ERR T-Digest: quantile should be in [0,1]")
-    view = found.view()
+    view = digest.view()
     if view is None:
         return [math.nan] * len(quantiles)
     return [view.value_at_rank(quantile * view.total) for quantile in quantiles]
@@ -225,18 +235,22 @@ def tdigest_quantile(ctx: Context, args: Args) -> Reply:
     complexity=_PER_ARGUMENT_COMPLEXITY,
 )
 def tdigest_cdf(ctx: Context, args: Args) -> Reply:
-    found = require_for_read(ctx, args[1], TDigest, _MISSING)
+    digest = require_for_read(ctx, args[1], TDigest, _MISSING)
     values = [parse_double_or_raise(text, "ERR T-Digest: error parsing cdf") for text in args[2:]]
-    view = found.view()
+    view = digest.view()
     if view is None:
         return [math.nan] * len(values)
     return [view.rank(value) / view.total for value in values]
 
 
 def _estimate_ranks(ctx: Context, args: Args, *, reverse: bool) -> list[int]:
-    found = require_for_read(ctx, args[1], TDigest, _MISSING)
+    """Run TDIGEST.RANK, or TDIGEST.REVRANK if `reverse` is set.
+
+    A value outside the observed range gets -1 at the end where ranks start, and the observation count at the other.
+    """
+    digest = require_for_read(ctx, args[1], TDigest, _MISSING)
     values = [parse_double_or_raise(text, "ERR T-Digest: error parsing value") for text in args[2:]]
-    view = found.view()
+    view = digest.view()
     if view is None:
         return [_EMPTY_RANK] * len(values)
     ranks: list[int] = []
@@ -281,16 +295,18 @@ def tdigest_revrank(ctx: Context, args: Args) -> Reply:
 
 
 def _estimate_values_by_rank(ctx: Context, args: Args, *, reverse: bool) -> list[float]:
-    found = require_for_read(ctx, args[1], TDigest, _MISSING)
+    """Run TDIGEST.BYRANK, or TDIGEST.BYREVRANK if `reverse` is set. A rank past the last observation gives infinity."""
+    digest = require_for_read(ctx, args[1], TDigest, _MISSING)
     ranks = [parse_int_or_raise(text, "ERR T-Digest: error parsing rank", _LONG_MIN) for text in args[2:]]
     if min(ranks) < 0:
         raise CommandError("ERR T-Digest: rank needs to be non negative")
-    view = found.view()
+    view = digest.view()
     if view is None:
         return [math.nan] * len(ranks)
-    beyond = -math.inf if reverse else math.inf
+    out_of_range = -math.inf if reverse else math.inf
     return [
-        beyond if rank >= view.total else view.value_at_rank(view.total - 1 - rank if reverse else rank) for rank in ranks
+        out_of_range if rank >= view.total else view.value_at_rank(view.total - 1 - rank if reverse else rank)
+        for rank in ranks
     ]
 
 
@@ -333,14 +349,14 @@ def tdigest_byrevrank(ctx: Context, args: Args) -> Reply:
     complexity="O(N) for N centroids.",
 )
 def tdigest_trimmed_mean(ctx: Context, args: Args) -> Reply:
-    found = require_for_read(ctx, args[1], TDigest, _MISSING)
+    digest = require_for_read(ctx, args[1], TDigest, _MISSING)
     low = parse_double_or_raise(args[2], "ERR T-Digest: error parsing low_cut_percentile")
     high = parse_double_or_raise(args[3], "ERR T-Digest: error parsing high_cut_percentile")
     if not (0 <= low <= 1 and 0 <= high <= 1):
         raise CommandError("ERR T-Digest: low_cut_percentile and high_cut_percentile should be in [0,1]")
     if low >= high:
         raise CommandError("ERR T-Digest: low_cut_percentile should be lower than high_cut_percentile")
-    view = found.view()
+    view = digest.view()
     return math.nan if view is None else view.trimmed_mean(low, high)
 
 
@@ -354,15 +370,15 @@ def tdigest_trimmed_mean(ctx: Context, args: Args) -> Reply:
     summary="Tells a t-digest's compression, centroids, count and memory.",
 )
 def tdigest_info(ctx: Context, args: Args) -> Reply:
-    found = require_for_read(ctx, args[1], TDigest, _MISSING)
+    digest = require_for_read(ctx, args[1], TDigest, _MISSING)
     return {
-        "Compression": found.compression,
-        "Capacity": found.capacity,
-        "Merged nodes": len(found.means),
-        "Unmerged nodes": len(found.unmerged),
-        "Merged weight": sum(found.weights),
-        "Unmerged weight": sum(found.unmerged_weights),
-        "Observations": found.total,
-        "Total compressions": found.compressions,
-        "Memory usage": found.memory,
+        "Compression": digest.compression,
+        "Capacity": digest.capacity,
+        "Merged nodes": len(digest.means),
+        "Unmerged nodes": len(digest.unmerged),
+        "Merged weight": sum(digest.weights),
+        "Unmerged weight": sum(digest.unmerged_weights),
+        "Observations": digest.total,
+        "Total compressions": digest.compressions,
+        "Memory usage": digest.memory,
     }

@@ -1,4 +1,4 @@
-"""Commands: the k most frequent items (https://redis.io/docs/data-types/probabilistic/top-k/)."""
+"""Top-K commands, which track the most frequent items (https://redis.io/docs/data-types/probabilistic/top-k/)."""
 
 from __future__ import annotations
 
@@ -77,8 +77,8 @@ def topk_reserve(ctx: Context, args: Args) -> Reply:
     complexity="O(n * k) for n items and a depth of k.",
 )
 def topk_add(ctx: Context, args: Args) -> Reply:
-    found = require_for_write(ctx, args[1], TopK, _MISSING)
-    expelled = [found.add(item) for item in args[2:]]
+    sketch = require_for_write(ctx, args[1], TopK, _MISSING)
+    expelled = [sketch.add(item) for item in args[2:]]
     record_changes(ctx, "topk.add", args[1], len(expelled))
     return expelled
 
@@ -96,10 +96,10 @@ def topk_add(ctx: Context, args: Args) -> Reply:
 def topk_incrby(ctx: Context, args: Args) -> Reply:
     if len(args) % 2:
         raise arity_error("topk.incrby")
-    found = require_for_write(ctx, args[1], TopK, _MISSING)
+    sketch = require_for_write(ctx, args[1], TopK, _MISSING)
     increments = [parse_int_or_raise(text, _BAD_INCREMENT, 0, INCREMENT_MAX) for text in args[3::2]]
     pairs = zip(args[2::2], increments, strict=True)
-    expelled = [found.add(item, count) if count else None for item, count in pairs]
+    expelled = [sketch.add(item, count) if count else None for item, count in pairs]
     record_changes(ctx, "topk.incrby", args[1], len(expelled))
     return expelled
 
@@ -115,8 +115,8 @@ def topk_incrby(ctx: Context, args: Args) -> Reply:
     complexity="O(n) for n items.",
 )
 def topk_query(ctx: Context, args: Args) -> Reply:
-    found = require_for_read(ctx, args[1], TopK, _MISSING)
-    return [item in found.top for item in args[2:]]
+    sketch = require_for_read(ctx, args[1], TopK, _MISSING)
+    return [item in sketch.top for item in args[2:]]
 
 
 @group.command(
@@ -131,8 +131,8 @@ def topk_query(ctx: Context, args: Args) -> Reply:
     deprecated_since="2.4.0",
 )
 def topk_count(ctx: Context, args: Args) -> Reply:
-    found = require_for_read(ctx, args[1], TopK, _MISSING)
-    return [found.query(item) for item in args[2:]]
+    sketch = require_for_read(ctx, args[1], TopK, _MISSING)
+    return [sketch.query(item) for item in args[2:]]
 
 
 @group.command(
@@ -166,5 +166,5 @@ def topk_list(ctx: Context, args: Args) -> Reply:
     summary="Tells a Top-K sketch's k, width, depth and decay.",
 )
 def topk_info(ctx: Context, args: Args) -> Reply:
-    found = require_for_read(ctx, args[1], TopK, _MISSING)
-    return {"k": found.k, "width": found.width, "depth": found.depth, "decay": found.decay}
+    sketch = require_for_read(ctx, args[1], TopK, _MISSING)
+    return {"k": sketch.k, "width": sketch.width, "depth": sketch.depth, "decay": sketch.decay}

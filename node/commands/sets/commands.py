@@ -1,4 +1,4 @@
-"""Commands: sets (https://redis.io/docs/data-types/sets/)."""
+"""Set commands (https://redis.io/docs/data-types/sets/)."""
 
 from __future__ import annotations
 
@@ -41,21 +41,21 @@ _INTERSECTION_COMPLEXITY = "O(N*M) at worst, for M sets, the smallest of N membe
 _MULTIPLE_MEMBERS_HISTORY = "Takes more than one `member`."
 
 _RANDOM_MEMBERS_MAX = 1 << 23
-"""SRANDMEMBER with a negative count repeats members without end; a reply beyond this many would only exhaust memory."""
+"""The most members in an SRANDMEMBER reply. A negative count repeats members, and could otherwise exhaust memory."""
 _SREM_BATCH_SIZE = 1024
-"""SPOP of many members is told to replicas as SREMs of at most so many each."""
+"""SPOP with a count is propagated as SREM commands of at most this many members each."""
 
 
-def _delete_if_empty(ctx: Context, key: bytes, found: Set) -> None:
-    """Remove the set at `key` if nothing is left in it."""
-    if not found.is_empty:
+def _delete_if_empty(ctx: Context, key: bytes, set_value: Set) -> None:
+    """Delete `key` and send the "del" notification if its set is empty."""
+    if not set_value.is_empty:
         return
     ctx.discard(key)
     if ctx.observers:
         ctx.node.notify_observers(ctx.database, "del", key)
 
 
-# One set --------------------------------------------------------------------------------------------------------------
+# Single sets ----------------------------------------------------------------------------------------------------------
 
 
 @group.command(
@@ -71,19 +71,19 @@ def _delete_if_empty(ctx: Context, key: bytes, found: Set) -> None:
 def sadd(ctx: Context, args: Args) -> Reply:
     key = args[1]
     limits = ctx.node.config
-    found = ctx.write_as(key, Set)
-    if found is None:
-        found = Set.create_for(args[2], len(args) - 2, limits)
-        ctx.set(key, found)
+    set_value = ctx.write_as(key, Set)
+    if set_value is None:
+        set_value = Set.create_for(args[2], len(args) - 2, limits)
+        ctx.set(key, set_value)
     if len(args) == 3:
-        if not found.add(args[2], limits):
+        if not set_value.add(args[2], limits):
             return 0
         ctx.dirty += 1
         if ctx.observers:
             ctx.node.notify_observers(ctx.database, "sadd", key)
         return 1
-    found.prepare_to_add(len(args) - 2, limits)
-    added = found.update(args[2:], limits)
+    set_value.prepare_to_add(len(args) - 2, limits)
+    added = set_value.update(args[2:], limits)
     if added:
         ctx.modified("sadd", key)
         ctx.dirty += added - 1
@@ -102,15 +102,15 @@ def sadd(ctx: Context, args: Args) -> Reply:
 )
 def srem(ctx: Context, args: Args) -> Reply:
     key = args[1]
-    found = ctx.write_as(key, Set)
-    if found is None:
+    set_value = ctx.write_as(key, Set)
+    if set_value is None:
         return 0
     limits = ctx.node.config
-    removed = sum([found.remove(member, limits) for member in args[2:]])
+    removed = sum([set_value.remove(member, limits) for member in args[2:]])
     if removed:
         ctx.modified("srem", key)
         ctx.dirty += removed - 1
-        _delete_if_empty(ctx, key, found)
+        _delete_if_empty(ctx, key, set_value)
     return removed
 
 
@@ -126,19 +126,19 @@ def smove(ctx: Context, args: Args) -> Reply:
     source, destination, member = args[1:]
     if ctx.write(source) is None:
         return 0
-    found, target = ctx.write_as(source, Set), ctx.write_as(destination, Set)
-    assert found is not None
-    if found is target:
-        return int(member in found)
+    source_set, destination_set = ctx.write_as(source, Set), ctx.write_as(destination, Set)
+    assert source_set is not None
+    if source_set is destination_set:
+        return int(member in source_set)
     limits = ctx.node.config
-    if not found.remove(member, limits):
+    if not source_set.remove(member, limits):
         return 0
     ctx.modified("srem", source)
-    _delete_if_empty(ctx, source, found)
-    if target is None:
-        target = Set.create_for(member, 1, limits)
-        ctx.set(destination, target)
-    if target.add(member, limits):
+    _delete_if_empty(ctx, source, source_set)
+    if destination_set is None:
+        destination_set = Set.create_for(member, 1, limits)
+        ctx.set(destination, destination_set)
+    if destination_set.add(member, limits):
         ctx.modified("sadd", destination)
     return 1
 
@@ -152,8 +152,8 @@ def smove(ctx: Context, args: Args) -> Reply:
     summary="Counts the members of a set.",
 )
 def scard(ctx: Context, args: Args) -> Reply:
-    found = ctx.read_as(args[1], Set)
-    return 0 if found is None else len(found)
+    set_value = ctx.read_as(args[1], Set)
+    return 0 if set_value is None else len(set_value)
 
 
 @group.command(
@@ -165,8 +165,8 @@ def scard(ctx: Context, args: Args) -> Reply:
     summary="Tells whether a set has this member.",
 )
 def sismember(ctx: Context, args: Args) -> Reply:
-    found = ctx.read_as(args[1], Set)
-    return 0 if found is None else int(args[2] in found)
+    set_value = ctx.read_as(args[1], Set)
+    return 0 if set_value is None else int(args[2] in set_value)
 
 
 @group.command(
@@ -179,10 +179,10 @@ def sismember(ctx: Context, args: Args) -> Reply:
     complexity="O(N) for N members asked about.",
 )
 def smismember(ctx: Context, args: Args) -> Reply:
-    found = ctx.read_as(args[1], Set)
-    if found is None:
+    set_value = ctx.read_as(args[1], Set)
+    if set_value is None:
         return [0] * (len(args) - 2)
-    return [int(member in found) for member in args[2:]]
+    return [int(member in set_value) for member in args[2:]]
 
 
 @group.command(
@@ -196,11 +196,11 @@ def smismember(ctx: Context, args: Args) -> Reply:
     complexity="O(N) for a set of N members.",
 )
 def smembers(ctx: Context, args: Args) -> Reply:
-    found = ctx.read_as(args[1], Set)
-    return OrderedSet(() if found is None else found.members())
+    set_value = ctx.read_as(args[1], Set)
+    return OrderedSet(() if set_value is None else set_value.members())
 
 
-# Drawing and scanning -------------------------------------------------------------------------------------------------
+# Random members and scanning ------------------------------------------------------------------------------------------
 
 
 @group.command(
@@ -215,44 +215,46 @@ def smembers(ctx: Context, args: Args) -> Reply:
     history=(("3.2.0", "Takes `count`."),),
 )
 def spop(ctx: Context, args: Args) -> Reply:
+    """Remove random members and reply with them. Propagated as SREM, so that replicas remove the same ones."""
     key = args[1]
     if len(args) > 2:
         return _spop_with_count(ctx, args)
-    found = ctx.write_as(key, Set)
-    if found is None:
+    set_value = ctx.write_as(key, Set)
+    if set_value is None:
         return None
     node = ctx.node
-    member = found.pop_random(node.random, node.config)
+    member = set_value.pop_random(node.random, node.config)
     ctx.dirty += 1
     if ctx.observers:
         node.notify_observers(ctx.database, "spop", key)
-    if node.replication.is_feeding or node.slow_path_flags:  # Somebody may want to hear of it.
+    if node.replication.is_feeding or node.slow_path_flags:  # Skip building the SREM if nothing consumes it.
         ctx.propagate(b"SREM", key, member)
-    if len(found.store) < 2:  # Only then it can be empty, in any form.
-        _delete_if_empty(ctx, key, found)
+    if len(set_value.store) < 2:  # A cheap test first: in every encoding, an empty set's store is this short.
+        _delete_if_empty(ctx, key, set_value)
     return member
 
 
 def _spop_with_count(ctx: Context, args: Args) -> Reply:
+    """Run SPOP with a count. Propagated as batches of SREM, or as DEL or UNLINK if the whole set is popped."""
     if len(args) > 3:
         raise CommandError(SYNTAX)
     key = args[1]
     count = parse_non_negative_integer(args[2])
-    found = ctx.write_as(key, Set)
-    if found is None or not count:
+    set_value = ctx.write_as(key, Set)
+    if set_value is None or not count:
         return OrderedSet()
     config = ctx.node.config
     ctx.modified("spop", key)
-    if count >= len(found):
-        members = found.members()
+    if count >= len(set_value):
+        members = set_value.members()
         ctx.discard(key)
         if ctx.observers:
             ctx.node.notify_observers(ctx.database, "del", key)
         ctx.propagate(b"UNLINK" if config.lazyfree_lazy_server_del else b"DEL", key)
     else:
-        members = found.pop_random_many(count, ctx.node.random, config)
-        for at in range(0, count, _SREM_BATCH_SIZE):
-            ctx.propagate(b"SREM", key, *members[at : at + _SREM_BATCH_SIZE])
+        members = set_value.pop_random_many(count, ctx.node.random, config)
+        for offset in range(0, count, _SREM_BATCH_SIZE):
+            ctx.propagate(b"SREM", key, *members[offset : offset + _SREM_BATCH_SIZE])
     ctx.dirty += len(members) - 1
     return OrderedSet(members)
 
@@ -269,21 +271,22 @@ def _spop_with_count(ctx: Context, args: Args) -> Reply:
     history=(("2.6.0", "Takes `count`."),),
 )
 def srandmember(ctx: Context, args: Args) -> Reply:
+    """Reply with random members: distinct ones for a positive count, possibly repeated ones for a negative count."""
     random = ctx.node.random
     if len(args) == 2:
-        found = ctx.read_as(args[1], Set)
-        return None if found is None else found.sample_members(1, random)[0]
+        set_value = ctx.read_as(args[1], Set)
+        return None if set_value is None else set_value.sample_members(1, random)[0]
     if len(args) > 3:
         raise CommandError(SYNTAX)
     count = parse_integer_between(args[2], -LONG_MAX, LONG_MAX)
-    found = ctx.read_as(args[1], Set)
-    if found is None or count == 0:
+    set_value = ctx.read_as(args[1], Set)
+    if set_value is None or count == 0:
         return []
     if count > 0:
-        return found.sample_distinct_members(count, random)
+        return set_value.sample_distinct_members(count, random)
     if count < -_RANDOM_MEMBERS_MAX:
         raise CommandError("ERR value is out of range")
-    return found.sample_members(-count, random)
+    return set_value.sample_members(-count, random)
 
 
 @group.command(
@@ -297,34 +300,39 @@ def srandmember(ctx: Context, args: Args) -> Reply:
     complexity="O(1) for each step, O(N) for a whole walk through N elements.",
 )
 def sscan(ctx: Context, args: Args) -> Reply:
-    found, at = start_scan(ctx, args, Set)
-    if found is None:
+    set_value, start_cursor = start_scan(ctx, args, Set)
+    if set_value is None:
         return [b"0", []]
-    big = found.encoding(ctx.node.config) == "hashtable"
-    cursor, members, _ = scan_page(ctx, args, at, found.as_mapping() if big else found.members())
+    is_hashtable = set_value.encoding(ctx.node.config) == "hashtable"
+    cursor, members, _ = scan_page(ctx, args, start_cursor, set_value.as_mapping() if is_hashtable else set_value.members())
     return [cursor, members]
 
 
-# Several sets ---------------------------------------------------------------------------------------------------------
+# Set operations -------------------------------------------------------------------------------------------------------
 
 
 def _lookup_sets(ctx: Context, keys: list[bytes]) -> list[Set | None]:
-    """The sets at these keys. CommandError when one of them is something else, even behind a key that is not there."""
+    """Return the sets at `keys`, with None for missing keys.
+
+    Raises: CommandError if any key holds another type, even one that follows a missing key.
+    """
     return [ctx.read_as(key, Set) for key in keys]
 
 
 def _compute_intersection(ctx: Context, keys: list[bytes], limit: int = 0) -> list[bytes]:
+    """Return the members that all sets at `keys` share: at most `limit` of them, unless it is 0."""
     sets = _lookup_sets(ctx, keys)
-    present = [one for one in sets if one is not None]
+    present = [set_value for set_value in sets if set_value is not None]
     return intersection(present, limit) if len(present) == len(sets) else []
 
 
 def _compute_union(ctx: Context, keys: list[bytes]) -> list[bytes]:
-    return union([one for one in _lookup_sets(ctx, keys) if one is not None])
+    """Return the distinct members of the sets at `keys`."""
+    return union([set_value for set_value in _lookup_sets(ctx, keys) if set_value is not None])
 
 
 def _store_result(ctx: Context, key: bytes, event: str, result: Set) -> int:
-    """Put the result of a STORE form at `key`; an empty one removes it. Returns its size."""
+    """Store `result` at `key` and return its size. An empty result deletes the key. `event` is the keyspace event."""
     size = len(result)
     if size:
         ctx.set(key, result)
@@ -363,8 +371,8 @@ def sintercard(ctx: Context, args: Args) -> Reply:
         raise CommandError("ERR Number of keys can't be greater than number of args")
     limit: int | None = 0
     options = OptionReader(args, 2 + count)
-    for word in options:
-        if word != b"LIMIT":
+    for option in options:
+        if option != b"LIMIT":
             raise CommandError(SYNTAX)
         limit = parse_int(options.next_value())
         if limit is None or limit < 0:
@@ -382,8 +390,9 @@ def sintercard(ctx: Context, args: Args) -> Reply:
     complexity=_INTERSECTION_COMPLEXITY,
 )
 def sinterstore(ctx: Context, args: Args) -> Reply:
+    """Store the intersection, building it so that it gets the same encoding as in Redis."""
     limits = ctx.node.config
-    sets = [one for one in _lookup_sets(ctx, args[2:]) if one is not None]
+    sets = [set_value for set_value in _lookup_sets(ctx, args[2:]) if set_value is not None]
     if len(sets) < len(args) - 2:
         return _store_result(ctx, args[1], "sinterstore", Set.empty(integers=True))
     members = intersection(sets)
@@ -435,7 +444,9 @@ def sunionstore(ctx: Context, args: Args) -> Reply:
 )
 def sdiff(ctx: Context, args: Args) -> Reply:
     first, *others = _lookup_sets(ctx, args[1:])
-    return OrderedSet(() if first is None else difference(first, [one for one in others if one is not None]))
+    return OrderedSet(
+        () if first is None else difference(first, [set_value for set_value in others if set_value is not None])
+    )
 
 
 @group.command(
@@ -448,11 +459,12 @@ def sdiff(ctx: Context, args: Args) -> Reply:
     complexity=_ALL_SETS_COMPLEXITY,
 )
 def sdiffstore(ctx: Context, args: Args) -> Reply:
+    """Store the difference, computing it with the algorithm that Redis would choose so that the encoding is the same."""
     limits = ctx.node.config
-    first, *given = _lookup_sets(ctx, args[2:])
+    first, *other_inputs = _lookup_sets(ctx, args[2:])
     result = Set.empty(integers=True)
     if first is not None:
-        others = [one for one in given if one is not None]
+        others = [set_value for set_value in other_inputs if set_value is not None]
         if _should_copy_and_subtract(first, others):
             result.update(first.members(), limits)
             for other in others:
@@ -464,7 +476,10 @@ def sdiffstore(ctx: Context, args: Args) -> Reply:
 
 
 def _should_copy_and_subtract(first: Set, others: list[Set]) -> bool:
-    """Whether Redis would copy the first set and take the others away; that shows in the encoding of what is left."""
+    """Return whether Redis's SDIFF would copy `first` and subtract `others`, instead of testing each member of `first`.
+
+    The choice affects the encoding of the stored result.
+    """
     if any(other is first for other in others):
         return False
     size = len(first)

@@ -1,4 +1,8 @@
-"""Commands: sorted sets, waiting for a member (https://redis.io/docs/data-types/sorted-sets/). `blocking.py` says how."""
+"""Blocking sorted set commands (https://redis.io/docs/data-types/sorted-sets/).
+
+A handler that finds no member returns `ctx.block(...)` and is run again when a key changes: see
+`node/clients/blocking.py`. Each command is propagated as ZPOPMIN or ZPOPMAX.
+"""
 
 from __future__ import annotations
 
@@ -18,13 +22,13 @@ _TIMEOUT_HISTORY = (("6.0.0", "`timeout` can have decimals."),)
 
 
 def _pop_or_block(ctx: Context, args: Args, highest: bool) -> Reply:
-    """BZPOPMIN and BZPOPMAX: a member of the first sorted set that has one, with its key and score."""
+    """Run BZPOPMIN, or BZPOPMAX if `highest` is set: pop from the first non-empty key, or block until there is one."""
     wait_ms = parse_timeout_ms(args[-1], ctx.now_ms)
     keys = args[1:-1]
     for key in keys:
-        found = lookup_for_write(ctx, key)
-        if found is not None:
-            [(member, score)] = pop_members(ctx, key, found, highest, 1)
+        zset = lookup_for_write(ctx, key)
+        if zset is not None:
+            [(member, score)] = pop_members(ctx, key, zset, highest, 1)
             ctx.propagate(b"ZPOPMAX" if highest else b"ZPOPMIN", key)
             return [key, member, score]
     return ctx.block(args, keys, ZSet, wait_ms, NULL_ARRAY)
@@ -74,7 +78,7 @@ def bzmpop(ctx: Context, args: Args) -> Reply:
     wait_ms = parse_timeout_ms(args[1], ctx.now_ms)
     keys, highest, count = parse_zmpop_arguments(args, 2)
     for key in keys:
-        found = lookup_for_write(ctx, key)
-        if found is not None:
-            return pop_for_zmpop(ctx, key, found, highest, count)
+        zset = lookup_for_write(ctx, key)
+        if zset is not None:
+            return pop_for_zmpop(ctx, key, zset, highest, count)
     return ctx.block(args, keys, ZSet, wait_ms, NULL_ARRAY)

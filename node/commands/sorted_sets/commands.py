@@ -1,6 +1,6 @@
-"""Commands: sorted sets, member by member (https://redis.io/docs/data-types/sorted-sets/).
+"""Sorted set commands that work on individual members (https://redis.io/docs/data-types/sorted-sets/).
 
-Ranges are in `sorted_sets_ranges`, operations on several sets in `sorted_sets_algebra`.
+Range commands are in `ranges.py`; unions, intersections and differences are in `set_operations.py`.
 """
 
 from __future__ import annotations
@@ -44,14 +44,14 @@ _MULTIPLE_MEMBERS_HISTORY = (("2.4.0", "Takes more than one member."),)
 
 _NOT_A_SCORE = "ERR resulting score is not a number (NaN)"
 _RANDOM_MEMBERS_MAX = 1 << 23
-"""ZRANDMEMBER with a negative count repeats members without end; a reply beyond this would only exhaust memory."""
+"""The most members in a ZRANDMEMBER reply. A negative count repeats members, and could otherwise exhaust memory."""
 
 
 # Adding ---------------------------------------------------------------------------------------------------------------
 
 
 class _ZaddOptions:
-    """The options of ZADD."""
+    """The parsed NX, XX, GT, LT, CH and INCR options of ZADD."""
 
     __slots__ = ("count_changed", "existing_only", "greater_only", "increment", "less_only", "new_only")
 
@@ -60,47 +60,50 @@ class _ZaddOptions:
         self.increment = increment
 
     def parse(self, args: Args) -> int:
-        """Take the options from args[2] on. Returns where scores and members begin."""
-        at = 2
-        while at < len(args):
-            word = args[at].upper()
-            if word == b"NX":
+        """Parse the options from `args[2]` on, and return the index of the first score."""
+        index = 2
+        while index < len(args):
+            option = args[index].upper()
+            if option == b"NX":
                 self.new_only = True
-            elif word == b"XX":
+            elif option == b"XX":
                 self.existing_only = True
-            elif word == b"GT":
+            elif option == b"GT":
                 self.greater_only = True
-            elif word == b"LT":
+            elif option == b"LT":
                 self.less_only = True
-            elif word == b"CH":
+            elif option == b"CH":
                 self.count_changed = True
-            elif word == b"INCR":
+            elif option == b"INCR":
                 self.increment = True
             else:
                 break
-            at += 1
-        return at
+            index += 1
+        return index
 
-    def check_compatible(self, elements: int) -> None:
-        """CommandError for options that exclude each other."""
+    def check_compatible(self, pair_count: int) -> None:
+        """Raise CommandError if the options conflict, or if INCR is given with more than one score-member pair."""
         if self.new_only and self.existing_only:
             raise CommandError("ERR XX and NX options at the same time are not compatible")
         if self.greater_only + self.less_only + self.new_only > 1:
             raise CommandError("ERR GT, LT, and/or NX options at the same time are not compatible")
-        if self.increment and elements > 1:
+        if self.increment and pair_count > 1:
             raise CommandError("ERR INCR option supports a single increment-element pair")
 
-    def compute_new_score(self, before: float | None, score: float) -> float | None:
-        """The score that a member gets, its present one if nothing is to change; None when it is not to be touched."""
-        if before is None:
+    def compute_new_score(self, current: float | None, score: float) -> float | None:
+        """Return the score to give a member whose score is `current` (None if it is new), or None if the options forbid it.
+
+        Raises: CommandError if an increment produces NaN.
+        """
+        if current is None:
             return None if self.existing_only else score
         if self.new_only:
             return None
         if self.increment:
-            score += before
+            score += current
             if score != score:
                 raise CommandError(_NOT_A_SCORE)
-        if (self.less_only and score >= before) or (self.greater_only and score <= before):
+        if (self.less_only and score >= current) or (self.greater_only and score <= current):
             return None
         return score
 
@@ -120,6 +123,7 @@ class _ZaddOptions:
     ),
 )
 def zadd(ctx: Context, args: Args) -> Reply:
+    """Add or update members. One member without options takes a fast path; everything else goes to `_execute_zadd`."""
     if len(args) != 4:
         return _execute_zadd(ctx, args, increment=False)
     _, key, text, member = args
@@ -127,11 +131,11 @@ def zadd(ctx: Context, args: Args) -> Reply:
         score = float(text)
     else:
         score = parse_score(text, SYNTAX if text.upper() in _ZADD_OPTIONS else "ERR value is not a valid float")
-    found = lookup_for_write(ctx, key)
-    if found is None:
-        found = ZSet()
-        ctx.set(key, found)
-    added = found.add(member, score, ctx.node.config)
+    zset = lookup_for_write(ctx, key)
+    if zset is None:
+        zset = ZSet()
+        ctx.set(key, zset)
+    added = zset.add(member, score, ctx.node.config)
     if added is None:
         return 0
     ctx.dirty += 1
@@ -141,7 +145,7 @@ def zadd(ctx: Context, args: Args) -> Reply:
 
 
 _FAST_SCORE_DIGITS_MAX = 16
-"""A score of fewer digits needs no closer look."""
+"""A score that consists of fewer digits than this can be passed to `float` without validation."""
 _ZADD_OPTIONS = frozenset((b"NX", b"XX", b"GT", b"LT", b"CH", b"INCR"))
 
 
@@ -158,53 +162,53 @@ def zincrby(ctx: Context, args: Args) -> Reply:
     _, key, text, member = args
     if not text.isdigit() or len(text) >= _FAST_SCORE_DIGITS_MAX:
         return _execute_zadd(ctx, args, increment=True)
-    found = lookup_for_write(ctx, key)
-    if found is None:
-        found = ZSet()
-        ctx.set(key, found)
-    score = float(text) + (found.get(member) or 0.0)
-    if found.add(member, score, ctx.node.config) is not None:
+    zset = lookup_for_write(ctx, key)
+    if zset is None:
+        zset = ZSet()
+        ctx.set(key, zset)
+    score = float(text) + (zset.get(member) or 0.0)
+    if zset.add(member, score, ctx.node.config) is not None:
         ctx.modified("zincr", key)
     return score
 
 
 def _execute_zadd(ctx: Context, args: Args, increment: bool) -> Reply:
-    """ZADD and ZINCRBY."""
-    conditions = _ZaddOptions(increment)
-    first = conditions.parse(args)
-    elements, rest = divmod(len(args) - first, 2)
-    if rest or not elements:
+    """Run the general case of ZADD, or of ZINCRBY if `increment` is set."""
+    options = _ZaddOptions(increment)
+    first = options.parse(args)
+    pair_count, rest = divmod(len(args) - first, 2)
+    if rest or not pair_count:
         raise CommandError(SYNTAX)
-    conditions.check_compatible(elements)
+    options.check_compatible(pair_count)
     scores = [parse_score(text) for text in args[first::2]]
     key = args[1]
     limits = ctx.node.config
-    found = lookup_for_write(ctx, key)
-    if found is None:
-        if conditions.existing_only:
-            return None if conditions.increment else 0
-        found = ZSet()
-        ctx.set(key, found)
-    if elements > limits.zset_max_listpack_entries and not found.skiplist:
-        found.convert_to_skiplist()
+    zset = lookup_for_write(ctx, key)
+    if zset is None:
+        if options.existing_only:
+            return None if options.increment else 0
+        zset = ZSet()
+        ctx.set(key, zset)
+    if pair_count > limits.zset_max_listpack_entries and not zset.skiplist:
+        zset.convert_to_skiplist()
     added = updated = 0
     after: float | None = None
     for score, member in zip(scores, args[first + 1 :: 2], strict=True):
-        before = found.get(member)
-        after = conditions.compute_new_score(before, score)
+        before = zset.get(member)
+        after = options.compute_new_score(before, score)
         if after is None or after == before:
             continue
-        found.put(member, before, after, limits)
+        zset.put(member, before, after, limits)
         if before is None:
             added += 1
         else:
             updated += 1
     if added or updated:
-        ctx.modified("zincr" if conditions.increment else "zadd", key)
+        ctx.modified("zincr" if options.increment else "zadd", key)
         ctx.dirty += added + updated - 1
-    if conditions.increment:
+    if options.increment:
         return after
-    return added + updated if conditions.count_changed else added
+    return added + updated if options.count_changed else added
 
 
 # Removing -------------------------------------------------------------------------------------------------------------
@@ -222,14 +226,14 @@ def _execute_zadd(ctx: Context, args: Args, increment: bool) -> Reply:
 )
 def zrem(ctx: Context, args: Args) -> Reply:
     key = args[1]
-    found = lookup_for_write(ctx, key)
-    if found is None:
+    zset = lookup_for_write(ctx, key)
+    if zset is None:
         return 0
-    removed = sum([found.remove(member) for member in args[2:]])
+    removed = sum([zset.remove(member) for member in args[2:]])
     if removed:
         ctx.modified("zrem", key)
         ctx.dirty += removed - 1
-        delete_if_empty(ctx, key, found)
+        delete_if_empty(ctx, key, zset)
     return removed
 
 
@@ -260,13 +264,14 @@ def zpopmax(ctx: Context, args: Args) -> Reply:
 
 
 def _execute_pop(ctx: Context, args: Args, highest: bool) -> Reply:
+    """Run ZPOPMIN, or ZPOPMAX if `highest` is set."""
     if len(args) > 3:
         raise CommandError(SYNTAX)
     count = parse_non_negative_integer(args[2]) if len(args) == 3 else 1
-    found = lookup_for_write(ctx, args[1])
-    if found is None or count == 0:
+    zset = lookup_for_write(ctx, args[1])
+    if zset is None or count == 0:
         return []
-    popped = pop_members(ctx, args[1], found, highest, count)
+    popped = pop_members(ctx, args[1], zset, highest, count)
     if len(args) == 2:
         return list(popped[0])
     return interleave_scores([member for member, _ in popped], [score for _, score in popped])
@@ -284,13 +289,13 @@ def _execute_pop(ctx: Context, args: Args, highest: bool) -> Reply:
 def zmpop(ctx: Context, args: Args) -> Reply:
     keys, highest, count = parse_zmpop_arguments(args, 1)
     for key in keys:
-        found = lookup_for_write(ctx, key)
-        if found is not None:
-            return pop_for_zmpop(ctx, key, found, highest, count)
+        zset = lookup_for_write(ctx, key)
+        if zset is not None:
+            return pop_for_zmpop(ctx, key, zset, highest, count)
     return NULL_ARRAY
 
 
-# Looking --------------------------------------------------------------------------------------------------------------
+# Reading --------------------------------------------------------------------------------------------------------------
 
 
 @group.command(
@@ -302,8 +307,8 @@ def zmpop(ctx: Context, args: Args) -> Reply:
     summary="Counts the members of a sorted set.",
 )
 def zcard(ctx: Context, args: Args) -> Reply:
-    found = ctx.read_as(args[1], ZSet)
-    return 0 if found is None else len(found)
+    zset = ctx.read_as(args[1], ZSet)
+    return 0 if zset is None else len(zset)
 
 
 @group.command(
@@ -315,8 +320,8 @@ def zcard(ctx: Context, args: Args) -> Reply:
     summary="Reads the score of one member.",
 )
 def zscore(ctx: Context, args: Args) -> Reply:
-    found = ctx.read_as(args[1], ZSet)
-    return None if found is None else found.get(args[2])
+    zset = ctx.read_as(args[1], ZSet)
+    return None if zset is None else zset.get(args[2])
 
 
 @group.command(
@@ -329,8 +334,8 @@ def zscore(ctx: Context, args: Args) -> Reply:
     complexity="O(N) for N members asked about.",
 )
 def zmscore(ctx: Context, args: Args) -> Reply:
-    found = ctx.read_as(args[1], ZSet)
-    return [None if found is None else found.get(member) for member in args[2:]]
+    zset = ctx.read_as(args[1], ZSet)
+    return [None if zset is None else zset.get(member) for member in args[2:]]
 
 
 @group.command(
@@ -362,21 +367,22 @@ def zrevrank(ctx: Context, args: Args) -> Reply:
 
 
 def _execute_rank(ctx: Context, args: Args, name: str, from_end: bool) -> Reply:
+    """Run ZRANK, or ZREVRANK if `from_end` is set. `name` is the command's name for the arity error."""
     if len(args) > 4:
         raise arity_error(name)
     with_score = len(args) == 4
     if with_score and args[3].upper() != b"WITHSCORE":
         raise CommandError(SYNTAX)
-    found = ctx.read_as(args[1], ZSet)
-    rank = None if found is None else found.rank(args[2])
-    if found is None or rank is None:
+    zset = ctx.read_as(args[1], ZSet)
+    rank = None if zset is None else zset.rank(args[2])
+    if zset is None or rank is None:
         return NULL_ARRAY if with_score else None
     if from_end:
-        rank = len(found) - 1 - rank
-    return [rank, found.get(args[2])] if with_score else rank
+        rank = len(zset) - 1 - rank
+    return [rank, zset.get(args[2])] if with_score else rank
 
 
-# Drawing and scanning -------------------------------------------------------------------------------------------------
+# Random members and scanning ------------------------------------------------------------------------------------------
 
 
 @group.command(
@@ -390,26 +396,27 @@ def _execute_rank(ctx: Context, args: Args, name: str, from_end: bool) -> Reply:
     complexity="O(N) for N drawn members.",
 )
 def zrandmember(ctx: Context, args: Args) -> Reply:
+    """Reply with random members: distinct ones for a positive count, possibly repeated ones for a negative count."""
     random = ctx.node.random
     if len(args) == 2:
-        found = ctx.read_as(args[1], ZSet)
-        return None if found is None else found.sample_members(1, random)[0]
+        zset = ctx.read_as(args[1], ZSet)
+        return None if zset is None else zset.sample_members(1, random)[0]
     count = parse_integer_between(args[2], -LONG_MAX, LONG_MAX)
-    scored = len(args) == 4 and args[3].upper() == b"WITHSCORES"
-    if len(args) > 4 or (len(args) == 4 and not scored):
+    with_scores = len(args) == 4 and args[3].upper() == b"WITHSCORES"
+    if len(args) > 4 or (len(args) == 4 and not with_scores):
         raise CommandError(SYNTAX)
-    if scored and abs(count) > LONG_MAX // 2:
+    if with_scores and abs(count) > LONG_MAX // 2:
         raise CommandError("ERR value is out of range")
-    found = ctx.read_as(args[1], ZSet)
-    if found is None or count == 0:
+    zset = ctx.read_as(args[1], ZSet)
+    if zset is None or count == 0:
         return []
     if count < -_RANDOM_MEMBERS_MAX:
         raise CommandError("ERR value is out of range")
-    drawn = found.sample_distinct_members(count, random) if count > 0 else found.sample_members(-count, random)
-    if not scored:
-        return drawn
-    scores = found.as_mapping()
-    return interleave_scores(drawn, [scores[member] for member in drawn])
+    chosen = zset.sample_distinct_members(count, random) if count > 0 else zset.sample_members(-count, random)
+    if not with_scores:
+        return chosen
+    scores = zset.as_mapping()
+    return interleave_scores(chosen, [scores[member] for member in chosen])
 
 
 @group.command(
@@ -423,13 +430,14 @@ def zrandmember(ctx: Context, args: Args) -> Reply:
     complexity="O(1) for each step, O(N) for a whole walk through N elements.",
 )
 def zscan(ctx: Context, args: Args) -> Reply:
-    found, at = start_scan(ctx, args, ZSet)
-    if found is None:
+    """Reply with a page of members and scores. As in Redis, a skiplist's scores are formatted with 17 digits."""
+    zset, start_cursor = start_scan(ctx, args, ZSet)
+    if zset is None:
         return [b"0", []]
-    big = found.encoding(ctx.node.config) == "skiplist"
-    scores = found.as_mapping()
-    cursor, members, bare = scan_page(ctx, args, at, scores if big else found.members(0, len(found)))
-    if bare:
+    is_skiplist = zset.encoding(ctx.node.config) == "skiplist"
+    scores = zset.as_mapping()
+    cursor, members, names_only = scan_page(ctx, args, start_cursor, scores if is_skiplist else zset.members(0, len(zset)))
+    if names_only:
         return [cursor, members]
-    written = format_double_17g if big else format_double
-    return [cursor, [text for member in members for text in (member, written(scores[member]))]]
+    format_score = format_double_17g if is_skiplist else format_double
+    return [cursor, [text for member in members for text in (member, format_score(scores[member]))]]

@@ -1,4 +1,4 @@
-"""What the sorted set and geo commands have in common: values, scores, bounds of ranges, replies."""
+"""Helpers shared by the sorted set and geo commands: parsing scores and ranges, key lookup, replies and popping."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ KEYS_STORE = (KeySpec("OW update"), KeySpec("RO access", begin=2, count_at=0))
 
 _PLAIN_NUMBER = b"0123456789.-"
 _PLAIN_DIGITS_MAX = 32
-"""A text of these bytes alone and at most so many is read the same by Python and Redis, and cannot overflow."""
+"""Python and Redis parse a text of only these characters, up to this length, identically. It cannot overflow."""
 _BAD_SCORE_RANGE = "ERR min or max is not a float"
 _BAD_LEX_RANGE = "ERR min or max not valid string range item"
 _DECIMAL = re.compile(rb"[+-]?(\d+\.?\d*|\.\d+)([eE][+-]?\d+)?\Z")
@@ -26,11 +26,14 @@ _SPACES = b" \t\n\v\f\r"
 _LOWEST, _HIGHEST = LexBound(b"", infinite=-1), LexBound(b"", infinite=1)
 
 
-# Numbers --------------------------------------------------------------------------------------------------------------
+# Scores and ranges ----------------------------------------------------------------------------------------------------
 
 
 def parse_score(text: bytes, error: str = NOT_A_FLOAT) -> float:
-    """A score or weight: any double but NaN. CommandError with this text when it is none."""
+    """Parse a score or weight, which may be any double except NaN.
+
+    Raises: CommandError with the text `error` if it is invalid.
+    """
     if len(text) <= _PLAIN_DIGITS_MAX and not text.strip(_PLAIN_NUMBER):
         try:
             return float(text)
@@ -43,18 +46,24 @@ def parse_score(text: bytes, error: str = NOT_A_FLOAT) -> float:
 
 
 def parse_score_range(low: bytes, high: bytes) -> ScoreRange:
-    """The scores between two bounds such as `1.5`, `(1.5` and `-inf`. CommandError when one is no bound."""
-    without_low, without_high = low[:1] == b"(", high[:1] == b"("
+    """Parse a score range from two bounds such as `1.5`, `(1.5` or `-inf`.
+
+    Raises: CommandError if a bound is invalid.
+    """
+    exclude_low, exclude_high = low[:1] == b"(", high[:1] == b"("
     return ScoreRange(
-        _parse_score_bound(low[1:] if without_low else low),
-        _parse_score_bound(high[1:] if without_high else high),
-        without_low,
-        without_high,
+        _parse_score_bound(low[1:] if exclude_low else low),
+        _parse_score_bound(high[1:] if exclude_high else high),
+        exclude_low,
+        exclude_high,
     )
 
 
 def _parse_score_bound(text: bytes) -> float:
-    """A bound is read more leniently than a score (C's `strtod`): empty is 0, spaces may lead, out of range is inf."""
+    """Parse the number in a score bound like C's `strtod`, which is more lenient than `parse_score`.
+
+    An empty text is 0, leading spaces are allowed, and a number out of range is infinite.
+    """
     text = text.partition(b"\0")[0]
     if not text:
         return 0.0
@@ -68,11 +77,15 @@ def _parse_score_bound(text: bytes) -> float:
 
 
 def parse_lex_range(low: bytes, high: bytes) -> LexRange:
-    """The members between two bounds such as `[a`, `(b`, `-` and `+`. CommandError when one is no bound."""
+    """Parse a lexicographic range from two bounds such as `[a`, `(b`, `-` or `+`.
+
+    Raises: CommandError if a bound is invalid.
+    """
     return LexRange(_parse_lex_bound(low), _parse_lex_bound(high))
 
 
 def _parse_lex_bound(text: bytes) -> LexBound:
+    """Parse one lexicographic bound: `[text` (inclusive), `(text` (exclusive), `-` or `+`."""
     first = text[:1]
     if first == b"[":
         return LexBound(text[1:])
@@ -85,27 +98,35 @@ def _parse_lex_bound(text: bytes) -> LexBound:
     raise CommandError(_BAD_LEX_RANGE)
 
 
-# Values ---------------------------------------------------------------------------------------------------------------
+# Keys -----------------------------------------------------------------------------------------------------------------
 
 
 def lookup_for_write(ctx: Context, key: bytes) -> ZSet | None:
-    """The sorted set at `key` to change; None when there is none. CommandError for another type."""
-    found = ctx.write_as(key, ZSet)
-    if found is not None and found.skiplist is None:
-        found.normalize_encoding(ctx.node.config)
-    return found
+    """Return the sorted set at `key` for writing, or None if the key does not exist.
+
+    A sorted set that was just loaded gets its final encoding first.
+
+    Raises: CommandError if the key holds another type.
+    """
+    zset = ctx.write_as(key, ZSet)
+    if zset is not None and zset.skiplist is None:
+        zset.normalize_encoding(ctx.node.config)
+    return zset
 
 
-def delete_if_empty(ctx: Context, key: bytes, found: ZSet) -> None:
-    """Remove the sorted set at `key` if nothing is left in it."""
-    if not len(found):
+def delete_if_empty(ctx: Context, key: bytes, zset: ZSet) -> None:
+    """Delete `key` and send the "del" notification if its sorted set is empty."""
+    if not len(zset):
         ctx.discard(key)
         if ctx.node.observers:
             ctx.node.notify_observers(ctx.database, "del", key)
 
 
 def store_result(ctx: Context, key: bytes, event: str, scores: dict[bytes, float]) -> int:
-    """Put the result of a STORE form at `key`; an empty one removes it. Returns its size."""
+    """Store `scores` as a sorted set at `key` and return its size. An empty result deletes the key.
+
+    `event` is the keyspace notification to send.
+    """
     if scores:
         ctx.set(key, ZSet.from_scores(scores, ctx.node.config))
         ctx.modified(event, key)
@@ -118,7 +139,7 @@ def store_result(ctx: Context, key: bytes, event: str, scores: dict[bytes, float
 
 
 def interleave_scores(members: Sequence[bytes], scores: Sequence[float]) -> ScoredMembers:
-    """Members, each with its score behind it."""
+    """Return a reply in which each member is followed by its score."""
     reply: list[object] = [None] * (2 * len(members))
     reply[::2] = members
     reply[1::2] = scores
@@ -128,43 +149,51 @@ def interleave_scores(members: Sequence[bytes], scores: Sequence[float]) -> Scor
 # Popping --------------------------------------------------------------------------------------------------------------
 
 
-def parse_zmpop_arguments(args: Args, at: int) -> tuple[list[bytes], bool, int]:
-    """Keys, whether MAX, and COUNT of a request whose number of keys stands at args[at]. CommandError for bad ones."""
-    number = parse_int(args[at])
+def parse_zmpop_arguments(args: Args, index: int) -> tuple[list[bytes], bool, int]:
+    """Parse the arguments of ZMPOP or BZMPOP, from `numkeys` at `args[index]` on.
+
+    Return the keys, whether to pop the highest scores, and the count.
+
+    Raises: CommandError if an argument is invalid.
+    """
+    number = parse_int(args[index])
     if number is None or number < 1:
         raise CommandError("ERR numkeys should be greater than 0")
-    end = at + 1 + number
+    end = index + 1 + number
     if end >= len(args):
         raise CommandError(SYNTAX)
-    where = args[end].upper()
-    if where not in (b"MIN", b"MAX"):
+    side = args[end].upper()
+    if side not in (b"MIN", b"MAX"):
         raise CommandError(SYNTAX)
     count = 0
     options = OptionReader(args, end + 1)
-    for word in options:
-        if word != b"COUNT" or count:
+    for option in options:
+        if option != b"COUNT" or count:
             raise CommandError(SYNTAX)
         count = parse_int(options.next_value()) or 0
         if count < 1:
             raise CommandError("ERR count should be greater than 0")
-    return args[at + 1 : end], where == b"MAX", count or 1
+    return args[index + 1 : end], side == b"MAX", count or 1
 
 
-def pop_members(ctx: Context, key: bytes, found: ZSet, highest: bool, count: int) -> list[tuple[bytes, float]]:
-    """Take `count` members from an end of the sorted set at `key`, from the end inwards, and tell observers."""
-    size = len(found)
+def pop_members(ctx: Context, key: bytes, zset: ZSet, highest: bool, count: int) -> list[tuple[bytes, float]]:
+    """Pop up to `count` members with the lowest or `highest` scores, and return (member, score) pairs in pop order.
+
+    Sends the keyspace notification, and deletes the key if the sorted set becomes empty.
+    """
+    size = len(zset)
     count = min(count, size)
-    popped = found.remove_ranks(size - count, size) if highest else found.remove_ranks(0, count)
+    popped = zset.remove_ranks(size - count, size) if highest else zset.remove_ranks(0, count)
     if highest:
         popped.reverse()
     ctx.modified("zpopmax" if highest else "zpopmin", key)
     ctx.dirty += count - 1
-    delete_if_empty(ctx, key, found)
+    delete_if_empty(ctx, key, zset)
     return popped
 
 
-def pop_for_zmpop(ctx: Context, key: bytes, found: ZSet, highest: bool, count: int) -> list[object]:
-    """The reply of ZMPOP, with members taken from the sorted set at `key`; told to replicas as ZPOPMIN or ZPOPMAX."""
-    popped = pop_members(ctx, key, found, highest, count)
+def pop_for_zmpop(ctx: Context, key: bytes, zset: ZSet, highest: bool, count: int) -> list[object]:
+    """Pop up to `count` members and return the ZMPOP reply, [key, pairs]. Propagated as ZPOPMIN or ZPOPMAX."""
+    popped = pop_members(ctx, key, zset, highest, count)
     ctx.propagate(b"ZPOPMAX" if highest else b"ZPOPMIN", key, b"%d" % len(popped))
-    return [key, [list(one) for one in popped]]
+    return [key, [list(pair) for pair in popped]]

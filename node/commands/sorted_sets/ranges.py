@@ -1,4 +1,4 @@
-"""Commands: ranges of sorted sets by rank, score or bytes: read, counted, stored, removed."""
+"""Sorted set commands that read, count, store or remove a range by rank, score or lexicographic order."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ _NO_SCORES_BY_LEX = "ERR syntax error, WITHSCORES not supported in combination w
 
 
 class _RangeOptions(NamedTuple):
-    """What stands behind the bounds. by: RANK, SCORE or LEX. limit: negative for all."""
+    """The parsed options of a range command. `by` is RANK, SCORE or LEX. A negative `limit` means no limit."""
 
     by: bytes
     reverse: bool
@@ -48,75 +48,81 @@ class _RangeOptions(NamedTuple):
 _DEFAULT_OPTIONS = _RangeOptions(b"RANK", False, False, 0, -1)
 
 
-def _parse_range_options(args: Args, at: int, by: bytes | None, reverse: bool | None, stores: bool) -> _RangeOptions:
-    """The options from args[at] on. by, reverse: None where an option may choose them. CommandError for bad ones."""
-    if by is None and not stores and len(args) == at:
+def _parse_range_options(args: Args, index: int, by: bytes | None, reverse: bool | None, stores: bool) -> _RangeOptions:
+    """Parse the options of a range command from `args[index]` on.
+
+    `by` and `reverse` are fixed by the command, or None if an option may set them. `stores` is true for ZRANGESTORE.
+
+    Raises: CommandError if an option is invalid.
+    """
+    if by is None and not stores and len(args) == index:
         return _DEFAULT_OPTIONS
-    scored = stores
+    with_scores = stores
     offset, limit = 0, -1
-    while at < len(args):
-        word = args[at].upper()
-        at += 1
-        if word == b"WITHSCORES" and not stores:
-            scored = True
-        elif word == b"LIMIT" and at + 1 < len(args):
-            offset, limit = parse_integer(args[at]), parse_integer(args[at + 1])
-            at += 2
-        elif word == b"REV" and reverse is None:
+    while index < len(args):
+        option = args[index].upper()
+        index += 1
+        if option == b"WITHSCORES" and not stores:
+            with_scores = True
+        elif option == b"LIMIT" and index + 1 < len(args):
+            offset, limit = parse_integer(args[index]), parse_integer(args[index + 1])
+            index += 2
+        elif option == b"REV" and reverse is None:
             reverse = True
-        elif word == b"BYLEX" and by is None:
+        elif option == b"BYLEX" and by is None:
             by = b"LEX"
-        elif word == b"BYSCORE" and by is None:
+        elif option == b"BYSCORE" and by is None:
             by = b"SCORE"
         else:
             raise CommandError(SYNTAX)
     by = by or b"RANK"
     if limit != -1 and by == b"RANK":
         raise CommandError(_NO_LIMIT_BY_RANK)
-    if scored and by == b"LEX" and not stores:
+    if with_scores and by == b"LEX" and not stores:
         raise CommandError(_NO_SCORES_BY_LEX)
-    return _RangeOptions(by, bool(reverse), scored, offset, limit)
+    return _RangeOptions(by, bool(reverse), with_scores, offset, limit)
 
 
 def _resolve_range(
     ctx: Context, key: bytes, low: bytes, high: bytes, options: _RangeOptions
 ) -> tuple[ZSet | None, int, int]:
-    """The sorted set at `key`, None when there is none, and the ranks (from, up to but without) of a range in it.
+    """Return the sorted set at `key` (None if missing) and the half-open rank range that the bounds and `options` select.
 
-    low, high: the bounds as sent; a reversed range by score or bytes is sent from its high end. CommandError for bounds
-    that are none, then for a key of another type.
+    `low` and `high` are the bounds in request order: a reversed score or lexicographic range gives its high end first.
+
+    Raises: CommandError if a bound is invalid or, checked second, the key holds another type.
     """
     by, reverse, _, offset, limit = options
     if by == b"RANK":
         first, last = parse_integer(low), parse_integer(high)
-        found = ctx.read_as(key, ZSet)
-        if found is None:
+        zset = ctx.read_as(key, ZSet)
+        if zset is None:
             return None, 0, 0
-        start, stop = _indexes_to_ranks(first, last, len(found))
+        start, stop = _indexes_to_ranks(first, last, len(zset))
         if reverse:
-            start, stop = len(found) - stop, len(found) - start
+            start, stop = len(zset) - stop, len(zset) - start
     else:
         if reverse:
             low, high = high, low
         if by == b"SCORE":
-            scores = parse_score_range(low, high)
-            found = ctx.read_as(key, ZSet)
-            if found is None:
+            score_range = parse_score_range(low, high)
+            zset = ctx.read_as(key, ZSet)
+            if zset is None:
                 return None, 0, 0
-            start, stop = found.find_ranks_by_score(scores)
+            start, stop = zset.find_ranks_by_score(score_range)
         else:
-            texts = parse_lex_range(low, high)
-            found = ctx.read_as(key, ZSet)
-            if found is None:
+            lex_range = parse_lex_range(low, high)
+            zset = ctx.read_as(key, ZSet)
+            if zset is None:
                 return None, 0, 0
-            start, stop = found.find_ranks_by_lex(texts)
+            start, stop = zset.find_ranks_by_lex(lex_range)
         start, stop = _apply_limit(start, stop, reverse, offset, limit)
-    return found, start, stop
+    return zset, start, stop
 
 
-def _read_range(found: ZSet, start: int, stop: int, options: _RangeOptions) -> tuple[list[bytes], list[float]]:
-    """Members of these ranks in the order asked for, and their scores if asked for."""
-    members, scores = found.slice(start, stop) if options.with_scores else (found.members(start, stop), [])
+def _read_range(zset: ZSet, start: int, stop: int, options: _RangeOptions) -> tuple[list[bytes], list[float]]:
+    """Return the members with ranks in [`start`, `stop`) in the requested order, and their scores if requested."""
+    members, scores = zset.slice(start, stop) if options.with_scores else (zset.members(start, stop), [])
     if options.reverse:
         members.reverse()
         scores.reverse()
@@ -124,14 +130,14 @@ def _read_range(found: ZSet, start: int, stop: int, options: _RangeOptions) -> t
 
 
 def _indexes_to_ranks(first: int, last: int, size: int) -> tuple[int, int]:
-    """The ranks (from, up to but without) that two indices mean, which may be negative and both count."""
+    """Convert the inclusive indexes `first` and `last` (negative: from the end) to a half-open range within `size`."""
     start = max(0, first + size if first < 0 else first)
     stop = min(size, (last + size if last < 0 else last) + 1)
     return (start, stop) if start < stop else (0, 0)
 
 
 def _apply_limit(start: int, stop: int, reverse: bool, offset: int, limit: int) -> tuple[int, int]:
-    """What LIMIT leaves of a range of ranks; a negative offset leaves nothing."""
+    """Apply `LIMIT offset limit` to the half-open rank range `start`, `stop`. A negative offset selects nothing."""
     if offset < 0 or offset >= stop - start:
         return 0, 0
     if reverse:
@@ -142,19 +148,22 @@ def _apply_limit(start: int, stop: int, reverse: bool, offset: int, limit: int) 
 
 
 def _execute_range(ctx: Context, args: Args, by: bytes | None, reverse: bool | None) -> Reply:
-    """The reply of a command that reads a range."""
+    """Run ZRANGE or one of its variants. `by` and `reverse` are fixed by the command, or None if options may set them.
+
+    The encoded reply for a small (packed) sorted set is cached until it changes.
+    """
     options = _parse_range_options(args, 4, by, reverse, stores=False)
-    found, start, stop = _resolve_range(ctx, args[1], args[2], args[3], options)
-    if found is None:
+    zset, start, stop = _resolve_range(ctx, args[1], args[2], args[3], options)
+    if zset is None:
         return []
-    packed = found.packed
-    asked = start, stop, options.reverse, options.with_scores
-    kept = None if packed is None else _reply_cache.find(packed, asked)
-    if kept is not None:
-        return kept
-    members, scores = _read_range(found, start, stop, options)
+    packed = zset.packed
+    cache_key = start, stop, options.reverse, options.with_scores
+    cached = None if packed is None else _reply_cache.find(packed, cache_key)
+    if cached is not None:
+        return cached
+    members, scores = _read_range(zset, start, stop, options)
     reply = interleave_scores(members, scores) if options.with_scores else BulkStrings(members)
-    return reply if packed is None else _reply_cache.store(packed, asked, reply)
+    return reply if packed is None else _reply_cache.store(packed, cache_key, reply)
 
 
 # Reading --------------------------------------------------------------------------------------------------------------
@@ -262,8 +271,8 @@ def zrevrangebylex(ctx: Context, args: Args) -> Reply:
 )
 def zrangestore(ctx: Context, args: Args) -> Reply:
     options = _parse_range_options(args, 5, None, None, stores=True)
-    found, start, stop = _resolve_range(ctx, args[2], args[3], args[4], options)
-    members, scores = ([], []) if found is None else _read_range(found, start, stop, options)
+    zset, start, stop = _resolve_range(ctx, args[2], args[3], args[4], options)
+    members, scores = ([], []) if zset is None else _read_range(zset, start, stop, options)
     return store_result(ctx, args[1], "zrangestore", dict(zip(members, scores, strict=True)))
 
 
@@ -280,11 +289,11 @@ def zrangestore(ctx: Context, args: Args) -> Reply:
     complexity=_COUNT_COMPLEXITY,
 )
 def zcount(ctx: Context, args: Args) -> Reply:
-    scores = parse_score_range(args[2], args[3])
-    found = ctx.read_as(args[1], ZSet)
-    if found is None:
+    score_range = parse_score_range(args[2], args[3])
+    zset = ctx.read_as(args[1], ZSet)
+    if zset is None:
         return 0
-    start, stop = found.find_ranks_by_score(scores)
+    start, stop = zset.find_ranks_by_score(score_range)
     return stop - start
 
 
@@ -298,24 +307,24 @@ def zcount(ctx: Context, args: Args) -> Reply:
     complexity=_COUNT_COMPLEXITY,
 )
 def zlexcount(ctx: Context, args: Args) -> Reply:
-    texts = parse_lex_range(args[2], args[3])
-    found = ctx.read_as(args[1], ZSet)
-    if found is None:
+    lex_range = parse_lex_range(args[2], args[3])
+    zset = ctx.read_as(args[1], ZSet)
+    if zset is None:
         return 0
-    start, stop = found.find_ranks_by_lex(texts)
+    start, stop = zset.find_ranks_by_lex(lex_range)
     return stop - start
 
 
 # Removing -------------------------------------------------------------------------------------------------------------
 
 
-def _remove_rank_range(ctx: Context, key: bytes, found: ZSet, ranks: tuple[int, int], event: str) -> int:
-    """Remove the members of these ranks. Returns how many there were."""
-    removed = len(found.remove_ranks(*ranks))
+def _remove_rank_range(ctx: Context, key: bytes, zset: ZSet, ranks: tuple[int, int], event: str) -> int:
+    """Remove the members in the half-open range `ranks`, send the notification `event`, and return their number."""
+    removed = len(zset.remove_ranks(*ranks))
     if removed:
         ctx.modified(event, key)
         ctx.dirty += removed - 1
-        delete_if_empty(ctx, key, found)
+        delete_if_empty(ctx, key, zset)
     return removed
 
 
@@ -330,10 +339,10 @@ def _remove_rank_range(ctx: Context, key: bytes, found: ZSet, ranks: tuple[int, 
 )
 def zremrangebyrank(ctx: Context, args: Args) -> Reply:
     first, last = parse_integer(args[2]), parse_integer(args[3])
-    found = lookup_for_write(ctx, args[1])
-    if found is None:
+    zset = lookup_for_write(ctx, args[1])
+    if zset is None:
         return 0
-    return _remove_rank_range(ctx, args[1], found, _indexes_to_ranks(first, last, len(found)), "zremrangebyrank")
+    return _remove_rank_range(ctx, args[1], zset, _indexes_to_ranks(first, last, len(zset)), "zremrangebyrank")
 
 
 @group.command(
@@ -346,11 +355,11 @@ def zremrangebyrank(ctx: Context, args: Args) -> Reply:
     complexity=_REMOVE_COMPLEXITY,
 )
 def zremrangebyscore(ctx: Context, args: Args) -> Reply:
-    scores = parse_score_range(args[2], args[3])
-    found = lookup_for_write(ctx, args[1])
-    if found is None:
+    score_range = parse_score_range(args[2], args[3])
+    zset = lookup_for_write(ctx, args[1])
+    if zset is None:
         return 0
-    return _remove_rank_range(ctx, args[1], found, found.find_ranks_by_score(scores), "zremrangebyscore")
+    return _remove_rank_range(ctx, args[1], zset, zset.find_ranks_by_score(score_range), "zremrangebyscore")
 
 
 @group.command(
@@ -363,8 +372,8 @@ def zremrangebyscore(ctx: Context, args: Args) -> Reply:
     complexity=_REMOVE_COMPLEXITY,
 )
 def zremrangebylex(ctx: Context, args: Args) -> Reply:
-    texts = parse_lex_range(args[2], args[3])
-    found = lookup_for_write(ctx, args[1])
-    if found is None:
+    lex_range = parse_lex_range(args[2], args[3])
+    zset = lookup_for_write(ctx, args[1])
+    if zset is None:
         return 0
-    return _remove_rank_range(ctx, args[1], found, found.find_ranks_by_lex(texts), "zremrangebylex")
+    return _remove_rank_range(ctx, args[1], zset, zset.find_ranks_by_lex(lex_range), "zremrangebylex")

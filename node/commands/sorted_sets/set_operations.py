@@ -1,4 +1,4 @@
-"""Commands: union, intersection and difference of sorted sets and sets, with weights, read or stored."""
+"""Union, intersection and difference of sorted sets, returned or stored. Plain sets are accepted as inputs too."""
 
 from __future__ import annotations
 
@@ -33,18 +33,20 @@ _BAD_WEIGHT = "ERR weight value is not a float"
 Aggregate = Callable[[float, float], float]
 
 
-def _aggregate_sum(one: float, other: float) -> float:
-    """inf and -inf make 0, as Redis has it."""
-    total = one + other
+def _aggregate_sum(left: float, right: float) -> float:
+    """Add two scores. As in Redis, inf plus -inf is 0 rather than NaN."""
+    total = left + right
     return total if total == total else 0.0
 
 
-def _aggregate_min(one: float, other: float) -> float:
-    return other if other < one else one
+def _aggregate_min(left: float, right: float) -> float:
+    """Return the lower score, or `left` if either is NaN."""
+    return right if right < left else left
 
 
-def _aggregate_max(one: float, other: float) -> float:
-    return other if other > one else one
+def _aggregate_max(left: float, right: float) -> float:
+    """Return the higher score, or `left` if either is NaN."""
+    return right if right > left else left
 
 
 _AGGREGATES: dict[bytes, Aggregate] = {
@@ -53,11 +55,11 @@ _AGGREGATES: dict[bytes, Aggregate] = {
     b"MAX": _aggregate_max,
     b"COUNT": _aggregate_sum,
 }
-"""COUNT adds up weights: every score counts 1."""
+"""AGGREGATE COUNT treats every score as 1, so it sums the weights."""
 
 
 class _SetOperation(Struct):
-    """Inputs (None for a key that is not there) with their weights, and options. limit: 0 for none."""
+    """The parsed inputs, weights and options of a set operation. A missing key is None; a `limit` of 0 means no limit."""
 
     inputs: list[ZSet | Set | None]
     weights: list[float] = field(default_factory=list)
@@ -67,49 +69,52 @@ class _SetOperation(Struct):
     limit: int = 0
 
     def get_input_scores(self, value: ZSet | Set) -> dict[bytes, float]:
-        """Scores by member, as they are combined."""
+        """Return the unweighted scores of one input by member. With AGGREGATE COUNT they are all 1."""
         return dict.fromkeys(_get_scores(value), 1.0) if self.counts_members else _get_scores(value)
 
     def sort_inputs_by_size(self) -> list[tuple[ZSet | Set | None, float]]:
-        """Inputs and weights, the smallest input first: Redis adds up in this order."""
+        """Return (input, weight) pairs, smallest input first. Redis adds scores in this order, which affects rounding."""
         pairs = list(zip(self.inputs, self.weights, strict=True))
         return sorted(pairs, key=lambda pair: 0 if pair[0] is None else len(pair[0]))
 
 
-def _parse_operation(ctx: Context, args: Args, at: int, options: frozenset[bytes]) -> _SetOperation:
-    """The number of keys at args[at], keys and options. CommandError for bad ones, or for keys of other types."""
-    count = parse_integer(args[at])
+def _parse_operation(ctx: Context, args: Args, index: int, allowed: frozenset[bytes]) -> _SetOperation:
+    """Parse `numkeys` at `args[index]`, look up the keys after it, and parse the options, which must be in `allowed`.
+
+    Raises: CommandError if an argument is invalid or a key holds neither a set nor a sorted set.
+    """
+    count = parse_integer(args[index])
     if count < 1:
         raise CommandError(f"ERR at least 1 input key is needed for '{args[0].decode().lower()}' command")
-    first = at + 1
+    first = index + 1
     if count > len(args) - first:
         raise CommandError(SYNTAX)
-    request = _SetOperation([_lookup_input(ctx, key) for key in args[first : first + count]], [1.0] * count)
-    at = first + count
-    while at < len(args):
-        word = args[at].upper()
-        left = len(args) - at - 1
-        if word not in options:
+    operation = _SetOperation([_lookup_input(ctx, key) for key in args[first : first + count]], [1.0] * count)
+    index = first + count
+    while index < len(args):
+        option = args[index].upper()
+        remaining = len(args) - index - 1
+        if option not in allowed:
             raise CommandError(SYNTAX)
-        if word == b"WITHSCORES":
-            request.with_scores = True
-            at += 1
-        elif word == b"WEIGHTS" and left >= count:
-            request.weights = [parse_score(text, _BAD_WEIGHT) for text in args[at + 1 : at + 1 + count]]
-            at += 1 + count
-        elif word == b"AGGREGATE" and left and args[at + 1].upper() in _AGGREGATES:
-            request.aggregate = _AGGREGATES[args[at + 1].upper()]
-            request.counts_members = args[at + 1].upper() == b"COUNT"
-            at += 2
-        elif word == b"LIMIT" and left:
-            limit = parse_int(args[at + 1])
+        if option == b"WITHSCORES":
+            operation.with_scores = True
+            index += 1
+        elif option == b"WEIGHTS" and remaining >= count:
+            operation.weights = [parse_score(text, _BAD_WEIGHT) for text in args[index + 1 : index + 1 + count]]
+            index += 1 + count
+        elif option == b"AGGREGATE" and remaining and args[index + 1].upper() in _AGGREGATES:
+            operation.aggregate = _AGGREGATES[args[index + 1].upper()]
+            operation.counts_members = args[index + 1].upper() == b"COUNT"
+            index += 2
+        elif option == b"LIMIT" and remaining:
+            limit = parse_int(args[index + 1])
             if limit is None or limit < 0:
                 raise CommandError(_BAD_LIMIT)
-            request.limit = limit
-            at += 2
+            operation.limit = limit
+            index += 2
         else:
             raise CommandError(SYNTAX)
-    return request
+    return operation
 
 
 _COMBINE_OPTIONS = frozenset((b"WEIGHTS", b"AGGREGATE", b"WITHSCORES"))
@@ -120,6 +125,10 @@ _NO_OPTIONS: frozenset[bytes] = frozenset()
 
 
 def _lookup_input(ctx: Context, key: bytes) -> ZSet | Set | None:
+    """Return the set or sorted set at `key`, or None if the key does not exist.
+
+    Raises: CommandError if the key holds another type.
+    """
     value = ctx.read(key)
     if value is None or isinstance(value, (ZSet, Set)):
         return value
@@ -127,17 +136,18 @@ def _lookup_input(ctx: Context, key: bytes) -> ZSet | Set | None:
 
 
 def _get_scores(value: ZSet | Set) -> dict[bytes, float]:
-    """Scores by member; members of a set count 1."""
+    """Return the scores of `value` by member. Members of a plain set have the score 1."""
     return value.as_mapping() if isinstance(value, ZSet) else dict.fromkeys(value.members(), 1.0)
 
 
-def _compute_union(request: _SetOperation) -> dict[bytes, float]:
+def _compute_union(operation: _SetOperation) -> dict[bytes, float]:
+    """Return the members of any input, with their weighted and aggregated scores."""
     total: dict[bytes, float] = {}
-    aggregate = request.aggregate
-    for value, weight in request.sort_inputs_by_size():
+    aggregate = operation.aggregate
+    for value, weight in operation.sort_inputs_by_size():
         if value is None:
             continue
-        for member, score in request.get_input_scores(value).items():
+        for member, score in operation.get_input_scores(value).items():
             score *= weight
             if score != score:
                 score = 0.0
@@ -146,14 +156,15 @@ def _compute_union(request: _SetOperation) -> dict[bytes, float]:
     return total
 
 
-def _compute_intersection(request: _SetOperation) -> dict[bytes, float]:
-    (smallest, weight), *others = request.sort_inputs_by_size()
+def _compute_intersection(operation: _SetOperation) -> dict[bytes, float]:
+    """Return the members that are in all inputs, with their weighted and aggregated scores."""
+    (smallest, weight), *others = operation.sort_inputs_by_size()
     if smallest is None:
         return {}
-    aggregate = request.aggregate
-    lookups = [(request.get_input_scores(value), weight) for value, weight in others if value is not None]
+    aggregate = operation.aggregate
+    lookups = [(operation.get_input_scores(value), weight) for value, weight in others if value is not None]
     total: dict[bytes, float] = {}
-    for member, score in request.get_input_scores(smallest).items():
+    for member, score in operation.get_input_scores(smallest).items():
         score *= weight
         if score != score:
             score = 0.0
@@ -167,23 +178,24 @@ def _compute_intersection(request: _SetOperation) -> dict[bytes, float]:
     return total
 
 
-def _compute_difference(request: _SetOperation) -> dict[bytes, float]:
-    first, *others = request.inputs
+def _compute_difference(operation: _SetOperation) -> dict[bytes, float]:
+    """Return the members of the first input that are in no other input, with their scores."""
+    first, *others = operation.inputs
     if first is None or any(other is first for other in others):
         return {}
-    left = _get_scores(first)
+    remaining = _get_scores(first)
     for other in others:
         if other is not None:
-            gone = _get_scores(other)
-            left = {member: score for member, score in left.items() if member not in gone}
-    return dict(left)
+            excluded = _get_scores(other)
+            remaining = {member: score for member, score in remaining.items() if member not in excluded}
+    return dict(remaining)
 
 
-def _build_sorted_reply(scores: dict[bytes, float], scored: bool) -> Reply:
-    """Members in order of score, with their scores if asked for."""
+def _build_sorted_reply(scores: dict[bytes, float], with_scores: bool) -> Reply:
+    """Return the members in score order, each followed by its score if `with_scores` is set."""
     entries = sorted(zip(scores.values(), scores, strict=True))
     members = [member for _, member in entries]
-    return interleave_scores(members, [score for score, _ in entries]) if scored else members
+    return interleave_scores(members, [score for score, _ in entries]) if with_scores else members
 
 
 # Union ----------------------------------------------------------------------------------------------------------------
@@ -200,8 +212,8 @@ def _build_sorted_reply(scores: dict[bytes, float], scored: bool) -> Reply:
     history=(("8.8.0", "Takes `COUNT`."),),
 )
 def zunion(ctx: Context, args: Args) -> Reply:
-    request = _parse_operation(ctx, args, 1, _COMBINE_OPTIONS)
-    return _build_sorted_reply(_compute_union(request), request.with_scores)
+    operation = _parse_operation(ctx, args, 1, _COMBINE_OPTIONS)
+    return _build_sorted_reply(_compute_union(operation), operation.with_scores)
 
 
 @group.command(
@@ -232,8 +244,8 @@ def zunionstore(ctx: Context, args: Args) -> Reply:
     history=(("8.8.0", "Takes `COUNT`."),),
 )
 def zinter(ctx: Context, args: Args) -> Reply:
-    request = _parse_operation(ctx, args, 1, _COMBINE_OPTIONS)
-    return _build_sorted_reply(_compute_intersection(request), request.with_scores)
+    operation = _parse_operation(ctx, args, 1, _COMBINE_OPTIONS)
+    return _build_sorted_reply(_compute_intersection(operation), operation.with_scores)
 
 
 @group.command(
@@ -262,15 +274,16 @@ def zinterstore(ctx: Context, args: Args) -> Reply:
     complexity="O(N*K) at worst, for K inputs, the smallest of N members.",
 )
 def zintercard(ctx: Context, args: Args) -> Reply:
-    request = _parse_operation(ctx, args, 1, _INTERCARD_OPTIONS)
-    (smallest, _), *others = request.sort_inputs_by_size()
+    operation = _parse_operation(ctx, args, 1, _INTERCARD_OPTIONS)
+    (smallest, _), *others = operation.sort_inputs_by_size()
     if smallest is None:
         return 0
     lookups = [_get_scores(value) for value, _ in others if value is not None]
-    return _count_common_members(_get_scores(smallest), lookups, request.limit)
+    return _count_common_members(_get_scores(smallest), lookups, operation.limit)
 
 
 def _count_common_members(members: Iterable[bytes], lookups: list[dict[bytes, float]], limit: int) -> int:
+    """Count the `members` that are in all `lookups`, stopping at `limit` unless it is 0."""
     count = 0
     for member in members:
         if all(member in lookup for lookup in lookups):
@@ -293,8 +306,8 @@ def _count_common_members(members: Iterable[bytes], lookups: list[dict[bytes, fl
     complexity=_DIFFERENCE_COMPLEXITY,
 )
 def zdiff(ctx: Context, args: Args) -> Reply:
-    request = _parse_operation(ctx, args, 1, _DIFF_OPTIONS)
-    return _build_sorted_reply(_compute_difference(request), request.with_scores)
+    operation = _parse_operation(ctx, args, 1, _DIFF_OPTIONS)
+    return _build_sorted_reply(_compute_difference(operation), operation.with_scores)
 
 
 @group.command(

@@ -1,4 +1,4 @@
-"""Commands: XCLAIM and XAUTOCLAIM, which take pending entries from one consumer for another, and XNACK, which gives back."""
+"""XCLAIM and XAUTOCLAIM, which transfer pending entries between consumers, and XNACK, which releases them."""
 
 from __future__ import annotations
 
@@ -35,32 +35,35 @@ _ATTEMPTS_PER_ENTRY = 10
 _ENTRY_BYTES = 16
 
 
-def _parse_int_argument(text: bytes, what: str, command: str) -> int:
-    number = parse_int(text)
-    if number is None:
-        raise CommandError(f"ERR Invalid {what} argument for {command}")
-    return number
+def _parse_int_argument(text: bytes, name: str, command: str) -> int:
+    """Parse an integer argument. `name` and `command` are for the error message."""
+    value = parse_int(text)
+    if value is None:
+        raise CommandError(f"ERR Invalid {name} argument for {command}")
+    return value
 
 
-def _release_deleted_entry(ctx: Context, names: Args, found: ConsumerGroup, number: int, id_text: bytes) -> bool:
-    """An entry that is no longer there is not pending any more. False when it was not."""
-    delivery = found.pending.get(number)
+def _release_deleted_entry(
+    ctx: Context, key_and_group: Args, consumer_group: ConsumerGroup, entry_id: int, id_text: bytes
+) -> bool:
+    """Remove a deleted entry from the group's pending entries list, and propagate that. Return whether it was pending."""
+    delivery = consumer_group.pending.get(entry_id)
     if delivery is None:
         return False
-    propagate_delivery(ctx, names, found, id_text, delivery)
-    found.remove_pending(number)
+    propagate_delivery(ctx, key_and_group, consumer_group, id_text, delivery)
+    consumer_group.remove_pending(entry_id)
     ctx.dirty += 1
     return True
 
 
-def _encode_claimed_entry(stream: Stream, number: int, just_id: bool) -> bytes:
-    """One claimed entry in the reply."""
-    entry = None if just_id else stream.render_entry(number, encode_entry)
-    return encode_bulk(format_id(number)) if entry is None else entry
+def _encode_claimed_entry(stream: Stream, entry_id: int, just_id: bool) -> bytes:
+    """Encode one claimed entry for the reply: the whole entry, or only its ID if `just_id` is set."""
+    entry = None if just_id else stream.render_entry(entry_id, encode_entry)
+    return encode_bulk(format_id(entry_id)) if entry is None else entry
 
 
 class _ClaimOptions(Struct):
-    """The options of XCLAIM. time_ms: when the entries count as delivered; None for now."""
+    """The parsed options of XCLAIM. `time_ms` is the delivery time to record (None: now); `retry_count` is -1 if absent."""
 
     force: bool = False
     just_id: bool = False
@@ -69,36 +72,37 @@ class _ClaimOptions(Struct):
     last_id: int = 0
 
 
-def _parse_claim_options(ctx: Context, args: Args, at: int) -> _ClaimOptions:
-    found = _ClaimOptions()
+def _parse_claim_options(ctx: Context, args: Args, index: int) -> _ClaimOptions:
+    """Parse the options of XCLAIM from `args[index]` on. A delivery time that is negative or in the future means now."""
+    options = _ClaimOptions()
     last = len(args) - 1
-    while at <= last:
-        word = args[at].upper()
-        if word == b"FORCE":
-            found.force = True
-        elif word == b"JUSTID":
-            found.just_id = True
-        elif at < last and word in (b"IDLE", b"TIME", b"RETRYCOUNT", b"LASTID"):
-            text = args[at + 1]
-            if word == b"IDLE":
-                found.time_ms = ctx.now_ms - _parse_int_argument(text, "IDLE option", "XCLAIM")
-            elif word == b"TIME":
-                found.time_ms = _parse_int_argument(text, "TIME option", "XCLAIM")
-            elif word == b"RETRYCOUNT":
-                found.retry_count = _parse_int_argument(text, "RETRYCOUNT option", "XCLAIM")
+    while index <= last:
+        option = args[index].upper()
+        if option == b"FORCE":
+            options.force = True
+        elif option == b"JUSTID":
+            options.just_id = True
+        elif index < last and option in (b"IDLE", b"TIME", b"RETRYCOUNT", b"LASTID"):
+            text = args[index + 1]
+            if option == b"IDLE":
+                options.time_ms = ctx.now_ms - _parse_int_argument(text, "IDLE option", "XCLAIM")
+            elif option == b"TIME":
+                options.time_ms = _parse_int_argument(text, "TIME option", "XCLAIM")
+            elif option == b"RETRYCOUNT":
+                options.retry_count = _parse_int_argument(text, "RETRYCOUNT option", "XCLAIM")
             else:
-                found.last_id = parse_stream_id(text)
-            at += 1
+                options.last_id = parse_stream_id(text)
+            index += 1
         else:
-            raise CommandError(f"ERR Unrecognized XCLAIM option '{format_name(args[at])}'")
-        at += 1
-    if found.time_ms is not None and not 0 <= found.time_ms <= ctx.now_ms:
-        found.time_ms = None
-    return found
+            raise CommandError(f"ERR Unrecognized XCLAIM option '{format_name(args[index])}'")
+        index += 1
+    if options.time_ms is not None and not 0 <= options.time_ms <= ctx.now_ms:
+        options.time_ms = None
+    return options
 
 
 def _is_propagated_nack(ctx: Context, args: Args, options: _ClaimOptions) -> bool:
-    """Whether this is how our primary says that entries are nobody's any more (`tell_delivery`)."""
+    """Return whether this XCLAIM is an XNACK propagated by this node's primary (see `propagate_delivery`)."""
     return not args[3] and options.time_ms == 0 and ctx.client.is_primary
 
 
@@ -114,50 +118,60 @@ def _is_propagated_nack(ctx: Context, args: Args, options: _ClaimOptions) -> boo
     complexity="O(log N) for N pending entries of the group.",
 )
 def xclaim(ctx: Context, args: Args) -> Reply:
-    opened = lookup_group(ctx, args[1], args[2])
-    if opened is None:
+    """Claim the listed entries that have been idle long enough, and reply with them.
+
+    Entries that were deleted from the stream are dropped from the pending entries list. Each change is propagated as a
+    separate XCLAIM with explicit values.
+    """
+    stream_and_group = lookup_group(ctx, args[1], args[2])
+    if stream_and_group is None:
         raise no_group_error(args[1], args[2])
-    stream, found = opened
+    stream, consumer_group = stream_and_group
     idle_ms = max(0, _parse_int_argument(args[4], "min-idle-time", "XCLAIM"))
-    numbers: list[int] = []
+    entry_ids: list[int] = []
     for text in args[5:]:
-        number = parse_id(text)
-        if number is None:
+        entry_id = parse_id(text)
+        if entry_id is None:
             break
-        numbers.append(number)
-    options = _parse_claim_options(ctx, args, 5 + len(numbers))
-    moved = options.last_id > found.last_id
-    if moved:
-        found.last_id = options.last_id
-    names = args[1:3]
+        entry_ids.append(entry_id)
+    options = _parse_claim_options(ctx, args, 5 + len(entry_ids))
+    must_propagate_last_id = options.last_id > consumer_group.last_id
+    if must_propagate_last_id:
+        consumer_group.last_id = options.last_id
+    key_and_group = args[1:3]
     claimed: list[bytes] = []
     ctx.propagate_nothing()
     if _is_propagated_nack(ctx, args, options):
-        for number, id_text in zip(numbers, args[5:], strict=False):
-            propagate_delivery(ctx, names, found, id_text, found.nack(number, max(0, options.retry_count)))
+        for entry_id, id_text in zip(entry_ids, args[5:], strict=False):
+            propagate_delivery(
+                ctx, key_and_group, consumer_group, id_text, consumer_group.nack(entry_id, max(0, options.retry_count))
+            )
             ctx.dirty += 1
         return []
-    consumer, _ = get_or_create_consumer(ctx, args[1], found, args[3])
-    for number, id_text in zip(numbers, args[5:], strict=False):
-        if number not in stream:
-            if _release_deleted_entry(ctx, names, found, number, id_text):
-                moved = False
-        elif _try_claim(ctx, found, consumer, number, idle_ms, options):
-            propagate_delivery(ctx, names, found, id_text, found.pending.entries[number])
+    consumer, _ = get_or_create_consumer(ctx, args[1], consumer_group, args[3])
+    for entry_id, id_text in zip(entry_ids, args[5:], strict=False):
+        if entry_id not in stream:
+            if _release_deleted_entry(ctx, key_and_group, consumer_group, entry_id, id_text):
+                must_propagate_last_id = False
+        elif _try_claim(ctx, consumer_group, consumer, entry_id, idle_ms, options):
+            propagate_delivery(ctx, key_and_group, consumer_group, id_text, consumer_group.pending.entries[entry_id])
             ctx.dirty += 1
-            moved = False
-            claimed.append(_encode_claimed_entry(stream, number, options.just_id))
-    if moved:
-        propagate_group_position(ctx, names, found)
+            must_propagate_last_id = False
+            claimed.append(_encode_claimed_entry(stream, entry_id, options.just_id))
+    if must_propagate_last_id:
+        propagate_group_position(ctx, key_and_group, consumer_group)
         ctx.dirty += 1
     return join_encoded_array(claimed)
 
 
 def _try_claim(
-    ctx: Context, found: ConsumerGroup, consumer: Consumer, number: int, idle_ms: int, options: _ClaimOptions
+    ctx: Context, consumer_group: ConsumerGroup, consumer: Consumer, entry_id: int, idle_ms: int, options: _ClaimOptions
 ) -> bool:
-    """Give a pending entry to a consumer if it may have it; with FORCE it need not be pending."""
-    delivery = found.pending.get(number)
+    """Assign a pending entry to `consumer` if it has been idle for at least `idle_ms`. Return whether it was claimed.
+
+    With FORCE, an entry that is not pending is claimed too.
+    """
+    delivery = consumer_group.pending.get(entry_id)
     count = 1
     if delivery is not None:
         if idle_ms and ctx.now_ms - delivery.time_ms < idle_ms:
@@ -169,28 +183,28 @@ def _try_claim(
         count = options.retry_count
     elif not options.just_id:
         count += 1
-    found.assign(number, consumer, ctx.now_ms if options.time_ms is None else options.time_ms, count)
+    consumer_group.assign(entry_id, consumer, ctx.now_ms if options.time_ms is None else options.time_ms, count)
     consumer.active_ms = ctx.now_ms
     return True
 
 
 def _parse_autoclaim_options(args: Args) -> tuple[int, bool]:
-    """COUNT and JUSTID of XAUTOCLAIM."""
+    """Parse the options of XAUTOCLAIM. Return the COUNT and whether JUSTID is given."""
     count, just_id = 100, False
-    at = 6
-    while at < len(args):
-        word = args[at].upper()
-        if word == b"COUNT" and at + 1 < len(args):
-            at += 1
-            number = parse_int(args[at])
-            if number is None or not 1 <= number <= LONG_MAX // _ENTRY_BYTES:
+    index = 6
+    while index < len(args):
+        option = args[index].upper()
+        if option == b"COUNT" and index + 1 < len(args):
+            index += 1
+            value = parse_int(args[index])
+            if value is None or not 1 <= value <= LONG_MAX // _ENTRY_BYTES:
                 raise CommandError("ERR COUNT must be > 0")
-            count = number
-        elif word == b"JUSTID":
+            count = value
+        elif option == b"JUSTID":
             just_id = True
         else:
             raise CommandError(SYNTAX)
-        at += 1
+        index += 1
     return count, just_id
 
 
@@ -206,72 +220,80 @@ def _parse_autoclaim_options(args: Args) -> tuple[int, bool]:
     history=(("7.0.0", "The reply ends with the IDs that left the pending list because their entries are gone."),),
 )
 def xautoclaim(ctx: Context, args: Args) -> Reply:
+    """Scan the pending entries from `start`, and claim up to COUNT idle ones. Examines at most 10 times COUNT entries.
+
+    Replies with the next cursor, the claimed entries, and the IDs of pending entries that had been deleted from the
+    stream.
+    """
     idle_ms = max(0, _parse_int_argument(args[4], "min-idle-time", "XAUTOCLAIM"))
     start = parse_range_start(args[5])
     count, just_id = _parse_autoclaim_options(args)
-    opened = lookup_group(ctx, args[1], args[2])
-    if opened is None:
+    stream_and_group = lookup_group(ctx, args[1], args[2])
+    if stream_and_group is None:
         raise no_group_error(args[1], args[2])
-    stream, found = opened
-    consumer, _ = get_or_create_consumer(ctx, args[1], found, args[3])
+    stream, consumer_group = stream_and_group
+    consumer, _ = get_or_create_consumer(ctx, args[1], consumer_group, args[3])
     options = _ClaimOptions(just_id=just_id)
-    names = args[1:3]
+    key_and_group = args[1:3]
     claimed: list[bytes] = []
-    gone: list[bytes] = []
-    after = 0
+    deleted_ids: list[bytes] = []
+    next_cursor = 0
     attempts = count * _ATTEMPTS_PER_ENTRY
     ctx.propagate_nothing()
-    for number in found.pending.iter_ids_from(start):
-        if not attempts or len(claimed) + len(gone) == count:
-            after = number
+    for entry_id in consumer_group.pending.iter_ids_from(start):
+        if not attempts or len(claimed) + len(deleted_ids) == count:
+            next_cursor = entry_id
             break
         attempts -= 1
-        id_text = format_id(number)
-        if number not in stream:
-            _release_deleted_entry(ctx, names, found, number, id_text)
-            gone.append(id_text)
-        elif _try_claim(ctx, found, consumer, number, idle_ms, options):
-            propagate_delivery(ctx, names, found, id_text, found.pending.entries[number])
+        id_text = format_id(entry_id)
+        if entry_id not in stream:
+            _release_deleted_entry(ctx, key_and_group, consumer_group, entry_id, id_text)
+            deleted_ids.append(id_text)
+        elif _try_claim(ctx, consumer_group, consumer, entry_id, idle_ms, options):
+            propagate_delivery(ctx, key_and_group, consumer_group, id_text, consumer_group.pending.entries[entry_id])
             ctx.dirty += 1
-            claimed.append(_encode_claimed_entry(stream, number, just_id))
-    return [format_id(after), join_encoded_array(claimed), gone]
+            claimed.append(_encode_claimed_entry(stream, entry_id, just_id))
+    return [format_id(next_cursor), join_encoded_array(claimed), deleted_ids]
 
 
-# Giving back ----------------------------------------------------------------------------------------------------------
+# XNACK ----------------------------------------------------------------------------------------------------------------
 
 _NACK_MODES = (b"SILENT", b"FAIL", b"FATAL")
 
 
 def _parse_nack_options(args: Args) -> tuple[list[int], int | None, bool]:
-    """What stands behind XNACK's mode: ids, RETRYCOUNT or None, FORCE. CommandError for bad ones."""
-    numbers: list[int] = []
+    """Parse the arguments after the mode of XNACK. Return the IDs, the RETRYCOUNT or None, and whether FORCE is given.
+
+    Raises: CommandError if an argument is invalid.
+    """
+    entry_ids: list[int] = []
     count: int | None = None
     force = False
-    at, size = 4, len(args)
-    while at < size:
-        word = args[at].upper()
-        if word == b"IDS" and at + 1 < size:
-            ids = parse_int(args[at + 1])
-            if ids is None or ids < 1:
+    index, size = 4, len(args)
+    while index < size:
+        option = args[index].upper()
+        if option == b"IDS" and index + 1 < size:
+            id_count = parse_int(args[index + 1])
+            if id_count is None or id_count < 1:
                 raise CommandError("ERR numids must be a positive integer")
-            at += 2
-            if ids > size - at:
+            index += 2
+            if id_count > size - index:
                 raise CommandError("ERR number of IDs doesn't match numids")
-            numbers = [parse_stream_id(text) for text in args[at : at + ids]]
-            at += ids - 1
-        elif word == b"RETRYCOUNT" and at + 1 < size:
-            at += 1
-            count = parse_integer(args[at])
+            entry_ids = [parse_stream_id(text) for text in args[index : index + id_count]]
+            index += id_count - 1
+        elif option == b"RETRYCOUNT" and index + 1 < size:
+            index += 1
+            count = parse_integer(args[index])
             if count < 0:
                 raise CommandError("ERR Invalid RETRYCOUNT value, must be >= 0")
-        elif word == b"FORCE":
+        elif option == b"FORCE":
             force = True
         else:
-            raise CommandError(f"ERR Unrecognized XNACK option '{format_name(args[at])}'")
-        at += 1
-    if not numbers:
+            raise CommandError(f"ERR Unrecognized XNACK option '{format_name(args[index])}'")
+        index += 1
+    if not entry_ids:
         raise CommandError("ERR syntax error, expected IDS keyword")
-    return numbers, count, force
+    return entry_ids, count, force
 
 
 @group.command(
@@ -284,19 +306,24 @@ def _parse_nack_options(args: Args) -> tuple[list[int], int | None, bool]:
     complexity="O(1) per entry.",
 )
 def xnack(ctx: Context, args: Args) -> Reply:
-    opened = lookup_group(ctx, args[1], args[2])
-    if opened is None:
+    """Release pending entries from their consumers, and reply with their number.
+
+    The mode sets the delivery count: SILENT decrements it, FAIL keeps it, and FATAL sets it to the maximum. RETRYCOUNT
+    overrides the mode.
+    """
+    stream_and_group = lookup_group(ctx, args[1], args[2])
+    if stream_and_group is None:
         raise no_group_error(args[1], args[2])
-    stream, found = opened
+    stream, consumer_group = stream_and_group
     mode = args[3].upper()
     if mode not in _NACK_MODES:
         raise CommandError("ERR mode must be SILENT, FAIL, or FATAL")
-    numbers, count, force = _parse_nack_options(args)
-    given_back = 0
+    entry_ids, count, force = _parse_nack_options(args)
+    released_count = 0
     ctx.propagate_nothing()
-    for number in numbers:
-        delivery = found.pending.get(number)
-        if delivery is None and not (force and number in stream):
+    for entry_id in entry_ids:
+        delivery = consumer_group.pending.get(entry_id)
+        if delivery is None and not (force and entry_id in stream):
             continue
         deliveries = 0 if delivery is None else delivery.count
         if count is not None:
@@ -305,7 +332,7 @@ def xnack(ctx: Context, args: Args) -> Reply:
             deliveries = DELIVERIES_MAX
         elif mode == b"SILENT":
             deliveries = max(0, deliveries - 1)
-        propagate_delivery(ctx, args[1:3], found, format_id(number), found.nack(number, deliveries))
-        given_back += 1
-    ctx.dirty += given_back
-    return given_back
+        propagate_delivery(ctx, args[1:3], consumer_group, format_id(entry_id), consumer_group.nack(entry_id, deliveries))
+        released_count += 1
+    ctx.dirty += released_count
+    return released_count

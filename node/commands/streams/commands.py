@@ -1,4 +1,4 @@
-"""Commands: streams without groups, apart from XREAD and XDEL (https://redis.io/docs/data-types/streams/)."""
+"""Basic stream commands: XADD, XTRIM, XSETID, XLEN and the ranges (https://redis.io/docs/data-types/streams/)."""
 
 from __future__ import annotations
 
@@ -36,21 +36,23 @@ _NONDETERMINISTIC = ("nondeterministic_output",)
 _TWO_STRATEGIES = "ERR syntax error, MAXLEN and MINID options at the same time are not compatible"
 _NODES_PER_TRIM = 100
 _ENTRIES_PER_TRIM = (10_000, 1_000_000)
-"""How many entries an approximate trim removes at most: when nodes have no limit, and in any case."""
+"""Limits on the entries that an approximate trim removes: the default if nodes have no entry limit, and the maximum."""
 
 
 class _AddTrimOptions(Struct):
-    """The options of XADD and XTRIM. at: where what follows them stands; for XADD that is the id.
+    """The parsed options of XADD or XTRIM, and the side effects of trimming with them.
 
-    policy: KEEPREF, DELREF or ACKED: what becomes of entries that groups know of. removed: the ids of those that went by
-    ACKED, which takes them from among others; released: by group, those that it has no longer pending, by DELREF.
+    - `id_index` is the index of the first argument after the options, which for XADD is the ID.
+    - `policy` (KEEPREF, DELREF or ACKED) says how to trim entries that consumer groups still reference.
+    - `deleted_ids` lists the entries that ACKED deleted, which need not be contiguous.
+    - `released_ids` lists, by group, the pending entries that DELREF released.
     """
 
     id_index: int = 2
     entry_id: int | None = None
-    """The id that was given; None for "*"."""
+    """The explicit entry ID, or None for "*"."""
     auto_sequence: bool = False
-    """ "1234-*" was given."""
+    """Whether the ID has the form "1234-*"."""
     create_stream: bool = True
     strategy: bytes = b""
     threshold: int = 0
@@ -60,12 +62,12 @@ class _AddTrimOptions(Struct):
     policy: bytes = b""
     producer: bytes = b""
     idempotent_id: bytes = b""
-    """Of XADD IDMP and IDMPAUTO, which has no message's id."""
+    """The ID given with IDMP. With IDMPAUTO, `xadd` computes it from the entry's contents."""
     deleted_ids: list[int] | None = None
     released_ids: dict[bytes, list[int]] = field(default_factory=dict)
 
     def trim(self, ctx: Context, stream: Stream) -> int:
-        """Trim as asked for. Returns how many entries went."""
+        """Trim `stream` by these options, and return the number of entries removed."""
         one_by_one = self.policy in (b"DELREF", b"ACKED")
         whole_nodes = self.approximate and not one_by_one
         if self.strategy == b"MAXLEN":
@@ -77,8 +79,8 @@ class _AddTrimOptions(Struct):
         if ctx.client.is_primary or not self.approximate:
             limit = 0
         elif limit is None:
-            usual, most = _ENTRIES_PER_TRIM
-            limit = min(_NODES_PER_TRIM * ctx.node.config.stream_node_max_entries or usual, most)
+            default_limit, max_limit = _ENTRIES_PER_TRIM
+            limit = min(_NODES_PER_TRIM * ctx.node.config.stream_node_max_entries or default_limit, max_limit)
         if stream.groups and one_by_one:
             return self._trim_with_references(stream, limit)
         if self.strategy == b"MAXLEN":
@@ -86,29 +88,35 @@ class _AddTrimOptions(Struct):
         return stream.trim_before(self.threshold, whole_nodes, limit)
 
     def _trim_with_references(self, stream: Stream, limit: int) -> int:
-        """Trim with a look at what groups have pending."""
+        """Trim under the ACKED or DELREF policy, removing at most `limit` entries (0: no limit). Return their number."""
         acked = self.policy == b"ACKED"
         by_length = self.strategy == b"MAXLEN"
-        most, lowest = (self.threshold, 0) if by_length else (None, self.threshold)
-        doomed = stream.find_trimmable_ids(most, lowest, limit, stream.is_referenced if acked else _is_never_referenced)
+        max_length, min_id = (self.threshold, 0) if by_length else (None, self.threshold)
+        trimmed_ids = stream.find_trimmable_ids(
+            max_length, min_id, limit, stream.is_referenced if acked else _is_never_referenced
+        )
         if acked:
-            self.deleted_ids = doomed
-            return sum([stream.delete(number) for number in doomed])
-        self.released_ids = release_from_all_groups(stream, doomed)
-        return stream.trim_to_length(stream.length - len(doomed), False, 0)
+            self.deleted_ids = trimmed_ids
+            return sum([stream.delete(entry_id) for entry_id in trimmed_ids])
+        self.released_ids = release_from_all_groups(stream, trimmed_ids)
+        return stream.trim_to_length(stream.length - len(trimmed_ids), False, 0)
 
     def rewrite_as_exact_trim(self, args: Args, stream: Stream) -> Args:
-        """The request in words that trim a replica's stream to what this one was trimmed to."""
+        """Return `args` with an approximate trim (`~`) replaced by the exact one, so that replicas trim identically."""
         if not self.approximate:
             return args
-        at = self.threshold_index
-        return [*args[: at - 1], b"=", self._format_exact_threshold(stream), *args[at + 1 :]]
+        index = self.threshold_index
+        return [*args[: index - 1], b"=", self._format_exact_threshold(stream), *args[index + 1 :]]
 
     def _format_exact_threshold(self, stream: Stream) -> bytes:
+        """Return the MAXLEN or MINID threshold that describes `stream` after it was trimmed."""
         return b"%d" % stream.length if self.strategy == b"MAXLEN" else format_id(stream.first_stored_id())
 
     def propagate(self, ctx: Context, args: Args, stream: Stream, entry: Args) -> None:
-        """Tell replicas what this request did, in words that every replica knows. entry: of XADD, the id and behind."""
+        """Propagate an XADD or XTRIM using only commands and options that older replicas support.
+
+        `entry` holds the ID, fields and values for XADD, and is empty for XTRIM.
+        """
         if not self.policy and not self.producer:
             ctx.propagate(*self.rewrite_as_exact_trim([*args[: len(args) - len(entry)], *entry], stream))
             return
@@ -120,95 +128,107 @@ class _AddTrimOptions(Struct):
         propagate_acks(ctx, args[1], self.released_ids)
 
 
-def _is_never_referenced(number: int) -> bool:
+def _is_never_referenced(entry_id: int) -> bool:
+    """Return False. This is the "keep this entry?" callback for DELREF, which trims regardless of references."""
     return False
 
 
 def _parse_add_trim_options(ctx: Context, args: Args, adding: bool) -> _AddTrimOptions:
-    found = _AddTrimOptions()
-    at, last = 2, len(args) - 1
-    while at <= last:
-        word = args[at].upper()
-        if adding and word == b"*":
+    """Parse the options of XADD (if `adding` is set, including the ID) or XTRIM.
+
+    Raises: CommandError if an option is invalid or conflicts with another.
+    """
+    options = _AddTrimOptions()
+    index, last = 2, len(args) - 1
+    while index <= last:
+        option = args[index].upper()
+        if adding and option == b"*":
             break
-        if word in (b"MAXLEN", b"MINID") and at < last:
-            at = _parse_trim_strategy(found, args, at, word)
-        elif word == b"LIMIT" and at < last:
-            at += 1
-            found.limit = parse_integer(args[at])
-            if found.limit < 0:
+        if option in (b"MAXLEN", b"MINID") and index < last:
+            index = _parse_trim_strategy(options, args, index, option)
+        elif option == b"LIMIT" and index < last:
+            index += 1
+            options.limit = parse_integer(args[index])
+            if options.limit < 0:
                 raise CommandError("ERR The LIMIT argument must be >= 0.")
-        elif adding and word == b"NOMKSTREAM":
-            found.create_stream = False
-        elif word in REFERENCE_POLICIES and not found.policy:
-            found.policy = word
-        elif adding and ((word == b"IDMP" and last - at >= 2) or (word == b"IDMPAUTO" and last > at)):
-            at = _parse_producer_option(found, args, at, word)
+        elif adding and option == b"NOMKSTREAM":
+            options.create_stream = False
+        elif option in REFERENCE_POLICIES and not options.policy:
+            options.policy = option
+        elif adding and ((option == b"IDMP" and last - index >= 2) or (option == b"IDMPAUTO" and last > index)):
+            index = _parse_producer_option(options, args, index, option)
         elif adding:
-            text = args[at]
-            found.auto_sequence = text.endswith(b"-*")
-            found.entry_id = parse_stream_id(text[:-2] if found.auto_sequence else text)
-            if found.auto_sequence and parse_id(text[:-1] + b"0") is None:
+            text = args[index]
+            options.auto_sequence = text.endswith(b"-*")
+            options.entry_id = parse_stream_id(text[:-2] if options.auto_sequence else text)
+            if options.auto_sequence and parse_id(text[:-1] + b"0") is None:
                 raise CommandError("ERR Invalid stream ID specified as stream command argument")
             break
         else:
             raise CommandError(SYNTAX)
-        at += 1
-    found.id_index = at
-    if found.producer and found.entry_id is not None and not ctx.client.is_primary:
+        index += 1
+    options.id_index = index
+    if options.producer and options.entry_id is not None and not ctx.client.is_primary:
         raise CommandError("ERR syntax error, IDMP/IDMPAUTO can be used only with auto-generated IDs")
-    if found.limit and not found.strategy:
+    if options.limit and not options.strategy:
         raise CommandError("ERR syntax error, LIMIT cannot be used without specifying a trimming strategy")
-    if not adding and not found.strategy:
+    if not adding and not options.strategy:
         raise CommandError("ERR syntax error, XTRIM must be called with a trimming strategy")
-    if found.limit is not None and not found.approximate and not ctx.client.is_primary:
+    if options.limit is not None and not options.approximate and not ctx.client.is_primary:
         raise CommandError("ERR syntax error, LIMIT cannot be used without the special ~ option")
-    return found
+    return options
 
 
-def _parse_producer_option(found: _AddTrimOptions, args: Args, at: int, word: bytes) -> int:
-    """Read who sends the entry, and as which message. Returns where the last of that stands."""
-    if found.producer:
+def _parse_producer_option(options: _AddTrimOptions, args: Args, index: int, option: bytes) -> int:
+    """Parse the IDMP or IDMPAUTO option at `args[index]` into `options`. Return the index of its last argument."""
+    if options.producer:
         raise CommandError("ERR syntax error, IDMP/IDMPAUTO specified multiple times")
-    found.producer = args[at + 1]
-    if not found.producer:
-        raise CommandError(f"ERR syntax error, {word.decode()} requires a non-empty producer ID")
-    if word == b"IDMPAUTO":
-        return at + 1
-    found.idempotent_id = args[at + 2]
-    if not found.idempotent_id:
+    options.producer = args[index + 1]
+    if not options.producer:
+        raise CommandError(f"ERR syntax error, {option.decode()} requires a non-empty producer ID")
+    if option == b"IDMPAUTO":
+        return index + 1
+    options.idempotent_id = args[index + 2]
+    if not options.idempotent_id:
         raise CommandError("ERR syntax error, IDMP requires a non-empty idempotent ID")
-    return at + 2
+    return index + 2
 
 
 @lru_cache(maxsize=256)
-def _parse_capped_options(word: bytes, sign: bytes, threshold: bytes) -> _AddTrimOptions | None:
-    """The options that capped streams are written with, MAXLEN ~ 1000 *, not to be changed; None for others."""
-    word = word.upper()
-    number = parse_int(threshold) if word == b"MAXLEN" else parse_id(threshold) if word == b"MINID" else None
-    if number is None or number < 0 or sign not in (b"~", b"="):
+def _parse_capped_options(strategy: bytes, sign: bytes, threshold: bytes) -> _AddTrimOptions | None:
+    """Fast path for the common `MAXLEN ~ 1000 *` form of XADD: return its options, or None for any other form.
+
+    The result is cached and shared, so callers must not modify it.
+    """
+    strategy = strategy.upper()
+    parsed_threshold = (
+        parse_int(threshold) if strategy == b"MAXLEN" else parse_id(threshold) if strategy == b"MINID" else None
+    )
+    if parsed_threshold is None or parsed_threshold < 0 or sign not in (b"~", b"="):
         return None
-    return _AddTrimOptions(id_index=5, strategy=word, threshold=number, threshold_index=4, approximate=sign == b"~")
+    return _AddTrimOptions(
+        id_index=5, strategy=strategy, threshold=parsed_threshold, threshold_index=4, approximate=sign == b"~"
+    )
 
 
-def _parse_trim_strategy(found: _AddTrimOptions, args: Args, at: int, word: bytes) -> int:
-    """Read MAXLEN or MINID at `at`. Returns where its threshold stands."""
-    if found.strategy:
+def _parse_trim_strategy(options: _AddTrimOptions, args: Args, index: int, strategy: bytes) -> int:
+    """Parse the MAXLEN or MINID option at `args[index]` into `options`. Return the index of its threshold."""
+    if options.strategy:
         raise CommandError(_TWO_STRATEGIES)
-    at += 1
-    found.approximate = False
-    if args[at] in (b"~", b"=") and at < len(args) - 1:
-        found.approximate = args[at] == b"~"
-        at += 1
-    if word == b"MAXLEN":
-        found.threshold = parse_integer(args[at])
-        if found.threshold < 0:
+    index += 1
+    options.approximate = False
+    if args[index] in (b"~", b"=") and index < len(args) - 1:
+        options.approximate = args[index] == b"~"
+        index += 1
+    if strategy == b"MAXLEN":
+        options.threshold = parse_integer(args[index])
+        if options.threshold < 0:
             raise CommandError("ERR The MAXLEN argument must be >= 0.")
     else:
-        found.threshold = parse_stream_id(args[at])
-    found.strategy = word
-    found.threshold_index = at
-    return at
+        options.threshold = parse_stream_id(args[index])
+    options.strategy = strategy
+    options.threshold_index = index
+    return index
 
 
 # Writing --------------------------------------------------------------------------------------------------------------
@@ -232,82 +252,93 @@ def _parse_trim_strategy(found: _AddTrimOptions, args: Args, at: int, word: byte
     ),
 )
 def xadd(ctx: Context, args: Args) -> Reply:
+    """Append an entry, trim if requested, and reply with the entry's ID.
+
+    With IDMP or IDMPAUTO, a duplicate adds nothing and gets the ID of the original entry. The command is propagated
+    with the actual ID and an exact trim threshold.
+    """
     key = args[1]
-    options, at = None, 2
+    options, index = None, 2
     if args[2] != b"*":
         if len(args) <= 5 or args[5] != b"*" or (options := _parse_capped_options(args[2], args[3], args[4])) is None:
             options = _parse_add_trim_options(ctx, args, True)
-        at = options.id_index
-    size = len(args) - at
-    if size == 3:  # One field is the usual case, and slices cost.
+        index = options.id_index
+    size = len(args) - index
+    if size == 3:  # Most entries have one field, and slicing is expensive.
         field, value = args[-2], args[-1]
         fields, values = [field], [value]
         size = len(field) + len(value)
     elif size < 3 or not size & 1:
         raise arity_error("xadd")
     else:
-        fields, values = args[at + 1 :: 2], args[at + 2 :: 2]
+        fields, values = args[index + 1 :: 2], args[index + 2 :: 2]
         size = sum(map(len, fields)) + sum(map(len, values))
     if options is not None and options.entry_id == 0 and not options.auto_sequence:
         raise CommandError("ERR The ID specified in XADD must be greater than 0-0")
-    stream = found = ctx.write_as(key, Stream)
+    stream = existing = ctx.write_as(key, Stream)
     if stream is None:
         if options is not None and not options.create_stream:
             return None
         stream = Stream()
     if options is not None and options.producer:
         options.idempotent_id = options.idempotent_id or compute_message_id(fields, values)
-        if (sent := _find_duplicate_id(ctx, stream, options)) is not None:
-            return sent
+        if (duplicate_id := _find_duplicate_id(ctx, stream, options)) is not None:
+            return duplicate_id
     if size > NODE_BYTES_MAX:
         raise CommandError("ERR Elements are too large to be stored")
     if (options is None or options.entry_id is None) and stream.last_id < ID_MAX:
-        number, text = stream.next_id(ctx.now_ms)
+        entry_id, id_text = stream.next_id(ctx.now_ms)
     else:
-        number = _resolve_explicit_id(stream, options)
-        text = format_id(number)
-    if found is None:
+        entry_id = _resolve_explicit_id(stream, options)
+        id_text = format_id(entry_id)
+    if existing is None:
         ctx.set(key, stream)
     node = ctx.node
-    stream.append(number, fields, values, size, node.config)
+    stream.append(entry_id, fields, values, size, node.config)
     ctx.dirty += 1
     if ctx.observers:
         node.notify_observers(ctx.database, "xadd", key)
     if options is not None and options.strategy and options.trim(ctx, stream) and ctx.observers:
         node.notify_observers(ctx.database, "xtrim", key)
-    if node.replication.is_feeding or node.slow_path_flags:  # Somebody may want to hear of it.
+    if node.replication.is_feeding or node.slow_path_flags:  # Skip rewriting the command if nothing consumes it.
         if options is None:
-            ctx.propagate(args[0], key, text, *args[3:])
+            ctx.propagate(args[0], key, id_text, *args[3:])
         else:
-            definite = options.entry_id is not None and not options.auto_sequence
-            options.propagate(ctx, args, stream, [args[at] if definite else text, *args[at + 1 :]])
+            has_full_id = options.entry_id is not None and not options.auto_sequence
+            options.propagate(ctx, args, stream, [args[index] if has_full_id else id_text, *args[index + 1 :]])
     if options is not None and options.producer:
-        record_idempotent_id(ctx, key, stream, options.producer, options.idempotent_id, number)
-    return text
+        record_idempotent_id(ctx, key, stream, options.producer, options.idempotent_id, entry_id)
+    return id_text
 
 
 def _find_duplicate_id(ctx: Context, stream: Stream, options: _AddTrimOptions) -> bytes | None:
-    """The id of the entry that the producer's message is already; None when it is new."""
+    """Return the ID of the entry that this producer already added with this idempotent ID, or None if there is none.
+
+    Counts the duplicate in the stream's statistics.
+    """
     producers = stream.producers
-    number = None if producers is None else producers.find(options.producer, options.idempotent_id, ctx.now_ms)
-    if producers is None or number is None:
+    entry_id = None if producers is None else producers.find(options.producer, options.idempotent_id, ctx.now_ms)
+    if producers is None or entry_id is None:
         return None
     producers.duplicates += 1
-    return format_id(number)
+    return format_id(entry_id)
 
 
 def _resolve_explicit_id(stream: Stream, options: _AddTrimOptions | None) -> int:
-    """The id that the new entry gets. CommandError when it can not have one."""
+    """Return the ID for an entry added with an explicit ID, filling in the sequence number of `<ms>-*`.
+
+    Raises: CommandError if the ID is not greater than the stream's last ID, or the stream has run out of IDs.
+    """
     last = stream.last_id
     if last == ID_MAX:
         raise CommandError("ERR The stream has exhausted the last possible ID, unable to add more items")
     assert options is not None and options.entry_id is not None
-    number = options.entry_id
-    if options.auto_sequence and last >> MS_SHIFT == number >> MS_SHIFT and last & SEQUENCE_MASK != SEQUENCE_MASK:
-        number = last + 1
-    if number <= last:
+    entry_id = options.entry_id
+    if options.auto_sequence and last >> MS_SHIFT == entry_id >> MS_SHIFT and last & SEQUENCE_MASK != SEQUENCE_MASK:
+        entry_id = last + 1
+    if entry_id <= last:
         raise CommandError("ERR The ID specified in XADD is equal or smaller than the target stream top item")
-    return number
+    return entry_id
 
 
 @group.command(
@@ -344,31 +375,31 @@ def xtrim(ctx: Context, args: Args) -> Reply:
     history=(("7.0.0", "Takes `entries_added` and `max_deleted_entry_id`."),),
 )
 def xsetid(ctx: Context, args: Args) -> Reply:
-    number = parse_stream_id(args[2])
+    last_id = parse_stream_id(args[2])
     added: int | None = None
     max_deleted = 0
     options = OptionReader(args, 3)
-    for word in options:
-        if word == b"ENTRIESADDED":
+    for option in options:
+        if option == b"ENTRIESADDED":
             added = options.next_integer()
             if added < 0:
                 raise CommandError("ERR entries_added must be positive")
-        elif word == b"MAXDELETEDID":
+        elif option == b"MAXDELETEDID":
             max_deleted = parse_stream_id(options.next_value())
-            if number < max_deleted:
+            if last_id < max_deleted:
                 raise CommandError("ERR The ID specified in XSETID is smaller than the provided max_deleted_entry_id")
         else:
             raise CommandError(SYNTAX)
     stream = ctx.write_as(args[1], Stream)
     if stream is None:
         raise CommandError(NO_SUCH_KEY)
-    if number < stream.max_deleted_id:
+    if last_id < stream.max_deleted_id:
         raise CommandError("ERR The ID specified in XSETID is smaller than current max_deleted_entry_id")
-    if stream.length and number < stream.last_valid_id():
+    if stream.length and last_id < stream.last_valid_id():
         raise CommandError("ERR The ID specified in XSETID is smaller than the target stream top item")
     if stream.length and added is not None and stream.length > added:
         raise CommandError("ERR The entries_added specified in XSETID is smaller than the target stream length")
-    stream.last_id = number
+    stream.last_id = last_id
     if added is not None:
         stream.entries_added = added
     if max_deleted:
@@ -394,11 +425,12 @@ def xlen(ctx: Context, args: Args) -> Reply:
 
 
 def _execute_range(ctx: Context, args: Args, start: bytes, end: bytes, reverse: bool) -> Reply:
+    """Run XRANGE, or XREVRANGE if `reverse` is set. `start` and `end` are the unparsed lower and upper bounds."""
     low, high = parse_range_start(start), parse_range_end(end)
     count: int | None = None
     options = OptionReader(args, 4)
-    for word in options:
-        if word != b"COUNT":
+    for option in options:
+        if option != b"COUNT":
             raise CommandError(SYNTAX)
         count = max(0, options.next_integer())
     stream = ctx.read_as(args[1], Stream)

@@ -1,4 +1,4 @@
-"""What the stream commands have in common: ids as arguments, entries in replies, groups that have to be there."""
+"""Helpers shared by the stream commands: parsing IDs, encoding entries, looking up groups, and propagation."""
 
 from __future__ import annotations
 
@@ -15,65 +15,76 @@ if TYPE_CHECKING:
     from hashslot.node.engine.context import Context
 
 REFERENCE_POLICIES = (b"KEEPREF", b"DELREF", b"ACKED")
-"""What becomes of an entry's references in groups when it goes: they stay, they go too, or the entry stays with them."""
+"""How to delete an entry that groups still reference: keep the references, delete them too, or keep the entry."""
 
 INVALID_ID = "ERR Invalid stream ID specified as stream command argument"
 
 
 def parse_stream_id(text: bytes) -> int:
-    """An id as an argument, not "-" or "+"; a missing sequence number is 0. CommandError when it is none."""
-    number = parse_id(text)
-    if number is None:
+    """Parse an entry ID. The sequence number defaults to 0.
+
+    Raises: CommandError if the ID is invalid, or is "-" or "+".
+    """
+    entry_id = parse_id(text)
+    if entry_id is None:
         raise CommandError(INVALID_ID)
-    return number
+    return entry_id
 
 
 def parse_id_or_bound(text: bytes) -> int:
-    """Like `stream_id`, and "-" and "+" are the lowest and the highest."""
-    number = parse_bound(text)
-    if number is None:
+    """Parse an entry ID like `parse_stream_id`, but accept "-" and "+" as the lowest and highest IDs."""
+    entry_id = parse_bound(text)
+    if entry_id is None:
         raise CommandError(INVALID_ID)
-    return number
+    return entry_id
 
 
 def parse_range_start(text: bytes) -> int:
-    """The lower end of a range, "(" before it for what comes after it. CommandError when it is none."""
+    """Parse the start of an ID range and return the lowest ID in it. A leading "(" makes the bound exclusive.
+
+    Raises: CommandError if the bound is invalid.
+    """
     if len(text) > 1 and text[0] == 40:
-        number = parse_stream_id(text[1:])
-        if number == ID_MAX:
+        entry_id = parse_stream_id(text[1:])
+        if entry_id == ID_MAX:
             raise CommandError("ERR invalid start ID for the interval")
-        return number + 1
+        return entry_id + 1
     return parse_id_or_bound(text)
 
 
 def parse_range_end(text: bytes) -> int:
-    """The upper end of a range; an id without a sequence number means all of that millisecond."""
+    """Parse the end of an ID range and return the highest ID in it. A leading "(" makes the bound exclusive.
+
+    An ID without a sequence number covers its whole millisecond.
+
+    Raises: CommandError if the bound is invalid.
+    """
     exclusive = len(text) > 1 and text[0] == 40
-    number = parse_id(text[1:], SEQUENCE_MASK) if exclusive else parse_bound(text, SEQUENCE_MASK)
-    if number is None:
+    entry_id = parse_id(text[1:], SEQUENCE_MASK) if exclusive else parse_bound(text, SEQUENCE_MASK)
+    if entry_id is None:
         raise CommandError(INVALID_ID)
-    if exclusive and number == 0:
+    if exclusive and entry_id == 0:
         raise CommandError("ERR invalid end ID for the interval")
-    return number - exclusive
+    return entry_id - exclusive
 
 
 def format_name(text: bytes) -> str:
-    """A name within an error, as C prints it."""
+    """Decode a key or group name for an error message, truncated at the first NUL as Redis's C code prints it."""
     return text.partition(b"\0")[0].decode("utf-8", "surrogateescape")
 
 
-def encode_entry(number: int, items: list[bytes]) -> bytes:
-    """An entry in a reply: its id, and its fields and values."""
-    return join_encoded_array((encode_bulk(format_id(number)), encode_request(items)))
+def encode_entry(entry_id: int, items: list[bytes]) -> bytes:
+    """Encode a stream entry as RESP: an array of its ID and `items`, its alternating fields and values."""
+    return join_encoded_array((encode_bulk(format_id(entry_id)), encode_request(items)))
 
 
 def encode_range(stream: Stream, low: int, high: int, count: int = 0, reverse: bool = False) -> EncodedArray:
-    """The entries from `low` to `high`, `count` of them at most; 0 for no limit."""
+    """Encode the entries with IDs from `low` to `high` as a RESP array: at most `count` of them, unless it is 0."""
     return join_encoded_array(stream.render_range(low, high, count, encode_entry, reverse))
 
 
 def lookup_group(ctx: Context, key: bytes, name: bytes) -> tuple[Stream, ConsumerGroup] | None:
-    """The stream at `key` and its group of that name, to change; None when one of them is missing."""
+    """Return the stream at `key` and its consumer group `name` for writing, or None if either is missing."""
     if ctx.read_as(key, Stream) is None:
         return None
     stream = ctx.write_as(key, Stream)
@@ -81,58 +92,58 @@ def lookup_group(ctx: Context, key: bytes, name: bytes) -> tuple[Stream, Consume
     return None if stream is None or group is None else (stream, group)
 
 
-def no_group_error(key: bytes, name: bytes, where: str = "") -> CommandError:
-    """The error for a missing key or group."""
-    return CommandError(f"NOGROUP No such key '{format_name(key)}' or consumer group '{format_name(name)}'{where}")
+def no_group_error(key: bytes, name: bytes, suffix: str = "") -> CommandError:
+    """Return the NOGROUP error for a missing key or consumer group, with `suffix` appended to its text."""
+    return CommandError(f"NOGROUP No such key '{format_name(key)}' or consumer group '{format_name(name)}'{suffix}")
 
 
 def get_or_create_consumer(ctx: Context, key: bytes, group: ConsumerGroup, name: bytes) -> tuple[Consumer, bool]:
-    """The consumer of that name, made when there is none, and whether it is new. It is seen now."""
+    """Return the consumer `name`, creating it if needed, and whether it is new. Sets its seen time to now."""
     consumer = group.consumers.get(name)
-    new = consumer is None
+    is_new = consumer is None
     if consumer is None:
         consumer = group.consumers[name] = Consumer(name, ctx.now_ms, NEVER)
         ctx.modified("xgroup-createconsumer", key)
     consumer.seen_ms = ctx.now_ms
-    return consumer, new
+    return consumer, is_new
 
 
-def release_from_all_groups(stream: Stream, numbers: list[int]) -> dict[bytes, list[int]]:
-    """Let no group have these entries pending. Returns those that were, by group."""
+def release_from_all_groups(stream: Stream, entry_ids: list[int]) -> dict[bytes, list[int]]:
+    """Remove `entry_ids` from every group's pending entries list. Return the IDs that were pending, by group name."""
     released = {
-        name: [number for number in numbers if group.remove_pending(number)] for name, group in stream.groups.items()
+        name: [entry_id for entry_id in entry_ids if group.remove_pending(entry_id)] for name, group in stream.groups.items()
     }
-    return {name: gone for name, gone in released.items() if gone}
+    return {name: ids for name, ids in released.items() if ids}
 
 
-# Telling replicas -----------------------------------------------------------------------------------------------------
+# Propagation ----------------------------------------------------------------------------------------------------------
 
 
-def propagate_delivery(ctx: Context, names: Args, group: ConsumerGroup, id_text: bytes, delivery: Delivery) -> None:
-    """Tell replicas of a delivery as it is now. names: the key's and the group's.
+def propagate_delivery(ctx: Context, key_and_group: Args, group: ConsumerGroup, id_text: bytes, delivery: Delivery) -> None:
+    """Propagate the current state of a pending entry as an XCLAIM.
 
-    An entry that was given back goes to a consumer without a name, as delivered at time 0: those who know no such entries
-    have it claimed as well, and `gives_back` finds it.
+    An entry released by XNACK is sent as claimed at time 0 by a consumer with an empty name. Servers without XNACK
+    treat that as an ordinary claim; ours recognize it in `claims._is_propagated_nack`.
     """
     ctx.propagate(
-        *(b"XCLAIM", *names, delivery.consumer.name, b"0", id_text, b"TIME", b"%d" % delivery.reported_ms),
+        *(b"XCLAIM", *key_and_group, delivery.consumer.name, b"0", id_text, b"TIME", b"%d" % delivery.reported_ms),
         *(b"RETRYCOUNT", b"%d" % delivery.count, b"FORCE", b"JUSTID", b"LASTID", format_id(group.last_id)),
     )
 
 
-def propagate_group_position(ctx: Context, names: Args, group: ConsumerGroup) -> None:
-    """Tell replicas how far the group has come."""
+def propagate_group_position(ctx: Context, key_and_group: Args, group: ConsumerGroup) -> None:
+    """Propagate the group's last delivered ID and read counter as XGROUP SETID."""
     position = b"%d" % group.entries_read
-    ctx.propagate(b"XGROUP", b"SETID", *names, format_id(group.last_id), b"ENTRIESREAD", position)
+    ctx.propagate(b"XGROUP", b"SETID", *key_and_group, format_id(group.last_id), b"ENTRIESREAD", position)
 
 
-def propagate_deletions(ctx: Context, key: bytes, numbers: list[int]) -> None:
-    """Tell replicas that these entries are gone."""
-    if numbers:
-        ctx.propagate(b"XDEL", key, *map(format_id, numbers))
+def propagate_deletions(ctx: Context, key: bytes, entry_ids: list[int]) -> None:
+    """Propagate the deletion of `entry_ids`, if there are any, as XDEL."""
+    if entry_ids:
+        ctx.propagate(b"XDEL", key, *map(format_id, entry_ids))
 
 
 def propagate_acks(ctx: Context, key: bytes, released: dict[bytes, list[int]]) -> None:
-    """Tell replicas what is not pending any more, by group."""
-    for name, numbers in released.items():
-        ctx.propagate(b"XACK", key, name, *map(format_id, numbers))
+    """Propagate one XACK for each group in `released`, which maps group names to IDs that stopped being pending."""
+    for name, entry_ids in released.items():
+        ctx.propagate(b"XACK", key, name, *map(format_id, entry_ids))

@@ -1,7 +1,8 @@
-"""Commands: deleting entries of a stream by their ids: XDEL, and Redis 8.2's XDELEX and XACKDEL, which look at groups.
+"""Commands that delete stream entries by ID: XDEL, and XDELEX and XACKDEL of Redis 8.2.
 
-What groups have pending may outlive its entry (KEEPREF), go with it (DELREF), or keep it (ACKED). Replicas are told in
-XACK and XDEL, which those know that are older.
+The last two take a policy for entries that consumer groups still reference: the references outlive the entry (KEEPREF),
+are deleted with it (DELREF), or prevent its deletion (ACKED). They are propagated as XACK and XDEL, which older
+replicas support.
 """
 
 from __future__ import annotations
@@ -43,41 +44,44 @@ def xdel(ctx: Context, args: Args) -> Reply:
     stream = ctx.write_as(args[1], Stream)
     if stream is None:
         return 0
-    numbers = [parse_stream_id(text) for text in args[2:]]
-    removed = sum([stream.delete(number) for number in numbers])
+    entry_ids = [parse_stream_id(text) for text in args[2:]]
+    removed = sum([stream.delete(entry_id) for entry_id in entry_ids])
     if removed:
         ctx.modified("xdel", args[1])
         ctx.dirty += removed - 1
     return removed
 
 
-def _parse_policy_and_ids(args: Args, at: int) -> tuple[bytes, Args]:
-    """What stands from args[at] on: a policy, and IDS with their number, in any order. CommandError for bad ones."""
+def _parse_policy_and_ids(args: Args, index: int) -> tuple[bytes, Args]:
+    """Parse the optional policy and `IDS numids id ...`, in either order, from `args[index]` on. The IDs stay unparsed.
+
+    Raises: CommandError if an argument is invalid.
+    """
     policy = b""
-    texts: Args = []
-    while at < len(args):
-        word = args[at].upper()
-        at += 1
-        if word in REFERENCE_POLICIES and not policy:
-            policy = word
-        elif word == b"IDS" and at < len(args) and not texts:
-            count = parse_int(args[at])
+    id_texts: Args = []
+    while index < len(args):
+        option = args[index].upper()
+        index += 1
+        if option in REFERENCE_POLICIES and not policy:
+            policy = option
+        elif option == b"IDS" and index < len(args) and not id_texts:
+            count = parse_int(args[index])
             if count is None or count < 1:
                 raise CommandError("ERR Number of IDs must be a positive integer")
-            at += 1
-            if count > len(args) - at:
+            index += 1
+            if count > len(args) - index:
                 raise CommandError("ERR The `numids` parameter must match the number of arguments")
-            texts = args[at : at + count]
-            at += count
+            id_texts = args[index : index + count]
+            index += count
         else:
             raise CommandError(SYNTAX)
-    if not texts:
+    if not id_texts:
         raise CommandError(SYNTAX)
-    return policy, texts
+    return policy, id_texts
 
 
 def _record_and_propagate(ctx: Context, key: bytes, deleted: list[int], released: dict[bytes, list[int]]) -> None:
-    """Count and tell what was done."""
+    """Count the `deleted` entries and `released` references as changes, notify, and propagate them as XACK and XDEL."""
     if deleted:
         ctx.modified("xdel", key)
         ctx.dirty += len(deleted) - 1
@@ -98,20 +102,21 @@ def _record_and_propagate(ctx: Context, key: bytes, deleted: list[int], released
     complexity="O(1) per entry, however long the stream is.",
 )
 def xdelex(ctx: Context, args: Args) -> Reply:
+    """Reply for each ID with 1 (deleted), -1 (not found) or 2 (kept by ACKED because a group still references it)."""
     stream = ctx.write_as(args[1], Stream)
-    policy, texts = _parse_policy_and_ids(args, 2)
+    policy, id_texts = _parse_policy_and_ids(args, 2)
     if stream is None:
-        return [_NOT_FOUND] * len(texts)
-    numbers = list(map(parse_stream_id, texts))
-    released = release_from_all_groups(stream, numbers) if policy == b"DELREF" else {}
+        return [_NOT_FOUND] * len(id_texts)
+    entry_ids = list(map(parse_stream_id, id_texts))
+    released = release_from_all_groups(stream, entry_ids) if policy == b"DELREF" else {}
     results: list[int] = []
     deleted: list[int] = []
-    for number in numbers:
-        if policy == b"ACKED" and stream.is_referenced(number):
+    for entry_id in entry_ids:
+        if policy == b"ACKED" and stream.is_referenced(entry_id):
             results.append(_STILL_REFERENCED)
-        elif stream.delete(number):
+        elif stream.delete(entry_id):
             results.append(_DELETED)
-            deleted.append(number)
+            deleted.append(entry_id)
         else:
             results.append(_NOT_FOUND)
     _record_and_propagate(ctx, args[1], deleted, released)
@@ -128,28 +133,29 @@ def xdelex(ctx: Context, args: Args) -> Reply:
     complexity="O(1) per entry.",
 )
 def xackdel(ctx: Context, args: Args) -> Reply:
-    opened = lookup_group(ctx, args[1], args[2])
-    policy, texts = _parse_policy_and_ids(args, 3)
-    if opened is None:
-        return [_NOT_FOUND] * len(texts)
-    stream, found = opened
-    numbers = list(map(parse_stream_id, texts))
+    """Reply for each ID with 1 (acknowledged and deleted), -1 (not pending) or 2 (acknowledged, but kept by ACKED)."""
+    stream_and_group = lookup_group(ctx, args[1], args[2])
+    policy, id_texts = _parse_policy_and_ids(args, 3)
+    if stream_and_group is None:
+        return [_NOT_FOUND] * len(id_texts)
+    stream, consumer_group = stream_and_group
+    entry_ids = list(map(parse_stream_id, id_texts))
     results: list[int] = []
     deleted: list[int] = []
     released: dict[bytes, list[int]] = {}
-    for number in numbers:
-        if not found.remove_pending(number):
+    for entry_id in entry_ids:
+        if not consumer_group.remove_pending(entry_id):
             results.append(_NOT_FOUND)
             continue
-        released.setdefault(args[2], []).append(number)
+        released.setdefault(args[2], []).append(entry_id)
         if policy == b"DELREF":
-            for name, gone in release_from_all_groups(stream, [number]).items():
-                released.setdefault(name, []).extend(gone)
-        elif policy == b"ACKED" and stream.is_referenced(number):
+            for name, ids in release_from_all_groups(stream, [entry_id]).items():
+                released.setdefault(name, []).extend(ids)
+        elif policy == b"ACKED" and stream.is_referenced(entry_id):
             results.append(_STILL_REFERENCED)
             continue
         results.append(_DELETED)
-        if stream.delete(number):
-            deleted.append(number)
+        if stream.delete(entry_id):
+            deleted.append(entry_id)
     _record_and_propagate(ctx, args[1], deleted, released)
     return results

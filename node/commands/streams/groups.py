@@ -1,4 +1,4 @@
-"""Commands: consumer groups of streams, and what their consumers have pending."""
+"""Consumer group commands: XGROUP, XACK and XPENDING."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ group.container("XGROUP", since="5.0.0", summary="Commands that manage consumer 
 
 
 def wrong_subcommand_error(args: Args) -> CommandError:
-    """The error for arguments that a subcommand does not take."""
+    """Return the error for a subcommand of XGROUP or XINFO that was given invalid arguments."""
     name = args[0].upper().decode("latin-1")
     return CommandError(
         f"ERR unknown subcommand or wrong number of arguments for '{format_name(args[1][:128])}'. Try {name} HELP."
@@ -45,26 +45,30 @@ def wrong_subcommand_error(args: Args) -> CommandError:
 
 
 def _parse_group_options(args: Args, create: bool) -> tuple[bool, int]:
-    """What stands behind the id: whether to make the stream, and how many entries the group has read."""
-    make = False
+    """Parse the options of XGROUP CREATE (if `create` is set) or SETID. Return MKSTREAM and the ENTRIESREAD value."""
+    create_stream = False
     entries_read = UNKNOWN
-    at = 5
-    while at < len(args):
-        word = args[at].upper()
-        if create and word == b"MKSTREAM":
-            make = True
-        elif word == b"ENTRIESREAD" and at + 1 < len(args):
-            at += 1
-            entries_read = parse_integer(args[at])
+    index = 5
+    while index < len(args):
+        option = args[index].upper()
+        if create and option == b"MKSTREAM":
+            create_stream = True
+        elif option == b"ENTRIESREAD" and index + 1 < len(args):
+            index += 1
+            entries_read = parse_integer(args[index])
             if entries_read < 0 and entries_read != UNKNOWN:
                 raise CommandError("ERR value for ENTRIESREAD must be positive or -1")
         else:
             raise wrong_subcommand_error(args)
-        at += 1
-    return make, entries_read
+        index += 1
+    return create_stream, entries_read
 
 
 def _require_stream(ctx: Context, key: bytes) -> Stream:
+    """Return the stream at `key` for writing.
+
+    Raises: CommandError if the key does not exist or holds another type.
+    """
     stream = ctx.write_as(key, Stream)
     if stream is None:
         raise CommandError(_NO_KEY)
@@ -72,15 +76,18 @@ def _require_stream(ctx: Context, key: bytes) -> Stream:
 
 
 def _require_group(ctx: Context, args: Args) -> ConsumerGroup:
-    """The group that a subcommand needs. CommandError when the key or the group is missing."""
-    found = _require_stream(ctx, args[2]).groups.get(args[3])
-    if found is None:
+    """Return the consumer group that `XGROUP subcommand key group` names.
+
+    Raises: CommandError if the key or the group does not exist.
+    """
+    consumer_group = _require_stream(ctx, args[2]).groups.get(args[3])
+    if consumer_group is None:
         raise no_such_group_error(args[2], args[3])
-    return found
+    return consumer_group
 
 
 def no_such_group_error(key: bytes, name: bytes) -> CommandError:
-    """The error for a missing group of a key that is there."""
+    """Return the NOGROUP error for a stream that exists but has no group `name`."""
     return CommandError(f"NOGROUP No such consumer group '{format_name(name)}' for key name '{format_name(key)}'")
 
 
@@ -95,10 +102,10 @@ def no_such_group_error(key: bytes, name: bytes) -> CommandError:
     of="XGROUP",
 )
 def xgroup_create(ctx: Context, args: Args) -> Reply:
-    make, entries_read = _parse_group_options(args, True)
+    create_stream, entries_read = _parse_group_options(args, True)
     key = args[2]
     stream = ctx.write_as(key, Stream)
-    if stream is None and not make:
+    if stream is None and not create_stream:
         raise CommandError(_NO_KEY)
     if len(args) > 8:
         raise wrong_subcommand_error(args)
@@ -126,11 +133,11 @@ def xgroup_create(ctx: Context, args: Args) -> Reply:
 )
 def xgroup_setid(ctx: Context, args: Args) -> Reply:
     _, entries_read = _parse_group_options(args, False)
-    found = _require_group(ctx, args)
+    consumer_group = _require_group(ctx, args)
     if len(args) not in (5, 7):
         raise wrong_subcommand_error(args)
-    found.last_id = _require_stream(ctx, args[2]).last_id if args[4] == b"$" else parse_id_or_bound(args[4])
-    found.entries_read = entries_read
+    consumer_group.last_id = _require_stream(ctx, args[2]).last_id if args[4] == b"$" else parse_id_or_bound(args[4])
+    consumer_group.entries_read = entries_read
     ctx.modified("xgroup-setid", args[2])
     return OK
 
@@ -162,10 +169,10 @@ def xgroup_destroy(ctx: Context, args: Args) -> Reply:
     of="XGROUP",
 )
 def xgroup_createconsumer(ctx: Context, args: Args) -> Reply:
-    found = _require_group(ctx, args)
-    if args[4] in found.consumers:
+    consumer_group = _require_group(ctx, args)
+    if args[4] in consumer_group.consumers:
         return 0
-    get_or_create_consumer(ctx, args[2], found, args[4])
+    get_or_create_consumer(ctx, args[2], consumer_group, args[4])
     return 1
 
 
@@ -179,10 +186,10 @@ def xgroup_createconsumer(ctx: Context, args: Args) -> Reply:
     of="XGROUP",
 )
 def xgroup_delconsumer(ctx: Context, args: Args) -> Reply:
-    found = _require_group(ctx, args)
-    if args[4] not in found.consumers:
+    consumer_group = _require_group(ctx, args)
+    if args[4] not in consumer_group.consumers:
         return 0
-    pending = found.drop_consumer(args[4])
+    pending = consumer_group.drop_consumer(args[4])
     ctx.modified("xgroup-delconsumer", args[2])
     return pending
 
@@ -203,11 +210,11 @@ add_help(group, "XGROUP", since="5.0.0")
     complexity="O(1) per entry.",
 )
 def xack(ctx: Context, args: Args) -> Reply:
-    found = lookup_group(ctx, args[1], args[2])
-    if found is None:
+    stream_and_group = lookup_group(ctx, args[1], args[2])
+    if stream_and_group is None:
         return 0
-    numbers = [parse_stream_id(text) for text in args[3:]]
-    released = sum([found[1].remove_pending(number) for number in numbers])
+    entry_ids = [parse_stream_id(text) for text in args[3:]]
+    released = sum([stream_and_group[1].remove_pending(entry_id) for entry_id in entry_ids])
     ctx.dirty += released
     return released
 
@@ -227,50 +234,56 @@ def xack(ctx: Context, args: Args) -> Reply:
     history=(("6.2.0", "Takes `IDLE`, and ranges that leave out their ends."),),
 )
 def xpending(ctx: Context, args: Args) -> Reply:
+    """Reply with a summary of the group's pending entries or, if a range is given, with one row for each.
+
+    A row holds the ID, the consumer, the idle time (-1 for an entry released by XNACK) and the delivery count.
+    """
     size = len(args)
     if size != 3 and not 6 <= size <= 9:
         raise CommandError(SYNTAX)
-    at, idle_ms, low, high, count = 3, 0, 0, 0, 0
+    index, idle_ms, low, high, count = 3, 0, 0, 0, 0
     if size > 3:
         if args[3].upper() == b"IDLE":
             idle_ms = parse_integer(args[4])
             if size < 8:
                 raise CommandError(SYNTAX)
-            at = 5
-        count = max(0, parse_integer(args[at + 2]))
-        low, high = parse_range_start(args[at]), parse_range_end(args[at + 1])
+            index = 5
+        count = max(0, parse_integer(args[index + 2]))
+        low, high = parse_range_start(args[index]), parse_range_end(args[index + 1])
     stream = ctx.read_as(args[1], Stream)
-    found = None if stream is None else stream.groups.get(args[2])
-    if found is None:
+    consumer_group = None if stream is None else stream.groups.get(args[2])
+    if consumer_group is None:
         raise no_group_error(args[1], args[2])
     if size == 3:
-        return _summarize_pending(found)
-    pending = found.pending
-    if at + 3 < size:
-        consumer = found.consumers.get(args[at + 3])
+        return _summarize_pending(consumer_group)
+    pending = consumer_group.pending
+    if index + 3 < size:
+        consumer = consumer_group.consumers.get(args[index + 3])
         if consumer is None:
             return []
         pending = consumer.pending
     rows: list[Reply] = []
     if count:
-        for number in pending.iter_ids_from(low):
-            if number > high:
+        for entry_id in pending.iter_ids_from(low):
+            if entry_id > high:
                 break
-            one = pending.entries[number]
-            idle = ctx.now_ms - one.time_ms
+            delivery = pending.entries[entry_id]
+            idle = ctx.now_ms - delivery.time_ms
             if idle_ms and idle < idle_ms:
                 continue
-            rows.append([format_id(number), one.consumer.name, -1 if one.is_nacked else max(0, idle), one.count])
+            rows.append(
+                [format_id(entry_id), delivery.consumer.name, -1 if delivery.is_nacked else max(0, idle), delivery.count]
+            )
             if len(rows) == count:
                 break
     return rows
 
 
-def _summarize_pending(found: ConsumerGroup) -> Reply:
-    """How many entries are pending, from which id to which, and for whom."""
-    pending = found.pending
+def _summarize_pending(consumer_group: ConsumerGroup) -> Reply:
+    """Return the XPENDING summary: the number of pending entries, their first and last ID, and counts by consumer."""
+    pending = consumer_group.pending
     if not len(pending):
         return [0, None, None, NULL_ARRAY]
-    names = sorted(name for name, consumer in found.consumers.items() if len(consumer.pending))
-    counts = [[name, b"%d" % len(found.consumers[name].pending)] for name in names]
+    names = sorted(name for name, consumer in consumer_group.consumers.items() if len(consumer.pending))
+    counts = [[name, b"%d" % len(consumer_group.consumers[name].pending)] for name in names]
     return [len(pending), format_id(pending.first_id()), format_id(pending.last_id()), counts]

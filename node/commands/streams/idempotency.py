@@ -1,7 +1,7 @@
-"""Commands: what a stream remembers of its producers, XCFGSET and XIDMPRECORD of Redis 8.6 (`types/stream_producers.py`).
+"""Idempotent stream producers of Redis 8.6: XCFGSET and XIDMPRECORD. The state is in `node/types/stream_producers.py`.
 
-XADD IDMP is in streams.py. Replicas hear of its entry as of any other, and behind it XIDMPRECORD, which those leave out that
-do not know it.
+XADD IDMP itself is in `commands.py`. It is propagated as a plain XADD followed by XIDMPRECORD, which is left out for
+replicas that do not support it.
 """
 
 from __future__ import annotations
@@ -26,17 +26,19 @@ _OPTION_LIMITS = {b"IDMP-DURATION": (DURATION_S_LIMIT, "seconds"), b"IDMP-MAXSIZ
 
 
 def get_or_create_producers(ctx: Context, stream: Stream) -> Producers:
-    """What the stream remembers; from now on it does."""
+    """Return the stream's record of idempotent producers, creating it with the configured limits on first use."""
     if stream.producers is None:
         config = ctx.node.config
         stream.producers = Producers(config.stream_idmp_duration, config.stream_idmp_maxsize)
     return stream.producers
 
 
-def record_idempotent_id(ctx: Context, key: bytes, stream: Stream, producer: bytes, message: bytes, number: int) -> None:
-    """A producer's message has become this entry: remember, and tell."""
-    get_or_create_producers(ctx, stream).record(producer, message, number, ctx.now_ms)
-    ctx.propagate(b"XIDMPRECORD", key, producer, message, format_id(number))
+def record_idempotent_id(
+    ctx: Context, key: bytes, stream: Stream, producer: bytes, idempotent_id: bytes, entry_id: int
+) -> None:
+    """Remember that `producer` added `entry_id` under `idempotent_id`, and propagate that as XIDMPRECORD."""
+    get_or_create_producers(ctx, stream).record(producer, idempotent_id, entry_id, ctx.now_ms)
+    ctx.propagate(b"XIDMPRECORD", key, producer, idempotent_id, format_id(entry_id))
 
 
 @group.command(
@@ -51,23 +53,23 @@ def xcfgset(ctx: Context, args: Args) -> Reply:
     stream = ctx.write_as(args[1], Stream)
     if stream is None:
         raise CommandError(NO_SUCH_KEY)
-    found: dict[bytes, int] = {}
+    values: dict[bytes, int] = {}
     options = OptionReader(args, 2)
-    for word in options:
-        if word not in _OPTION_LIMITS or not options.count_remaining():
+    for option in options:
+        if option not in _OPTION_LIMITS or not options.count_remaining():
             raise CommandError(SYNTAX)
-        name = word.decode()
-        if word in found:
+        name = option.decode()
+        if option in values:
             raise CommandError(f"ERR {name} specified multiple times")
-        most, of = _OPTION_LIMITS[word]
-        found[word] = options.next_integer()
-        if not 1 <= found[word] <= most:
-            raise CommandError(f"ERR {name} must be between 1 and {most} {of}")
-    if not found:
+        maximum, unit = _OPTION_LIMITS[option]
+        values[option] = options.next_integer()
+        if not 1 <= values[option] <= maximum:
+            raise CommandError(f"ERR {name} must be between 1 and {maximum} {unit}")
+    if not values:
         raise CommandError("ERR At least one parameter must be specified")
     producers = get_or_create_producers(ctx, stream)
-    duration_s = found.get(b"IDMP-DURATION", producers.duration_s)
-    if producers.configure(duration_s, found.get(b"IDMP-MAXSIZE", producers.messages_max)):
+    duration_s = values.get(b"IDMP-DURATION", producers.duration_s)
+    if producers.configure(duration_s, values.get(b"IDMP-MAXSIZE", producers.messages_max)):
         ctx.dirty += 1
     return OK
 
@@ -81,21 +83,21 @@ def xcfgset(ctx: Context, args: Args) -> Reply:
     summary="Notes which entry a producer's message became. Replicas and append-only files are told so.",
 )
 def xidmprecord(ctx: Context, args: Args) -> Reply:
-    _, key, producer, message, text = args
-    for name, part in (("producer", producer), ("idempotent", message)):
+    _, key, producer, idempotent_id, text = args
+    for name, part in (("producer", producer), ("idempotent", idempotent_id)):
         if not part:
             raise CommandError(f"ERR {name} ID must be non-empty")
-    number = parse_stream_id(text)
+    entry_id = parse_stream_id(text)
     stream = ctx.write_as(key, Stream)
     if stream is None:
         raise CommandError(NO_SUCH_KEY)
-    if number not in stream and not ctx.client.is_primary:  # It may have been trimmed at once.
+    if entry_id not in stream and not ctx.client.is_primary:  # On a replica, the XADD may already have trimmed it.
         raise CommandError("ERR No such message in stream")
     producers = get_or_create_producers(ctx, stream)
-    before = producers.find(producer, message, ctx.now_ms)
-    if before is None:
-        producers.record(producer, message, number, ctx.now_ms)
+    existing_id = producers.find(producer, idempotent_id, ctx.now_ms)
+    if existing_id is None:
+        producers.record(producer, idempotent_id, entry_id, ctx.now_ms)
         ctx.dirty += 1
-    elif before != number:
+    elif existing_id != entry_id:
         raise CommandError("ERR IID already exists for this producer with a different stream ID")
     return OK

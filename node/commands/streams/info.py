@@ -1,4 +1,4 @@
-"""Commands: XINFO, what is known of a stream, its groups and their consumers."""
+"""XINFO, which describes a stream, its consumer groups and their consumers."""
 
 from __future__ import annotations
 
@@ -28,6 +28,10 @@ group.container("XINFO", since="5.0.0", summary="Commands that describe streams,
 
 
 def _require_stream(ctx: Context, key: bytes) -> Stream:
+    """Return the stream at `key` for reading.
+
+    Raises: CommandError if the key does not exist or holds another type.
+    """
     stream = ctx.read_as(key, Stream)
     if stream is None:
         raise CommandError(NO_SUCH_KEY)
@@ -46,13 +50,14 @@ def _require_stream(ctx: Context, key: bytes) -> Stream:
     of="XINFO",
 )
 def xinfo_consumers(ctx: Context, args: Args) -> Reply:
-    found = _require_stream(ctx, args[2]).groups.get(args[3])
-    if found is None:
+    consumer_group = _require_stream(ctx, args[2]).groups.get(args[3])
+    if consumer_group is None:
         raise no_such_group_error(args[2], args[3])
-    return [_describe_consumer(found.consumers[name], ctx.now_ms) for name in sorted(found.consumers)]
+    return [_describe_consumer(consumer_group.consumers[name], ctx.now_ms) for name in sorted(consumer_group.consumers)]
 
 
 def _describe_consumer(consumer: Consumer, now_ms: int) -> dict[bytes, Any]:
+    """Return the XINFO CONSUMERS fields of one consumer."""
     active_ms = consumer.active_ms
     return {
         b"name": consumer.name,
@@ -77,18 +82,19 @@ def xinfo_groups(ctx: Context, args: Args) -> Reply:
     return [
         {
             b"name": name,
-            b"consumers": len(found.consumers),
-            b"pending": len(found.pending),
-            b"last-delivered-id": format_id(found.last_id),
-            b"entries-read": _get_entries_read(found),
-            b"lag": stream.compute_lag(found),
+            b"consumers": len(consumer_group.consumers),
+            b"pending": len(consumer_group.pending),
+            b"last-delivered-id": format_id(consumer_group.last_id),
+            b"entries-read": _get_entries_read(consumer_group),
+            b"lag": stream.compute_lag(consumer_group),
         }
-        for name, found in sorted(stream.groups.items())
+        for name, consumer_group in sorted(stream.groups.items())
     ]
 
 
-def _get_entries_read(found: ConsumerGroup) -> int | None:
-    return None if found.entries_read == UNKNOWN else found.entries_read
+def _get_entries_read(consumer_group: ConsumerGroup) -> int | None:
+    """Return the group's `entries-read` counter, or None if it is unknown."""
+    return None if consumer_group.entries_read == UNKNOWN else consumer_group.entries_read
 
 
 @group.command(
@@ -130,12 +136,16 @@ def xinfo_stream(ctx: Context, args: Args) -> Reply:
         count = parse_integer(args[5])
         if count < 0:
             count = _DEFAULT_FULL_COUNT
-    groups = [_describe_group_in_full(stream, name, found, count) for name, found in sorted(stream.groups.items())]
-    shown = encode_range(stream, 0, ID_MAX, count)
-    return {**_describe_stream(stream), **_describe_producers(stream, ctx.now_ms), b"entries": shown, b"groups": groups}
+    groups = [
+        _describe_group_in_full(stream, name, consumer_group, count)
+        for name, consumer_group in sorted(stream.groups.items())
+    ]
+    encoded = encode_range(stream, 0, ID_MAX, count)
+    return {**_describe_stream(stream), **_describe_producers(stream, ctx.now_ms), b"entries": encoded, b"groups": groups}
 
 
 def _describe_stream(stream: Stream) -> dict[bytes, Any]:
+    """Return the fields that both forms of XINFO STREAM start with."""
     return {
         b"length": stream.length,
         b"radix-tree-keys": stream.node_count(),
@@ -148,41 +158,49 @@ def _describe_stream(stream: Stream) -> dict[bytes, Any]:
 
 
 def _describe_producers(stream: Stream, now_ms: int) -> dict[bytes, int]:
-    """What is remembered of producers; Redis 7.2 does not tell of them, so only streams that have some do."""
-    found = stream.producers
-    if found is None:
+    """Return the idempotency fields of XINFO STREAM.
+
+    Redis 7.2 does not have these fields, so they are reported only for streams that use idempotent producers.
+    """
+    tracker = stream.producers
+    if tracker is None:
         return {}
-    producers, messages = found.count_tracked(now_ms)
+    producers, messages = tracker.count_tracked(now_ms)
     return {
-        b"idmp-duration": found.duration_s,
-        b"idmp-maxsize": found.messages_max,
+        b"idmp-duration": tracker.duration_s,
+        b"idmp-maxsize": tracker.messages_max,
         b"pids-tracked": producers,
         b"iids-tracked": messages,
-        b"iids-added": found.added,
-        b"iids-duplicates": found.duplicates,
+        b"iids-added": tracker.added,
+        b"iids-duplicates": tracker.duplicates,
     }
 
 
 def _encode_edge_entry(stream: Stream, last: bool) -> EncodedArray | None:
-    """The first or the last entry, if there is one."""
-    shown = stream.render_range(0, ID_MAX, 1, encode_entry, last)
-    return EncodedArray(shown[0]) if shown else None
+    """Encode the first entry of `stream`, or its last if `last` is set. Return None if the stream is empty."""
+    encoded = stream.render_range(0, ID_MAX, 1, encode_entry, last)
+    return EncodedArray(encoded[0]) if encoded else None
 
 
-def _describe_group_in_full(stream: Stream, name: bytes, found: ConsumerGroup, count: int) -> dict[bytes, Any]:
+def _describe_group_in_full(stream: Stream, name: bytes, consumer_group: ConsumerGroup, count: int) -> dict[bytes, Any]:
+    """Return the XINFO STREAM FULL fields of one group, listing at most `count` pending entries (0: all)."""
     return {
         b"name": name,
-        b"last-delivered-id": format_id(found.last_id),
-        b"entries-read": _get_entries_read(found),
-        b"lag": stream.compute_lag(found),
-        b"pel-count": len(found.pending),
-        **({b"nacked-count": given_back} if (given_back := len(found.nack_consumer.pending)) else {}),
-        b"pending": _describe_pending_entries(found.pending, count, True),
-        b"consumers": [_describe_consumer_in_full(found.consumers[one], count) for one in sorted(found.consumers)],
+        b"last-delivered-id": format_id(consumer_group.last_id),
+        b"entries-read": _get_entries_read(consumer_group),
+        b"lag": stream.compute_lag(consumer_group),
+        b"pel-count": len(consumer_group.pending),
+        **({b"nacked-count": nacked_count} if (nacked_count := len(consumer_group.nack_consumer.pending)) else {}),
+        b"pending": _describe_pending_entries(consumer_group.pending, count, True),
+        b"consumers": [
+            _describe_consumer_in_full(consumer_group.consumers[consumer_name], count)
+            for consumer_name in sorted(consumer_group.consumers)
+        ],
     }
 
 
 def _describe_consumer_in_full(consumer: Consumer, count: int) -> dict[bytes, Any]:
+    """Return the XINFO STREAM FULL fields of one consumer, listing at most `count` pending entries (0: all)."""
     return {
         b"name": consumer.name,
         b"seen-time": consumer.seen_ms,
@@ -193,11 +211,12 @@ def _describe_consumer_in_full(consumer: Consumer, count: int) -> dict[bytes, An
 
 
 def _describe_pending_entries(pending: PendingEntries, count: int, with_consumer: bool) -> list[Reply]:
+    """Return up to `count` (0: all) pending entries as rows of ID, optional consumer, delivery time and delivery count."""
     rows: list[Reply] = []
-    for number in islice(pending.iter_ids_from(0), count or None):
-        one = pending.entries[number]
-        whose = [one.consumer.name] if with_consumer else []
-        rows.append([format_id(number), *whose, one.reported_ms, one.count])
+    for entry_id in islice(pending.iter_ids_from(0), count or None):
+        delivery = pending.entries[entry_id]
+        consumer_column = [delivery.consumer.name] if with_consumer else []
+        rows.append([format_id(entry_id), *consumer_column, delivery.reported_ms, delivery.count])
     return rows
 
 

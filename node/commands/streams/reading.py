@@ -1,4 +1,4 @@
-"""Commands: XREAD and XREADGROUP. One that finds nothing waits (BLOCK): `serve` is what is then tried again."""
+"""XREAD and XREADGROUP. With BLOCK, a request that finds nothing is run again whenever one of its streams changes."""
 
 from __future__ import annotations
 
@@ -39,17 +39,20 @@ _UNDELIVERED_NEEDS_GROUP = (
 )
 
 _RETRY_MS = 10
-"""A client that claims what is not idle at all looks so often for it."""
+"""The shortest polling interval for a blocked XREADGROUP with CLAIM; it applies when min-idle-time is lower."""
 
 UNDELIVERED_ID = ID_MAX
-"""What XREADGROUP's ">" stands for: what the group was not given yet."""
+"""Stands for XREADGROUP's ">": the entries that were never delivered to the group."""
 
 
 class StreamReadRequest(Struct):
-    """One XREAD or XREADGROUP. block_ms: None when it does not wait, 0 for as long as it takes; count: 0 for no limit.
+    """A parsed XREAD or XREADGROUP request.
 
-    after: by key, entries with ids above it are wanted. args: the request with "$" made definite, to be run again.
-    claim_ms: what has been pending for so long is claimed from its consumer; None when nothing is.
+    - `args` is the request with "$" replaced by an actual ID, to be run again after blocking.
+    - `count` limits the entries per stream; 0 means no limit.
+    - `block_ms` is None if the request does not block, and 0 if it blocks without a timeout.
+    - `claim_idle_ms` is the min-idle-time of the CLAIM option, or None without it.
+    - `after_ids` holds, for each of `keys`, the ID after which to read.
     """
 
     args: Args
@@ -64,248 +67,275 @@ class StreamReadRequest(Struct):
 
 
 def _parse_block_timeout_ms(text: bytes, now_ms: int) -> int:
-    """The amount behind BLOCK. CommandError when it is none."""
-    number = parse_int(text)
-    if number is None:
+    """Parse the timeout of the BLOCK option.
+
+    Raises: CommandError if it is not an integer, is negative, or overflows when added to `now_ms`.
+    """
+    value = parse_int(text)
+    if value is None:
         raise CommandError("ERR timeout is not an integer or out of range")
-    if number < 0:
+    if value < 0:
         raise CommandError("ERR timeout is negative")
-    if number > LLONG_MAX - now_ms:
+    if value > LLONG_MAX - now_ms:
         raise CommandError("ERR timeout is out of range")
-    return number
+    return value
 
 
 def _parse_min_idle_ms(text: bytes) -> int:
-    """The amount behind CLAIM. CommandError when it is none."""
-    number = parse_int(text)
-    if number is None:
+    """Parse the min-idle-time of the CLAIM option.
+
+    Raises: CommandError if it is not an integer or is negative.
+    """
+    value = parse_int(text)
+    if value is None:
         raise CommandError("ERR min-idle-time is not an integer or out of range")
-    if number < 0:
+    if value < 0:
         raise CommandError("ERR min-idle-time must be a positive integer")
-    return number
+    return value
 
 
-def _parse_request(ctx: Context, args: Args, grouped: bool) -> StreamReadRequest:
-    reading = StreamReadRequest(args)
-    first = _parse_options(ctx, reading, args, grouped)
+def _parse_request(ctx: Context, args: Args, is_group_read: bool) -> StreamReadRequest:
+    """Parse an XREAD request, or an XREADGROUP request if `is_group_read` is set."""
+    request = StreamReadRequest(args)
+    first = _parse_options(ctx, request, args, is_group_read)
     if not first:
         raise CommandError(SYNTAX)
-    if grouped and reading.group is None:
+    if is_group_read and request.group is None:
         raise CommandError("ERR Missing GROUP option for XREADGROUP")
-    half = (len(args) - first) // 2
-    reading.keys = args[first : first + half]
-    for at, key in enumerate(reading.keys, first + half):
-        reading.after_ids.append(_resolve_start_id(ctx, reading, key, at))
-    return reading
+    key_count = (len(args) - first) // 2
+    request.keys = args[first : first + key_count]
+    for index, key in enumerate(request.keys, first + key_count):
+        request.after_ids.append(_resolve_start_id(ctx, request, key, index))
+    return request
 
 
-def _parse_options(ctx: Context, reading: StreamReadRequest, args: Args, grouped: bool) -> int:
-    """Read what stands before the keys. Returns where the first key is, 0 when STREAMS is missing."""
+def _parse_options(ctx: Context, request: StreamReadRequest, args: Args, is_group_read: bool) -> int:
+    """Parse the options before the keys into `request`. Return the index of the first key, or 0 if STREAMS is missing."""
     options = OptionReader(args, 1)
-    for word in options:
-        left = options.count_remaining()
-        if word == b"BLOCK" and left:
-            reading.block_ms = _parse_block_timeout_ms(options.next_value(), ctx.now_ms)
-        elif word == b"COUNT" and left:
-            reading.count = max(0, options.next_integer())
-        elif word == b"STREAMS" and left:
-            if left & 1:
-                name, sign = ("xreadgroup", ">") if grouped else ("xread", "$")
+    for option in options:
+        remaining = options.count_remaining()
+        if option == b"BLOCK" and remaining:
+            request.block_ms = _parse_block_timeout_ms(options.next_value(), ctx.now_ms)
+        elif option == b"COUNT" and remaining:
+            request.count = max(0, options.next_integer())
+        elif option == b"STREAMS" and remaining:
+            if remaining & 1:
+                name, sign = ("xreadgroup", ">") if is_group_read else ("xread", "$")
                 raise CommandError(
                     f"ERR Unbalanced '{name}' list of streams: for each stream key an ID or '{sign}' must be specified."
                 )
-            return len(args) - left
-        elif word == b"GROUP" and left >= 2:
-            if not grouped:
+            return len(args) - remaining
+        elif option == b"GROUP" and remaining >= 2:
+            if not is_group_read:
                 raise CommandError(_ONLY_GROUP.format("GROUP"))
-            reading.group, reading.consumer = options.next_value(), options.next_value()
-        elif word == b"CLAIM" and left:
-            if not grouped:
+            request.group, request.consumer = options.next_value(), options.next_value()
+        elif option == b"CLAIM" and remaining:
+            if not is_group_read:
                 raise CommandError(_ONLY_GROUP.format("CLAIM"))
-            reading.claim_idle_ms = _parse_min_idle_ms(options.next_value())
-        elif word == b"NOACK":
-            if not grouped:
+            request.claim_idle_ms = _parse_min_idle_ms(options.next_value())
+        elif option == b"NOACK":
+            if not is_group_read:
                 raise CommandError(_ONLY_GROUP.format("NOACK"))
-            reading.no_ack = True
+            request.no_ack = True
         else:
             raise CommandError(SYNTAX)
     return 0
 
 
-def _lookup_stream(ctx: Context, key: bytes, grouped: bool) -> Stream | None:
-    """The stream at `key`. CommandError for another type, but not when a waiting XREAD is tried again."""
-    found = ctx.read(key)
-    if found is None or type(found) is Stream:
-        return found
-    if ctx.is_retry and not grouped:
+def _lookup_stream(ctx: Context, key: bytes, is_group_read: bool) -> Stream | None:
+    """Return the stream at `key`, or None if the key does not exist.
+
+    Raises: CommandError if the key holds another type, except when a blocked XREAD is retried.
+    """
+    value = ctx.read(key)
+    if value is None or type(value) is Stream:
+        return value
+    if ctx.is_retry and not is_group_read:
         return None
     raise CommandError(WRONG_TYPE)
 
 
-def _resolve_start_id(ctx: Context, reading: StreamReadRequest, key: bytes, at: int) -> int:
-    """The id in the request at `at`. CommandError when it is none, or the group is missing."""
-    grouped = reading.group is not None
-    stream = _lookup_stream(ctx, key, grouped)
-    if reading.group is not None and (stream is None or reading.group not in stream.groups):
-        raise no_group_error(key, reading.group, " in XREADGROUP with GROUP option")
-    text = reading.args[at]
+def _resolve_start_id(ctx: Context, request: StreamReadRequest, key: bytes, index: int) -> int:
+    """Return the ID after which to read `key`, resolving "$", "+" or ">" in `request.args[index]`.
+
+    Replaces "$" in `request.args` with the actual ID, so that a retry after blocking sees new entries.
+
+    Raises: CommandError if the ID is invalid for this command or the consumer group does not exist.
+    """
+    is_group_read = request.group is not None
+    stream = _lookup_stream(ctx, key, is_group_read)
+    if request.group is not None and (stream is None or request.group not in stream.groups):
+        raise no_group_error(key, request.group, " in XREADGROUP with GROUP option")
+    text = request.args[index]
     if text == b"$":
-        if grouped:
+        if is_group_read:
             raise CommandError(_MEANINGLESS_ID.format("$"))
         last = 0 if stream is None else stream.last_id
-        reading.args = [*reading.args[:at], format_id(last), *reading.args[at + 1 :]]
+        request.args = [*request.args[:index], format_id(last), *request.args[index + 1 :]]
         return last
     if text == b"+":
-        if grouped:
+        if is_group_read:
             raise CommandError(_MEANINGLESS_ID.format("+"))
         return stream.last_valid_id() - 1 if stream is not None and stream.length else 0
     if text == b">":
-        if not grouped:
+        if not is_group_read:
             raise CommandError(_UNDELIVERED_NEEDS_GROUP)
         return UNDELIVERED_ID
     return parse_stream_id(text)
 
 
-# Serving --------------------------------------------------------------------------------------------------------------
+# Reading --------------------------------------------------------------------------------------------------------------
 
 
-def read_streams(ctx: Context, reading: StreamReadRequest) -> NamedPairs | None:
-    """What there is to read now: entries by key, for those streams that have some; None when none has.
+def read_streams(ctx: Context, request: StreamReadRequest) -> NamedPairs | None:
+    """Return the available entries by key, leaving out streams that have none. Return None if nothing is available.
 
-    Nothing is remembered between two tries: a client that waits can be served by the same call later.
+    Keeps no state between attempts, so a blocked client is served by calling this again.
     """
-    found = NamedPairs()
-    for key, after in zip(reading.keys, reading.after_ids, strict=True):
-        stream = _lookup_stream(ctx, key, reading.group is not None)
+    results = NamedPairs()
+    for key, after_id in zip(request.keys, request.after_ids, strict=True):
+        stream = _lookup_stream(ctx, key, request.group is not None)
         if stream is None:
             continue
-        if reading.group is not None:
-            shown = _read_for_group(ctx, reading, key, after)
-        elif stream.length and stream.last_valid_id() > after:
-            shown = encode_range(stream, after + 1, ID_MAX, reading.count)
+        if request.group is not None:
+            encoded = _read_for_group(ctx, request, key, after_id)
+        elif stream.length and stream.last_valid_id() > after_id:
+            encoded = encode_range(stream, after_id + 1, ID_MAX, request.count)
         else:
-            shown = None
-        if shown is not None:
-            found.append((key, shown))
-    return found or None
+            encoded = None
+        if encoded is not None:
+            results.append((key, encoded))
+    return results or None
 
 
-def _read_for_group(ctx: Context, reading: StreamReadRequest, key: bytes, after: int) -> EncodedArray | list[Reply] | None:
-    """One stream of an XREADGROUP: the consumer's history, or what its group was not given; None when there is none."""
-    assert reading.group is not None
+def _read_for_group(
+    ctx: Context, request: StreamReadRequest, key: bytes, after_id: int
+) -> EncodedArray | list[Reply] | None:
+    """Read one stream for XREADGROUP: new entries for ">", otherwise the consumer's pending entries after `after_id`.
+
+    Return None if there is nothing to deliver for ">".
+    """
+    assert request.group is not None
     stream = ctx.write_as(key, Stream)
     assert stream is not None
-    group = stream.groups[reading.group]
-    consumer, new = get_or_create_consumer(ctx, key, group, reading.consumer)
-    names = [key, reading.group]
-    if new and reading.no_ack:
-        ctx.propagate(b"XGROUP", b"CREATECONSUMER", *names, consumer.name)
-    if after != UNDELIVERED_ID:
+    group = stream.groups[request.group]
+    consumer, is_new = get_or_create_consumer(ctx, key, group, request.consumer)
+    key_and_group = [key, request.group]
+    if is_new and request.no_ack:
+        ctx.propagate(b"XGROUP", b"CREATECONSUMER", *key_and_group, consumer.name)
+    if after_id != UNDELIVERED_ID:
         ctx.dirty += 1
-        return _read_consumer_history(ctx, stream, group, consumer, after, reading.count)
-    if reading.claim_idle_ms is not None:
-        return _claim_and_read(ctx, reading, names, stream, group, consumer)
+        return _read_consumer_history(ctx, stream, group, consumer, after_id, request.count)
+    if request.claim_idle_ms is not None:
+        return _claim_and_read(ctx, request, key_and_group, stream, group, consumer)
     if not stream.length or stream.last_valid_id() <= group.last_id:
         return None
     ctx.dirty += 1
-    low, count = group.last_id + 1, reading.count
-    shown = stream.render_range(low, ID_MAX, count, encode_entry)
-    _deliver_new_entries(ctx, names, stream, group, consumer, stream.list_ids(low, ID_MAX, count), reading.no_ack)
-    return join_encoded_array(shown)
+    low, count = group.last_id + 1, request.count
+    encoded = stream.render_range(low, ID_MAX, count, encode_entry)
+    _deliver_new_entries(ctx, key_and_group, stream, group, consumer, stream.list_ids(low, ID_MAX, count), request.no_ack)
+    return join_encoded_array(encoded)
 
 
 def _claim_and_read(
-    ctx: Context, reading: StreamReadRequest, names: Args, stream: Stream, group: ConsumerGroup, consumer: Consumer
+    ctx: Context, request: StreamReadRequest, key_and_group: Args, stream: Stream, group: ConsumerGroup, consumer: Consumer
 ) -> list[Reply] | None:
-    """What others have had for long enough, then what the group was not given; how long idle, and how often given."""
-    assert reading.claim_idle_ms is not None
-    found: list[Reply] = []
-    for number in group.pop_longest_idle(ctx.now_ms - reading.claim_idle_ms, reading.count, stream.__contains__):
-        delivery = group.pending.entries[number]
-        told = max(0, ctx.now_ms - delivery.reported_ms), delivery.count
-        group.assign(number, consumer, ctx.now_ms, delivery.count + 1)
-        propagate_delivery(ctx, names, group, format_id(number), delivery)
-        found.append(_encode_entry_with_delivery(stream, number, *told))
-    low, left = group.last_id + 1, reading.count - len(found)
-    if stream.length and stream.last_valid_id() >= low and (left > 0 or not reading.count):
-        numbers = stream.list_ids(low, ID_MAX, max(0, left))
-        found += [_encode_entry_with_delivery(stream, number, 0, 0) for number in numbers]
-        _deliver_new_entries(ctx, names, stream, group, consumer, numbers, reading.no_ack)
-    if not found:
+    """Run XREADGROUP CLAIM on one stream: claim the idle pending entries, then deliver new ones up to the count.
+
+    Each entry is returned with its idle time and delivery count. Return None if there are no entries.
+    """
+    assert request.claim_idle_ms is not None
+    results: list[Reply] = []
+    for entry_id in group.pop_longest_idle(ctx.now_ms - request.claim_idle_ms, request.count, stream.__contains__):
+        delivery = group.pending.entries[entry_id]
+        idle_and_count = max(0, ctx.now_ms - delivery.reported_ms), delivery.count
+        group.assign(entry_id, consumer, ctx.now_ms, delivery.count + 1)
+        propagate_delivery(ctx, key_and_group, group, format_id(entry_id), delivery)
+        results.append(_encode_entry_with_delivery(stream, entry_id, *idle_and_count))
+    low, remaining = group.last_id + 1, request.count - len(results)
+    if stream.length and stream.last_valid_id() >= low and (remaining > 0 or not request.count):
+        entry_ids = stream.list_ids(low, ID_MAX, max(0, remaining))
+        results += [_encode_entry_with_delivery(stream, entry_id, 0, 0) for entry_id in entry_ids]
+        _deliver_new_entries(ctx, key_and_group, stream, group, consumer, entry_ids, request.no_ack)
+    if not results:
         return None
     consumer.active_ms = ctx.now_ms
     ctx.dirty += 1
-    return found
+    return results
 
 
-def _encode_entry_with_delivery(stream: Stream, number: int, idle_ms: int, count: int) -> EncodedArray:
-    """An entry as a reply to CLAIM shows it."""
-    shown = stream.render_entry(number, encode_entry)
-    assert shown is not None
-    return EncodedArray(b"*4%b:%d\r\n:%d\r\n" % (shown[2:], idle_ms, count))
+def _encode_entry_with_delivery(stream: Stream, entry_id: int, idle_ms: int, count: int) -> EncodedArray:
+    """Encode an entry for the reply to XREADGROUP CLAIM: ID, fields, idle time and delivery `count`."""
+    encoded = stream.render_entry(entry_id, encode_entry)
+    assert encoded is not None
+    return EncodedArray(b"*4%b:%d\r\n:%d\r\n" % (encoded[2:], idle_ms, count))
 
 
 def _deliver_new_entries(
     ctx: Context,
-    names: Args,
+    key_and_group: Args,
     stream: Stream,
     group: ConsumerGroup,
     consumer: Consumer,
-    numbers: list[int],
+    entry_ids: list[int],
     no_ack: bool,
 ) -> None:
-    """Give new entries to a consumer, and tell replicas. names: the key's and the group's."""
+    """Advance the group past `entry_ids`, make them pending for `consumer` unless `no_ack` is set, and propagate that."""
     consumer.active_ms = ctx.now_ms
-    told = ctx.node.is_propagating
-    for number in numbers:
-        stream.advance_group(group, number)
+    should_propagate = ctx.node.is_propagating
+    for entry_id in entry_ids:
+        stream.advance_group(group, entry_id)
         if not no_ack:
-            delivery = group.assign(number, consumer, ctx.now_ms, 1)
-            if told:
-                propagate_delivery(ctx, names, group, format_id(number), delivery)
-    if told:
-        propagate_group_position(ctx, names, group)
+            delivery = group.assign(entry_id, consumer, ctx.now_ms, 1)
+            if should_propagate:
+                propagate_delivery(ctx, key_and_group, group, format_id(entry_id), delivery)
+    if should_propagate:
+        propagate_group_position(ctx, key_and_group, group)
 
 
 def _read_consumer_history(
-    ctx: Context, stream: Stream, group: ConsumerGroup, consumer: Consumer, after: int, count: int
+    ctx: Context, stream: Stream, group: ConsumerGroup, consumer: Consumer, after_id: int, count: int
 ) -> list[Reply]:
-    """What a consumer has not acknowledged, from behind `after` on. Each counts as delivered once more."""
-    found: list[Reply] = []
-    for number in consumer.pending.iter_ids_from(after + 1):
-        shown = stream.render_entry(number, encode_entry)
-        if shown is None:
-            found.append([format_id(number), NULL_ARRAY])
+    """Return up to `count` (0: all) of the consumer's pending entries after `after_id`, and count them as redelivered.
+
+    An entry that was deleted from the stream is returned as its ID and nil.
+    """
+    results: list[Reply] = []
+    for entry_id in consumer.pending.iter_ids_from(after_id + 1):
+        encoded = stream.render_entry(entry_id, encode_entry)
+        if encoded is None:
+            results.append([format_id(entry_id), NULL_ARRAY])
         else:
-            group.assign(number, consumer, ctx.now_ms, consumer.pending.entries[number].count + 1)
-            found.append(EncodedArray(shown))
-        if len(found) == count:
+            group.assign(entry_id, consumer, ctx.now_ms, consumer.pending.entries[entry_id].count + 1)
+            results.append(EncodedArray(encoded))
+        if len(results) == count:
             break
-    return found
+    return results
 
 
-def _read_or_block(ctx: Context, args: Args, grouped: bool) -> Reply:
-    reading = _parse_request(ctx, args, grouped)
-    found = read_streams(ctx, reading)
-    if grouped and ctx.effects is None and ctx.dirty:
+def _read_or_block(ctx: Context, args: Args, is_group_read: bool) -> Reply:
+    """Run XREAD or XREADGROUP: reply with the available entries, or block if there are none and BLOCK is given."""
+    request = _parse_request(ctx, args, is_group_read)
+    results = read_streams(ctx, request)
+    if is_group_read and ctx.effects is None and ctx.dirty:
         ctx.propagate_nothing()
-    if found is not None:
-        return found
-    if reading.block_ms is None:
+    if results is not None:
+        return results
+    if request.block_ms is None:
         return NULL_ARRAY
-    reply = ctx.block(reading.args, reading.keys, None if grouped else Stream, reading.block_ms, NULL_ARRAY)
-    if reading.claim_idle_ms is not None:
-        ctx.node.blocking.schedule_retry(ctx.client, _compute_next_claim_ms(ctx, reading, reading.claim_idle_ms))
+    reply = ctx.block(request.args, request.keys, None if is_group_read else Stream, request.block_ms, NULL_ARRAY)
+    if request.claim_idle_ms is not None:
+        ctx.node.blocking.schedule_retry(ctx.client, _compute_next_claim_ms(ctx, request, request.claim_idle_ms))
     return reply
 
 
-def _compute_next_claim_ms(ctx: Context, reading: StreamReadRequest, idle_ms: int) -> int:
-    """When the first entry may have been idle for long enough, of those that are pending now or from now on."""
+def _compute_next_claim_ms(ctx: Context, request: StreamReadRequest, idle_ms: int) -> int:
+    """Return the earliest time at which a current or future pending entry can have been idle for `idle_ms`."""
     times = [ctx.now_ms + max(idle_ms, _RETRY_MS)]
-    for key in reading.keys:
+    for key in request.keys:
         stream = _lookup_stream(ctx, key, True)
-        if stream is not None and reading.group is not None:
-            due = stream.groups[reading.group].peek_longest_idle(stream.__contains__)
+        if stream is not None and request.group is not None:
+            due = stream.groups[request.group].peek_longest_idle(stream.__contains__)
             if due is not None:
                 times.append(due[0] + idle_ms)
     return min(times)

@@ -1,4 +1,4 @@
-"""Commands: strings as wholes (https://redis.io/docs/data-types/strings/). Their parts are in strings_parts.py."""
+"""Commands that get and set whole strings (https://redis.io/docs/data-types/strings/)."""
 
 from __future__ import annotations
 
@@ -32,7 +32,10 @@ _DIGEST_SIZE = 16
 
 
 def _read_string(ctx: Context, key: bytes) -> bytes | None:
-    """The string at `key` as a reply, counted as a read. CommandError when it is of another type."""
+    """Return the string at `key` as bytes, or None if the key does not exist. Counts a keyspace hit or miss.
+
+    Raises: CommandError if the key holds another type.
+    """
     value = ctx.read(key)
     if value is None or type(value) is bytes:
         return value
@@ -42,7 +45,7 @@ def _read_string(ctx: Context, key: bytes) -> bytes | None:
 
 
 def _notify(ctx: Context, event: str, key: bytes) -> None:
-    """One more keyspace event of a change that is already counted."""
+    """Send a keyspace notification without counting another change."""
     if ctx.node.observers:
         ctx.node.notify_observers(ctx.database, event, key)
 
@@ -60,7 +63,7 @@ def _notify(ctx: Context, event: str, key: bytes) -> None:
 )
 def get(ctx: Context, args: Args) -> Reply:
     value = ctx.keys.get(args[1])
-    if type(value) is bytes and args[1] not in ctx.expires:  # what `read` does, for the usual string
+    if type(value) is bytes and args[1] not in ctx.expires:  # Fast path: `ctx.read` inlined for a string without a TTL.
         ctx.stats.keyspace_hits += 1
         return value
     value = ctx.read(args[1])
@@ -96,68 +99,73 @@ def mget(ctx: Context, args: Args) -> Reply:
 
 
 class _SetOptions:
-    """What stands behind SET's and GETEX's fixed arguments. match: what stands behind IFEQ and its kin."""
+    """The parsed options of SET or GETEX. `compare_value` is the argument of IFEQ, IFNE, IFDEQ or IFDNE."""
 
     __slots__ = ("amount", "compare_value", "condition", "get", "keep_ttl", "persist", "unit")
 
-    def __init__(self, args: Args, first: int, words: frozenset[bytes]) -> None:
-        """CommandError (syntax error) for a word that is not in `words`, or that does not go with another."""
-        unit = amount = condition = match = b""
+    def __init__(self, args: Args, first: int, allowed: frozenset[bytes]) -> None:
+        """Parse the options from `args[first]` on.
+
+        Raises: CommandError if an option is not in `allowed` or conflicts with another.
+        """
+        unit = amount = condition = compare_value = b""
         get = keep_ttl = persist = False
-        at, size = first, len(args)
-        while at < size:
-            word = args[at].upper()
-            at += 1
-            if word not in words:
+        index, size = first, len(args)
+        while index < size:
+            option = args[index].upper()
+            index += 1
+            if option not in allowed:
                 raise CommandError(SYNTAX)
-            if word in EXPIRY_UNITS:
-                if at == size or keep_ttl or persist or (unit and unit != word):
+            if option in EXPIRY_UNITS:
+                if index == size or keep_ttl or persist or (unit and unit != option):
                     raise CommandError(SYNTAX)
-                unit, amount = word, args[at]
-                at += 1
-            elif word == b"GET":
+                unit, amount = option, args[index]
+                index += 1
+            elif option == b"GET":
                 get = True
-            elif word in COMPARISONS:
-                if at == size or condition:
+            elif option in COMPARISONS:
+                if index == size or condition:
                     raise CommandError(SYNTAX)
-                condition, match = word, args[at]
-                at += 1
-            elif word == b"NX" or word == b"XX":
-                if condition and condition != word:
+                condition, compare_value = option, args[index]
+                index += 1
+            elif option == b"NX" or option == b"XX":
+                if condition and condition != option:
                     raise CommandError(SYNTAX)
-                condition = word
+                condition = option
             else:
                 if unit:
                     raise CommandError(SYNTAX)
-                keep_ttl = keep_ttl or word == b"KEEPTTL"
-                persist = persist or word == b"PERSIST"
+                keep_ttl = keep_ttl or option == b"KEEPTTL"
+                persist = persist or option == b"PERSIST"
         self.unit, self.amount, self.condition = unit, amount, condition
-        self.get, self.keep_ttl, self.persist, self.compare_value = get, keep_ttl, persist, match
+        self.get, self.keep_ttl, self.persist, self.compare_value = get, keep_ttl, persist, compare_value
 
 
 COMPARISONS = frozenset((b"IFEQ", b"IFNE", b"IFDEQ", b"IFDNE"))
-"""Conditions on the string that is there: equal or not, or its digest."""
+"""Conditions that compare the current string (IFEQ, IFNE) or its digest (IFDEQ, IFDNE) with an argument."""
 
 _SET_OPTIONS = EXPIRY_UNITS | COMPARISONS | {b"NX", b"XX", b"GET", b"KEEPTTL"}
 _GETEX_OPTIONS = EXPIRY_UNITS | {b"PERSIST"}
 
 
-def is_comparison_met(ctx: Context, key: bytes, comparison: bytes, match: bytes) -> bool:
-    """Whether the string at `key` is as one of COMPARISONS says; none at all is not equal to anything.
+def is_comparison_met(ctx: Context, key: bytes, comparison: bytes, expected: bytes) -> bool:
+    """Return whether the string at `key` satisfies `comparison`, one of `COMPARISONS`, against `expected`.
 
-    CommandError for a key of another type, and for a digest that is none.
+    A missing key is not equal to anything.
+
+    Raises: CommandError if the key holds another type or `expected` is not a valid digest.
     """
     value = ctx.peek(key)
     if value is not None and type(value) not in STRING_TYPES:
         raise CommandError(WRONG_TYPE)
     if comparison in (b"IFEQ", b"IFNE"):
-        equal = value is not None and to_bytes(value) == match
+        equal = value is not None and to_bytes(value) == expected
     elif value is None:
         equal = False
     else:
-        if len(match) != _DIGEST_SIZE:
+        if len(expected) != _DIGEST_SIZE:
             raise CommandError("ERR must be exactly 16 hexadecimal characters")
-        equal = hex_digest(to_bytes(value)) == match.lower()
+        equal = hex_digest(to_bytes(value)) == expected.lower()
     return equal == (comparison in (b"IFEQ", b"IFDEQ"))
 
 
@@ -178,6 +186,7 @@ def is_comparison_met(ctx: Context, key: bytes, comparison: bytes, match: bytes)
     ),
 )
 def set_(ctx: Context, args: Args) -> Reply:
+    """Run SET. The form without options is handled here; the others go to `_set_with_options`."""
     if len(args) > 3:
         return _set_with_options(ctx, args)
     key = args[1]
@@ -185,45 +194,50 @@ def set_(ctx: Context, args: Args) -> Reply:
     if ctx.observers or ctx.database.walkers or key in ctx.expires:
         ctx.set(key, value)
         ctx.modified("set", key)
-    else:  # Nobody wants to know.
+    else:  # Fast path: no observer, snapshot or expiry time to consider.
         ctx.keys[key] = value
         ctx.dirty += 1
     return OK
 
 
 def _set_with_options(ctx: Context, args: Args) -> Reply:
+    """Run SET with options. It is propagated without GET or comparisons, and with a TTL converted to PXAT."""
     options = _SetOptions(args, 3, _SET_OPTIONS)
     key = args[1]
-    deadline_ms = parse_expiry_ms(options.unit, options.amount, ctx.now_ms, "set") if options.unit else None
+    expires_at_ms = parse_expiry_ms(options.unit, options.amount, ctx.now_ms, "set") if options.unit else None
     reply: Reply = _read_string(ctx, key) if options.get else OK
-    compared = options.condition in COMPARISONS
-    if compared:
-        holds = is_comparison_met(ctx, key, options.condition, options.compare_value)
+    is_comparison = options.condition in COMPARISONS
+    if is_comparison:
+        is_condition_met = is_comparison_met(ctx, key, options.condition, options.compare_value)
     else:
-        holds = not options.condition or (ctx.peek(key) is None) == (options.condition == b"NX")
-    if not holds:
+        is_condition_met = not options.condition or (ctx.peek(key) is None) == (options.condition == b"NX")
+    if not is_condition_met:
         return reply if options.get else None
-    store_string(ctx, key, args[2], deadline_ms, keep_ttl=options.keep_ttl)
-    if deadline_ms is not None:
-        ctx.propagate(b"SET", key, args[2], b"PXAT", b"%d" % deadline_ms)
-    elif compared:
-        # Replicas may be too old for the condition, and need not look again.
+    store_string(ctx, key, args[2], expires_at_ms, keep_ttl=options.keep_ttl)
+    if expires_at_ms is not None:
+        ctx.propagate(b"SET", key, args[2], b"PXAT", b"%d" % expires_at_ms)
+    elif is_comparison:
+        # Older replicas do not support the comparison, and it has already been checked.
         ctx.propagate(b"SET", key, args[2], *([b"KEEPTTL"] if options.keep_ttl else []))
     elif options.get:
         ctx.propagate(*args[:3], *(arg for arg in args[3:] if arg.upper() != b"GET"))
     return reply
 
 
-def store_string(ctx: Context, key: bytes, text: bytes, deadline_ms: int | None, *, keep_ttl: bool = False) -> None:
-    """Set a string, its expiry, and say so."""
+def store_string(ctx: Context, key: bytes, text: bytes, expires_at_ms: int | None, *, keep_ttl: bool = False) -> None:
+    """Store the string `text` at `key` and send the keyspace notifications.
+
+    The key gets the expiry time `expires_at_ms` if that is not None. Otherwise any expiry time is removed, unless
+    `keep_ttl` is set.
+    """
     if keep_ttl:
         ctx.write(key)
         ctx.put(key, compact(text), replaces=True)
     else:
         ctx.set(key, compact(text))
     ctx.modified("set", key)
-    if deadline_ms is not None:
-        ctx.set_expiry(key, deadline_ms)
+    if expires_at_ms is not None:
+        ctx.set_expiry(key, expires_at_ms)
         _notify(ctx, "expire", key)
 
 
@@ -245,9 +259,10 @@ def setnx(ctx: Context, args: Args) -> Reply:
 
 
 def _set_with_ttl(ctx: Context, args: Args, unit: bytes, command: str) -> Reply:
-    deadline_ms = parse_expiry_ms(unit, args[2], ctx.now_ms, command)
-    store_string(ctx, args[1], args[3], deadline_ms)
-    ctx.propagate(b"SET", args[1], args[3], b"PXAT", b"%d" % deadline_ms)
+    """Run SETEX or PSETEX. `unit` is EX or PX, and `command` is the name for errors. Propagated as SET with PXAT."""
+    expires_at_ms = parse_expiry_ms(unit, args[2], ctx.now_ms, command)
+    store_string(ctx, args[1], args[3], expires_at_ms)
+    ctx.propagate(b"SET", args[1], args[3], b"PXAT", b"%d" % expires_at_ms)
     return OK
 
 
@@ -297,11 +312,12 @@ def mset(ctx: Context, args: Args) -> Reply:
 
 
 def _set_pairs(ctx: Context, args: Args) -> None:
+    """Store the key-value pairs of an MSET or MSETNX request."""
     if ctx.observers or ctx.database.walkers or ctx.expires:
         for key, text in zip(args[1::2], args[2::2], strict=True):
             ctx.set(key, compact(text))
             ctx.modified("set", key)
-    else:  # Nobody wants to know.
+    else:  # Fast path: no observer, snapshot or expiry time to consider.
         keys = ctx.keys
         for key, text in zip(args[1::2], args[2::2], strict=True):
             keys[key] = text if text > ABOVE_DIGITS else compact(text)
@@ -326,7 +342,7 @@ def msetnx(ctx: Context, args: Args) -> Reply:
     return 1
 
 
-# Reading and changing in one ------------------------------------------------------------------------------------------
+# Reading and writing in one command -----------------------------------------------------------------------------------
 
 
 @group.command(
@@ -373,21 +389,22 @@ def getdel(ctx: Context, args: Args) -> Reply:
     summary="Reads a string, and sets or lifts its expiry.",
 )
 def getex(ctx: Context, args: Args) -> Reply:
+    """Reply with the string, and set or remove its expiry time. An expiry time in the past deletes the key."""
     options = _SetOptions(args, 2, _GETEX_OPTIONS)
     key = args[1]
     value = _read_string(ctx, key)
     if value is None:
         return None
     if options.unit:
-        deadline_ms = parse_expiry_ms(options.unit, options.amount, ctx.now_ms, "getex")
-        if deadline_ms <= ctx.now_ms and not ctx.node.is_expiry_external:
+        expires_at_ms = parse_expiry_ms(options.unit, options.amount, ctx.now_ms, "getex")
+        if expires_at_ms <= ctx.now_ms and not ctx.node.is_expiry_external:
             ctx.discard(key)
             ctx.modified("del", key)
             ctx.propagate(b"UNLINK" if ctx.node.config.lazyfree_lazy_expire else b"DEL", key)
         else:
-            ctx.set_expiry(key, deadline_ms)
+            ctx.set_expiry(key, expires_at_ms)
             ctx.modified("expire", key)
-            ctx.propagate(b"PEXPIREAT", key, b"%d" % deadline_ms)
+            ctx.propagate(b"PEXPIREAT", key, b"%d" % expires_at_ms)
     elif options.persist and ctx.get_expiry_ms(key) is not None:
         ctx.set_expiry(key, None)
         ctx.modified("persist", key)

@@ -1,6 +1,6 @@
-"""Commands: strings, newer than Redis 7.2: DIGEST, DELEX and MSETEX of Redis 8.4, DELIFEQ of Valkey 9.
+"""Compare-and-delete for strings: DELEX and DIGEST of Redis 8.4, and DELIFEQ of Valkey 9.
 
-Replicas are told of them in words that any server knows (SET, DEL).
+Deletions are propagated as DEL or UNLINK, which every replica supports.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ def digest(ctx: Context, args: Args) -> Reply:
 
 
 def _delete_key(ctx: Context, key: bytes) -> int:
-    """Delete a key that is there, and say so."""
+    """Delete the existing `key`, notify, propagate DEL or UNLINK, and return 1."""
     ctx.discard(key)
     ctx.modified("del", key)
     ctx.propagate(b"UNLINK" if ctx.node.config.lazyfree_lazy_user_del else b"DEL", key)
@@ -94,39 +94,45 @@ def delifeq(ctx: Context, args: Args) -> Reply:
     complexity="O(N) for N keys.",
 )
 def msetex(ctx: Context, args: Args) -> Reply:
+    """Set all keys and reply with 1, or set none and reply with 0 if NX or XX fails for any. Propagated as SETs."""
     count = parse_int(args[1])
     if count is None or not 0 < count <= INT_MAX:
         raise CommandError("ERR invalid numkeys value or out of range")
     first = 2 + count * 2
     if first > len(args):
         raise CommandError(SYNTAX)
-    condition, keep_ttl, deadline_ms = _parse_msetex_options(ctx, args, first)
+    condition, keep_ttl, expires_at_ms = _parse_msetex_options(ctx, args, first)
     keys, texts = args[2:first:2], args[3:first:2]
     if condition and any((ctx.peek(key) is None) != (condition == b"NX") for key in keys):
         return 0
-    tail = [b"PXAT", b"%d" % deadline_ms] if deadline_ms is not None else [b"KEEPTTL"] if keep_ttl else []
+    expiry_args = [b"PXAT", b"%d" % expires_at_ms] if expires_at_ms is not None else [b"KEEPTTL"] if keep_ttl else []
     for key, text in zip(keys, texts, strict=True):
-        store_string(ctx, key, text, deadline_ms, keep_ttl=keep_ttl)
-        ctx.propagate(b"SET", key, text, *tail)
+        store_string(ctx, key, text, expires_at_ms, keep_ttl=keep_ttl)
+        ctx.propagate(b"SET", key, text, *expiry_args)
     return 1
 
 
 def _parse_msetex_options(ctx: Context, args: Args, first: int) -> tuple[bytes, bool, int | None]:
-    """NX or XX, whether KEEPTTL was said, when the keys expire (unix time in ms). CommandError for anything else."""
+    """Parse the options of MSETEX from `args[first]` on.
+
+    Return the condition (NX, XX or empty), whether KEEPTTL is given, and the expiry time in Unix milliseconds or None.
+
+    Raises: CommandError if an option is invalid or conflicts with another.
+    """
     condition, unit, amount = b"", b"", b""
-    at = first
-    while at < len(args):
-        word = args[at].upper()
-        at += 1
-        if word in (b"NX", b"XX"):
-            if condition and condition != word:
+    index = first
+    while index < len(args):
+        option = args[index].upper()
+        index += 1
+        if option in (b"NX", b"XX"):
+            if condition and condition != option:
                 raise CommandError(SYNTAX)
-            condition = word
-        elif word == b"KEEPTTL" and unit in (b"", word):
-            unit = word
-        elif word in EXPIRY_UNITS and at < len(args) and unit in (b"", word):
-            unit, amount = word, args[at]
-            at += 1
+            condition = option
+        elif option == b"KEEPTTL" and unit in (b"", option):
+            unit = option
+        elif option in EXPIRY_UNITS and index < len(args) and unit in (b"", option):
+            unit, amount = option, args[index]
+            index += 1
         else:
             raise CommandError(SYNTAX)
     if unit == b"KEEPTTL":

@@ -1,4 +1,4 @@
-"""Commands: strings as numbers."""
+"""Counter commands, which treat strings as numbers: INCR, DECR and their variants."""
 
 from __future__ import annotations
 
@@ -16,7 +16,10 @@ _FLAGS = Flag.WRITE | Flag.DENYOOM | Flag.FAST
 
 
 def _increment(ctx: Context, key: bytes, amount: int) -> int:
-    """Add to the integer at `key`, 0 when there is none. CommandError for another type, no integer, an overflow."""
+    """Add `amount` to the integer at `key` and return the result. A missing key counts as 0.
+
+    Raises: CommandError if the key holds another type or a string that is not an integer, or if the result overflows.
+    """
     value = ctx.write(key)
     if type(value) is int:
         number = value + amount
@@ -51,7 +54,7 @@ def incr(ctx: Context, args: Args) -> Reply:
     value = ctx.keys.get(key)
     if (
         type(value) is int and value < LLONG_MAX and not (ctx.observers or ctx.database.walkers or key in ctx.expires)
-    ):  # what `_add` does, for the usual counter of which nobody wants to know
+    ):  # Fast path: `_increment` inlined for an integer, with no observer, snapshot or expiry time to consider.
         value = ctx.keys[key] = value + 1
         ctx.dirty += 1
         return value
@@ -106,6 +109,7 @@ def decrby(ctx: Context, args: Args) -> Reply:
     summary="Adds a decimal number to the one at a key; a missing key counts as 0.",
 )
 def incrbyfloat(ctx: Context, args: Args) -> Reply:
+    """Add in long double arithmetic. Propagated as SET, so that replicas cannot round differently."""
     key = args[1]
     value = ctx.write(key)
     if value is not None and type(value) not in STRING_TYPES:
@@ -115,7 +119,7 @@ def incrbyfloat(ctx: Context, args: Args) -> Reply:
     if total is None:
         raise CommandError("ERR increment would produce NaN or Infinity")
     text = format_long_double(total)
-    # Kept as bytes even where it is an integer, as Redis keeps it: OBJECT ENCODING shows the difference.
+    # As in Redis, the result is stored as a string even if it is an integer. OBJECT ENCODING shows the difference.
     if value is None:
         ctx.set(key, text)
     else:

@@ -1,6 +1,6 @@
-"""Commands: INCREX of Redis 8.8, a counter with bounds and an expiry in one step.
+"""INCREX of Redis 8.8, which increments a counter within bounds and sets its expiry time in one step.
 
-Replicas are told of it as a SET, which any server knows.
+It is propagated as SET, which every replica supports.
 """
 
 from __future__ import annotations
@@ -33,20 +33,23 @@ group = CommandGroup("string")
 _VALUE_OPTIONS = EXPIRY_UNITS | {b"BYINT", b"BYFLOAT", b"LBOUND", b"UBOUND"}
 _FLAG_OPTIONS = frozenset((b"SATURATE", b"PERSIST", b"ENX"))
 _EXCLUSIVE_OPTIONS = (frozenset((b"BYINT", b"BYFLOAT")), EXPIRY_UNITS | {b"PERSIST"}, frozenset((b"PERSIST", b"ENX")))
-"""Of the words in one of these a request may have one."""
+"""Sets of mutually exclusive options."""
 
 
 def _negate_long_double(number: LongDouble) -> LongDouble:
     return LongDouble(-number.mantissa, number.exponent)
 
 
-def _add_long_doubles(one: LongDouble, other: LongDouble) -> LongDouble:
-    """Beyond what a long double holds it is infinite."""
-    return add_float(one, other) or LongDouble(-1 if other.mantissa < 0 else 1, INFINITE)
+def _add_long_doubles(left: LongDouble, right: LongDouble) -> LongDouble:
+    """Add two long doubles. A sum that overflows is infinite."""
+    return add_float(left, right) or LongDouble(-1 if right.mantissa < 0 else 1, INFINITE)
 
 
 class _Arithmetic(NamedTuple):
-    """How to count: in integers, or in long doubles. place: by which they are compared."""
+    """The operations and limits of one number type: 64-bit integers or long doubles.
+
+    `description` names the type in error messages, and `sort_key` maps a number to an integer for comparisons.
+    """
 
     description: str
     event: str
@@ -70,57 +73,68 @@ _FLOATS = _Arithmetic(
 
 
 def _parse_options(args: Args) -> dict[bytes, bytes]:
-    """The options, those without a value with an empty one. CommandError (syntax error) for what can not be."""
-    found: dict[bytes, bytes] = {}
-    at = 2
-    while at < len(args):
-        word = args[at].upper()
-        at += 1
-        if word in found or any(word in words and words & found.keys() for words in _EXCLUSIVE_OPTIONS):
+    """Return the options of INCREX by name. An option without a value maps to an empty string.
+
+    Raises: CommandError if an option is unknown, repeated or conflicts with another.
+    """
+    options: dict[bytes, bytes] = {}
+    index = 2
+    while index < len(args):
+        option = args[index].upper()
+        index += 1
+        if option in options or any(option in exclusive and exclusive & options.keys() for exclusive in _EXCLUSIVE_OPTIONS):
             raise CommandError(SYNTAX)
-        if word in _VALUE_OPTIONS and at < len(args):
-            found[word] = args[at]
-            at += 1
-        elif word in _FLAG_OPTIONS:
-            found[word] = b""
+        if option in _VALUE_OPTIONS and index < len(args):
+            options[option] = args[index]
+            index += 1
+        elif option in _FLAG_OPTIONS:
+            options[option] = b""
         else:
             raise CommandError(SYNTAX)
-    return found
+    return options
 
 
 def _is_infinite(number: Any) -> bool:
+    """Return whether `number` is an infinite long double."""
     return isinstance(number, LongDouble) and number.is_infinite
 
 
 class _IncrexRequest:
-    """What is asked for: an amount, bounds, and when the key is to expire."""
+    """A parsed INCREX request: the increment, the bounds and the expiry time."""
 
     __slots__ = ("amount", "arithmetic", "expires_at_ms", "high", "low", "options")
 
     def __init__(self, ctx: Context, args: Args) -> None:
-        """CommandError for an option that can not be, or that does not go with another."""
+        """Parse the arguments after the key.
+
+        Raises: CommandError if an option is invalid or conflicts with another.
+        """
         options = self.options = _parse_options(args)
-        unit = next((word for word in options if word in EXPIRY_UNITS), b"")
+        unit = next((option for option in options if option in EXPIRY_UNITS), b"")
         if b"ENX" in options and not unit:
             raise CommandError("ERR ENX flag requires an expiration")
-        numbers = self.arithmetic = _FLOATS if b"BYFLOAT" in options else _INTEGERS
+        arithmetic = self.arithmetic = _FLOATS if b"BYFLOAT" in options else _INTEGERS
         self.amount = self._parse_number("Increment", options.get(b"BYFLOAT", options.get(b"BYINT", b"1")))
         if _is_infinite(self.amount):
             raise CommandError("ERR BYFLOAT increment cannot be Infinity")
-        self.low = self._parse_number("LBOUND", options[b"LBOUND"]) if b"LBOUND" in options else numbers.lowest
-        self.high = self._parse_number("UBOUND", options[b"UBOUND"]) if b"UBOUND" in options else numbers.highest
-        if numbers.sort_key(self.low) > numbers.sort_key(self.high):
+        self.low = self._parse_number("LBOUND", options[b"LBOUND"]) if b"LBOUND" in options else arithmetic.lowest
+        self.high = self._parse_number("UBOUND", options[b"UBOUND"]) if b"UBOUND" in options else arithmetic.highest
+        if arithmetic.sort_key(self.low) > arithmetic.sort_key(self.high):
             raise CommandError("ERR LBOUND can't be greater than UBOUND")
         self.expires_at_ms = parse_expiry_ms(unit, options[unit], ctx.now_ms, "increx") if unit else None
 
     def _parse_number(self, name: str, text: bytes) -> Any:
+        """Parse the value of an option as the request's number type. `name` is for the error message."""
         number = self.arithmetic.parse(text)
         if number is None:
             raise CommandError(f"ERR {name} is not {self.arithmetic.description}")
         return number
 
     def parse_current_value(self, value: Any) -> Any:
-        """The number that a string holds; that of a missing key is 0. CommandError when it holds none."""
+        """Return the number in the stored string `value`, or 0 if it is None.
+
+        Raises: CommandError if the string is not a finite number of the request's type.
+        """
         if value is None:
             return self.arithmetic.zero
         number = self.arithmetic.parse(to_bytes(value))
@@ -131,18 +145,21 @@ class _IncrexRequest:
         return number
 
     def compute_new_value(self, before: Any) -> Any | None:
-        """What comes out; None when the bounds do not let it."""
-        numbers = self.arithmetic
-        total = numbers.add(before, self.amount)
-        place = numbers.sort_key(total)
-        if place > numbers.sort_key(self.high):
+        """Return `before` plus the increment. If that is out of bounds, return the bound with SATURATE and None without."""
+        arithmetic = self.arithmetic
+        total = arithmetic.add(before, self.amount)
+        sort_key = arithmetic.sort_key(total)
+        if sort_key > arithmetic.sort_key(self.high):
             return self.high if b"SATURATE" in self.options else None
-        if place < numbers.sort_key(self.low):
+        if sort_key < arithmetic.sort_key(self.low):
             return self.low if b"SATURATE" in self.options else None
         return total
 
     def compute_applied_increment(self, before: Any, after: Any) -> Any:
-        """By how much the number has changed. CommandError when no number says so."""
+        """Return `after` minus `before`.
+
+        Raises: CommandError if the difference overflows the number type.
+        """
         applied = self.arithmetic.add(after, self.arithmetic.negate(before))
         if _is_infinite(applied):
             raise CommandError("ERR applied increment would be Infinity")
@@ -161,47 +178,55 @@ class _IncrexRequest:
     summary="Adds to a number within bounds, and sets its expiry. Tells the new number, and by how much it has changed.",
 )
 def increx(ctx: Context, args: Args) -> Reply:
-    change = _IncrexRequest(ctx, args)
+    """Reply with the new value and the increment that was applied.
+
+    If the result is out of bounds and SATURATE is not given, nothing changes, and the reply is the current value and 0.
+    """
+    request = _IncrexRequest(ctx, args)
     key = args[1]
     value = ctx.write(key)
     if value is not None and type(value) not in STRING_TYPES:
         raise CommandError(WRONG_TYPE)
-    before = change.parse_current_value(value)
-    after = change.compute_new_value(before)
+    before = request.parse_current_value(value)
+    after = request.compute_new_value(before)
     if after is None:
-        return _build_reply(before, change.arithmetic.zero)
-    applied = change.compute_applied_increment(before, after)
-    _store_result(ctx, key, value is not None, after, change)
+        return _build_reply(before, request.arithmetic.zero)
+    applied = request.compute_applied_increment(before, after)
+    _store_result(ctx, key, value is not None, after, request)
     return _build_reply(after, applied)
 
 
 def _build_reply(number: Any, applied: Any) -> Reply:
+    """Return the INCREX reply, [value, applied increment], as integers or as doubles."""
     return [number, applied] if isinstance(number, int) else [HumanDouble(number), HumanDouble(applied)]
 
 
-def _store_result(ctx: Context, key: bytes, is_there: bool, number: Any, change: _IncrexRequest) -> None:
-    """Write the number and its expiry, and tell."""
-    kept_ms = ctx.get_expiry_ms(key) if is_there else None
-    deadline_ms = change.expires_at_ms if kept_ms is None or b"ENX" not in change.options else None
-    if deadline_ms is not None and deadline_ms <= ctx.now_ms and not ctx.node.is_expiry_external:
-        if is_there:
+def _store_result(ctx: Context, key: bytes, key_exists: bool, number: Any, request: _IncrexRequest) -> None:
+    """Store `number` at `key`, apply the request's expiry options, notify, and propagate the result as SET.
+
+    An expiry time in the past deletes the key instead.
+    """
+    current_expiry_ms = ctx.get_expiry_ms(key) if key_exists else None
+    expires_at_ms = request.expires_at_ms if current_expiry_ms is None or b"ENX" not in request.options else None
+    if expires_at_ms is not None and expires_at_ms <= ctx.now_ms and not ctx.node.is_expiry_external:
+        if key_exists:
             ctx.discard(key)
             ctx.modified("del", key)
             ctx.propagate(b"UNLINK" if ctx.node.config.lazyfree_lazy_expire else b"DEL", key)
         return
     text = b"%d" % number if isinstance(number, int) else format_long_double(number)
     stored = compact(text) if isinstance(number, int) else text
-    if is_there:
+    if key_exists:
         ctx.put(key, stored)
     else:
         ctx.set(key, stored)
-    ctx.modified(change.arithmetic.event, key)
-    if deadline_ms is not None:
-        ctx.set_expiry(key, deadline_ms)
+    ctx.modified(request.arithmetic.event, key)
+    if expires_at_ms is not None:
+        ctx.set_expiry(key, expires_at_ms)
         _notify(ctx, "expire", key)
-        ctx.propagate(b"SET", key, text, b"PXAT", b"%d" % deadline_ms)
-    elif b"PERSIST" in change.options:
-        if kept_ms is not None:
+        ctx.propagate(b"SET", key, text, b"PXAT", b"%d" % expires_at_ms)
+    elif b"PERSIST" in request.options:
+        if current_expiry_ms is not None:
             ctx.set_expiry(key, None)
             _notify(ctx, "persist", key)
         ctx.propagate(b"SET", key, text)
@@ -210,5 +235,6 @@ def _store_result(ctx: Context, key: bytes, is_there: bool, number: Any, change:
 
 
 def _notify(ctx: Context, event: str, key: bytes) -> None:
+    """Send a keyspace notification without counting another change."""
     if ctx.node.observers:
         ctx.node.notify_observers(ctx.database, event, key)

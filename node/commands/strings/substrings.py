@@ -1,4 +1,4 @@
-"""Commands: parts of strings, their length, and what two have in common."""
+"""Commands that work on parts of strings: STRLEN, APPEND, SETRANGE, GETRANGE and LCS."""
 
 from __future__ import annotations
 
@@ -19,6 +19,10 @@ _RANGE_COMPLEXITY = "O(N) for a part of N bytes, as good as O(1) for a short one
 
 
 def _lookup_for_read(ctx: Context, key: bytes) -> StringValue | None:
+    """Return the string at `key` for reading, or None if the key does not exist.
+
+    Raises: CommandError if the key holds another type.
+    """
     value: StringValue | None = ctx.read(key)
     if value is None or type(value) in STRING_TYPES:
         return value
@@ -26,6 +30,10 @@ def _lookup_for_read(ctx: Context, key: bytes) -> StringValue | None:
 
 
 def _lookup_for_write(ctx: Context, key: bytes) -> StringValue | None:
+    """Return the string at `key` for writing, or None if the key does not exist.
+
+    Raises: CommandError if the key holds another type.
+    """
     value: StringValue | None = ctx.write(key)
     if value is None or type(value) in STRING_TYPES:
         return value
@@ -33,7 +41,7 @@ def _lookup_for_write(ctx: Context, key: bytes) -> StringValue | None:
 
 
 def _check_size(ctx: Context, size: int) -> None:
-    """CommandError when a string would grow beyond proto-max-bulk-len; what our primary sends is never refused."""
+    """Raise CommandError if `size` exceeds `proto-max-bulk-len`, unless the command comes from this node's primary."""
     if size > ctx.node.config.proto_max_bulk_len and not ctx.client.is_primary:
         raise CommandError(STRING_TOO_LONG)
 
@@ -110,6 +118,7 @@ def setrange(ctx: Context, args: Args) -> Reply:
 
 
 def _execute_getrange(ctx: Context, args: Args) -> Reply:
+    """Run GETRANGE or SUBSTR. Both offsets are inclusive, and negative ones count from the end."""
     start, end = parse_integer(args[2]), parse_integer(args[3])
     value = _lookup_for_read(ctx, args[1])
     if value is None or (start < 0 and end < 0 and start > end):
@@ -150,24 +159,26 @@ def substr(ctx: Context, args: Args) -> Reply:
     return _execute_getrange(ctx, args)
 
 
-# What two strings have in common --------------------------------------------------------------------------------------
+# Longest common subsequence -------------------------------------------------------------------------------------------
 
 
 class _LcsOptions:
+    """The parsed options of LCS."""
+
     __slots__ = ("idx", "len", "min_match_len", "with_match_len")
 
     def __init__(self, args: Args) -> None:
         self.idx = self.len = self.with_match_len = False
         self.min_match_len = 0
         options = OptionReader(args, 3)
-        for word in options:
-            if word == b"IDX":
+        for option in options:
+            if option == b"IDX":
                 self.idx = True
-            elif word == b"LEN":
+            elif option == b"LEN":
                 self.len = True
-            elif word == b"WITHMATCHLEN":
+            elif option == b"WITHMATCHLEN":
                 self.with_match_len = True
-            elif word == b"MINMATCHLEN":
+            elif option == b"MINMATCHLEN":
                 self.min_match_len = max(options.next_integer(), 0)
             else:
                 raise CommandError(SYNTAX)
@@ -185,6 +196,7 @@ class _LcsOptions:
     complexity="O(N*M) for strings of N and M bytes.",
 )
 def lcs(ctx: Context, args: Args) -> Reply:
+    """Reply with the longest common subsequence, its length (LEN), or the ranges that match (IDX)."""
     values = [ctx.read(key) for key in args[1:3]]
     if any(value is not None and type(value) not in STRING_TYPES for value in values):
         raise CommandError("ERR The specified keys must contain string values")
@@ -206,5 +218,6 @@ def lcs(ctx: Context, args: Args) -> Reply:
 
 
 def _build_match_reply(match: subsequence.LcsMatch, with_length: bool) -> list[Reply]:
-    shown: list[Reply] = [[match.first_start, match.first_end], [match.second_start, match.second_end]]
-    return [*shown, match.length] if with_length else shown
+    """Return one match of LCS IDX: its range in each string, and its length if `with_length` is set."""
+    ranges: list[Reply] = [[match.first_start, match.first_end], [match.second_start, match.second_end]]
+    return [*ranges, match.length] if with_length else ranges

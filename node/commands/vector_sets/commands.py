@@ -1,4 +1,7 @@
-"""Commands: vector sets, names that are found by how near their vectors are (https://redis.io/docs/latest/develop/data-types/vector-sets/)."""
+"""Vector set commands: similarity search over named vectors, using an HNSW graph.
+
+See https://redis.io/docs/latest/develop/data-types/vector-sets/.
+"""
 
 from __future__ import annotations
 
@@ -34,24 +37,27 @@ _FAST_READ = Flag.READONLY | Flag.FAST
 _EF_MAX = 1_000_000
 _DEFAULT_SEARCH_EF = 100
 _FILTER_EF_PER_RESULT = 100
-"""So many names for each one wanted are asked whether they pass a filter."""
+"""The default FILTER-EF: how many candidates are tested against the filter for each requested result."""
 _NO_VECTOR = "ERR invalid vector specification"
 _QUANTIZATIONS = {b"NOQUANT": FLOATS, b"Q8": BYTES, b"BIN": BITS}
 
 
-def _parse_vector(args: Args, at: int) -> tuple[bytes, int]:
-    """The floats that stand at `args[at]`, as FP32 or VALUES, and where the next argument is."""
-    form = args[at].upper()
-    if form == b"FP32" and at + 1 < len(args):
-        given = args[at + 1]
-        if not given or len(given) % 4 or len(given) > DIMENSIONS_MAX * 4:
+def _parse_vector(args: Args, index: int) -> tuple[bytes, int]:
+    """Parse the FP32 or VALUES vector at `args[index]`. Return it as packed 32-bit floats, and the next argument's index.
+
+    Raises: CommandError if the vector is invalid.
+    """
+    form = args[index].upper()
+    if form == b"FP32" and index + 1 < len(args):
+        blob = args[index + 1]
+        if not blob or len(blob) % 4 or len(blob) > DIMENSIONS_MAX * 4:
             raise CommandError(_NO_VECTOR)
-        return given, at + 2
-    if form != b"VALUES" or at + 1 >= len(args):
+        return blob, index + 2
+    if form != b"VALUES" or index + 1 >= len(args):
         raise CommandError(_NO_VECTOR)
-    end = at + 2 + parse_int_or_raise(args[at + 1], _NO_VECTOR, 1, DIMENSIONS_MAX)
+    end = index + 2 + parse_int_or_raise(args[index + 1], _NO_VECTOR, 1, DIMENSIONS_MAX)
     numbers = array("f")
-    for text in args[at + 2 : end]:
+    for text in args[index + 2 : end]:
         number = parse_double(text)
         if number is None:
             raise CommandError(_NO_VECTOR)
@@ -65,41 +71,41 @@ def _parse_vector(args: Args, at: int) -> tuple[bytes, int]:
 
 
 class _VaddRequest:
-    """What VADD asks for."""
+    """A parsed VADD request. `reduced_dimensions` is 0 without REDUCE, `ef` is EF, and `max_links` is M."""
 
     def __init__(self, args: Args) -> None:
-        at, self.reduced_dimensions = 2, 0
+        index, self.reduced_dimensions = 2, 0
         if args[2].upper() == b"REDUCE":
             self.reduced_dimensions = parse_int_or_raise(args[3], _NO_VECTOR, 1)
-            at = 4
-        self.vector, at = _parse_vector(args, at)
+            index = 4
+        self.vector, index = _parse_vector(args, index)
         self.dimensions = len(self.vector) // 4
         if self.reduced_dimensions > self.dimensions:
             raise CommandError(_NO_VECTOR)
-        if at >= len(args):
+        if index >= len(args):
             raise arity_error("vadd")
-        self.element = args[at]
+        self.element = args[index]
         self.ef, self.max_links, self.quantization = DEFAULT_EFFORT, DEFAULT_WIDTH, BYTES
         self.attributes: bytes | None = None
-        at += 1
-        while at < len(args):
-            word, value = args[at].upper(), args[at + 1] if at + 1 < len(args) else None
-            at += 1
-            if word in _QUANTIZATIONS:
-                self.quantization = _QUANTIZATIONS[word]
-            elif word != b"CAS":  # That is about threads.
-                if value is None or word not in (b"EF", b"M", b"SETATTR"):
+        index += 1
+        while index < len(args):
+            option, value = args[index].upper(), args[index + 1] if index + 1 < len(args) else None
+            index += 1
+            if option in _QUANTIZATIONS:
+                self.quantization = _QUANTIZATIONS[option]
+            elif option != b"CAS":  # CAS only controls threading in Redis, so it is ignored.
+                if value is None or option not in (b"EF", b"M", b"SETATTR"):
                     raise CommandError("ERR invalid option after element")
-                at += 1
-                if word == b"EF":
+                index += 1
+                if option == b"EF":
                     self.ef = parse_int_or_raise(value, "ERR invalid EF", 1, _EF_MAX)
-                elif word == b"M":
+                elif option == b"M":
                     self.max_links = parse_int_or_raise(value, "ERR invalid M", WIDTH_MIN, WIDTH_MAX)
                 else:
                     self.attributes = value
 
     def create_set(self) -> VectorSet:
-        """A new set for the vector."""
+        """Create an empty vector set with this request's dimensions, quantization, M and projection."""
         if not self.reduced_dimensions:
             return VectorSet(self.quantization, self.dimensions, self.max_links)
         return VectorSet(
@@ -109,32 +115,38 @@ class _VaddRequest:
             build_projection_matrix(self.reduced_dimensions, self.dimensions),
         )
 
-    def check_compatible(self, found: VectorSet) -> None:
-        """CommandError when the vector does not fit into the set that is there."""
-        if found.quantization != self.quantization:
+    def check_compatible(self, vector_set: VectorSet) -> None:
+        """Raise CommandError if the request's quantization, M, dimensions or REDUCE conflict with the existing
+        `vector_set`.
+        """
+        if vector_set.quantization != self.quantization:
             raise CommandError("ERR asked quantization mismatch with existing vector set")
-        if found.max_links != self.max_links:
+        if vector_set.max_links != self.max_links:
             raise CommandError("ERR asked M value mismatch with existing vector set")
-        if found.dimensions != (self.reduced_dimensions if found.matrix else self.dimensions):
-            raise _dimension_mismatch_error(self.dimensions, found)
-        if self.reduced_dimensions and not found.matrix:
+        if vector_set.dimensions != (self.reduced_dimensions if vector_set.matrix else self.dimensions):
+            raise _dimension_mismatch_error(self.dimensions, vector_set)
+        if self.reduced_dimensions and not vector_set.matrix:
             raise CommandError("ERR cannot add projection to existing set without projection")
 
 
-def _dimension_mismatch_error(given: int, found: VectorSet) -> CommandError:
-    return CommandError(f"ERR Vector dimension mismatch - got {given} but set has {found.dimensions}")
+def _dimension_mismatch_error(dimensions: int, vector_set: VectorSet) -> CommandError:
+    """Return the error for a vector with `dimensions` components, which is not what `vector_set` expects."""
+    return CommandError(f"ERR Vector dimension mismatch - got {dimensions} but set has {vector_set.dimensions}")
 
 
-def _project_vector(found: VectorSet, given: bytes) -> bytes:
-    """The vector as the set has them. CommandError when it has not the numbers that are expected."""
-    if not found.matrix:
-        return given
-    if len(given) != found.input_dimensions * 4:
+def _project_vector(vector_set: VectorSet, vector: bytes) -> bytes:
+    """Apply the set's REDUCE projection to `vector`, or return it unchanged if the set has none.
+
+    Raises: CommandError if the vector's dimensions are not those of the projection's input.
+    """
+    if not vector_set.matrix:
+        return vector
+    if len(vector) != vector_set.input_dimensions * 4:
         raise CommandError(
-            f"ERR Input dimension mismatch for projection - got {len(given) // 4} but projection expects "
-            f"{found.input_dimensions}"
+            f"ERR Input dimension mismatch for projection - got {len(vector) // 4} but projection expects "
+            f"{vector_set.input_dimensions}"
         )
-    return found.project(given)
+    return vector_set.project(vector)
 
 
 @group.command(
@@ -148,17 +160,17 @@ def _project_vector(found: VectorSet, given: bytes) -> bytes:
     complexity="O(log(N)) for N names.",
 )
 def vadd(ctx: Context, args: Args) -> Reply:
-    asked = _VaddRequest(args)
+    request = _VaddRequest(args)
     key = args[1]
-    found = ctx.write_as(key, VectorSet)
-    if found is None:
-        found = asked.create_set()
-        ctx.set(key, found)
+    vector_set = ctx.write_as(key, VectorSet)
+    if vector_set is None:
+        vector_set = request.create_set()
+        ctx.set(key, vector_set)
     else:
-        asked.check_compatible(found)
-    added = found.add(asked.element, _project_vector(found, asked.vector), asked.ef)
-    if asked.attributes is not None:
-        found.set_attributes(asked.element, asked.attributes)
+        request.check_compatible(vector_set)
+    added = vector_set.add(request.element, _project_vector(vector_set, request.vector), request.ef)
+    if request.attributes is not None:
+        vector_set.set_attributes(request.element, request.attributes)
     ctx.modified("vadd", key)
     return added
 
@@ -173,10 +185,10 @@ def vadd(ctx: Context, args: Args) -> Reply:
 )
 def vrem(ctx: Context, args: Args) -> Reply:
     key = args[1]
-    found = ctx.write_as(key, VectorSet)
-    if found is None or not found.remove(args[2]):
+    vector_set = ctx.write_as(key, VectorSet)
+    if vector_set is None or not vector_set.remove(args[2]):
         return False
-    if not len(found):
+    if not len(vector_set):
         ctx.discard(key)
     ctx.modified("vrem", key)
     return True
@@ -191,8 +203,8 @@ def vrem(ctx: Context, args: Args) -> Reply:
     summary="Gives a name attributes for filters to ask for; an empty text takes them away.",
 )
 def vsetattr(ctx: Context, args: Args) -> Reply:
-    found = ctx.write_as(args[1], VectorSet)
-    if found is None or not found.set_attributes(args[2], args[3]):
+    vector_set = ctx.write_as(args[1], VectorSet)
+    if vector_set is None or not vector_set.set_attributes(args[2], args[3]):
         return False
     ctx.modified("vsetattr", args[1])
     return True
@@ -202,40 +214,41 @@ def vsetattr(ctx: Context, args: Args) -> Reply:
 
 
 class _VsimOptions:
-    """What VSIM asks for behind the vector."""
+    """The parsed options of VSIM. `ef` and `filter_ef` are 0 for their defaults, and `exact` is the TRUTH option."""
 
-    def __init__(self, args: Args, at: int) -> None:
+    def __init__(self, args: Args, index: int) -> None:
         self.count, self.ef, self.filter_ef, self.max_distance = 10, 0, 0, 2.0
         self.with_scores = self.with_attributes = self.exact = False
         self.attribute_filter: Callable[[bytes], bool] | None = None
-        while at < len(args):
-            word = args[at].upper()
-            at += 1
-            if word == b"WITHSCORES":
+        while index < len(args):
+            option = args[index].upper()
+            index += 1
+            if option == b"WITHSCORES":
                 self.with_scores = True
-            elif word == b"WITHATTRIBS":
+            elif option == b"WITHATTRIBS":
                 self.with_attributes = True
-            elif word == b"TRUTH":
+            elif option == b"TRUTH":
                 self.exact = True
-            elif word != b"NOTHREAD":
-                if at >= len(args):
+            elif option != b"NOTHREAD":
+                if index >= len(args):
                     raise CommandError("ERR syntax error in VSIM command")
-                self._parse_value_option(word, args[at])
-                at += 1
+                self._parse_value_option(option, args[index])
+                index += 1
 
-    def _parse_value_option(self, word: bytes, value: bytes) -> None:
-        if word == b"COUNT":
+    def _parse_value_option(self, option: bytes, value: bytes) -> None:
+        """Parse a VSIM option that takes a value: COUNT, EF, FILTER-EF, EPSILON or FILTER."""
+        if option == b"COUNT":
             self.count = parse_int_or_raise(value, "ERR invalid COUNT", 1)
-        elif word == b"EF":
+        elif option == b"EF":
             self.ef = parse_int_or_raise(value, "ERR invalid EF", 1, _EF_MAX)
-        elif word == b"FILTER-EF":
+        elif option == b"FILTER-EF":
             self.filter_ef = parse_int_or_raise(value, "ERR invalid FILTER-EF", 1)
-        elif word == b"EPSILON":
-            farthest = parse_double(value)
-            if farthest is None or farthest <= 0:
+        elif option == b"EPSILON":
+            max_distance = parse_double(value)
+            if max_distance is None or max_distance <= 0:
                 raise CommandError("ERR invalid EPSILON")
-            self.max_distance = farthest
-        elif word == b"FILTER":
+            self.max_distance = max_distance
+        elif option == b"FILTER":
             try:
                 self.attribute_filter = compile_filter(value.decode("utf-8", "surrogateescape"))
             except FilterError as error:
@@ -243,19 +256,19 @@ class _VsimOptions:
         else:
             raise CommandError("ERR syntax error in VSIM command")
 
-    def find_nearest(self, found: VectorSet, vector: bytes) -> list[tuple[float, VectorElement]]:
-        """Who is near enough, the nearest first."""
-        count = min(self.count, len(found))
-        asks = self.attribute_filter
-        near = found.search(
+    def find_nearest(self, vector_set: VectorSet, vector: bytes) -> list[tuple[float, VectorElement]]:
+        """Return (distance, node) for the elements nearest to `vector` that pass FILTER and EPSILON, nearest first."""
+        count = min(self.count, len(vector_set))
+        attribute_filter = self.attribute_filter
+        nearest = vector_set.search(
             vector,
             count,
             max(count, self.ef or _DEFAULT_SEARCH_EF),
-            None if asks is None else lambda node: asks(node.attributes),
+            None if attribute_filter is None else lambda node: attribute_filter(node.attributes),
             self.filter_ef or self.count * _FILTER_EF_PER_RESULT,
             self.exact,
         )
-        return [(distance, node) for distance, node in near if distance / 2 <= self.max_distance]
+        return [(distance, node) for distance, node in nearest if distance / 2 <= self.max_distance]
 
 
 @group.command(
@@ -269,41 +282,42 @@ class _VsimOptions:
     complexity="O(log(N)) for N names.",
 )
 def vsim(ctx: Context, args: Args) -> Reply:
-    found = ctx.read_as(args[1], VectorSet)
-    if found is None:
+    """Reply with the elements most similar to a vector or to another element. Scores run from 1 (same) to 0 (opposite)."""
+    vector_set = ctx.read_as(args[1], VectorSet)
+    if vector_set is None:
         return []
     if args[2].upper() == b"ELE":
-        node = found.by_name.get(args[3])
+        node = vector_set.by_name.get(args[3])
         if node is None:
             raise CommandError("ERR element not found in set")
-        given, at = array("f", found.dequantize(node)).tobytes(), 4
+        vector, index = array("f", vector_set.dequantize(node)).tobytes(), 4
     else:
-        given, at = _parse_vector(args, 2)
-        if len(given) != found.dimensions * 4:
-            given = _project_vector(found, given)
-    if len(given) != found.dimensions * 4:
-        raise _dimension_mismatch_error(len(given) // 4, found)
-    search = _VsimOptions(args, at)
-    near = search.find_nearest(found, found.quantize(given)[0])
-    if not search.with_scores and not search.with_attributes:
-        return [node.name for _, node in near]
-    if not search.with_attributes:
-        return {node.name: 1 - distance / 2 for distance, node in near}
-    if not search.with_scores:
-        return {node.name: node.attributes or None for _, node in near}
+        vector, index = _parse_vector(args, 2)
+        if len(vector) != vector_set.dimensions * 4:
+            vector = _project_vector(vector_set, vector)
+    if len(vector) != vector_set.dimensions * 4:
+        raise _dimension_mismatch_error(len(vector) // 4, vector_set)
+    options = _VsimOptions(args, index)
+    nearest = options.find_nearest(vector_set, vector_set.quantize(vector)[0])
+    if not options.with_scores and not options.with_attributes:
+        return [node.name for _, node in nearest]
+    if not options.with_attributes:
+        return {node.name: 1 - distance / 2 for distance, node in nearest}
+    if not options.with_scores:
+        return {node.name: node.attributes or None for _, node in nearest}
     if ctx.client.protocol == 2:
-        return [one for distance, node in near for one in (node.name, 1 - distance / 2, node.attributes or None)]
-    return {node.name: [1 - distance / 2, node.attributes or None] for distance, node in near}
+        return [item for distance, node in nearest for item in (node.name, 1 - distance / 2, node.attributes or None)]
+    return {node.name: [1 - distance / 2, node.attributes or None] for distance, node in nearest}
 
 
 # Reading --------------------------------------------------------------------------------------------------------------
 
 
 def _lookup_element(ctx: Context, args: Args) -> tuple[VectorSet, VectorElement] | None:
-    """The name that a request asks for, in its set."""
-    found = ctx.read_as(args[1], VectorSet)
-    node = None if found is None else found.by_name.get(args[2])
-    return None if found is None or node is None else (found, node)
+    """Return the vector set at `args[1]` and the node of its element `args[2]`, or None if either is missing."""
+    vector_set = ctx.read_as(args[1], VectorSet)
+    node = None if vector_set is None else vector_set.by_name.get(args[2])
+    return None if vector_set is None or node is None else (vector_set, node)
 
 
 @group.command(
@@ -315,8 +329,8 @@ def _lookup_element(ctx: Context, args: Args) -> tuple[VectorSet, VectorElement]
     summary="Counts the names in a vector set.",
 )
 def vcard(ctx: Context, args: Args) -> Reply:
-    found = ctx.read_as(args[1], VectorSet)
-    return 0 if found is None else len(found)
+    vector_set = ctx.read_as(args[1], VectorSet)
+    return 0 if vector_set is None else len(vector_set)
 
 
 @group.command(
@@ -328,10 +342,10 @@ def vcard(ctx: Context, args: Args) -> Reply:
     summary="Tells how many numbers each vector has.",
 )
 def vdim(ctx: Context, args: Args) -> Reply:
-    found = ctx.read_as(args[1], VectorSet)
-    if found is None:
+    vector_set = ctx.read_as(args[1], VectorSet)
+    if vector_set is None:
         raise CommandError("ERR key does not exist")
-    return found.dimensions
+    return vector_set.dimensions
 
 
 @group.command(
@@ -344,18 +358,24 @@ def vdim(ctx: Context, args: Args) -> Reply:
     complexity="O(N) for N numbers.",
 )
 def vemb(ctx: Context, args: Args) -> Reply:
-    if any(word.upper() != b"RAW" for word in args[3:]):
+    """Reply with the element's approximate vector. With RAW: the quantization, stored bytes, norm and, for Q8, range."""
+    if any(option.upper() != b"RAW" for option in args[3:]):
         raise CommandError("ERR invalid option")
-    asked = _lookup_element(ctx, args)
-    if asked is None:
+    lookup = _lookup_element(ctx, args)
+    if lookup is None:
         return None
-    found, node = asked
+    vector_set, node = lookup
     if len(args) == 3:
-        return list(found.dequantize(node))
-    vector = found.graph.vector(node.id)
-    if found.quantization != BYTES:
-        return [QUANTIZATION_NAMES[found.quantization], vector, node.norm]
-    return [QUANTIZATION_NAMES[BYTES], vector[: found.dimensions], node.norm, read_int8_range(vector, found.dimensions)]
+        return list(vector_set.dequantize(node))
+    vector = vector_set.graph.vector(node.id)
+    if vector_set.quantization != BYTES:
+        return [QUANTIZATION_NAMES[vector_set.quantization], vector, node.norm]
+    return [
+        QUANTIZATION_NAMES[BYTES],
+        vector[: vector_set.dimensions],
+        node.norm,
+        read_int8_range(vector, vector_set.dimensions),
+    ]
 
 
 @group.command(
@@ -367,8 +387,8 @@ def vemb(ctx: Context, args: Args) -> Reply:
     summary="Reads the attributes of a name.",
 )
 def vgetattr(ctx: Context, args: Args) -> Reply:
-    asked = _lookup_element(ctx, args)
-    return None if asked is None else asked[1].attributes or None
+    lookup = _lookup_element(ctx, args)
+    return None if lookup is None else lookup[1].attributes or None
 
 
 @group.command(
@@ -381,19 +401,19 @@ def vgetattr(ctx: Context, args: Args) -> Reply:
     complexity="O(N) for N names.",
 )
 def vinfo(ctx: Context, args: Args) -> Reply:
-    found = ctx.read_as(args[1], VectorSet)
-    if found is None:
+    vector_set = ctx.read_as(args[1], VectorSet)
+    if vector_set is None:
         return NULL_ARRAY
     return {
-        "quant-type": QUANTIZATION_NAMES[found.quantization],
-        "hnsw-m": found.max_links,
-        "vector-dim": found.dimensions,
-        "projection-input-dim": found.input_dimensions,
-        "size": len(found),
-        "max-level": found.max_level,
-        "attributes-count": sum(1 for node in found.by_id.values() if node.attributes),
-        "vset-uid": found.uid,
-        "hnsw-max-node-uid": found.last_id,
+        "quant-type": QUANTIZATION_NAMES[vector_set.quantization],
+        "hnsw-m": vector_set.max_links,
+        "vector-dim": vector_set.dimensions,
+        "projection-input-dim": vector_set.input_dimensions,
+        "size": len(vector_set),
+        "max-level": vector_set.max_level,
+        "attributes-count": sum(1 for node in vector_set.by_id.values() if node.attributes),
+        "vset-uid": vector_set.uid,
+        "hnsw-max-node-uid": vector_set.last_id,
     }
 
 
@@ -420,19 +440,19 @@ def vismember(ctx: Context, args: Args) -> Reply:
 def vlinks(ctx: Context, args: Args) -> Reply:
     if len(args) > 4 or (len(args) == 4 and args[3].upper() != b"WITHSCORES"):
         raise arity_error("vlinks")
-    asked = _lookup_element(ctx, args)
-    if asked is None:
+    lookup = _lookup_element(ctx, args)
+    if lookup is None:
         return None
-    found, node = asked
-    layers = found.graph.links(node.id)[::-1]
-    names = [[found.by_id[one].name for one in links] for links in layers]
+    vector_set, node = lookup
+    layers = vector_set.graph.links(node.id)[::-1]
+    names = [[vector_set.by_id[node_id].name for node_id in links] for links in layers]
     if len(args) == 3:
         return names
-    vector = found.graph.vector(node.id)
-    away = [found.graph.distances(vector, links) for links in layers]
+    vector = vector_set.graph.vector(node.id)
+    layer_distances = [vector_set.graph.distances(vector, links) for links in layers]
     return [
-        {name: 1 - distance / 2 for name, distance in zip(some, distances, strict=True)}
-        for some, distances in zip(names, away, strict=True)
+        {name: 1 - distance / 2 for name, distance in zip(layer_names, distances, strict=True)}
+        for layer_names, distances in zip(names, layer_distances, strict=True)
     ]
 
 
@@ -446,6 +466,7 @@ def vlinks(ctx: Context, args: Args) -> Reply:
     complexity="O(N) for N names drawn.",
 )
 def vrandmember(ctx: Context, args: Args) -> Reply:
+    """Reply with random elements: distinct ones for a positive count, possibly repeated ones for a negative count."""
     if len(args) > 3:
         raise arity_error("vrandmember")
     count = 1
@@ -453,25 +474,29 @@ def vrandmember(ctx: Context, args: Args) -> Reply:
         count = parse_int_or_raise(args[2], "ERR COUNT value is not an integer", -(1 << 63))
         if not count:
             return []
-    found = ctx.read_as(args[1], VectorSet)
+    vector_set = ctx.read_as(args[1], VectorSet)
     random = ctx.node.random
-    if found is None:
+    if vector_set is None:
         return None if len(args) == 2 else []
     if len(args) == 2:
-        return found.sample_name(random)
+        return vector_set.sample_name(random)
     if count < 0:
-        return [found.sample_name(random) for _ in range(-count)]
-    if count * 2 >= len(found):
-        names = list(found.by_name)
+        return [vector_set.sample_name(random) for _ in range(-count)]
+    if count * 2 >= len(vector_set):
+        names = list(vector_set.by_name)
         start = random.randrange(len(names))
         return (names[start:] + names[:start])[:count]
-    drawn: dict[bytes, None] = {}
-    while len(drawn) < count:
-        drawn[found.sample_name(random)] = None
-    return list(drawn)
+    chosen: dict[bytes, None] = {}
+    while len(chosen) < count:
+        chosen[vector_set.sample_name(random)] = None
+    return list(chosen)
 
 
 def _check_range_bound(text: bytes, which: str) -> bytes:
+    """Return `text` if it is a valid VRANGE bound: `-`, `+`, `[name` or `(name`.
+
+    Raises: CommandError otherwise. `which` is "start" or "end", for the message.
+    """
     if text in (b"-", b"+") or (len(text) > 1 and text[:1] in (b"[", b"(")):
         return text
     raise CommandError(f"ERR invalid {which} range format")
@@ -493,10 +518,10 @@ def vrange(ctx: Context, args: Args) -> Reply:
     start, end = _check_range_bound(args[2], "start"), _check_range_bound(args[3], "end")
     if start == b"+" or end == b"-":
         raise CommandError("ERR '-' can only be used as first argument, '+' only as second")
-    found = ctx.read_as(args[1], VectorSet)
-    if found is None:
+    vector_set = ctx.read_as(args[1], VectorSet)
+    if vector_set is None:
         return []
-    names = found.get_sorted_names()
+    names = vector_set.get_sorted_names()
     first = 0 if start == b"-" else (bisect_left if start[:1] == b"[" else bisect_right)(names, start[1:])
     last = len(names) if end == b"+" else (bisect_right if end[:1] == b"[" else bisect_left)(names, end[1:])
     return names[first : last if count < 0 else min(last, first + count)]
