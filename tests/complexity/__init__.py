@@ -1,1 +1,1 @@
-"""Whether a request costs more where there is more data."""
+"""Tests that the cost of a request does not grow with the amount of data."""

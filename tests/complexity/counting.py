@@ -1,6 +1,6 @@
-"""How many instructions the processor carries out: counted by valgrind, so that they are the same on every machine.
+"""Count CPU instructions with valgrind, so that the results are the same on every machine.
 
-A process that `command` starts counts what `Counter` is told to. I/O.
+A process started with `valgrind_command` measures with `InstructionCounter`. Performs I/O: files and the compiler.
 """
 
 from __future__ import annotations
@@ -21,17 +21,17 @@ void dump(void) { CALLGRIND_DUMP_STATS; }
 _TOTAL = re.compile(rb"^(?:summary|totals): (\d+)", re.MULTILINE)
 
 
-def valgrind_command(program: list[str], folder: Path) -> list[str]:
-    """How to start a program whose instructions can be counted: `folder` is what its `Counter` gets."""
+def valgrind_command(program: list[str], directory: Path) -> list[str]:
+    """Return the command line that runs `program` under callgrind. Pass the same `directory` to its `InstructionCounter`."""
     tool = ["valgrind", "--quiet", "--tool=callgrind", "--instr-atstart=no"]
-    return [*tool, f"--callgrind-out-file={folder}/counted", *program]
+    return [*tool, f"--callgrind-out-file={directory}/counted", *program]
 
 
 class InstructionCounter:
-    """Counts instructions in this process. Programs run some fifty times slower from its start on."""
+    """Counts instructions in this process. Creating one slows the process down about fifty times."""
 
-    def __init__(self, folder: Path) -> None:
-        self._directory = folder
+    def __init__(self, directory: Path) -> None:
+        self._directory = directory
         with tempfile.TemporaryDirectory() as built:
             source, library = Path(built, "count.c"), Path(built, "count.so")
             source.write_text(_SOURCE)
@@ -40,7 +40,7 @@ class InstructionCounter:
         self._valgrind.begin()
 
     def count(self, action: Callable[[], object]) -> int:
-        """How many instructions this takes."""
+        """Return the number of instructions that `action` takes."""
         zero, dump = self._valgrind.zero, self._valgrind.dump
         zero()
         action()

@@ -1,7 +1,7 @@
-"""A process whose instructions are counted: python -m tests.growth.measured FOLDER SIZE ...
+"""The process whose instructions are counted: python -m tests.complexity.measure DIRECTORY SIZE ...
 
-For each size it makes a node with so many keys, and a value of each type with so many elements, and sends it the requests of
-`requests.py`. It prints what each has cost and was answered, in JSON.
+For each size, it creates a node with that many keys and one value of each type with that many elements, and sends it
+the requests from `requests.py`. It prints the cost and the reply of each as JSON.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ _AT_A_TIME = 500
 
 
 def setup_requests(size: int) -> Iterator[list[bytes]]:
-    """The requests that make the data."""
+    """Yield the requests that create the data."""
     numbers = [b"%d" % number for number in range(size)]
     yield [b"SET", b"number", b"1"]
     yield [b"SET", b"fresh", b"x"]
@@ -34,7 +34,7 @@ def setup_requests(size: int) -> Iterator[list[bytes]]:
     yield [b"TOPK.RESERVE", b"topk", b"50", b"%d" % size, b"5", b"0.9"]
     yield [b"TDIGEST.CREATE", b"tdigest"]
     yield [b"JSON.SET", b"json", b"$", b'[0,1,2,{"a":1},"text",5%b]' % (b",7" * size)]
-    for number in numbers[:20]:  # More would take long to link, one by one.
+    for number in numbers[:20]:  # Adding more to the graph one by one would take too long.
         yield [b"VADD", b"vectors", b"VALUES", b"2", number, b"50", b"m" + number]
     for at in range(0, size, _AT_A_TIME):
         some = numbers[at : at + _AT_A_TIME]
@@ -52,48 +52,48 @@ def setup_requests(size: int) -> Iterator[list[bytes]]:
     for command in b"PFADD hyperloglog", b"BF.MADD bf", b"TOPK.ADD topk", b"CF.INSERT cf ITEMS":
         yield [*command.split(), *few]
     yield [b"TDIGEST.ADD", b"tdigest", *numbers[:5000]]
-    yield [b"XINFO", b"STREAM", b"stream"]  # What it tells of the nodes is computed once.
-    yield [b"ZLEXCOUNT", b"flat", b"[m3", b"[m5"]  # So are an order of equal scores, and how many stand before each block.
-    yield [b"JSON.ARRAPPEND", b"json", b"$", b"7"]  # It makes room for more.
-    yield [b"RANDOMKEY"]  # In plain Python it lists the keys.
+    yield [b"XINFO", b"STREAM", b"stream"]  # The node statistics are computed once.
+    yield [b"ZLEXCOUNT", b"flat", b"[m3", b"[m5"]  # So are the order of equal scores and the rank of each block.
+    yield [b"JSON.ARRAPPEND", b"json", b"$", b"7"]  # The first append grows the capacity.
+    yield [b"RANDOMKEY"]  # The Python engine builds a list of the keys.
     yield [b"XGROUP", b"CREATE", b"stream", b"g", b"0"]
     yield [b"XREADGROUP", b"GROUP", b"g", b"c", b"COUNT", b"%d" % (size // 2), b"STREAMS", b"stream", b">"]
 
 
 class PopulatedNode:
-    """A node without sockets, with data of a size."""
+    """A node without sockets that holds data of a given size."""
 
     def __init__(self, size: int) -> None:
         self._stage = SocketlessServer(None, 1_000)
         self._client = ClientTransport(self._stage)
-        made = setup_requests(size)
-        while chunk := b"".join(map(resp.encode_request, islice(made, 100))):
+        setup = setup_requests(size)
+        while chunk := b"".join(map(resp.encode_request, islice(setup, 100))):
             self.send(chunk)
             reply = self.take_reply()
             assert b"-ERR" not in reply, reply[:200]
 
     def send(self, chunk: bytes) -> None:
-        """What is counted."""
+        """Send a chunk. This is the measured operation."""
         self._client.protocol.data_received(chunk)
 
     def take_reply(self) -> bytes:
-        """The reply; what is still to be done is done."""
+        """Finish any pending work and return the reply."""
         self._stage.fake_loop.run_pending()
         return self._client.take()
 
 
-def main(folder: Path, sizes: list[int]) -> None:
-    asked = build_requests()
+def main(directory: Path, sizes: list[int]) -> None:
+    by_name = build_requests()
     first = PopulatedNode(100)
-    for request in asked.values():  # What a command does once in a process shall not count.
+    for request in by_name.values():  # One-time initialization must not be counted.
         first.send(resp.encode_request(request))
         first.take_reply()
     nodes = [PopulatedNode(size) for size in sizes]
     gc.collect()
     gc.disable()
-    counter = InstructionCounter(folder)
+    counter = InstructionCounter(directory)
     found = {}
-    for name, request in asked.items():
+    for name, request in by_name.items():
         chunk = resp.encode_request(request)
         costs, replies = [], []
         for node in nodes:

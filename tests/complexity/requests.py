@@ -1,7 +1,7 @@
-"""One request of each command on big data, made of what the command declares: its syntax, its group, its keys.
+"""Build one request per command from its declared syntax, group and keys, to run against large values.
 
-The words that a syntax does not tell are in `_WORDS`, whole requests in `_WRITTEN`. What a request asks for and gets is
-small, however big the data is.
+`_ARGUMENT_VALUES` has the arguments that the syntax does not determine, and `_EXPLICIT_REQUESTS` has complete requests.
+Each request and its reply are small, however large the data is.
 """
 
 from __future__ import annotations
@@ -21,18 +21,18 @@ _LINEAR_COMMANDS = frozenset(
     JSON.ARRINDEX JSON.CLEAR JSON.DEBUG JSON.DEL JSON.FORGET JSON.GET JSON.MERGE JSON.MGET JSON.MSET JSON.OBJKEYS JSON.RESP
     """.split()  # noqa: SIM905
 )
-"""Commands that go through all of a value, or of the data, or move what is behind an element: elsewhere too."""
+"""Commands that, in Redis too, traverse a whole value or the whole keyspace, or shift everything after an element."""
 
 _EXCLUDED_COMMANDS = frozenset(
     "DEL UNLINK RESTORE RESTORE-ASKING MIGRATE WAIT WAITAOF OBJECT|FREQ EVAL_RO EVAL EVALSHA EVALSHA_RO".split()  # noqa: SIM905
 )
-"""What has to do with another server, with settings, or has a place in `_LAST`."""
+"""Commands that involve another server or settings, or that are in `_LAST`."""
 
 _DATA_INDEPENDENT_GROUPS = ("connection", "cluster", "pubsub", "transactions", "server", "scripting")
-"""Groups whose commands have nothing to do with how much data there is, but for those in `_WRITTEN`."""
+"""Groups whose commands do not depend on the amount of data, except for those in `_EXPLICIT_REQUESTS`."""
 
 _KEYS = {"generic": "list", "module": "", "string": "number", "geo": "sorted-set"}
-"""Which key a command of a group uses, where it is not called as the group."""
+"""The key that a group's commands use, if it is not named after the group."""
 
 _ARGUMENT_VALUES = dict(
     pair.split(":")
@@ -156,12 +156,12 @@ _LAST = """
     UNLINK set
     FLUSHALL ASYNC
 """
-"""What becomes of big values that are dropped."""
+"""Requests that drop large values."""
 
 
 def build_requests() -> dict[str, list[bytes]]:
-    """A request for each command, by the command's name, and those of `_LAST`."""
-    written = {
+    """Return one request per command, by command name, plus those in `_LAST`."""
+    explicit = {
         COMMANDS.resolve(line.encode().split()).name: line.split() for line in _EXPLICIT_REQUESTS.strip().splitlines()
     }
     found: dict[str, list[str]] = {}
@@ -169,28 +169,28 @@ def build_requests() -> dict[str, list[bytes]]:
         for command in parent.subcommands.values() or [parent]:
             name = command.name.upper()
             idle = command.group in _DATA_INDEPENDENT_GROUPS or name in _LINEAR_COMMANDS or name.endswith("|HELP")
-            if command.name in written:
-                found[name] = written[command.name]
+            if command.name in explicit:
+                found[name] = explicit[command.name]
             elif not idle and name not in _EXCLUDED_COMMANDS:
                 found[name] = _request_from_syntax(command)
     found |= {line.strip(): line.split() for line in _LAST.strip().splitlines()}
-    return {name: [word.encode() for word in words] for name, words in found.items()}
+    return {name: [arg.encode() for arg in args] for name, args in found.items()}
 
 
 def _request_from_syntax(command: Command) -> list[str]:
-    words = command.full_name.split()
+    args = command.full_name.split()
     key = _KEYS.get(command.group, command.group) or command.name.partition(".")[0]
-    return words + [word for one in parse_syntax(command.syntax, len(words)) for word in _argument_values(one, key)]
+    return args + [arg for one in parse_syntax(command.syntax, len(args)) for arg in _argument_values(one, key)]
 
 
 def _argument_values(argument: Argument, key: str) -> list[str]:
     if argument.optional:
         return []
-    words = [argument.token] if argument.token else []
+    args = [argument.token] if argument.token else []
     if argument.type == "oneof":
-        return words + _argument_values(argument.arguments[0], key)
+        return args + _argument_values(argument.arguments[0], key)
     if argument.arguments:
-        return words + [word for one in argument.arguments for word in _argument_values(one, key)]
+        return args + [arg for one in argument.arguments for arg in _argument_values(one, key)]
     if argument.type == "pure-token":
-        return words
-    return [*words, _ARGUMENT_VALUES.get(argument.name, key if argument.type == "key" else argument.name)]
+        return args
+    return [*args, _ARGUMENT_VALUES.get(argument.name, key if argument.type == "key" else argument.name)]

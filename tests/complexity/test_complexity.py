@@ -1,4 +1,4 @@
-"""No command costs more because there is more data, unless it goes through all of it: counted in instructions."""
+"""No command takes more instructions on more data, unless it has to traverse all of it."""
 
 from __future__ import annotations
 
@@ -15,21 +15,23 @@ from tests.complexity.counting import valgrind_command
 from tests.servers import ROOT
 
 SIZES = [int(size) for size in os.environ.get("HASHSLOT_GROWTH_SIZES", "5000 100000").split()]
-"""How many keys there are, and elements in a value of each type: a few, and many."""
+"""The number of keys, and of elements in one value of each type: a small and a large size."""
 
 FACTOR, MORE = 2, 30_000
-"""A request may cost so many times as much, and so many instructions more: trees are deeper, memory is moved. Less than one
-instruction for each of many elements is not noticed."""
+"""A request may cost this many times as much, plus this many instructions, because trees get deeper and memory is moved.
+
+A cost of less than one instruction per element goes unnoticed.
+"""
 
 
 KNOWN = {"native": set[str](), "python": {"HRANDFIELD", "SPOP"}}
-"""In plain Python these list a big hash or set anew after it was changed."""
+"""On the Python engine, these rebuild the member list of a large hash or set after it has changed."""
 
 
 @pytest.mark.real
 @pytest.mark.timeout(1800)
 @pytest.mark.parametrize("engine", ["native", "python"])
-def test_nothing_grows_with_the_data(engine: str, tmp_path: Path) -> None:
+def test_command_cost_does_not_grow_with_the_data(engine: str, tmp_path: Path) -> None:
     if shutil.which("valgrind") is None:
         text = "valgrind is missing: apt-get install valgrind"
         pytest.fail(text) if os.environ.get("CI") else pytest.skip(text)

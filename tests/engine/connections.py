@@ -1,10 +1,9 @@
-"""Clients of one node in this process: on sockets that the native engine has, on a transport that it stands in front of, or
-in plain Python.
+"""In-process clients of one node: on native sockets, behind the native transport adapter, or on the Python engine.
 
-    native, plain = Served(native=True), Served(native=False)
-    native.connect().ask(b"PING\\r\\n")
+    native, plain = ServedNode(native=True), ServedNode(native=False)
+    native.connect().execute("PING")
 
-No loop runs: `Served.turn` is one turn of it, at a time of day that the test sets.
+No event loop runs. `ServedNode.run_pending` takes its place, at a wall-clock time that the test sets.
 """
 
 from __future__ import annotations
@@ -36,7 +35,7 @@ _SILENCE_S = 5.0
 
 
 class ManualLoop:
-    """Calls what was put off when the test says so."""
+    """Collects scheduled callbacks for the test to run."""
 
     def __init__(self) -> None:
         self.soon: list[tuple[Callable[..., None], tuple[Any, ...]]] = []
@@ -50,7 +49,7 @@ class ManualLoop:
 
 
 class ServedNode:
-    """A node, and what its clients' connections need of the server around it."""
+    """A node, with the parts of a server that its client connections need."""
 
     def __init__(self, *, native: bool, front: bool = False, guard: LeaseGuard | None = None, **options: Any) -> None:
         if (native or front) and not NATIVE:
@@ -64,7 +63,7 @@ class ServedNode:
         self.limit = BufferLimit(0, 0, 0)
         self.exporting_bitmap: list[Connection] = []
         self.before_stream: Callable[[], object] = lambda: None
-        """Called when replicas are about to be told what has been written."""
+        """Called just before the replication stream is sent."""
         self.poller: Any = None
         self.front = front
         self.service: Any = None
@@ -95,12 +94,12 @@ class ServedNode:
         self.exporting_bitmap.append(connection)
 
     def run_pending(self) -> None:
-        """Turns of the loop until there is nothing more to do."""
+        """Run event-loop iterations until there is nothing left to do."""
         with self.frozen_time():
             self._run_pending()
 
     def frozen_time(self) -> AbstractContextManager[object]:
-        """Let connections read the test's time of day."""
+        """Return a context in which connections read the test's wall-clock time."""
         if self.service is not None:
             self.service.fixed_time_ms = self.now_ms
         return patch("hashslot.node.net.connection.time_ns", lambda: self.now_ms * 1_000_000)
@@ -116,16 +115,16 @@ class ServedNode:
         flush_delayed_replies(leaving, self.node.aof.writer)
 
     def connect(self) -> ClientConnection:
-        """One more client."""
+        """Connect a new client."""
         return SocketClient(self) if self.poller is not None else TransportClient(self)
 
     def protocol(self, connection: Connection) -> Any:
-        """Whom a transport calls."""
+        """Return the protocol object that a transport calls for `connection`."""
         return core.TransportAdapter(self.service, connection) if self.front else connection
 
 
 class ClientConnection:
-    """A client: bytes that it sends, and what it is answered."""
+    """A client that sends bytes and collects the replies."""
 
     def __init__(self, served: ServedNode) -> None:
         self.served = served
@@ -135,25 +134,25 @@ class ClientConnection:
             self.connection = Connection(cast(Any, served))
 
     def send(self, data: bytes) -> None:
-        """One chunk, which is served."""
+        """Send one chunk and let the node serve it."""
         raise NotImplementedError
 
     def take(self) -> bytes:
-        """What came back since the last time."""
+        """Return the bytes received since the last call."""
         raise NotImplementedError
 
     def close(self) -> None:
-        """Hang up."""
+        """Close the connection."""
 
     def execute(self, *requests: str | list[str]) -> bytes:
-        """Requests in one chunk, in words where one of them may be empty or have a space; all that is answered."""
-        words = [one.split() if isinstance(one, str) else one for one in requests]
-        self.send(b"".join(encode_request([word.encode() for word in one]) for one in words))
+        """Send `requests` in one chunk and return all replies. Pass a list if an argument is empty or contains a space."""
+        arg_lists = [one.split() if isinstance(one, str) else one for one in requests]
+        self.send(b"".join(encode_request([arg.encode() for arg in one]) for one in arg_lists))
         return self.take()
 
 
 class TransportClient(ClientConnection):
-    """Served on a transport."""
+    """A client on a fake asyncio transport."""
 
     def __init__(self, served: ServedNode) -> None:
         super().__init__(served)
@@ -177,7 +176,7 @@ class TransportClient(ClientConnection):
 
 
 class SocketClient(ClientConnection):
-    """Served on a socket of 127.0.0.1 by the native engine."""
+    """A client on a loopback socket that the native engine polls."""
 
     def __init__(self, served: ServedNode) -> None:
         super().__init__(served)
@@ -191,7 +190,7 @@ class SocketClient(ClientConnection):
 
     def send(self, data: bytes) -> None:
         if not self.ended:
-            with suppress(ConnectionError):  # It was closed, which `take` will find.
+            with suppress(ConnectionError):  # The node has closed it, which `take` will notice.
                 self.socket.sendall(data)
             self.served.run_pending()
 
@@ -209,7 +208,7 @@ class SocketClient(ClientConnection):
         return bytes(found)
 
     def read_at_least(self, size: int) -> bytes:
-        """So many bytes at least, whatever number of turns they take."""
+        """Run the node until at least `size` bytes have been received, and return them."""
         found, end = b"", time.monotonic() + _SILENCE_S
         while len(found) < size and not self.ended:
             assert time.monotonic() < end, f"{len(found)} bytes of {size}"

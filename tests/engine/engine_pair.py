@@ -1,4 +1,4 @@
-"""Two processes that play the same scripts (`player.py`), one in plain Python and one on the native engine."""
+"""Two processes that play the same scripts (`player.py`), one on the Python engine and one on the native engine."""
 
 from __future__ import annotations
 
@@ -16,15 +16,15 @@ from tests.engine.random_scripts import Script, Step
 
 ROOT = Path(__file__).resolve().parents[2]
 PlayResult = tuple[list[str], list[str]]
-"""What came of each step, and the node's mistakes."""
+"""The output of each step, and the errors that the node logged."""
 Part = TypeVar("Part")
 
 _DIFF_CONTEXT = 300
-"""Characters that are shown on each side of the first one that differs."""
+"""The number of characters shown on each side of the first difference."""
 
 
 class PlayerProcess:
-    """A process that plays scripts on one of the engines. native: "0" or "1"."""
+    """A process that plays scripts on one engine. `native` is the value of HASHSLOT_NATIVE: "0" or "1"."""
 
     def __init__(self, native: str) -> None:
         self._native = native
@@ -33,23 +33,23 @@ class PlayerProcess:
     def _start(self) -> None:
         environment = {**os.environ, "HASHSLOT_NATIVE": self._native, "PYTHONHASHSEED": "0", "PYTHONPATH": str(ROOT)}
         command = [sys.executable, "-m", "tests.engine.player"]
-        self._temp_dir = TemporaryDirectory()  # A damaged LASTSAVE may be a SAVE.
+        self._temp_dir = TemporaryDirectory()  # A corrupted LASTSAVE may be a SAVE.
         self._process = subprocess.Popen(
             command, cwd=self._temp_dir.name, env=environment, stdin=subprocess.PIPE, stdout=subprocess.PIPE
         )
 
     def send_script(self, script: Script, *, verbose: bool = False) -> None:
-        """Let it play. told: it shall say what came, and not only a digest of it."""
+        """Start playing `script`. If `verbose`, the result holds each step's output instead of a digest."""
         assert self._process.stdin is not None
         self._process.stdin.write(pickle.dumps((script, verbose)))
         self._process.stdin.flush()
 
     def read_result(self) -> PlayResult:
-        """What came of it. A process that has ended is replaced."""
+        """Return the result of the last script. Restart the process if it has died."""
         assert self._process.stdout is not None
         try:
-            came: PlayResult = pickle.load(self._process.stdout)
-            return came
+            result: PlayResult = pickle.load(self._process.stdout)
+            return result
         except EOFError:
             self.close()
             ended = self._process.returncode
@@ -66,24 +66,24 @@ class PlayerProcess:
 
 
 class EnginePair:
-    """A player on each engine."""
+    """One player process per engine."""
 
     def __init__(self) -> None:
         self.players = PlayerProcess("0"), PlayerProcess("1")
 
     def play(self, script: Script, *, verbose: bool = False) -> tuple[PlayResult, PlayResult]:
-        """What came of it in plain Python, and on the native engine."""
+        """Play `script` and return the results of the Python engine and the native engine."""
         for player in self.players:
             player.send_script(script, verbose=verbose)
         return self.players[0].read_result(), self.players[1].read_result()
 
     def is_failing(self, script: Script) -> bool:
-        """Whether they differ after this script, or both have made a mistake."""
+        """Return whether the engines differ on `script`, or both log an error."""
         plain, native = self.play(script)
         return plain != native or bool(plain[1])
 
     def describe_failure(self, script: Script) -> str:
-        """The shortest script with which they still differ, and how they do."""
+        """Return a report with the shortest script on which the engines still differ, and the difference."""
         script = self._minimize_script(script)
         plain, native = self.play(script, verbose=True)
         lines = [f"  {name} {number} {b''.join(data)!r}" for name, number, data in script]
@@ -107,14 +107,16 @@ class EnginePair:
         data = self._minimize_parts(data, lambda rest: [*script[:at], (name, number, rest), *script[at + 1 :]])
         return name, number, data
 
-    def _minimize_parts(self, parts: list[Part], whole: Callable[[list[Part]], Script]) -> list[Part]:
-        """Leave out halves, quarters, and so on, as long as the whole still fails."""
+    def _minimize_parts(self, parts: list[Part], build_script: Callable[[list[Part]], Script]) -> list[Part]:
+        """Remove halves, quarters and so on from `parts` for as long as the script that `build_script` makes of them
+        still fails.
+        """
         size = len(parts)
         while size:
             at = 0
             while at < len(parts):
                 rest = parts[:at] + parts[at + size :]
-                if self.is_failing(whole(rest)):
+                if self.is_failing(build_script(rest)):
                     parts = rest
                 else:
                     at += size
@@ -124,10 +126,10 @@ class EnginePair:
 
 @contextmanager
 def engine_pair() -> Iterator[EnginePair]:
-    """Both processes, until the block ends."""
-    both = EnginePair()
+    """Run both player processes for the duration of the block."""
+    engines = EnginePair()
     try:
-        yield both
+        yield engines
     finally:
-        for player in both.players:
+        for player in engines.players:
             player.close()

@@ -1,6 +1,6 @@
-"""A clock that the test turns, for a whole process, and an event loop that goes by it.
+"""A fake clock for a whole process, and an event loop that runs on it.
 
-`CLOCK.install()` has to come before anything of node/ is imported: modules take functions of `time` when they are loaded.
+Call `CLOCK.install()` before importing anything from node/, because modules bind functions of `time` at import.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ START_MS = 1_700_000_000_000
 
 
 class ProcessClock:
-    """What `time` says in this process once it is installed."""
+    """Replaces the functions of the `time` module once it is installed."""
 
     def __init__(self) -> None:
         self.now_ms = START_MS
@@ -27,7 +27,7 @@ class ProcessClock:
         return self.now_ms / 1000
 
     def install(self) -> None:
-        """Let everything that is imported from here on go by this clock."""
+        """Make everything that is imported from here on use this clock."""
         for name in ("time_ns", "monotonic_ns", "perf_counter_ns", "clock_gettime_ns"):
             setattr(time, name, self.ns)
         for name in ("time", "monotonic", "perf_counter"):
@@ -38,7 +38,7 @@ CLOCK = ProcessClock()
 
 
 class FakeClockLoop:
-    """As much of an event loop as a node without sockets asks for."""
+    """The part of an event loop that a node without sockets needs."""
 
     def __init__(self) -> None:
         self._soon: deque[tuple[Callable[..., Any], tuple[Any, ...]]] = deque()
@@ -53,10 +53,10 @@ class FakeClockLoop:
         heapq.heappush(self._timers, (CLOCK.now_ms + delay_s * 1000, self._count, action, args))
 
     def add_reader(self, descriptor: int, action: Callable[[], Any]) -> None:
-        """There is nothing to read here."""
+        """Do nothing: there are no sockets."""
 
     def run_pending(self) -> None:
-        """Do all that is due, and what comes of it."""
+        """Run all callbacks that are due, including those that they schedule."""
         while self._soon or (self._timers and self._timers[0][0] <= CLOCK.now_ms):
             while self._timers and self._timers[0][0] <= CLOCK.now_ms:
                 _, _, action, args = heapq.heappop(self._timers)

@@ -1,4 +1,4 @@
-"""The same requests to a native handler and to the Python handler that defines the command: both must do the same."""
+"""Run the same request through a native handler and through the Python handler that defines the command, and compare."""
 
 from __future__ import annotations
 
@@ -27,13 +27,13 @@ LIMITS = {
     "stream-node-max-entries": "stream_entries",
     "stream-node-max-bytes": "stream_bytes",
 }
-"""What the native engine calls some of the settings."""
+"""Maps settings to their names in the native engine's `Limits`."""
 
 ArgGenerator = Callable[[random.Random], list[bytes]]
 
 
 class HandlerComparison:
-    """A bare native keyspace beside a node that serves in Python. limits: settings that are not the defaults, by name."""
+    """A bare native keyspace and a node that runs Python handlers. `limits` holds the non-default settings by name."""
 
     def __init__(self, limits: dict[str, int] | None = None) -> None:
         limits = limits or {}
@@ -43,7 +43,9 @@ class HandlerComparison:
         self.keyspace = core.Keyspace(1, self.plain.node.config)
 
     def run(self, *args: bytes, protocol: int = 2) -> bool:
-        """Serve a request on both and compare. False when the native handler declines; then neither has served it."""
+        """Run a request on both and compare. Return False if the native handler declines, in which case
+        neither has run it.
+        """
         node = self.plain.node
         native = core.run_handler(self.keyspace, list(args), now_ms=node.now_ms, resp=protocol, limits=self.limits)
         if native is None:
@@ -62,14 +64,14 @@ class HandlerComparison:
 
 
 def seeded_random(salt: str) -> random.Random:
-    """What a test draws from: its own sequence for each seed."""
+    """Return a random generator that depends on the fuzz seed and on `salt`."""
     return random.Random(f"{FUZZ_SEED} {salt}")
 
 
-def random_request(random: random.Random, table: str, words: dict[str, ArgGenerator]) -> list[bytes]:
-    """One request of a table with one a line, in which some words stand for what is drawn."""
+def random_request(random: random.Random, table: str, generators: dict[str, ArgGenerator]) -> list[bytes]:
+    """Return a random line of `table` as a request, with each placeholder replaced by the output of its generator."""
     line = random.choice(table.strip().splitlines()).split()
-    return [one for word in line for one in (words[word](random) if word in words else [word.encode()])]
+    return [one for token in line for one in (generators[token](random) if token in generators else [token.encode()])]
 
 
 def one_of(*texts: bytes) -> ArgGenerator:

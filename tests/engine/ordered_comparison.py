@@ -1,4 +1,4 @@
-"""Twins that look into lists, sorted sets and streams too, and have them packed as often as not."""
+"""Compare the internals of lists, sorted sets and streams too, in both their packed and unpacked forms."""
 
 from __future__ import annotations
 
@@ -12,12 +12,12 @@ from tests.engine.value_comparison import ValueComparison
 from tests.types.test_list import check as check_list
 
 _REPACK_RATE = 0.7
-"""How often small collections are packed again before a request: looking at one makes it an object."""
+"""How often small collections are packed again before a request. Comparing a value unpacks it."""
 _STREAM_COUNTERS = ("length", "last_id", "first_id", "max_deleted_id", "entries_added")
 
 
 class OrderedValueComparison(ValueComparison):
-    """See above."""
+    """Also checks the internal invariants of ordered values, and repacks them at random."""
 
     def __init__(self, random: Random, limits: dict[str, int] | None = None) -> None:
         super().__init__(limits)
@@ -29,11 +29,11 @@ class OrderedValueComparison(ValueComparison):
         super().serve(*args, protocol=protocol, compare_value=compare_value)
 
     def python_value(self, key: bytes) -> Any:
-        """What Python's handlers left at a key."""
+        """Return the Python engine's value at `key`."""
         return self.plain.node.databases[0].slots[0].get(key)
 
-    def compare(self, key: bytes, story: object = None) -> None:
-        super().compare(key, story)
+    def compare(self, key: bytes, context: object = None) -> None:
+        super().compare(key, context)
         native = self.keyspace.by_slot[0].get(key)
         if isinstance(native, List):
             check_list(native)
@@ -44,7 +44,7 @@ class OrderedValueComparison(ValueComparison):
 
 
 def _check_zset(value: ZSet) -> None:
-    """What a sorted set knows of itself is so."""
+    """Assert that a sorted set's members, scores and ranks are consistent."""
     members, scores = value.members(0, len(value)), value.as_mapping()
     assert len(members) == len(scores) == len(value)
     assert members == sorted(scores, key=lambda member: (scores[member], member))
@@ -58,7 +58,7 @@ def _check_zset(value: ZSet) -> None:
 
 
 def _check_stream(native: Stream, plain: Stream) -> None:
-    """What DUMP does not show is the same too."""
+    """Assert that two streams also agree on what DUMP does not show."""
     for name in _STREAM_COUNTERS:
         assert getattr(native, name) == getattr(plain, name), name
     assert list(native.entries()) == list(plain.entries())

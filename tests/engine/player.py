@@ -1,9 +1,9 @@
-"""A process that plays scripts of requests to a node and says what came back: no sockets, and a clock that it turns itself.
+"""A process that plays scripts of requests against a node and reports the output. It uses no sockets and a fake clock.
 
-Big hashes and sets are in tables of the native engine on both, so that they have the same order.
+Both engines keep large hashes and sets in native tables here, so that their order is the same.
 
-It reads scripts (`drawn.py`) from its input. For each step it writes a digest of every byte that clients and replicas got;
-at the end come what the node counted, and the data that was left.
+Scripts (`random_scripts.py`) are read from stdin. For each step, the process reports a digest of every byte that clients and
+replicas received. The last step reports the node's counters and remaining data.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ from tests.engine.socketless import ClientTransport, ReplicaTransport, Socketles
 from tests.oracle.oracle import value_to_python
 
 _NOT_COMPARED = ("total_writes_processed", "event_loop_cycles", "event_loop_ns")
-"""How many writes replies take, and turns of the loop, is each engine's own affair."""
+"""The numbers of writes and of event-loop iterations legitimately differ between the engines."""
 _TRACE = 1500
 _MALLINFO = "arena ordblks smblks hblks hblkhd usmblks fsmblks uordblks fordblks keepcost"
 
@@ -49,42 +49,42 @@ class _MallInfo(ctypes.Structure):
 
 
 class ScriptPlayer:
-    """Some clients of one node, from its start to its end. Each step is a method; `_everybody` is what came of it."""
+    """Plays one script against a new node. Each kind of step is a method, which returns what is to be compared."""
 
     def __init__(self) -> None:
         CLOCK.now_ms = START_MS
         self.clients: dict[object, ClientTransport] = {}
-        for command in COMMANDS.by_name.values():  # They are the process's, which plays many nodes.
+        for command in COMMANDS.by_name.values():  # The commands are shared by all nodes that this process creates.
             command.calls = command.rejected = command.failed = 0
 
     def run(self, step: str, number: int, data: list[bytes]) -> object:
         return getattr(self, step)(number, data)
 
     def alone(self, number: int, data: list[bytes]) -> None:
-        """A node without a cluster. number: its patience with clients that send much, as its native engine has it."""
+        """Start a standalone node. `number` is the native engine's time slice factor."""
         self.stage = SocketlessServer(None, number)
 
     def cluster(self, number: int, data: list[bytes]) -> None:
         self.stage = SocketlessServer(two_node_cluster(), number)
 
     def replica(self, number: int, data: list[bytes]) -> object:
-        """Another node follows this one. There is no data yet: what it gets from here on are the bytes of the stream."""
+        """Attach a replica. There is no data yet, so all that it receives from here on is the replication stream."""
         self.clients["replica"] = ReplicaTransport(self.stage)
         return self._collect_output()
 
     def listener(self, number: int, data: list[bytes]) -> object:
-        """Somebody who is told of all changes."""
+        """Attach a subscriber to all keyspace notifications."""
         self._send("listener", [b"CONFIG", b"SET", b"notify-keyspace-events", b"AKE"], [b"PSUBSCRIBE", b"*"])
         return self._collect_output()
 
     def send(self, number: int, data: list[bytes]) -> object:
-        """A client sends a chunk; one whose connection has ended makes another."""
+        """Send a chunk as client `number`, reconnecting if its connection has ended."""
         if chunk := b"".join(data):
             self._get_client(number).protocol.data_received(chunk)
         return self._collect_output()
 
     def look(self, number: int, data: list[bytes]) -> object:
-        """The names of all keys. Their order means nothing, nor do cursors, which are not counted either."""
+        """Return all key names, from SCAN. Order and cursors differ between the engines, so the traffic is not counted."""
         stats = self.stage.node.stats
         counted = stats.net_input_bytes, stats.net_output_bytes, stats.total_reads_processed
         found: set[bytes] = set()
@@ -94,7 +94,7 @@ class ScriptPlayer:
             reader = hiredis.Reader()
             reader.feed(self.clients["looker"].take())
             reply = reader.gets()
-            if not reply:  # All clients are paused: its answer would come later, among what is compared.
+            if not reply:  # Clients are paused: the reply would arrive later, in the compared output.
                 self.clients.pop("looker").close()
             cursor, names = reply or (b"0", [])
             found.update(names)
@@ -103,7 +103,7 @@ class ScriptPlayer:
                 return sorted(found), self._collect_sorted_output()
 
     def end(self, number: int, data: list[bytes]) -> object:
-        """What was counted, and what is left here and on the replica."""
+        """Return the counters and the data on the node and on its replica."""
         node = self.stage.node
         counted = self._collect_counters()
         replica = self.clients.get("replica")
@@ -114,7 +114,9 @@ class ScriptPlayer:
         return counted, _dump_keyspace(node, lambda value: (get_encoding(value, node.config), payload.dump(value, options)))
 
     def memory(self, number: int, data: list[bytes]) -> object:
-        """How many pieces of memory Python has given out, and how many bytes the C library. All plays before are over."""
+        """Return the blocks allocated by Python and the bytes allocated by the C library, after all earlier scripts
+        have ended.
+        """
         gc.collect()
         library = ctypes.CDLL(None)
         if not hasattr(library, "mallinfo2"):
@@ -123,18 +125,21 @@ class ScriptPlayer:
         return sys.getallocatedblocks(), library.mallinfo2().uordblks
 
     def left(self, number: int, data: list[bytes]) -> object:
-        """What is left of all plays before, which are over: whether LeakSanitizer, if it is there, finds memory that nothing
-        points to; bytes in native tables; and the collector's objects, to which something always points."""
+        """Return what earlier scripts have leaked.
+
+        That is: whether LeakSanitizer (if loaded) finds unreachable memory, the bytes in native tables, and the number
+        of objects that the garbage collector tracks, which are always reachable.
+        """
         while gc.collect():
             pass
         check = getattr(ctypes.CDLL(None), "__lsan_do_recoverable_leak_check", None)
-        # It does not see Python's stack, and takes what only that holds for lost: such as the objects of running frames.
+        # LeakSanitizer does not scan Python's stack, so it reports objects that only running frames refer to.
         self.frames = list(traceback.walk_stack(inspect.currentframe()))
         leaks = check and check()
         return {"leaks": leaks, "bytes": core.heap_usage()[0], "objects": len(gc.get_objects())}
 
     def lose(self, number: int, data: list[bytes]) -> None:
-        """So many references to new lists and bytes are lost on purpose."""
+        """Deliberately leak references to `number` new lists and bytes objects."""
         for size in range(number):
             for lost in [], bytes(size):
                 ctypes.pythonapi.Py_IncRef(ctypes.py_object(lost))
@@ -149,12 +154,12 @@ class ScriptPlayer:
         self.stage.fake_loop.run_pending()
 
     def _collect_output(self) -> dict[object, bytes]:
-        """What each client got since the last time."""
+        """Return what each client has received since the last call."""
         self.stage.fake_loop.run_pending()
         return {name: got for name, client in self.clients.items() if (got := client.take())}
 
     def _collect_sorted_output(self) -> dict[object, list[bytes]]:
-        """The same where keys have expired, in an order that means nothing: lines, sorted."""
+        """Like `_collect_output`, but as sorted lines, because keys expire in an unspecified order."""
         return {name: sorted(got.split(b"\r\n")) for name, got in self._collect_output().items()}
 
     def _collect_counters(self) -> object:
@@ -164,7 +169,7 @@ class ScriptPlayer:
         counted: dict[str, Any] = {name: getattr(stats, name) for name in names}
         counted |= {"errors": stats.errors, "dirty": node.dirty, "offset": node.replication.offset}
         for name, command in node.commands.by_name.items():
-            if name == b"scan":  # How many it takes to see all keys depends on their order.
+            if name == b"scan":  # The number of calls needed to see all keys depends on their order.
                 continue
             if command.calls or command.rejected or command.failed:
                 counted[name.decode()] = command.calls, command.rejected, command.failed
@@ -172,26 +177,29 @@ class ScriptPlayer:
 
 
 def _visible_value(value: Any) -> object:
-    """A value as clients see it. How a stream's entries lie in memory is for each node's settings to say, and that somebody
-    has looked for some, a replica need not know."""
-    shown = value_to_python(value)
-    return {**shown, "nodes": [], "groups": list(shown["groups"])} if isinstance(value, Stream) else shown
+    """Return a value as clients see it.
+
+    A stream's node layout depends on each node's settings, and a replica need not know of consumers that have only
+    polled.
+    """
+    visible = value_to_python(value)
+    return {**visible, "nodes": [], "groups": list(visible["groups"])} if isinstance(value, Stream) else visible
 
 
-def _dump_keyspace(node: Node, shown: Callable[[Any], object]) -> list[list[object]]:
-    """All keys that have not expired, with their values as `shown` has them."""
+def _dump_keyspace(node: Node, convert: Callable[[Any], object]) -> list[list[object]]:
+    """Return all unexpired keys with their values, converted by `convert`."""
     found = []
     for database in node.databases:
         for keys in database.slots:
             for key, value in keys.items():
                 deadline = database.expires.get(key)
                 if deadline is None or deadline > CLOCK.now_ms:
-                    found.append([database.index, key, deadline, shown(value)])
+                    found.append([database.index, key, deadline, convert(value)])
     return sorted(found, key=lambda one: one[:2])
 
 
 def _advance_time(self: ScriptPlayer, number: int, data: list[bytes]) -> object:
-    """So many ms, with some turns of the node's timer."""
+    """Advance the clock by `number` ms, running the node's periodic tasks a few times."""
     for _ in range(min(number // 100, 5)):
         self.stage.advance_clock(number // 5)
         self.stage._run_periodic_tasks()
@@ -206,7 +214,7 @@ setattr(ScriptPlayer, "pass", _advance_time)
 
 
 class ErrorCollector(logging.Handler):
-    """Keeps what the node says of mistakes of its own."""
+    """Collects the tracebacks of the internal errors that the node logs."""
 
     def __init__(self) -> None:
         super().__init__(logging.ERROR)
@@ -225,18 +233,18 @@ def main() -> None:
     gc.freeze()
     while True:
         try:
-            script, told = pickle.load(sys.stdin.buffer)
+            script, verbose = pickle.load(sys.stdin.buffer)
         except EOFError:
             return
-        play, came = ScriptPlayer(), []
+        player, outputs = ScriptPlayer(), []
         try:
             for step in cast(Script, script):
-                came.append(repr(play.run(*step)))
+                outputs.append(repr(player.run(*step)))
         except Exception:
             errors.texts.append(traceback.format_exc()[-_TRACE:])
-        if not told:
-            came = [blake2b(one.encode(), digest_size=6).hexdigest() for one in came]
-        pickle.dump((came, errors.texts), sys.stdout.buffer)
+        if not verbose:
+            outputs = [blake2b(one.encode(), digest_size=6).hexdigest() for one in outputs]
+        pickle.dump((outputs, errors.texts), sys.stdout.buffer)
         sys.stdout.buffer.flush()
         errors.texts.clear()
 

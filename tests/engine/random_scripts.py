@@ -1,6 +1,6 @@
-"""Requests drawn at random, as clients send them: mostly what the native engine serves itself, some of everything else.
+"""Generate random client traffic: mostly requests that take the fast path, and some of everything else.
 
-A template is a request in which {name} stands for what `_WORDS` draws: one word or several.
+A template is a request in which {name} stands for one or more arguments from `_GENERATORS`.
 """
 
 from __future__ import annotations
@@ -15,13 +15,13 @@ from tests.oracle.random_requests import RANDOM_REPLY_COMMANDS, generate_sequenc
 Args = list[bytes]
 ArgGenerator = Callable[[Random], Args]
 Step = tuple[str, int, list[bytes]]
-"""What `player.py` does: the name of one of its methods, a number, and bytes."""
+"""One step for `player.py`: the name of a method, a number and a list of bytes."""
 Script = list[Step]
 
 _TAGS = (b"", b"{a}", b"{b}", b"{c}", b"{d}")
-"""Keys with the same one are in the same slot; without one each has its own."""
+"""Keys with the same hash tag share a slot. Without a tag, each key has its own."""
 _KINDS = b"shltzx"
-"""The first letter of a key says of what type it mostly is: string, hash, list, set, sorted set, stream."""
+"""The first letter of a key gives its usual type: string, hash, list, set, sorted set or stream."""
 
 _NATIVE = """
 GET {s}|GET {s}|SET {s} {text}|SET {s} {text}|SET {s} {int}|SET {s} {text} {setopt}|SET {s} {text} {setopt} {setopt}
@@ -82,9 +82,9 @@ _LIMITS = (
 _BAD_ARGUMENTS = (
     b"x", b"", b"-1", b"1.5", b"0", b"9223372036854775807", b"9223372036854775808", b"nan", b"(", b"3 ", b"NX", b"GET", b"*",
 )  # fmt: skip
-"""None makes a server allocate much: offsets and counts are refused or small."""
+"""None of these makes a server allocate much: as offsets and counts they are either rejected or small."""
 _EXCLUDED_COMMANDS = ("CARRY", "KEYS", "MULTI", "EXEC", "DISCARD")
-"""CARRY is no command; of KEYS the order means nothing; transactions are drawn here."""
+"""CARRY is not a command, the order of KEYS is unspecified, and transactions come from the templates here."""
 
 
 def _random_text(random: Random) -> Args:
@@ -96,7 +96,10 @@ def _random_int(random: Random) -> Args:
 
 
 def _one_of(text: str) -> ArgGenerator:
-    """Choices are separated by "/": each is some words, or none."""
+    """Return a generator that picks one of the choices in `text`.
+
+    They are separated by "/", and each is zero or more arguments.
+    """
     choices = [one.encode().split() for one in text.split("/")]
     return lambda random: random.choice(choices)
 
@@ -118,7 +121,7 @@ _GENERATORS: dict[str, ArgGenerator] = {
 
 
 def _parse_templates(table: str) -> list[list[bytes | str]]:
-    """Templates as lists: text stands for what is drawn, bytes for themselves."""
+    """Parse a table of templates into lists in which a str names a generator and bytes are literal."""
     return [
         [word[1:-1] if word[0] == "{" else word.encode() for word in one.split()]
         for line in table.strip().splitlines()
@@ -134,20 +137,20 @@ _LIMIT_TEMPLATES = _parse_templates("CONFIG SET {limit} {count}|CONFIG SET {limi
 
 
 class RequestGenerator:
-    """Draws requests. clustered: with those that only a cluster's node knows."""
+    """Generates random requests. If `clustered`, they include cluster commands."""
 
     def __init__(self, random: Random, *, clustered: bool) -> None:
         self._random = random
         self._states = _CLUSTER_TEMPLATES if clustered else _STATE_TEMPLATES
         self._state_change_rate = random.choice((0.0, 0.004, 0.004, _HIGH_STATE_CHANGE_RATE))
-        """How many requests leave the client, or the node, in another state."""
+        """The share of requests that change the state of the client or the node."""
         self._limit_change_rate = random.choice((0.0, 0.0, 0.0, 0.05))
-        """How many change the limits of small collections under those that are there."""
+        """The share of requests that change the size limits of existing small collections."""
         self._tags = random.choice((_TAGS[1:], _TAGS[1:2], _TAGS, _TAGS))
         self._rare: list[Args] = []
 
     def generate(self, count: int) -> list[Args]:
-        """Requests of one client. Where few are odd, what they have changed about it does not last."""
+        """Return `count` requests of one client. If state changes are rare, each is undone soon afterwards."""
         random, requests = self._random, []
         odd_for = 0
         for _ in range(count):
@@ -172,6 +175,7 @@ class RequestGenerator:
         )
 
     def _reset_requests(self) -> list[Args]:
+        """Return requests that put the client and the node back on the fast path."""
         again = [[b"EXEC"], [b"RESET"], [b"HELLO", self._random.choice((b"2", b"3"))]]
         return [*again, [b"CONFIG", b"SET", b"cluster-slot-stats-enabled", b"no"]]
 
@@ -188,13 +192,13 @@ class RequestGenerator:
         return _mutate_request(random, request) if random.random() < 0.03 else request
 
     def _random_key(self, kind: str, tag: bytes) -> bytes:
-        """Mostly of the type that the command wants."""
+        """Return a key that usually has the type `kind`."""
         random = self._random
         letter = ord(kind) if kind != "k" and random.random() < 0.95 else random.choice(_KINDS)
         return b"%c%d%b" % (letter, random.randrange(5), tag)
 
     def _next_oracle_request(self) -> Args:
-        """Some of everything there is, as `tests/oracle` draws it."""
+        """Return a request for any command, from the generator in `tests/oracle`."""
         if not self._rare:
             drawn = [
                 words for words in generate_sequence(self._random, 50, newer="valkey") if words[0] not in _EXCLUDED_COMMANDS
@@ -204,11 +208,11 @@ class RequestGenerator:
 
 
 def _mutate_request(random: Random, request: Args) -> Args:
-    """One argument doubled, left out or replaced, or the name in other letters."""
+    """Return `request` with one argument repeated, removed or replaced, or with its name in another case."""
     kind = random.randrange(4)
     if kind == 0 or len(request) == 1:
         return [random.choice((bytes.lower, bytes.title))(request[0]), *request[1:]]
-    if request[0].decode() in RANDOM_REPLY_COMMANDS:  # With another count the reply would be chance.
+    if request[0].decode() in RANDOM_REPLY_COMMANDS:  # With another count, the reply would be random.
         return request
     if kind == 1:
         return [*request, random.choice(_BAD_ARGUMENTS)]
@@ -216,7 +220,7 @@ def _mutate_request(random: Random, request: Args) -> Args:
     return request[:at] + ([random.choice(_BAD_ARGUMENTS)] if kind == 2 else []) + request[at + 1 :]
 
 
-# As clients send them -------------------------------------------------------------------------------------------------
+# Encoding and chunking ------------------------------------------------------------------------------------------------
 
 _IRREGULAR_INPUT = (
     b"\r\n", b"*0\r\n", b"*-1\r\n", b"PING\r\n", b"get s1\r\n", b"SET s1 'a b'\r\n", b"*1\r\n$4\r\nPINGxy",
@@ -229,7 +233,9 @@ _PROTOCOL_ERRORS = (
 
 
 def _encode_with_noise(random: Random, request: Args) -> list[bytes]:
-    """A request as bytes: now and then behind something odd, or before something after which nobody listens any more."""
+    """Encode a request. Occasionally put irregular input before it, or a protocol error that ends the
+    connection after it.
+    """
     data = resp.encode_request(request)
     luck = random.random()
     if luck < 0.002:
@@ -238,7 +244,10 @@ def _encode_with_noise(random: Random, request: Args) -> list[bytes]:
 
 
 def _generate_chunks(random: Random, draw: Callable[[int], list[Args]]) -> list[list[bytes]]:
-    """Some requests, cut at random places into what arrives together. Each chunk is a list of requests or parts of one."""
+    """Generate requests and split them into chunks at random positions.
+
+    Each chunk is a list of requests or partial requests.
+    """
     count = random.choice((1, 1, 5, 40, 200))
     chunks: list[list[bytes]] = [[]]
     cut = random.choice((0.0, 0.0, 1 / count, 0.1))
@@ -254,7 +263,7 @@ def _generate_chunks(random: Random, draw: Callable[[int], list[Args]]) -> list[
 
 
 def generate_script(seed: str) -> Script:
-    """What some clients do, one after the other."""
+    """Return a random script in which several clients take turns."""
     random = Random(seed)
     clustered = random.random() < 0.3
     clients = random.randint(1, 4)

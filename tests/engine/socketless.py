@@ -1,4 +1,4 @@
-"""A node without sockets, and those who are connected to it: clients, and another node that follows it."""
+"""A node without sockets, and fake connections to it from clients and from a replica."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ ME, OTHER = NodeId("a" * 40), NodeId("b" * 40)
 
 
 def two_node_cluster() -> ClusterMachine:
-    """The machine of a node that owns most slots, beside one that has the others."""
+    """Return the cluster state of a node that owns most slots, with one peer that owns the rest."""
     mine, theirs = ranges_to_bitmap([(0, 11_000), (15_001, 16_383)]), ranges_to_bitmap([(11_001, 15_000)])
     return restore_machine(
         [
@@ -32,7 +32,7 @@ def two_node_cluster() -> ClusterMachine:
 
 
 class SocketlessServer(NodeServer):
-    """A node whose bus goes nowhere."""
+    """A node server without sockets or a cluster bus."""
 
     def __init__(self, cluster: ClusterMachine | None, patience: int, turns: FakeClockLoop | None = None) -> None:
         config = Config()
@@ -49,27 +49,29 @@ class SocketlessServer(NodeServer):
         self.advance_clock(0)
 
     def advance_clock(self, ms: int) -> None:
-        """So much time has passed."""
+        """Advance the clock by `ms`."""
         CLOCK.now_ms += ms
         if self._native is not None:
             self._native._service.fixed_time_ms = CLOCK.now_ms
 
     def _request_acks_immediately(self) -> None:
-        """Replicas are asked once for all who want that in a turn of the loop. Turns end where each engine lets them, so
-        here everybody asks for himself."""
+        """Send REPLCONF GETACK for each request instead of once per event-loop iteration.
+
+        The engines end iterations at different points, so batching would make their streams differ.
+        """
         stream = self.node.replication
         if stream.is_feeding and stream.primary_side.replicas:
             stream._append(_GETACK)
 
     def release_unused_memory(self) -> None:
-        """Memory need not return to the system after each FLUSHALL: that took a fifth of the time."""
+        """Do nothing. Returning memory to the system after each FLUSHALL would take a fifth of the test's time."""
 
     def connect_to_primary(self, host: str, port: int) -> None:
-        """`Replica` makes the connection."""
+        """Do nothing. `ReplicaTransport` makes the connection."""
 
 
 class ClientTransport(asyncio.Transport):
-    """Keeps what a client would get."""
+    """A client connection that records the replies."""
 
     def __init__(self, stage: SocketlessServer) -> None:
         super().__init__()
@@ -111,7 +113,7 @@ class ClientTransport(asyncio.Transport):
 
 
 class ReplicaTransport(ClientTransport):
-    """The connection to another node that follows this one. `got`: what that is told."""
+    """The primary's end of a connection to a replica. `received` holds what the replica is sent."""
 
     def __init__(self, stage: SocketlessServer) -> None:
         super().__init__(stage)
@@ -131,11 +133,11 @@ class ReplicaTransport(ClientTransport):
 
 
 class _ReplicaSideTransport(asyncio.Transport):
-    """The other end of it, as the following node has it."""
+    """The replica's end of a `ReplicaTransport`."""
 
-    def __init__(self, below: ReplicaTransport, link: ReplicaLink) -> None:
+    def __init__(self, primary_side: ReplicaTransport, link: ReplicaLink) -> None:
         super().__init__()
-        self._primary_side, self._fake_loop = below, below.stage.fake_loop
+        self._primary_side, self._fake_loop = primary_side, primary_side.stage.fake_loop
         self._waiting: list[bytes] = []
         self._reads, self._ended = True, False
         link._connect = lambda: None  # type: ignore[method-assign]

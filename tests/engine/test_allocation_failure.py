@@ -1,6 +1,7 @@
-"""Without memory a native handler does all of a request or leaves everything as it was, whichever object can not be made.
+"""Whichever allocation fails, a native handler either completes the request or changes nothing.
 
-What Python's own methods do is not looked at: a list begins new blocks with them, so here it grows where there is room.
+Python methods that handlers call are not covered. A list starts new blocks with one, so here it only grows within a
+block.
 """
 
 from __future__ import annotations
@@ -15,16 +16,16 @@ from tests.engine.ordered_comparison import OrderedValueComparison
 failing = pytest.importorskip("_testcapi", reason="this Python can not be told to have no memory")
 
 _ENOUGH = 8
-"""Once so many in a row were served, there is no object left that could be missing."""
+"""After this many consecutive successes, the request makes no further allocation that could fail."""
 _OBJECTS_MAX = 500
-"""Far more than one request makes."""
+"""Far more allocations than one request makes."""
 _SETUPS = {
     "list": [["RPUSH", "k", *("element " * 40).split()]] * 90,
     "zset": [["ZADD", "k", f"{at % 700}", f"m{at}"] for at in range(2500)],
     "stream": [["XADD", "k", f"{at + 1}-1", "a", "b"] for at in range(199)],
     "string": [["SET", "k", "text"], ["APPEND", "k", "more"]],
 }
-"""Values that are Python objects when they are big: others need none."""
+"""The types whose large values are Python objects. Other types allocate none."""
 _REQUESTS = {
     "list": "RPUSH k a|RPUSH k a b c|LPOP k|RPOP k|LINDEX k 3000|LRANGE k 100 110",
     "zset": "ZADD k 600 m4|ZADD k 300 new|ZADD k 9 n1 9 n2|ZINCRBY k 2.5 m7|ZREM k m4 m5|ZRANK k m1500|ZRANGE k 900 910",
@@ -34,7 +35,10 @@ _REQUESTS = {
 
 
 def _serve_with_failed_allocation(twins: OrderedValueComparison, request: list[bytes], number: int) -> bool | None:
-    """Serve a request natively that can not make the object of this number. None when that was one of the test's."""
+    """Run a request natively with allocation `number` failing, and return whether it was served.
+
+    Return None if the failed allocation was the test's own.
+    """
     failing.set_nomemory(number, number + 1)
     try:
         return core.run_handler(twins.keyspace, request, now_ms=twins.plain.node.now_ms) is not None
@@ -45,7 +49,7 @@ def _serve_with_failed_allocation(twins: OrderedValueComparison, request: list[b
 
 
 @pytest.mark.parametrize("kind", _SETUPS)
-def test_all_or_nothing(kind: str) -> None:
+def test_request_is_all_or_nothing_when_an_allocation_fails(kind: str) -> None:
     twins, key, seen = OrderedValueComparison(seeded_random(kind)), b"k", Counter[bool]()
     for setup in _SETUPS[kind]:
         twins.plain.run(*setup)

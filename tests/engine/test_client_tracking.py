@@ -1,4 +1,4 @@
-"""Clients that cache, beside others whose requests stay native: who reads is told of every change, whoever makes it."""
+"""Client-side caching: a tracking client gets an invalidation for every change, even if the write takes the fast path."""
 
 from __future__ import annotations
 
@@ -26,13 +26,13 @@ def connect_tracking_client(served: ServedNode, *how: str) -> ClientConnection:
 
 
 def invalidation_message(*keys: str) -> bytes:
-    """The message that these keys are out of date."""
+    """Return the invalidation message for `keys`."""
     listed = b"".join(b"$%d\r\n%b\r\n" % (len(key), key.encode()) for key in keys)
     return b">2\r\n$10\r\ninvalidate\r\n*%d\r\n%b" % (len(keys), listed)
 
 
 def run_deferred_calls(served: ServedNode) -> None:
-    """What is told once a turn is told."""
+    """Run the calls that are deferred to the end of the event-loop iteration."""
     soon, served.harness.io.pending_callbacks = served.harness.io.pending_callbacks, []
     for action in soon:
         action()
@@ -49,7 +49,9 @@ KEYS = {"k": "GET", "l": "LLEN", "h": "HLEN", "s": "SCARD", "z": "ZCARD", "x": "
 
 
 @pytest.mark.parametrize("change", CHANGES)
-def test_who_has_read_a_key_is_told_once(serve: Callable[..., ServedNode], change: str) -> None:
+def test_tracking_client_gets_one_invalidation_when_a_key_it_read_changes(
+    serve: Callable[..., ServedNode], change: str
+) -> None:
     served = serve()
     other = served.connect()
     other.execute("SET k 5", "RPUSH l a b", "HSET h f v g v", "SADD s 1 a", "ZADD z 1 a 2 b")
@@ -60,7 +62,7 @@ def test_who_has_read_a_key_is_told_once(serve: Callable[..., ServedNode], chang
     assert wire.take() == invalidation_message(key)
 
 
-def test_a_write_that_changes_nothing_tells_nothing(serve: Callable[..., ServedNode]) -> None:
+def test_write_that_changes_nothing_sends_no_invalidation(serve: Callable[..., ServedNode]) -> None:
     served = serve()
     wire, other = connect_tracking_client(served), served.connect()
     wire.execute("GET k", "GET none")
@@ -68,7 +70,7 @@ def test_a_write_that_changes_nothing_tells_nothing(serve: Callable[..., ServedN
     assert wire.take() == b""
 
 
-def test_clients_that_do_not_cache_are_served_natively() -> None:
+def test_clients_without_tracking_stay_on_the_fast_path() -> None:
     served = ServedNode(native=True)
     wire, everything, other = (
         connect_tracking_client(served),
@@ -81,7 +83,7 @@ def test_clients_that_do_not_cache_are_served_natively() -> None:
         run_deferred_calls(served)
         assert wire.take() == invalidation_message("k") and everything.take() == invalidation_message("user:1")
         assert not in_python.called
-        other.execute("MSET user:3 1 b 2")  # Of several keys, Python says which were changed.
+        other.execute("MSET user:3 1 b 2")  # With several keys, Python reports which have changed.
         run_deferred_calls(served)
         assert in_python.called and everything.take() == invalidation_message("user:3")
     wire.close()
@@ -90,7 +92,7 @@ def test_clients_that_do_not_cache_are_served_natively() -> None:
     assert not served.node.tracking.clients and not served.node.observers
 
 
-def test_messages_stand_before_what_is_read_later(serve: Callable[..., ServedNode]) -> None:
+def test_invalidation_arrives_before_later_replies(serve: Callable[..., ServedNode]) -> None:
     served = serve()
     wire, other = connect_tracking_client(served), served.connect()
     assert wire.execute("GET k") == b"_\r\n"
@@ -98,7 +100,7 @@ def test_messages_stand_before_what_is_read_later(serve: Callable[..., ServedNod
     assert wire.execute("GET k") == invalidation_message("k") + b"$1\r\n1\r\n"
 
 
-def test_what_was_read_first_goes_when_the_table_is_full(serve: Callable[..., ServedNode]) -> None:
+def test_oldest_key_is_invalidated_when_the_tracking_table_is_full(serve: Callable[..., ServedNode]) -> None:
     served = serve(settings={"tracking-table-max-keys": "2"})
     wire, other = connect_tracking_client(served), served.connect()
     assert wire.execute("GET a", "GET b", "GET a", "GET c") == b"_\r\n" * 4 + invalidation_message("a")
@@ -111,7 +113,7 @@ def test_what_was_read_first_goes_when_the_table_is_full(serve: Callable[..., Se
     assert wire.take() == b"" and served.node.tracking.keys.pair_count == 4
 
 
-def test_the_keys_of_a_slot_that_leaves_are_out_of_date(serve: Callable[..., ServedNode]) -> None:
+def test_keys_are_invalidated_when_their_slot_is_removed(serve: Callable[..., ServedNode]) -> None:
     served = serve(clustered=True)
     node: Any = served.node
     wire = connect_tracking_client(served)
@@ -124,7 +126,7 @@ def test_the_keys_of_a_slot_that_leaves_are_out_of_date(serve: Callable[..., Ser
     assert list(node.tracking.keys.slots) == [key_slot(b"stays")]
 
 
-def test_a_key_that_many_have_read(serve: Callable[..., ServedNode]) -> None:
+def test_key_read_by_many_clients_is_invalidated_for_all(serve: Callable[..., ServedNode]) -> None:
     served = serve()
     wires, other = [connect_tracking_client(served) for _ in range(300)], served.connect()
     for wire in wires:
@@ -135,7 +137,7 @@ def test_a_key_that_many_have_read(serve: Callable[..., ServedNode]) -> None:
     assert not served.node.tracking.keys.readers
 
 
-def test_a_flush_tells_all_and_the_table_is_empty(serve: Callable[..., ServedNode]) -> None:
+def test_flush_invalidates_everything_and_empties_the_tracking_table(serve: Callable[..., ServedNode]) -> None:
     served = serve()
     wire, prefixes, other = connect_tracking_client(served), connect_tracking_client(served, "BCAST"), served.connect()
     wire.execute("GET k")

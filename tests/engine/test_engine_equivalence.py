@@ -1,11 +1,11 @@
-"""Random requests, cut at random places, get the same bytes from plain Python and from the native engine.
+"""Random requests, split at random positions, get the same bytes from the Python engine and the native engine.
 
-`drawn.py` says what is sent, `player.py` what is compared. HASHSLOT_FUZZ_SEED is what is drawn, HASHSLOT_ENGINE_REQUESTS how
-many there are at least, HASHSLOT_ENGINE_MINUTES for how long they go on at least:
+`random_scripts.py` defines what is sent, and `player.py` what is compared. HASHSLOT_FUZZ_SEED sets the random seed,
+HASHSLOT_ENGINE_REQUESTS the minimum number of requests, and HASHSLOT_ENGINE_MINUTES the minimum duration:
 
-    HASHSLOT_ENGINE_REQUESTS=10000000 python -m pytest tests/engine/test_two_engines.py --timeout 0
+    HASHSLOT_ENGINE_REQUESTS=10000000 python -m pytest tests/engine/test_engine_equivalence.py --timeout 0
 
-When the engines differ, the test shows the shortest script with which they do.
+If the engines differ, the test reports the shortest script on which they do.
 """
 
 from __future__ import annotations
@@ -24,45 +24,49 @@ from tests.seeds import FUZZ_SEED
 pytest.importorskip("hashslot.node.engine.native.core", reason="the native engine is not compiled here")
 
 BLOCKS_MAX = 500
-"""After ten scripts of a thousand requests the native engine may have given out so many pieces of memory more than plain
-Python. Python keeps some thousand itself, on either."""
+"""How many more blocks than the Python engine the native engine may retain after ten scripts of a thousand requests.
+
+Python itself retains a few thousand on either.
+"""
 BYTES_MAX = 200_000
 REQUESTS = int(os.environ.get("HASHSLOT_ENGINE_REQUESTS", "30000"))
 MINUTES = float(os.environ.get("HASHSLOT_ENGINE_MINUTES", "0"))
 OBJECTS_MAX = 200
-"""The native engine may keep so many objects more than plain Python, however much it has served: a few for each command."""
+"""How many more objects than the Python engine the native engine may retain, however much it has served:
+a few per command.
+"""
 
 
 def test_both_engines_give_the_same_bytes() -> None:
     served = number = 0
     ends = time.monotonic() + 60 * MINUTES
-    with engine_pair() as both:
+    with engine_pair() as engines:
         while served < REQUESTS or time.monotonic() < ends:
-            drawn = generate_script(f"{FUZZ_SEED} {number}")
-            if both.is_failing(drawn):
+            script = generate_script(f"{FUZZ_SEED} {number}")
+            if engines.is_failing(script):
                 pytest.fail(
-                    f"HASHSLOT_FUZZ_SEED={FUZZ_SEED}, script {number}:\n{both.describe_failure(drawn)}", pytrace=False
+                    f"HASHSLOT_FUZZ_SEED={FUZZ_SEED}, script {number}:\n{engines.describe_failure(script)}", pytrace=False
                 )
-            served += sum(len(data) for _, _, data in drawn)
+            served += sum(len(data) for _, _, data in script)
             number += 1
-        plain, native = _measure_leaks(both)
+        plain, native = _measure_leaks(engines)
     print(f"HASHSLOT_FUZZ_SEED={FUZZ_SEED}: {served} requests in {number} scripts; left: {plain}, natively {native}")
     assert not plain["leaks"] and not native["leaks"]
     assert native["bytes"] == 0 and native["objects"] <= plain["objects"] + OBJECTS_MAX
 
 
-def test_lost_references_would_be_seen() -> None:
-    """Under the sanitizers this prints a report of 399 leaks for each engine: those that it makes."""
-    with engine_pair() as both:
-        before, _ = _measure_leaks(both)
-        both.play([("lose", 2 * OBJECTS_MAX, [])])
-        after, _ = _measure_leaks(both)
+def test_leak_check_detects_leaked_references() -> None:
+    """Under the sanitizers, this prints a report of 399 deliberate leaks per engine."""
+    with engine_pair() as engines:
+        before, _ = _measure_leaks(engines)
+        engines.play([("lose", 2 * OBJECTS_MAX, [])])
+        after, _ = _measure_leaks(engines)
     assert after["objects"] > before["objects"] + OBJECTS_MAX
     assert (before["leaks"], after["leaks"]) == ((0, 1) if "asan" in os.environ.get("LD_PRELOAD", "") else (None, None))
 
 
-def test_keys_of_one_request_that_begin_alike() -> None:
-    """Whether they are in one slot is told from their first bytes where that can be done."""
+def test_multi_key_requests_with_common_prefixes_get_the_same_slot_check() -> None:
+    """The native engine decides from a common prefix, where it can, whether keys share a slot."""
     keys = [b"{a}", b"{a}x", b"x{a}", b"{a", b"a", b"{ab}", b"{}{a}", b"{}{a}x", b"{{a}}", b"{{a}x", b"}{a}", b""]
     keys += [b"p" * size + tag for size in (1, 5, 13, 14, 40) for tag in (b"{b}", b"{c}", b"{b}x")]
     requests = [
@@ -73,37 +77,37 @@ def test_keys_of_one_request_that_begin_alike() -> None:
     ]
     many = [b"{b}%d" % number for number in range(1200)]
     requests += [[b"MSET", *many], [b"MGET", *many], [b"MGET", *many, b"{c}"], *[[b"MGET", *many[:99]]] * 40]
-    with engine_pair() as both:
-        plain, native = both.play(
+    with engine_pair() as engines:
+        plain, native = engines.play(
             [("cluster", 1 << 20, []), ("send", 0, list(map(resp.encode_request, requests)))], verbose=True
         )
     assert plain == native and "CROSSSLOT" in plain[0][1] and "{b}1199" in plain[0][1]
 
 
-def test_a_zadd_of_nothing_heeds_a_limit_that_was_lowered() -> None:
+def test_zadd_that_adds_nothing_still_applies_a_lowered_limit() -> None:
     requests = [b"ZADD z 1 \0", b"CONFIG SET zset-max-listpack-entries 0", b"ZADD z XX 1 none", b"OBJECT ENCODING z"]
     sent = [resp.encode_request(request.split()) for request in requests]
-    with engine_pair() as both:
-        for came, errors in both.play([("alone", 1 << 20, []), ("send", 0, sent)], verbose=True):
-            assert "skiplist" in came[1] and not errors
+    with engine_pair() as engines:
+        for outputs, errors in engines.play([("alone", 1 << 20, []), ("send", 0, sent)], verbose=True):
+            assert "skiplist" in outputs[1] and not errors
 
 
-def test_what_stands_behind_quit_is_not_run() -> None:
-    """Not even while the last replies wait, here for nodes.conf to be written."""
+def test_requests_after_quit_are_not_executed() -> None:
+    """This holds even while the last replies are held, here until nodes.conf has been written."""
     requests = [b"CLUSTER SETSLOT 11298 IMPORTING " + b"b" * 40, b"QUIT", *[b"INCR s1{b}"] * 40]
     sent = b"".join(resp.encode_request(request.split()) for request in requests)
-    with engine_pair() as both:
-        for came, errors in both.play([("cluster", 1 << 20, []), ("send", 0, [sent])], verbose=True):
-            assert literal_eval(came[1]) == {0: b"+OK\r\n+OK\r\n"} and not errors
+    with engine_pair() as engines:
+        for outputs, errors in engines.play([("cluster", 1 << 20, []), ("send", 0, [sent])], verbose=True):
+            assert literal_eval(outputs[1]) == {0: b"+OK\r\n+OK\r\n"} and not errors
 
 
 @pytest.mark.parametrize("number", range(3))
-def test_nothing_is_left_in_memory_of_what_was_served(number: int) -> None:
-    """A lost reference a request would be seen, and one a hundred too."""
-    drawn = generate_script(f"{FUZZ_SEED} {number}")
-    with engine_pair() as both:
-        before = _measure_memory(both, drawn, 10)
-        after = _measure_memory(both, drawn, 10)
+def test_serving_requests_leaks_no_memory(number: int) -> None:
+    """This would detect one leaked reference per hundred requests."""
+    script = generate_script(f"{FUZZ_SEED} {number}")
+    with engine_pair() as engines:
+        before = _measure_memory(engines, script, 10)
+        after = _measure_memory(engines, script, 10)
     story = f"HASHSLOT_FUZZ_SEED={FUZZ_SEED}: {before}, {after}"
     (plain, plain_size), (native, native_size) = [
         (blocks_after - blocks, size_after - size)
@@ -113,12 +117,12 @@ def test_nothing_is_left_in_memory_of_what_was_served(number: int) -> None:
     assert max(plain_size, native_size) < BYTES_MAX, story
 
 
-def _measure_leaks(both: EnginePair) -> list[dict[str, int]]:
-    return [literal_eval(came[0]) for came, _ in both.play([("left", 0, [])], verbose=True)]
+def _measure_leaks(engines: EnginePair) -> list[dict[str, int]]:
+    return [literal_eval(outputs[0]) for outputs, _ in engines.play([("left", 0, [])], verbose=True)]
 
 
-def _measure_memory(both: EnginePair, drawn: Script, times: int) -> list[tuple[int, int]]:
-    """What each engine has given out after it has played this so many times."""
+def _measure_memory(engines: EnginePair, script: Script, times: int) -> list[tuple[int, int]]:
+    """Play `script` `times` times and return each engine's allocated blocks and bytes."""
     for _ in range(times):
-        both.play(drawn)
-    return [literal_eval(came[0]) for came, _ in both.play([("memory", 0, [])], verbose=True)]
+        engines.play(script)
+    return [literal_eval(outputs[0]) for outputs, _ in engines.play([("memory", 0, [])], verbose=True)]

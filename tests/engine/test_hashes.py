@@ -1,4 +1,4 @@
-"""Native handlers for hashes do what the Python handlers do."""
+"""The native hash handlers behave like the Python handlers."""
 
 from __future__ import annotations
 
@@ -72,7 +72,7 @@ DEL KEY
 
 
 @pytest.mark.parametrize(("entries", "rare"), [(0, 0.02), (5, 0.02), (20, 0.02), (128, 0.02), (128, 0), (LLONG_MAX, 0)])
-def test_random_requests_do_the_same(entries: int, rare: float) -> None:
+def test_random_requests_match_the_python_handlers(entries: int, rare: float) -> None:
     random = seeded_random(f"hashes {entries}")
     twins = ValueComparison({"hash-max-listpack-entries": entries})
     for _ in range(3000):

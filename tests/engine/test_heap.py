@@ -1,4 +1,4 @@
-"""The native engine's memory: what is counted, what returns to the system, and eviction without Python."""
+"""The native heap: accounting, defragmentation and native eviction."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from tests.engine.connections import ServedNode, SocketClient, core
 SIZES = (5, 40, 300, 1000, 1001, 5000, 60_000, 70_000)
 
 
-def test_what_is_left_is_moved_together_and_stays_the_same() -> None:
+def test_defragmentation_frees_memory_and_preserves_values() -> None:
     rng = random.Random(3)
     keys = core.Keyspace(16384)
     fields = core.FieldTable({b"f%d" % number: b"%d" % number * 20 for number in range(20_000)})
@@ -43,7 +43,7 @@ def test_what_is_left_is_moved_together_and_stays_the_same() -> None:
 
 
 def start_nearly_full_node(policy: str) -> tuple[ServedNode, SocketClient, int]:
-    """A node on the native way, and a client that may take a megabyte more."""
+    """Return a native node with one megabyte left before maxmemory, a client, and the limit."""
     served = ServedNode(native=True, settings={"maxmemory-policy": policy})
     wire = served.connect()
     assert isinstance(wire, SocketClient)
@@ -57,7 +57,7 @@ def start_nearly_full_node(policy: str) -> tuple[ServedNode, SocketClient, int]:
     return served, wire, limit
 
 
-def test_writes_make_room_without_python() -> None:
+def test_writes_evict_without_calling_python() -> None:
     served, wire, limit = start_nearly_full_node("allkeys-lru")
     calls = []
     served.node.memory.evict_if_needed = lambda: calls.append(1) or True  # type: ignore[method-assign, func-returns-value]
@@ -70,7 +70,7 @@ def test_writes_make_room_without_python() -> None:
     assert served.node.stats.evicted_keys == 5001 - held
 
 
-def test_a_watched_key_that_is_evicted_fails_exec() -> None:
+def test_evicting_a_watched_key_fails_exec() -> None:
     served, wire, _ = start_nearly_full_node("allkeys-lru")
     other = served.connect()
     other.execute("WATCH first")
@@ -84,7 +84,7 @@ def test_a_watched_key_that_is_evicted_fails_exec() -> None:
     assert other.execute("MULTI", "GET k", "EXEC").endswith(b"*-1\r\n")
 
 
-def test_a_full_node_refuses_writes_and_serves_reads() -> None:
+def test_full_node_rejects_writes_and_serves_reads() -> None:
     _, wire, _ = start_nearly_full_node("noeviction")
     for number in range(2000):
         wire.send(encode_request([b"SET", b"k%d" % number, b"v" * 1000]))

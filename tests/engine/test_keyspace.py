@@ -1,4 +1,4 @@
-"""The native keyspace beside dicts: random changes, small and big, and what has to hold while somebody reads."""
+"""Compare the native keyspace with dicts under random changes, and check its guarantees during scans and snapshots."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ def random_value(rng: random.Random) -> Any:
 
 
 class KeyspaceModel:
-    """A native keyspace and the dicts that it has to equal."""
+    """A native keyspace, and the dicts that it must equal."""
 
     def __init__(self, slots: int, names: int, rng: random.Random) -> None:
         self.keyspace = Keyspace(slots)
@@ -57,7 +57,7 @@ class KeyspaceModel:
         self.rng = rng
 
     def change(self, growth: float) -> None:
-        """Do one thing to both. growth: how likely a key is put rather than removed."""
+        """Apply one random change to both. `growth` is the probability of setting a key rather than deleting it."""
         rng = self.rng
         key = b"key:%d" % rng.randrange(self.names)
         keys = self.slots[key_slot(key) if self.clustered else 0]
@@ -76,14 +76,14 @@ class KeyspaceModel:
             self.times.pop(key, None)
 
     def compare(self) -> None:
-        """They are equal, whichever way one looks at it."""
+        """Assert that the keyspace equals the dicts through each of its interfaces."""
         keyspace, values = self.keyspace, self.values
         assert len(keyspace) == len(values) == sum(map(len, self.slots))
         assert self.deadlines == self.times
         assert {key: value for keys in self.slots for key, value in keys.items()} == values
         count = len(values)
         places = range(count) if count < 1000 else self.rng.sample(range(count), 500)
-        picked = {keyspace.get_key_at(place) for place in places}  # In plain Python, places may be counted anew in between.
+        picked = {keyspace.get_key_at(place) for place in places}  # The Python engine may renumber positions between calls.
         assert len(picked) == len(places) if NATIVE or count < 1000 else len(picked) > len(places) * 0.8
         cursor, found = keyspace.scan(0, 10)
         while cursor:
@@ -96,7 +96,7 @@ class KeyspaceModel:
 
 
 @pytest.mark.parametrize(("slots", "names"), [(1, 40), (1, 50_000), (16384, 3000)])
-def test_it_equals_dicts_after_any_changes(slots: int, names: int, rng: random.Random) -> None:
+def test_keyspace_equals_dicts_after_random_changes(slots: int, names: int, rng: random.Random) -> None:
     twins = KeyspaceModel(slots, names, rng)
     for growth in (0.9, 0.5, 0.95, 0.03, 0.6):
         for _ in range(20_000):
@@ -104,7 +104,7 @@ def test_it_equals_dicts_after_any_changes(slots: int, names: int, rng: random.R
         twins.compare()
 
 
-def test_a_scan_gives_what_stays_whatever_changes(rng: random.Random) -> None:
+def test_scan_returns_every_key_that_exists_throughout(rng: random.Random) -> None:
     twins = KeyspaceModel(1, 20_000, rng)
     staying = {b"stays:%d" % number for number in range(3000)}
     for key in staying:
@@ -121,8 +121,8 @@ def test_a_scan_gives_what_stays_whatever_changes(rng: random.Random) -> None:
 
 
 def small_values() -> list[Any]:
-    made = Hash({})
-    made.put_all([b"field", b"value", b"\xc0", b"\xff"], CONFIG)
+    small_hash = Hash({})
+    small_hash.put_all([b"field", b"value", b"\xc0", b"\xff"], CONFIG)
     members = Set.create_for(b"a", 1, CONFIG)
     members.update([b"a", b"b"], CONFIG)
     numbers = Set.create_for(b"1", 1, CONFIG)
@@ -132,7 +132,7 @@ def small_values() -> list[Any]:
     scores = ZSet()
     scores.add(b"m", 1.5, CONFIG)
     scores.add(b"n", -2, CONFIG)
-    return [made, members, numbers, row, scores]
+    return [small_hash, members, numbers, row, scores]
 
 
 def contents(value: Any) -> Any:
@@ -143,7 +143,7 @@ def contents(value: Any) -> Any:
     return value.elements() if isinstance(value, List) else value.list_ascending()
 
 
-def test_a_small_collection_is_an_object_while_somebody_has_it() -> None:
+def test_small_collection_stays_unpacked_while_it_is_referenced() -> None:
     keyspace = Keyspace(1, CONFIG)
     keys = keyspace.by_slot[0]
     expected = []
@@ -156,7 +156,7 @@ def test_a_small_collection_is_an_object_while_somebody_has_it() -> None:
     held = [keys[b"%d" % number] for number in range(5)]
     assert [contents(value) for value in held] == expected
     held[0].put(b"more", b"text", CONFIG)
-    for number in range(300):  # others are opened and packed meanwhile
+    for number in range(300):  # unpacks and packs other values
         keys[b"other:%d" % number] = small_values()[number % 5]
     assert all(keys[b"%d" % number] is value for number, value in enumerate(held))
     held.clear()
@@ -165,7 +165,7 @@ def test_a_small_collection_is_an_object_while_somebody_has_it() -> None:
     assert [contents(keys[b"%d" % number]) for number in range(1, 5)] == expected[1:]
 
 
-def test_any_number_of_snapshots_go_on_at_once_and_may_break_off(rng: random.Random) -> None:
+def test_many_snapshots_can_run_at_once_and_be_aborted(rng: random.Random) -> None:
     database = Database(0, True, CONFIG)
     writer = KeyspaceMutator([database])
     walks: list[tuple[IncrementalSnapshot, dict[bytes, Any], list[bytes]]] = []
@@ -206,7 +206,7 @@ def test_any_number_of_snapshots_go_on_at_once_and_may_break_off(rng: random.Ran
     assert KeyspaceSnapshot.begin(database.data) is None
 
 
-def test_native_handlers_note_what_they_use() -> None:
+def test_native_handlers_update_the_lru_clock() -> None:
     redis = Harness(settings={"maxmemory-policy": "allkeys-lru"})
     redis.run("MSET", "a", 1, "b", 2)
     redis.advance(5000)
@@ -218,7 +218,7 @@ def test_native_handlers_note_what_they_use() -> None:
     assert [redis.run("OBJECT", "IDLETIME", key) for key in "abc"] == [2, 7, 2]
 
 
-def test_native_handlers_count_uses_as_python_does() -> None:
+def test_native_handlers_update_lfu_counters_like_python() -> None:
     redis = Harness(settings={"maxmemory-policy": "allkeys-lfu"})
     redis.run("SET", "k", "v")
     for _ in range(300):
@@ -230,8 +230,8 @@ def test_native_handlers_count_uses_as_python_does() -> None:
 
 
 @pytest.mark.parametrize("factor", [0, 10, 1_431_655_765, INT_MAX])
-def test_uses_are_counted_whatever_the_factor(factor: int) -> None:
-    """Three times one of these is 2^32 - 1, and one more is nothing to divide by in 32 bits."""
+def test_lfu_counter_works_with_any_log_factor(factor: int) -> None:
+    """Three times one of these factors is 2^32 - 1, so adding one would give a zero divisor in 32 bits."""
     redis = Harness(settings={"maxmemory-policy": "allkeys-lfu", "lfu-log-factor": str(factor)})
     redis.run("SET", "k", "v")
     for frequency in range(256):

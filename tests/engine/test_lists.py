@@ -1,4 +1,4 @@
-"""Native handlers for lists do what the Python handlers do."""
+"""The native list handlers behave like the Python handlers."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ def _request(random: Random, key: bytes, grows: bool) -> list[bytes]:
     return random.choice(for_python if random.random() < 0.01 else random.choice((writes, writes, reads)))
 
 
-def test_random_requests_do_the_same() -> None:
+def test_random_requests_match_the_python_handlers() -> None:
     random = seeded_random("lists")
     for size in (-2, -2, -1, -5, INT_MIN, 0, 5, 128, INT_MAX):
         twins = OrderedValueComparison(random, {"list-max-listpack-size": size})

@@ -1,4 +1,4 @@
-"""Requests with a long argument, which come in pieces: on the native engine what was received becomes the value as it is."""
+"""Long arguments that arrive in chunks. On the native engine, the receive buffer becomes the value without a copy."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ CHUNK_SIZE = 200_000
 
 
 def send(stage: SocketlessServer, client: ClientTransport, data: bytes) -> bytes:
-    """The replies."""
+    """Send `data` in chunks and return the replies."""
     for at in range(0, len(data), CHUNK_SIZE):
         client.protocol.data_received(data[at : at + CHUNK_SIZE])
     stage.fake_loop.run_pending()
@@ -35,7 +35,7 @@ def send(stage: SocketlessServer, client: ClientTransport, data: bytes) -> bytes
         ([[b"SET", b"k", LONG], [b"SET", b"l", LONG[:-9]]], True),
     ],
 )
-def test_they_are_kept_as_sent(requests: list[list[bytes]], copied: bool, follows: bool) -> None:
+def test_long_values_are_stored_as_sent(requests: list[list[bytes]], copied: bool, follows: bool) -> None:
     stage = SocketlessServer(None, 1_000)
     client = ClientTransport(stage)
     replica = ReplicaTransport(stage) if follows else None

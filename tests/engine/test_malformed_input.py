@@ -1,6 +1,6 @@
-"""Nothing that a client sends ends a node: damaged requests and payloads get the same bytes from both engines.
+"""No client input crashes a node: corrupt requests and payloads get the same bytes from both engines.
 
-HASHSLOT_FUZZ_SEED is what is drawn, HASHSLOT_ENGINE_REQUESTS how much of it.
+HASHSLOT_FUZZ_SEED sets the random seed, and HASHSLOT_ENGINE_REQUESTS the amount of input.
 """
 
 from __future__ import annotations
@@ -23,18 +23,18 @@ from tests.protocol.test_requests import BAD, TYPE_BYTE_WITHOUT_CRLF, WHOLE
 from tests.seeds import FUZZ_SEED
 
 _CASES = 50
-"""In a script."""
+"""Cases per script."""
 _START: Script = [
     ("alone", 1 << 20, []),
     ("send", -1, [resp.encode_request([b"CONFIG", b"SET", b"proto-max-bulk-len", b"1048576"])]),
 ]
-"""What is damaged must not make a server allocate much."""
+"""These limits keep corrupt input from making a server allocate much."""
 _KNOWN = [data for table in (ERRORS, FINE) for data in table.values()]
 _KNOWN += [data for data, _ in WHOLE.values()] + [data for data, _, _ in BAD.values()]
 _SIGNS = b"*$+:-~>%|(=#,_\r\n 019a\0\xff"
 
 _ENGINE_SPECIFIC = (*RANDOM_REPLY_COMMANDS, "MEMORY")
-"""Draws, and sizes: each engine has its own."""
+"""Commands whose replies are random or are sizes, and so differ between the engines."""
 
 
 def _play(scripts: Iterable[Script]) -> None:
@@ -61,7 +61,7 @@ def _corrupt(random: Random, data: bytes) -> bytes:
 
 
 def _bad_requests(seed: str) -> Script:
-    """Each case comes from a client of its own."""
+    """Return a script of corrupt requests, each from its own client."""
     random = Random(seed)
     usual = [step for step in generate_script(seed) if step[0] == "send" and step[2]]
     steps: list[Step] = list(_START)
@@ -75,11 +75,11 @@ def _bad_requests(seed: str) -> Script:
     return [*steps, ("end", 0, [])]
 
 
-def test_damaged_requests() -> None:
+def test_corrupt_requests_get_the_same_replies_from_both_engines() -> None:
     _play(_bad_requests(f"{FUZZ_SEED} bad {number}") for number in range(REQUESTS // 1000))
 
 
-def test_damaged_payloads() -> None:
+def test_corrupt_restore_payloads_get_the_same_replies_from_both_engines() -> None:
     bodies = payloads()
 
     def drawn(number: int) -> Script:

@@ -1,4 +1,4 @@
-"""A node waits for more requests only where many clients take turns."""
+"""A node waits to batch requests only while many clients are taking turns."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ ROUND_ROBIN = [*range(50)] * 4
 
 
 def batcher_after_reads(clients: list[int], *, at_once: int):
-    """These clients were read one after the other, and at most so many were ready at a time."""
+    """Return a batcher that has seen reads from `clients` in order, with at most `at_once` ready at a time."""
     from hashslot.node.engine.native.core import Crowd
 
     crowd, last = Crowd(), Counter()
@@ -25,7 +25,7 @@ def batcher_after_reads(clients: list[int], *, at_once: int):
     return crowd
 
 
-def test_a_few_of_many_clients_wait_for_others() -> None:
+def test_waits_if_few_of_many_clients_are_ready() -> None:
     crowd = batcher_after_reads(ROUND_ROBIN, at_once=50)
     assert [crowd.is_worth_waiting(ready, NOW) for ready in (0, 7, 8, 50)] == [True, True, False, False]
 
@@ -39,11 +39,11 @@ def test_a_few_of_many_clients_wait_for_others() -> None:
         pytest.param([one for other in ROUND_ROBIN for one in (other, 99)], 50, id="a-quick-client-among-many"),
     ],
 )
-def test_clients_that_wait_for_the_node_alone_are_served_at_once(clients: list[int], at_once: int) -> None:
+def test_does_not_wait_if_clients_are_not_taking_turns(clients: list[int], at_once: int) -> None:
     assert not batcher_after_reads(clients, at_once=at_once).is_worth_waiting(1, NOW)
 
 
-def test_a_crowd_that_has_left_is_not_waited_for() -> None:
+def test_stops_waiting_when_the_clients_have_left() -> None:
     crowd = batcher_after_reads(ROUND_ROBIN, at_once=50)
     assert not crowd.is_worth_waiting(1, NOW + 1000)
     crowd.waited(3)

@@ -1,4 +1,4 @@
-"""What a client may rely on while its requests are served natively: each of these is the Connection's promise, kept in C."""
+"""The guarantees of `Connection` also hold for requests that take the native fast path."""
 
 from __future__ import annotations
 
@@ -39,14 +39,14 @@ def bulk(text: str) -> bytes:
     return b"$%d\r\n%b\r\n" % (len(text), text.encode())
 
 
-# Counted before anybody looks -----------------------------------------------------------------------------------------
+# Counters are flushed before they are read ----------------------------------------------------------------------------
 
 
 def calls(served: ServedNode, name: bytes) -> int:
     return served.node.commands.by_name[name].calls
 
 
-def test_a_request_sees_what_those_before_it_did(served: ServedNode) -> None:
+def test_info_includes_earlier_requests_of_the_same_pipeline(served: ServedNode) -> None:
     wire, stats = served.connect(), served.node.stats
     before = calls(served, b"get")
     answer = wire.execute("SET k 1", "GET k", "GET none", "INFO commandstats", "INFO stats", "GET k")
@@ -63,7 +63,7 @@ def test_time_is_counted_for_each_command() -> None:
     assert 20_000 < served.node.commands.by_name[b"mset"].nsec - before < 1_000_000_000
 
 
-def test_clients_are_seen_with_their_last_command_and_when_it_came(served: ServedNode) -> None:
+def test_client_list_shows_last_command_and_idle_time(served: ServedNode) -> None:
     wire, other = served.connect(), served.connect()
     wire.execute("GET a", "SET a 1")
     served.now_ms += 5000
@@ -71,7 +71,7 @@ def test_clients_are_seen_with_their_last_command_and_when_it_came(served: Serve
     assert [b" idle=5 " in line and b" cmd=set " in line for line in listed[2:4]] == [True, False]
 
 
-def test_under_an_lrm_policy_keys_are_used_when_they_change(served: ServedNode) -> None:
+def test_lrm_policy_counts_only_changes_as_accesses(served: ServedNode) -> None:
     wire = served.connect()
     wire.execute("CONFIG SET maxmemory-policy allkeys-lrm")
     keys = {"got": "GET got", "set": "SET set 2", "same": "SADD same a", "other": "SADD other b", "two": "MSET one 1 two 2"}
@@ -84,7 +84,7 @@ def test_under_an_lrm_policy_keys_are_used_when_they_change(served: ServedNode) 
     assert idle == b":3\r\n:0\r\n:3\r\n:0\r\n:0\r\n"
 
 
-# Who wants to hear of changes -----------------------------------------------------------------------------------------
+# Observers of changes -------------------------------------------------------------------------------------------------
 
 
 def test_a_watched_key_that_changes_fails_exec(served: ServedNode) -> None:
@@ -95,14 +95,14 @@ def test_a_watched_key_that_changes_fails_exec(served: ServedNode) -> None:
     assert wire.execute("MULTI", "GET k", "EXEC") == b"+OK\r\n+QUEUED\r\n*1\r\n$1\r\n1\r\n"
 
 
-def test_who_waits_for_a_key_gets_what_is_pushed(served: ServedNode) -> None:
+def test_blocked_client_gets_the_pushed_element(served: ServedNode) -> None:
     wire, other = served.connect(), served.connect()
     assert wire.execute("BLPOP l 0", "GET k") == b""
     assert other.execute("SET k 1", "RPUSH l a b", "LLEN l") == b"+OK\r\n:2\r\n:1\r\n"
     assert wire.take() == b"*2\r\n$1\r\nl\r\n$1\r\na\r\n$1\r\n1\r\n"
 
 
-def test_other_keys_than_those_awaited_stay_on_the_native_way() -> None:
+def test_unobserved_keys_stay_on_the_fast_path() -> None:
     served, wire = native()
     other = served.connect()
     other.execute("WATCH w", "BLPOP l 0")
@@ -113,7 +113,7 @@ def test_other_keys_than_those_awaited_stay_on_the_native_way() -> None:
         assert in_python.call_count == 1
 
 
-def test_events_are_published(served: ServedNode) -> None:
+def test_keyspace_notifications_are_published(served: ServedNode) -> None:
     wire, other = served.connect(), served.connect()
     wire.execute("CONFIG SET notify-keyspace-events KA", "SUBSCRIBE __keyspace@0__:k")
     wire.take()
@@ -121,7 +121,7 @@ def test_events_are_published(served: ServedNode) -> None:
     assert wire.take() == b"*3\r\n" + bulk("message") + bulk("__keyspace@0__:k") + bulk("set")
 
 
-def test_messages_are_handed_out_natively() -> None:
+def test_publish_is_delivered_natively() -> None:
     served, wire = native()
     listeners = [served.connect(), served.connect()]
     listeners[0].execute("SUBSCRIBE c")
@@ -143,7 +143,7 @@ def test_monitors_see_every_request(served: ServedNode) -> None:
     assert [line.rpartition(b"] ")[2] for line in wire.take().splitlines()] == [b'"SET" "k" "1"', b'"GET" "k"']
 
 
-def test_slots_are_measured_natively_as_in_python() -> None:
+def test_slot_stats_are_the_same_on_both_engines() -> None:
     asked = ("SET {k}1 v", "GET {k}1", "get {k}2", "HSET {k}h f v", "HGETALL {k}h", "GETRANGE {k}1 0 0", "PING")
     found = []
     for is_native in (True, False):
@@ -160,8 +160,8 @@ def test_slots_are_measured_natively_as_in_python() -> None:
     assert found[0] == found[1]
 
 
-def test_who_else_measures_has_every_request() -> None:
-    """HOTKEYS wants to know of keys, which the native engine does not count."""
+def test_hotkeys_sees_every_request() -> None:
+    """HOTKEYS needs per-key counts, which the native engine does not keep."""
     served, wire = native(clustered=True, settings={"cluster-slot-stats-enabled": "yes"})
     wire.execute("HOTKEYS START METRICS 1 CPU")
     wire.execute("SET k 1", "GET k")
@@ -180,13 +180,13 @@ def test_limits_of_small_collections_follow_the_configuration() -> None:
     )
 
 
-def test_replies_that_are_skipped(served: ServedNode) -> None:
+def test_client_reply_skip_omits_one_reply(served: ServedNode) -> None:
     wire = served.connect()
-    for _ in range(2):  # The second time the commands are known by their spelling.
+    for _ in range(2):  # The second pass finds the commands in the name cache.
         assert wire.execute("CLIENT REPLY SKIP", "geT a", "eCho b", "geT c") == bulk("b") + b"$-1\r\n"
 
 
-def test_a_replica_serves_natively_who_has_said_readonly() -> None:
+def test_replica_serves_readonly_clients_natively() -> None:
     served, wire = native(clustered=True)
     wire.execute("SET k 1")
     assert served.node.cluster is not None
@@ -203,10 +203,10 @@ def test_a_replica_serves_natively_who_has_said_readonly() -> None:
         assert in_python.call_count == 3
 
 
-# The stream -----------------------------------------------------------------------------------------------------------
+# Replication stream ---------------------------------------------------------------------------------------------------
 
 
-def test_replies_leave_behind_the_stream_that_they_rest_on() -> None:
+def test_replies_are_sent_after_the_stream_they_depend_on() -> None:
     served, wire = native()
     served.node.replication.open_backlog()
     seen: list[tuple[int, bytes]] = []
@@ -221,7 +221,7 @@ def test_replies_leave_behind_the_stream_that_they_rest_on() -> None:
 
 
 def attach_replica(served: ServedNode) -> ClientConnection:
-    """A client that gets the stream, as a replica in sync does."""
+    """Return a client that receives the replication stream like an online replica."""
     wire, replication = served.connect(), served.node.replication
     client = wire.connection.client
     peer = ConnectedReplica(client, ReplicaCapabilities(), None, 0)
@@ -237,8 +237,8 @@ def attach_replica(served: ServedNode) -> ClientConnection:
 
 
 @pytest.mark.parametrize("size", [1, 50, 1000, 1 << 20])
-def test_the_stream_is_the_same_by_all_ways(size: int) -> None:
-    """What the engine sends itself, what Python does, and both in one turn: replicas and the backlog get the same."""
+def test_stream_is_the_same_whichever_engine_sends_it(size: int) -> None:
+    """Replicas and the backlog get the same bytes from native sends, from Python, and from both in one iteration."""
     served, wire = native()
     replication, stats = served.node.replication, served.node.stats
     served.node.config.repl_backlog_size = size
@@ -279,7 +279,7 @@ def test_replies_wait_for_a_replica_that_does_not_read() -> None:
     assert wire.take() == b"+OK\r\n" * (10 - answers) + b"$-1\r\n"
 
 
-def test_a_request_in_odd_bytes_is_told_in_canonical_ones() -> None:
+def test_non_canonical_request_is_propagated_in_canonical_form() -> None:
     served, wire = native()
     served.node.replication.open_backlog()
     wire.send(b"*3\r\n$3\r\nSET\r\n$1\r\nk__$2\r\nab__")
@@ -288,7 +288,7 @@ def test_a_request_in_odd_bytes_is_told_in_canonical_ones() -> None:
 
 
 def test_replies_wait_for_the_disk(served: ServedNode, tmp_path: Path) -> None:
-    """With `appendfsync always`: those of writes, and those that tell of them."""
+    """With `appendfsync always`, this holds for write replies and for reads that reveal those writes."""
     node, io = served.node, served.harness.io
     for name, value in (("dir", str(tmp_path)), ("appendonly", "yes"), ("appendfsync", "always")):
         node.config.load(name, [value])
@@ -319,10 +319,10 @@ def test_replies_wait_for_the_disk(served: ServedNode, tmp_path: Path) -> None:
     assert wire.execute("GET k") == b"$1\r\n2\r\n", "there is nothing to wait for"
 
 
-# The lease ------------------------------------------------------------------------------------------------------------
+# Lease ----------------------------------------------------------------------------------------------------------------
 
 
-def test_nothing_is_run_past_the_lease() -> None:
+def test_nothing_is_executed_after_the_lease_ends() -> None:
     lease = FakeLeaseCluster()
     served, wire = native(guard=lease.guard)
     assert wire.execute("SET k 1") == b"+OK\r\n"
@@ -335,7 +335,7 @@ def test_nothing_is_run_past_the_lease() -> None:
 
 
 @pytest.mark.parametrize("replaced", [False, True])
-def test_replies_of_writes_that_are_not_covered_wait(replaced: bool) -> None:
+def test_unconfirmed_write_replies_are_held(replaced: bool) -> None:
     lease = FakeLeaseCluster()
     served, wire = native(guard=lease.guard)
     served.node.replication.open_backlog()
@@ -354,7 +354,7 @@ def test_replies_of_writes_that_are_not_covered_wait(replaced: bool) -> None:
     assert served_natively == (3 if replaced else 4), "who waits stays on the native way"
 
 
-def test_who_ends_while_its_reply_waits_is_forgotten() -> None:
+def test_client_that_disconnects_while_its_reply_is_held_is_dropped() -> None:
     lease = FakeLeaseCluster()
     served, wire = native(guard=lease.guard)
     served.node.replication.open_backlog()
@@ -369,10 +369,10 @@ def test_who_ends_while_its_reply_waits_is_forgotten() -> None:
     assert other.take() == b"+OK\r\n" and other.execute("GET k") == b"$1\r\n2\r\n"
 
 
-# Fair shares, limits, ends --------------------------------------------------------------------------------------------
+# Fairness, limits and disconnects -------------------------------------------------------------------------------------
 
 
-def test_who_sends_much_does_not_hold_up_others() -> None:
+def test_long_pipeline_does_not_starve_other_clients() -> None:
     served, greedy = native()
     other = served.connect()
     assert isinstance(other, SocketClient)
@@ -388,8 +388,8 @@ def test_who_sends_much_does_not_hold_up_others() -> None:
     assert other.take() == b"+PONG\r\n" and 0 < calls(served, b"set") - before < 20_000
 
 
-def test_many_who_are_ready_at_once_are_all_served() -> None:
-    """Some are read before those in front of them are served: what they have sent is neither lost nor mixed up."""
+def test_all_clients_that_are_ready_at_once_are_served() -> None:
+    """Some clients are read before earlier ones are served. Their input is neither lost nor mixed up."""
     served, first = native()
     wires = [first, *(served.connect() for _ in range(39))]
     expected = []
@@ -401,11 +401,11 @@ def test_many_who_are_ready_at_once_are_all_served() -> None:
         expected.append(b"+OK\r\n" + bulk(value) + (b"" if number % 7 else bulk("a")))
     served.run_pending()
     assert [wire.take() for wire in wires] == expected
-    assert first.execute("PING")  # The rest of a request that has begun: an error, which ends nobody else.
+    assert first.execute("PING")  # This completes a partial request with an error, which affects no other client.
     assert wires[1].execute("GET k39") == bulk("39")
 
 
-def test_who_is_cut_off_in_the_turn_in_which_it_has_sent_something_is_not_served() -> None:
+def test_client_killed_in_the_same_iteration_is_not_served() -> None:
     served, wire = native()
     other, third = served.connect(), served.connect()
     assert isinstance(other, SocketClient) and isinstance(third, SocketClient)
@@ -416,7 +416,7 @@ def test_who_is_cut_off_in_the_turn_in_which_it_has_sent_something_is_not_served
     assert (wire.take(), other.take(), third.take()) == (b":1\r\n", b"", b"$-1\r\n") and other.ended
 
 
-def test_who_must_wait_since_the_turn_in_which_it_has_sent_something_loses_nothing() -> None:
+def test_client_paused_in_the_same_iteration_loses_no_input() -> None:
     served, wire = native()
     other = served.connect()
     assert isinstance(other, SocketClient)
@@ -430,7 +430,7 @@ def test_who_must_wait_since_the_turn_in_which_it_has_sent_something_loses_nothi
     assert other.take() == b"+OK\r\n"
 
 
-def test_a_client_that_does_not_read_is_cut_at_its_limit() -> None:
+def test_client_that_does_not_read_is_disconnected_at_its_output_limit() -> None:
     served, wire = native()
     served.limit = BufferLimit(1_000_000, 0, 0)
     wire.execute(["SET", "k", "v" * 60_000])
@@ -441,7 +441,7 @@ def test_a_client_that_does_not_read_is_cut_at_its_limit() -> None:
     assert not served.connections and served.node.stats.output_buffer_limit_disconnections == 1
 
 
-def test_little_more_than_the_limit_is_held_of_a_long_pipeline() -> None:
+def test_long_pipeline_buffers_little_more_than_the_output_limit() -> None:
     served, wire = native()
     served.limit = BufferLimit(5_000_000, 0, 0)
     wire.execute(["SET", "k", "v" * 900_000])
@@ -459,7 +459,7 @@ def test_little_more_than_the_limit_is_held_of_a_long_pipeline() -> None:
     assert not served.connections and 5_000_000 < max(held) < 7_000_000
 
 
-def test_much_output_comes_whole_and_in_order() -> None:
+def test_large_output_arrives_complete_and_in_order() -> None:
     _, wire = native()
     wire.execute(["SET", "k", "v" * 60_000])
     wire.send(encode_request([b"GET", b"k"]) * 300 + encode_request([b"PING"]))
@@ -491,7 +491,7 @@ def test_an_argument_beyond_the_limits_ends_the_connection(setting: str, answer:
 
 
 @pytest.mark.parametrize("late", ["CLIENT KILL ID 3", "CLIENT KILL TYPE normal SKIPME yes", "SHUTDOWN NOSAVE"])
-def test_a_client_may_go_at_any_time(late: str) -> None:
+def test_client_may_be_disconnected_at_any_time(late: str) -> None:
     served, wire = native()
     other = served.connect()
     other.send(encode_request([b"SET", b"k", b"1"])[:9])
@@ -515,7 +515,7 @@ def is_closed(wire: ClientConnection) -> bool:
     return wire.ended
 
 
-def test_an_answer_to_one_who_sends_no_more_still_comes() -> None:
+def test_half_closed_client_still_gets_its_reply() -> None:
     served, wire = native()
     wire.socket.sendall(encode_request([b"PING"]))
     wire.socket.shutdown(socket.SHUT_WR)
@@ -523,7 +523,7 @@ def test_an_answer_to_one_who_sends_no_more_still_comes() -> None:
     assert wire.take() == b"+PONG\r\n" and is_closed(wire) and not served.connections
 
 
-# Following a primary --------------------------------------------------------------------------------------------------
+# Applying a primary's stream ------------------------------------------------------------------------------------------
 
 
 def test_a_replica_applies_its_primarys_stream_natively() -> None:

@@ -1,4 +1,4 @@
-"""Native handlers for sets do what the Python handlers do."""
+"""The native set handlers behave like the Python handlers."""
 
 from __future__ import annotations
 
@@ -57,7 +57,7 @@ DEL KEY
 @pytest.mark.parametrize(
     ("numbers", "entries", "rare"), [(0, 5, 0.02), (5, 20, 0.02), (20, 5, 0.02), (512, 128, 0.02), (512, 128, 0)]
 )
-def test_random_requests_do_the_same(numbers: int, entries: int, rare: float) -> None:
+def test_random_requests_match_the_python_handlers(numbers: int, entries: int, rare: float) -> None:
     random = seeded_random(f"sets {numbers} {entries}")
     twins = ValueComparison({"set-max-intset-entries": numbers, "set-max-listpack-entries": entries})
     for _ in range(3000):
@@ -75,7 +75,7 @@ _SIZES = {"numbers": 100, "text": 100, "small table": 100, "big table": 500}
 
 
 def _make_set(form: str) -> ValueComparison:
-    """A set of this form at the key `k` on both."""
+    """Return a comparison in which both engines have a set of this `form` at the key `k`."""
     twins = ValueComparison()
     names = [b"%d" % number if form == "numbers" else b"member %d" % number for number in range(_SIZES[form])]
     if form.endswith("table"):
@@ -86,15 +86,15 @@ def _make_set(form: str) -> ValueComparison:
 
 
 @pytest.mark.parametrize("form", _SIZES)
-def test_pop_takes_a_member_and_tells_which(form: str) -> None:
+def test_spop_removes_a_member_and_propagates_srem(form: str) -> None:
     random = seeded_random(f"pops {form}")
     twins = _make_set(form)
     plain = twins.plain.node.databases[0].slots[0]
     while b"k" in plain:
-        reply, changes, told, *_ = core.run_handler(twins.keyspace, [b"SPOP", b"k"])
+        reply, changes, propagated, *_ = core.run_handler(twins.keyspace, [b"SPOP", b"k"])
         member = reply.partition(b"\r\n")[2][:-2]
         assert member in plain[b"k"]
-        assert (changes, told) == (1, resp.encode_request([b"SREM", b"k", member]))
+        assert (changes, propagated) == (1, resp.encode_request([b"SREM", b"k", member]))
         twins.plain.run("SREM", "k", member)
         if random.random() < 0.5:
             one = b"%d" % random.randrange(50)
@@ -118,4 +118,4 @@ def test_each_member_is_equally_likely(form: str) -> None:
         drawn[member] += 1
         core.run_handler(twins.keyspace, [b"SADD", b"k", member])
     assert len(drawn) == size
-    assert 40 < min(drawn.values()) <= max(drawn.values()) < 180  # of 100; six times the usual distance
+    assert 40 < min(drawn.values()) <= max(drawn.values()) < 180  # 100 expected; about six standard deviations

@@ -1,4 +1,4 @@
-"""Native handlers for sorted sets do what the Python handlers do."""
+"""The native sorted set handlers behave like the Python handlers."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from tests.engine.handler_comparison import seeded_random
 from tests.engine.ordered_comparison import OrderedValueComparison
 
 _MEMBERS = {b"small": 20, b"odd": 140, b"big": 4000}
-"""By key, how many different members it may have."""
+"""The number of distinct members that each key may have."""
 _SCORES = (
     b"0", b"-0", b"1", b"2", b"3", b"-7", b"1.5", b"0.1", b"-0.30000000000000004", b"1700000000.1234567", b"inf", b"-inf",
     b"1e5", b"9007199254740993", b"123456789012345678901234567890", b"0x10", b"952.19144", b".5", b"5.", b"nan", b"none",
@@ -48,7 +48,7 @@ def _request(random: Random, key: bytes) -> list[bytes]:
     )  # fmt: skip
 
 
-def test_random_requests_do_the_same() -> None:
+def test_random_requests_match_the_python_handlers() -> None:
     random = seeded_random("sorted sets")
     for entries, size in ((128, 64), (128, 64), (128, 64), (0, 64), (5, 64), (128, 1), (300, 10000), (100, 0)):
         twins = OrderedValueComparison(random, {"zset-max-listpack-entries": entries, "zset-max-listpack-value": size})
@@ -58,7 +58,7 @@ def test_random_requests_do_the_same() -> None:
 
 
 @pytest.mark.parametrize("scores", [1, 5, 100, 100_000])
-def test_a_big_one_stays_in_order(scores: int) -> None:
+def test_large_sorted_set_stays_in_order(scores: int) -> None:
     random = seeded_random("big sorted sets")
     twins = OrderedValueComparison(random)
     pairs = [one for member in range(0, 4000, 3) for one in (b"%d" % random.randrange(scores), b"%d" % member)]

@@ -1,4 +1,4 @@
-"""Native handlers for streams do what the Python handlers do."""
+"""The native stream handlers behave like the Python handlers."""
 
 from __future__ import annotations
 
@@ -39,10 +39,10 @@ _SIZES = (
     (100, 4096), (100, 4096), (0, 4096), (100, 0), (0, 0), (3, 4096), (100, 200), (1000, 100_000), (LLONG_MAX, 200),
     (LLONG_MAX, LLONG_MAX),
 )  # fmt: skip
-"""Entries and bytes that a node may have."""
+"""The maximum entries and bytes of a stream node."""
 
 
-def test_random_requests_do_the_same() -> None:
+def test_random_requests_match_the_python_handlers() -> None:
     random = seeded_random("streams")
     for entries, size in _SIZES:
         twins = OrderedValueComparison(random, {"stream-node-max-entries": entries, "stream-node-max-bytes": size})

@@ -1,4 +1,4 @@
-"""Native handlers for strings and keys do what the Python handlers do."""
+"""The native string and key handlers behave like the Python handlers."""
 
 from __future__ import annotations
 
@@ -77,7 +77,7 @@ PERSIST KEY
 """
 
 
-def test_random_requests_do_the_same() -> None:
+def test_random_requests_match_the_python_handlers() -> None:
     random = seeded_random("strings")
     for _ in range(20):
         twins = ValueComparison()
@@ -98,7 +98,7 @@ EXPIRE k 10 | EXPIRE none 10 | PEXPIRE k 10 | TTL k | PTTL k | TYPE k | TYPE lon
 
 
 @pytest.mark.parametrize("request_text", _FAST_PATH_REQUESTS.strip().replace("\n", " | ").split(" | "))
-def test_usual_requests_are_served(request_text: str) -> None:
+def test_common_requests_take_the_fast_path(request_text: str) -> None:
     twins = HandlerComparison()
     for before in ("SET k text", "SET n 5", "SET long text", "APPEND long er"):
         assert twins.run(*before.encode().split())

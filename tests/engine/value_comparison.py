@@ -1,4 +1,4 @@
-"""Twins that compare values too: what a native handler leaves behind is what the Python handler does."""
+"""Compare stored values too: a native handler must leave the same value as the Python handler."""
 
 from __future__ import annotations
 
@@ -12,9 +12,9 @@ from tests.engine.handler_comparison import HandlerComparison
 
 
 class ValueComparison(HandlerComparison):
-    """Where the native handler declines, Python serves, and the native keyspace gets a copy of what that made.
+    """Runs declined requests in Python and copies the result to the native keyspace.
 
-    served, declined: how often, by command.
+    `served` and `declined` count the requests by command.
     """
 
     def __init__(self, limits: dict[str, int] | None = None) -> None:
@@ -23,9 +23,9 @@ class ValueComparison(HandlerComparison):
         self.declined: Counter[bytes] = Counter()
 
     def serve(self, *args: bytes, protocol: int = 2, compare_value: bool = True) -> None:
-        """One request to both, and unless told otherwise a look at what its key has then.
+        """Run one request on both engines, then compare the values of its key if `compare_value`.
 
-        A look makes a Python object of a packed value, as Python's handlers do.
+        Comparing unpacks a packed value into a Python object, as a Python handler would.
         """
         if self.run(*args, protocol=protocol):
             self.served[args[0]] += 1
@@ -37,20 +37,22 @@ class ValueComparison(HandlerComparison):
         self.copy_to_native()
 
     def copy_to_native(self) -> None:
-        """Give the native keyspace copies of all that Python has."""
+        """Replace the contents of the native keyspace with copies of the Python engine's keys."""
         database = self.plain.node.databases[0]
         for key in list(self.keyspace.by_slot[0]):
             del self.keyspace.by_slot[0][key]
         for key, value in database.slots[0].items():
             self.keyspace.store(key, 0, VALUE_TYPES[type(value)].copy(value), database.expires.get(key))
 
-    def compare(self, key: bytes, story: object = None) -> None:
-        """Both have the same at this key, down to the bytes of DUMP."""
+    def compare(self, key: bytes, context: object = None) -> None:
+        """Assert that both engines have the same value at `key`, down to the bytes of DUMP."""
         node = self.plain.node
-        assert self.keyspace.expiry_times.get(key) == node.databases[0].expires.get(key), story
-        ours: Any = self.keyspace.by_slot[0].get(key)
-        theirs: Any = node.databases[0].slots[0].get(key)
-        assert type(ours) is type(theirs), story
-        if ours is not None:
-            assert get_encoding(ours, node.config) == get_encoding(theirs, node.config), story
-            assert payload.dump(ours, build_save_options(node)) == payload.dump(theirs, build_save_options(node)), story
+        assert self.keyspace.expiry_times.get(key) == node.databases[0].expires.get(key), context
+        native: Any = self.keyspace.by_slot[0].get(key)
+        expected: Any = node.databases[0].slots[0].get(key)
+        assert type(native) is type(expected), context
+        if native is not None:
+            assert get_encoding(native, node.config) == get_encoding(expected, node.config), context
+            assert payload.dump(native, build_save_options(node)) == payload.dump(expected, build_save_options(node)), (
+                context
+            )

@@ -1,1 +1,11 @@
-"""The native engine: keys and the usual requests in C, for machines that have it compiled. ARCHITECTURE.md describes it."""
+"""The native engine: the keyspace and the fast path for common requests, in C and Cython. It is optional.
+
+- store/: hash tables, the allocator, eviction, and the packed forms of small collections
+- commands/: fast-path handlers; commands/handler.h states their contract
+- net/: sockets, request parsing and execution, and sending replies and the replication stream
+- rdb/: incremental snapshots and the RDB format
+- algorithms/: HyperLogLog, MurmurHash, vectors and the HNSW graph
+- bridge/: direct access from C to Python objects, and Cython declarations of the C headers
+
+core.pyx includes the Cython parts, core.pyi declares what Python uses, and deploy/build_native.py compiles it all.
+"""

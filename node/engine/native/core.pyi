@@ -1,4 +1,6 @@
-"""What of the native engine Python modules use: core.pyx and what it includes define it."""
+"""Types of the parts of the native engine that Python code uses. The files that core.pyx includes define
+and document them.
+"""
 
 import asyncio
 import socket
